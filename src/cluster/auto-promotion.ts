@@ -9,7 +9,10 @@ import type { Log } from '../log/log.ts';
 import type { Replica } from '../replica/replica.ts';
 import { HEALTHY_MS, type MemberChanges } from './member-changes.ts';
 
-/** Under load a learner is never fully caught up, so it may trail the commit index by this much. */
+/**
+ * Under load a learner never reaches the latest commit index. It only has to reach a sample of that
+ * index, which is refreshed at this interval.
+ */
 const LAG_MS_MAX = 1000;
 const RETRY_MS = 5000;
 

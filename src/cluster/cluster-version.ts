@@ -42,7 +42,6 @@ interface ClusterVersionDeps {
   /** The peers that a joining member knows before it has applied their membership entries. */
   readonly remotes: readonly PeerAddress[];
   readonly requestTimeoutMs: number;
-  /** Monotonic milliseconds. */
   readonly monotonic: () => number;
   readonly log: Log;
 }
@@ -87,7 +86,10 @@ export function versionFor({ servers, cluster }: ReportedVersions): Version | nu
   return compareMinor(cluster, lowest) < 0 ? lowest : null;
 }
 
-/** `versionFor` during a downgrade. For an invalid target, returns the conflicting version. */
+/**
+ * Replaces `versionFor` during a downgrade. The target must be one minor version below both the
+ * cluster version and the lowest server version. If not, returns the one that conflicts.
+ */
 export function downgradedVersionFor(
   { servers, cluster }: ReportedVersions,
   target: string,
@@ -160,7 +162,7 @@ export class ClusterVersion {
     }
   }
 
-  /** Logs a version change as etcd does. Harnesses for 3.4 wait for "enabled capabilities". */
+  /** Logs a version change as etcd does. Test tools for 3.4 wait for "enabled capabilities". */
   #logChange(): void {
     const { replica, log } = this.#deps;
     const applied = replica.view().clusterVersion;
@@ -207,8 +209,7 @@ export class ClusterVersion {
 
   /**
    * Proposes a new cluster version if one is due. Rejects as `propose` does. Concurrent callers
-   * share one attempt, because a single-member cluster calls this at startup as well as from
-   * `tick`.
+   * share one attempt, because a sole member calls this at startup as well as from `tick`.
    */
   decide(): Promise<void> {
     this.#deciding ??= this.#decide().finally(() => {
@@ -287,7 +288,6 @@ export class ClusterVersion {
     return formFor(reported) ?? (keepsWaiting ? null : 'v3');
   }
 
-  /** Returns the server version of every member, including this one. */
   async memberVersions(): Promise<readonly MemberVersion[]> {
     const { replica, requestTimeoutMs } = this.#deps;
     const fetchVersion = async (member: PeerAddress): Promise<MemberVersion> => {
@@ -307,7 +307,7 @@ export class ClusterVersion {
     const servers = responses.map((response) =>
       response === null ? null : parseVersion(response.server),
     );
-    // A joining member has not applied the cluster version yet, so it uses its peers'.
+    // A joining member has not applied a cluster version yet, so it takes the highest reported.
     const cluster =
       own ?? highestOf(responses.map((response) => parseVersion(response?.cluster ?? '')));
     const higher = servers.find(
@@ -321,8 +321,9 @@ export class ClusterVersion {
   }
 
   /**
-   * Whether v2 data pins the cluster version at 3.4 or 3.5, as a member of that release would.
-   * Those releases refuse a higher cluster version, and no later etcd can read the data.
+   * Whether the cluster version must stay at 3.4 or 3.5 because there is v2 data. No later etcd can
+   * read that data, and those releases refuse a higher cluster version. False if a Go member
+   * already runs a later release.
    */
   #isPinnedByV2Data(cluster: Version, responses: readonly (PeerVersions | null)[]): boolean {
     const { replica } = this.#deps;
@@ -331,7 +332,7 @@ export class ClusterVersion {
     const hasNewerGo = known.some((one) => one.jointChanges !== true && !servesV2(one.server));
     if (!servesV2(clusterVersionText(cluster)) || hasNewerGo) return false;
     if (replica.view().v2?.hasData === true) return true;
-    // A member that is starting may not have applied the v2 entries yet.
+    // A starting member may not have applied the v2 entries yet, so it trusts its peers' reports.
     return !replica.isLeader && known.some(({ v2Store }) => v2Store === 'data');
   }
 

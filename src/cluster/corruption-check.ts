@@ -27,7 +27,6 @@ export interface PeerHash {
 
 interface CorruptionCheckDeps {
   readonly memberId: MemberId;
-  /** All members but this one. */
   readonly others: () => readonly PeerAddress[];
   /** Hashes the local store at a revision; 0 means the current revision. */
   readonly hash: (revision: Revision) => Promise<HashResult | EtcdError>;
@@ -194,7 +193,7 @@ export class CorruptionCheck {
     return isSame;
   }
 
-  /** Whether the peer is corrupt. The local hashes are from `before` and `after` the request. */
+  /** `before` and `after` are the local hashes from before and after the request to the peer. */
   #isPeerCorrupt(peer: PeerHash, id: MemberId, before: HashResult, after: HashResult): boolean {
     const { log } = this.#deps;
     const follower = { 'follower-peer-id': hexId(id) };
@@ -231,7 +230,10 @@ export class CorruptionCheck {
     return isCorrupt;
   }
 
-  /** Returns false if no hash differs but some peer was skipped, so an older hash is needed. */
+  /**
+   * Raises alarms if the hashes differ. Returns false if the check is inconclusive, because no hash
+   * differs but a peer was skipped. The caller then tries an older compaction.
+   */
   #compareCompactionHash(own: CompactionHash, responses: readonly PeerHashResult[]): boolean {
     const byHash = new Map<number, MemberId[]>([[own.hash, [this.#deps.memberId]]]);
     let compared = 0;

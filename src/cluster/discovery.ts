@@ -47,7 +47,6 @@ export interface StoredPairs {
 
 /** The etcd cluster that serves discovery. Error messages match those of the Go client. */
 export interface DiscoveryStore {
-  /** Reads one key, or all keys with that prefix. */
   get(key: string, isPrefix: boolean, signal: AbortSignal): Promise<StoredPairs>;
   put(key: string, value: string, signal: AbortSignal): Promise<void>;
   /** Resolves once a key with the prefix has changed at revision `from` or later. */
@@ -106,7 +105,6 @@ export class Discovery {
   readonly #deps: DiscoveryDeps;
   readonly #keyPrefix: string;
   readonly #ownKey: string;
-  /** The member keys that have already been logged. */
   readonly #loggedKeys = new Set<string>();
   #failures = 0;
   #isWaiting = false;
@@ -240,7 +238,6 @@ export class Discovery {
     }
   }
 
-  /** Runs one request with its timeout. Logs and rethrows a failure. */
   async #request<T>(
     failure: string,
     fields: LogFields,
@@ -346,7 +343,10 @@ class Service implements DiscoveryStore {
 
 /** grpc-go raises any shorter keepalive interval to this minimum. */
 const KEEPALIVE_MS_MIN = 10_000;
-/** The longest delay that a timer supports. Each call's signal aborts it sooner. */
+/**
+ * Disables the client's own call timeout in effect, so that the caller's signal alone sets the
+ * deadline. This is the longest delay that Node's timers support.
+ */
 const UNTIL_SIGNAL_MS = 2 ** 31 - 1;
 
 /** Formats an error as the Go client does: only non-etcd errors get the gRPC code as a prefix. */
@@ -358,7 +358,7 @@ function toGoError(error: unknown): unknown {
   return new Error(`rpc error: code = ${code} desc = ${error.text}`, { cause: error });
 }
 
-/** Returns `undefined` without TLS flags. As in etcd, the endpoint's scheme then decides. */
+/** Returns `undefined` without TLS flags. As in etcd, TLS then depends on the URL scheme. */
 function tlsOptions(settings: Settings, log: Log): TlsOptions | undefined {
   const { discoveryCert: cert, discoveryKey: key, discoveryCacert: ca } = settings;
   const { discoveryServerName: servername, discoveryInsecureSkipTlsVerify: skipVerify } = settings;

@@ -46,7 +46,7 @@ interface JoinDeps {
   readonly resolve: Resolve;
   readonly clock: Pick<Clock, 'every'>;
   readonly log: Log;
-  /** All initial members start together, so the "already bootstrapped" check is skipped. */
+  /** Set if all initial members start together. Skips the "already bootstrapped" check. */
   readonly bootstrapsTogether?: boolean;
   /** Cancels discovery. */
   readonly signal: AbortSignal;
@@ -101,7 +101,6 @@ async function discovered(deps: JoinDeps, self: MemberId): Promise<string> {
   }
 }
 
-/** The settings needed to bootstrap a new cluster. */
 export type InitialClusterSettings = Pick<
   Settings,
   'name' | 'initialCluster' | 'initialClusterToken' | 'initialAdvertisePeerUrls'
@@ -176,14 +175,15 @@ async function joinExisting(deps: JoinDeps, urls: PeerUrls): Promise<Start> {
   const hasRun = existing.members.some(
     ({ id, clientUrls }) => id === memberId && clientUrls.length > 0,
   );
-  // With two voters, the other has every committed entry and needs this one's vote to lead.
+  // A member that lost its WAL must not vote until it catches up, unless there are only two voters.
+  // The other voter then has every committed entry, and needs this member's vote to lead.
   const voters = existing.members.filter(({ isLearner }) => !isLearner).length;
   if (!hasRun || voters <= 2) return start;
   deps.log.warn('the member has run before but has no WAL; it will not vote until it catches up');
   return { ...start, hasLostWal: true };
 }
 
-/** As in etcd, this also runs for a new cluster, where a negative `--max-learners` fails it. */
+/** As in etcd, a new cluster is checked too, so a negative `--max-learners` prevents its start. */
 function checkLearners({ maxLearners }: Settings, members: readonly { isLearner: boolean }[]) {
   if (members.filter(({ isLearner }) => isLearner).length <= maxLearners) return;
   throw new BootstrapError('membership: too many learner members in cluster');
@@ -348,9 +348,6 @@ function goCluster({ clusterId, members }: { clusterId: ClusterId; members: read
   return `{ClusterID:${hexId(clusterId)} Members:[${each.join(' ')}] RemovedMemberIDs:[]}`;
 }
 
-// Compares two lists of peer URLs as etcd does: first as text and, if they differ, again with host
-// names resolved to addresses.
-
 /** Resolves a host name to its first address. */
 type Resolve = (host: string) => Promise<string>;
 
@@ -361,7 +358,10 @@ const RETRY_MS = 1000;
 /** A signal that never aborts. The retries are bounded, so they need no cancellation. */
 const NEVER = new AbortController().signal;
 
-/** Compares URL lists. All lookups of one instance share a retry budget of 30 seconds. */
+/**
+ * Compares lists of peer URLs as etcd does: first as text and, if they differ, with host names
+ * resolved. All lookups of one instance share the retry budget `RESOLVE_MS_MAX`.
+ */
 export class PeerUrls {
   readonly #resolve: Resolve;
   readonly #clock: Pick<Clock, 'every'>;

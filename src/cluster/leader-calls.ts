@@ -1,7 +1,7 @@
 /**
  * Calls that only the leader can serve: lease renewals, lease TTLs and learner promotions. They run
- * here if this member leads, and otherwise go to the leader's peer port. A call follows the
- * leadership until the request times out: an attempt at a former leader is cancelled at once.
+ * here if this member leads, and otherwise go to the leader's peer port. When the leader changes,
+ * an attempt in flight is cancelled and sent to the new leader, until the request times out.
  *
  * Limit: calls that failed wait in one queue, and only one of them is retried per interval. The
  * others follow when it succeeds or the leader changes, so retries do not grow with the load.
@@ -34,8 +34,8 @@ interface LeaderCall<T> {
 }
 
 /**
- * Settles with the leader's response. When the request times out, rejects with `noLeader` if there
- * is none and with `timeout` otherwise. Rejects with `stopped` when the member stops.
+ * Settles with the leader's response. When the request times out, rejects with `noLeader` if no
+ * leader is known and with `timeout` otherwise. Rejects with `stopped` when the member stops.
  */
 export type CallLeader = <T>(call: LeaderCall<T>) => Promise<T>;
 

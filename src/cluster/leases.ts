@@ -7,8 +7,8 @@ import type { Key, LeaseId } from '../base/types.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { View } from '../replica/state-machine.ts';
 
-// The primary lessor serves local clients and requests that followers forward. A response that
-// depends on which leases exist waits until all committed entries are applied.
+// The primary lessor serves local clients and requests that followers forward. A lease may be
+// reported missing only after `caughtUp`. `timeToLive` waits for that, but `renew` does not.
 
 interface PrimaryLeasesDeps {
   readonly replica: Pick<Replica, 'commit' | 'whenApplied' | 'propose'> & {
@@ -87,7 +87,10 @@ export function createPrimaryLeases({
   };
 }
 
-/** Clears the checkpoint. As in etcd, failure is ignored: the next leader uses a shorter TTL. */
+/**
+ * Clears the lease's checkpoint on all members. As in etcd, a failed proposal is ignored. The next
+ * leader would then start from the old checkpoint instead of the full TTL.
+ */
 async function clearCheckpoint(replica: Pick<Replica, 'propose'>, id: LeaseId): Promise<void> {
   try {
     await replica.propose('leaseCheckpoint', { checkpoints: [{ id, remainingTtl: 0 }] });
@@ -97,10 +100,8 @@ async function clearCheckpoint(replica: Pick<Replica, 'propose'>, id: LeaseId): 
 }
 
 // Replicates the remaining TTL of long leases every five minutes, so that a leader change does not
-// reset them to their full TTL (feature gate `LeaseCheckpoint`).
-//
-// All leases are checkpointed in one pass, whereas etcd schedules each separately. Either way a
-// checkpoint is at most five minutes old. `renew` clears the checkpoint of a renewed lease.
+// reset them to their full TTL (feature gate `LeaseCheckpoint`). All leases are checkpointed in one
+// pass, whereas etcd schedules each separately. `renew` clears the checkpoint of a renewed lease.
 
 interface LeaseCheckpointsDeps {
   readonly replica: Pick<Replica, 'propose'> & {
@@ -113,7 +114,7 @@ interface Checkpoint {
   readonly remainingTtl: number;
 }
 
-/** etcd's checkpoint interval. Leases with a TTL no longer than this are not checkpointed. */
+/** As in etcd. Leases whose TTL or checkpointed TTL is at most this are not checkpointed. */
 const INTERVAL_SECONDS = 300;
 const INTERVAL_MS = INTERVAL_SECONDS * 1000;
 

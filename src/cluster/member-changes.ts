@@ -1,9 +1,9 @@
 /**
- * Validates and proposes membership changes. The checks run in etcd's order: the strict
- * reconfiguration check, and whether a learner has caught up.
+ * Validates and proposes membership changes. The checks run in etcd's order: whether a learner to
+ * be promoted has caught up, and then the strict reconfiguration check.
  *
- * They use this member's current view, and only guard against operator mistakes. The membership
- * table makes the final decision when the entry is applied.
+ * The checks use this member's current view, and only guard against operator mistakes. The
+ * membership table makes the final decision when the entry is applied.
  */
 
 import { type EtcdError, errors } from '../base/errors.ts';
@@ -18,7 +18,6 @@ import { encodeJointChange, type MemberChange } from '../replica/entry.ts';
 import { goJson, type Member, memberIdOf, memberJson } from '../replica/members.ts';
 import type { Replica } from '../replica/replica.ts';
 
-/** The parts of the replica that membership changes need. */
 type ChangingReplica = Pick<
   Replica,
   'memberId' | 'clusterId' | 'commit' | 'whenApplied' | 'raftStatus' | 'changeMembership'
@@ -41,7 +40,6 @@ interface MemberChangesDeps {
   readonly log: Log;
 }
 
-/** A configuration change before it is assigned a request ID. */
 export type ProposedChange = Omit<ConfChange, 'id'>;
 
 /** The member fields that appear in log lines, formatted like Go's `%+v`. */
@@ -83,8 +81,8 @@ export class MemberChanges {
   }
 
   /**
-   * Replaces a member's peer URLs. Invalid URLs are rejected here, because etcd does not validate
-   * them and its members crash when they apply them.
+   * Replaces a member's peer URLs. Unlike etcd, this rejects invalid URLs, because Go members crash
+   * when they apply such an entry.
    */
   async update(id: MemberId, peerUrls: readonly string[]): Promise<void> {
     if (!areValid(peerUrls)) {
@@ -310,8 +308,8 @@ function formatMember({ id, peerUrls, isLearner }: LoggedMember): string {
 }
 
 // Changes several members at once by joint consensus, so that no intermediate voter set ever
-// decides alone. etcd has no such request and crashes on the entry, so it is proposed only if every
-// member reports support. Members that join later must support it too, until it is compacted away.
+// decides alone. etcd has no such request and crashes on the entry, so every member must report
+// support first. A member that joins while the entry is still in the Raft log needs support too.
 
 /** One step of a joint change. Only the leader accepts a promotion. */
 export type MemberStep =
