@@ -2,9 +2,9 @@
  * The state of one Raft member and its pending outputs, as one plain object. `Raft` owns it, and
  * the functions in this directory operate on it.
  *
- * Safety: a message is queued in either `now` or `afterPersist`. Votes and acknowledgements are
- * promises, and vote requests cite the end of the log, so all three wait until the state that they
- * depend on is durable (thesis 3.8).
+ * Safety: a message is queued in either `outbox.now` or `outbox.afterPersist`. Votes and
+ * acknowledgements are promises, and vote requests cite the end of the log, so all three wait until
+ * the state that they depend on is durable (Raft thesis 3.8).
  */
 
 import { assert, must } from '../base/assert.ts';
@@ -57,9 +57,9 @@ interface Outbox {
   forward: Entry[];
   /** Followers may need new entries or a new commit index. Checked once per `takeReady`. */
   appendsDue: boolean;
-  /** A read waits for a heartbeat round that started after it. */
+  /** A read was queued, so the next `takeReady` must confirm it or start a heartbeat round. */
   readsDue: boolean;
-  /** A tick has passed since the last `Persist`, so a new commit index alone is written too. */
+  /** Set by a tick, cleared by a `Persist`. If set, a new commit index alone causes a `Persist`. */
   commitDue: boolean;
 }
 
@@ -78,7 +78,7 @@ export interface Core {
   readonly durability: PersistState;
   term: Term;
   vote: MemberId | null;
-  /** The log may lack entries that this member acknowledged: it neither votes nor campaigns. */
+  /** If set, this member neither votes nor campaigns, as it may have lost acknowledged entries. */
   abstains: boolean;
   lead: MemberId | null;
   state: StateName;
@@ -96,7 +96,7 @@ export interface Core {
   /** The leader accepts no conf change until this index is applied. */
   pendingConfIndex: Index;
   uncommittedBytes: number;
-  /** The last refusal to campaign that was reported. */
+  /** The last refusal passed to `onCampaignRefused`, kept to suppress repeats. */
   refusedCampaign: { readonly reason: string; readonly term: Term } | null;
 }
 
@@ -119,7 +119,6 @@ export function progressOf(core: Core, id: MemberId): Progress {
   return must(core.progress.get(id), 'a member has progress');
 }
 
-/** Whether the configuration has a voter other than this member. */
 export function hasOtherVoters(core: Core): boolean {
   const { voters, votersOutgoing } = core.config;
   return voters.some((id) => id !== core.id) || votersOutgoing.some((id) => id !== core.id);

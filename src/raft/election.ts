@@ -118,7 +118,7 @@ function becomeLeader(core: Core): void {
     becomeReplicate(own, core.settings.window);
     own.recentActive = true;
   }
-  // The tail of the log may hold a conf change; waiting for all of it is cheaper than a scan.
+  // The log may hold an unapplied conf change. Assume that it does instead of scanning for one.
   core.pendingConfIndex = core.log.last;
   appendAsLeader(core, 'normal', EMPTY_BYTES);
 }

@@ -12,7 +12,6 @@ import type { Message, Snapshot } from './messages.ts';
 type App = Extract<Message, { type: 'app' }>;
 type Heartbeat = Extract<Message, { type: 'heartbeat' }>;
 
-/** Becomes a follower of `lead`, the leader of the current term, and resets the election timer. */
 export function followLeader(core: Core, lead: MemberId): void {
   if (core.state !== 'follower') becomeFollower(core, core.term, lead);
   core.electionElapsed = 0;
@@ -85,7 +84,7 @@ export function handleSnapshot(core: Core, from: MemberId, snapshot: Snapshot): 
   acknowledge(core, from, restored ? core.log.last : core.log.commit);
 }
 
-/** Returns false if the log already covers the snapshot, or this member is not in its config. */
+/** Restores the snapshot, unless the log covers it or its configuration lacks this member. */
 function maybeRestore(core: Core, snapshot: Snapshot): boolean {
   const { index, term, confState } = snapshot.metadata;
   if (index <= core.log.commit) return false;

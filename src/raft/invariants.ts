@@ -33,7 +33,7 @@ interface MemberView {
 
 interface Committed {
   readonly entry: Entry;
-  /** The term of the member on which the entry was first seen committed. */
+  /** The current term of the first member seen to commit the entry, at that moment. */
   readonly inTerm: Term;
 }
 
@@ -128,7 +128,7 @@ export class InvariantChecker {
     this.#leaders.set(member.term, member.id);
     for (let index = member.firstIndex; index <= this.#committedLast; index++) {
       const committed = this.#committed.get(index);
-      // A delayed leader may lack entries that were committed in later terms.
+      // A leader whose votes arrived late may lack entries committed meanwhile in later terms.
       if (committed === undefined || committed.inTerm >= member.term) continue;
       const { term } = committed.entry;
       assert(member.termAt(index) === term, 'a new leader has all that is committed');

@@ -96,7 +96,7 @@ export function enterJoint(
   autoLeave: boolean,
 ): ChangeResult {
   if (isJoint(config)) return refused('config is already joint');
-  // A configuration without outgoing voters is not joint, so the first voter needs a simple change.
+  // The outgoing set would be empty, which means "not joint". Add the first voter by simple change.
   if (config.voters.length === 0) return refused("can't make a zero-voter config joint");
   const draft = mutableCopy(config);
   draft.outgoing = new Set(config.voters);

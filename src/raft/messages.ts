@@ -83,7 +83,7 @@ export type Message = Envelope &
     | {
         readonly type: 'app-resp';
         readonly term: Term;
-        /** Accepted: last matching index. Rejected: the `index` that did not match. */
+        /** The last matching index or, if `reject` is set, the `index` of the rejected append. */
         readonly index: Index;
         readonly reject: boolean;
         readonly rejectHint: Index;

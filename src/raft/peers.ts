@@ -45,8 +45,8 @@ export interface Peers {
   /** Monotonic time at which the connection to the peer became active, or `null` if it is down. */
   activeSinceMs(id: MemberId): number | null;
   /**
-   * Whether a proposal sent to peer `id` now is certain to be dropped there if it is bound to a
-   * term other than the peer's (see `proposals.ts`).
+   * Whether peer `id` is known to drop a forwarded proposal that is bound to a term other than its
+   * own (see `proposals.ts`). The result holds only for a proposal that is sent now.
    */
   checksProposalTerms(id: MemberId): boolean;
   close(): Promise<void>;

@@ -42,7 +42,7 @@ export function newProgress(options: {
   return { ...options, sentCommit: 0, flow: { kind: 'probe', paused: false } };
 }
 
-/** Probes after `match`, or after the pending snapshot, which is assumed to have arrived. */
+/** Enters the probe state after `match`, or after the pending snapshot if that is later. */
 export function becomeProbe(progress: Progress): void {
   const floor = progress.flow.kind === 'snapshot' ? progress.flow.pending + 1 : 0;
   progress.flow = { kind: 'probe', paused: false };
@@ -85,7 +85,6 @@ export function sentAppend(
       progress.next += sent.count;
       flow.inflights.add(progress.next - 1, sent.bytes);
     }
-    // If the window is full, pause until the follower responds.
     flow.paused = flow.inflights.full;
   } else if (sent.count > 0) {
     flow.paused = true;
@@ -106,7 +105,6 @@ export function maybeAdvance(progress: Progress, index: Index): boolean {
   return true;
 }
 
-/** Frees the part of the window that the follower has acknowledged. */
 export function freeInflights(progress: Progress, index: Index): void {
   if (progress.flow.kind === 'replicate') progress.flow.inflights.freeThrough(index);
 }

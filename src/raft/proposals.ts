@@ -1,5 +1,5 @@
 /**
- * A proposal is appended by a leader, forwarded by a follower that has one, and otherwise dropped.
+ * A leader appends a proposal, a follower with a leader forwards it, and other members drop it.
  *
  * As in etcd, the leader replaces a conf change with an empty entry if another one is pending or
  * the rules of joint consensus forbid it. Its proposer times out.
@@ -34,8 +34,9 @@ function proposeAsLeader(core: Core, type: EntryType, data: Uint8Array): boolean
 }
 
 /**
- * Checks the limit on uncommitted bytes. The first proposal is exempt, or an oversized one could
- * never succeed. So are empty ones, or a full log could prevent leaving a joint configuration.
+ * Whether `bytes` more would exceed the limit on uncommitted bytes. A proposal always fits if
+ * nothing is uncommitted, so that an oversized one can succeed. An empty proposal always fits too,
+ * so that the limit cannot prevent leaving a joint configuration.
  */
 function exceedsUncommitted(core: Core, bytes: number): boolean {
   if (bytes === 0 || core.uncommittedBytes === 0) return false;

@@ -57,7 +57,7 @@ export class RaftLog {
     assert(restored.applied >= this.#baseIndex, 'what is compacted has been applied');
     assert(restored.applied <= this.last, 'what is applied is in the log');
     assert(restored.commit <= this.last, 'what is committed is in the log');
-    // The commit index is written without an fsync, so it may lag behind the applied index.
+    // The commit index is written lazily, so the stored value may lag behind the applied index.
     this.#commit = Math.max(restored.commit, restored.applied);
     this.#applied = restored.applied;
     this.#applying = restored.applied;
@@ -117,7 +117,6 @@ export class RaftLog {
     return term > this.lastTerm || (term === this.lastTerm && index >= this.last);
   }
 
-  /** Appends an entry that this member created as leader. */
   append(entry: Entry): void {
     assert(entry.index === this.last + 1, 'a leader appends at the end of its log');
     assert(entry.term >= this.lastTerm, 'terms do not fall along the log');

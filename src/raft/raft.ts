@@ -65,9 +65,9 @@ export interface RaftOptions {
   readonly decodeConfChange: (entry: Entry) => ConfChange | ConfChangeV2 | null;
   /** Returns the reason to reject a peer's entry, or `null`. By default all are accepted. */
   readonly entryProblem?: (entry: Entry) => string | null;
-  /** For the log. Repeats of a reason within one term are not reported. */
+  /** Reports why this member did not campaign. Consecutive repeats within a term are omitted. */
   readonly onCampaignRefused?: (reason: string, term: Term) => void;
-  /** Neither vote nor campaign until `resumeVoting`. */
+  /** If set, the member neither votes nor campaigns until `resumeVoting` is called. */
   readonly abstains?: boolean;
   readonly restored: RestoredState;
 }
@@ -110,7 +110,7 @@ export class Raft {
     return this.#core.abstains;
   }
 
-  /** Stops abstaining. A vote in this term may have been lost, so the vote counts as cast. */
+  /** Stops abstaining. The lost WAL may have held a vote, so this term's vote counts as cast. */
   resumeVoting(): void {
     this.#core.abstains = false;
     this.#core.vote ??= this.#core.lead ?? this.id;
@@ -175,7 +175,7 @@ export class Raft {
     return this.#core.log.snapshotPending;
   }
 
-  /** Returns `null` if `index` is compacted or beyond the end of the log. */
+  /** Returns `null` outside [firstIndex - 1, lastIndex]. */
   termAt(index: Index): Term | null {
     return this.#core.log.termAt(index);
   }
@@ -318,7 +318,6 @@ export class Raft {
     this.#core.log.trim(entriesMax, bytesMax);
   }
 
-  /** Whether `takeReady` has work to do. */
   hasReady(): boolean {
     return hasReady(this.#core, this.#reported);
   }

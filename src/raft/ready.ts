@@ -4,9 +4,9 @@
  * Only one `Persist` is in flight at a time. Everything that needs the disk in the meantime
  * accumulates into the next one, which is how writes are batched.
  *
- * A new commit index is written with the next `Persist` or, after a tick, on its own without an
- * fsync. Raft's recovery does not need it, because a new leader determines the commit index again.
- * Tools that read a member's files do.
+ * A new commit index goes out with the next `Persist` or, after a tick, in one of its own, which
+ * the WAL only buffers. Raft's recovery does not need the commit index, because a new leader
+ * determines it again. It is stored for tools that read a member's files.
  */
 
 import { assert } from '../base/assert.ts';

@@ -31,7 +31,6 @@ import { releasePostponedReads, respondToConfirmedReads } from './read-index.ts'
 type AppResp = Extract<Message, { type: 'app-resp' }>;
 type HeartbeatResp = Extract<Message, { type: 'heartbeat-resp' }>;
 
-/** Adds an entry of the current term to the leader's log. */
 export function appendAsLeader(core: Core, type: EntryType, data: Uint8Array): void {
   core.log.append({ type, term: core.term, index: core.log.last + 1, data });
   core.uncommittedBytes += data.length;
@@ -121,7 +120,6 @@ function maybeSendSnapshot(core: Core, id: MemberId, progress: Progress): boolea
   return true;
 }
 
-/** Returns the metadata of a snapshot at the applied index. */
 function appliedMetadata(core: Core): SnapshotMetadata {
   const index = core.log.applied;
   const term = core.log.termAt(index);
@@ -194,7 +192,7 @@ export function handleHeartbeatResp(core: Core, message: HeartbeatResp): void {
   if (progress === undefined) return;
   progress.recentActive = true;
   resume(progress);
-  // With a full window this append is empty. Its response shows whether earlier ones were lost.
+  // If the window is full, this append is empty. Its response shows if earlier appends were lost.
   if (progress.match < core.log.last || progress.flow.kind === 'probe') {
     sendAppend(core, message.from, progress);
   }

@@ -94,8 +94,8 @@ function handleHigherTerm(core: Core, message: Message, term: Term): boolean {
 function handleLowerTerm(core: Core, message: Message): false {
   const { checkQuorum, preVote } = core.settings;
   if (message.type === 'app' || message.type === 'heartbeat') {
-    // With leader leases or pre-vote, our vote requests cannot raise the stale leader's term. This
-    // response does. Without it, a member that returns with a higher term could never rejoin.
+    // With leader leases or pre-vote, our vote requests cannot raise the stale leader's term, so
+    // tell it our term in a response. Otherwise a member with a higher term could never rejoin.
     if (checkQuorum || preVote) acknowledge(core, message.from, 0);
   } else if (message.type === 'pre-vote') {
     sendAfterPersist(core, {

@@ -82,8 +82,8 @@ function payloadProblem(
 }
 
 /**
- * A heartbeat's commit index never exceeds what this member has acknowledged, so one beyond the log
- * means that entries were lost. Heartbeats of earlier terms are exempt, as `step` ignores theirs.
+ * A heartbeat's commit index never exceeds what this member has acknowledged. If it is beyond the
+ * log, entries were lost. Earlier terms are exempt, because `step` ignores their commit indexes.
  */
 function heartbeatProblem(
   core: Core,
