@@ -1,6 +1,6 @@
 /**
- * The replicated set of alarms. Any NOSPACE or CORRUPT entry of any member affects all members.
- * Rows are etcd's `alarm` bucket: the key is the encoded `AlarmMember`, the value is empty.
+ * The replicated set of alarms. A NOSPACE or CORRUPT alarm of any member affects all members. The
+ * rows form etcd's `alarm` bucket: the key is the encoded `AlarmMember`, and the value is empty.
  */
 
 import { bucketRange, buckets, keyInBucket, rowKey } from '../base/buckets.ts';

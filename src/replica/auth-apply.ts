@@ -53,8 +53,8 @@ export function checkCommand(command: Command, who: Identity, state: AuthState):
     case 'authRoleRevokePermission':
     case 'authRoleList':
       return auth.checkAdmin(who);
-    // These are authorized before they are proposed, or are internal. There is no default case, so
-    // a new command does not compile until it has an access rule.
+    // These commands are open to anyone, authorized before they are proposed, or internal. There is
+    // no default case, so a new command does not compile until it has an access rule.
     case 'range':
     case 'compaction':
     case 'leaseGrant':

@@ -4,8 +4,8 @@
  *
  * A WAL snapshot record is written only after a flush, so the WAL has every entry after the
  * backend's applied index. Recovery starts Raft at that index and applies the entries up to the
- * commit index again. The backend can be ahead of the WAL only after a snapshot was received, in
- * which case recovery first writes the missing snapshot record.
+ * commit index again. The backend can be ahead of an intact WAL only after a snapshot was received,
+ * in which case recovery first writes the missing snapshot record.
  */
 
 import { must } from '../base/assert.ts';
@@ -54,7 +54,6 @@ export type Start =
       readonly hasLostWal?: boolean;
     };
 
-/** The configuration, ports and storage that a replica is built from. */
 export interface BootstrapOptions extends StateOptions {
   readonly disk: Disk;
   readonly engine: Engine;
@@ -86,7 +85,6 @@ export interface Bootstrapped {
 /** Where `snapshot restore` builds the member directory. */
 export const RESTORING_DIR = 'member.restoring';
 
-/** Creates the member's directories if they are missing. */
 export async function makeMemberDirs(disk: Disk, config: Settings): Promise<void> {
   const { memberDir, snapDir } = effective(config);
   const isRestoring = (await disk.list(config.dataDir)).includes(RESTORING_DIR);
@@ -256,7 +254,7 @@ function walOptions(options: BootstrapOptions): WalOptions {
   return { clock, walsMax: config.maxWals, observer: observer.wal };
 }
 
-/** Creates the WAL atomically, so a WAL without entries always belongs to a joining member. */
+/** Creates the WAL atomically with its first entries. Only a joining member starts without any. */
 async function createWal(options: BootstrapOptions, start: Start): Promise<Recovered> {
   const { metadata, entries, hardState } =
     start.kind === 'new' ? bootstrapLog(start) : joiningLog(start);

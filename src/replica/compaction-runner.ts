@@ -6,7 +6,6 @@ import type { Revision } from '../base/types.ts';
 import type { CompactionProgress, FinishedCompaction } from '../mvcc/compaction.ts';
 import type { KvStore } from '../mvcc/store.ts';
 
-/** Receives the timings and results of compactions. */
 export interface CompactionObserver {
   began(revision: Revision): void;
   /** Reports how long the compaction of the key index took. */
@@ -50,7 +49,7 @@ export class CompactionRunner {
       await pause(clock, pauseMs, signal);
       stopwatch.paused();
     };
-    // Retry later on corruption, which the backend has reported. The delay only costs disk space.
+    // On corruption, which the backend reports itself, retry later. Waiting costs only disk space.
     const postpone = (error: unknown): Promise<void> =>
       isDamage(error) ? pause(clock, DAMAGE_RETRY_MS, signal) : Promise.reject(error);
     const running = store.runCompaction(between, signal, stopwatch).catch(postpone);

@@ -1,8 +1,8 @@
 /**
- * Orders the replica's writes to the WAL and the backend. Each runs one operation at a time.
+ * Orders the replica's writes to the WAL and the backend. WAL writes run one at a time.
  *
- * Clients wait for WAL appends, so an append waits only for another WAL write. The backend goes
- * through these stages concurrently:
+ * Clients wait for WAL appends, so an append waits only for another WAL write. Meanwhile, the
+ * following stages run in the background, one at a time:
  * - flush: writes the staged rows and the applied index in one synced batch.
  * - mark: after a flush, writes a WAL snapshot record, from which the next start replays. This
  *   happens every --snapshot-count entries, or when the WAL has grown too much.
@@ -105,7 +105,7 @@ export class Durability {
     return this.#isReplaced.signal;
   }
 
-  /** Appends to the WAL. Returns `null` if already done. Throws or rejects on a disk error. */
+  /** Appends to the WAL. Returns `null` if it finished synchronously. Fails on a disk error. */
   append(persist: Persist): Promise<void> | null {
     assert(persist.snapshot === null, 'a state is not appended but installed');
     assert(this.#install === null, 'nothing is appended during an install');
@@ -122,8 +122,8 @@ export class Durability {
   }
 
   /**
-   * Makes everything applied so far durable in the engine, and with `withSnapshotRecord` writes a snapshot
-   * record to the WAL. Rejects when the member fails.
+   * Makes everything applied so far durable in the backend. With `withSnapshotRecord`, it also
+   * writes a snapshot record to the WAL. Rejects if the member fails.
    */
   flush(withSnapshotRecord = false): Promise<void> {
     if (this.#isAbandoned) return Promise.reject(errors.stopped);
@@ -265,7 +265,7 @@ export class Durability {
     await wal.saveSnapshot(position, persist.hardState);
     await wal.append(persist);
     await wal.release(position.index);
-    // Wait for hashes of the old store, which the install has already cancelled.
+    // Wait until hash computations on the old store have stopped. The install cancelled them.
     await former.store.whenHashed();
     this.#flushedIndex = position.index;
     this.#snapshotRecordIndex = position.index;

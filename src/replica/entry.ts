@@ -179,7 +179,7 @@ export function entryProblem({ type, data }: Entry): string | null {
   }
 }
 
-/** The content of a normal entry: a command and its caller, or a request to the v2 store. */
+/** Decodes a normal entry into a command and its caller, or into a request to the v2 store. */
 export function decodeCommand(data: Uint8Array): {
   readonly command: Command | null;
   readonly who: Identity;
@@ -222,7 +222,7 @@ function readMember({ type, nodeId, context }: ConfChange): void {
   memberOf(Buffer.from(context).toString('utf8'), nodeId);
 }
 
-// Members up to 3.5 publish themselves and set the cluster version by writing these v2 keys.
+// etcd up to 3.5 sets the cluster version and a member's attributes by writing these v2 keys.
 const VERSION_PATH = '/0/version';
 const ATTRIBUTES_PATH = /^\/0\/members\/([0-9a-fA-F]{1,16})\/attributes$/;
 

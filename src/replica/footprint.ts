@@ -65,12 +65,12 @@ export function keepsPrevious({ ignoreValue, ignoreLease }: Put): boolean {
   return ignoreValue || ignoreLease;
 }
 
-/** Whether a compaction can fail a range in a transaction. As in etcd, negative revisions count. */
+/** Whether a range in a txn names a revision, which may be compacted. Negative ones count too. */
 export function readsHistory({ revision }: RangeRequest): boolean {
   return revision !== 0;
 }
 
-/** Whether the result is independent of the key's version and revisions. */
+/** Whether the compare tests a key's value or lease, rather than its version or revisions. */
 export function comparesContent({ target }: Compare): boolean {
   return target === CompareTarget.VALUE || target === CompareTarget.LEASE;
 }

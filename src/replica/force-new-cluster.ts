@@ -62,7 +62,7 @@ export function forcedLogOf(
 
 /**
  * Returns the configuration after `entry`, even if the member table will reject the change at
- * apply. A rejected addition is harmless, because the removal of that member is rejected too.
+ * apply. Counting a rejected addition is harmless: it only adds a removal that is rejected too.
  */
 export function confStateAfter(config: ConfState, entry: Entry): ConfState {
   if (entry.type === 'normal') return config;

@@ -23,7 +23,7 @@ export class LeaseKeeper {
   readonly #clock: Pick<Clock, 'monotonic'>;
   readonly #electionTimeoutMs: number;
   readonly #revoke: (id: LeaseId) => Promise<void>;
-  /** Set while this member is the primary lessor, which tracks expiry. */
+  /** Set while this member, as the leader, tracks lease expiry (etcd's "primary" lessor). */
   #primary: { readonly lessor: Lessor; readonly term: Term } | null = null;
   #revokes = 0;
 

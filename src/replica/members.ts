@@ -2,8 +2,8 @@
  * The member table: current members with their names and URLs, and the IDs of removed members. It
  * uses etcd's buckets (`members`, `members_removed`) and etcd's JSON for conf change contexts.
  *
- * Validation at apply is deterministic, so all members accept or reject the same entries. Raft's
- * configuration is kept separately, in `Raft`.
+ * All members accept or reject the same entries at apply, unless they fall back on different
+ * `learnersMax` values. Raft's configuration is kept separately, in `Raft`.
  */
 
 import { createHash } from 'node:crypto';
@@ -16,7 +16,7 @@ import type { ConfChange } from '../raft/messages.ts';
 
 export interface Member {
   readonly id: MemberId;
-  /** Empty until the member has published itself. */
+  /** For a member added at run time, this is empty until it has published its attributes. */
   readonly name: string;
   readonly peerUrls: readonly string[];
   readonly clientUrls: readonly string[];
@@ -45,7 +45,7 @@ function firstEightBytes(hash: Buffer): bigint {
   return hash.readBigUInt64BE(0);
 }
 
-/** etcd: SHA-1 over the sorted peer URLs, the cluster token, and for additions the Unix second. */
+/** Derives the ID as etcd does. `unixSeconds` is `null` for the initial members of a cluster. */
 export function memberIdOf(
   peerUrls: readonly string[],
   token: string,
@@ -58,7 +58,7 @@ export function memberIdOf(
   return firstEightBytes(hash.digest()) as MemberId;
 }
 
-/** etcd: SHA-1 over the member ids in ascending order, 8 big-endian bytes each. */
+/** Derives the ID as etcd does, from the SHA-1 of the sorted member IDs. */
 export function clusterIdOf(ids: readonly MemberId[]): ClusterId {
   const hash = createHash('sha1');
   for (const id of [...ids].sort(compareIds)) {
@@ -163,7 +163,6 @@ export class Members {
     return members;
   }
 
-  /** Replaces all members and removed IDs. */
   replace(members: readonly Member[], removed: ReadonlySet<MemberId>): void {
     for (const id of this.#members.keys()) this.#rows.delete(rowKey(buckets.members, hexId(id)));
     for (const id of this.#removed) this.#rows.delete(rowKey(buckets.membersRemoved, hexId(id)));
@@ -187,7 +186,6 @@ export class Members {
     return this.#removed;
   }
 
-  /** Sorted by id. */
   list(): readonly Member[] {
     return [...this.#members.values()].sort((a, b) => compareIds(a.id, b.id));
   }
@@ -288,7 +286,7 @@ export interface Membership {
 
 type Node = ReturnType<typeof dir> | ReturnType<typeof file>;
 
-/** Directory `/0` of the v2 store. */
+/** Builds directory `/0` of the v2 store, which holds the members and the cluster version. */
 export function clusterDirectory({ members, removed, clusterVersion }: Membership): object {
   const cluster: [string, Node][] = [];
   const inMembers = [...members].sort((a, b) => compareIds(a.id, b.id)).map(memberNode);
@@ -346,7 +344,7 @@ function memberNode(member: Member): [string, Node] {
   const own: string[] = [];
   if (member.name !== '') own.push(`"name":${goJson(member.name)}`);
   if (member.clientUrls.length > 0) own.push(`"clientURLs":${goJson(member.clientUrls)}`);
-  // As in etcd, a member has no `attributes` node until it has published itself.
+  // As in etcd, a member without a name or client URLs has no `attributes` node.
   if (own.length > 0) nodes.push(['attributes', file(`${path}/attributes`, `{${own.join(',')}}`)]);
   nodes.push(['raftAttributes', file(`${path}/raftAttributes`, `{${raft.join(',')}}`)]);
   return [hexId(member.id), dir(path, nodes)];

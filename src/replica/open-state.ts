@@ -28,8 +28,8 @@ export interface StateOptions extends RuntimePorts {
 }
 
 /**
- * Loads a state machine at startup or from a received snapshot. The snapshot replaces `former`,
- * whose watchers and counters carry over. `index` is the key index, if it is already built.
+ * Loads a state machine at startup or from a received snapshot. `former` is the state that the
+ * snapshot replaces, whose watchers and counters carry over. `index` is a prebuilt key index.
  */
 export async function openState(
   options: Omit<StateOptions, 'random'>,
@@ -49,7 +49,7 @@ export async function openState(
   });
   const lessor = new Lessor({
     rows,
-    // etcd: one and a half election timeouts, in whole seconds.
+    // As in etcd, the minimum TTL is one and a half election timeouts, rounded up to seconds.
     minTtlSeconds: Math.ceil(
       (Math.floor((3 * electionTicks) / 2) * config.heartbeatInterval) / 1000,
     ),

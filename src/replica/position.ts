@@ -30,13 +30,11 @@ export function storedPosition(get: GetRow): SnapshotMetadata {
   return { index, term: storedNumber(get, metaRows.term), confState: storedConfState(get) };
 }
 
-/** 0 when the row is missing. */
 export function storedNumber(get: GetRow, key: RowKey): number {
   const bytes = get(key);
   return bytes === null ? 0 : readU64BE(Buffer.from(bytes).toString('latin1'), 0);
 }
 
-/** Empty when the row is missing. */
 export function storedText(get: GetRow, key: RowKey): string {
   return Buffer.from(get(key) ?? EMPTY_BYTES).toString('utf8');
 }
@@ -56,7 +54,7 @@ export function receivedRow(index: Index): RowWrite {
 /** A member-local row. It sorts before all buckets and is excluded from the row totals. */
 const RECEIVED_ROW = '!receivedIndex' as RowKey;
 
-/** etcd's JSON of the configuration. */
+/** Encodes the configuration in etcd's JSON format. */
 function confStateJson(state: ConfState): string {
   const ids = (list: ConfState['voters']): string => `[${list.join(',')}]`;
   const parts = [`"voters":${ids(state.voters)}`];

@@ -6,9 +6,10 @@
  * if this member applies an entry of a later term without having applied the proposal, the proposal
  * will never commit, and it is proposed again.
  *
- * Safety: nothing else is proposed twice. Go's etcd and etcd-node up to 0.4.0 pass a late proposal
- * on to their successor, and a snapshot does not show which proposals it contains. Those fail with
- * an unknown outcome soon after the election, as do the entries that a deposed leader appended.
+ * Safety: nothing else is proposed twice. An unbound proposal may still commit, because a deposed
+ * leader running Go's etcd or etcd-node up to 0.4.0 forwards it to the new leader. A proposal in
+ * flight during a snapshot install may be in that snapshot. Unless they are applied soon after an
+ * election, both kinds fail with an unknown outcome, as do the entries that we appended as leader.
  */
 
 import { type EtcdError, errors } from '../base/errors.ts';
@@ -65,7 +66,7 @@ export class Proposals {
    */
   submitTo(raft: Proposer, isBound: boolean): void {
     const { term } = raft;
-    // A later request must not overtake one that is about to be proposed again.
+    // Wait while proposals of an earlier term may need a retry, so that new ones do not overtake.
     if (this.#inFlight.size > 0 && (this.#boundTerm ?? term) < term) return;
     for (const [id, offer] of this.#unaccepted) {
       const { kind, data, onlyInTerm } = offer;
@@ -97,7 +98,10 @@ export class Proposals {
     for (const proposal of this.#inFlight.values()) proposal.retry = null;
   }
 
-  /** If the applied `term` is new, retries or times out older proposals, and returns true. */
+  /**
+   * Records the term of the last applied entry, and returns whether it is new. If so, proposals of
+   * earlier terms are queued again or, if a retry is unsafe, time out within `graceMs`.
+   */
   reachedTerm(term: Term, nowMs: number): boolean {
     if (term <= this.#appliedTerm) return false;
     this.#appliedTerm = term;

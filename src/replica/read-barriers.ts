@@ -12,7 +12,10 @@ import { type RequestIds, Waiters } from './waiting.ts';
 
 /** All reads of one turn. They share one request and one promise. */
 interface Round {
-  /** Sequence number of the round's first request. A response to it or a later one confirms it. */
+  /**
+   * Sequence number of the round's first request. A response to it, or to any later request,
+   * confirms the round.
+   */
   readonly request: number;
   /** The read index, or `null` until confirmed. The reads may run once it is applied. */
   index: Index | null;
@@ -64,7 +67,7 @@ export class ReadBarriers {
     return this.#joining;
   }
 
-  /** The context of the ReadIndex request that is due, or `null` if none is. */
+  /** Registers the next ReadIndex request and returns its context, or `null` if none is due. */
   open(nowMs: number): Uint8Array | null {
     const isDue = this.#joining !== null || this.#hasNewLeader;
     this.#joining = null;

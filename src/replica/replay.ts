@@ -15,11 +15,11 @@ import type { StateMachine } from './state-machine.ts';
 export interface Rebuilding extends ReceiveOptions {
   readonly state: StateMachine;
   readonly signal: AbortSignal;
-  /** Called after each entry, once its compaction has finished. */
+  /** Called after each entry is applied and any compaction that it requested has finished. */
   readonly onApplied?: (state: StateMachine) => Promise<void>;
 }
 
-/** Advances to the WAL's snapshot record at `upTo`. False if the WAL does not suffice for that. */
+/** Replays the WAL up to its snapshot record at `upTo`. Returns false if history is missing. */
 export async function replayWal(target: Rebuilding, upTo: Index): Promise<boolean> {
   const { disk, config, state } = target;
   const range = { after: state.appliedIndex, upTo };

@@ -71,8 +71,9 @@ export interface ReplicaObserver extends ReadObserver, DurabilityObserver {
   /** A local proposal was applied, `seconds` after it was made. */
   requestCompleted(kind: string, seconds: number): void;
   proposalFailed(): void;
-  /** Raft dropped an invalid message from a peer. */
+  /** Raft did not start an election, for the given reason. */
   campaignRefused(reason: string, term: Term): void;
+  /** Raft dropped an invalid message from a peer. */
   messageRefused(message: Message, reason: string): void;
   roleChanged(role: Role, self: MemberId): void;
   /** A received snapshot at `index` has replaced the state machine. */
@@ -86,15 +87,15 @@ export interface ReplicaOptions extends BootstrapOptions {
   readonly observer: ReplicaObserver;
   /** Creates the peer transport, once the member and cluster IDs are known. */
   readonly connect: (ids: Pick<Bootstrapped, 'memberId' | 'clusterId'>) => Peers;
-  /** Called when a disk error or a bug has stopped the replica. The owner must stop the run. */
+  /** Called when a disk error, a lost WAL or a bug stops the replica. The owner must close it. */
   readonly onFatal: (error: unknown) => void;
   /** Called when this member was permanently removed from the cluster and must stop. */
   readonly onRemoved: () => void;
-  /** Gets the digest of the state after each flush. */
+  /** Called with the encoded state digest (`state-digest.ts`) at startup and after each flush. */
   readonly recordDigest?: ((digest: Uint8Array) => void) | undefined;
 }
 
-/** The timeout of `whenApplied`. etcd's leader waits as long before it serves a lease request. */
+/** The timeout of `whenApplied`. It equals etcd's `applyTimeout`, which lease requests use. */
 const WAIT_APPLIED_MS = 1000;
 /** As in etcd, a removed member keeps running this long, so that its peers learn of the commit. */
 const REMOVED_GRACE_MS = 1000;
@@ -120,7 +121,7 @@ export class Replica {
   readonly #firstElection: FirstElection | null;
   #raisingNoSpace: Promise<void> | null = null;
   #messages: Message[] = [];
-  /** Proposals of other members that arrived during a leadership transfer. Raft would drop them. */
+  /** Forwarded proposals, held until a leadership transfer ends because Raft would drop them. */
   readonly #heldProposals: Message[] = [];
   readonly #leaderListeners: (() => void)[] = [];
   #turnDue = false;
@@ -137,7 +138,7 @@ export class Replica {
   #shutdownAtMs: number | null = null;
   #lead: MemberId | null = null;
   #leadElectedMs = Number.NEGATIVE_INFINITY;
-  /** When the leader became unreachable. A message from it a heartbeat later clears this. */
+  /** When the leader became unreachable. Cleared if it is heard from at least a tick later. */
   #leadUnreachableMs: number | null = null;
   /** When proposals were last withheld because the leader was unreachable. */
   #withheldMs = Number.NEGATIVE_INFINITY;
@@ -372,7 +373,7 @@ export class Replica {
     return this.#appliedWaiters.add({ index }, this.#options.clock.monotonic(), WAIT_APPLIED_MS);
   }
 
-  /** etcd's HashKV at a revision, 0 for the current one. Rejects when aborted. */
+  /** Computes etcd's HashKV at `revision` (0 for the current one). Rejects when aborted. */
   hashKv(revision: Revision, signal = this.stopping): Promise<HashResult | EtcdError> {
     return this.#withState(signal, ({ store }, cancelled) => store.hashKv(revision, cancelled));
   }
@@ -382,7 +383,7 @@ export class Replica {
     return this.#withState(this.stopping, ({ store }, cancelled) => store.whenCompacted(cancelled));
   }
 
-  /** Runs `work` on the state machine, and restarts it if a snapshot replaces that meanwhile. */
+  /** Runs `work` on the state machine, and starts over if a snapshot is installed meanwhile. */
   async #withState<T>(
     stopped: AbortSignal,
     work: (state: StateMachine, cancelled: AbortSignal) => Promise<T>,
@@ -584,8 +585,9 @@ export class Replica {
   }
 
   /**
-   * Reports our commit index by stepping a stale append. After `state-fetch.ts`, the leader may
-   * think our log is empty and offer only snapshots, which it may be too damaged to send.
+   * Makes Raft acknowledge our commit index to the leader, by stepping a made-up stale append.
+   * During a rebuild (`state-fetch.ts`) we rejected appends, so the leader may think that our log
+   * is empty. It then offers only snapshots, which it cannot send if its own backend is damaged.
    */
   #reportCommit({ from, to, term }: Extract<Message, { type: 'heartbeat' }>): void {
     if (term !== this.#raft.term || this.#raft.commit === 0) return;
@@ -606,7 +608,8 @@ export class Replica {
     this.#snapshots
       .send({ type: 'snap', from: this.memberId, to, term: REQUEST_TERM, snapshot })
       ?.then(
-        // Raft may have requested a snapshot for this peer meanwhile. A failure makes it retry.
+        // Any snapshot that Raft wanted to send to this peer meanwhile was skipped. Report a
+        // failure so that Raft tries again.
         () => this.#guard(() => this.#raft.snapshotSent(to, false)),
         (error: unknown) => this.#fail(error),
       );
@@ -718,7 +721,8 @@ export class Replica {
         this.#steps = null;
         done++;
         this.#entryApplied(entry, step.value, nowMs);
-        // Allow a flush here: with many long entries, a turn rarely ends between two of them.
+        // This entry spanned turns. Allow a flush now, because a flush cannot start mid-entry and
+        // this turn may end inside the next long entry.
         if (this.#stepsBeganMs < this.#nowMs) this.#durability.advance();
       }
       if (nowMs >= untilMs) break;
@@ -815,7 +819,6 @@ export class Replica {
     this.peers.setMembers(members.list(), members.removed());
   }
 
-  /** Schedules the shutdown of this removed member after `REMOVED_GRACE_MS`. */
   #removed(): void {
     this.#shutdownAtMs ??= this.#options.clock.monotonic() + REMOVED_GRACE_MS;
   }
@@ -840,7 +843,7 @@ export class Replica {
   #timeoutOf(id: bigint, sinceMs: number): EtcdError {
     this.#options.observer.proposalFailed();
     const known = this.#proposals.withdraw(id);
-    // etcd would have forwarded a proposal that was withheld, and reported it as lost.
+    // etcd would have forwarded a proposal that we withheld, so use its error for a lost proposal.
     const wasWithheld = known === errors.deadlineExceeded && sinceMs <= this.#withheldMs;
     if (known !== null && !wasWithheld) return known;
     return lostProposalError({
@@ -864,8 +867,9 @@ export class Replica {
   }
 
   /**
-   * Reports the result to Raft. A no-op follows a success, because Go's etcd advances its applied
-   * index only on entries, and rejects even its own publish while that index lags by over 5000.
+   * Reports the result to Raft, and proposes a no-op after a success. A Go receiver advances its
+   * applied index only on entries, not on snapshots. While that index is over 5000 behind the
+   * commit index, it rejects all local proposals, even the one that publishes its attributes.
    */
   #snapshotSent(to: MemberId, ok: boolean): void {
     this.#raft.snapshotSent(to, ok);

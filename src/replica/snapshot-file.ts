@@ -1,9 +1,9 @@
 /**
  * Converts between backend rows and a bbolt file, the snapshot format of etcd and its tools.
  *
- * The file is streamed in one pass over a backend view, so it excludes concurrent writes. A bbolt
- * file starts with its page count, which is computed in advance from the number and size of the
- * rows. That is an upper bound, so a few pages stay free. Only one batch of rows and its output
+ * The file is streamed in one pass over a backend view, so later writes do not appear in it. A
+ * bbolt file starts with its page count, which is computed in advance from the number and size of
+ * the rows. That is an upper bound, so a few pages stay free. Only one batch of rows and its output
  * chunks are held in memory.
  *
  * The backend uses etcd's keys and values, so rows are copied unchanged. Only the applied position,
@@ -48,7 +48,7 @@ const PEER_CHUNK_BYTES = 256 * 1024;
 export interface OpenedSnapshot {
   /** The applied index, term and configuration of the snapshot. */
   readonly metadata: SnapshotMetadata;
-  /** The `data` of the Raft snapshot: the members as 3.4 and 3.5 read them, and the v2 store. */
+  /** The Raft snapshot's `data`: the v2 store, from which etcd 3.4 and 3.5 read the members. */
   readonly membership: Uint8Array;
   readonly image: SnapshotImage;
 }
@@ -135,7 +135,10 @@ async function imageOf(
   };
 }
 
-/** These buckets have short keys, so the row totals bound their pages. The others are scanned. */
+/**
+ * Buckets whose page count is bounded from the stored row totals, without a scan. That is possible
+ * because their keys are short. The pages of other buckets are counted in a dry run.
+ */
 const LARGE: readonly Bucket[] = [buckets.key, buckets.lease];
 
 async function totalsOf(view: EngineSnapshot, pace: Pace, withV2: boolean): Promise<BboltTotals> {
@@ -152,7 +155,7 @@ async function totalsOf(view: EngineSnapshot, pace: Pace, withV2: boolean): Prom
   }
   if (withV2)
     for await (const _ of writeV2Bucket(counting, view, await positionOf(view))) await pace();
-  // The stored totals include these rows, whether or not the file does.
+  // The stored totals always include the v2 rows, so those must be subtracted too.
   for await (const rows of view.walk(V2_ROWS)) count(small, rows);
   const all = await storedTotals(view);
   const large = { rows: (all?.rows ?? 0) - small.rows, bytes: (all?.bytes ?? 0) - small.bytes };
@@ -218,7 +221,6 @@ async function* chunksOf(
   yield* chunker.takeAll();
 }
 
-/** Splits a byte stream into fixed-size chunks. */
 class Chunker {
   readonly #chunkBytes: number;
   #full: Uint8Array[] = [];

@@ -1,7 +1,7 @@
 /**
- * How a member that is rebuilding its backend asks any peer for a snapshot. Raft has no such
- * message, so it is a heartbeat response of term 1. That term never has a leader, so Go's etcd
- * ignores it. The snapshot goes to the member's registered peer URL, never back to the caller.
+ * A member that is rebuilding its backend can ask any peer for a snapshot. Raft has no such
+ * message, so the request is a heartbeat response of term 1. That term never has a leader, so Go's
+ * etcd ignores it. The snapshot goes only to the registered peer URL of the member named in `from`.
  */
 
 import type { Index, MemberId } from '../base/types.ts';

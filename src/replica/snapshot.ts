@@ -204,7 +204,6 @@ export class Snapshots {
 
 export type ReceiveOptions = Omit<BootstrapOptions, 'rows' | 'start' | 'observer'>;
 
-/** Matches the names of temporary files for received snapshots. */
 const RECEIVED_FILE = /^[0-9a-f]{16}\.snap\.db$/;
 
 /**
@@ -337,7 +336,7 @@ async function loadFile(
 function checkPosition(get: GetRow, { index, term }: SnapshotMetadata): void {
   const found = storedNumber(get, metaRows.consistentIndex);
   if (found !== index) throw new Error(`its applied index is ${found}`);
-  // An older term is valid: etcd 3.4 never updates this row, but keeps one from a snapshot.
+  // An older term is valid: etcd 3.4 never writes this row, but may inherit it from a snapshot.
   const foundTerm = storedNumber(get, metaRows.term);
   if (foundTerm > term) throw new Error(`its last entry has term ${foundTerm}, not ${term}`);
 }

@@ -12,7 +12,7 @@ import type { StateMachine } from './state-machine.ts';
 
 export interface StateDigest {
   readonly index: Index;
-  /** Values such as the revision and key count. Unlike `sums`, they cover the whole state. */
+  /** Values such as the revision and key count. Unlike `sums`, they do not depend on `since`. */
   readonly totals: Readonly<Record<string, number | string>>;
   /** Member IDs in hexadecimal. */
   readonly memberIds: readonly string[];

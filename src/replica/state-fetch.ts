@@ -3,8 +3,8 @@
  * at or after the WAL's last snapshot record suffices; normal recovery continues from there.
  *
  * Each peer is first asked for a snapshot (`snapshot-request.ts`). Go's etcd sends one only from a
- * leader to a lagging follower, so appends are rejected as if the log were empty. A leader never
- * lowers a follower's match index within its term, so this may require a leader change.
+ * leader to a lagging follower, so we also reject appends as if our log were empty. A leader never
+ * lowers a follower's match index within its term, so we may have to force a leader change.
  *
  * Safety: the log's entries are not modified, and only indexes known to be committed are
  * acknowledged. Terms and votes go through a normal Raft instance over that log, which has no
@@ -54,7 +54,7 @@ export interface Fetched {
 
 const POLL_MS = 10;
 const REQUEST_INTERVAL_MS = 500;
-/** Snapshot requests per peer before a leader change is forced. Doubles with each attempt. */
+/** Snapshot requests per peer before we force a leader change. The total doubles per attempt. */
 const ROUNDS = 3;
 
 /** Resolves when the state is durable in the engine. Waits for peers until it is aborted. */
@@ -72,7 +72,7 @@ class StateFetch {
   readonly #messages: Message[] = [];
   #receiving: Promise<void> | null = null;
   #incoming: ReceivedSnapshot | null = null;
-  /** The last term whose leader had a match index for us beyond the rebuilt state. */
+  /** The last term in which the leader's match index for us was ahead of the rebuilt state. */
   #stuckTerm: number | null = null;
   #fetched: Fetched | null = null;
   #requests = 0;
@@ -165,7 +165,10 @@ class StateFetch {
     peers.send([...send, ...(persist?.thenSend ?? [])]);
   }
 
-  /** A leader that has never compacted its log has no snapshot, and sends every entry instead. */
+  /**
+   * Applies the leader's entries up to `options.index` directly to the state being rebuilt. A
+   * leader that still has its whole log responds to our rejections with entries, not a snapshot.
+   */
   async #handleAppend({
     from,
     to,
@@ -203,7 +206,7 @@ class StateFetch {
       this.#changeLeader(active);
   }
 
-  /** Requests a transfer to each other peer in turn, then deposes the leader with a higher term. */
+  /** Asks the leader to transfer to the next untried peer. If none is left, deposes it instead. */
   #changeLeader(active: readonly MemberId[]): void {
     const { id, lead: to, term } = this.#raft;
     if (to === null || term !== this.#stuckTerm) return;

@@ -50,7 +50,6 @@ import { type DowngradeInfo, downgradeJson, downgradeRow, NO_DOWNGRADE } from '.
 import { applyDeleteRange, applyPut, applyTxn, deleteKeys, type MvccCounts } from './txn.ts';
 import type { V2State } from './v2-port.ts';
 
-/** The result of applying one entry. */
 export interface Applied {
   /** `null` for entries without a request ID, such as a leader's no-op. */
   readonly requestId: bigint | null;
@@ -108,7 +107,7 @@ export type StoreView = Pick<
   | 'copyIndex'
   | 'isIndexed'
 >;
-/** Includes renewal, which changes only the expiry time on the leader and is not replicated. */
+/** Includes `renew`, which needs no log entry because it changes only the leader's expiry time. */
 type LessorView = Pick<
   Lessor,
   | 'isPrimary'
@@ -147,7 +146,6 @@ interface StateMachineParts {
 /** etcd stores a storage version, which follows the cluster version, only since 3.6. */
 const BEFORE_3_6 = /^3\.[0-5]\./;
 
-/** The result of a no-op entry, such as the first entry of a new leader. */
 const EMPTY_ENTRY: Applied = { requestId: null, kind: 'noop', result: null, confChange: null };
 
 export class StateMachine implements View {
@@ -346,7 +344,7 @@ export class StateMachine implements View {
     }
   }
 
-  /** Deletes the lease's keys, then the lease, so readers see it until its keys are gone. */
+  /** Deletes the keys before the lease, so that readers never see a key whose lease is gone. */
   *#revoke(id: LeaseId): Steps<LeaseRevokeOutcome | EtcdError> {
     const lease = this.lessor.get(id);
     if (lease === null) return errors.leaseNotFound;

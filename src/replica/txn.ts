@@ -53,7 +53,6 @@ export interface TxnState {
   readonly counts: MvccCounts;
 }
 
-/** The subset of `TxnState` that reads need. */
 interface ReadState {
   readonly store: Pick<
     KvStore,
@@ -132,7 +131,7 @@ export function* applyDeleteRange(
   return unlessDamaged(change, { revision: finish(change), ...deleted });
 }
 
-/** Deletes a revoked lease's keys in one revision. They are not detached: the lease goes next. */
+/** Deletes a lease's keys in one revision, without detaching them: the caller drops the lease. */
 export function* deleteKeys(keys: readonly Key[], state: TxnState): Steps<void> {
   const change = begin(state);
   let deleted = 0;
@@ -315,7 +314,7 @@ function checkOp(
 }
 
 // As in etcd, and unlike in a plain Range, only revision 0 means "current". A negative revision
-// therefore fails as compacted after the first compaction.
+// fails as compacted, except for -1 before the first compaction.
 function checkRange(
   request: RangeRequest,
   store: ReadState['store'],
@@ -376,7 +375,7 @@ function* runOp(op: RequestOp, path: Path, change: Change): Steps<ResponseOp['re
       const nested = path.nested.get(op.request.value);
       if (nested === undefined) return null;
       const responses = yield* runOps(nested, change);
-      // etcd: the header of a nested transaction is present and empty.
+      // As in etcd, the header of a nested transaction is present but empty.
       const value = { header: nestedHeader(0), succeeded: nested.succeeded, responses };
       return { case: 'responseTxn', value };
     }
@@ -435,7 +434,7 @@ function* deleteRange(request: DeleteRangeRequest, { write, state }: Change) {
   return { deleted, prevKvs };
 }
 
-/** etcd: headers inside a transaction carry only the revision. */
+/** As in etcd, headers inside a transaction carry only the revision. */
 function nestedHeader(revision: Revision): ResponseHeader {
   return { clusterId: 0n as ClusterId, memberId: 0n as MemberId, revision, raftTerm: 0 };
 }

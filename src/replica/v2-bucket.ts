@@ -1,6 +1,6 @@
 /**
- * The v2 store in a backup: one more bucket, which Go's etcd and earlier releases ignore. A backup
- * without v2 data does not have it.
+ * A backup holds the v2 store in an extra bucket, which Go's etcd and earlier etcd-node releases
+ * ignore. The bucket is omitted if there is no v2 data.
  *
  * Items are numbered, because a v2 key can be longer than a bbolt key. Item 0 is the text
  * `FORMAT TERM INDEX`. Each other item is a row: the length of its key (4 bytes), key and value.

@@ -31,10 +31,10 @@ export interface V2State {
   readonly backlog: RowBacklog;
   /** Whether there are v2 keys or users, which etcd 3.6 and later cannot serve. */
   readonly hasData: boolean;
-  /** Above 0 if this member may have missed v2 entries. */
+  /** The index up to which this member may have missed v2 entries, or 0 if it missed none. */
   readonly missedUpTo: Index;
   apply(request: V2Request, index: Index): Steps<V2Outcome>;
-  /** etcd 3.4 keeps members and the cluster version in the v2 store, so they advance its index. */
+  /** Advances the v2 index as etcd 3.4 does, which keeps members and the cluster version in v2. */
   clusterChanged(change: ConfChange['type'] | 'attributes' | 'version'): void;
   /** Called when this state, loaded from a snapshot, replaces `former`. */
   succeed(former: V2State): void;

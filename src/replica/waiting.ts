@@ -38,7 +38,6 @@ export class Waiters<WaitKey, Value = void> {
     });
   }
 
-  /** Returns when the wait for `key` began, or `null` if there is no such waiter. */
   sinceMs(key: WaitKey): number | null {
     return this.#waiters.get(key)?.sinceMs ?? null;
   }
