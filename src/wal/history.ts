@@ -11,9 +11,9 @@ import { listSegments, scanSegment } from './scan.ts';
 import { WalCorruptError } from './segment.ts';
 
 /**
- * Passes the entries in (`after`, `upTo`] to `take`, where `upTo` has a snapshot record. False if
- * they do not add up to that snapshot: segments were purged or damaged, or state came from a
- * restore or from a peer. Whatever `take` has built is then invalid.
+ * Passes the entries in (`after`, `upTo`] to `take`. `upTo` is the index of a snapshot record.
+ * Returns false if the entries cannot reproduce that snapshot, because segments were purged or
+ * damaged, or state came from a restore or a peer. Whatever `take` has built is then invalid.
  */
 export async function readHistory(
   disk: Disk,
@@ -58,7 +58,7 @@ class History {
     this.#upTo = upTo;
   }
 
-  /** False if the record shows a break in the history. */
+  /** Consumes the next record. Returns false if it shows a break in the history. */
   add({ type, crc, data }: WalRecord): boolean {
     if (type === RecordType.CRC) return crc === (this.#crc ?? crc);
     this.#crc = crc;

@@ -34,14 +34,14 @@ export const RecordType = { METADATA: 1, ENTRY: 2, STATE: 3, CRC: 4, SNAPSHOT: 5
 
 export const WORD_BYTES = 8;
 const TWO_32 = 0x1_0000_0000;
-/** Type tag and value, crc tag and the longest crc, data tag. */
+/** Bytes of the type field (2), the longest crc field (6) and the data field's tag (1). */
 const RECORD_HEAD_BYTES_MAX = 2 + 6 + 1;
 const LENGTH_BYTES_MAX = 8;
 const BUFFER_BYTES_INITIAL = 64 * 1024;
 
-/** Data of an append mark: offset in the file, bytes of the append, and a check over both. */
+/** An append mark's data is three u32s: the append's file offset, its length and a crc of both. */
 const MARK_DATA_BYTES = 12;
-/** Size of a frame that holds an append mark. It is 8 bytes less if the crc is below 2^21. */
+/** Size of a frame that holds an append mark. Padding makes it the same for every crc. */
 export const MARK_FRAME_BYTES = 32;
 
 export interface AppendMark {
@@ -51,7 +51,6 @@ export interface AppendMark {
   readonly end: number;
 }
 
-/** Writes the 8-byte length word. */
 function putWord(target: Buffer, at: number, length: number, padding: number): void {
   target.writeUInt32LE(length % TWO_32, at);
   const high = Math.floor(length / TWO_32);
@@ -96,7 +95,7 @@ export class FrameEncoder {
     this.#close(at + MARK_DATA_BYTES, length);
   }
 
-  /** The bytes of the append; valid until the next `begin`. */
+  /** Completes the mark and returns the append's bytes, which are valid until the next `begin`. */
   finish(): Uint8Array {
     const at = this.#markData;
     assert(at >= 0, 'the append was begun');

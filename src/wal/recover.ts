@@ -64,8 +64,9 @@ export async function recoverLog(
 }
 
 /**
- * A torn append may keep its entries and lose the hard state after them. Raising the term is safe,
- * as on receiving a message. No vote was cast in that term, or it would have been synced.
+ * Raises the hard state's term to that of `entry`, because a torn append may keep its entries and
+ * lose the hard state after them. This is as safe as learning the term from a message: any vote
+ * sent in that term would have been synced first.
  */
 function atLeastTermOf(state: HardState, entry: Entry | null): HardState {
   if (entry === null || entry.term <= state.term) return state;
@@ -111,14 +112,14 @@ async function lastCommit(source: SegmentSource): Promise<Index> {
   return 0;
 }
 
-/** etcd: skips snapshot records above the commit index, whose snapshots may be incomplete. */
+/** Like etcd, skips snapshot records above the commit index, whose snapshots may be incomplete. */
 async function lastSnapshot(source: SegmentSource, commit: Index): Promise<SnapshotMetadata> {
   for (let i = source.names.length - 1; i >= 0; i--) {
     const { snapshots } = await source.read(i);
     const mark = snapshots.findLast(({ metadata }) => metadata.index <= commit);
     if (mark !== undefined) return mark.metadata;
   }
-  // etcd: no snapshot record is required if the WAL still has its first segment.
+  // As in etcd, no snapshot record is required if the WAL still has its first segment.
   return EMPTY_LOG;
 }
 
@@ -200,9 +201,9 @@ class ReplayedLog {
   }
 
   /**
-   * Replays a snapshot record. Returns false if its term conflicts with `#start`. A local snapshot
-   * keeps the entries after it. A received one discards the log, unless the log held its last
-   * entry. etcd does not replay that step, and would resurrect the discarded entries.
+   * Replays a snapshot record. Returns false if its term conflicts with `#start`. If the log did
+   * not hold the snapshot's last entry, the snapshot came from a leader and replaced the log, so
+   * the entries read so far are discarded. etcd omits this step, and would resurrect them.
    */
   snapshot(metadata: SnapshotMetadata): boolean {
     if (metadata.index !== this.#start.index) return true;

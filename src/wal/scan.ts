@@ -59,9 +59,9 @@ export async function* scanSegment(
 
 class RecordVerifier {
   offset = 0;
-  /** End of the last record. `offset` moves past it in the zeros that follow. */
+  /** Offset just past the last record. Unlike `offset`, it does not advance over trailing zeros. */
   recordsEnd = 0;
-  /** Where the last append claims to end. Even an empty segment has a header. */
+  /** Where the last append ends, by its mark. Starts at 1 so that a file without records fails. */
   appendEnd = 1;
   #crc: number | null = null;
 

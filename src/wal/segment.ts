@@ -28,7 +28,7 @@ import { classifyTail, type Stop, type StopReason } from './tail.ts';
 export interface SegmentName {
   readonly file: string;
   readonly sequence: number;
-  /** etcd: the last index written before this segment was begun, plus one; 0 for the first one. */
+  /** As in etcd, the last index written before this segment, plus one; 0 in the first segment. */
   readonly firstIndex: Index;
 }
 
@@ -39,7 +39,7 @@ export function segmentFile(sequence: number, firstIndex: Index): string {
   return `${hex(sequence)}-${hex(firstIndex)}.wal`;
 }
 
-/** etcd: other names (`0.tmp`, `*.wal.broken`, `lost+found`) are ignored, and give null. */
+/** Returns null for other files (`0.tmp`, `*.wal.broken`, `lost+found`), which etcd ignores too. */
 export function parseSegmentFile(file: string): SegmentName | null {
   const match = NAME.exec(file);
   if (match === null) return null;
@@ -100,7 +100,7 @@ export interface Segment {
   readonly torn: string | null;
 }
 
-/** Throws `WalCorruptError`. Entries' data are views of `bytes`. */
+/** Parses a segment, or throws `WalCorruptError`. The data of the entries aliases `bytes`. */
 export function readSegment(name: SegmentName, bytes: Buffer, isLast: boolean): Segment {
   const reader = new SegmentReader(name, bytes);
   const stop = reader.readAll();
@@ -198,7 +198,7 @@ class SegmentReader {
   }
 
   #crcRecord(record: WalRecord, length: number, offset: number): StopReason | null {
-    // etcd: any value is accepted while the rolling crc is still 0.
+    // As in etcd, any value is accepted while the rolling crc is still 0.
     if (this.#crc !== 0 && record.crc !== this.#crc) return 'crc chain mismatch';
     // No checksum covers this record, so it must be exactly an append mark or a plain crc record.
     const mark = appendMarkOf(record, offset);

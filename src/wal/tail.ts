@@ -44,7 +44,7 @@ export interface Stop {
   readonly reason: StopReason;
   /** Offset of the invalid frame, or of where the next frame would begin. */
   readonly offset: number;
-  /** End of the invalid frame, capped at the file's end; of its length word if malformed. */
+  /** End of the invalid frame, capped at the file's end, or of its length word if that is bad. */
   readonly frameEnd: number;
 }
 
@@ -69,7 +69,7 @@ export function classifyTail(bytes: Buffer, stop: Stop, append: AppendMark | nul
   return { kind: 'corrupt', reason: `${what}, although no sector is missing` };
 }
 
-/** Looks for a later append, which proves that the invalid frame was synced, and describes it. */
+/** Describes a later append, which proves that the invalid frame was synced, or returns null. */
 function laterAppend(bytes: Buffer, offset: number, append: AppendMark | null): string | null {
   if (append !== null && offset < append.end && !isZero(bytes, append.end, bytes.length)) {
     return `data after the append's end at ${append.end}`;

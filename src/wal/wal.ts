@@ -1,10 +1,10 @@
 /**
  * The write-ahead log: entries, hard state and snapshot records, in files that etcd and its tools
- * can read (`record.ts`). One append is one write and at most one fdatasync.
+ * can read (`record.ts`). An append is one write and one fdatasync. A large batch takes several.
  *
  * Invariants: only one append is in flight; a synced append survives a power loss; every segment
- * begins with the rolling crc, the metadata and the latest hard state; nothing is written after a
- * disk operation has failed.
+ * begins with the rolling crc, the metadata and, except for the first, the latest hard state;
+ * nothing is written after a disk operation has failed.
  *
  * The caller holds the data directory's lock (`storage/lock.ts`), decides when to sync, and stops
  * the member when the WAL throws a disk error.
@@ -234,7 +234,7 @@ export class Wal {
     const files = await disk.list(dir);
     const segments = files.map(parseSegmentFile).filter((name) => name !== null);
     const log = read ?? (await recoverLog(disk, dir, segments));
-    // etcd: removes preallocated segments that were never renamed into place.
+    // Remove preallocated segments that were never renamed into place.
     for (const name of files) if (isTempSegment(name)) await disk.remove(`${dir}/${name}`);
 
     const { last, metadata, entries, snapshot, hardState } = log;
@@ -280,12 +280,11 @@ export class Wal {
     return this.#bytesSinceSnapshot;
   }
 
-  /** Index of the last snapshot record. */
   get snapshotIndex(): Index {
     return this.#snapshotIndex;
   }
 
-  /** All segments, and for the one being appended to, how far it is written. */
+  /** Lists the segments. `end` is the written length of the last one, and null for the others. */
   extents(): readonly { readonly file: string; readonly end: number | null }[] {
     const last = this.#segments.at(-1);
     return this.#segments.map((name) => ({
@@ -334,8 +333,8 @@ export class Wal {
   }
 
   /**
-   * Each part is durable before the next begins, so only the last can be torn. The hard state goes
-   * with the first part, because no entry may have a higher term than the persisted one.
+   * Appends a large batch in parts, syncing each before the next so that only the last can be torn.
+   * The hard state goes with the first part, because no entry's term may exceed the persisted term.
    */
   async #appendInParts({ entries, hardState }: WalBatch, firstPart: number): Promise<void> {
     await this.append({ entries: entries.slice(0, firstPart), hardState, mustSync: true });
@@ -372,8 +371,8 @@ export class Wal {
   }
 
   /**
-   * Removes segments whose entries all lie below `index`, oldest first, down to the number to keep.
-   * etcd: the segment before the first one named at or above `index` stays.
+   * Removes segments whose entries all lie below `index`, oldest first, but keeps `walsMax` files.
+   * As in etcd, the last segment that starts below `index` always stays.
    */
   async release(index: Index): Promise<void> {
     assert(index <= this.#snapshotIndex, 'only what a snapshot mark covers is released');
@@ -399,7 +398,7 @@ export class Wal {
     }
     this.#isClosed = true;
     await this.#preallocating;
-    // An error is already recorded in `#failure`, and does not affect what was appended.
+    // A failure to prepare the next segment is already in `#failure`, and loses no appended data.
     const next = await (this.#next?.catch(() => null) ?? null);
     if (next !== null) {
       await next.close();
@@ -475,7 +474,7 @@ export class Wal {
       if (this.#head + bytes.length > this.#preallocatedBytes) await this.#preallocating;
       if (this.#failure !== null) throw this.#failure;
       const began = this.#clock.monotonic();
-      // Large writes leave the event loop: the kernel throttles them while many pages are dirty.
+      // Large writes use the thread pool, as the kernel throttles them while many pages are dirty.
       if (bytes.length <= limits.walLoopSyncBytesMax) this.#file.write(this.#head, bytes);
       else await this.#file.writeLarge(this.#head, bytes);
       this.#wrote(bytes, began);
@@ -551,7 +550,7 @@ export class Wal {
     );
   }
 
-  /** etcd: the next segment is preallocated as `0.tmp` or `1.tmp`. */
+  /** Starts preallocating the next segment, named `0.tmp` or `1.tmp` as in etcd. */
   #prepareNext(): void {
     if (this.#next !== null) return;
     const next = this.#createNext();
@@ -613,7 +612,7 @@ async function cutTornTail(file: DiskFile, last: Segment): Promise<Repair | null
   return { file: last.name.file, offset: last.end, bytes, reason: last.torn };
 }
 
-/** End of the part that begins at `from`. Parts bound how long an append blocks the loop. */
+/** Returns where the part starting at `from` ends. Parts bound how long the event loop blocks. */
 function partEnd(entries: readonly Entry[], from: number): number {
   let bytes = 0;
   let to = from;
