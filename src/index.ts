@@ -1,6 +1,5 @@
-/** The package's face: members and clusters inside another program, and a client for any etcd. */
+/** The main entry point: the test kit, the simulator, and a client for any etcd v3 server. */
 
-/** What the services reject with. */
 export { EtcdError } from './base/errors.ts';
 export type { Fault } from './base/fault.ts';
 export type { Auth, Cluster, Maintenance } from './client/admin.ts';
@@ -36,7 +35,6 @@ export {
 } from './client/txn.ts';
 export type { Watcher, WatchOptions } from './client/watch.ts';
 export type { WithDurations } from './config/duration-options.ts';
-/** What a start rejects with. */
 export { ValueError } from './config/go-text.ts';
 export type {
   Call,

@@ -10,6 +10,19 @@ interface JestGlobals {
   readonly afterAll?: (fn: () => Promise<void>) => void;
 }
 
+/**
+ * Jest's `test`, with a new member for each test.
+ *
+ * @throws `ValueError` if Jest's globals are missing.
+ * @example
+ * ```ts
+ * import { test } from 'etcd-node/jest';
+ *
+ * test('stores a key', async ({ client }) => {
+ *   await client.put('a', '1');
+ * });
+ * ```
+ */
 export const test: EtcdTest = testWith((name, run, { skip, only, timeout }, cleanUp) => {
   const { test: base, afterAll } = globalThis as JestGlobals;
   if (base === undefined) {

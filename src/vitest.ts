@@ -9,6 +9,22 @@ interface Context extends Fixture {
   readonly etcdOptions: EtcdOptions;
 }
 
+/**
+ * Vitest's `test`, with the fixtures `etcd` and `client`. Each test that uses one gets a new
+ * member, whose logs are printed if the test fails. To pass options to the member, override the
+ * fixture `etcdOptions`, which is empty by default.
+ *
+ * @example
+ * ```ts
+ * import { test } from 'etcd-node/vitest';
+ * import { expect } from 'vitest';
+ *
+ * test('stores a key', async ({ etcd, client }) => {
+ *   await client.put('a', '1');
+ *   expect(await etcd.dump()).toEqual({ a: '1' });
+ * });
+ * ```
+ */
 export const test = base.extend<Context>({
   etcdOptions: {},
   etcd: async ({ etcdOptions, onTestFailed }, use) => {

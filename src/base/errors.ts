@@ -32,6 +32,7 @@ export type Code = (typeof Code)[keyof typeof Code];
 /** An error raised by the server, with etcd's gRPC status code and message. */
 export class EtcdError extends Error {
   override readonly name = 'EtcdError';
+  /** The numeric gRPC status code. */
   readonly code: Code;
 
   constructor(code: Code, message: string) {

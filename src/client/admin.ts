@@ -14,10 +14,14 @@ import { streamMethods, unaryMethods } from './rpc.ts';
 import { streamOf } from './stream.ts';
 
 const PERMISSIONS = { read: Type.READ, write: Type.WRITE, readwrite: Type.READWRITE } as const;
+/** The kind of access that a permission grants: `'read'`, `'write'` or `'readwrite'`. */
 type PermissionType = keyof typeof PERMISSIONS;
 
+/** A role's access to one key or a range of keys. */
 interface Permission {
+  /** The kind of access. */
   readonly type: PermissionType;
+  /** The key, or the first key of the range. */
   readonly from: string;
   /** The exclusive range end. Empty means only the key `from`; `'\0'` means no upper bound. */
   readonly to: string;
@@ -33,6 +37,18 @@ function callOn(connection: Connection): Call {
   };
 }
 
+/**
+ * Manages users, roles and permissions. Get it from `client.auth`. While authentication is enabled,
+ * most methods need the role `root`, and otherwise reject with `etcdErrors.permissionDenied`.
+ *
+ * @example
+ * ```ts
+ * await client.auth.addRole('reader');
+ * await client.auth.grantPermission('reader', 'read', { prefix: 'config/' });
+ * await client.auth.addUser('app', 'secret');
+ * await client.auth.grantRole('app', 'reader');
+ * ```
+ */
 export class Auth {
   readonly #call: Call;
 
@@ -41,20 +57,31 @@ export class Auth {
     this.#call = callOn(connection);
   }
 
-  /** Enables authentication. A user `root` with the role `root` must exist. */
+  /**
+   * Enables authentication.
+   *
+   * @throws `etcdErrors.rootUserNotExist` or `etcdErrors.rootRoleNotExist` unless there is a user
+   * `root` with the role `root`.
+   */
   async enable(options?: CallOptions): Promise<void> {
     await this.#call(unaryMethods.authEnable, {}, options);
   }
 
+  /** Disables authentication. Users and roles are kept. */
   async disable(options?: CallOptions): Promise<void> {
     await this.#call(unaryMethods.authDisable, {}, options);
   }
 
+  /** Returns whether authentication is enabled. */
   async isEnabled(options?: CallOptions): Promise<boolean> {
     return (await this.#call(unaryMethods.authStatus, {}, options)).enabled;
   }
 
-  /** Adds a user. A user without a password can authenticate only with a client certificate. */
+  /**
+   * Adds a user. A user without a password can authenticate only with a client certificate.
+   *
+   * @throws `etcdErrors.userAlreadyExist` if the name is taken.
+   */
   async addUser(name: string, password?: string, options?: CallOptions): Promise<void> {
     const request = { name, password: password ?? '' };
     const noPassword = { options: { noPassword: true } };
@@ -62,19 +89,34 @@ export class Auth {
     await this.#call(unaryMethods.userAdd, full, options);
   }
 
+  /**
+   * Deletes a user.
+   *
+   * @throws `etcdErrors.userNotFound` if there is no such user.
+   */
   async deleteUser(name: string, options?: CallOptions): Promise<void> {
     await this.#call(unaryMethods.userDelete, { name }, options);
   }
 
+  /**
+   * Replaces a user's password.
+   *
+   * @throws `etcdErrors.userNotFound` if there is no such user.
+   */
   async changePassword(name: string, password: string, options?: CallOptions): Promise<void> {
     await this.#call(unaryMethods.userChangePassword, { name, password }, options);
   }
 
+  /** Lists the names of all users. */
   async users(options?: CallOptions): Promise<readonly string[]> {
     return (await this.#call(unaryMethods.userList, {}, options)).users;
   }
 
-  /** Lists the roles of `user`, or all roles if `user` is omitted. */
+  /**
+   * Lists the roles of `user`, or all roles if `user` is omitted.
+   *
+   * @throws `etcdErrors.userNotFound` if there is no such user.
+   */
   async roles(user?: string, options?: CallOptions): Promise<readonly string[]> {
     if (user === undefined) {
       return (await this.#call(unaryMethods.roleList, {}, options)).roles;
@@ -82,22 +124,47 @@ export class Auth {
     return (await this.#call(unaryMethods.userGet, { name: user }, options)).roles;
   }
 
+  /**
+   * Adds a role that has no permissions yet.
+   *
+   * @throws `etcdErrors.roleAlreadyExist` if the name is taken.
+   */
   async addRole(name: string, options?: CallOptions): Promise<void> {
     await this.#call(unaryMethods.roleAdd, { name }, options);
   }
 
+  /**
+   * Deletes a role, and revokes it from all users.
+   *
+   * @throws `etcdErrors.roleNotFound` if there is no such role.
+   */
   async deleteRole(role: string, options?: CallOptions): Promise<void> {
     await this.#call(unaryMethods.roleDelete, { role }, options);
   }
 
+  /**
+   * Grants a role to a user.
+   *
+   * @throws `etcdErrors.userNotFound` or `etcdErrors.roleNotFound` if either does not exist.
+   */
   async grantRole(user: string, role: string, options?: CallOptions): Promise<void> {
     await this.#call(unaryMethods.userGrantRole, { user, role }, options);
   }
 
+  /**
+   * Revokes a role from the user `name`.
+   *
+   * @throws `etcdErrors.roleNotGranted` if the user does not have the role.
+   */
   async revokeRole(name: string, role: string, options?: CallOptions): Promise<void> {
     await this.#call(unaryMethods.userRevokeRole, { name, role }, options);
   }
 
+  /**
+   * Lists the permissions of a role.
+   *
+   * @throws `etcdErrors.roleNotFound` if there is no such role.
+   */
   async permissions(role: string, options?: CallOptions): Promise<readonly Permission[]> {
     const { perm } = await this.#call(unaryMethods.roleGet, { role }, options);
     return perm.map(({ permType, key, rangeEnd }) => ({
@@ -107,6 +174,11 @@ export class Auth {
     }));
   }
 
+  /**
+   * Gives a role access to a key, prefix or range.
+   *
+   * @throws `etcdErrors.roleNotFound` if there is no such role.
+   */
   async grantPermission(
     role: string,
     type: PermissionType,
@@ -117,21 +189,35 @@ export class Auth {
     await this.#call(unaryMethods.roleGrantPermission, { name: role, perm }, options);
   }
 
+  /**
+   * Removes a permission from a role.
+   *
+   * @throws `etcdErrors.permissionNotGranted` unless a permission has exactly this target.
+   */
   async revokePermission(role: string, target: Target, options?: CallOptions): Promise<void> {
     const request = { role, ...rangeOf(target) };
     await this.#call(unaryMethods.roleRevokePermission, request, options);
   }
 }
 
+/** An entry of the cluster's member list. */
 interface ClusterMember {
+  /** The member ID in hexadecimal. */
   readonly id: string;
-  /** Empty until the member has started for the first time. */
+  /** The member's name. It is empty until the member has started for the first time. */
   readonly name: string;
+  /** The URLs at which other members reach it. */
   readonly peerUrls: readonly string[];
+  /** The URLs that it advertises to clients. They are empty until it has started. */
   readonly clientUrls: readonly string[];
+  /** Whether it is a learner, which replicates the log but does not vote. */
   readonly isLearner: boolean;
 }
 
+/**
+ * Lists and changes the members of a cluster. Get it from `client.cluster`. Member IDs are
+ * hexadecimal strings, as etcd prints them. Any other ID causes a `TypeError`.
+ */
 export class Cluster {
   readonly #call: Call;
 
@@ -140,12 +226,21 @@ export class Cluster {
     this.#call = callOn(connection);
   }
 
+  /** Lists all members, including learners. The read is linearizable, so it needs a quorum. */
   async members(options?: CallOptions): Promise<readonly ClusterMember[]> {
     const request = { linearizable: true };
     const response = await this.#call(unaryMethods.memberList, request, options);
     return response.members.map(memberOf);
   }
 
+  /**
+   * Adds a member to the member list. You then have to start it with
+   * `--initial-cluster-state=existing`. It is a voting member unless `isLearner` is true.
+   *
+   * @throws `etcdErrors.peerUrlExist` if another member has one of the URLs.
+   * @throws `etcdErrors.unhealthy` or `etcdErrors.memberNotEnoughStarted` if the change could cost
+   * the cluster its quorum.
+   */
   async add(
     peerUrls: readonly string[],
     options: CallOptions & { readonly isLearner?: boolean } = {},
@@ -155,38 +250,68 @@ export class Cluster {
     return memberOf(must(member, 'whoever was added is in the answer'));
   }
 
+  /**
+   * Removes a member from the cluster.
+   *
+   * @throws `etcdErrors.memberNotFound` if there is no such member.
+   * @throws `etcdErrors.unhealthy` or `etcdErrors.memberNotEnoughStarted` if the change could cost
+   * the cluster its quorum.
+   */
   async remove(id: string, options?: CallOptions): Promise<void> {
     await this.#call(unaryMethods.memberRemove, { id: idOf(id) }, options);
   }
 
+  /**
+   * Replaces a member's peer URLs.
+   *
+   * @throws `etcdErrors.memberNotFound` if there is no such member.
+   */
   async update(id: string, peerUrls: readonly string[], options?: CallOptions): Promise<void> {
     await this.#call(unaryMethods.memberUpdate, { id: idOf(id), peerUrls }, options);
   }
 
-  /** Promotes a learner to a voting member. Fails unless it has caught up with the leader. */
+  /**
+   * Promotes a learner to a voting member.
+   *
+   * @throws `etcdErrors.learnerNotReady` if it has not caught up with the leader.
+   * @throws `etcdErrors.memberNotLearner` if it already votes.
+   */
   async promote(id: string, options?: CallOptions): Promise<void> {
     await this.#call(unaryMethods.memberPromote, { id: idOf(id) }, options);
   }
 }
 
+/** The state of one member, as `etcdctl endpoint status` shows it. */
 interface Status {
+  /** The member's ID in hexadecimal. */
   readonly memberId: string;
   /** The leader's member ID, or `'0'` if the member knows of no leader. */
   readonly leader: string;
+  /** The etcd version that the member reports. */
   readonly version: string;
+  /** The size of the database in bytes. */
   readonly dbSize: number;
+  /** How many bytes of the database are in use. */
   readonly dbSizeInUse: number;
+  /** The member's current Raft term. */
   readonly raftTerm: number;
+  /** The member's Raft commit index. */
   readonly raftIndex: number;
+  /** Whether the member is a learner. */
   readonly isLearner: boolean;
+  /** Descriptions of current problems, such as active alarms or a missing leader. */
   readonly errors: readonly string[];
 }
 
+/** An active alarm. */
 interface Alarm {
+  /** The ID of the affected member, in hexadecimal. */
   readonly memberId: string;
+  /** `NOSPACE` means that the quota is used up, and `CORRUPT` that a corruption check failed. */
   readonly type: keyof typeof AlarmType;
 }
 
+/** Status, alarms, defragmentation and snapshots. Get it from `client.maintenance`. */
 export class Maintenance {
   readonly #connection: Connection;
   readonly #call: Call;
@@ -197,7 +322,7 @@ export class Maintenance {
     this.#call = callOn(connection);
   }
 
-  /** The status of the member at `endpoint`. */
+  /** Returns the status of the member at the client URL `endpoint`. */
   async status(endpoint: string, options: CallOptions = {}): Promise<Status> {
     const call = { ...options, endpoint };
     const response = await this.#call(unaryMethods.status, {}, call);
@@ -208,6 +333,7 @@ export class Maintenance {
     return { memberId, leader, version, ...sizes, raftTerm, raftIndex, isLearner, errors };
   }
 
+  /** Lists the active alarms of all members. */
   async alarms(options?: CallOptions): Promise<readonly Alarm[]> {
     const request = { action: AlarmAction.GET };
     const { alarms } = await this.#call(unaryMethods.alarm, request, options);
@@ -229,13 +355,28 @@ export class Maintenance {
     await this.#call(unaryMethods.defragment, {}, { ...options, endpoint });
   }
 
-  /** Transfers leadership to the member with id `to`. `endpoint` must be the current leader's. */
+  /**
+   * Transfers leadership to the member with the ID `to`.
+   *
+   * @throws `etcdErrors.notLeader` unless `endpoint` is a client URL of the current leader.
+   * @throws `etcdErrors.badLeaderTransferee` unless `to` is a voting member.
+   */
   async moveLeader(endpoint: string, to: string, options: CallOptions = {}): Promise<void> {
     const request = { targetId: idOf(to) };
     await this.#call(unaryMethods.moveLeader, request, { ...options, endpoint });
   }
 
-  /** Streams a snapshot file for `etcdutl snapshot restore`. */
+  /**
+   * Streams a snapshot file for `etcdutl snapshot restore`. An explicit `timeoutMs` limits the
+   * whole transfer. The client's default timeout limits only opening the stream.
+   *
+   * @example
+   * ```ts
+   * import { writeFile } from 'node:fs/promises';
+   *
+   * await writeFile('backup.db', client.maintenance.snapshot());
+   * ```
+   */
   async *snapshot(options?: CallOptions): AsyncGenerator<Uint8Array, void, undefined> {
     warnOfUnknown('snapshot', options);
     const chunks = streamOf(this.#connection, streamMethods.snapshot, [{}], options);

@@ -14,6 +14,18 @@ export type { Rpc };
 /**
  * Creates a client for one cluster. Endpoints are URLs such as `http://127.0.0.1:2379`, in an array
  * or separated by commas. It connects on the first call.
+ *
+ * @throws `TypeError` if the list of endpoints is empty, a URL has an unsupported scheme, or an
+ * option is unknown.
+ * @example
+ * ```ts
+ * import { connect } from 'etcd-node';
+ *
+ * const client = connect('http://127.0.0.1:2379', { timeoutMs: 5000 });
+ * await client.put('greeting', 'hello');
+ * console.log(await client.get('greeting'));
+ * await client.close();
+ * ```
  */
 export function connect(
   endpoints: string | readonly string[],
@@ -78,9 +90,13 @@ function checkUrls(urls: unknown): void {
 
 /** An etcd client, created by `connect`. It inherits its key-value methods from `Namespace`. */
 export class EtcdClient extends Namespace implements AsyncDisposable {
+  /** Direct access to etcd's RPCs, for requests that the other methods cannot express. */
   readonly rpc: Rpc;
+  /** Manages users, roles and permissions. */
   readonly auth: Auth;
+  /** Lists and changes the cluster's members. */
   readonly cluster: Cluster;
+  /** Status, alarms, defragmentation and snapshots. */
   readonly maintenance: Maintenance;
   readonly #connection: Connection;
 
@@ -94,7 +110,12 @@ export class EtcdClient extends Namespace implements AsyncDisposable {
     this.maintenance = new Maintenance(connection);
   }
 
-  /** Discards history before `revision`. */
+  /**
+   * Discards history before `revision`.
+   *
+   * @throws `CompactedError` if the store is already compacted to this revision or beyond.
+   * @throws `etcdErrors.futureRev` if the revision does not exist yet.
+   */
   async compact(revision: number, options?: CallOptions): Promise<void> {
     warnOfUnknown('compact', options);
     await this.#connection.call(
@@ -109,23 +130,34 @@ export class EtcdClient extends Namespace implements AsyncDisposable {
     return [...this.#connection.endpoints.urls];
   }
 
-  /** Replaces the endpoints with the client URLs that the voting members advertise. */
+  /**
+   * Replaces the endpoints with the client URLs that the voting members advertise. A client that
+   * has used only TLS endpoints ignores URLs without TLS.
+   */
   syncEndpoints(options?: CallOptions): Promise<void> {
     warnOfUnknown('syncEndpoints', options);
     return syncEndpoints(this.#connection, options);
   }
 
-  /** Replaces the endpoints. Watches on an endpoint that is left out move to another. */
+  /**
+   * Replaces the endpoints. Watches on an endpoint that is left out move to another.
+   *
+   * @throws `TypeError` if the list is empty or a URL has an unsupported scheme.
+   */
   setEndpoints(urls: readonly string[]): void {
     checkUrls(urls);
     this.#connection.endpoints.replace(urls);
   }
 
-  /** Fails pending calls and watches. Leases are no longer renewed, but are not revoked. */
+  /**
+   * Closes the connections. Pending and later calls and watches fail with the code `CANCELED`.
+   * Leases are no longer renewed, but are not revoked.
+   */
   async close(): Promise<void> {
     this.#connection.close();
   }
 
+  /** Calls `close` at the end of an `await using` block. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }

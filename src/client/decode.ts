@@ -7,10 +7,12 @@ import { type KeyValue, pairOf } from './pairs.ts';
 
 /**
  * Decodes a key-value pair from a `client.rpc` response: an item of `kvs` or `prevKvs`, a `prevKv`,
- * or an election's `kv`. Returns null for null (an absent field). Throws a `TypeError` for any
- * other input that is not an encoded pair.
+ * or an election's `kv`.
+ *
+ * @throws `TypeError` if the input is not an encoded pair.
  */
 export function decodeKeyValue(encoded: Uint8Array): KeyValue;
+/** Decodes a key-value pair that may be absent, such as `prevKv`. Returns null for null. */
 export function decodeKeyValue(encoded: Uint8Array | null): KeyValue | null;
 /** Decodes a key-value pair. TypeScript uses this last overload for `kvs.map(decodeKeyValue)`. */
 export function decodeKeyValue(encoded: Uint8Array): KeyValue;
@@ -19,8 +21,9 @@ export function decodeKeyValue(encoded: Uint8Array | null): KeyValue | null {
 }
 
 /**
- * Decodes an item of `events` in a response of `client.rpc.watch`. Throws a `TypeError` for
- * anything that is not an encoded event.
+ * Decodes an item of `events` in a response of `client.rpc.watch`.
+ *
+ * @throws `TypeError` if the input is not an encoded event.
  */
 export function decodeWatchEvent(encoded: Uint8Array): WatchEvent {
   return decoded('decodeWatchEvent needs an event', eventOf, encoded);

@@ -5,12 +5,16 @@
 
 import { Code, errors } from '../base/errors.ts';
 
+/** The name of a gRPC status code, such as `'UNAVAILABLE'` or `'DEADLINE_EXCEEDED'`. */
 export type CodeName = keyof typeof Code;
 
 /** The connection that a call used: its remote and local addresses, and whether it has TLS. */
 export interface Peer {
+  /** The remote address, as `host:port`. */
   readonly address: string;
+  /** The local address, as `host:port`. */
   readonly localAddress: string;
+  /** Whether the connection uses TLS. */
   readonly isSecure: boolean;
 }
 
@@ -27,10 +31,27 @@ interface Failure {
   readonly peer?: Peer | null;
 }
 
-/** The errors that etcd can return, by name: `error.is(etcdErrors.leaseNotFound)`. */
+/**
+ * The errors that etcd can return, by name. The client rejects with a `ClientError`, never with
+ * these objects themselves, so compare with `error.is(etcdErrors.leaseNotFound)`.
+ */
 export const etcdErrors: { readonly [Name in keyof typeof errors]: Error } = errors;
 
-/** A failed call. */
+/**
+ * A call failed, because the server refused it, could not be reached or did not respond in time.
+ *
+ * @example
+ * ```ts
+ * import { ClientError, etcdErrors } from 'etcd-node';
+ *
+ * try {
+ *   await client.put('jobs/1', 'running', { lease: 42n });
+ * } catch (error) {
+ *   if (!(error instanceof ClientError && error.is(etcdErrors.leaseNotFound))) throw error;
+ *   console.log('the lease has expired');
+ * }
+ * ```
+ */
 export class ClientError extends Error {
   override readonly name: string = 'ClientError';
   /** The name of the gRPC status code, such as `UNAVAILABLE`. */

@@ -21,6 +21,7 @@ export const WATCH_DEFAULTS: WatchCreateRequest = {
 
 /** A change to a key. For a deletion, `value` is empty and `modRevision` is the deletion's. */
 export interface WatchEvent extends KeyValue {
+  /** Whether the key was written or deleted. The expiry of its lease counts as a deletion. */
   readonly type: 'put' | 'delete';
   /** The key-value pair before the change, if any. A watch needs the `previous` option for it. */
   readonly previous: KeyValue | null;

@@ -24,6 +24,7 @@ import type { Requester, SubscribeOptions } from './requester.ts';
 import { type Condition, key as keyIs, pinned, rangeOperation, Txn } from './txn.ts';
 import { NEVER } from './waits.ts';
 
+/** Options of `lock`, `tryLock` and `campaign`. */
 export interface HoldOptions {
   /** Stops waiting and leaves the queue. It has no effect once the lock is acquired. */
   readonly signal?: AbortSignal | undefined;
@@ -36,7 +37,8 @@ export interface HoldOptions {
   readonly ttl?: number | undefined;
   /**
    * Use this lease, and do not revoke it on release. As in Go, the lease identifies the holder:
-   * calls with the same name and lease share one lock and do not exclude each other.
+   * calls with the same name and lease share one lock and do not exclude each other. By default the
+   * call grants a lease of its own.
    */
   readonly lease?: Lease | undefined;
 }
@@ -47,7 +49,10 @@ const CLEANUP_MS = 500;
 /** The interval at which a holder polls its key while its watch keeps failing. */
 const REWATCH_MS = 250;
 
-/** An acquired lock or leadership. */
+/**
+ * An acquired lock or leadership, returned by `lock`, `tryLock` and `campaign`. It can be lost at
+ * any time, so guard writes with `isHeld` and stop working when `signal` aborts.
+ */
 export class Hold implements AsyncDisposable {
   /** The holder's key: `<name>/<lease ID in hex>`. */
   readonly key: string;
@@ -143,7 +148,11 @@ export class Hold implements AsyncDisposable {
     return pinned(keyIs(this.key).createRevision('=', this.revision), this.#requester);
   }
 
-  /** Publishes a new leader value. Throws `LeaseEndedError` if leadership was lost. */
+  /**
+   * Publishes a new leader value without giving up leadership.
+   *
+   * @throws `LeaseEndedError` if leadership was lost.
+   */
   async proclaim(value: Text, options?: CallOptions): Promise<void> {
     warnOfUnknown('proclaim', options);
     if (!(await this.#entry.write(value, options))) throw this.#lost();

@@ -15,6 +15,7 @@ import type { Requester } from './requester.ts';
 import { unaryMethods } from './rpc.ts';
 import { reasonOf } from './waits.ts';
 
+/** Options of `client.lease`. The signal and timeout apply only to granting the lease. */
 export interface LeaseOptions extends CallOptions {
   /** Whether to renew the lease automatically. If false, call `lease.renew()`. Default: true. */
   readonly keepAlive?: boolean | undefined;
@@ -24,8 +25,9 @@ const RENEWALS_PER_TTL = 3;
 const RETRIES_PER_TTL = 10;
 const RETRY_MS_MAX = 2000;
 
-/** Created by `client.lease`. Keys attached to it are deleted when it expires or is revoked. */
+/** A lease, created by `client.lease`. Its keys are deleted when it expires or is revoked. */
 export class Lease implements AsyncDisposable {
+  /** The lease ID, which the server chose. */
   readonly id: bigint;
   /** The TTL in seconds, as granted by the server. */
   readonly ttl: number;
@@ -76,7 +78,11 @@ export class Lease implements AsyncDisposable {
     return this.#ended.signal;
   }
 
-  /** Renews the lease once. Throws `LeaseEndedError` if it has expired or was revoked. */
+  /**
+   * Renews the lease once. You need this only with `keepAlive: false`.
+   *
+   * @throws `LeaseEndedError` if the lease has expired or was revoked.
+   */
   async renew(options?: CallOptions): Promise<void> {
     warnOfUnknown('renew', options);
     this.#requester.waits.throwIfEnded(this.signal);
@@ -89,7 +95,7 @@ export class Lease implements AsyncDisposable {
     this.#extend(sentAt, ttl);
   }
 
-  /** Revokes the lease, which deletes its keys. */
+  /** Revokes the lease, which deletes its keys. It also succeeds if the lease is already gone. */
   async revoke(options?: CallOptions): Promise<void> {
     warnOfUnknown('revoke', options);
     this.#end(new LeaseEndedError('the lease was revoked'));

@@ -17,6 +17,7 @@ import type { Requester } from './requester.ts';
 import { NEVER } from './waits.ts';
 import { WatchQueue } from './watch-queue.ts';
 
+/** Options of `client.mirror`. */
 export interface MirrorOptions {
   /**
    * Called for each change after the initial list, once the mirror includes it. Changes that were
@@ -25,7 +26,7 @@ export interface MirrorOptions {
   readonly onChange?: ((event: WatchEvent) => void) | undefined;
   /** Stops the mirror. */
   readonly signal?: AbortSignal | undefined;
-  /** Timeout for the initial list. */
+  /** The timeout of the initial list. By default each page has the client's timeout. */
   readonly timeoutMs?: number | undefined;
 }
 
@@ -78,6 +79,7 @@ export class Mirror implements AsyncDisposable {
     return this.#revision;
   }
 
+  /** The number of keys. */
   get size(): number {
     return this.#live.size;
   }
@@ -87,24 +89,27 @@ export class Mirror implements AsyncDisposable {
     return this.#stopped.signal;
   }
 
-  /** The value as text, or null if the key does not exist. */
+  /** Returns the value as text, or null if the key does not exist. */
   get(key: Text): string | null {
     return this.find(key)?.value ?? null;
   }
 
+  /** Returns the key-value pair with its metadata, or null if the key does not exist. */
   find(key: Text): KeyValue | null {
     return this.#live.get(keyTextOf(keyOf(key))) ?? null;
   }
 
-  /** Keys with their values as text, in no particular order. */
+  /** Returns all keys with their values as text, in no particular order. */
   entries(): [string, string][] {
     return Array.from(this.#live.values(), ({ key, value }) => [key, value]);
   }
 
+  /** Stops the mirror. Later reads throw a `ClientError` with the code `CANCELED`. */
   async close(): Promise<void> {
     this.#stopped.abort(new ClientError({ code: 'CANCELED', text: 'the mirror is closed' }));
   }
 
+  /** Calls `close` at the end of an `await using` block. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }

@@ -4,15 +4,26 @@ import { inspect } from 'node:util';
 import type { ClientError } from './errors.ts';
 import type { KeepAlive, TlsOptions } from './runtime.ts';
 
+/** Options of `connect`. */
 export interface ConnectOptions {
-  /** The client logs in on first use, and again whenever its token is rejected. */
+  /**
+   * The user to log in as. The client logs in on first use, and again whenever its token is
+   * rejected. By default it does not log in.
+   */
   readonly username?: string;
+  /** The password of `username`. Default: empty. */
   readonly password?: string;
-  /** A token issued elsewhere, such as a JWT. It is not renewed. */
+  /**
+   * A token issued elsewhere, such as a JWT. It is not renewed. It is ignored if `username` is set.
+   * Default: none.
+   */
   readonly token?: string;
-  /** Without `ca`, Node's bundled CAs are trusted. */
+  /**
+   * The CA and client certificate. With this option, `unix:` URLs and endpoints without a scheme
+   * use TLS too. By default Node's bundled CAs are trusted.
+   */
   readonly tls?: TlsOptions | undefined;
-  /** Default: a ping every 10 seconds, with a timeout of 5. */
+  /** How dead connections are detected. Default: a ping every 10 s, with a timeout of 5 s. */
   readonly keepAlive?: KeepAlive;
   /** Timeout of each call, including connecting, login and retries. Default: 10 000. */
   readonly timeoutMs?: number;
@@ -20,22 +31,29 @@ export interface ConnectOptions {
   readonly syncIntervalMs?: number;
   /** Called when a login finds that authentication is disabled. */
   readonly onNeedlessLogin?: (refusal: ClientError) => void;
-  /** Larger requests fail without being sent. Default: no limit. */
+  /** The size in bytes above which a request fails without being sent. Default: no limit. */
   readonly requestBytesMax?: number;
-  /** Larger responses fail the call. Default: no limit. */
+  /** The size in bytes above which a response fails the call. Default: no limit. */
   readonly answerBytesMax?: number;
   /** Pass `process.env` to follow `HTTPS_PROXY` and `NO_PROXY`. Default: connect directly. */
   readonly proxyEnv?: Readonly<Record<string, string | undefined>> | undefined;
 }
 
+/** Options of a single request. An unknown option causes a process warning. */
 export interface CallOptions {
   /** Cancels the call, which rejects with the signal's reason. */
   readonly signal?: AbortSignal | undefined;
-  /** Overrides the client's timeout. */
+  /** The timeout, including connecting, login and retries. Default: the client's `timeoutMs`. */
   readonly timeoutMs?: number | undefined;
-  /** Use only this endpoint, which need not be one of the client's. */
+  /**
+   * Use only this endpoint, which need not be one of the client's. By default the client chooses an
+   * endpoint and fails over to the others.
+   */
   readonly endpoint?: string | undefined;
-  /** Marks the request as idempotent, so the client retries it if the response is lost. */
+  /**
+   * Marks the request as idempotent, so the client retries it if the response is lost. By default
+   * it retries only requests that are known to be safe, such as reads.
+   */
   readonly repeatable?: boolean | undefined;
 }
 

@@ -11,22 +11,31 @@ import { decodeKeyValue } from '../codec/key-value.ts';
 /** A key or value. Strings are encoded as UTF-8. */
 export type Text = string | Uint8Array;
 
-/** One key, a prefix (`''` for all keys), or a range that includes `from` and excludes `to`. */
+/**
+ * One key, a prefix (`''` for all keys), or a range that includes `from` and excludes `to`. Without
+ * `to`, the range extends to the last key. A `to` that does not sort after `from` causes a
+ * `RangeError`.
+ */
 export type Target =
   | Text
   | { readonly prefix: Text }
   | { readonly from: Text; readonly to?: Text | undefined };
 
+/** A key with its value and metadata. */
 export interface KeyValue {
   /** The key as UTF-8. Invalid bytes map to U+DC80 to U+DCFF, so it can be passed back as is. */
   readonly key: string;
   /** The value decoded as UTF-8. Use `bytes` for binary values. */
   readonly value: string;
+  /** The key as bytes. */
   readonly keyBytes: Uint8Array;
+  /** The value as bytes. */
   readonly bytes: Uint8Array;
+  /** The revision at which the key was created. */
   readonly createRevision: number;
+  /** The revision at which the key was last changed. */
   readonly modRevision: number;
-  /** Starts at 1 and increases with each put. */
+  /** The number of puts since the key was created, starting at 1. */
   readonly version: number;
   /** The ID of the key's lease, or 0n if it has none. */
   readonly lease: bigint;

@@ -15,10 +15,14 @@ import type { Requester } from './requester.ts';
 import { unaryMethods } from './rpc.ts';
 import { NEVER } from './waits.ts';
 
+/** Options of `get`, `find` and the other reads. */
 export interface ReadOptions extends CallOptions {
-  /** Read as of this revision. Default: the current one. */
+  /**
+   * Read as of this revision. The read rejects with a `CompactedError` if the revision is
+   * compacted, and with `etcdErrors.futureRev` if it does not exist yet. Default: the current one.
+   */
   readonly revision?: number | undefined;
-  /** Read the member's local copy without a quorum: faster, but possibly stale. */
+  /** Read the member's local copy without a quorum: faster, but possibly stale. Default: false. */
   readonly serializable?: boolean | undefined;
 }
 
@@ -26,14 +30,15 @@ export interface ReadOptions extends CallOptions {
 export interface Selection {
   /** The maximum number of pairs, after sorting. Default: 0, no limit. */
   readonly limit?: number | undefined;
-  /** Leave the values empty. */
+  /** Leave the values empty. Default: false. */
   readonly keysOnly?: boolean | undefined;
-  /** Default: `key`. */
+  /** The field to sort by. Default: `key`. */
   readonly sortBy?: 'key' | 'value' | 'version' | 'createRevision' | 'modRevision' | undefined;
-  /** Default: `ascend`. */
+  /** The sort direction. Default: `ascend`. */
   readonly order?: 'ascend' | 'descend' | undefined;
 }
 
+/** Options of `range`, `getAll` and `keys`. */
 export interface RangeOptions extends ReadOptions, Selection {
   /** Pairs per request. Default: 1000. Only ascending key order is read in pages. */
   readonly pageSize?: number | undefined;

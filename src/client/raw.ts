@@ -25,8 +25,20 @@ type Stream<M> =
 
 /**
  * Every RPC, with the messages of etcd's protocol in camelCase. Keys are bytes, or strings with one
- * character per byte; ids are bigints; omitted fields have protobuf's defaults. Pairs and events
- * in responses are protobuf bytes: read them with `decodeKeyValue` and `decodeWatchEvent`.
+ * character per byte; ids are bigints; omitted fields have protobuf's defaults. Pairs and events in
+ * responses are protobuf bytes: read them with `decodeKeyValue` and `decodeWatchEvent`.
+ *
+ * A unary method takes a request and `CallOptions`, and returns a promise. The streaming methods
+ * (`watch`, `leaseKeepAlives`, `rangeStream`, `snapshot` and `observe`) take an iterable of
+ * requests, and return an async generator. A field of the wrong type causes a `TypeError`.
+ *
+ * @example
+ * ```ts
+ * import { decodeKeyValue } from 'etcd-node';
+ *
+ * const { kvs } = await client.rpc.range({ key: 'a', rangeEnd: 'b', minModRevision: 2 });
+ * console.log(kvs.map(decodeKeyValue));
+ * ```
  */
 export type Rpc = { readonly [N in keyof typeof unaryMethods]: Unary<(typeof unaryMethods)[N]> } & {
   readonly [N in keyof typeof streamMethods]: Stream<(typeof streamMethods)[N]>;

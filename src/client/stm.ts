@@ -7,11 +7,19 @@ import { readRange, revisionOf } from './range.ts';
 import type { Requester } from './requester.ts';
 import { key as keyIs, type Operation, op, type PutOptions, Txn } from './txn.ts';
 
-/** Reads see one revision and the transaction's own writes. Writes are buffered until commit. */
+/**
+ * The transaction that `client.stm` passes to its callback. Reads see one revision and the
+ * transaction's own writes. Writes are buffered until the commit. All methods fail once the
+ * callback has returned its result.
+ */
 export interface Stm {
+  /** Returns a key's value as text, or null if the key does not exist. */
   get(key: Text): Promise<string | null>;
+  /** Returns a key's value as bytes, or null if the key does not exist. */
   getBytes(key: Text): Promise<Uint8Array | null>;
+  /** Writes a key when the transaction commits. */
   put(key: Text, value: Text, options?: Pick<PutOptions, 'lease'>): void;
+  /** Deletes a key when the transaction commits. */
   delete(key: Text): void;
 }
 

@@ -20,27 +20,35 @@ import { RANGE_OPTIONS, rangeRequest, type Selection } from './range.ts';
 import type { Requester } from './requester.ts';
 import { unaryMethods } from './rpc.ts';
 
+/** Options of `put` and `op.put`. */
 export interface PutOptions {
-  /** The key is deleted when this lease expires or is revoked. */
+  /**
+   * The key is deleted when this lease expires or is revoked. By default the key has no lease, even
+   * if it had one before.
+   */
   readonly lease?: { readonly id: bigint } | bigint | undefined;
-  /** Return the key-value pair that the put replaced. */
+  /** Return the key-value pair that the put replaced. Default: false. */
   readonly previous?: boolean | undefined;
 }
 
+/** Options of `delete`. */
 export interface DeleteOptions {
-  /** Return the deleted key-value pairs. */
+  /** Return the deleted key-value pairs. Default: false. */
   readonly previous?: boolean | undefined;
 }
 
 /** An operation in a transaction, created with `op`. `T` is its result. */
 export interface Operation<T> {
+  /** The operation as a message of etcd's protocol. */
   readonly request: RequestOp;
+  /** Extracts the operation's result from its response. `commit` calls it. */
   readonly read: (response: ResponseOp['response']) => T;
 }
 
 export const PUT_OPTIONS = [...CALL_OPTIONS, 'lease', 'previous'];
 export const DELETE_OPTIONS = [...CALL_OPTIONS, 'previous'];
 
+/** A condition for `Txn.if`, created with `key` or `Hold.isHeld`. */
 export type Condition = Compare;
 
 /** The full key, including its namespace prefix, of each condition passed to `pinned`. */
@@ -59,6 +67,7 @@ function compareOf(condition: Condition): Compare | FullKeyCompare {
 
 const READ_ONLY_TXN = { ...unaryMethods.txn, isRepeatable: true };
 
+/** A comparison operator. The key's own value or number is on its left side. */
 type Sign = '=' | '!=' | '<' | '>';
 
 const RESULTS: Readonly<Record<Sign, number>> = {
@@ -143,10 +152,15 @@ export function key(name: Text) {
   };
 }
 
+/**
+ * The result of a transaction. `succeeded` is true if all conditions held. `results` has one entry
+ * for each operation of the branch that ran, and `revision` is the store's revision afterwards.
+ */
 export type Outcome<Done, Otherwise> =
   | { readonly succeeded: true; readonly revision: number; readonly results: Done }
   | { readonly succeeded: false; readonly revision: number; readonly results: Otherwise };
 
+/** A list of operations that have the given result types. */
 type Operations<Results extends readonly unknown[]> = {
   readonly [I in keyof Results]: Operation<Results[I]>;
 };
@@ -202,7 +216,14 @@ export class Txn<
     return new Txn(this.#connection, { ...this.#parts, otherwise });
   }
 
-  /** Sends the transaction. A read-only transaction is retried like any other read. */
+  /**
+   * Sends the transaction. A read-only transaction is retried like any other read. A condition that
+   * is false is not an error: check `succeeded`.
+   *
+   * @throws `ClientError` with `isOutcomeUnknown` if the writes may or may not have been applied.
+   * @throws `etcdErrors.duplicateKey` if one branch puts the same key twice.
+   * @throws `etcdErrors.tooManyOps` if it exceeds the server's `--max-txn-ops`.
+   */
   async commit(options?: CallOptions): Promise<Outcome<Done, Otherwise>> {
     warnOfUnknown('commit', options);
     const { conditions, done, otherwise } = this.#parts;

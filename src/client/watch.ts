@@ -13,14 +13,18 @@ import { WatchQueue } from './watch-queue.ts';
 
 export type { WatchEvent };
 
+/** Options of `client.watch`. */
 export interface WatchOptions {
   /** The first revision to report. Default: the one after the current revision. */
   readonly from?: number | undefined;
-  /** Include the previous pair in each event. */
+  /** Include the previous pair in each event. Default: false. */
   readonly previous?: boolean | undefined;
   /** Cancels the watch; the iteration throws the signal's reason. */
   readonly signal?: AbortSignal | undefined;
-  /** Timeout for creating the watch. Once created, it reconnects indefinitely. */
+  /**
+   * Timeout for creating the watch. Once created, it reconnects indefinitely. Default: the client's
+   * `timeoutMs`.
+   */
   readonly timeoutMs?: number | undefined;
 }
 
@@ -65,11 +69,21 @@ export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposab
     this.#signal = options.signal;
   }
 
-  /** Resolves once the watch exists, so that no later change is missed. */
+  /**
+   * Resolves once the watch exists, so that no later change is missed.
+   *
+   * @throws `ClientError` if the server refuses the watch, or it cannot be created in time.
+   */
   async ready(): Promise<void> {
     while (!this.#isCreated) if (!this.#read()) await this.#queue.changed();
   }
 
+  /**
+   * Waits for the next event. Events arrive in revision order, each exactly once.
+   *
+   * @throws `CompactedError` if events were compacted before they could be delivered.
+   * @throws `RevisionRollbackError` if the store was rolled back or replaced.
+   */
   async next(): Promise<IteratorResult<WatchEvent, undefined>> {
     while (!this.#isDone) {
       if (this.#signal?.aborted === true) throw reasonOf(this.#signal);
@@ -89,6 +103,7 @@ export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposab
     return { done: true, value: undefined };
   }
 
+  /** Cancels the watch. A `for await` loop calls it when you leave the loop early. */
   async return(): Promise<IteratorResult<WatchEvent, undefined>> {
     await this.close();
     return { done: true, value: undefined };
@@ -100,10 +115,12 @@ export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposab
     this.#queue.close();
   }
 
+  /** Calls `close` at the end of an `await using` block. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
 
+  /** Returns the watcher itself, so all loops over it share one sequence of events. */
   [Symbol.asyncIterator](): this {
     return this;
   }

@@ -8,6 +8,7 @@ import { AssertionError } from '../base/assert.ts';
 import { attempt } from './outputs.ts';
 import { sampler, throttle } from './sampling.ts';
 
+/** The severity of a log line, from lowest to highest. */
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error' | 'panic' | 'fatal';
 /** A field value. The caller must format hex IDs and Go durations as strings itself. */
 type LogValue =
@@ -41,12 +42,19 @@ export interface Log {
 
 /** A pino logger, or any logger with the same method signatures. */
 export interface Logger {
+  /** Logs details for debugging. */
   debug(fields: object, msg: string): void;
+  /** Logs an event of normal operation. */
   info(fields: object, msg: string): void;
+  /** Logs a warning. */
   warn(fields: object, msg: string): void;
+  /** Logs an error. */
   error(fields: object, msg: string): void;
+  /** Logs an error after which the member cannot continue. */
   fatal(fields: object, msg: string): void;
+  /** Logs a broken invariant. If this method is missing, `fatal` is used. */
   panic?(fields: object, msg: string): void;
+  /** Returns whether a level is logged. If this method is missing, all levels are. */
   isLevelEnabled?(level: string): boolean;
 }
 

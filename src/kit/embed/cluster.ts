@@ -41,9 +41,12 @@ export type ClusterOptions = Omit<
   | 'walDir'
 >;
 
-/** Every method throws a `ValueError` for an unknown member name. */
+/**
+ * A cluster in this process, returned by `startCluster`. Every method that takes a member name
+ * fails with a `ValueError` if the name is unknown.
+ */
 export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
-  /** `m1`, `m2` and so on, including stopped members. */
+  /** The names of all members, including stopped ones: `m1`, `m2` and so on. */
   readonly names: readonly string[];
   /** The client URLs of the running members. */
   readonly clientUrls: readonly string[];
@@ -53,52 +56,95 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
   readonly connectOptions: ConnectOptions;
   /** The path of the certificate that `tls: true` generated, for `--cacert`; otherwise null. */
   readonly caFile: string | null;
-  /** Throws if the member is stopped. */
+  /**
+   * Returns a running member.
+   *
+   * @throws `ValueError` if the member is stopped.
+   */
   member(name: string): Etcd;
-  /** Advances manual time for all members. */
+  /**
+   * Advances manual time for all members, as `Etcd.advance` describes.
+   *
+   * @throws `ValueError` unless the cluster was started with `time: 'manual'`.
+   */
   advance(duration: string | number): Promise<void>;
-  /** Waits up to ten election timeouts for a leader that a majority follows. */
+  /**
+   * Waits for a leader that a majority follows, and returns it.
+   *
+   * @throws `Error` if there is none after ten election timeouts.
+   */
   leader(): Promise<Etcd>;
   /** Shuts a member down. A leader transfers its leadership first. */
   stop(name: string): Promise<void>;
-  /** Kills a member without warning. In memory it also loses unsynced data, as in a power loss. */
+  /**
+   * Kills a member without warning. In memory it also loses unsynced data, as in a power loss.
+   *
+   * @throws `ValueError` if the member is already stopped.
+   */
   crash(name: string): Promise<void>;
   /**
    * Starts a member again with its ports and data, stopping it first if it runs. Without a quorum
    * this resolves at once, and the member serves clients when there is one.
    */
   restart(name: string): Promise<Etcd>;
-  /** Adds and starts a member, and waits until it has caught up. */
+  /**
+   * Adds and starts a member, and waits until it has caught up. It is a voting member unless
+   * `isLearner` is true.
+   *
+   * @throws `Error` if there is no leader.
+   * @throws `ValueError` if a partition would keep the new member from reaching the leader.
+   */
   addMember(options?: { readonly isLearner?: boolean }): Promise<Etcd>;
-  /** Removes a member from the cluster, stops it and deletes its data. */
+  /**
+   * Removes a member from the cluster, stops it and deletes its data.
+   *
+   * @throws `Error` if there is no leader.
+   * @throws `ValueError` if it is the last voting member.
+   */
   removeMember(name: string): Promise<void>;
   /**
-   * Members reach only those in the same group; a member in no group reaches none. Replaces the
-   * previous partition, and survives restarts.
+   * Splits the network, so that members reach only those in the same group. A member in no group
+   * reaches no other member. The partition replaces the previous one, and survives restarts.
    */
   partition(...groups: readonly (readonly string[])[]): Fault;
-  /** Cuts a member off from all others, and optionally from its clients. Isolations add up. */
+  /**
+   * Cuts a member off from all other members. Its clients still reach it unless `clients` is true.
+   * Several members can be isolated at the same time.
+   */
   isolate(name: string, options?: { readonly clients?: boolean }): Fault;
   /** Delays or drops what `from` sends to `to`. Replaces the previous fault of that direction. */
   disturb(from: string, to: string, how: LinkFault): Fault;
-  /** Freezes a member like SIGSTOP: connections stay open, and requests wait. */
+  /**
+   * Freezes a member like SIGSTOP: connections stay open, and requests wait.
+   *
+   * @throws `ValueError` if the member is stopped.
+   */
   pause(name: string): Fault;
-  /** Opens separate URLs for one client, on which its traffic can be cut, delayed or held. */
+  /**
+   * Opens separate URLs for one client, on which its traffic can be cut, delayed or held.
+   *
+   * @throws `ValueError` if an open link has the same name.
+   */
   link(options?: LinkOptions): Promise<ClientLink>;
   /** Clears all faults. It does not restart stopped members. */
   heal(): void;
-  /** Starts all current members afresh as voters, as `Etcd.reset` describes. */
+  /** Restarts all current members as voters with the initial data, as `Etcd.reset` describes. */
   reset(): Promise<void>;
-  /** The end of the log of all members. Throws a `ValueError` without the option `keepLog`. */
+  /**
+   * Returns the most recent log lines of all members.
+   *
+   * @throws `ValueError` without the option `keepLog`.
+   */
   serverLog(): ServerLog;
+  /** Stops all members, and closes `client` and all links. Data is kept only in a `dataDir`. */
   close(): Promise<void>;
 }
 
-/** Applies to one direction between two members. */
+/** A network fault in one direction between two members, for `EtcdCluster.disturb`. */
 export interface LinkFault {
-  /** A duration such as '50ms', or milliseconds. */
+  /** The delay of each message: text such as `'50ms'`, or milliseconds. Default: 0. */
   readonly delay?: string | number;
-  /** The fraction of messages that are dropped, from 0 to 1. */
+  /** The fraction of messages that are dropped, from 0 to 1. Default: 0. */
   readonly loss?: number;
 }
 
@@ -106,8 +152,20 @@ const FAST = { heartbeatInterval: 20, electionTimeout: 200 } as const;
 
 /**
  * Starts `size` members and resolves when each accepts writes. With `dataDir` each member gets a
- * subdirectory. Without it, data stays in memory until the cluster is closed, also while a member
- * is stopped. Rejects as `startEtcd` does.
+ * subdirectory. Without it, data stays in memory until the cluster is closed, even while a member
+ * is stopped.
+ *
+ * @throws `ValueError` unless `size` is a positive integer.
+ * @throws The same errors as `startEtcd`.
+ * @example
+ * ```ts
+ * import { startCluster } from 'etcd-node';
+ *
+ * await using cluster = await startCluster(3);
+ * await cluster.client.put('mode', 'fast');
+ * await cluster.crash((await cluster.leader()).name);
+ * console.log(await cluster.client.get('mode')); // fast
+ * ```
  */
 export async function startCluster(
   size: number,

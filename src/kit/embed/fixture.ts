@@ -6,31 +6,43 @@ import { ValueError } from '../../config/go-text.ts';
 import { type Etcd, startEtcd } from './member.ts';
 import { type EtcdOptions, LOG_SETTINGS } from './options.ts';
 
+/** The objects that each test receives. */
 export interface Fixture {
   /** A new member, closed after the test. */
   readonly etcd: Etcd;
+  /** The same client as `etcd.client`. */
   readonly client: EtcdClient;
 }
 
+/** The function of a test. */
 type Body = (fixture: Fixture) => Promise<void>;
 
-/** Passed on to the test runner. */
+/** Options that are passed on to the test runner. */
 interface RunnerOptions {
-  /** In milliseconds. */
+  /** The test's timeout in milliseconds. Default: the runner's timeout. */
   readonly timeout?: number | undefined;
+  /** Skip the test. A string gives the reason. Default: false. */
   readonly skip?: boolean | string | undefined;
+  /** Mark the test with the runner's `only`. Default: false. */
   readonly only?: boolean | undefined;
 }
 
+/** The arguments after a test's name. The options and the timeout may be omitted. */
 type Arguments =
   | [body: Body, timeout?: number]
   | [options: WithDurations<EtcdOptions> & RunnerOptions, body: Body, timeout?: number];
 
+/** Declares a test. */
 type Declare = (name: string, ...given: Arguments) => void;
 
-/** `test('name', options?, async ({ etcd, client }) => …, timeout?)`. */
+/**
+ * A `test` function that starts a new member for each test. If the test fails, the end of the
+ * member's log and of its call log are printed to stderr.
+ */
 export interface EtcdTest extends Declare {
+  /** Declares a test that is skipped. */
   readonly skip: Declare;
+  /** Declares a test with the runner's `only`. */
   readonly only: Declare;
 }
 

@@ -11,17 +11,35 @@ import type { CallControls } from './calls/types.ts';
 import type { Detour } from './clients.ts';
 import { Pause } from './faults/pause.ts';
 
-/** Options of the link's `client`. They default to those of the member or cluster. */
+/** Options of a link. Those of its `client` default to the ones of the member or cluster. */
 export interface LinkOptions extends ConnectOptions {
-  /** Its name in the call log, which no open link may have. Default: `link1`, `link2` and so on. */
+  /**
+   * The link's name in the call log. It must differ from those of all open links. Default: `link1`,
+   * `link2` and so on.
+   */
   readonly name?: string;
-  /** Overrides the `clientTime` option for this client. */
+  /** Whether `advance` runs this client's timers. Default: the member's option `clientTime`. */
   readonly clientTime?: 'real' | 'manual';
-  /** The member list names the link's URLs to its clients, so that discovery stays on the link. */
+  /**
+   * Show the link's URLs in the member list that its clients receive, so that a client that
+   * discovers members stays on the link. Default: false.
+   */
   readonly isAdvertised?: boolean;
 }
 
-/** URLs for one client, of any library or language, and faults for that client alone. */
+/**
+ * A proxy with its own URLs, created by `link`. A client of any library or language can use it. Its
+ * faults affect only the clients that do.
+ *
+ * @example
+ * ```ts
+ * await using link = await etcd.link();
+ * const fault = link.blackHole();
+ * await link.client.get('a', { timeoutMs: 100 }).catch(() => console.log('timed out'));
+ * await etcd.client.put('a', '1'); // Other clients are not affected.
+ * fault.clear();
+ * ```
+ */
 export interface ClientLink extends AsyncDisposable, CallControls {
   /** Its name in the call log. */
   readonly name: string;
@@ -36,7 +54,7 @@ export interface ClientLink extends AsyncDisposable, CallControls {
   /** Connections stay open, but nothing arrives until the fault is cleared. */
   blackHole(): Fault;
   /**
-   * The open connections die without either side being told, as when a NAT forgets them, while new
+   * Drops all data on the open connections without closing them, as when a NAT forgets them. New
    * connections work. Clearing the fault closes the dead ones. Each lost chunk of data is a hit.
    */
   silenceConnections(): Fault;
@@ -44,6 +62,7 @@ export interface ClientLink extends AsyncDisposable, CallControls {
   pause(): Fault;
   /** Clears the faults of this link. */
   heal(): void;
+  /** Closes the link's ports, its connections and `client`. */
   close(): Promise<void>;
 }
 

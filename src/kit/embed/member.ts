@@ -26,10 +26,16 @@ import { type Difference, differences, dumpOf, type SeedValue } from './state/co
 import type { KeyScope } from './state/key-scope.ts';
 import { withLocalClient } from './state/local-client.ts';
 
+/**
+ * A member in this process, returned by `startEtcd` or `EtcdCluster.member`. Methods that need a
+ * running member, such as `dump`, `fork` and `pause`, fail with a `ValueError` if it is stopped.
+ */
 export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
+  /** The member's name: the option `name`, or `m1`, `m2` and so on in a cluster. */
   readonly name: string;
-  /** In hex, as etcd prints it. */
+  /** The member ID in hexadecimal, as etcd prints it. */
   readonly memberId: string;
+  /** The cluster ID in hexadecimal. */
   readonly clusterId: string;
   /** Where clients connect, for example `http://127.0.0.1:41234`. */
   readonly clientUrls: readonly string[];
@@ -43,18 +49,37 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
   readonly connectOptions: ConnectOptions;
   /** The path of the certificate that `tls: true` generated, for `--cacert`; otherwise null. */
   readonly caFile: string | null;
-  /** @deprecated Use `client` or `client.rpc`. Calls the server's services directly. */
+  /**
+   * Calls the server's services directly.
+   *
+   * @deprecated Use `client` or `client.rpc`.
+   */
   readonly services: LegacyServices;
   /**
    * Advances manual time by a duration such as '30s', or by milliseconds. Resolves when everything
    * that became due has happened. A lease of `client` that expired has its signal aborted by then.
+   *
+   * @throws `ValueError` unless the member was started with `time: 'manual'`.
+   * @example
+   * ```ts
+   * import { startEtcd } from 'etcd-node';
+   *
+   * await using etcd = await startEtcd({ time: 'manual' });
+   * await etcd.client.put('session', 'open', { lease: await etcd.client.lease(60) });
+   * await etcd.advance('2m');
+   * console.log(await etcd.client.get('session')); // null
+   * ```
    */
   advance(duration: string | number): Promise<void>;
   /** Makes the disk slow, full or broken. Replaces the previous fault; no argument clears it. */
   disturbDisk(fault?: DiskFault): Fault;
   /** Freezes the member like SIGSTOP: connections stay open, and requests wait. */
   pause(): Fault;
-  /** Opens separate URLs for one client, on which its traffic can be cut, delayed or held. */
+  /**
+   * Opens separate URLs for one client, on which its traffic can be cut, delayed or held.
+   *
+   * @throws `ValueError` if an open link has the same name.
+   */
   link(options?: LinkOptions): Promise<ClientLink>;
   /** Clears all faults, in a cluster those of all members. */
   heal(): void;
@@ -62,34 +87,59 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
   fork(): Promise<Etcd>;
   /**
    * Returns to the initial state (empty, seeded or as forked) on the same URLs, and clears all
-   * faults and the call log. Watches, leases and locks of `client` end. In a cluster it resets
-   * every member. Rejects if `dataDir` held data before the start.
+   * faults and the call log. Watches, leases and locks of `client` are aborted. In a cluster it
+   * resets every member.
+   *
+   * @throws `ValueError` if `dataDir` held data before the start, or a member that was started
+   * separately has joined.
    */
   reset(): Promise<void>;
   /**
-   * All keys and values, in a form that `seed` accepts. An entry that is not UTF-8 is an object, as
-   * in `etcdctl export`; write `dump<SeedValue>()` for such a store.
+   * Returns all keys and values, in a form that `seed` accepts. An entry that is not UTF-8 is an
+   * object, as in `etcdctl export`; write `dump<SeedValue>()` for such a store.
    */
   dump<Value extends SeedValue = string>(): Promise<Record<string, Value>>;
-  /** The signature that `ReturnType` sees. */
+  /** Returns all keys and values. TypeScript uses this last overload for `ReturnType`. */
   dump(): Promise<Record<string, string>>;
-  /** Every change of a key since the last compaction. */
+  /** Returns the changes to a key that have not been compacted, oldest first. */
   history(key: Text): Promise<readonly WatchEvent[]>;
-  /** The keys that changed between two revisions. `to` defaults to the current one. */
+  /**
+   * Returns the keys that changed between two revisions. `to` defaults to the current one.
+   *
+   * @throws `CompactedError` if either revision is compacted.
+   */
   diff(from: number, to?: number): Promise<Record<string, Difference>>;
   /**
    * Changes several members in one step (joint consensus), which requires that all members run
    * etcd-node. Resolves with the IDs of all members once this member has applied the change.
+   *
+   * @throws `ValueError` if a member ID is not hexadecimal.
+   * @throws `EtcdError` if the cluster refuses the change.
    */
   changeMembers(steps: readonly MembershipStep[]): Promise<readonly string[]>;
-  /** A prom-client registry with the live metrics, except `process_*`, until the next restart. */
+  /**
+   * Returns a prom-client registry with the member's live metrics, except `process_*`. It is valid
+   * until the member restarts.
+   */
   metricsRegistry(): Promise<Registry>;
-  /** The end of the log of all members. Throws a `ValueError` without the option `keepLog`. */
+  /**
+   * Returns the most recent log lines, in a cluster those of all members.
+   *
+   * @throws `ValueError` without the option `keepLog`.
+   */
   serverLog(): ServerLog;
+  /**
+   * Stops the member and closes `client`. A single member also closes its links, and loses its data
+   * if that is in memory. A member of a cluster keeps its data for `restart`.
+   */
   close(): Promise<void>;
 }
 
-/** `add` takes peer URLs, the others a member ID in hex. Only the leader can promote. */
+/**
+ * One step of `Etcd.changeMembers`. `add` takes peer URLs, and adds a voting member unless
+ * `isLearner` is true. `remove` and `promote` take a member ID in hexadecimal. Only the leader can
+ * promote.
+ */
 export type MembershipStep =
   | { readonly add: readonly string[]; readonly isLearner?: boolean }
   | { readonly remove: string }
@@ -97,11 +147,21 @@ export type MembershipStep =
 
 /**
  * Starts a member and resolves when it accepts writes. Data is kept in memory unless `dataDir` is
- * set. Every etcd flag is an option, in camelCase.
+ * set. etcd's flags are options too, in camelCase.
  *
- * Rejects with a `ValueError` for an invalid option, a `ListenError` if an address is in use, an
- * `EngineError` if the data directory is in use, a `TlsError` for unusable certificates, and a
- * `BootstrapError` if the member cannot create or join its cluster.
+ * @throws `ValueError` if an option is unknown or invalid.
+ * @throws `ListenError` if an address is in use.
+ * @throws `EngineError` if the data directory is in use.
+ * @throws `TlsError` if a certificate or key is unusable.
+ * @throws `BootstrapError` if the member cannot create or join its cluster.
+ * @example
+ * ```ts
+ * import { startEtcd } from 'etcd-node';
+ *
+ * await using etcd = await startEtcd({ seed: { mode: 'fast' } });
+ * console.log(etcd.clientUrls); // Any etcd client can connect to these URLs.
+ * console.log(await etcd.client.get('mode')); // fast
+ * ```
  */
 export async function startEtcd(options: WithDurations<EtcdOptions> = {}): Promise<Etcd> {
   const group = new Group(withDefaultDataDir(planOf(options)), false);

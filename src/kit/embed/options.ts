@@ -17,15 +17,22 @@ import { checkCount } from './calls/match.ts';
 import type { Seed } from './state/contents.ts';
 import { type AuthOptions, checkAuth } from './state/credentials.ts';
 
+/** Options of `startEtcd`: those of the test kit, and the server settings of `Options`. */
 export interface EtcdOptions extends Omit<Options, 'logger'> {
   /**
-   * The data directory. Without it, all data is in memory and is lost on `close`. Relative paths in
+   * The data directory. By default all data is in memory and is lost on `close`. Relative paths in
    * options are resolved once, at the call.
    */
   readonly dataDir?: string;
-  /** Default: a free loopback port, with https if `tls`, `autoTls` or `certFile` is set. */
+  /**
+   * The URLs to listen on for clients. Default: a free port on `host`, with https if `tls`,
+   * `autoTls` or `certFile` is set.
+   */
   readonly listenClientUrls?: readonly string[];
-  /** Default: a free loopback port, with https if `peerAutoTls` or `peerCertFile` is set. */
+  /**
+   * The URLs to listen on for other members. Default: a free loopback port, with https if
+   * `peerAutoTls` or `peerCertFile` is set.
+   */
   readonly listenPeerUrls?: readonly string[];
   /**
    * True keeps all data in memory and ignores `dataDir`. False without `dataDir` uses `NAME.etcd`,
@@ -56,26 +63,45 @@ export interface EtcdOptions extends Omit<Options, 'logger'> {
   /**
    * Initial keys: an object, a JSON or YAML file as `etcdctl export` writes it, or a snapshot
    * (`.db`), whose current keys and values are used. Ignored if the store has ever had a key.
+   * Default: no keys.
    */
   readonly seed?: Seed;
-  /** Serve clients over TLS, with a generated localhost certificate unless `certFile` is set. */
+  /**
+   * Serve clients over TLS, with a generated localhost certificate unless `certFile` is set.
+   * Default: false.
+   */
   readonly tls?: boolean;
-  /** Enable authentication. True creates only the user `root`, with the password `root`. */
+  /**
+   * Enable authentication. True creates only the user `root`, with the password `root`. Default:
+   * false.
+   */
   readonly auth?: boolean | AuthOptions;
-  /** Further options for `client`, such as a client certificate or another user. */
+  /**
+   * Further options for `client`, such as a client certificate or another user. By default `client`
+   * trusts the member's certificate, and logs in as `root` if `auth` is set.
+   */
   readonly connectOptions?: ConnectOptions;
   /** How many entries the call log keeps. 0 turns it off. Default: 10 000. */
   readonly callLogSize?: number;
-  /** Keep the end of the server's log for `serverLog`. Not with `logger`. Default: false. */
+  /**
+   * Keep the most recent log lines for `serverLog`. It cannot be combined with `logger`. Default:
+   * false.
+   */
   readonly keepLog?: boolean;
   /**
-   * Log at this level, to stderr or `logOutputs`. Nothing is logged unless this option, `logger`,
+   * Log at this level, to stderr or `logOutputs`. By default nothing is logged, unless `logger`,
    * `logLevel`, `logOutputs` or `logFormat` is given.
    */
   readonly log?: LogLevel;
-  /** Log to this pino-compatible logger, at its level. A string is etcd's `--logger` flag. */
+  /**
+   * Log to this pino-compatible logger, at its level. It cannot be combined with `log`. A string
+   * stands for etcd's `--logger` flag, and has no effect. Default: none.
+   */
   readonly logger?: Logger | string;
-  /** Called when a disk error or bug has stopped the member. Default: an uncaught exception. */
+  /**
+   * Called when a disk error or bug has stopped the member. By default the error becomes an
+   * uncaught exception, unless `disturbDisk` injected it.
+   */
   readonly onFatal?: (error: unknown) => void;
   /** Called when the member has stopped because it was removed from its cluster. */
   readonly onRemoved?: () => void;

@@ -12,7 +12,7 @@ import { checkedFault, type Fault, type ScheduledFault } from './schedule.ts';
 export interface SimulationClock {
   /** Replaces `Date.now()`. Every run starts at the same date. */
   now(): number;
-  /** Rejects with the signal's reason if it is aborted first. */
+  /** Waits in simulated time. Rejects with the signal's reason if it is aborted first. */
   sleep(duration: string | number, options?: { readonly signal?: AbortSignal }): Promise<void>;
   /** Replaces `AbortSignal.timeout()`. */
   timeout(duration: string | number): AbortSignal;
@@ -20,11 +20,13 @@ export interface SimulationClock {
 
 /** The argument passed to `setup`, each worker and `check`. */
 export interface SimulationContext<State = undefined> {
+  /** The name of this worker, or `setup` or `check`. */
   readonly name: string;
   /** A client for all members, on the simulated network. You do not need to close it. */
   readonly client: EtcdClient;
   /** Opens another client, for example with a user or a different timeout. */
   readonly connect: (options?: ConnectOptions) => EtcdClient;
+  /** The simulated clock. Use it instead of `Date.now()` and timers. */
   readonly clock: SimulationClock;
   /** Replaces `Math.random()`. */
   readonly random: () => number;
@@ -44,6 +46,7 @@ export interface SimulationContext<State = undefined> {
 /** Code that runs as a simulated process. If it throws, the seed fails. */
 export type SimulationWorker<State = undefined> = (context: SimulationContext<State>) => unknown;
 
+/** Options of `simulate`. */
 export interface SimulationOptions<State = undefined> {
   /** The first seed, 1 by default. Without `seeds`, only this seed runs. */
   readonly seed?: number | undefined;

@@ -11,8 +11,12 @@ import { MemberFaults } from './member-faults.ts';
 export interface ScheduledFault {
   /** When to inject the fault, measured from the start of the workers. */
   readonly at: string | number;
+  /** The kind of fault. */
   readonly kind: SimulationFault;
-  /** A worker's name; or `m1`, `m2` and so on, `leader` or `follower`. `compaction` has none. */
+  /**
+   * The name of a worker, or a member: `m1`, `m2` and so on, `leader` or `follower`. It has no
+   * default: every kind except `compaction` needs a target.
+   */
   readonly target?: string | undefined;
   /** The length of the fault, of a crash's downtime or of a request's delay; `'5s'` by default. */
   readonly duration?: string | number | undefined;
@@ -21,7 +25,10 @@ export interface ScheduledFault {
    * after `at` is in flight. `late-delivery` triggers on the request, by default on any write.
    */
   readonly on?: string | undefined;
-  /** For a member: the form of the fault, such as `power loss`. */
+  /**
+   * For a member: the form of the fault, such as `power loss`. The default depends on `kind`:
+   * `kill`, `pause`, `isolation`, `bad link` or `disk stall`.
+   */
   readonly variant?: string | undefined;
   /** For `worker-partition`: the member to cut the worker off from; all members by default. */
   readonly from?: string | undefined;

@@ -18,6 +18,7 @@ const LINES_SHOWN = 25;
 /** The short timeline shows routine events, such as calls, only in this many final lines. */
 const LAST_LINES = 6;
 
+/** The result of a simulation in which every seed passed. */
 export interface SimulationResult {
   /** How many seeds ran. All of them passed. */
   readonly seeds: number;
@@ -34,6 +35,7 @@ export interface SimulationResult {
 /** A seed failed. The message has a short timeline, and `cause` is the original error. */
 export class SimulationError extends Error {
   override readonly name = 'SimulationError';
+  /** The seed that failed. Pass it as the option `seed` to replay the run. */
   readonly seed: number;
   /** True if the run depends on something other than its seed, so it may not replay. */
   readonly isNondeterministic: boolean;
@@ -73,9 +75,28 @@ export class SimulationError extends Error {
 
 /**
  * Runs `workers` against a cluster on simulated time, network and disks, once per seed, while
- * faults are injected. Rejects with a `SimulationError` at the first seed that fails. The first
- * seed and a failing seed run twice, to verify that they replay exactly. A failing seed then runs
- * with fewer and fewer of its faults.
+ * faults are injected. The first seed and a failing seed run twice, to verify that they replay
+ * exactly. A failing seed then runs with fewer and fewer of its faults.
+ *
+ * @throws `SimulationError` at the first seed that fails.
+ * @throws `ValueError` if an option is invalid, or no seed injected one of the scheduled faults.
+ * @example
+ * ```ts
+ * import { simulate } from 'etcd-node';
+ *
+ * await simulate({
+ *   seeds: 10,
+ *   workers: {
+ *     async writer({ client, clock, signal }) {
+ *       while (!signal.aborted) {
+ *         await client.put('state', 'up', { repeatable: true, timeoutMs: 60_000 });
+ *         await clock.sleep('1s');
+ *       }
+ *     },
+ *   },
+ *   check: async ({ client }) => (await client.get('state')) === 'up',
+ * });
+ * ```
  */
 export async function simulate<State = undefined>(
   options: SimulationOptions<State>,

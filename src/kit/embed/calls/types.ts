@@ -11,33 +11,67 @@ import type { Text } from '../../../client/pairs.ts';
  * or rejects with a `ValueError` for an invalid argument.
  */
 export interface CallControls {
-  /** Makes the next matching calls fail: `fail({ method: 'put', prefix: 'jobs/', times: 2 })`. */
+  /**
+   * Makes the next matching calls fail.
+   *
+   * @example
+   * ```ts
+   * const fault = etcd.fail({ method: 'put', prefix: 'jobs/' });
+   * await etcd.client.put('jobs/1', 'queued').catch(() => console.log('the put failed'));
+   * console.log(fault.hits); // 1
+   * ```
+   */
   fail(fault?: CallFault): Fault;
-  /** Stops the next matching call until `release`. Calls that do not match carry on. */
+  /**
+   * Holds the next matching call until `release`. Other calls are served as usual.
+   *
+   * @example
+   * ```ts
+   * const hold = etcd.hold({ method: 'put', key: 'owner' });
+   * const late = etcd.client.put('owner', 'a');
+   * await hold.reached();
+   * await etcd.client.put('owner', 'b'); // Overtakes the held put.
+   * hold.release();
+   * await late;
+   * ```
+   */
   hold(options?: CallHoldOptions): CallHold;
   /**
-   * The matching calls since the start or the last `reset`, in order of arrival. Throws if the log
-   * has dropped entries that `after` does not exclude, because a count could then be too low.
+   * Returns the matching calls since the start or the last `reset`, in order of arrival.
+   *
+   * @throws `Error` if the log has dropped entries that `after` does not exclude, because a count
+   * could then be too low.
+   * @throws `ValueError` if `callLogSize` is 0.
    */
   calls(filter?: CallFilter): Call[];
   /**
-   * Resolves with the first matching call that has been responded to, even if that was earlier.
-   * For a call without a response, pass `outcome: 'PENDING'`. Rejects after the timeout, with the
-   * end of the log in the message, and on `reset` and `close`.
+   * Resolves with the first matching call that has a response, even if the call was made before
+   * this wait began. For a call without a response, pass `outcome: 'PENDING'`.
+   *
+   * @throws `Error` after the timeout, and on `reset` and `close`. Its message includes the end of
+   * the call log.
    */
   waitForCall(options?: CallFilter & CallWaitOptions): Promise<Call>;
   /**
-   * The log of the whole store or cluster, with faults and leader changes, also after `close`.
-   * `last` limits the number of entries. Default: all that are kept.
+   * Returns the log of the whole store or cluster, including faults and leader changes. It also
+   * works after `close`. `last` limits the number of entries; by default all are returned.
+   *
+   * @throws `ValueError` if `callLogSize` is 0.
    */
   callLog(options?: { readonly last?: number }): CallLog;
 }
 
-/** Selects calls by the keys in their request. A transaction counts with both of its branches. */
+/**
+ * Selects calls by the keys in their request. A transaction matches by the keys of its conditions
+ * and both of its branches. Give `key` or `prefix`, not both.
+ */
 export interface KeyFilter {
-  /** The call names this key, or a range that contains it. */
+  /** Matches calls that name this key, or a range that contains it. Default: any key. */
   readonly key?: Text;
-  /** The call names a key with this prefix, or a range that could contain one. */
+  /**
+   * Matches calls that name a key with this prefix, or a range that could contain one. Default: any
+   * key.
+   */
   readonly prefix?: Text;
 }
 
@@ -52,11 +86,11 @@ export interface CallFault extends KeyFilter {
   readonly method?: keyof Rpc | 'get' | 'delete' | 'watchEvent';
   /** The gRPC status. Default: `UNAVAILABLE`, which clients retry where that is safe. */
   readonly code?: CodeName | 'CANCELLED';
-  /** The text of the error. */
+  /** The text of the error. Default: `this call was made to fail by a test`. */
   readonly message?: string;
   /**
-   * How many calls fail. Default: 1. `Infinity` lasts until the fault is cleared. From 100 on it
-   * is an outage, which fails the client's own requests too.
+   * How many calls fail. `Infinity` lasts until the fault is cleared. A value of 100 or more
+   * simulates an outage, so the client's background requests fail too. Default: 1.
    */
   readonly times?: number;
   /** Execute the request, and replace only its response with the error. Default: false. */
@@ -65,7 +99,10 @@ export interface CallFault extends KeyFilter {
 
 /** Which calls are held. On a stream, later messages wait behind a held one to keep their order. */
 export interface CallHoldOptions extends KeyFilter {
-  /** As for `fail`. `watchEvent` holds the events that are sent to watchers. Default: any call. */
+  /**
+   * The method to hold, as in `CallFault`. `watchEvent` holds the events that are sent to watchers.
+   * Default: any method.
+   */
   readonly method?: NonNullable<CallFault['method']>;
   /** How many calls are held. Default: 1, and `Infinity` for `watchEvent`. */
   readonly times?: number;
@@ -76,8 +113,10 @@ export interface CallHoldOptions extends KeyFilter {
 /** A fault that holds calls. It is active until `release`, `clear` or `heal`. */
 export interface CallHold extends Fault {
   /**
-   * Resolves with the call once it is held. Rejects after the timeout, or if the hold is released
-   * first, and with a `ValueError` if `count` exceeds the hold's `times`.
+   * Resolves with the call once it is held.
+   *
+   * @throws `Error` after the timeout, or if the hold is released first.
+   * @throws `ValueError` if `count` exceeds the hold's `times`.
    */
   reached(options?: CallWaitOptions): Promise<Call>;
   /** Lets the held calls continue in order, and holds no more. The same as `clear`. */
@@ -88,27 +127,35 @@ export interface CallHold extends Fault {
 export interface CallWaitOptions {
   /** Wait for this many calls, and return the last of them. Default: 1. */
   readonly count?: number;
-  /** In real time: a duration such as '30s', or milliseconds. Default: '10s'. */
+  /** How long to wait in real time: text such as `'30s'`, or milliseconds. Default: `'10s'`. */
   readonly timeout?: string | number;
 }
 
-/** A call matches if all given fields do. */
+/** Selects entries of the call log. A call matches if all given fields do. */
 export interface CallFilter extends KeyFilter {
-  /** See `Call.method`. `get` stands for `range`, and `delete` for `deleteRange`. */
+  /**
+   * The method, as in `Call.method`. `get` stands for `range`, and `delete` for `deleteRange`.
+   * Default: any method.
+   */
   readonly method?: NonNullable<CallFault['method']> | 'watchEnd' | 'watchProgress';
+  /** The outcome, as in `Call.outcome`. Default: any outcome. */
   readonly outcome?: Call['outcome'] | 'CANCELLED';
   /** Only calls with a higher `id`, such as those after `callLog().lastId`. Default: 0. */
   readonly after?: number;
-  /** False leaves out what this package's client sends by itself. Default: both kinds. */
+  /**
+   * True selects only the requests that this package's client sends by itself, such as lease
+   * renewals. False excludes them. Default: both kinds.
+   */
   readonly isBackground?: boolean;
 }
 
-/** A request, or a message of a watch, as it stood when the log was read. It has no values. */
+/** A request or watch message, in its state when the log was read. Values are not logged. */
 export interface Call {
+  /** Distinguishes a call from a `CallLogEvent`. */
   readonly type: 'call';
-  /** Increases with each entry of the log. */
+  /** The number of this log entry. It increases with each entry. */
   readonly id: number;
-  /** Milliseconds from the start to its arrival, in the members' time, which may be manual. */
+  /** When the call arrived, in milliseconds since the start. It follows manual time, if used. */
   readonly timeMs: number;
   /** The name of the member that received it. */
   readonly member: string;
@@ -116,6 +163,7 @@ export interface Call {
   readonly client: string;
   /** The name of the link that it came through, if any. */
   readonly link: string | null;
+  /** Whether the call came over gRPC or through the JSON gateway. */
   readonly protocol: 'grpc' | 'gateway';
   /**
    * The RPC, such as `put` or `range`. `watch` is the creation of one watch, `watchEvent` a
@@ -132,13 +180,13 @@ export interface Call {
   readonly requestedRevision: number | null;
   /** `OK` or another gRPC status, or `PENDING` or `HELD` while there is no response. */
   readonly outcome: CodeName | 'PENDING' | 'HELD';
-  /** The text of the error. */
+  /** The text of the error, or null if there is none. */
   readonly error: string | null;
   /** The revision in its response, even if that was lost or is held, or of its last event. */
   readonly revision: number | null;
-  /** Whether the comparisons of a transaction held. */
+  /** Whether the conditions of a transaction held. It is null for other calls. */
   readonly succeeded: boolean | null;
-  /** The kind of fault that hit it. */
+  /** The kind of fault that affected the call, or null if none did. */
   readonly fault: 'fail' | 'hold' | null;
   /** The client had cancelled it, timed out or disconnected before the response. */
   readonly isAbandoned: boolean;
@@ -146,16 +194,21 @@ export interface Call {
   readonly isBackground: boolean;
 }
 
-/** What happened between calls. `state` is a change to the store or its time, such as `advance`. */
+/** An entry of the call log that is not a call, such as an injected fault or a leader change. */
 export interface CallLogEvent {
+  /** The kind of event. `state` is a change to the store or its time, such as `advance`. */
   readonly type: 'fault' | 'leader' | 'member' | 'state' | 'warning';
+  /** The number of this log entry, in the same sequence as `Call.id`. */
   readonly id: number;
+  /** When the event happened, on the same clock as `Call.timeMs`. */
   readonly timeMs: number;
+  /** A description of the event. */
   readonly text: string;
 }
 
-/** The end of the call log. */
+/** The most recent entries of the call log. */
 export interface CallLog {
+  /** The calls and events, oldest first. */
   readonly entries: readonly (Call | CallLogEvent)[];
   /** How many older entries were dropped to keep the log within its limits. */
   readonly dropped: number;

@@ -5,10 +5,14 @@ import type { Clock, Disk, DiskFile } from '../../../base/ports.ts';
 import { checkFields } from '../../../config/check-fields.ts';
 import { delayOf } from '../../../config/durations.ts';
 
+/** A fault of the disk that holds a member's write-ahead log, for `Etcd.disturbDisk`. */
 export interface DiskFault {
-  /** Added to each sync of the write-ahead log: a duration such as '50ms', or milliseconds. */
+  /** The time added to each sync: text such as `'50ms'`, or milliseconds. Default: 0. */
   readonly delay?: string | number;
-  /** `ENOSPC` for a full disk, `EIO` for a broken one. The first failed write stops the member. */
+  /**
+   * `ENOSPC` for a full disk, `EIO` for a broken one. The first failed write stops the member.
+   * Default: no error.
+   */
   readonly error?: 'ENOSPC' | 'EIO';
 }
 

@@ -10,7 +10,7 @@ import { warn } from '../warnings.ts';
 
 /** The end of the server's log. In a cluster, each line begins with the name of its member. */
 export interface ServerLog {
-  /** At most 1 000, oldest first. */
+  /** The last 1 000 lines at most, oldest first. */
   readonly lines: readonly string[];
   /** How many older lines were dropped. */
   readonly dropped: number;

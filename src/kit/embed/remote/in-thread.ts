@@ -31,12 +31,16 @@ import {
 } from './operations.ts';
 import { ThreadChannel } from './thread-channel.ts';
 
-/** Functions cannot be passed to a thread, and a client cannot share its time. */
+/**
+ * Options of `startEtcdInThread`. Some of `EtcdOptions` are missing, because functions cannot be
+ * passed to a thread, and a client cannot share the thread's manual time.
+ */
 export type ThreadOptions = Omit<
   EtcdOptions,
   'logger' | 'onFatal' | 'onRemoved' | 'keepAlive' | 'clientTime'
 >;
 
+/** The properties and methods that are the same in `Etcd` and `EtcdInThread`. */
 type Shared =
   | 'clientUrls'
   | 'client'
@@ -50,57 +54,95 @@ type Shared =
   | 'close';
 
 /**
- * Has `clientUrls`, `client`, `connectOptions`, `caFile`, `advance`, `reset`, `dump`, `history`,
- * `diff` and `close` as `Etcd` does. Its other methods resolve once they have taken effect.
+ * A member in a worker thread, returned by `startEtcdInThread`. Methods that are synchronous in
+ * `Etcd` return a promise here, which resolves once they have taken effect.
  */
 export interface EtcdInThread
   extends AsyncDisposable,
     Rewindable,
     ThreadCallControls,
     Pick<Etcd, Shared> {
+  /** Makes the disk slow, full or broken. Replaces the previous fault; no argument clears it. */
   disturbDisk(fault?: DiskFault): Promise<ThreadFault>;
+  /** Freezes the member like SIGSTOP: connections stay open, and requests wait. */
   pause(): Promise<ThreadFault>;
+  /** Opens separate URLs for one client, as `Etcd.link` does. */
   link(options?: Omit<LinkOptions, 'clientTime'>): Promise<ThreadLink>;
+  /** Clears all faults. */
   heal(): Promise<void>;
+  /**
+   * Returns the most recent log lines.
+   *
+   * @throws `ValueError` without the option `keepLog`.
+   */
   serverLog(): Promise<ServerLog>;
-  /** The copy runs in the same thread. */
+  /** Starts an independent in-memory copy on new ports, in the same worker thread. */
   fork(): Promise<EtcdInThread>;
 }
 
 /** A `Fault` in another thread. */
 export interface ThreadFault extends AsyncDisposable {
+  /** Returns how many calls, messages or writes the fault has affected. */
   hits(): Promise<number>;
+  /** Removes this fault and leaves all others in place. */
   clear(): Promise<void>;
 }
 
 /** A `CallHold` in another thread. A test that blocks on the held call cannot release it. */
 export interface ThreadHold extends ThreadFault, Pick<CallHold, 'reached'> {
+  /** Lets the held calls continue in order, and holds no more. */
   release(): Promise<void>;
 }
 
 /** `CallControls` in another thread. */
 export interface ThreadCallControls extends Pick<CallControls, 'waitForCall'> {
+  /** Makes the next matching calls fail, as `CallControls.fail` does. */
   fail(fault?: CallFault): Promise<ThreadFault>;
+  /** Holds the next matching call until `release`, as `CallControls.hold` does. */
   hold(options?: CallHoldOptions): Promise<ThreadHold>;
+  /** Returns the matching calls, as `CallControls.calls` does. */
   calls(filter?: CallFilter): Promise<Call[]>;
-  /** Read it before `close`, which frees the log. */
+  /** Returns the log, as `CallControls.callLog` does. Read it before `close`, which frees it. */
   callLog(options?: { readonly last?: number }): Promise<CallLog>;
 }
 
 /** A `ClientLink` in another thread. */
 export interface ThreadLink extends AsyncDisposable, ThreadCallControls {
+  /** The link's name in the call log. */
   readonly name: string;
+  /** One URL for each client URL of the member. */
   readonly clientUrls: readonly string[];
+  /** A client in the test's thread that uses these URLs. It is closed with the link. */
   readonly client: EtcdClient;
+  /** Closes open connections, and new ones as they arrive. */
   cut(): Promise<ThreadFault>;
+  /** Delays traffic in each direction by a duration such as `'50ms'`, or by milliseconds. */
   delay(duration: string | number): Promise<ThreadFault>;
+  /** Connections stay open, but nothing arrives until the fault is cleared. */
   blackHole(): Promise<ThreadFault>;
+  /** Drops all data on the open connections without closing them. New connections work. */
   silenceConnections(): Promise<ThreadFault>;
+  /** Clears the faults of this link. */
   heal(): Promise<void>;
+  /** Closes the link's ports, its connections and `client`. */
   close(): Promise<void>;
 }
 
-/** Starts a member in a thread, for tests that use `execFileSync`. Rejects as `startEtcd`. */
+/**
+ * Starts a member in a worker thread. It keeps responding while the test's own thread is blocked,
+ * for example in `execFileSync`.
+ *
+ * @throws The same errors as `startEtcd`.
+ * @example
+ * ```ts
+ * import { execFileSync } from 'node:child_process';
+ * import { startEtcdInThread } from 'etcd-node';
+ *
+ * await using etcd = await startEtcdInThread();
+ * execFileSync('etcdctl', ['--endpoints', etcd.clientUrls.join(), 'put', 'a', '1']);
+ * console.log(await etcd.dump()); // { a: '1' }
+ * ```
+ */
 export async function startEtcdInThread(
   options: WithDurations<ThreadOptions> = {},
 ): Promise<EtcdInThread> {

@@ -20,9 +20,11 @@ import { SavedKeys } from './saved-keys.ts';
 
 /** A serializable handle to saved keys. The keys stay in the store or cluster that saved them. */
 export interface Checkpoint {
+  /** Identifies the checkpoint. `rewind` accepts it in place of this object. */
   readonly id: string;
   /** The revision at which the keys were saved. */
   readonly revision: number;
+  /** The number of saved keys. */
   readonly keyCount: number;
 }
 
@@ -38,7 +40,17 @@ export interface Rewound {
   readonly expired: readonly string[];
 }
 
-/** A store or cluster. On a member of a cluster, both methods act on the whole cluster. */
+/**
+ * Saves and restores the keys of a store or cluster. On a member of a cluster, both methods act on
+ * the whole cluster.
+ *
+ * @example
+ * ```ts
+ * const checkpoint = await etcd.checkpoint();
+ * await etcd.client.put('jobs/1', 'queued');
+ * await etcd.rewind(checkpoint); // Watchers see the deletion of jobs/1.
+ * ```
+ */
 export interface Rewindable {
   /**
    * Saves the value and lease of every key in `scope` (default: all keys), for `rewind`. The

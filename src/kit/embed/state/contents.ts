@@ -30,7 +30,9 @@ export type Seed = Readonly<Record<string, SeedValue>> | string;
 
 /** A key's old and new value; null if it did not exist. Non-UTF-8 data appears as `base64:…`. */
 export interface Difference {
+  /** The value at the first revision. */
   readonly from: string | null;
+  /** The value at the second revision. */
   readonly to: string | null;
 }
 

@@ -8,18 +8,21 @@ import { ValueError } from '../../../config/go-text.ts';
 import { systemClock } from '../../../platform/clock.ts';
 import { makeSelfSigned } from '../../../tls/x509.ts';
 
+/** The users that the option `auth` creates before it enables authentication. */
 export interface AuthOptions {
   /** The password of the user `root`. Default: `root`. */
   readonly rootPassword?: string;
-  /** Additional users by name. Each gets a role of the same name. */
+  /** Additional users by name. Each gets a role of the same name. Default: none. */
   readonly users?: Readonly<Record<string, AuthUser>>;
 }
 
+/** A user of `AuthOptions`, with the keys that it may access. */
 export interface AuthUser {
+  /** The user's password, which must not be empty. */
   readonly password: string;
-  /** Key prefixes that the user may read. */
+  /** Key prefixes that the user may read. Default: none. */
   readonly read?: readonly string[];
-  /** Key prefixes that the user may read and write. */
+  /** Key prefixes that the user may read and write. Default: none. */
   readonly readWrite?: readonly string[];
 }
 

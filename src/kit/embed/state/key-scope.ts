@@ -7,6 +7,7 @@ import { checkFields } from '../../../config/check-fields.ts';
 import { ValueError } from '../../../config/go-text.ts';
 import { shapeOf } from '../../../config/options.ts';
 
+/** Selects the keys that `checkpoint` saves or `rewind` restores. */
 export interface KeyScope {
   /** Include only keys with one of these prefixes. Default: all keys. */
   readonly prefixes?: readonly Text[] | undefined;
