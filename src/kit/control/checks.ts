@@ -24,9 +24,9 @@ interface Body {
   readonly groups?: readonly (readonly string[])[];
 }
 
-/** Limit: an advance takes CPU time in proportion, and cannot be cancelled. */
+/** An advance takes CPU time in proportion to its length, and cannot be cancelled. */
 const ADVANCE_HOURS_MAX = 48;
-/** Limit: a wait must end before the server gives up on its request. */
+/** A wait must time out before its HTTP request does. */
 const WAIT_MINUTES_MAX = 4;
 
 /** `faults` are those that `heal` or `clear` would clear. */

@@ -9,7 +9,7 @@ import { checkEffect } from './checks.ts';
 import { ControlError } from './errors.ts';
 import { argumentsOf, DESCRIPTIONS, RESOURCES, type Resource, type Route } from './routes.ts';
 
-/** Links and faults count per store or cluster. A fault that was hit and is over makes room. */
+/** Link and fault limits are per store or cluster. Inactive faults with hits can be evicted. */
 type Limits = Readonly<Record<'store' | 'link' | 'fault', number>>;
 
 /** A store or cluster. */
@@ -32,7 +32,7 @@ export class Registry {
   readonly #kit: Objects['kit'];
   readonly #limits: Limits;
   readonly #entries = new Map<string, Entry>();
-  /** Includes those that are starting or closing. */
+  /** The number of stores and clusters, including those that are starting or closing. */
   #stores = 0;
   #lastId = 0;
   #isClosed = false;
@@ -42,7 +42,7 @@ export class Registry {
     this.#limits = limits;
   }
 
-  /** Makes a cluster controllable that was started elsewhere, and returns its path. */
+  /** Registers a cluster that was started elsewhere, and returns its path. */
   adopt(cluster: EtcdCluster): string {
     this.#stores++;
     return this.#addOwner('cluster', cluster).path;
@@ -131,7 +131,7 @@ export class Registry {
     const isOwner = entry.object === owner.etcd;
     owner.isClosed ||= isOwner;
     this.#forget(entry);
-    // They stay with the owner, whose last description lists the faults that were never hit.
+    // Keep them in `owner.owned`, because the response lists the faults that were never hit.
     if (isOwner) for (const { path } of owner.owned) this.#entries.delete(path);
     await close().finally(() => {
       if (isOwner) this.#stores--;
@@ -156,7 +156,7 @@ export class Registry {
   }
 }
 
-/** An operation that a close has overtaken may have done only a part of its work. */
+/** Fails an operation whose store was closed meanwhile, since it may be incomplete. */
 function checkOpen({ isClosed }: Owner): void {
   if (isClosed) throw new ControlError(404, 'the store or cluster is closed');
 }
@@ -192,7 +192,7 @@ function faultsUnder(entry: Entry): Entry[] {
   );
 }
 
-/** The fields of the resource's schema. Those that are not listed here are the object's own. */
+/** Builds a resource's response. Fields that are not computed here are read from the object. */
 function describe(entry: Entry): Record<string, unknown> {
   const { resource, path, object, owner, cause } = entry;
   const { tls, username = null, password = null } = owner.etcd.connectOptions;

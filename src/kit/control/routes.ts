@@ -13,7 +13,7 @@ import {
 } from '../embed/remote/schemas.ts';
 import { ControlError } from './errors.ts';
 
-/** What has a path. A store is a member on its own. */
+/** The kinds of objects that have a URL path. A store is a single member outside a cluster. */
 export const RESOURCES = {
   store: { kind: 'member', path: '/stores/{id}' },
   cluster: { kind: 'cluster', path: '/clusters/{id}' },
@@ -25,7 +25,7 @@ export const RESOURCES = {
 
 export type Resource = keyof typeof RESOURCES;
 
-/** On a member they would act on its whole cluster, or are the cluster's `stop`. */
+/** Not offered on a cluster's member: they affect the whole cluster, or duplicate its `stop`. */
 const CLUSTER_WIDE = ['advance', 'heal', 'reset', 'checkpoint', 'rewind', 'serverLog', 'close'];
 
 const optional = (description: string): Schema => ({ type: ['string', 'null'], description });
@@ -46,7 +46,7 @@ const ENDPOINT = {
 };
 const unhitFaults: Schema = { type: 'array', items: FAULT };
 
-/** What a response says about each resource. */
+/** The response schema of each resource. */
 export const DESCRIPTIONS: Readonly<Record<Resource, Schema>> = {
   store: allOf({ ...ENDPOINT, unhitFaults }),
   cluster: allOf({ ...ENDPOINT, names: TEXTS, unhitFaults }),
@@ -114,7 +114,7 @@ function paramsOf({ params = {} }: Operation): [string, Schema][] {
   return Object.entries(params).map(([key, schema]) => [key, must(schema, 'a JSON argument')]);
 }
 
-/** A body has the plain arguments by name, next to the fields of the options argument. */
+/** Builds the method's arguments from a body, in which options objects are flattened. */
 export function argumentsOf({ operation }: Route, body: Record<string, unknown>): unknown[] {
   return paramsOf(operation).map(([key, { properties }]) =>
     properties === undefined

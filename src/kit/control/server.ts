@@ -16,10 +16,10 @@ import { findRoute } from './routes.ts';
 import { dropNulls, validate } from './validate.ts';
 
 export interface ControlOptions {
-  /** What a request's options override. The API listens on their `host`. */
+  /** Default options for new stores and clusters. The API listens on their `host`. */
   readonly defaults?: ClusterOptions;
   readonly port?: number | undefined;
-  /** In ASCII. Default: a random one. */
+  /** The bearer token, in ASCII. Default: a random one. */
   readonly token?: string | undefined;
   readonly storesMax?: number | undefined;
   readonly faultsMax?: number;
@@ -28,7 +28,7 @@ export interface ControlOptions {
 interface Control extends AsyncDisposable {
   readonly url: string;
   readonly token: string;
-  /** Makes a cluster controllable that was started elsewhere, and returns its path. */
+  /** Registers a cluster that was started elsewhere, and returns its path. */
   adopt(cluster: EtcdCluster): string;
 }
 
@@ -38,7 +38,7 @@ const LINKS_MAX = 100;
 const FAULTS_MAX = 1000;
 const CONNECTIONS_MAX = 1000;
 const RESPONSE_SECONDS_MAX = 300;
-/** Limit: only a request that starts a store has a seed. */
+/** Requests that start a store or cluster may be larger, because they can contain a seed. */
 const BODY_BYTES_MAX = { start: 16 * 1024 * 1024, other: 16 * 1024 };
 
 export async function startControl(options: ControlOptions = {}): Promise<Control> {

@@ -14,7 +14,7 @@ import { stdio } from '../../platform/stdio.ts';
 import type { EtcdOptions } from '../embed/options.ts';
 
 export interface OwnFlag<Value> {
-  /** It needs no value, and then means `true`. */
+  /** Whether the flag may be given without a value, which means `true`. */
   readonly isSwitch?: boolean;
   parse(text: string, name: string): Value;
 }

@@ -30,7 +30,7 @@ The file (.json, .yaml or .db) holds the initial keys. See etcd-node --help for 
   reserved: ['listen-client-urls'],
 };
 const PORT = 2379;
-/** Limit: changes printed in one second. */
+/** The maximum number of changes printed per second. */
 const CHANGES_TOLD_MAX = 20;
 const VALUE_SHOWN_MAX = 60;
 
@@ -55,7 +55,7 @@ export function dev(words: readonly string[]): Promise<number> {
   });
 }
 
-/** Without --port it takes etcd's port, or a free one if that is in use. */
+/** Starts the member. Without --port it uses 2379, or a free port if that is in use. */
 async function start({ own: { port }, options, positionals }: Arguments<Own>): Promise<Etcd> {
   const [seed, extra] = positionals;
   if (extra !== undefined) throw new UsageError(`unexpected argument ${extra}`);
@@ -89,7 +89,7 @@ function greet({ clientUrls: [url = ''] }: Etcd, { options }: Arguments<Own>): v
   );
 }
 
-/** Until the member is closed. */
+/** Prints each change until the member is closed or the watch fails. */
 async function tellChanges(changes: Watcher, stopping: AbortSignal): Promise<void> {
   let second = 0;
   let told = 0;
@@ -116,7 +116,7 @@ function tell(now: Date, { type, key, bytes, value }: WatchEvent): void {
   write(now, 'green', `put ${legible(key)} ${styled('dim', text)}`);
 }
 
-/** What a client writes moves no cursor. */
+/** Replaces control characters, so that stored data cannot send escape codes to the terminal. */
 function legible(text: string): string {
   return text.replace(/[^\P{C}]/gu, '·');
 }

@@ -65,7 +65,7 @@ const SWITCH: OwnFlag<boolean> = {
   parse: (text, name) => oneOf('true', 'false').parse(text, name) === 'true',
 };
 
-/** The kit checks the fields. */
+/** Parses only the JSON. `startCluster` validates its fields. */
 const AUTH: OwnFlag<ClusterFlags['auth']> = {
   isSwitch: true,
   parse(text) {
@@ -107,7 +107,7 @@ export function syntaxOf(usage: string): Syntax<ClusterFlags> {
   };
 }
 
-/** Everything that was started is closed when `use` has settled. */
+/** Runs `use` with the variables of a temporary cluster, and closes everything afterwards. */
 export async function withCluster(
   { own, options, positionals }: Arguments<ClusterFlags>,
   use: (variables: Record<string, string>) => Promise<number>,
@@ -156,7 +156,7 @@ function withControlPort(own: Partial<ClusterFlags>): Partial<ClusterFlags> {
   return { ...own, 'control-port': port, ports: `${first + 1}-${last}` };
 }
 
-/** The stores of other tests keep running. */
+/** Only reports the error, so that the stores of other tests keep running. */
 function onFatal(error: unknown): void {
   stdio.err(`etcd-node: a member has stopped: ${error}\n`);
 }

@@ -1,13 +1,15 @@
-/** Client ports from a fixed range, and URLs under another host name, as a container needs them. */
+/** Allocates client ports from a fixed range and rewrites URL hosts, for use in containers. */
 
 import { once } from 'node:events';
 import { createServer } from 'node:net';
 import { parsePortRange } from '../../config/port-range.ts';
 import { ListenError } from '../../server/front/listener.ts';
 
-/** A stopped member keeps its port, so the operating system cannot say which ones are taken. */
+/** Reserved ports. A stopped member keeps its port, although the OS sees it as free. */
 const taken = new Set<number>();
-/** Ports are used in turn, so that a client of a closed store does not meet the next one. */
+/**
+ * Ports are allocated round-robin, so that a closed store's client does not reach the next store.
+ */
 let turn = 0;
 
 /** `url` with another host. The URL of a Unix socket stays as it is. */
@@ -60,7 +62,7 @@ export class Ports {
   }
 }
 
-/** Any other error is left to the real listener, which reports it. */
+/** Checks only for EADDRINUSE. The real listener reports any other error. */
 async function isInUse(port: number, host: string): Promise<boolean> {
   const server = createServer((socket) => socket.destroy());
   try {

@@ -1,6 +1,6 @@
 /**
- * The clients that the kit hands out. They use the network like any other, but are also told about
- * what only happens in tests: a reset, and a lease that expired because time was advanced.
+ * The clients that the test kit creates. They use the network like any other, but are also notified
+ * directly of a reset, and of a lease that expired because time was advanced.
  */
 
 import type { Stop } from '../../base/ports.ts';
@@ -54,7 +54,7 @@ export class Clients {
     }
   }
 
-  /** Ends all watches, leases and locks. The clients stay usable. */
+  /** Aborts all calls, watches, leases and locks. The clients stay usable. */
   reset(): void {
     const error = new ClientError({ code: 'ABORTED', text: 'etcd was reset' });
     for (const reset of [...this.#resets]) reset(error);

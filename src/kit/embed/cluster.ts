@@ -362,7 +362,7 @@ class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
     const { delay = 0, loss = 0 } = how;
     if (!(loss >= 0 && loss <= 1)) throw new ValueError(`loss must be from 0 to 1, not ${loss}`);
     for (const name of [from, to]) this.#host(name);
-    // A loop over all pairs may delay this one too, to no effect.
+    // A delay from a member to itself is ignored, so that a test can loop over all pairs.
     if (from === to && loss > 0) {
       throw new ValueError(`disturb() needs two different members, not ${to} twice`);
     }
@@ -426,7 +426,7 @@ class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
     throw new Error('no leader was elected: a majority must be running and connected');
   }
 
-  /** Without etcd's strict check, which refuses any change in a cluster's first five seconds. */
+  /** Skips etcd's strict reconfiguration check, which needs peers to be connected for 5 s. */
   #changes(leader: Host): MemberChanges {
     const { replica } = this.#group.memberOf(leader);
     const { clock } = this.#group.time;

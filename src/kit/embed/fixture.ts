@@ -1,4 +1,4 @@
-/** What test runners share: each test has an etcd of its own, whose logs are shown if it fails. */
+/** The fixture for all test runners: one member per test, whose logs are printed on failure. */
 
 import type { EtcdClient } from '../../client/client.ts';
 import type { WithDurations } from '../../config/duration-options.ts';
@@ -106,7 +106,7 @@ function testCase(options: WithDurations<EtcdOptions>, body: Body) {
 const LINES_MAX = 200;
 const CALLS_MAX = 50;
 
-/** `logs` returns the end of the server's log, unless it goes elsewhere, and of the calls. */
+/** Starts a member. `logs` returns the tail of its call log, and of its server log if kept. */
 export async function startLogged(options: WithDurations<EtcdOptions>) {
   const logOptions = ['log', 'logger', ...LOG_SETTINGS] as const;
   const { keepLog = logOptions.every((name) => options[name] === undefined) } = options;

@@ -100,7 +100,7 @@ export class Link extends ScopedCalls implements ClientLink {
     throw new ValueError("a link's calls cannot be told apart on a Unix socket: use a TCP URL");
   }
 
-  /** Called again when the membership changes. Existing URLs stay the same. */
+  /** Opens a proxy URL for each new target, also after a membership change. Others keep theirs. */
   async route(targets: readonly string[]): Promise<void> {
     const routes = new Map<string, string>();
     for (const target of targets) {
@@ -115,7 +115,7 @@ export class Link extends ScopedCalls implements ClientLink {
     return this.#proxy.carries(address, listenUrls);
   }
 
-  /** Its URLs by their targets, if the member list is to name them. */
+  /** Maps member URLs to this link's URLs. Undefined unless the link is advertised. */
   get advertisedRoutes(): ReadonlyMap<string, string> | undefined {
     return this.#parts.isAdvertised ? this.#routes : undefined;
   }

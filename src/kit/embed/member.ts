@@ -177,7 +177,7 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
   readonly #host: Host;
   /** Created on first use, which keeps it out of the start time. */
   #client: EtcdClient | null = null;
-  /** The member with which the client was closed. Its successor gets a new client. */
+  /** The member instance at the time the client was closed. A restarted one gets a new client. */
   #closedWith: Member | null = null;
 
   constructor(group: Group, host: Host) {

@@ -129,7 +129,7 @@ const KIT_FIELDS = {
 
 export interface Plan {
   readonly kit: Pick<EtcdOptions, keyof typeof KIT_FIELDS>;
-  /** With listen URLs and absolute paths. */
+  /** The server settings, with default listen URLs and absolute paths. */
   readonly settings: Options;
   readonly isInMemory: boolean;
 }

@@ -18,9 +18,9 @@ import type {
   CallWaitOptions,
 } from './types.ts';
 
-/** Faults behind which a client can wait for ever, without a call in the log. */
+/** Faults that can block a client indefinitely, before its call reaches the log. */
 const BLOCKING = ['pause', 'blackHole', 'silenceConnections'];
-/** A delay of this length looks the same. */
+/** A delay of at least this length counts as blocking too. */
 const BLOCKING_DELAY_MS = 10_000;
 
 export abstract class ScopedCalls implements CallControls {

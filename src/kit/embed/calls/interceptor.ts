@@ -1,6 +1,6 @@
 /**
- * Stands in front of the members of one store or cluster, where gRPC and the gateway have merged.
- * A call is logged, may be held, may be failed, is executed, and may be held again, in that order.
+ * Intercepts the gRPC and gateway calls to the members of one store or cluster. A call is logged,
+ * may be held, may be failed, is executed, and may be held again, in that order.
  */
 
 import { assert } from '../../../base/assert.ts';
@@ -36,7 +36,7 @@ export class Interceptor {
   readonly rules: Rules = new Rules();
   /** The active faults that stop traffic before it reaches the log, with their descriptions. */
   readonly blocking: Map<Fault, string> = new Map();
-  /** Without the streams that stand for a single call. */
+  /** The open streams, except those that carry only one request and its response. */
   readonly #streams = new Set<InterceptedStream>();
 
   constructor(log: Journal) {

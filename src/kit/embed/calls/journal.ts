@@ -1,4 +1,4 @@
-/** The call log of one store or cluster: the newest entries, and the tests that wait for one. */
+/** The call log of one store or cluster: a ring buffer of entries, and the pending waits on it. */
 
 import { must } from '../../../base/assert.ts';
 import { codeOf, EtcdError } from '../../../base/errors.ts';
@@ -20,7 +20,7 @@ interface Waiter {
 
 export const WAIT_FIELDS = { count: 'a number', timeout: null } as const;
 
-/** Limit: keys are kept whole so that filters are exact, and long ones displace more entries. */
+/** Bounds the log's memory. Keys are not truncated, so that filters are exact. */
 const BYTES_MAX = 32 * 1024 * 1024;
 const SPAN_OVERHEAD_BYTES = 64;
 const WAITERS_MAX = 1000;
@@ -50,7 +50,7 @@ export class Journal {
     return this.#lastId;
   }
 
-  /** The call's keys must not change afterwards. */
+  /** Appends a call. Its keys must not change afterwards, because they count towards `#bytes`. */
   begin(call: CallRecord): CallRecord {
     call.id = this.#lastId + 1;
     call.timeMs = this.#timeMs();
@@ -71,7 +71,7 @@ export class Journal {
     this.#append({ type, id: this.#lastId + 1, timeMs: this.#timeMs(), text });
   }
 
-  /** Makes the waiters look again. */
+  /** Makes each pending wait check its condition again. */
   changed(call: CallRecord | null): void {
     if (this.#waiters.size > 0) for (const waiter of this.#waiters) waiter.look(call);
   }
@@ -106,7 +106,7 @@ export class Journal {
     return { entries, dropped, lastId, text };
   }
 
-  /** Asks `find` now and after each change, until it returns a call or a reason to give up. */
+  /** Calls `find` now and after each change, until it returns a call or a reason to give up. */
   wait(
     what: string,
     { timeout = '10s' }: CallWaitOptions,
@@ -145,7 +145,7 @@ export class Journal {
     for (const waiter of this.#waiters) waiter.fail(reason);
   }
 
-  /** IDs keep increasing, so that an earlier `after` stays valid. */
+  /** Drops all entries. IDs keep increasing, so that an earlier `after` stays valid. */
   clear(): void {
     while (this.#firstId <= this.#lastId) this.#dropOldest();
     this.#dropped = 0;

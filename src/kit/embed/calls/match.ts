@@ -41,12 +41,12 @@ export const FILTER_FIELDS = {
   isBackground: 'a boolean',
 } as const;
 
-/** `DeleteRange` as `deleteRange`. */
+/** Converts an RPC name to camelCase: `DeleteRange` becomes `deleteRange`. */
 export function nameOf({ name }: { readonly name: string }): string {
   return NAMES.get(name) ?? name;
 }
 
-/** The one of `names` that a test means; null for any method. */
+/** Resolves a method name or alias to an entry of `names`. Null means any method. */
 export function methodNamed(given: string | undefined, names: readonly string[]): string | null {
   if (given === undefined) return null;
   const wanted = (ALIASES.get(given) ?? given).toLowerCase();
@@ -104,7 +104,7 @@ export function checkCount(name: string, value: number, min: number): void {
   throw new ValueError(`option ${name} must be an integer of at least ${min}, not ${value}`);
 }
 
-/** A call of the kit for the log and for errors: `m1.fail({"method":"put"})`. */
+/** Formats a test kit operation for the log and for errors: `m1.fail({"method":"put"})`. */
 export function operationText(scope: Scope, name: string, ...args: readonly unknown[]): string {
   const owner = scope.link ?? scope.member;
   const shown = JSON.stringify(args, (_, value: unknown) => {

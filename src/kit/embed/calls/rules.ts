@@ -19,7 +19,7 @@ import {
 import type { CallRecord } from './record.ts';
 import type { Call, CallFault, CallHold, CallHoldOptions, CallWaitOptions } from './types.ts';
 
-/** What a rule looks at. Not every message of a stream has a record in the log. */
+/** The fields that a rule matches on. Not every message of a stream has a record in the log. */
 export type Message = Pick<CallRecord, 'origin' | 'method' | 'spans' | 'isBackground'>;
 
 interface Rule {
@@ -32,16 +32,16 @@ interface Rule {
   matches(message: Message): boolean;
 }
 
-/** Limit: for one hold, and for the messages that wait behind a held one on a stream. */
+/** Bounds the bytes in one hold, and those queued behind a held message on a stream. */
 export const HELD_BYTES_MAX: number = 64 * 1024 * 1024;
 export const MESSAGE_OVERHEAD_BYTES = 1024;
 
 const HOLD_FIELDS = { ...MATCH_FIELDS, times: 'a number', isCarriedOut: 'a boolean' } as const;
 const FAIL_FIELDS = { ...HOLD_FIELDS, code: ERROR_CODES, message: 'a string' } as const;
 
-/** A fault for this many calls stands for an outage, and spares no request. */
+/** A fault for at least this many calls simulates an outage, and hits background requests too. */
 const OUTAGE_TIMES_MIN = 100;
-/** A fault that names one of these is meant for a test's call, not for the client's own checks. */
+/** Faults for these methods (null: any) skip the client's background requests. */
 const FOREGROUND_METHODS = [null, 'range', 'txn', 'leaseRevoke', 'memberList'];
 
 function ruleOf(kind: 'fail' | 'hold', given: CallHoldOptions, scope: Scope): Rule {

@@ -39,12 +39,12 @@ export class StreamRecords {
     this.#log = log;
   }
 
-  /** The keys that the stream is about. */
+  /** The key ranges of the stream's open watches and pending requests. */
   get spans(): readonly Span[] {
     return [...this.#open.values(), ...this.#requests].flatMap(({ spans }) => spans);
   }
 
-  /** Null for a request that has no response of its own. */
+  /** Logs a request. Returns its record, or null if no response is paired with it. */
   request(bytes: Uint8Array, isBackground: boolean): CallRecord | null {
     const call = new CallRecord(this.#origin, nameOf(this.#method), isBackground);
     if (this.isWatch) {
@@ -60,7 +60,10 @@ export class StreamRecords {
     return this.#begin(call);
   }
 
-  /** Null for a progress notification, and for all but the first response of a server stream. */
+  /**
+   * Returns the record that a response completes. That is null for a progress notification, and for
+   * all but the first response of a server stream.
+   */
   response(bytes: Uint8Array): Completion | null {
     if (!this.isWatch) return this.#respond(bytes, null);
     const response = decode(decodeWatchResponse, bytes);
@@ -88,7 +91,7 @@ export class StreamRecords {
     this.#log.finish(call, error);
   }
 
-  /** The stream is over, and so are its watches and its requests without a response. */
+  /** Finishes the records of the stream's open watches and pending requests. */
   end(error: unknown, isInjected: boolean): void {
     if (this.isWatch) for (const id of this.#open.keys()) this.#endWatch(id);
     if (isInjected && this.#unfinished.size === 0) {

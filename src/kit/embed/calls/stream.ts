@@ -1,4 +1,4 @@
-/** Stands between a stream's transport and its service, to log, fail and hold its messages. */
+/** Sits between a stream's transport and its service, to log, fail and hold its messages. */
 
 import { Code, EtcdError, errors } from '../../../base/errors.ts';
 import { EMPTY_BYTES } from '../../../base/types.ts';
@@ -60,7 +60,7 @@ export class InterceptedStream implements Output<Uint8Array> {
     return records.isWatch && records.spans.length > 0;
   }
 
-  /** The service's `input` with this stream in front of it. */
+  /** Wraps the service's `input`, so that requests pass through this interceptor first. */
   before(input: Input<Uint8Array>, onClose: () => void): Input<Uint8Array> {
     return {
       message: (request) => this.#receive(request, input),

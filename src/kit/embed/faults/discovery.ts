@@ -1,4 +1,4 @@
-/** Keeps a client that discovers members, as Patroni does, on the link by which it came. */
+/** Rewrites member lists, so that a client that discovers members stays on its link. */
 
 import {
   decodeMemberListResponse,
@@ -7,7 +7,7 @@ import {
 import { decode, encode } from '../../../codec/wire.ts';
 import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
 
-/** A link's URLs by the members' own, for a caller's address; undefined leaves them as they are. */
+/** Maps member URLs to link URLs for the client at `address`. Undefined means no rewriting. */
 type RoutesOf = (address: string) => ReadonlyMap<string, string> | undefined;
 
 export function advertisingLinks(gate: RpcGate, routesOf: RoutesOf): RpcGate {

@@ -49,7 +49,7 @@ export class DiskFaults {
     this.#faults.clear();
   }
 
-  /** `disk` with these faults. */
+  /** Wraps `disk` to inject these faults. */
   readonly over = (disk: Disk): Disk => ({
     makeDir: (path) => disk.makeDir(path),
     list: (path) => disk.list(path),

@@ -7,7 +7,7 @@ import type { Clock, Stop } from '../../../base/ports.ts';
 import type { Caller } from '../../../server/calls/access.ts';
 import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
 
-/** Limit: beyond this, further requests are refused instead of held. */
+/** Above this many held bytes, further requests are refused. */
 const HELD_BYTES_MAX = 64 * 1024 * 1024;
 const REQUEST_OVERHEAD_BYTES = 1024;
 
@@ -37,7 +37,7 @@ export class Pause {
     this.#held.push(fn);
   }
 
-  /** Time keeps passing. A timer that is missed during a pause fires once when it ends. */
+  /** Wraps a clock. Time passes during a pause, and a missed timer fires once on resuming. */
   clock(inner: Clock): Clock {
     return {
       ...inner,

@@ -1,6 +1,6 @@
 /**
- * The network between embedded members. One list of rules decides about everything they send each
- * other: Raft messages, snapshots, and requests such as forwarded lease renewals.
+ * Fault injection between embedded members. One list of rules applies to all peer traffic: Raft
+ * messages, snapshots, and requests such as forwarded lease renewals.
  */
 
 import { FaultSet } from '../../../base/fault.ts';
@@ -13,9 +13,9 @@ import type { Peers } from '../../../raft/peers.ts';
 import type { Pause } from './pause.ts';
 
 export interface PeerRule {
-  /** By member name. Null is a member that was started separately and joined the cluster. */
+  /** Whether the rule applies between two member names. Null is a separately started member. */
   covers(from: string | null, to: string | null): boolean;
-  /** From 0 to 1. */
+  /** The fraction of messages to drop, from 0 to 1. */
   readonly loss: number;
   readonly delayMs: number;
   /** The member whose clients are cut off as well. */
@@ -33,13 +33,13 @@ interface NetworkNode {
 type End = NetworkNode | undefined;
 
 const PARTS = 1_000_000;
-/** Limit: further delayed messages are dropped, which Raft tolerates. */
+/** Above this many delayed messages, further ones are dropped, which Raft tolerates. */
 const DELAYED_MAX = 100_000;
 const unreachable = (): Error => new Error('the member is unreachable (injected fault)');
 
 export class PeerNetwork {
   readonly faults: FaultSet<PeerRule>;
-  /** Never contacted: a fork's data still names the members of the cluster it came from. */
+  /** Members that must not be contacted: a fork's data still lists those of its origin. */
   readonly strangers: Set<MemberId> = new Set();
   readonly #nodes: readonly NetworkNode[];
   readonly #clock: Clock;
@@ -57,7 +57,7 @@ export class PeerNetwork {
     return a === b || !(this.faults.has(cuts(a, b)) || this.faults.has(cuts(b, a)));
   }
 
-  /** The transport of `self` with these faults. */
+  /** Wraps the Raft transport of `self` to inject these faults. */
   peers(self: NetworkNode, inner: Peers): Peers {
     const isCut = (from: MemberId): boolean =>
       this.faults.hit(cuts(this.#node(from), self)).length > 0;
@@ -100,7 +100,7 @@ export class PeerNetwork {
     };
   }
 
-  /** The requests of `self` with these faults. */
+  /** Returns a hook that injects these faults into the peer HTTP requests of `self`. */
   requests(self: NetworkNode): AroundRequest {
     const travel = async (from: End, to: End): Promise<void> => {
       const delayMs = this.#delayOf(from, to);
@@ -132,7 +132,7 @@ export class PeerNetwork {
     });
   }
 
-  /** Decides the fate of one message, and counts the hits. Null means that it is lost. */
+  /** Returns the delay of one message, or null if it is dropped. Counts the faults' hits. */
   #delayOf(from: End, to: End): number | null {
     if (from === to) return 0;
     const applies = (rule: PeerRule): boolean => rule.covers(from?.name ?? null, to?.name ?? null);

@@ -90,7 +90,7 @@ export class Group {
     this.connectOptions = mergeOptions(this.connectOptions, kit.connectOptions ?? {});
   }
 
-  /** Removed on close. */
+  /** Returns the group's temporary directory, which is created on demand and removed on close. */
   tempDir(): string {
     this.#tempDir ??= makeTempDir();
     return this.#tempDir;
@@ -116,7 +116,7 @@ export class Group {
       await this.time.during(this.#provision());
     } catch (error) {
       await this.close();
-      // The next start would take half a seed for existing data.
+      // Otherwise the next start would mistake a partly written seed for existing data.
       if (this.#ownsData && !this.#hasOutsiders()) await this.#wipe();
       throw error;
     }
@@ -200,7 +200,10 @@ export class Group {
     return member;
   }
 
-  /** Waits for a membership change to spread: a joining member may ask any other for the list. */
+  /**
+   * Waits until reachable members have applied a membership change, because a joining member may
+   * fetch the member list from any of them.
+   */
   async spread({ replica }: Member): Promise<void> {
     const { appliedIndex, members } = replica.view();
     const lags = (host: Host): boolean => {
@@ -278,7 +281,7 @@ export class Group {
     }
   }
 
-  /** A member that was added but never started has no name. */
+  /** Whether a separately started member has joined. One that never started has no name. */
   #hasOutsiders(): boolean {
     const members = newestReplica(this.hosts)?.view().members.list() ?? [];
     return members.some(
@@ -367,7 +370,7 @@ export class Group {
     for (const each of [...this.hosts, ...this.#links.keys()]) each.heal();
   }
 
-  /** Comes before `heal`, which would execute the held requests. */
+  /** Fails held calls and pending waits. Call it before `heal`, which would execute the calls. */
   #abortCalls(reason: string): void {
     this.calls.log.failWaiters(reason);
     // Clients retry `UNAVAILABLE`, which would carry a held write into the store after a reset.
@@ -403,7 +406,7 @@ export class Group {
   }
 }
 
-/** The member list in a fork's data still has the peer URLs of its origin. */
+/** Updates the member list of a fork, which still has the peer URLs of its origin. */
 async function adoptPeerUrls(member: Member, settings: Options): Promise<void> {
   const { memberId: id, replica, served } = member;
   const peerUrls = settings.initialAdvertisePeerUrls ?? member.peerUrls;

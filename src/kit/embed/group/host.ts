@@ -43,7 +43,7 @@ export interface Surroundings {
   linkOf(address: string, listenUrls: readonly string[]): Link | undefined;
 }
 
-/** From binding the ports to closing them. */
+/** The state of one member run, from binding the ports to closing them. */
 interface Run {
   readonly opened: OpenedMember;
   member: Member | null;
@@ -166,7 +166,7 @@ export class Host {
     return pause.gate(intercepted, (caller) => linksAtPause.set(caller, linkName(caller)));
   }
 
-  /** Also logs each election that the member wins. */
+  /** Records the start in the call log, and from then on each election that the member wins. */
   #logStart({ replica }: Member): void {
     const { log } = this.#around.calls;
     log.note('member', `${this.name} started`);
@@ -204,7 +204,10 @@ export class Host {
     });
   }
 
-  /** Stops the member after a fatal error. Only an injected error may go unhandled. */
+  /**
+   * Stops the member after a fatal error. Without `onFatal`, the error becomes an uncaught
+   * exception, unless it was injected.
+   */
   fail(error: unknown): void {
     const { onFatal = this.disk.hasFailed ? undefined : throwUncaught } = this.#around.plan.kit;
     const report = (): void => onFatal?.(error);

@@ -1,4 +1,4 @@
-/** Who leads and who can reach a majority, as seen from outside with all faults known. */
+/** Finds the leader and the members that can reach a quorum, given the injected faults. */
 
 import type { MemberId } from '../../../base/types.ts';
 import type { Replica } from '../../../replica/replica.ts';
@@ -10,7 +10,10 @@ interface Topology {
   readonly network: PeerNetwork;
 }
 
-/** A leader that was cut off may still believe that it leads, and so may its former followers. */
+/**
+ * Returns the leader that a connected majority follows. A partitioned leader may still consider
+ * itself the leader, and so may its former followers.
+ */
 export function leaderOf(topology: Topology): Host | undefined {
   return topology.hosts.find(
     (host) =>
@@ -27,7 +30,7 @@ export function hasQuorum(topology: Topology, host: Host): boolean {
   return host.isActive && (leader === undefined ? topology.hosts : [leader]).some(reaches);
 }
 
-/** Voters that were started separately are assumed to be up. */
+/** Whether a connected majority supports `candidate`. Separately started voters count as up. */
 function hasMajority(
   { hosts, network }: Topology,
   candidate: Host,
@@ -42,13 +45,13 @@ function hasMajority(
   return candidate.isActive && 2 * supporters.length > voters.length;
 }
 
-/** All hosts if none has replayed its log yet. */
+/** Returns the voters' IDs, or those of all hosts if none has replayed its log yet. */
 function votersOf(hosts: readonly Host[]): readonly MemberId[] {
   const voters = newestReplica(hosts)?.confState.voters ?? [];
   return voters.length > 0 ? voters : hosts.flatMap(({ memberId }) => memberId ?? []);
 }
 
-/** The one that has applied the most, running or not. */
+/** Returns the replica with the highest applied index, whether or not it is running. */
 export function newestReplica(hosts: readonly Host[]): Replica | undefined {
   const replicas = hosts.flatMap(({ latest }) => latest?.replica ?? []);
   return replicas.sort((a, b) => b.applied - a.applied)[0];

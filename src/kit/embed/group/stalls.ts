@@ -10,9 +10,9 @@ import { hasQuorum } from './quorum.ts';
 
 /** A call that waits for manual time is a mistake. Test runners commonly give up after 5 s. */
 const MISTAKE_SECONDS = 3;
-/** For waits that the test may have intended. */
+/** The warning threshold for waits that the test may have intended. */
 const PATIENCE_SECONDS = 10;
-/** Limits: calls that are followed, and warnings for one store or cluster between resets. */
+/** The maximum number of tracked calls, and of warnings per store or cluster between resets. */
 const CALLS_MAX = 100;
 const WARNINGS_MAX = 10;
 
@@ -42,7 +42,7 @@ export class Stalls {
     this.#stop?.();
   }
 
-  /** Counts checks instead of time, so a process that was blocked or in a debugger is no stall. */
+  /** Runs once a second. It counts its runs, so time spent blocked or in a debugger is ignored. */
   check(): void {
     const { calls, hosts } = this.#group;
     const earlier = this.#seconds;

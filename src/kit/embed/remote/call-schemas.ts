@@ -14,7 +14,7 @@ import {
   TEXTS,
 } from './schemas.ts';
 
-/** The names are no `enum`, because any letter case and a few aliases are accepted too. */
+/** `method` is not an `enum`, because any letter case and a few aliases are accepted too. */
 const matching = (methods: readonly string[]) => ({
   method: { ...TEXT, description: `one of ${methods.join(', ')}`, examples: methods },
   key: { ...TEXT, description: 'a key that the call names, alone or in a range' },

@@ -16,7 +16,7 @@ export class Dispatcher {
     if (found === undefined) throw new ValueError('this etcd is closed: start a new one');
     const { kind, object } = found;
     const { creates } = operationOf(kind, name);
-    // Frees the member's data. A closed link or a cleared fault can still be asked.
+    // Free the member's data. Closed links and cleared faults stay, as they can still be queried.
     if (kind === 'member' && name === 'close') this.#objects.delete(target);
     const result = await execute(kind, object, name, args);
     return creates === undefined ? result : this.#keep(creates, result);

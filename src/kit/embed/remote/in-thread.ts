@@ -168,7 +168,7 @@ async function openMember(
   }
 }
 
-/** Adds what lives in the test's thread: the clients. */
+/** Builds the member's proxy object, and adds the clients, which run in the test's thread. */
 function memberIn(thread: ThreadChannel, reference: Reference<'member'>): EtcdInThread {
   const { expiredLeases, checkResettable, ...remote } = stubOf(thread, 'member', reference);
   const clients = new Clients();

@@ -62,7 +62,7 @@ export type Kind = keyof Objects;
 export interface Operation {
   /** The control API offers the operations that have a summary. */
   readonly summary?: string;
-  /** The arguments that a caller sends, in order. Null is one that JSON does not carry. */
+  /** The arguments that a caller sends, in order. Null marks one that has no JSON form. */
   readonly params?: Readonly<Record<string, Schema | null>>;
   /** The only argument is an array, whose items are the method's arguments. */
   readonly isVariadic?: boolean;

@@ -19,7 +19,7 @@ export interface ThreadResponse {
   readonly error?: SentError;
 }
 
-/** It does not keep the process alive between calls. */
+/** Owns the worker thread, which keeps the process alive only while a call is pending. */
 export class ThreadChannel {
   // The flags for the test's own files, such as loaders, do not apply to this one.
   readonly #worker = new Worker(new URL('./thread.mjs', import.meta.url), { execArgv: [] });
