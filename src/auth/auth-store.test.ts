@@ -366,10 +366,10 @@ describe('an auth store loaded from a snapshot', () => {
     const valid = () =>
       logins.map((login) => 'token' in login && tokens.info(login.token, 1) !== null);
     expect(valid()).toEqual([true, true, true, true]);
-    there.auth.succeed(here.auth);
+    there.auth.inherit(here.auth);
     expect(valid()).toEqual([true, false, false, true]);
     const open = new Store({ tokens });
-    open.auth.succeed(there.auth);
+    open.auth.inherit(there.auth);
     expect(valid()).toEqual([false, false, false, false]);
   });
 });

@@ -99,7 +99,7 @@ export class AuthStore {
    * unless auth is now disabled, their user is gone, or the user's password hash differs (after a
    * password change, or because the user was recreated). etcd keeps all tokens.
    */
-  succeed(former: AuthStore): void {
+  inherit(former: AuthStore): void {
     const { tokens } = this.#options;
     if (!this.#enabled) return tokens.disable();
     tokens.enable();

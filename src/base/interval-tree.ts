@@ -189,12 +189,12 @@ export class IntervalTree<T> {
   }
 
   /**
-   * Rebalances after a delete (Cormen et al., 13.4). On entry, the paths through the `light` side
-   * of node `under` have one black node fewer than those through its other side.
+   * Rebalances after a delete (Cormen et al., 13.4). On entry, the paths through the `short` side
+   * of node `start` have one black node fewer than those through its other side.
    */
-  #deleteFixup(under: Node<T>, light: Side): void {
-    let parent = under;
-    let side = light;
+  #deleteFixup(start: Node<T>, short: Side): void {
+    let parent = start;
+    let side = short;
     for (;;) {
       let sibling = must(parent.children[other(side)], 'the other side has a black node more');
       if (sibling.isRed) {

@@ -203,10 +203,10 @@ export interface EngineSnapshot {
  * engine later, in one synced batch together with the applied index.
  */
 export interface Rows {
-  /** Pass `isOnce` in a large read, so that the row evicts no others from a full cache. */
-  get(key: RowKey, isOnce?: boolean): Uint8Array | null;
+  /** Pass `isBulk` in a large read, so that the row evicts no others from a full cache. */
+  get(key: RowKey, isBulk?: boolean): Uint8Array | null;
   /** Like `get`, for one of many rows of bucket `key` that are known to exist. */
-  getListed?(key: RowKey, isOnce: boolean): Uint8Array | null;
+  getExisting?(key: RowKey, isBulk: boolean): Uint8Array | null;
   put(key: RowKey, value: Uint8Array): void;
   /** `known` is the row's current value or that value's length. Passing it saves a lookup. */
   delete(key: RowKey, known?: Uint8Array | number): void;

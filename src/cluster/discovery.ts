@@ -153,7 +153,7 @@ export class Discovery {
         this.#failures = 0;
         const place = found.members.findIndex(({ key }) => key === this.#ownKey);
         if (place < 0 ? found.members.length < size : place < size) return found;
-        throw new Refusal('discovery: cluster is full');
+        throw new PermanentError('discovery: cluster is full');
       } catch (error) {
         await this.#retry(error, 'cluster status check');
       }
@@ -167,9 +167,10 @@ export class Discovery {
       this.#store.get(clusterSizeKey, false, signal),
     );
     const text = pairs[0]?.value;
-    if (text === undefined) throw new Refusal('discovery: size key not found');
+    if (text === undefined) throw new PermanentError('discovery: size key not found');
     const size = /^[+-]?\d+$/.test(text) ? Number(text) : 0;
-    if (size <= 0 || !Number.isSafeInteger(size)) throw new Refusal('discovery: size key is bad');
+    if (size <= 0 || !Number.isSafeInteger(size))
+      throw new PermanentError('discovery: size key is bad');
     return size;
   }
 
@@ -255,7 +256,7 @@ export class Discovery {
   /** Backs off before the next attempt. Rethrows if the error is permanent or after an abort. */
   async #retry(error: unknown, reason: string): Promise<void> {
     const { clock, signal } = this.#deps;
-    if (error instanceof Refusal || signal.aborted) throw error;
+    if (error instanceof PermanentError || signal.aborted) throw error;
     this.#failures++;
     const seconds = 2 ** Math.min(this.#failures, BACKOFF_EXPONENT_MAX);
     const backoff = goDuration(seconds * 1000);
@@ -334,7 +335,7 @@ class Service implements DiscoveryStore {
     signal: AbortSignal,
   ): Promise<Res> {
     try {
-      return await this.#connection.call(method, request, { signal, timeoutMs: UNTIL_SIGNAL_MS });
+      return await this.#connection.call(method, request, { signal, timeoutMs: NO_TIMEOUT_MS });
     } catch (error) {
       throw toGoError(error);
     }
@@ -347,7 +348,7 @@ const KEEPALIVE_MS_MIN = 10_000;
  * Disables the client's own call timeout in effect, so that the caller's signal alone sets the
  * deadline. This is the longest delay that Node's timers support.
  */
-const UNTIL_SIGNAL_MS = 2 ** 31 - 1;
+const NO_TIMEOUT_MS = 2 ** 31 - 1;
 
 /** Formats an error as the Go client does: only non-etcd errors get the gRPC code as a prefix. */
 function toGoError(error: unknown): unknown {
@@ -375,7 +376,7 @@ function tlsOptions(settings: Settings, log: Log): TlsOptions | undefined {
 }
 
 /** A permanent discovery error, which is not retried. */
-class Refusal extends Error {
+class PermanentError extends Error {
   override readonly name = 'Refusal';
 }
 
@@ -384,7 +385,7 @@ function checkUrls(cluster: string): void {
     initialClusterUrls(cluster);
   } catch (error) {
     if (!(error instanceof ValueError)) throw error;
-    throw new Refusal('discovery: invalid peer URL', { cause: error });
+    throw new PermanentError('discovery: invalid peer URL', { cause: error });
   }
 }
 

@@ -32,7 +32,7 @@ export class Output {
   readonly #socket: Duplex;
   readonly #onFirst: () => void;
   /** True for real sockets, which no longer reference a buffer once its write has completed. */
-  readonly #writesAtOnce: boolean;
+  readonly #isNetSocket: boolean;
   /** `NO_BUFFER` while there is nothing to send. */
   #buffer: Buffer = NO_BUFFER;
   #length = 0;
@@ -43,7 +43,7 @@ export class Output {
   constructor(socket: Duplex, onFirst: () => void) {
     this.#socket = socket;
     this.#onFirst = onFirst;
-    this.#writesAtOnce = socket instanceof Socket;
+    this.#isNetSocket = socket instanceof Socket;
   }
 
   get pendingBytes(): number {
@@ -72,7 +72,7 @@ export class Output {
       release(buffer);
       return;
     }
-    if (!this.#writesAtOnce || (this.#backlog > 0 && used < BUFFER_BYTES / 2)) {
+    if (!this.#isNetSocket || (this.#backlog > 0 && used < BUFFER_BYTES / 2)) {
       socket.write(Buffer.from(buffer.subarray(0, used)));
       release(buffer);
     } else {

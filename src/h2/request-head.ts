@@ -65,7 +65,7 @@ class FieldList implements Metadata {
 
 const MALFORMED: ResetHead = { kind: 'reset', error: ErrorCode.PROTOCOL_ERROR };
 
-interface Draft {
+interface ParseState {
   readonly pseudo: Map<string, string>;
   readonly metadata: HeaderField[];
   contentType: string;
@@ -78,7 +78,7 @@ interface Draft {
 }
 
 export function parseHead(fields: readonly HeaderField[]): RequestHead {
-  const draft: Draft = {
+  const draft: ParseState = {
     pseudo: new Map(),
     metadata: [],
     contentType: '',
@@ -106,7 +106,7 @@ export function parseHead(fields: readonly HeaderField[]): RequestHead {
 }
 
 function plainHead(
-  { pseudo }: Draft,
+  { pseudo }: ParseState,
   fields: readonly HeaderField[],
   refusal: RefusedHead,
 ): PlainHead {
@@ -121,7 +121,7 @@ const COLON = 0x3a;
 const PSEUDO_NAMES: readonly string[] = [':method', ':path', ':scheme', ':authority'];
 
 /** Returns false if the field is unknown or repeated. A proxy may have checked only one copy. */
-function takePseudo({ pseudo, metadata }: Draft, field: HeaderField): boolean {
+function takePseudo({ pseudo, metadata }: ParseState, field: HeaderField): boolean {
   const { name, value } = field;
   if (!PSEUDO_NAMES.includes(name) || pseudo.has(name)) return false;
   pseudo.set(name, value);
@@ -129,7 +129,7 @@ function takePseudo({ pseudo, metadata }: Draft, field: HeaderField): boolean {
   return true;
 }
 
-function takeRegular(draft: Draft, field: HeaderField): void {
+function takeRegular(draft: ParseState, field: HeaderField): void {
   const { name, value } = field;
   switch (name) {
     case 'te':
@@ -159,7 +159,7 @@ function takeRegular(draft: Draft, field: HeaderField): void {
   draft.metadata.push(field);
 }
 
-function classify(draft: Draft): RequestHead {
+function classify(draft: ParseState): RequestHead {
   const { pseudo, hosts, subtype, encoding } = draft;
   const method = pseudo.get(':method');
   const path = pseudo.get(':path');
@@ -221,7 +221,7 @@ const PASSED_TIMEOUT_MS = 0.01;
 /** A `grpc-timeout` has at most eight digits and a unit. */
 const TIMEOUT_LENGTH_MAX = 9;
 
-function takeTimeout(draft: Draft, text: string): void {
+function takeTimeout(draft: ParseState, text: string): void {
   const unitMs = TIMEOUT_UNITS[text.slice(-1)];
   const digits = text.slice(0, -1);
   const malformed = (reason: string): void => {
@@ -243,7 +243,7 @@ function takeTimeout(draft: Draft, text: string): void {
 /** Base64, padded or not. */
 const BASE64 = /^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}(?:==)?|[A-Za-z0-9+/]{3}=?)?$/;
 
-function takeBinary(draft: Draft, { name, value, valid }: HeaderField): void {
+function takeBinary(draft: ParseState, { name, value, valid }: HeaderField): void {
   if (BASE64.test(value)) {
     const decoded = Buffer.from(value, 'base64').toString('latin1');
     draft.metadata.push({ name, value: decoded, valid });

@@ -643,7 +643,7 @@ function compactionObserver(
     indexTrimmed(milliseconds) {
       mvcc.indexCompactionPauseDurationMilliseconds.observe(Math.floor(milliseconds));
     },
-    rowsSeen(milliseconds) {
+    batchCompacted(milliseconds) {
       mvcc.dbCompactionPauseDurationMilliseconds.observe(Math.floor(milliseconds));
     },
     finished({ revision, rowsDeleted, hash, hashKept }, milliseconds) {

@@ -28,7 +28,7 @@ beforeEach(async () => {
   const { replica, store, clock } = services;
   api = createPeerApi({
     replica,
-    access: { admin: async () => ANONYMOUS_IDENTITY },
+    access: { requireAdmin: async () => ANONYMOUS_IDENTITY },
     cluster: {
       async memberPromote({ id }, caller) {
         promoted.push([id, caller?.metadata('token') ?? null]);

@@ -42,7 +42,7 @@ export function createPeerApi(deps: PeerApiDeps): PeerApi {
         ...LOCAL_CALLER,
         metadata: (name: string) => (name === 'token' ? token : null),
       };
-      await access.admin(caller);
+      await access.requireAdmin(caller);
       const { members } = await cluster.memberPromote({ id }, caller);
       return listText(members);
     },

@@ -60,10 +60,10 @@ export class IndexBuilder implements Index {
   revision: Revision;
   rowsRead = 0;
 
-  constructor(begun: Omit<Index, 'rowsRead'> = { tree: new Tree(), revision: 0, chunks: [] }) {
-    this.tree = begun.tree;
-    this.chunks = begun.chunks;
-    this.revision = begun.revision;
+  constructor(initial: Omit<Index, 'rowsRead'> = { tree: new Tree(), revision: 0, chunks: [] }) {
+    this.tree = initial.tree;
+    this.chunks = initial.chunks;
+    this.revision = initial.revision;
   }
 
   /** Rows must arrive in order. Revisions that the index already has are skipped. */

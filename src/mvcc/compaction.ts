@@ -51,7 +51,7 @@ export interface CompactionProgress {
   began(revision: Revision): void;
   indexTrimmed(): void;
   /** Called after each batch of rows, including the final partial one. */
-  rowsSeen(): void;
+  batchCompacted(): void;
   finished(job: FinishedCompaction): void;
 }
 
@@ -254,11 +254,11 @@ export async function trimIndex(
   tree: Tree,
   revision: Revision,
   yieldToLoop: () => Promise<void>,
-  notes?: TrimOptions,
+  options?: TrimOptions,
 ): Promise<boolean> {
   let from: Key | null = EMPTY_KEY;
   let kept = false;
-  while (from !== null && notes?.signal.aborted !== true) {
+  while (from !== null && options?.signal.aborted !== true) {
     const empty: Key[] = [];
     const dropped: number[] = [];
     let left: number = limits.stepKeysMax;
@@ -268,16 +268,16 @@ export async function trimIndex(
         next = entry.key;
         return false;
       }
-      const compacted = compactEntry(entry, revision, notes && dropped);
+      const compacted = compactEntry(entry, revision, options && dropped);
       if (compacted === 'empty') empty.push(entry.key);
       else if (compacted === 'kept') {
         kept = true;
-        notes?.kept.add(mainAt(entry, 0), subAt(entry, 0));
+        options?.kept.add(mainAt(entry, 0), subAt(entry, 0));
       }
       return true;
     });
     for (const key of empty) tree.delete(key);
-    if (dropped.length > 0) notes?.dropped.push(Float64Array.from(dropped));
+    if (dropped.length > 0) options?.dropped.push(Float64Array.from(dropped));
     from = next;
     await yieldToLoop();
   }

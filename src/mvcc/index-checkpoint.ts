@@ -116,11 +116,11 @@ export class IndexCheckpoints {
     }: { tree: Tree; chunks: readonly CheckpointChunk[]; rowsRead: number },
     sizes = SIZES,
   ) {
-    const { whole, stored } = readManifest(rows);
+    const { complete, stored } = readManifest(rows);
     this.#tree = tree;
     this.#sizes = sizes;
     for (const chunk of chunks) this.#chunks.set(chunk.first, chunk);
-    this.#complete = whole;
+    this.#complete = complete;
     this.#stored = new Set(stored);
     this.#rowsToReplay = rowsRead;
     this.#legacyRows = legacyRows(rows);
@@ -177,7 +177,7 @@ export class IndexCheckpoints {
     this.#changes = 0;
   }
 
-  #advance(begun: Checkpoint): RowWrite[] {
+  #advance(started: Checkpoint): RowWrite[] {
     const rows: RowWrite[] = [];
     const wanted = this.#changes * KEYS_PER_CHANGE;
     let copied = 0;
@@ -186,7 +186,7 @@ export class IndexCheckpoints {
       const leaf = this.#tree.leafWith(this.#next);
       const same = leaf.lowerBound(this.#next) === 0 ? this.#unchangedChunkAt(leaf) : null;
       if (same !== null) {
-        begun.ids.push(same.chunk.id);
+        started.ids.push(same.chunk.id);
         this.#inProgressBytes += same.chunk.leaves * VISIT_COST_BYTES;
         this.#next = same.nextLeaf?.keyAt(0) ?? null;
         continue;
@@ -194,20 +194,20 @@ export class IndexCheckpoints {
       if (rows.length === CHUNKS_WRITTEN_PER_FLUSH || (rows.length > 0 && copied >= wanted)) break;
       const { value, keys } = this.#encodeChunk(leaf, this.#next, ++this.#lastId);
       rows.push({ key: chunkRow(this.#lastId), value });
-      begun.ids.push(this.#lastId);
+      started.ids.push(this.#lastId);
       this.#stored.add(this.#lastId);
       this.#inProgressBytes += value.length;
       copied += keys;
     }
-    if (this.#next === null) this.#end(begun);
+    if (this.#next === null) this.#end(started);
     return rows;
   }
 
-  #end(begun: Checkpoint): void {
-    const ids = new Set(begun.ids);
+  #end(started: Checkpoint): void {
+    const ids = new Set(started.ids);
     // Forget the chunks whose leaves were removed or now belong to other chunks.
     for (const [leaf, { id }] of this.#chunks) if (!ids.has(id)) this.#chunks.delete(leaf);
-    this.#complete = begun;
+    this.#complete = started;
     this.#completeBytes = this.#inProgressBytes;
     this.#rowsToReplay = this.#rowsToReplayNext;
     this.#inProgress = null;
@@ -284,7 +284,7 @@ export async function readCheckpoint(
   readonly revision: Revision;
   readonly chunks: readonly CheckpointChunk[];
 } | null> {
-  const { revision, compacted, ids } = readManifest(rows).whole;
+  const { revision, compacted, ids } = readManifest(rows).complete;
   if (ids.length === 0 || revision < compactRevision) return null;
   const arena = new Arena();
   const leaves: Leaf[] = [];
@@ -343,15 +343,15 @@ function encodeManifest(
 }
 
 function readManifest(rows: Pick<Rows, 'get'>): {
-  readonly whole: Checkpoint;
+  readonly complete: Checkpoint;
   readonly stored: number[];
 } {
   const text = Buffer.from(rows.get(MANIFEST_ROW, true) ?? EMPTY_BYTES).toString('latin1');
-  if (text === '') return { whole: NO_CHECKPOINT, stored: [] };
+  if (text === '') return { complete: NO_CHECKPOINT, stored: [] };
   const numbers = Array.from({ length: text.length / 8 }, (_, i) => readU64BE(text, i * 8));
   const [revision = 0, compacted = 0, length = 0, ...ids] = numbers;
-  const whole = { revision, compacted: compacted - 1, ids: ids.slice(0, length) };
-  return { whole, stored: ids.slice(length) };
+  const complete = { revision, compacted: compacted - 1, ids: ids.slice(0, length) };
+  return { complete, stored: ids.slice(length) };
 }
 
 /** The rows of the obsolete layout: its manifest and the chunks of its two checkpoints. */

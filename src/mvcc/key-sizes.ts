@@ -32,7 +32,7 @@ export function readKeySizes(
   };
   const valueBytes = (main: Revision, sub: number): number => {
     const key = recordRowKey(main, sub);
-    const row = rows.getListed === undefined ? rows.get(key, true) : rows.getListed(key, true);
+    const row = rows.getExisting === undefined ? rows.get(key, true) : rows.getExisting(key, true);
     return valueBytesOf(must(row, 'every revision of the index has its row')).length;
   };
   /** Sums a key's revisions from newest to oldest, until the step's budget is used up. */

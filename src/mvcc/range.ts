@@ -98,9 +98,9 @@ export interface RangeSource {
 
 type Pairs = { readonly rows: Pick<Rows, 'get'> };
 
-function listedPairs(rows: Rows, isOnce: boolean): Pairs {
+function listedPairs(rows: Rows, isBulk: boolean): Pairs {
   const get = (key: RowKey): Uint8Array | null =>
-    rows.getListed === undefined ? rows.get(key, isOnce) : rows.getListed(key, isOnce);
+    rows.getExisting === undefined ? rows.get(key, isBulk) : rows.getExisting(key, isBulk);
   return { rows: { get } };
 }
 

@@ -123,16 +123,16 @@ class Bench {
     const { revision, events } = txn.end();
     this.history.push(...events);
     if (!publish || events.length === 0) return;
-    if (this.random.below(8) === 0) this.hub.publishUnread(revision);
+    if (this.random.below(8) === 0) this.hub.skipEvents(revision);
     else this.hub.publish(revision, events);
   }
 
   /** Publishes one revision, or a batch as when several entries are applied together. */
   writeSome(): void {
     if (this.random.below(3) > 0) return this.write(true);
-    this.hub.gather();
+    this.hub.beginBatch();
     for (let i = this.random.below(5); i >= 0; i--) this.write(true);
-    this.hub.release();
+    this.hub.endBatch();
   }
 
   join(): void {

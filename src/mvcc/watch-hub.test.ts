@@ -127,12 +127,12 @@ describe('a live watcher', () => {
 
   it('receives a batch in one delivery, with the revision of its last event', () => {
     hub.watch(k('a'), NONE, 0, sink);
-    hub.gather();
+    hub.beginBatch();
     write('+a');
     write('+a', '+b');
     write('+b');
     expect(sink.seen).toEqual([]);
-    hub.release();
+    hub.endBatch();
     write('+a');
     expect(sink.seen).toEqual(['+a@2', '+a@3', '+a@5']);
     expect(sink.headers).toEqual([3, 5]);
@@ -141,19 +141,19 @@ describe('a live watcher', () => {
   it('receives a large batch in several deliveries', () => {
     hub.watch(k('a'), FROM_KEY, 0, sink);
     const key = 'a'.repeat(limits.watchBatchBytesMax / 2);
-    hub.gather();
+    hub.beginBatch();
     for (let i = 0; i < 5; i++) write(`+${key}`);
-    hub.release();
+    hub.endBatch();
     expect(sink.headers).toEqual([3, 5, 6]);
   });
 
   it('catches up on a batch that its full sink refused', async () => {
     const watcher = hub.watch(k('a'), NONE, 0, sink);
     sink.isFull = true;
-    hub.gather();
+    hub.beginBatch();
     write('+a');
     write('+a');
-    hub.release();
+    hub.endBatch();
     sink.isFull = false;
     hub.resume(watcher);
     await breath.openUntilQuiet();
@@ -162,10 +162,10 @@ describe('a live watcher', () => {
 
   it('that starts inside a batch receives only the later events', async () => {
     hub.watch(k('a'), NONE, 3, sink);
-    hub.gather();
+    hub.beginBatch();
     write('+a');
     write('+a');
-    hub.release();
+    hub.endBatch();
     await breath.openUntilQuiet();
     expect(sink.seen).toEqual(['+a@3']);
   });

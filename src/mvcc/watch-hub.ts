@@ -11,7 +11,7 @@
  * round-robin, so a watcher far behind does not delay those that lag a little.
  *
  * Invariant: a live watcher has received all its events up to the store's revision, except between
- * `gather` and `release`. Streams, watch IDs, filters and responses belong to the caller.
+ * `beginBatch` and `endBatch`. Streams, watch IDs, filters and responses belong to the caller.
  */
 
 import { must } from '../base/assert.ts';
@@ -80,7 +80,7 @@ export class WatchHub {
     readonly bytes: number;
   } | null = null;
   #catchUp: Promise<void> | null = null;
-  /** The events buffered between `gather` and `release`; otherwise null. */
+  /** The events buffered between `beginBatch` and `endBatch`; otherwise null. */
   #batch: Event[] | null = null;
   #batchBytes = 0;
   #closed = false;
@@ -133,7 +133,7 @@ export class WatchHub {
 
   /**
    * Publishes the events of one revision as they become visible. They are delivered immediately, or
-   * batched if `gather` was called.
+   * batched if `beginBatch` was called.
    */
   publish(revision: Revision, events: readonly Event[]): void {
     // Without watchers, cache no events: objects that live for a while cost the garbage collector
@@ -155,14 +155,14 @@ export class WatchHub {
   }
 
   /**
-   * Batches published events until `release`. In between, the caller must not await, add a watcher
+   * Batches published events until `endBatch`. In between, the caller must not await, add a watcher
    * or query a watcher's progress.
    */
-  gather(): void {
+  beginBatch(): void {
     this.#batch = [];
   }
 
-  release(): void {
+  endBatch(): void {
     this.deliverGathered();
     this.#batch = null;
   }
@@ -201,7 +201,7 @@ export class WatchHub {
   }
 
   /** Publishes a revision with too many events to keep. Watchers read it from the backend. */
-  publishUnread(revision: Revision): void {
+  skipEvents(revision: Revision): void {
     this.deliverGathered();
     this.#recent.clear();
     this.#allFallBehind(revision);

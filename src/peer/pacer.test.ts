@@ -5,7 +5,7 @@ import { bytesFromU64 } from '../base/bytes.ts';
 import { EMPTY_BYTES, type MemberId } from '../base/types.ts';
 import type { Message } from '../raft/messages.ts';
 import { HELD_BYTES_MAX } from './held-messages.ts';
-import { HOLD_MS, Pacer, PROMPT_MS, SPARE_HOLD_MS, STREAK_MIN } from './pacer.ts';
+import { FAST_MS, HOLD_MS, Pacer, SPARE_HOLD_MS, STREAK_MIN } from './pacer.ts';
 
 const [SELF, A, B, C, D] = [1n, 2n, 3n, 4n, 5n] as [
   MemberId,
@@ -15,7 +15,7 @@ const [SELF, A, B, C, D] = [1n, 2n, 3n, 4n, 5n] as [
   MemberId,
 ];
 const RUN = 3 * STREAK_MIN;
-const SHORT_MS = PROMPT_MS / 16;
+const SHORT_MS = FAST_MS / 16;
 
 /** A leader whose followers respond to what reaches them, in the order of `followers`. */
 function leader({ followers = [A, B], learners = [] as MemberId[], holdsCommits = true } = {}) {
@@ -204,7 +204,7 @@ describe('a spare follower', () => {
   });
 
   it('does not exist when rounds are slow or far apart', async () => {
-    for (const pace of [{ takesMs: PROMPT_MS }, { apartMs: PROMPT_MS }]) {
+    for (const pace of [{ takesMs: FAST_MS }, { apartMs: FAST_MS }]) {
       const { put, prompt } = leader();
       await put(RUN, pace);
       expect(prompt()).toEqual([A, B]);
@@ -213,7 +213,7 @@ describe('a spare follower', () => {
 
   it('stays spare after a slow round, but not after a pause', async () => {
     for (const [apartMs, quorum] of [
-      [PROMPT_MS, [A]],
+      [FAST_MS, [A]],
       [100, [A, B]],
     ] as const) {
       const { put, prompt } = leader();

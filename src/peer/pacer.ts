@@ -25,7 +25,7 @@ export const SPARE_HOLD_MS = 5;
  * A round counts toward the streak if both the time since the previous round and the quorum's
  * latency are below this. Slower rounds would rarely merge within `SPARE_HOLD_MS`.
  */
-export const PROMPT_MS = 2;
+export const FAST_MS = 2;
 /** Appends and rounds are held only after a streak of this many fast writes or rounds. */
 export const STREAK_MIN = 8;
 /** Caps the streak of fast rounds. A slow round, as in a GC pause, shortens it by only one. */
@@ -38,7 +38,7 @@ type Append = Extract<Message, { readonly type: 'app' }>;
 type Round = Extract<Message, { readonly type: 'app' | 'heartbeat' }>;
 type Acknowledgement = Extract<Message, { readonly type: 'app-resp' }>;
 
-class Lane {
+class PeerState {
   readonly outlet: Outlet;
   readonly held: HeldMessages;
   isVoter = false;
@@ -71,15 +71,15 @@ class Lane {
     return this.hasProposed || this.awaitedIndex > this.commit;
   }
 
-  isPrompt(nowMs: number): boolean {
-    if (!this.isVoter || this.latencyMs >= PROMPT_MS) return false;
-    return this.timed === null || nowMs - this.timedSinceMs < PROMPT_MS;
+  isFast(nowMs: number): boolean {
+    if (!this.isVoter || this.latencyMs >= FAST_MS) return false;
+    return this.timed === null || nowMs - this.timedSinceMs < FAST_MS;
   }
 }
 
 export class Pacer {
   readonly #context: Context;
-  readonly #lanes = new Map<MemberId, Lane>();
+  readonly #lanes = new Map<MemberId, PeerState>();
   #roundMs = Number.NEGATIVE_INFINITY;
   #roundStreak = 0;
 
@@ -89,7 +89,7 @@ export class Pacer {
 
   /** Adds a peer, or updates whether it votes. */
   set(id: MemberId, outlet: Outlet, isVoter: boolean): void {
-    const lane = this.#lanes.get(id) ?? new Lane(this.#context, outlet);
+    const lane = this.#lanes.get(id) ?? new PeerState(this.#context, outlet);
     lane.isVoter = isVoter;
     this.#lanes.set(id, lane);
   }
@@ -130,14 +130,14 @@ export class Pacer {
    */
   #chooseSpares(nowMs: number): void {
     let voters = 0;
-    const prompt: Lane[] = [];
+    const prompt: PeerState[] = [];
     for (const lane of this.#lanes.values()) {
       if (lane.isVoter) voters++;
-      if (lane.isPrompt(nowMs)) prompt.push(lane);
+      if (lane.isFast(nowMs)) prompt.push(lane);
     }
     const needed = Math.ceil(voters / 2);
     const gapMs = nowMs - this.#roundMs;
-    const qualifies = gapMs < PROMPT_MS && prompt.length >= needed;
+    const qualifies = gapMs < FAST_MS && prompt.length >= needed;
     this.#roundMs = nowMs;
     if (qualifies) this.#roundStreak = Math.min(this.#roundStreak + 1, STREAK_MAX);
     else this.#roundStreak = gapMs < STREAK_GAP_MS ? Math.max(0, this.#roundStreak - 1) : 0;
@@ -147,7 +147,7 @@ export class Pacer {
     }
   }
 
-  #route(lane: Lane, message: Message, nowMs: number): void {
+  #route(lane: PeerState, message: Message, nowMs: number): void {
     if (isRound(message)) startTiming(lane, message, nowMs);
     if (message.type === 'read-index-resp')
       lane.awaitedIndex = Math.max(lane.awaitedIndex, message.index);
@@ -168,7 +168,7 @@ export class Pacer {
       lane.commit = Math.max(lane.commit, message.commit);
   }
 
-  #routeAppend(lane: Lane, message: Append, nowMs: number): void {
+  #routeAppend(lane: PeerState, message: Append, nowMs: number): void {
     const { clock, boundary, holdsCommits } = this.#context;
     const { isAwaited } = lane;
     const last = message.entries.at(-1);
@@ -203,9 +203,9 @@ function isRound(message: Message): message is Round {
  * Times a round unless an earlier one is being timed. An overdue round may have been lost or
  * merged, so it is abandoned and the follower counts as slow.
  */
-function startTiming(lane: Lane, round: Round, nowMs: number): void {
+function startTiming(lane: PeerState, round: Round, nowMs: number): void {
   if (lane.timed !== null) {
-    if (nowMs - lane.timedSinceMs < PROMPT_MS) return;
+    if (nowMs - lane.timedSinceMs < FAST_MS) return;
     lane.latencyMs = Number.POSITIVE_INFINITY;
   }
   lane.timed = round;
@@ -222,6 +222,6 @@ function respondsTo(round: Round, response: Message): boolean {
 }
 
 /** Prefers followers that need the round anyway, then the current quorum, then low latency. */
-function byPreference(a: Lane, b: Lane): number {
+function byPreference(a: PeerState, b: PeerState): number {
   return +b.isAwaited - +a.isAwaited || +a.isSpare - +b.isSpare || a.latencyMs - b.latencyMs;
 }

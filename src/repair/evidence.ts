@@ -12,7 +12,7 @@ import { type GetRow, storedNumber } from '../replica/position.ts';
 import type { Rebuilding } from '../replica/replay.ts';
 import { digestOf, type StateDigest } from '../replica/state-digest.ts';
 import type { DamagedBackend, DigestRange, IntactRow } from '../storage/damaged-backend.ts';
-import { compareWith, type Share, shareOfRow } from '../storage/digests.ts';
+import { compareWith, type RowSums, shareOfRow } from '../storage/digests.ts';
 import { payloadOf } from '../storage/record.ts';
 import { isValueOf } from '../storage/value-reader.ts';
 
@@ -204,7 +204,7 @@ export async function compareLostRevisions(
   for await (const stretch of backend?.digestRanges(bucketRange(buckets.key)) ?? []) {
     await pace();
     if (stretch.isComplete) continue;
-    const shares: Share[] = [];
+    const shares: RowSums[] = [];
     for await (const rows of rebuilt.walk({
       from: stretch.from as RowKey,
       to: stretch.to as RowKey,

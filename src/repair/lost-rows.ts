@@ -10,7 +10,7 @@ import {
   compareWith,
   isWriteOnce,
   type Match,
-  type Share,
+  type RowSums,
   shareOfRecord,
   shareOfRow,
 } from '../storage/digests.ts';
@@ -58,18 +58,18 @@ export function pickLostRows(
   return picked(offered.filter((_, at) => found.has(at) === seeksLost));
 }
 
-function sumOf(shares: readonly Share[]): number {
+function sumOf(shares: readonly RowSums[]): number {
   return shares.reduce((all, { sum }) => (all + sum) | 0, 0);
 }
 
 /** Returns the indexes of `count` of the `shares` that add up to `sum`, or an empty set. */
-function findSubset(shares: readonly Share[], count: number, sum: number): ReadonlySet<number> {
+function findSubset(shares: readonly RowSums[], count: number, sum: number): ReadonlySet<number> {
   const found = new Set<number>();
   let steps = 0;
   const search = (from: number, left: number, rest: number): boolean => {
     if (left === 0) return rest === 0;
     for (let at = from; at + left <= shares.length && steps++ < SEARCH_STEPS_MAX; at++) {
-      if (!search(at + 1, left - 1, (rest - (shares[at] as Share).sum) | 0)) continue;
+      if (!search(at + 1, left - 1, (rest - (shares[at] as RowSums).sum) | 0)) continue;
       found.add(at);
       return true;
     }

@@ -8,7 +8,7 @@ async function compacted(puts: number): Promise<string[]> {
   const compactions: CompactionObserver = {
     began: (revision) => told.push(`began ${revision}`),
     indexTrimmed: (ms) => told.push(`index ${ms} ms`),
-    rowsSeen: (ms) => told.push(`rows ${ms} ms`),
+    batchCompacted: (ms) => told.push(`rows ${ms} ms`),
     finished: ({ revision, rowsDeleted, hashKept }, ms) =>
       told.push(`finished ${revision}, ${rowsDeleted} rows, ${ms} ms, hash kept: ${hashKept}`),
   };

@@ -11,7 +11,7 @@ export interface CompactionObserver {
   /** Reports how long the compaction of the key index took. */
   indexTrimmed(milliseconds: number): void;
   /** Reports how long one batch of rows took. */
-  rowsSeen(milliseconds: number): void;
+  batchCompacted(milliseconds: number): void;
   /** Reports the result and the time since `indexTrimmed`, including pauses. */
   finished(compaction: FinishedCompaction, milliseconds: number): void;
 }
@@ -95,8 +95,8 @@ class Stopwatch implements CompactionProgress {
     this.#trimmedMs = this.#stepMs;
   }
 
-  rowsSeen(): void {
-    this.#observer.rowsSeen(this.#step());
+  batchCompacted(): void {
+    this.#observer.batchCompacted(this.#step());
   }
 
   paused(): void {

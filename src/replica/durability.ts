@@ -255,7 +255,7 @@ export class Durability {
     assert(this.#write === null, 'nothing is appended during an install');
     await compaction.stop();
     await replacement.commit(() => {
-      state.succeed(former);
+      state.inherit(former);
       state.v2?.backlog.allow();
       this.#state = state;
       this.#isReplaced.abort();

@@ -391,15 +391,15 @@ export class Replica {
     for (;;) {
       const { state, replaced } = this.#durability;
       // On Node 20, `AbortSignal.any` would leave a reference in both signals for every call.
-      const over = new AbortController();
-      const abort = (): void => over.abort((stopped.aborted ? stopped : replaced).reason);
+      const cancel = new AbortController();
+      const abort = (): void => cancel.abort((stopped.aborted ? stopped : replaced).reason);
       for (const source of [stopped, replaced]) {
         allowManyListeners(source);
         source.addEventListener('abort', abort);
         if (source.aborted) abort();
       }
       try {
-        const result = await work(state, over.signal);
+        const result = await work(state, cancel.signal);
         if (!replaced.aborted) return result;
       } catch (error) {
         if (!replaced.aborted || stopped.aborted) throw error;
@@ -709,7 +709,7 @@ export class Replica {
     const { hub } = this.#durability.state;
     let done = 0;
     let nowMs = clock.monotonic();
-    hub.gather();
+    hub.beginBatch();
     for (let entry = entries[0]; entry !== undefined; entry = entries[done]) {
       if (this.#steps === null) {
         this.#steps = this.#durability.state.apply(entry);
@@ -727,7 +727,7 @@ export class Replica {
       }
       if (nowMs >= untilMs) break;
     }
-    hub.release();
+    hub.endBatch();
     if (done === 0) return;
     this.#committed = entries.slice(done);
     this.#raft.applied(this.applied);

@@ -194,11 +194,11 @@ export class Snapshots {
 
   /** Tracks `work` so that `close` can wait for it. Its errors are left to the caller. */
   #track(work: Promise<unknown>): void {
-    const over = work.then(
-      () => void this.#transfers.delete(over),
-      () => void this.#transfers.delete(over),
+    const settled = work.then(
+      () => void this.#transfers.delete(settled),
+      () => void this.#transfers.delete(settled),
     );
-    this.#transfers.add(over);
+    this.#transfers.add(settled);
   }
 }
 

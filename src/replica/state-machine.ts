@@ -259,12 +259,12 @@ export class StateMachine implements View {
    * Takes over the watchers and still-valid tokens of `former`. Called at the moment when this
    * snapshot's rows replace the backend's.
    */
-  succeed(former: StateMachine): void {
+  inherit(former: StateMachine): void {
     assert(!former.#isApplying, 'a state is replaced between two entries');
     assert(!former.lessor.isPrimary, 'leases are replaced where no time is kept');
-    this.auth.succeed(former.auth);
+    this.auth.inherit(former.auth);
     this.hub.follow(this.store);
-    if (former.v2 !== undefined) this.v2?.succeed(former.v2);
+    if (former.v2 !== undefined) this.v2?.inherit(former.v2);
   }
 
   /** The error with which an alarm or a missing permission rejects the command, if any. */

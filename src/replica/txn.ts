@@ -159,7 +159,7 @@ function begin(state: TxnState, before = operations(state.counts)): Change {
 function finish({ write, state, before }: Change): Revision {
   const { revision, events, hasAllEvents } = write.end();
   countTxn(state.counts, before);
-  if (!hasAllEvents) state.hub.publishUnread(revision);
+  if (!hasAllEvents) state.hub.skipEvents(revision);
   else if (events.length > 0) state.hub.publish(revision, events);
   return revision;
 }

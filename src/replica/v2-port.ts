@@ -37,7 +37,7 @@ export interface V2State {
   /** Advances the v2 index as etcd 3.4 does, which keeps members and the cluster version in v2. */
   clusterChanged(change: ConfChange['type'] | 'attributes' | 'version'): void;
   /** Called when this state, loaded from a snapshot, replaces `former`. */
-  succeed(former: V2State): void;
+  inherit(former: V2State): void;
 }
 
 export interface V2Backend {
@@ -45,7 +45,7 @@ export interface V2Backend {
   open(
     rows: Rows,
     applied: Index,
-    world: Pick<RuntimePorts, 'clock' | 'yieldToLoop'>,
+    ports: Pick<RuntimePorts, 'clock' | 'yieldToLoop'>,
   ): Promise<V2State>;
   /** Stages the store that a Raft snapshot carries, in rows that have no v2 store yet. */
   restore(rows: Rows, snapshot: Snapshot, yieldToLoop: RuntimePorts['yieldToLoop']): Promise<void>;

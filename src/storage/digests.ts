@@ -37,7 +37,7 @@ export interface Digest {
 }
 
 /** What one row adds to its digest. */
-export interface Share {
+export interface RowSums {
   readonly sum: number;
   readonly content: number;
 }
@@ -60,7 +60,7 @@ export function contentOfValue(keySum: number, value: Uint8Array): number {
 }
 
 /** The returned `sum` is wrong for a large value outside bucket `key`: it needs the pointer. */
-export function shareOfRow({ key, value }: Row): Share {
+export function shareOfRow({ key, value }: Row): RowSums {
   const keySum = crc32c(storedKey(key));
   const content = contentOfValue(keySum, value);
   return { sum: isWriteOnce(key) ? keySum : content, content: mixed(content) };
@@ -72,7 +72,7 @@ export function shareOfRecord({
 }: {
   readonly key: string;
   readonly record: Buffer;
-}): Share {
+}): RowSums {
   const keySum = crc32c(storedKey(key));
   const sum = isWriteOnce(key) ? keySum : checksumOf(record);
   return { sum, content: mixed(contentOf(keySum, record)) };
@@ -81,7 +81,7 @@ export function shareOfRecord({
 /** `same keys` means that the keys match, but the digest has no content sum to check the values. */
 export type Match = 'same' | 'same keys' | 'other values' | 'other rows';
 
-export function compareWith(digest: Digest, shares: readonly Share[]): Match {
+export function compareWith(digest: Digest, shares: readonly RowSums[]): Match {
   if (shares.length !== digest.count) return 'other rows';
   const hasSum = shares.reduce((all, { sum }) => (all + sum) >>> 0, 0) === digest.sum;
   const hasContent = shares.reduce((all, { content }) => (all + content) | 0, 0) === digest.content;

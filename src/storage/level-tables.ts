@@ -260,7 +260,7 @@ export class BlockIndex {
   }
 
   /** The byte range of a block in the file, including its trailer. */
-  place(at: number): { readonly start: number; readonly end: number } {
+  handle(at: number): { readonly start: number; readonly end: number } {
     const { memory, bounds } = this.#entries;
     const numbers = new Varints(memory.bytes, bounds[2 * at + 1] as number);
     const start = numbers.next();
@@ -332,7 +332,7 @@ export class Table {
     let [from, to] = [0, 0];
     for (const index of [this.#blocks, new BlockIndex(this.#filterIndex)]) {
       for (let at = 0; at < index.length; at++) {
-        const { start, end } = index.place(at);
+        const { start, end } = index.handle(at);
         if (end > to) {
           if (end - start > window.length) window = Buffer.allocUnsafeSlow(end - start);
           from = start;
@@ -367,13 +367,13 @@ export class Table {
 
   async #read(from: number, to: number): Promise<readonly Buffer[]> {
     if (from >= to) return [];
-    const offset = this.#blocks.place(from).start;
+    const offset = this.#blocks.handle(from).start;
     const places = [];
     let length = 0;
     for (let at = from; at < to && length < READ_BYTES; at++) {
-      const place = this.#blocks.place(at);
-      places.push(place);
-      length = place.end - offset;
+      const handle = this.#blocks.handle(at);
+      places.push(handle);
+      length = handle.end - offset;
     }
     const window = await read(this.#handle, offset, length);
     return places.map(({ start, end }) => window.subarray(start - offset, end - offset));

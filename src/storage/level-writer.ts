@@ -46,7 +46,7 @@ export async function makeDatabase(
     await tables.settled();
   }
   const manifest = `MANIFEST-${fileNumber(MANIFEST_NUMBER)}`;
-  await createFile(join(directory, manifest), [manifestOf(tables.made)], syncs);
+  await createFile(join(directory, manifest), [manifestOf(tables.written)], syncs);
   await createFile(join(directory, 'CURRENT'), [Buffer.from(`${manifest}\n`)], syncs);
 }
 
@@ -65,7 +65,7 @@ const HEAD_BYTES_MAX = 15;
 class TableWriter {
   readonly #directory: string;
   readonly #syncs: boolean;
-  readonly made: WrittenTable[] = [];
+  readonly written: WrittenTable[] = [];
   readonly #writing: Promise<Buffer>[] = [];
   #bytes: Buffer = Buffer.allocUnsafeSlow(4 * BLOCK_BYTES);
   #at = 0;
@@ -150,8 +150,8 @@ class TableWriter {
     assert(this.#first !== null, 'a table has rows');
     const data = this.#bytes.subarray(0, this.#at);
     const tail = this.#index.end(this.#at);
-    this.made.push({ bytes: data.length + tail.length, first: this.#first, last: this.#last });
-    const number = MANIFEST_NUMBER + this.made.length;
+    this.written.push({ bytes: data.length + tail.length, first: this.#first, last: this.#last });
+    const number = MANIFEST_NUMBER + this.written.length;
     const path = join(this.#directory, `${fileNumber(number)}.ldb`);
     const room = this.#bytes;
     const written = createFile(path, [data, tail], this.#syncs).then(() => room);

@@ -35,13 +35,13 @@ interface Storage {
 
 interface MemoryEngineOptions {
   /**
-   * Decides when a batch becomes durable: it calls `land`, which stores the whole batch, once and
-   * then resolves. To simulate a crash it never resolves, with or without having called `land`.
+   * Decides when a batch becomes durable: it calls `apply`, which stores the whole batch, once and
+   * then resolves. To simulate a crash it never resolves, with or without having called `apply`.
    */
-  readonly commit?: (land: () => void) => Promise<void>;
+  readonly commit?: (apply: () => void) => Promise<void>;
 }
 
-type Commit = (land: () => void) => Promise<void>;
+type Commit = (apply: () => void) => Promise<void>;
 
 const CHUNK_ROWS_MAX = 512;
 
@@ -57,9 +57,9 @@ export class MemoryEngine implements Engine {
 
   constructor(options: MemoryEngineOptions = {}, storage: Storage = { chunks: [], bytes: 0 }) {
     const commit = options.commit ?? commitAtOnce;
-    this.#commit = (land) =>
+    this.#commit = (apply) =>
       commit(() => {
-        if (!this.#closed) land();
+        if (!this.#closed) apply();
       });
     this.#storage = storage;
     this.#rows = new MemoryRows(storage, this.#commit, () => this.#closed);
@@ -186,7 +186,7 @@ class MemoryRows implements DurableRows {
     assert(!this.#writing, 'one batch at a time');
     this.#writing = true;
     try {
-      await this.#commit(() => land(this.storage, batch));
+      await this.#commit(() => apply(this.storage, batch));
     } finally {
       this.#writing = false;
     }
@@ -223,11 +223,11 @@ class MemoryRows implements DurableRows {
   }
 }
 
-async function commitAtOnce(land: () => void): Promise<void> {
-  land();
+async function commitAtOnce(apply: () => void): Promise<void> {
+  apply();
 }
 
-function land(storage: Storage, batch: Iterable<RowWrite>): void {
+function apply(storage: Storage, batch: Iterable<RowWrite>): void {
   // The last write of a key wins, as in LevelDB.
   const newest = new Map<RowKey, Uint8Array | null>();
   for (const { key, value } of batch) newest.set(key, value);

@@ -76,7 +76,7 @@ it('serves nothing from a damaged block', async () => {
   }
   expect(hits(engine, rows.slice(0, 1400))).toBeGreaterThan(1300);
   expect(hits(engine, rows.slice(1400, 1501))).toBeLessThan(100);
-  expect(() => table.getListed(victim.key, false)).toThrow('checksum');
+  expect(() => table.getExisting(victim.key, false)).toThrow('checksum');
 });
 
 it('treats a removed table as a miss, but reports an unreadable one', async () => {
@@ -114,7 +114,7 @@ it('agrees with a model while tables are written and compacted away', async () =
     served += hits(engine, live);
     const table = await RowTable.open(engine, { cacheBytes: 1024 });
     const from = random.below(live.length);
-    const listed = live.slice(from).map(({ key }) => table.getListed(key, false) as Uint8Array);
+    const listed = live.slice(from).map(({ key }) => table.getExisting(key, false) as Uint8Array);
     expect(Buffer.concat(listed).equals(Buffer.concat(live.slice(from).map((r) => r.value)))).toBe(
       true,
     );

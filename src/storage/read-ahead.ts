@@ -120,7 +120,7 @@ export class ReadAhead {
       const index = this.#indexOf(table, fd);
       const at = index.countBelow(stored);
       if (at === index.length) return;
-      const { start, end } = index.place(at);
+      const { start, end } = index.handle(at);
       this.#decoder.read({ bytes: readRange(fd, start, end), isInside: true });
     } finally {
       closeSync(fd);

@@ -255,7 +255,7 @@ describe('RowTable', () => {
   it('caches rows that are read ahead twice', async () => {
     const readAhead = vi.fn(() => bytes('listed'));
     const table = await RowTable.open(Object.assign(new MemoryEngine(), { readAhead }));
-    for (let n = 0; n < 2; n++) expect(text(table.getListed(row('k1'), false))).toBe('listed');
+    for (let n = 0; n < 2; n++) expect(text(table.getExisting(row('k1'), false))).toBe('listed');
     expect(readAhead).toHaveBeenCalledTimes(2);
     expect(text(table.get(row('k1')))).toBe('listed');
   });

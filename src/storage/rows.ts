@@ -201,26 +201,26 @@ export class RowTable implements StagedRows {
     this.#peakBytes = this.#liveBytes;
   }
 
-  get(key: RowKey, isOnce = false): Uint8Array | null {
+  get(key: RowKey, isBulk = false): Uint8Array | null {
     const held = this.#inMemory(key);
     if (held !== undefined) return held;
     const stored = this.#engine.get(key);
-    if (stored !== null) this.#offer(key, stored, isOnce);
+    if (stored !== null) this.#offer(key, stored, isBulk);
     return stored;
   }
 
-  #offer(key: RowKey, value: Uint8Array, isOnce: boolean): void {
-    if (!isOnce || this.#cache.hasRoom) this.#cache.offer(key, value);
+  #offer(key: RowKey, value: Uint8Array, isBulk: boolean): void {
+    if (!isBulk || this.#cache.hasRoom) this.#cache.offer(key, value);
   }
 
-  getListed(key: RowKey, isOnce: boolean): Uint8Array | null {
+  getExisting(key: RowKey, isBulk: boolean): Uint8Array | null {
     // During read-ahead, skip the lookups in memory: the next row is most likely in the same block.
     const held = this.#isReadingAhead ? undefined : this.#inMemory(key);
     if (held !== undefined) return held;
     const ahead = this.#engine.readAhead?.(key) ?? null;
     this.#isReadingAhead = ahead !== null;
-    if (ahead === null) return this.get(key, isOnce);
-    this.#offer(key, ahead, isOnce);
+    if (ahead === null) return this.get(key, isBulk);
+    this.#offer(key, ahead, isBulk);
     return ahead;
   }
 

@@ -329,7 +329,7 @@ export class Wal {
       this.#lastIndex = entry.index;
     }
     this.#frameState();
-    return this.#commit(this.#frames.finish());
+    return this.#writeAndSync(this.#frames.finish());
   }
 
   /**
@@ -364,7 +364,7 @@ export class Wal {
     this.#frames.begin(this.#head);
     this.#frameState();
     this.#frames.snapshot(metadata);
-    await this.#commit(this.#frames.finish());
+    await this.#writeAndSync(this.#frames.finish());
     this.#snapshotIndex = metadata.index;
     this.#bytesSinceSnapshot = 0;
     this.#observer?.snapshotSaved((this.#clock.monotonic() - start) / 1000);
@@ -448,7 +448,7 @@ export class Wal {
     this.#frames.state(this.#written);
   }
 
-  #commit(bytes: Uint8Array): Promise<void> | null {
+  #writeAndSync(bytes: Uint8Array): Promise<void> | null {
     const mustWait =
       this.#preallocating !== null && this.#head + bytes.length > this.#preallocatedBytes;
     if (mustWait || !this.#shouldSyncOnLoop(bytes)) return this.#commitInPool(bytes);

@@ -4,7 +4,7 @@ import type { ReplicaObserver } from '../../src/replica/replica.ts';
 
 export const DEAF: ReplicaObserver = {
   wal: { wrote() {}, synced() {}, snapshotSaved() {} },
-  compactions: { began() {}, indexTrimmed() {}, rowsSeen() {}, finished() {} },
+  compactions: { began() {}, indexTrimmed() {}, batchCompacted() {}, finished() {} },
   bootstrapped() {},
   rowsFlushed() {},
   entryApplied() {},

@@ -50,8 +50,8 @@ describe('the caller identity', () => {
   it('is ignored while auth is disabled, even with an invalid token', async () => {
     caller.headers.set('token', 'garbage');
     expect(access.identify(caller)).toBe(ANONYMOUS_IDENTITY);
-    expect(await access.known(caller)).toBe(ANONYMOUS_IDENTITY);
-    expect(await access.admin(caller)).toBe(ANONYMOUS_IDENTITY);
+    expect(await access.requireUser(caller)).toBe(ANONYMOUS_IDENTITY);
+    expect(await access.requireAdmin(caller)).toBe(ANONYMOUS_IDENTITY);
   });
 
   it('comes from a token in either header, with or without Bearer', () => {

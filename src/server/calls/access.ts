@@ -88,9 +88,9 @@ export class Access {
       case 'KEYS':
         return null;
       case 'USERS':
-        return judgedWithin ? null : this.known(caller);
+        return judgedWithin ? null : this.requireUser(caller);
       case 'ROOT':
-        return judgedWithin ? null : this.admin(caller);
+        return judgedWithin ? null : this.requireAdmin(caller);
       default:
         throw errors.permissionDenied;
     }
@@ -123,14 +123,14 @@ export class Access {
   }
 
   /** Requires an authenticated user if auth is enabled. */
-  async known(caller: Caller | undefined): Promise<Identity> {
+  async requireUser(caller: Caller | undefined): Promise<Identity> {
     if (!this.enabled) return ANONYMOUS_IDENTITY;
     const who = await this.identify(caller);
     if (who === ANONYMOUS_IDENTITY) throw errors.userEmpty;
     return who;
   }
 
-  async admin(caller: Caller | undefined): Promise<Identity> {
+  async requireAdmin(caller: Caller | undefined): Promise<Identity> {
     const who = await this.identify(caller);
     const refused = this.auth.checkAdmin(who);
     if (refused !== null) throw refused;

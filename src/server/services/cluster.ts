@@ -57,7 +57,7 @@ export function createCluster(
    */
   const requireGatewayUser = async (caller: Caller): Promise<void> => {
     try {
-      await access.known(caller);
+      await access.requireUser(caller);
     } catch (error) {
       if (error instanceof EtcdError && !hasWarned) {
         hasWarned = true;
@@ -74,7 +74,7 @@ export function createCluster(
       if (access.enabled) {
         // As in etcd, validate the URLs before checking permissions.
         normalUrls(peerUrls);
-        await access.admin(caller);
+        await access.requireAdmin(caller);
       }
       const member = await changes.add(peerUrls, isLearner);
       return { ...responseOf(), member };
@@ -92,7 +92,7 @@ export function createCluster(
 
     async memberList({ linearizable }, caller) {
       if (linearizable) await replica.readBarrier();
-      if (caller?.overGateway !== true) await access.known(caller);
+      if (caller?.overGateway !== true) await access.requireUser(caller);
       else if (!config.extOpenMemberList) await requireGatewayUser(caller);
       return responseOf();
     },

@@ -101,7 +101,7 @@ export function createLease(
       if (!space.fits(leaseGrantCost(request))) await space.refuse();
       // Choose the ID before proposing, so that every member grants the same one.
       const id = request.id === NO_LEASE ? replica.requestIds.nextLease() : request.id;
-      const who = await access.known(caller);
+      const who = await access.requireUser(caller);
       const ttl = Math.max(request.ttl, replica.view().lessor.minTtlSeconds);
       const granted = await replica.propose('leaseGrant', { id, ttl }, who);
       return {
@@ -116,7 +116,7 @@ export function createLease(
       const { revision } = await replica.propose(
         'leaseRevoke',
         request,
-        await access.known(caller),
+        await access.requireUser(caller),
       );
       return { header: header(revision) };
     },
@@ -148,7 +148,7 @@ export function createLease(
     },
 
     async leaseTimeToLive({ id, keys }, caller) {
-      await access.known(caller);
+      await access.requireUser(caller);
       const { revision } = access.auth;
       if (keys) await checkLeases(access, caller, 'read', () => [leaseOf(id)]);
       const found = await callLeader({

@@ -86,8 +86,8 @@ export function createMaintenance(
   };
   return {
     async alarm(request, caller) {
-      if (request.action === AlarmAction.GET) await access.known(caller);
-      else await access.admin(caller);
+      if (request.action === AlarmAction.GET) await access.requireUser(caller);
+      else await access.requireAdmin(caller);
       const { GET, ACTIVATE, DEACTIVATE } = AlarmAction;
       if (![GET, ACTIVATE, DEACTIVATE].some((action) => action === request.action)) {
         throw new EtcdError(Code.INVALID_ARGUMENT, 'etcdserver: unknown alarm action');

@@ -116,7 +116,7 @@ export class Store implements V2State {
     if (change === 'remove-node') this.#advance(null);
   }
 
-  succeed(former: V2State): void {
+  inherit(former: V2State): void {
     if (!(former instanceof Store)) return;
     Object.assign(this.stats, former.stats);
     former.waits.wakeAll();

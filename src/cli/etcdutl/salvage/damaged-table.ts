@@ -88,7 +88,7 @@ function indexedBlocks(file: Buffer): readonly Block[] | null {
     return null;
   }
   return Array.from({ length: index.length }, (_, at) => {
-    const { start, end } = index.place(at);
+    const { start, end } = index.handle(at);
     return decodeBlock(file.subarray(start, end));
   });
 }
