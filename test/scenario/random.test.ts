@@ -8,9 +8,9 @@ import { describe, expect, test } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import type { Random } from '../../src/base/ports.ts';
 import type { Index, MemberId } from '../../src/base/types.ts';
-import { InvariantChecker } from '../../src/raft/invariants.ts';
 import { EMPTY_CONF_STATE } from '../../src/raft/membership.ts';
 import type { ConfChangeType, Entry, Message } from '../../src/raft/messages.ts';
+import { InvariantChecker } from '../support/raft-invariants.ts';
 import { encodeConfChange, Member } from './member.ts';
 
 /** Splitmix-like; the numbers only have to be spread out and the same each time. */

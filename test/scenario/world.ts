@@ -5,7 +5,6 @@
 
 import { assert, must } from '../../src/base/assert.ts';
 import type { MemberId } from '../../src/base/types.ts';
-import { InvariantChecker } from '../../src/raft/invariants.ts';
 import { EMPTY_CONF_STATE } from '../../src/raft/membership.ts';
 import type {
   ConfChangeTransition,
@@ -14,6 +13,7 @@ import type {
   Message,
 } from '../../src/raft/messages.ts';
 import type { Role } from '../../src/raft/raft.ts';
+import { InvariantChecker } from '../support/raft-invariants.ts';
 import { describeConfig, describeMessage, describeStatus } from './describe.ts';
 import { encodeConfChange, Member, type MemberSettings, NEW_GROUP } from './member.ts';
 import { parseCommand } from './story.ts';

@@ -15,11 +15,11 @@ import type { Machine } from '../../src/kit/simulation/machine.ts';
 import type { Trace } from '../../src/kit/simulation/trace.ts';
 import type { Event as StoreEvent } from '../../src/mvcc/event.ts';
 import type { Timeline } from '../../src/platform/timeline.ts';
-import { InvariantChecker } from '../../src/raft/invariants.ts';
 import type { Entry } from '../../src/raft/messages.ts';
 import type { Bootstrapped } from '../../src/replica/bootstrap.ts';
 import type { Applied, View } from '../../src/replica/state-machine.ts';
 import type { Event } from '../support/model.ts';
+import { InvariantChecker } from '../support/raft-invariants.ts';
 
 /** What a client was promised of a lease. */
 interface Promised {

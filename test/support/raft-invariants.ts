@@ -13,9 +13,9 @@
  * leader completeness check must not miss an election.
  */
 
-import { assert } from '../base/assert.ts';
-import type { Index, MemberId, Term } from '../base/types.ts';
-import type { Entry } from './messages.ts';
+import { assert } from '../../src/base/assert.ts';
+import type { Index, MemberId, Term } from '../../src/base/types.ts';
+import type { Entry } from '../../src/raft/messages.ts';
 
 /** The member state that the checker reads. `Raft` implements it. */
 interface MemberView {
