@@ -53,7 +53,7 @@ export interface MethodSchema {
   readonly path: string;
   readonly kind: 'unary' | 'server-stream' | 'bidi';
   readonly callers: 'NOBODY' | 'ANYBODY' | 'USERS' | 'ROOT' | 'KEYS';
-  readonly judgedWithin: boolean;
+  readonly checksAccess: boolean;
   readonly learner: 'NEVER' | 'ALWAYS' | 'SERIALIZABLE';
   readonly post: readonly string[];
   readonly work: string;

@@ -22,7 +22,7 @@ interface PeerApiDeps {
       readonly downgradeInfo: DowngradeInfo;
     };
   };
-  readonly access: Pick<Access, 'admin'>;
+  readonly access: Pick<Access, 'requireAdmin'>;
   readonly cluster: Pick<ClusterService, 'memberPromote'>;
   readonly primary: PrimaryLeases;
   readonly maintenance: Pick<Maintenance, 'hashKV'>;

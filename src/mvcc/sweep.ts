@@ -30,7 +30,7 @@ export interface SweepDeps {
 interface Run {
   readonly pause: () => Promise<void>;
   readonly signal: AbortSignal;
-  readonly progress?: { rowsSeen(): void };
+  readonly progress?: { batchCompacted(): void };
 }
 
 /** A sweep need not keep pace until this many bytes have been written since it was scheduled. */
@@ -90,7 +90,7 @@ export class Sweep {
       if (isReading) closing.catch(() => {});
       else await closing;
     }
-    run.progress?.rowsSeen();
+    run.progress?.batchCompacted();
     return true;
   }
 
@@ -99,7 +99,7 @@ export class Sweep {
     for await (const step of this.#deps.rows.walk({ ...upTo(revision), outlines: true })) {
       await this.#sweep(step, kept, null, run);
     }
-    run.progress?.rowsSeen();
+    run.progress?.batchCompacted();
   }
 
   /** Deletes the rows of the `dropped` revisions, encoded as in `KeyEntry.history`. */
@@ -116,7 +116,7 @@ export class Sweep {
         }
       });
     }
-    run.progress?.rowsSeen();
+    run.progress?.batchCompacted();
   }
 
   /** Deletes the rows not in `kept`. `step` cannot be stale: only a compaction changes its rows. */
@@ -157,7 +157,7 @@ export class Sweep {
       // right after it is requested.
       if (this.#batchRows < batchRowsMax) continue;
       this.#batchRows = 0;
-      run.progress?.rowsSeen();
+      run.progress?.batchCompacted();
       const { rows, bytes } = this.#written;
       const isBehind = bytes > HEAD_START_BYTES && this.#seen.rows < LEAD * rows;
       await (isBehind ? this.#deps.yieldToLoop() : run.pause());

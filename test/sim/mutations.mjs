@@ -57,8 +57,8 @@ export const mutations = {
   'a vote is not persisted': [
     {
       file: 'src/wal/wal.ts',
-      from: 'this.#frames.state(this.#written);\n  }\n\n  #commit(',
-      to: 'this.#frames.state({ ...this.#written, vote: null });\n  }\n\n  #commit(',
+      from: 'this.#frames.state(this.#written);\n  }\n\n  #writeAndSync(',
+      to: 'this.#frames.state({ ...this.#written, vote: null });\n  }\n\n  #writeAndSync(',
     },
   ],
   "an old term's entry is committed by counting": [

@@ -157,7 +157,7 @@ describe('a method', () => {
     caller.headers.set('token', tokenOf('root', 5));
     await expect(call(Defragment)).resolves.toHaveLength(0);
     await expect(call(row)).rejects.toBe(errors.permissionDenied);
-    await expect(call({ ...row, judgedWithin: true })).rejects.toBe(errors.permissionDenied);
+    await expect(call({ ...row, checksAccess: true })).rejects.toBe(errors.permissionDenied);
   });
 
   it('does not start a stream for a denied or cancelled caller', async () => {

@@ -79,7 +79,7 @@ export class Access {
    * `null` if no check is needed here. While auth is enabled, a method without a rule is denied.
    */
   admit(
-    { callers, judgedWithin }: Pick<MethodSchema, 'callers' | 'judgedWithin'>,
+    { callers, checksAccess }: Pick<MethodSchema, 'callers' | 'checksAccess'>,
     caller: Caller,
   ): Promise<Identity> | null {
     if (!this.enabled) return null;
@@ -88,9 +88,9 @@ export class Access {
       case 'KEYS':
         return null;
       case 'USERS':
-        return judgedWithin ? null : this.requireUser(caller);
+        return checksAccess ? null : this.requireUser(caller);
       case 'ROOT':
-        return judgedWithin ? null : this.requireAdmin(caller);
+        return checksAccess ? null : this.requireAdmin(caller);
       default:
         throw errors.permissionDenied;
     }
