@@ -110,7 +110,7 @@ export interface RowWrite {
    * has no existing value of `limits.largeValueBytesMin` bytes or more.
    */
   readonly hadLarge?: boolean;
-  /** When deleting a row with a large value: its checksum from `describe`, to save a lookup. */
+  /** When deleting a row with a small value: its checksum from `describe`, to save a lookup. */
   readonly checksum?: number | undefined;
 }
 

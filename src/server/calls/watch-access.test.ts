@@ -1,3 +1,6 @@
+import { once } from 'node:events';
+import { request } from 'node:http';
+import { createInterface } from 'node:readline';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { type Etcd, startEtcd } from '../../index.ts';
 
@@ -91,6 +94,23 @@ it('cancels a watch when its user loses read permission', async () => {
   await post('auth/role/revoke', { role: 'reads-a', key: key('a') }, root);
   await post('kv/put', { key: key('a'), value: key('2') }, root);
   expect(await next()).toMatchObject(DENIED);
+});
+
+it('reports no progress past events that a watch was not allowed to see', async () => {
+  await using manual = await startEtcd({ time: 'manual' });
+  const sent = request(`${manual.clientUrls[0]}/v3/watch`, { method: 'POST' });
+  sent.on('error', String).write(JSON.stringify({ create_request: { key: key('a') } }));
+  const [input] = await once(sent, 'response');
+  const lines = createInterface({ input }).on('error', String)[Symbol.asyncIterator]();
+  expect((await lines.next()).value).toContain('"created":true');
+  const { rpc } = manual.client;
+  await rpc.userAdd({ name: 'root', password: 'r' });
+  await rpc.userGrantRole({ user: 'root', role: 'root' });
+  await rpc.authEnable({});
+  await (await manual.link({ username: 'root', password: 'r' })).client.put('a', '1');
+  // Time stands still, so no tick has cancelled the watch yet.
+  sent.write('{"progress_request":{}}{"cancel_request":{}}');
+  expect((await lines.next()).value).toContain('"canceled":true');
 });
 
 it('keeps a watch across auth changes that preserve its permission', async () => {

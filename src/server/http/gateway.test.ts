@@ -148,7 +148,7 @@ beforeEach(async () => {
         probe: async () => ({ ok: true, body: 'ok\n' }),
       },
       cors: ['http://known'],
-      hostWhitelist: ['localhost', '127.0.0.1'],
+      hostWhitelist: ['localhost', '127.0.0.1', '::1'],
       isAuthEnabled: () => true,
       clusterVersion: () => '3.7.0',
       renderMetrics: async () => 'm 1\n',
@@ -650,6 +650,7 @@ describe('HTTP routing', () => {
     expect(other.headers['access-control-allow-origin']).toBe(undefined);
     const refused = await call('GET', '/version', '', { host: 'evil:1' });
     expect(refused.status).toBe(421);
+    expect((await call('GET', '/version', '', { host: '[::1]:1' })).status).toBe(200);
   });
 
   // The expected encodings are those of etcd 3.7.1.

@@ -199,7 +199,7 @@ function hostAllowed(
   if (isAny(whitelist) || client.isSecure) return true;
   const host = headers.host ?? '';
   const name = /^(\[[^\]]*\]|[^:]*)/.exec(host)?.[1] ?? '';
-  return whitelist.includes(name);
+  return whitelist.includes(name) || whitelist.includes(name.replace(/^\[(.*)\]$/, '$1'));
 }
 
 const ORIGIN_REFUSED = 'requests from this origin are not allowed; see --cors\n';

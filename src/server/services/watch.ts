@@ -424,6 +424,8 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
 
   /** As in etcd, a watch that starts at a future revision does not count as synced. */
   #isSynced({ watcher, startRevision }: Watch): boolean {
+    // A watch that has lost its permission misses events until the next tick cancels it.
+    if (!this.#byWatcher.has(watcher)) return false;
     return watcher.state === 'live' && startRevision <= this.#context.replica.view().store.revision;
   }
 
