@@ -230,7 +230,7 @@ export class IntervalTree<T> {
 
   /** Moves `node` down to `side`; the child of the other side takes its place. */
   #rotate(node: Node<T>, side: Side): void {
-    const child = must(node.children[other(side)], 'somebody takes its place');
+    const child = must(node.children[other(side)], 'a successor exists');
     const { parent } = node;
     const at = sideOf(node);
     this.#link(child.children[side], node, other(side));

@@ -327,7 +327,7 @@ export class Maintenance {
     const call = { ...options, endpoint };
     const response = await this.#call(unaryMethods.status, {}, call);
     const { version, dbSize, dbSizeInUse, raftTerm, raftIndex, isLearner, errors } = response;
-    const memberId = hexId(must(response.header, 'an answer has a header').memberId);
+    const memberId = hexId(must(response.header, 'a response has a header').memberId);
     const leader = hexId(response.leader);
     const sizes = { dbSize, dbSizeInUse };
     return { memberId, leader, version, ...sizes, raftTerm, raftIndex, isLearner, errors };

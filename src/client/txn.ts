@@ -237,7 +237,7 @@ export class Txn<
       request,
       options,
     );
-    const { revision } = must(response.header, 'an answer has a header');
+    const { revision } = must(response.header, 'a response has a header');
     const results = (operations: readonly Operation<unknown>[]): unknown =>
       operations.map(({ read }, i) => read(response.responses[i]?.response ?? null));
     return response.succeeded

@@ -54,7 +54,7 @@ const MONITOR_MS = 4000;
 const RETRY_MS = 200;
 /** How long to wait for an unresponsive member that might run etcd 3.4. */
 const VERSION_WAIT_MS = 1000;
-const LOCAL_VERSION = must(parseVersion(SERVER_VERSION), 'the own version is one');
+const LOCAL_VERSION = must(parseVersion(SERVER_VERSION), 'the local version is valid');
 /** The first version that understands the v3 request form. */
 const V3_SINCE: Version = { major: 3, minor: 5, patch: 0 };
 

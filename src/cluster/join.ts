@@ -261,7 +261,7 @@ async function isCompatible(
       firstResponse(deps, member, (url) => peers.version(url, requestTimeoutMs)),
     ),
   );
-  const own = must(parseVersion(SERVER_VERSION), 'the own version is one');
+  const own = must(parseVersion(SERVER_VERSION), 'the local version is valid');
   let [low, high] = [must(parseVersion(MIN_CLUSTER_VERSION), 'a version'), own];
   // Skip unresponsive members, each of which would cost another timeout.
   const reachable = others.filter((_, at) => versions[at] !== null);

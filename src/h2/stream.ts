@@ -117,7 +117,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
   }
 
   get head(): PlainHead {
-    return must(this.#plain, 'a request that is no call');
+    return must(this.#plain, 'a non-gRPC request');
   }
 
   /** The stream's send window. It can be negative after the peer lowers the initial window size. */

@@ -120,7 +120,7 @@ export class Arena {
     if (block.live === 0) return;
     block.live -= size;
     this.#live -= size;
-    assert(block.live >= 0, 'a piece is given up once');
+    assert(block.live >= 0, 'a block is freed once');
     if (block.live === 0 && block !== this.#current) this.#release(block);
   }
 

@@ -233,7 +233,7 @@ export class Tree {
       }
     }
     assert(size === this.#size, 'the chain of leaves holds every key');
-    assert(chunks === arena.usage.live, 'what no leaf holds is given up');
+    assert(chunks === arena.usage.live, 'unreferenced blocks are freed');
     this.#assertNode(this.#root, '', null);
   }
 

@@ -185,7 +185,7 @@ export class WatchHub {
     let reached = 0;
     let isOver = false;
     for (const [watchers, own] of this.#affectedWatchers(events)) {
-      const first = must(own[0], 'who is concerned has events').revision;
+      const first = must(own[0], 'a matched watcher has events').revision;
       const revision = must(own.at(-1), 'and so a last one').revision;
       for (const watcher of watchers) {
         // The watcher starts at a future revision.

@@ -160,7 +160,7 @@ export class ByteQueue {
 
   /** Consumes `count` bytes, which must be available. Copies only if they span chunks. */
   take(count: number): Buffer {
-    assert(count <= this.#available, 'what is taken has arrived');
+    assert(count <= this.#available, 'enough bytes are buffered');
     const first = this.#chunks[0];
     if (first !== undefined && first.length - this.#at >= count) {
       const bytes = first.subarray(this.#at, this.#at + count);
@@ -178,7 +178,7 @@ export class ByteQueue {
   }
 
   u8(): number {
-    const value = must(this.#chunks[0]?.[this.#at], 'what is taken has arrived');
+    const value = must(this.#chunks[0]?.[this.#at], 'enough bytes are buffered');
     this.#skip(1);
     return value;
   }

@@ -61,8 +61,8 @@ export function versionProblem(
   self: Pick<Identity, 'serverVersion' | 'minClusterVersion'>,
   remote: RemoteVersions,
 ): string | null {
-  const own = must(parseVersion(self.serverVersion), 'the own version is one');
-  const min = must(parseVersion(self.minClusterVersion), 'the lowest version is one');
+  const own = must(parseVersion(self.serverVersion), 'the local version is valid');
+  const min = must(parseVersion(self.minClusterVersion), 'the lowest version is valid');
   if (compareMinor(remote.server, min) < 0) return 'remote version is too low';
   if (compareMinor(own, remote.minCluster) < 0) return 'local version is too low';
   return null;

@@ -125,7 +125,7 @@ export class Transport implements Peers {
 
   send(messages: readonly Message[]): void {
     for (const message of messages) {
-      assert(message.type !== 'snap', 'a state has its own way');
+      assert(message.type !== 'snap', 'snapshots use sendSnapshot');
       if (message.type === 'heartbeat') this.#checkHeartbeat(message);
       this.#remotes.get(message.to)?.send(message);
     }

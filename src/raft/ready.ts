@@ -111,7 +111,7 @@ function nextPersist(core: Core): Persist | null {
 export function persisted(core: Core): void {
   const { durability } = core;
   const written = durability.inFlight;
-  assert(written !== null, 'a hand-out is in flight');
+  assert(written !== null, 'an append is in flight');
   durability.durable = written;
   durability.inFlight = null;
   durability.inFlightTicks = 0;

@@ -261,7 +261,7 @@ export class StateMachine implements View {
    */
   inherit(former: StateMachine): void {
     assert(!former.#isApplying, 'a state is replaced between two entries');
-    assert(!former.lessor.isPrimary, 'leases are replaced where no time is kept');
+    assert(!former.lessor.isPrimary, 'leases are replaced only on a non-primary');
     this.auth.inherit(former.auth);
     this.hub.follow(this.store);
     if (former.v2 !== undefined) this.v2?.inherit(former.v2);

@@ -218,10 +218,10 @@ describe('RowTable', () => {
       reads++;
       return stored(key);
     };
-    const readsFor = (table: RowTable, from: number, to: number, isOnce: boolean): number => {
+    const readsFor = (table: RowTable, from: number, to: number, isBulk: boolean): number => {
       reads = 0;
       let missing = 0;
-      for (let i = from; i < to; i++) if (table.get(row(`b${i}`), isOnce) === null) missing++;
+      for (let i = from; i < to; i++) if (table.get(row(`b${i}`), isBulk) === null) missing++;
       expect(missing).toBe(0);
       return reads;
     };

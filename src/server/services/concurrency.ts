@@ -233,7 +233,7 @@ async function followLeaders(
   for (;;) {
     const found = await deps.kv.range(firstCreated(prefix), caller);
     if (caller.cancelled) throw errors.contextCanceled;
-    const header = must(found.header, 'an answer has a header');
+    const header = must(found.header, 'a response has a header');
     let [kv] = found.kvs;
     let from = header.revision + 1;
     if (kv === undefined) {
@@ -303,7 +303,7 @@ async function enqueue(
     },
     caller,
   );
-  const header = must(response.header, 'an answer has a header');
+  const header = must(response.header, 'a response has a header');
   const [pair = null] = response.succeeded ? [] : pairsRead(response, 0);
   const revision = pair === null ? header.revision : createRevisionOf(pair);
   return { header, lease, key, revision, pair, response };
