@@ -26,7 +26,7 @@ import { readIgnored } from './observe/settings.ts';
 import { lineOf, Timeline } from './observe/timeline.ts';
 import { clientsOf, isUnknown, type Verdict, verdictOf } from './observe/verdict.ts';
 
-export interface VerdictOptions {
+interface VerdictOptions {
   /** The start of the window, by default that of the record. */
   readonly fromMs?: number;
   /** First wait up to this long for one writable primary that all running nodes follow. */

@@ -15,7 +15,7 @@ const HELD_MS_MAX = 60_000;
 /** The caller's name, if these first bytes of its connection show it. */
 export type CallerOf = (head: string) => string | undefined;
 
-export interface Route {
+interface Route {
   /** Undefined if the caller has not named itself. */
   from: string | undefined;
   readonly to: string;

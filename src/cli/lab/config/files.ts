@@ -3,7 +3,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-export const SCOPE = 'lab';
+const SCOPE = 'lab';
 /** In seconds. Patroni allows no shorter `ttl`. */
 const TTL = 20;
 const LOOP_WAIT = 5;

@@ -14,7 +14,7 @@ export interface Machine {
 }
 
 /** Without `value`, the whole setting is left out. */
-export interface Misfit {
+interface Misfit {
   readonly reason: string;
   readonly value?: string;
 }

@@ -54,7 +54,7 @@ interface Entry {
   readonly isFinal?: boolean;
 }
 
-export interface Action extends Entry {
+interface Action extends Entry {
   readonly name: string;
   /** Whether it accepts `for <time>`. */
   readonly isFault: boolean;

@@ -82,7 +82,7 @@ export async function readFinal(lab: Lab): Promise<{ toMs: number; final: Final 
   return { toMs, final: { ...rows, notRejoined, rejoinProblems } };
 }
 
-export interface Content {
+interface Content {
   readonly node: string;
   /** The timeline that the node writes or receives. */
   readonly timeline: number | null;

@@ -7,7 +7,7 @@
 export type Role = 'primary' | 'replica' | 'detached' | 'down' | 'unresponsive' | 'unknown';
 
 /** It holds until the node's next change. */
-export interface RoleChange {
+interface RoleChange {
   readonly atMs: number;
   readonly node: string;
   readonly role: Role;

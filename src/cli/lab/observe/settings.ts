@@ -117,7 +117,7 @@ export function* ignoredByPatroni(
   }
 }
 
-export interface Parameter {
+interface Parameter {
   readonly name: string;
   /** Null for a string, which may be a secret. */
   readonly shown: string | null;

@@ -67,7 +67,7 @@ export interface Final {
   readonly notRejoined: readonly string[] | Unknown;
 }
 
-export type Span = readonly [fromMs: number, toMs: number];
+type Span = readonly [fromMs: number, toMs: number];
 type Ended = Write & { readonly endMs: number };
 
 const isAcknowledged = (write: Write): write is Ended => write.outcome === 'acknowledged';

@@ -6,7 +6,7 @@ import { STALL_MS } from '../observe/verdict.ts';
 /** The times are those at which the scenario's latest action began and took effect. */
 export type Condition = (record: LabRecord, action: Action, nowMs?: number) => boolean;
 
-export interface Action {
+interface Action {
   readonly fromMs: number;
   readonly toMs: number;
 }

@@ -16,7 +16,7 @@ const POLL_MS = 100;
 const WARM_UP_MS = 1000;
 const FIRST_WRITE_MS_MAX = 120_000;
 
-export type Outcome = Pick<Result, 'checks' | 'steps' | 'verdict' | 'error'>;
+type Outcome = Pick<Result, 'checks' | 'steps' | 'verdict' | 'error'>;
 
 export async function play(
   scenario: Scenario,

@@ -17,7 +17,7 @@ const REMOVER = `read -r _
 for _ in $(seq 60); do ls "$1"/lab/*/data/postmaster.pid || break; sleep 1; done
 for _ in 1 2 3; do sleep 1; rm -rf "$1"; done`;
 
-export interface Surroundings {
+interface Surroundings {
   /** The start of the paths to which the logs are copied. */
   readonly logPrefix: string;
   readonly print: Print;
