@@ -47,9 +47,11 @@ it('starts in memory, seeded from a file, and prints changes', async () => {
   expect([program.log, await readdir(folder)]).toEqual(['', ['keys.json']]);
 });
 
-it('accepts server flags', async () => {
-  const { url } = await ready('--port=0', '--max-request-bytes', '100');
+it('accepts --seed and server flags', async () => {
+  await writeFile(join(folder, 'keys.json'), '{"a":"1"}');
+  const { url } = await ready('--port=0', '--seed', 'keys.json', '--max-request-bytes', '100');
   await using client = connect(url);
+  expect(await client.get('a')).toBe('1');
   await expect(client.put('a', 'x'.repeat(200))).rejects.toThrow('request is too large');
 });
 
@@ -72,7 +74,7 @@ it('fails if an explicit port is in use, and otherwise finds a free one', async 
 });
 
 it('prints its usage', async () => {
-  for (const wrong of [['--port=x'], ['a', 'b'], ['--no-such-flag']]) {
+  for (const wrong of [['--port=x'], ['a', 'b'], ['--seed=a', 'b'], ['--no-such-flag']]) {
     const program = start([...ETCD, 'dev', ...wrong]);
     expect((await program.end()).code).toBe(2);
     expect(program.log).toMatch(/^usage: etcd-node dev/);

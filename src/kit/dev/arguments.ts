@@ -109,3 +109,10 @@ export function wholeNumber(min: number, max: number): OwnFlag<number> {
     },
   };
 }
+
+export const TEXT: OwnFlag<string> = {
+  parse(text, name) {
+    if (text === '') throw new UsageError(`--${name} needs a value`);
+    return text;
+  },
+};

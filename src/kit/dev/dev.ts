@@ -11,6 +11,7 @@ import { type Etcd, startEtcd } from '../embed/member.ts';
 import {
   type Arguments,
   type Syntax,
+  TEXT,
   UsageError,
   wholeNumber,
   withArguments,
@@ -18,15 +19,20 @@ import {
 
 interface Own {
   readonly port: number;
+  readonly seed: string;
 }
 
 const SYNTAX: Syntax<Own> = {
-  usage: `usage: etcd-node dev [--port <number>] [server flags] [<file>]
+  usage: `usage: etcd-node dev [flags] [server flags] [<seed file>]
 
 Starts an in-memory member on 127.0.0.1 with the web UI, and prints each change.
-The file (.json, .yaml or .db) holds the initial keys. See etcd-node --help for server flags.
+
+  --port <number>  The client port. Default: 2379, or a free port if that is in use.
+  --seed <file>    Initial keys, from a .json, .yaml or .db file.
+
+See etcd-node --help for server flags.
 `,
-  ownFlags: { port: wholeNumber(0, 65_535) },
+  ownFlags: { port: wholeNumber(0, 65_535), seed: TEXT },
   reserved: ['listen-client-urls'],
 };
 const PORT = 2379;
@@ -55,9 +61,10 @@ export function dev(words: readonly string[]): Promise<number> {
   });
 }
 
-/** Starts the member. Without --port it uses 2379, or a free port if that is in use. */
-async function start({ own: { port }, options, positionals }: Arguments<Own>): Promise<Etcd> {
-  const [seed, extra] = positionals;
+/** Without --port it takes etcd's port, or a free one if that is in use. */
+async function start({ own, options, positionals }: Arguments<Own>): Promise<Etcd> {
+  const { port } = own;
+  const [seed, extra] = own.seed === undefined ? positionals : [own.seed, ...positionals];
   if (extra !== undefined) throw new UsageError(`unexpected argument ${extra}`);
   const startAt = (chosen: number): Promise<Etcd> =>
     startEtcd({

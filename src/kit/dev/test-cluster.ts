@@ -4,7 +4,14 @@ import { parsePortRange } from '../../config/port-range.ts';
 import { stdio } from '../../platform/stdio.ts';
 import { STORES_MAX, startControl } from '../control/server.ts';
 import { type ClusterOptions, type EtcdCluster, startCluster } from '../embed/cluster.ts';
-import { type Arguments, type OwnFlag, type Syntax, UsageError, wholeNumber } from './arguments.ts';
+import {
+  type Arguments,
+  type OwnFlag,
+  type Syntax,
+  TEXT,
+  UsageError,
+  wholeNumber,
+} from './arguments.ts';
 
 interface ClusterFlags
   extends Required<Pick<ClusterOptions, 'seed' | 'tls' | 'auth' | 'time' | 'host' | 'ports'>> {
@@ -36,13 +43,6 @@ const FLAGS = `
 
 Server flags (see etcd-node --help) apply to every member.
 `;
-
-const TEXT: OwnFlag<string> = {
-  parse(text, name) {
-    if (text === '') throw new UsageError(`--${name} needs a value`);
-    return text;
-  },
-};
 
 const TOKEN: OwnFlag<string> = {
   parse(text, name) {
@@ -121,7 +121,9 @@ export async function withCluster(
     'advertise-host': advertiseHost,
     ...kit
   } = withControlPort(own);
-  if (positionals.length > 0) throw new UsageError(`unexpected argument ${positionals[0]}`);
+  if (positionals.length > 0) {
+    throw new UsageError(`unexpected argument ${positionals[0]}; a seed file goes after --seed`);
+  }
   if (!control && (kit.time === 'manual' || port !== undefined || storesMax !== undefined)) {
     throw new UsageError('--time manual, --control-port and --max-stores need --control');
   }
