@@ -210,7 +210,8 @@ function History({ gateway, path, current }: { gateway: Gateway; path: Bytes; cu
               aria-pressed={at.revision === to?.at.revision}
               onClick={() => setChosen(at.revision)}
             >
-              <b>{at.revision.toLocaleString()}</b>{' '}
+              <b>revision {at.revision.toLocaleString()}</b>
+              {' · '}
               {kind === 'delete' ? <span class="gone">deleted</span> : sizeOf(at.value.length)}
             </button>
           </li>

@@ -37,6 +37,10 @@ it('shows a key, its history, and live updates from other clients', async () => 
   await page.getByRole('button', { name: 'History' }).click();
   await expect.poll(() => value.locator('del').textContent()).toBe('−   "port": 1,\n');
   expect(await value.locator('ins').textContent()).toBe('+   "port": 2,\n');
+  expect(await page.locator('.versions button').allTextContents()).toEqual([
+    'revision 3 · 36 B',
+    'revision 2 · 36 B',
+  ]);
 
   await client.put('app/config', Buffer.from([0xff, 0x41]));
   await page.getByRole('button', { name: 'Value' }).click();
