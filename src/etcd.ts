@@ -47,15 +47,17 @@ const VERSION_NOTE = note('configured', 'info', 'etcd-node version', {
 
 async function main(): Promise<void> {
   honorNohup();
-  const load = COMMANDS.get(process.argv[2] ?? '');
+  const args = withoutAliases(process.argv.slice(2));
+  const [word = ''] = args;
+  const load = COMMANDS.get(word);
   if (load !== undefined) {
-    const exitCode = await (await load())(process.argv.slice(3));
+    const exitCode = await (await load())(args.slice(1));
     await flushStdio();
     process.exit(exitCode);
   }
   prepareForSignals();
   const launched = takeLaunched(process.env, process.pid);
-  const parsed = parseCommandLine(process.argv.slice(2), process.env, loadConfigText, {
+  const parsed = parseCommandLine(args, process.env, loadConfigText, {
     program: launched.program,
     defaultHost: defaultHost(),
   });
@@ -70,7 +72,7 @@ async function main(): Promise<void> {
   const useTerminalFormat = !parsed.isLogSet && isatty(STDERR);
   if (parsed.kind === 'fail') {
     openLogs(parsed.log, parsed.notes, useTerminalFormat);
-    stdio.err(parsed.stderr);
+    stdio.err(/^[a-z]/i.test(word) ? unknownCommand(word) : parsed.stderr);
     await flushStdio();
     process.exitCode = parsed.exitCode;
     return;
@@ -95,8 +97,38 @@ async function main(): Promise<void> {
     const isTlsFile = error instanceof RejectedFileError;
     log.fatal(isTlsFile ? 'failed to load TLS files' : 'discovery failed', {
       error: textOf(error),
+      ...hintFor(textOf(error)),
     });
   }
+}
+
+const START_HINTS: readonly (readonly [error: RegExp, hint: string])[] = [
+  [
+    /address already in use/,
+    'stop the program on that port, or change it in --listen-client-urls or --listen-peer-urls',
+  ],
+  [/another process uses the database/, 'stop that process, or give another --data-dir'],
+  [/cannot access .* permission denied/, 'run as the owner of that directory, or change its owner'],
+];
+
+function hintFor(error: string): { readonly hint?: string } {
+  const found = START_HINTS.find(([pattern]) => pattern.test(error));
+  return found === undefined ? {} : { hint: found[1] };
+}
+
+/** `help [COMMAND]` and `version` stand for their flags, as in etcdctl and etcdutl. */
+function withoutAliases(args: readonly string[]): readonly string[] {
+  const [word, ...rest] = args;
+  if (word === 'help') return [...rest, '--help'];
+  return word === 'version' ? ['--version', ...rest] : args;
+}
+
+function unknownCommand(word: string): string {
+  const names = [...COMMANDS.keys()].join(', ');
+  return (
+    `Unknown command ${JSON.stringify(word)}. The commands are ${names}, version and help.\n` +
+    'Without a command, a member starts. To read or write keys, use etcdctl.\n'
+  );
 }
 
 async function run(config: Settings, launched: Launched, log: Log): Promise<void> {

@@ -197,6 +197,20 @@ describe('command line', () => {
   });
 
   it.each([
+    ['discovery-fallback', 'proxy'],
+    ['v2-deprecation', 'gone'],
+    ['v2-deprecation', 'write-only-drop-data'],
+    ['logger', 'capnslog'],
+  ])('warns that %s=%s has no effect, as a flag, a variable and in a file', (name, value) => {
+    const env = { [`ETCD_${name.toUpperCase().replaceAll('-', '_')}`]: value };
+    const file = `${name}: ${value}\n`;
+    for (const result of [run([`--${name}=${value}`]), run([], { env }), run([], { file })]) {
+      const warnings = result.kind === 'run' ? result.notes.filter((n) => n.level === 'warn') : [];
+      expect(JSON.stringify(warnings)).toContain(name);
+    }
+  });
+
+  it.each([
     ['--debug', { logLevel: 'debug' }],
     ['--proxy=off', {}],
     ['--log-output=stdout', { logOutputs: ['stdout'] }],

@@ -521,6 +521,9 @@ const usageText = `Usage:
 
   etcd dev | run | serve | lab
     Start a development server, a temporary cluster for a command or a fixture, or a Patroni lab.
+
+  etcd help COMMAND
+    Print the flags of one of these commands.
 `;
 
 const INERT = ' Has no effect in this server.';

@@ -10,9 +10,12 @@ import { findBinaries } from './binaries.ts';
 const { ctls } = await findBinaries();
 const theirs = ctls.find(({ version }) => version.startsWith('3.7.'));
 
+/** Difference C6 of docs/compat.md. */
+const OWN_COMMANDS = /^Additional etcd-node commands\n( {2}.*\n)+\n/m;
+
 async function ours(args: readonly string[]): Promise<string> {
   const { code, stdout, stderr } = await runCommand(etcdctl, args);
-  return `exit ${code}\n${stdout}\n${stderr}`;
+  return `exit ${code}\n${stdout}\n${stderr}`.replace(OWN_COMMANDS, '');
 }
 
 function expected(args: readonly string[]): string {

@@ -128,6 +128,7 @@ function run(ctl: Ctl, server: Server, line: CtlLine): Promise<string> {
 
 function mask(text: string, server: Server, { args }: CtlLine): string {
   let masked = text
+    .replace(/^Hint: .*\n/gm, '') // Difference C16 of docs/compat.md.
     .replaceAll(server.dataDir, 'DIR')
     .replace(/snapshot-\d+/g, 'snapshot')
     .replaceAll(`:${server.port}`, ':PORT')

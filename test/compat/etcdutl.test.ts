@@ -219,7 +219,7 @@ describe.runIf(reference !== undefined && ctl !== undefined)('etcdutl', () => {
       ]);
       expect(await ours(['hashkv', data, '--timeout=100ms'])).toMatchObject({
         code: 1,
-        stderr: 'Error: timeout\n',
+        stderr: expect.stringMatching(/^Hint: .*\nError: timeout\n$/),
       });
       expect(await filesIn(data)).toEqual(before);
       await ask(server, 'KV/Put', { key: Buffer.from('still'), value: Buffer.from('there') });
@@ -350,9 +350,10 @@ async function outcome(command: readonly string[], words: readonly string[]): Pr
   }
 }
 
-/** Without what etcd's tool logs of bbolt, and the commands and flags that only ours has. */
+/** Without what etcd's tool logs of bbolt, and the commands, flags and hints that only ours has. */
 function plain({ code, stdout, stderr }: Outcome): Outcome {
   const isOurs = (line: string) =>
+    line.startsWith('Hint: ') ||
     /^ +--.*(convert to Go etcd's format|With --to-etcd|Do not check the integrity)/.test(line) ||
     /^ +(--revision|--skip-v2|verify|salvage) /.test(line);
   const isBolts = (line: string) => /\tbbolt\t|Trimming/.test(line);

@@ -78,6 +78,8 @@ export async function execute(
     return 0;
   } catch (error) {
     const text = error instanceof Error ? error.message : String(error);
+    const hint = program.hints?.find(([pattern]) => pattern.test(text));
+    if (hint !== undefined) output.err(`Hint: ${hint[1]}\n`);
     if (text !== '') output.err(`Error: ${text}\n`);
     return error instanceof CommandError ? error.exitCode : Exit.ERROR;
   }

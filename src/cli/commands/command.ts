@@ -21,7 +21,7 @@ export interface Command {
   /** Replaces `short` in the command's own help. */
   readonly long?: string;
   readonly examples?: string;
-  /** Marks a command that etcd's tool lacks. Help omits it, and it cannot be abbreviated. */
+  /** etcd's tool lacks this command. It cannot be abbreviated, and is listed only in a `group`. */
   readonly isExtra?: boolean;
   /** The command is listed but cannot be abbreviated, so existing abbreviations stay unique. */
   readonly needsFullName?: boolean;
@@ -49,7 +49,11 @@ export interface Program extends Command {
   readonly helpFooter?: string;
   /** etcdutl's style: help has no description, and a usage error is repeated after the usage. */
   readonly isTerse?: boolean;
+  readonly hints?: Hints;
 }
+
+/** Advice by error message. It is printed first, so that the error remains the last line. */
+export type Hints = readonly (readonly [error: RegExp, hint: string])[];
 
 /** One invocation of a command: its arguments, validated flag values and output streams. */
 export interface Call {

@@ -26,7 +26,7 @@ export function helpOf(path: Path): string {
 /** `flags` overrides what is listed under "Flags:". */
 export function usageOf(path: Path, flags: readonly Flag[] = ownFlags(path)): string {
   const { run, examples, commands: all = [] } = last(path);
-  const commands = all.filter(({ isExtra }) => isExtra !== true);
+  const commands = all.filter(({ isExtra, group }) => isExtra !== true || group !== undefined);
   const [{ helpFooter }] = path;
   const name = commandPath(path);
   let text = 'Usage:\n';

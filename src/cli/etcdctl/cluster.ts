@@ -21,6 +21,7 @@ import { variableOf, withEnvironment } from '../commands/environment.ts';
 import { logTo, type ShortLog } from '../commands/log.ts';
 import { statusText } from '../commands/status-text.ts';
 import { FORMATS } from './flags.ts';
+import { hintFor } from './hints.ts';
 import { SocketChannel } from './transport/channel.ts';
 
 const PREFIX = 'ETCDCTL';
@@ -63,6 +64,7 @@ export class Cluster {
   readonly endpoints: readonly string[];
   readonly #options: ConnectOptions;
   readonly #connections: Connection[] = [];
+  #lastHint = '';
 
   private constructor(
     call: Call,
@@ -148,7 +150,15 @@ export class Cluster {
         error: status,
       });
     }
+    this.hint(hintFor(error));
     return textOf(error);
+  }
+
+  /** Prints advice on a failure, unless the previous failure had the same. */
+  hint(text: string | undefined): void {
+    if (text === undefined || text === this.#lastHint) return;
+    this.#lastHint = text;
+    this.call.err(`Hint: ${text}\n`);
   }
 
   #connect(endpoints: readonly string[], options: ConnectOptions): Connection {

@@ -14,6 +14,7 @@ import { int, text } from '../commands/flags.ts';
 import { tableText } from '../commands/table.ts';
 import { withCluster } from './cluster.ts';
 import { completeKeys } from './folders.ts';
+import { ADDITIONS } from './groups.ts';
 import { RESPONSE_BYTES_MAX, type SizesPage, sizesOf } from './key-sizes.ts';
 
 interface Row {
@@ -42,6 +43,8 @@ export const duCommand: Command = {
 
 Sizes are the bytes of keys and values. History is what a compaction would discard: overwritten
 values and deleted keys. Only etcd-node reports it. Needs read permission for the whole prefix.`,
+  examples: '  etcdctl du /registry/ --depth 2',
+  group: ADDITIONS,
   isExtra: true,
   flags: [
     int('depth', 'Levels below the prefix to list; 0 shows only the total', 1),

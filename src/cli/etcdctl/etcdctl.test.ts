@@ -171,6 +171,17 @@ describe("differences from etcd's etcdctl", () => {
     }
   });
 
+  it('the help lists every command', async () => {
+    const { out } = await run('--help');
+    const names = must(etcdctl.commands, 'commands').map(({ use }) => use.split(' ')[0]);
+    expect(names.filter((name) => !out.includes(`\n  ${name} `))).toEqual([]);
+  });
+
+  it('ls refuses a second prefix and an empty separator', async () => {
+    expect((await run('ls', 'a', 'b')).err).toBe('Error: ls takes at most one prefix\n');
+    expect((await run('ls', '--separator=')).err).toBe('Error: --separator must not be empty\n');
+  });
+
   it('the man page is generated from the same commands as the help', async () => {
     const { out } = await run('manual');
     expect(out).toMatch(/^\.TH ETCDCTL 1 /);

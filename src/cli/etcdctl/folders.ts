@@ -7,10 +7,11 @@ import { bytesFromKey, type Key } from '../../base/types.ts';
 import type { EtcdClient } from '../../client/client.ts';
 import { rangeOf } from '../../client/pairs.ts';
 import { decodeKeyValue } from '../../codec/key-value.ts';
-import type { Call, Command } from '../commands/command.ts';
+import { type Call, type Command, CommandError, Exit } from '../commands/command.ts';
 import { text } from '../commands/flags.ts';
 import { Cluster, withCluster } from './cluster.ts';
 import { goJsonArray, goJsonString } from './go-json.ts';
+import { ADDITIONS } from './groups.ts';
 import { show, textOfKey } from './output.ts';
 
 const PAGE_KEYS = 200;
@@ -74,6 +75,8 @@ export async function completeKeys(call: Call): Promise<readonly string[]> {
 export const lsCommand: Command = {
   use: 'ls [options] [prefix]',
   short: 'Lists one level of keys, like a directory',
+  examples: '  etcdctl ls app/',
+  group: ADDITIONS,
   isExtra: true,
   flags: [text('separator', '/', 'Separator between levels of a key')],
   complete: completeKeys,
@@ -81,7 +84,11 @@ export const lsCommand: Command = {
     withCluster(given, async (cluster) => {
       const { call } = cluster;
       const names: string[] = [];
-      const [prefix = ''] = call.args;
+      const [prefix = '', ...more] = call.args;
+      if (more.length > 0) throw new CommandError(Exit.BAD_ARGS, 'ls takes at most one prefix');
+      if (call.flag('separator') === '') {
+        throw new CommandError(Exit.BAD_ARGS, '--separator must not be empty');
+      }
       for await (const entry of entriesOf(cluster.client(), prefix, call.flag('separator'))) {
         names.push(textOfKey(entry));
       }

@@ -8,6 +8,8 @@ import { type Command, CommandError, Exit } from '../commands/command.ts';
 import { type Cluster, withCluster } from './cluster.ts';
 import { completeKeys } from './folders.ts';
 import { goJsonArray, goJsonObject } from './go-json.ts';
+import { ADDITIONS } from './groups.ts';
+import { NO_RESPONSE } from './hints.ts';
 import { decimalOf, revisionOf } from './numbers.ts';
 import { type Part, show } from './output.ts';
 
@@ -16,6 +18,8 @@ const badArgs = (problem: string): CommandError => new CommandError(Exit.BAD_ARG
 export const historyCommand: Command = {
   use: 'history <key>',
   short: 'Shows every change of a key that has not been compacted',
+  examples: '  etcdctl history app/port',
+  group: ADDITIONS,
   isExtra: true,
   complete: completeKeys,
   run(given) {
@@ -42,6 +46,7 @@ async function eventsOf(cluster: Cluster, key: string): Promise<readonly WatchEv
     return await cluster.client().history(key, { signal });
   } catch (error) {
     if (!(error instanceof DOMException)) throw error;
+    cluster.hint(NO_RESPONSE);
     throw new CommandError(Exit.ERROR, 'context deadline exceeded');
   }
 }
@@ -61,6 +66,8 @@ function pairJson(pair: KeyValue, type?: string): string {
 export const diffCommand: Command = {
   use: 'diff <revision> <revision> [prefix]',
   short: 'Shows how keys differ between two revisions',
+  examples: '  etcdctl diff 120 0 app/  # 0 is the current revision',
+  group: ADDITIONS,
   isExtra: true,
   run(given) {
     const [first, second, prefix = '', ...more] = given.args;

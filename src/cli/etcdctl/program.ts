@@ -10,7 +10,7 @@ import { checkCommand } from './check.ts';
 import { duCommand } from './du.ts';
 import { globalFlags } from './flags.ts';
 import { lsCommand } from './folders.ts';
-import { UTILITY } from './groups.ts';
+import { ADDITIONS, UTILITY } from './groups.ts';
 import { diffCommand, historyCommand } from './history.ts';
 import { compactionCommand, deleteCommand, getCommand, putCommand } from './keys.ts';
 import { leaseCommand } from './leases.ts';
@@ -122,6 +122,6 @@ export const etcdctl: Program = {
     diffCommand,
     exportCommand,
     importCommand,
-    manualCommand(() => etcdctl),
+    { ...manualCommand(() => etcdctl), group: ADDITIONS },
   ],
 };

@@ -3,7 +3,7 @@
 import { nameOf, type Program } from '../commands/command.ts';
 import { withoutFlags } from '../commands/find.ts';
 import { globalFlags } from './flags.ts';
-import { AUTHENTICATION, CONCURRENCY, KEYS, MAINTENANCE, UTILITY } from './groups.ts';
+import { ADDITIONS, AUTHENTICATION, CONCURRENCY, KEYS, MAINTENANCE, UTILITY } from './groups.ts';
 import { deleteCommand, getCommand, putCommand } from './keys.ts';
 import { endpointCommand } from './maintenance.ts';
 
@@ -13,7 +13,7 @@ export const root: Program = {
   use: 'etcdctl',
   short: 'A simple command line client for etcd3.',
   sharedFlags: globalFlags,
-  groups: [KEYS, MAINTENANCE, CONCURRENCY, AUTHENTICATION, UTILITY],
+  groups: [KEYS, MAINTENANCE, CONCURRENCY, AUTHENTICATION, ADDITIONS, UTILITY],
   helpFooter:
     'Use "etcdctl options" for a list of global command-line options ' +
     '(applies to all commands).\n',

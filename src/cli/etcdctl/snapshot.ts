@@ -16,6 +16,7 @@ import { statusText } from '../commands/status-text.ts';
 import { printStatus, restoreCommand, statusCommand } from '../etcdutl/snapshot-commands.ts';
 import { type Cluster, textOf, withCluster } from './cluster.ts';
 import { MAINTENANCE } from './groups.ts';
+import { hintFor } from './hints.ts';
 
 const PRIVATE = 0o600;
 /** A complete snapshot is a whole number of sectors followed by a SHA-256 digest. */
@@ -65,9 +66,12 @@ const saveCommand: Command = {
 
 async function save(cluster: Cluster, path: string, interrupt: AbortSignal): Promise<void> {
   // Imported lazily, because this file is loaded with the whole command tree.
-  const { open, rename, rm } = await import('node:fs/promises');
+  const { lstat, open, rename, rm } = await import('node:fs/promises');
   const { systemDisk } = await import('../../platform/disk.ts');
   const { call, log } = cluster;
+  if ((await lstat(path).catch(() => null))?.isDirectory()) {
+    throw interrupted(`${path} is a directory; give the name of a file`);
+  }
   const part = `${path}.part`;
   let file: FileHandle;
   try {
@@ -94,6 +98,7 @@ async function save(cluster: Cluster, path: string, interrupt: AbortSignal): Pro
         const problem = { error: statusText(error) };
         logTo(call.err, 'client').error('streamer failed to create ClientStream', problem);
       }
+      cluster.hint(hintFor(error));
       throw interrupted(textOf(error));
     }
     if (error instanceof DOMException) throw interrupted('context deadline exceeded');

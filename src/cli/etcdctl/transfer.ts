@@ -16,6 +16,7 @@ import { text } from '../commands/flags.ts';
 import { interruptible } from '../commands/interruptible.ts';
 import { withCluster } from './cluster.ts';
 import { completeKeys } from './folders.ts';
+import { ADDITIONS } from './groups.ts';
 
 /** Limit: a page of the largest values must arrive within --command-timeout. */
 const PAGE_SIZE = 256;
@@ -31,6 +32,8 @@ const formatFlag = {
 export const exportCommand: Command = {
   use: 'export [options] [prefix]',
   short: 'Writes keys and their values as JSON or YAML',
+  examples: '  etcdctl export app/ --format yaml > app.yaml',
+  group: ADDITIONS,
   isExtra: true,
   flags: [formatFlag],
   complete: completeKeys,
@@ -63,6 +66,8 @@ export const exportCommand: Command = {
 export const importCommand: Command = {
   use: 'import [file]',
   short: 'Puts the keys from a JSON or YAML file, or from standard input',
+  examples: '  etcdctl import app.yaml',
+  group: ADDITIONS,
   isExtra: true,
   async run(given) {
     const [path = '-', ...more] = given.args;

@@ -23,6 +23,7 @@ import {
   type JsonChunks,
 } from './go-json.ts';
 import { KEYS } from './groups.ts';
+import { hintFor } from './hints.ts';
 import type { Encoding } from './keys.ts';
 import { inputLines, readable, wordsOf } from './lines.ts';
 import { revisionOf } from './numbers.ts';
@@ -172,6 +173,7 @@ async function follow(
   } catch (error) {
     if (options.signal.aborted) return;
     if (!(error instanceof ClientError)) throw error;
+    cluster.hint(hintFor(error));
     call.err(`watch was canceled (${textOf(error)})\n`);
   }
 }

@@ -21,6 +21,7 @@ import { dataDirFlag, onlyArg } from './arguments.ts';
 import { consoleLog } from './console-log.ts';
 import { defragment } from './defragment.ts';
 import { hashOfDatabase, hashOfFile } from './hash-kv.ts';
+import { HINTS } from './hints.ts';
 import { migrate } from './migrate.ts';
 import { printerOf } from './printer.ts';
 import { reportJson, reportText } from './salvage/report.ts';
@@ -261,6 +262,7 @@ export const etcdutl: Program = {
   short: 'An administrative command line tool for etcd3.',
   sharedFlags,
   isTerse: true,
+  hints: HINTS,
   commands: [
     completionCommand('etcdutl'),
     defragCommand,

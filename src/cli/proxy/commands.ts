@@ -106,6 +106,7 @@ function command(name: string, short: string, own: readonly Flag[], start: Start
 export const proxies: Program = {
   use: 'etcd',
   short: 'etcd proxies',
+  hints: [[/address already in use/, 'Stop the program on that port, or change --listen-addr.']],
   commands: [
     command('gateway', 'Forward TCP connections to a cluster', GATEWAY, startGateway),
     command('grpc-proxy', 'Proxy gRPC calls and coalesce watches', GRPC_PROXY, startGrpcProxy),

@@ -1,0 +1,36 @@
+/** The cause and the next step for a failed call. The error itself keeps etcd's text. */
+
+import { errors } from '../../base/errors.ts';
+import type { ClientError } from '../../client/errors.ts';
+
+const CHECK_QUORUM =
+  'Run "etcdctl endpoint status" for each member, and start those that are down.';
+
+export const NO_RESPONSE =
+  'No response came in time. The cluster may have no quorum, or need a longer ' +
+  `--command-timeout. ${CHECK_QUORUM}`;
+
+const BY_ERROR: readonly (readonly [Error, string])[] = [
+  [errors.noLeader, `The member cannot reach a quorum, or is electing a leader. ${CHECK_QUORUM}`],
+  [errors.timeout, `The cluster may have no quorum, or a slow disk. ${CHECK_QUORUM}`],
+  [errors.userEmpty, 'Authentication is enabled. Log in with --user.'],
+  [
+    errors.noSpace,
+    'The NOSPACE alarm is raised. Free space with "etcdctl del", "compaction" and "defrag", ' +
+      'then run "etcdctl alarm disarm".',
+  ],
+];
+
+export function hintFor(error: ClientError): string | undefined {
+  const known = BY_ERROR.find(([each]) => error.is(each));
+  if (known !== undefined) return known[1];
+  const { code, text, isUnsent } = error;
+  if (isUnsent && (code === 'UNAVAILABLE' || code === 'DEADLINE_EXCEEDED')) {
+    const cause = /desc = "(?:transport: )?(.*)"$/.exec(text)?.[1] ?? text;
+    return (
+      `Could not connect (${cause}). ` +
+      'Check that the member is running, and that --endpoints and the TLS flags match it.'
+    );
+  }
+  return code === 'DEADLINE_EXCEEDED' ? NO_RESPONSE : undefined;
+}

@@ -1,0 +1,23 @@
+/** The cause and the next step for errors whose text is etcd's, which scripts may match. */
+
+import type { Hints } from '../commands/command.ts';
+
+export const HINTS: Hints = [
+  [
+    /(^|\()timeout\)?$/,
+    'A running member or another etcdutl has locked the data directory. Stop it first, or use ' +
+      'etcdctl, which works on a running member.',
+  ],
+  [
+    /member.snap.db: no such file or directory/,
+    'This is not a data directory. Give the --data-dir of the member, which contains "member".',
+  ],
+  [
+    /^data-dir .* not empty or could not be read$|^wal-dir .* exists$/,
+    'A restore overwrites nothing. Give a new directory, or stop the member and move this one.',
+  ],
+  [
+    /^(invalid database|file size too small \d+|seek .*: invalid argument)$/,
+    'This is not a complete snapshot. Give a file that "etcdctl snapshot save" has written.',
+  ],
+];

@@ -1,0 +1,107 @@
+// A command in the wrong state names the cause and the next step. Expects a fresh build.
+import { mkdtempSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { etcdctl } from '../../src/cli/etcdctl/program.ts';
+import { etcdutl } from '../../src/cli/etcdutl/commands.ts';
+import { type Etcd, startCluster, startEtcd } from '../../src/index.ts';
+import { runCommand } from '../support/command.ts';
+import { freePort } from '../support/ports.ts';
+import { Program } from '../support/program.ts';
+
+const dir = mkdtempSync(join(tmpdir(), 'wrong-state-'));
+let running: Etcd;
+
+beforeAll(async () => {
+  running = await startEtcd({ dataDir: join(dir, 'running') });
+  writeFileSync(join(dir, 'text'), 'not a snapshot');
+});
+afterAll(() => running.close());
+
+function wordsOf(line: string): string[] {
+  const { host } = new URL(String(running.clientUrls[0]));
+  return line.split(' ').map((word) => word.replace('ADDRESS', host).replace('DIR', dir));
+}
+
+/** The hints of a command that must fail. */
+async function hintsOf(program: typeof etcdctl, line: string): Promise<string> {
+  const { code, stderr } = await runCommand(program, wordsOf(line));
+  expect(code, line).toBeGreaterThan(0);
+  return stderr.match(/^Hint: .*/gm)?.join('\n') ?? '';
+}
+
+describe('etcdctl', () => {
+  const READS = ['get a', 'du', 'history a', 'endpoint health', 'member list'];
+
+  it('says that it could not connect', async () => {
+    const flags = `--endpoints=127.0.0.1:${await freePort()} --command-timeout=2s`;
+    const lines = ['get a', 'du', 'watch a', 'defrag', 'endpoint status', 'endpoint health'];
+    for (const hint of await Promise.all(
+      lines.map((line) => hintsOf(etcdctl, `${line} ${flags}`)),
+    )) {
+      expect(hint).toMatch(/^Hint: Could not connect .*--endpoints.*$/);
+    }
+  });
+
+  it('points to the quorum', async () => {
+    await using cluster = await startCluster(2, { time: 'manual', callLogSize: 0 });
+    await cluster.crash('m2');
+    await cluster.advance('5s');
+    // The timeout must leave a busy machine time to connect.
+    const flags = `--endpoints=${cluster.member('m1').clientUrls} --command-timeout=5s`;
+    const lines = [...READS, 'put a b', 'watch a', 'lease grant 5', 'lock a'];
+    for (const hint of await Promise.all(
+      lines.map((line) => hintsOf(etcdctl, `${line} ${flags}`)),
+    )) {
+      expect(hint).toMatch(/^Hint: .*quorum.*endpoint status.*$/);
+    }
+  });
+
+  it.each([
+    [{ auth: true }, '--user'],
+    [{ quotaBackendBytes: 1 }, 'alarm disarm'],
+  ])('gives the next step with %j', async (options, hint) => {
+    await using etcd = await startEtcd(options);
+    const line = `put a b --endpoints=${etcd.clientUrls} --command-timeout=25s`;
+    expect(await hintsOf(etcdctl, line)).toContain(hint);
+  });
+
+  it('refuses to save a snapshot as a directory, before it downloads one', async () => {
+    const { stderr } = await runCommand(etcdctl, wordsOf('snapshot save DIR --endpoints=ADDRESS'));
+    expect(stderr).toContain('is a directory; give the name of a file');
+    expect(running.calls({ method: 'snapshot' })).toEqual([]);
+  });
+});
+
+it.each([
+  ['defrag --data-dir DIR/running', 'Stop it first'],
+  ['hashkv DIR/running', 'Stop it first'],
+  ['migrate --data-dir DIR/running --target-version 3.6', 'Stop it first'],
+  ['migrate --to-etcd DIR/running', 'Stop it first'],
+  ['defrag --data-dir DIR/missing', 'not a data directory'],
+  ['migrate --to-etcd DIR', 'not a data directory'],
+  ['snapshot restore DIR/text --data-dir DIR/running', 'Give a new directory'],
+  ['snapshot restore DIR/text --data-dir DIR/new', 'not a complete snapshot'],
+  ['snapshot status DIR/text', 'not a complete snapshot'],
+])('etcdutl %s', async (line, hint) => {
+  expect(await hintsOf(etcdutl, `${line} --timeout=1ms`)).toContain(hint);
+});
+
+const ANY = 'http://127.0.0.1:0';
+const MEMBER = `--listen-peer-urls=${ANY} --advertise-client-urls=${ANY} --listen-client-urls`;
+
+it.each([
+  ['help', 0, /--listen-client-urls/],
+  ['help dev', 0, /^usage: etcd-node dev/],
+  ['version', 0, /^etcd Version: /],
+  ['put a b', 1, /^Unknown command "put".*use etcdctl/ms],
+  ['gateway start --listen-addr=ADDRESS --endpoints=127.0.0.1:1', 1, /^Hint: .*--listen-addr/m],
+  [`${MEMBER}=http://ADDRESS --data-dir=DIR/second`, 1, /"hint":".*--listen-client-urls/],
+  [`${MEMBER}=${ANY} --data-dir=DIR/running`, 1, /"hint":".*--data-dir/],
+])('etcd-node %s', async (line, code, text) => {
+  const program = new Program([process.execPath, 'dist/etcd.js', ...wordsOf(line)]);
+  onTestFinished(() => program.close());
+  expect((await program.end()).code).toBe(code);
+  expect(program.output + program.log).toMatch(text);
+});
