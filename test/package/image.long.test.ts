@@ -1,6 +1,6 @@
 // The Dockerfile, built and run with podman, as compose files and Testcontainers use etcd's image.
 import { execFile } from 'node:child_process';
-import { readFile } from 'node:fs/promises';
+import { chown, readFile } from 'node:fs/promises';
 import { promisify } from 'node:util';
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest';
 import { parse } from 'yaml';
@@ -111,6 +111,25 @@ it('names the cause if root owns the mount, and starts there with RUN_AS=0', asy
 
   await podman.start('root', mount, ROOT_IMAGE, ...command).saw(READY);
   await etcdctl('root', 'endpoint', 'health');
+});
+
+it("starts on the mount of jetcd's launcher with TC_USER=0, or as the mount's owner", async () => {
+  const command = ['etcd', '--name', 'etcd0', ...ANY_CLIENT, '--data-dir', '/data.etcd'];
+  const start = async (name: string, ...user: string[]) => {
+    const directory = await podman.hostDirectory();
+    await chown(directory, 1000, 1000);
+    const options = [`--volume=${directory}:/data.etcd`, '--env=ETCD_LOGGER=zap', ...user];
+    return podman.start(name, ...options, IMAGE, ...command);
+  };
+  const refused = await start('refused');
+  expect((await refused.end()).code).toBe(1);
+  expect(refused.log).toMatch(/permission denied.*"hint":".*owner/);
+
+  for (const uid of [0, 1000]) {
+    await (await start(`user${uid}`, `--user=${uid}`)).saw(READY);
+    await podman.run('exec', `user${uid}`, 'chmod', 'o+rwx', '-R', '/data.etcd');
+    await etcdctl(`user${uid}`, 'put', 'a', '1');
+  }
 });
 
 it('serves the control API', async () => {
