@@ -119,7 +119,7 @@ function hintFor(error: string): { readonly hint?: string } {
 /** `help [COMMAND]` and `version` stand for their flags, as in etcdctl and etcdutl. */
 function withoutAliases(args: readonly string[]): readonly string[] {
   const [word, ...rest] = args;
-  if (word === 'help') return [...rest, '--help'];
+  if (word === 'help') return [...rest.filter((name) => !/^(help|version)$/.test(name)), '--help'];
   return word === 'version' ? ['--version', ...rest] : args;
 }
 

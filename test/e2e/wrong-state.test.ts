@@ -56,6 +56,14 @@ describe('etcdctl', () => {
     )) {
       expect(hint).toMatch(/^Hint: .*quorum.*endpoint status.*$/);
     }
+    expect(await hintsOf(etcdctl, `move-leader 1 ${flags}`)).toContain('Add the leader');
+  });
+
+  it('explains a membership change that would lose the quorum', async () => {
+    await using etcd = await startEtcd();
+    const { members } = await etcd.client.rpc.memberList({});
+    const line = `member remove ${members[0]?.id.toString(16)} --endpoints=${etcd.clientUrls}`;
+    expect(await hintsOf(etcdctl, `${line} --command-timeout=25s`)).toContain('leave no quorum');
   });
 
   it.each([
@@ -79,8 +87,9 @@ it.each([
   ['hashkv DIR/running', 'Stop it first'],
   ['migrate --data-dir DIR/running --target-version 3.6', 'Stop it first'],
   ['migrate --to-etcd DIR/running', 'Stop it first'],
-  ['defrag --data-dir DIR/missing', 'not a data directory'],
-  ['migrate --to-etcd DIR', 'not a data directory'],
+  ['defrag --data-dir DIR/missing', 'Give the data directory'],
+  ['migrate --to-etcd DIR', 'Give the data directory'],
+  ['salvage DIR DIR.db', 'Give the data directory'],
   ['snapshot restore DIR/text --data-dir DIR/running', 'Give a new directory'],
   ['snapshot restore DIR/text --data-dir DIR/new', 'not a complete snapshot'],
   ['snapshot status DIR/text', 'not a complete snapshot'],

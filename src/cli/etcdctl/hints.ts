@@ -13,6 +13,7 @@ export const NO_RESPONSE =
 const BY_ERROR: readonly (readonly [Error, string])[] = [
   [errors.noLeader, `The member cannot reach a quorum, or is electing a leader. ${CHECK_QUORUM}`],
   [errors.timeout, `The cluster may have no quorum, or a slow disk. ${CHECK_QUORUM}`],
+  [errors.memberNotEnoughStarted, `The change would leave no quorum. ${CHECK_QUORUM}`],
   [errors.userEmpty, 'Authentication is enabled. Log in with --user.'],
   [
     errors.noSpace,

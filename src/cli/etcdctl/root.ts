@@ -17,6 +17,12 @@ export const root: Program = {
   helpFooter:
     'Use "etcdctl options" for a list of global command-line options ' +
     '(applies to all commands).\n',
+  hints: [
+    [
+      /^no leader endpoint given/,
+      'Add the leader to --endpoints. "etcdctl endpoint status --cluster" shows which it is.',
+    ],
+  ],
   commands: COMMON,
 };
 

@@ -9,8 +9,8 @@ export const HINTS: Hints = [
       'etcdctl, which works on a running member.',
   ],
   [
-    /member.snap.db: no such file or directory/,
-    'This is not a data directory. Give the --data-dir of the member, which contains "member".',
+    /member.snap.db: no such file or directory| has no backend of this server$/,
+    'Give the data directory of an etcd-node member, which contains member/snap/db.',
   ],
   [
     /^data-dir .* not empty or could not be read$|^wal-dir .* exists$/,
