@@ -77,8 +77,14 @@ const RESULTS: Readonly<Record<Sign, number>> = {
   '>': CompareResult.GREATER,
 };
 
-/** Operations for `do` and `else`. */
+/**
+ * Creates the operations for `Txn.do` and `Txn.else`. Each adds one entry to the `results` of the
+ * transaction: a key-value pair or null for `get`, a list of pairs for `range`, and the number of
+ * deleted keys for `delete`. For `put` it is the replaced pair if `previous` is set, or else null.
+ * A number as the second argument of `range` is short for `{ limit }`.
+ */
 export const op = {
+  /** Reads a key. The result is its key-value pair, or null if it does not exist. */
   get(key: Text): Operation<KeyValue | null> {
     const value = rangeRequest(key);
     return {
@@ -116,7 +122,11 @@ export const op = {
   },
 };
 
-/** Conditions for `if`. A missing key has version and revisions 0 and fails any value test. */
+/**
+ * Creates conditions on a key, for `Txn.if`. `exists` and `isMissing` test whether the key exists.
+ * The other methods compare the `KeyValue` field of their name with a value. For a missing key, the
+ * version, revisions and lease are 0, and every comparison of the value is false.
+ */
 export function key(name: Text) {
   const compare = (sign: Sign, target: number, targetUnion: Compare['targetUnion']): Condition => ({
     ...rangeOf(name),
@@ -127,21 +137,28 @@ export function key(name: Text) {
   const version = (sign: Sign, value: number): Condition =>
     compare(sign, CompareTarget.VERSION, { case: 'version', value: integer('version', value) });
   return {
+    /** True if the key exists. */
     exists: () => version('>', 0),
+    /** True if the key does not exist. */
     isMissing: () => version('=', 0),
+    /** Compares the number of puts since the key was created. */
     version,
+    /** Compares the value, byte by byte. It is always false for a missing key. */
     value: (sign: Sign, value: Text): Condition =>
       compare(sign, CompareTarget.VALUE, { case: 'value', value: bytesOf(value) }),
+    /** Compares the revision at which the key was created. */
     createRevision: (sign: Sign, value: number): Condition =>
       compare(sign, CompareTarget.CREATE, {
         case: 'createRevision',
         value: integer('createRevision', value),
       }),
+    /** Compares the revision at which the key was last changed. */
     modRevision: (sign: Sign, value: number): Condition =>
       compare(sign, CompareTarget.MOD, {
         case: 'modRevision',
         value: integer('modRevision', value),
       }),
+    /** Compares the ID of the key's lease, which is `0n` if it has none. */
     lease: (sign: Sign, lease: { readonly id: bigint } | bigint): Condition =>
       compare(sign, CompareTarget.LEASE, {
         case: 'lease',
