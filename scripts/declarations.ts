@@ -6,7 +6,7 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { posix } from 'node:path';
 import type { Plugin } from 'rolldown';
-import { type FlagName, flagNames, settingName, specOf } from '../src/config/flags.ts';
+import { documentedOptions } from './option-comments.ts';
 import { reachableDeclarations } from './reachable-declarations.ts';
 
 const TSC_OUTPUT = 'node_modules/.cache/declarations';
@@ -37,25 +37,4 @@ function* publicDeclarations(): Iterable<readonly [module: string, text: string]
     yield [module === 'config/options' ? 'config/computed-options' : module, text];
   }
   yield ['config/options', documentedOptions()];
-}
-
-/** Editors show no comments for a type computed from the flag table, so list each option. */
-function documentedOptions(): string {
-  const options = flagNames.filter((name) => name !== 'config-file' && name !== 'version');
-  return `import type { Options as Computed } from './computed-options.ts';
-export * from './computed-options.ts';
-export interface Options extends Computed {
-${options.map(documentedOption).join('\n')}
-}
-`;
-}
-
-function documentedOption(name: FlagName): string {
-  const { help, kind, default: value } = specOf(name);
-  const setting = settingName(name);
-  const text = help.replace(/--([a-z]+(?:-[a-z]+)*)/g, (_, flag) => settingName(flag));
-  const unit = kind.goType === 'time.Duration' ? ' In milliseconds.' : '';
-  const tag = value === '' || typeof value === 'object' ? '' : ` @default ${JSON.stringify(value)}`;
-  return `    /** ${text}${unit}${tag} */
-    readonly ${setting}?: Required<Computed>['${setting}'];`;
 }
