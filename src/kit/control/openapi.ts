@@ -1,6 +1,6 @@
 /** The OpenAPI description of the control API. */
 
-import { fields, TEXT } from '../embed/remote/schemas.ts';
+import { about, fields, TEXT } from '../embed/remote/schemas.ts';
 import { STATUSES } from './errors.ts';
 import { DESCRIPTIONS, ROUTES, type Route } from './routes.ts';
 import { allowingNulls } from './validate.ts';
@@ -13,7 +13,9 @@ const named = (name: string) => ({ $ref: `#/components/schemas/${name}` });
 export function openApi(): object {
   const self = { description: 'This description', ...json({ type: 'object' }) };
   const paths: Record<string, object> = {
-    [OPENAPI_PATH]: { get: { operationId: 'openApi', responses: { 200: self } } },
+    [OPENAPI_PATH]: {
+      get: { operationId: 'openApi', summary: 'Describe this API', responses: { 200: self } },
+    },
   };
   for (const route of ROUTES) {
     paths[route.path] = { ...paths[route.path], [route.method.toLowerCase()]: described(route) };
@@ -26,7 +28,10 @@ export function openApi(): object {
     paths,
     components: {
       securitySchemes: { token: { type: 'http', scheme: 'bearer' } },
-      schemas: { ...DESCRIPTIONS, error: fields({ error: TEXT }, ['error']) },
+      schemas: {
+        ...DESCRIPTIONS,
+        error: fields({ error: about(TEXT, 'what went wrong') }, ['error']),
+      },
       responses: { error: { description: statuses.join('\n'), ...json(named('error')) } },
     },
   };

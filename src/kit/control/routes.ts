@@ -3,6 +3,7 @@
 import { must } from '../../base/assert.ts';
 import { type Kind, OPERATIONS, type Operation } from '../embed/remote/operations.ts';
 import {
+  about,
   allOf,
   BOOLEAN,
   COUNT,
@@ -31,27 +32,32 @@ const CLUSTER_WIDE = ['advance', 'heal', 'reset', 'checkpoint', 'rewind', 'serve
 const optional = (description: string): Schema => ({ type: ['string', 'null'], description });
 
 const FAULT = allOf({
-  path: TEXT,
+  path: about(TEXT, 'its path in this API'),
   cause: { type: 'string', description: 'the request that injected it' },
   hits: { ...COUNT, description: 'calls, messages or writes affected; 0 means nothing was tested' },
-  isActive: BOOLEAN,
+  isActive: about(BOOLEAN, 'false once it has been cleared or used up'),
 });
 const ENDPOINT = {
-  path: TEXT,
-  clientUrls: TEXTS,
+  path: about(TEXT, 'its path in this API'),
+  clientUrls: about(TEXTS, 'the URLs for etcd clients'),
   ca: optional('the generated CA certificate, in PEM'),
-  caFile: optional('the same as a file'),
-  username: optional('with auth'),
-  password: optional('with auth'),
+  caFile: optional('the path of a file with that certificate'),
+  username: optional('the user to log in as, if auth is set'),
+  password: optional('the password of that user'),
 };
-const unhitFaults: Schema = { type: 'array', items: FAULT };
+const unhitFaults = about({ type: 'array', items: FAULT }, 'the faults and holds without a hit');
 
 /** The response schema of each resource. */
 export const DESCRIPTIONS: Readonly<Record<Resource, Schema>> = {
   store: allOf({ ...ENDPOINT, unhitFaults }),
-  cluster: allOf({ ...ENDPOINT, names: TEXTS, unhitFaults }),
-  member: allOf({ ...ENDPOINT, name: TEXT, memberId: TEXT, isLeader: BOOLEAN }),
-  link: allOf({ ...ENDPOINT, name: TEXT }),
+  cluster: allOf({ ...ENDPOINT, names: about(TEXTS, 'the names of all members'), unhitFaults }),
+  member: allOf({
+    ...ENDPOINT,
+    name: about(TEXT, "the member's name"),
+    memberId: about(TEXT, 'the member ID in hexadecimal'),
+    isLeader: about(BOOLEAN, 'whether it considers itself the leader'),
+  }),
+  link: allOf({ ...ENDPOINT, name: about(TEXT, 'its name in the call log') }),
   hold: FAULT,
   fault: FAULT,
 };

@@ -18,13 +18,14 @@ const SHAPES: Readonly<Record<JsonType, string>> = {
 /** Throws a `ValueError`. `path` names the value; it is empty for the whole body. */
 export function validate(schema: Schema, value: unknown, path = ''): void {
   const refuse = (wanted: string, found: unknown): never => {
-    const hint = schema.description === undefined ? '' : ` (${schema.description})`;
-    throw new ValueError(`${path || 'the body'} must be ${wanted}${hint}, not ${found}`);
+    throw new ValueError(`${path || 'the body'} must be ${wanted}, not ${found}`);
   };
   const shapes = [schema.type].flat().map((type) => SHAPES[type]);
   const isInteger = Number.isSafeInteger(value) && shapes.includes(SHAPES.integer);
   if (!isInteger && !shapes.includes(shapeOf(value))) {
-    refuse(shapes.join(' or '), typeof value === 'number' ? value : shapeOf(value));
+    const isFraction = typeof value === 'number' && shapes.includes(SHAPES.integer);
+    const hint = schema.description === undefined || isFraction ? '' : ` (${schema.description})`;
+    refuse(shapes.join(' or ') + hint, typeof value === 'number' ? value : shapeOf(value));
   }
   if (typeof value === 'string') {
     if (schema.enum?.includes(value) === false) {

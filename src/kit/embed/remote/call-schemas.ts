@@ -3,6 +3,7 @@
 import { ERROR_CODES, FAULT_METHODS, LOGGED_METHODS, OUTCOMES } from '../calls/match.ts';
 import type { Call, CallFault, CallFilter, CallHoldOptions, CallLog } from '../calls/types.ts';
 import {
+  about,
   allOf,
   BOOLEAN,
   COUNT,
@@ -25,15 +26,18 @@ const OUTCOME: Schema = { type: 'string', enum: OUTCOMES };
 
 const HOLD = {
   ...matching(FAULT_METHODS),
-  times: { type: 'integer', minimum: 1 },
+  times: about(
+    { type: 'integer', minimum: 1 },
+    'how many calls are affected; default 1, but no limit for a hold of watchEvent',
+  ),
   isCarriedOut: { type: 'boolean', description: 'whether only the response is affected' },
 } satisfies Record<keyof CallHoldOptions, Schema>;
 
 const FILTER = {
   ...matching(LOGGED_METHODS),
-  outcome: OUTCOME,
-  after: { ...COUNT, description: "a call's id, or the log's lastId" },
-  isBackground: BOOLEAN,
+  outcome: about(OUTCOME, 'only calls with this outcome'),
+  after: { ...COUNT, description: "only calls after this id, such as the log's lastId" },
+  isBackground: about(BOOLEAN, 'whether the client of etcd-node sent the call by itself'),
 } satisfies Record<keyof CallFilter, Schema>;
 
 const WAIT = {
@@ -44,8 +48,8 @@ const WAIT = {
 export const CALL_HOLD = fields(HOLD);
 export const CALL_FAULT = fields({
   ...HOLD,
-  code: { type: 'string', enum: ERROR_CODES },
-  message: TEXT,
+  code: about({ type: 'string', enum: ERROR_CODES }, 'the gRPC status; default UNAVAILABLE'),
+  message: about(TEXT, 'the text of the error'),
 } satisfies Record<keyof CallFault, Schema>);
 export const CALL_FILTER = fields(FILTER);
 export const HOLD_WAIT = fields(WAIT);

@@ -19,6 +19,7 @@ import {
   HOLD_WAIT,
 } from './call-schemas.ts';
 import {
+  about,
   allOf,
   BOOLEAN,
   CHANGES,
@@ -83,12 +84,12 @@ const link = {
 const heal = { summary: 'Clear all faults' } as const;
 const reset = { summary: 'Return to the initial state, on the same URLs' } as const;
 const checkpoint = {
-  summary: 'Remember the keys',
+  summary: 'Save the keys for a later rewind',
   params: { scope: KEY_SCOPE },
   returns: ['checkpoint', CHECKPOINT],
 } as const;
 const rewind = {
-  summary: 'Bring back the keys of a checkpoint, as a new revision',
+  summary: 'Restore the keys of a checkpoint, as a new revision',
   params: { checkpoint: CHECKPOINT_OR_ID, scope: KEY_SCOPE },
   returns: ['rewound', REWOUND],
 } as const;
@@ -96,7 +97,7 @@ const serverLog = {
   summary: "Read the end of the server's log",
   returns: ['log', allOf({ lines: TEXTS, dropped: COUNT })],
 } as const;
-const close = { summary: 'Close it' } as const;
+const close = { summary: 'Close the store, cluster or link' } as const;
 const params = { name: NAME } as const;
 const callControls = {
   fail: { summary: 'Make the next calls fail', params: { fault: CALL_FAULT }, creates: 'fault' },
@@ -117,7 +118,9 @@ const callControls = {
   },
   callLog: {
     summary: 'Read the call log, with faults and leader changes',
-    params: { options: fields({ last: COUNT }) },
+    params: {
+      options: fields({ last: about(COUNT, 'the maximum number of entries; default all') }),
+    },
     returns: ['log', CALL_LOG],
   },
 } as const;
@@ -150,13 +153,16 @@ export const OPERATIONS = {
     dump: { summary: 'Read all keys and values', returns: ['keys', KEYS] },
     history: {
       summary: 'List the changes of a key since the last compaction',
-      params: { key: TEXT },
+      params: { key: about(TEXT, 'the key') },
       returns: ['events', EVENTS],
       toJson: eventsAsJson,
     },
     diff: {
       summary: 'List the keys that changed between two revisions',
-      params: { from: COUNT, to: orNull(COUNT) },
+      params: {
+        from: about(COUNT, 'the first revision'),
+        to: about(orNull(COUNT), 'the second revision; default the current one'),
+      },
       returns: ['changes', CHANGES],
     },
     close,
@@ -173,24 +179,38 @@ export const OPERATIONS = {
     restart: { summary: 'Start a member again', params, creates: 'member' },
     addMember: {
       summary: 'Add and start a member',
-      params: { options: fields({ isLearner: BOOLEAN }) },
+      params: {
+        options: fields({
+          isLearner: about(BOOLEAN, 'whether it joins as a learner; default false'),
+        }),
+      },
       creates: 'member',
     },
     removeMember: { summary: 'Remove a member and delete its data', params },
     partition: {
       summary: 'Let members reach only those in the same group',
-      params: { groups: { type: 'array', items: { type: 'array', items: NAME } } },
+      params: {
+        groups: about(
+          { type: 'array', items: { type: 'array', items: NAME } },
+          'the member names of each group',
+        ),
+      },
       isVariadic: true,
       creates: 'fault',
     },
     isolate: {
       summary: 'Cut a member off from the others, and optionally from its clients',
-      params: { name: NAME, options: fields({ clients: BOOLEAN }) },
+      params: {
+        name: NAME,
+        options: fields({
+          clients: about(BOOLEAN, 'whether to cut off its clients too; default false'),
+        }),
+      },
       creates: 'fault',
     },
     disturb: {
       summary: 'Delay or drop what one member sends to another',
-      params: { from: NAME, to: NAME, how: LINK_FAULT },
+      params: { from: about(NAME, 'the sender'), to: about(NAME, 'the receiver'), how: LINK_FAULT },
       creates: 'fault',
     },
     link,

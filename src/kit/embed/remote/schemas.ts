@@ -37,12 +37,22 @@ export function orNull(schema: Schema): Schema {
   return { ...schema, type, ...(schema.enum && { enum: [...schema.enum, null] }) };
 }
 
+/** Describes a field. The description of its type, if there is one, follows in parentheses. */
+export function about(schema: Schema, text: string): Schema {
+  return { ...schema, description: schema.description ? `${text} (${schema.description})` : text };
+}
+
 export const TEXT: Schema = { type: 'string' };
 export const TEXTS: Schema = { type: 'array', items: TEXT };
 export const BOOLEAN: Schema = { type: 'boolean' };
 export const COUNT: Schema = { type: 'integer', minimum: 0 };
 export const NAME: Schema = { type: 'string', description: "a member's name such as m1" };
-export const SIZE = { type: 'integer', minimum: 1, maximum: 9 } as const satisfies Schema;
+export const SIZE = {
+  type: 'integer',
+  minimum: 1,
+  maximum: 9,
+  description: 'the number of members',
+} as const satisfies Schema;
 export const DURATION: Schema = {
   type: ['string', 'number'],
   description: 'a duration such as "30s", or milliseconds',
@@ -75,35 +85,56 @@ export const REWOUND = fields(
 );
 
 const MILLISECONDS: Schema = { ...DURATION, type: ['integer', 'string'], minimum: 1 };
-const USER = fields({ password: TEXT, read: TEXTS, readWrite: TEXTS }, ['password']);
+const USER = fields(
+  {
+    password: about(TEXT, "the user's password"),
+    read: about(TEXTS, 'the key prefixes that the user may read'),
+    readWrite: about(TEXTS, 'the key prefixes that the user may read and write'),
+  },
+  ['password'],
+);
 
 /** Safety: no option here may name a file, a directory or an address. */
 export const OPTIONS = fields({
-  seed: KEYS,
-  time: { type: 'string', enum: ['real', 'manual'] },
-  tls: BOOLEAN,
+  seed: about(KEYS, 'the initial keys'),
+  time: about(
+    { type: 'string', enum: ['real', 'manual'] },
+    'manual stops the clock until advance is called',
+  ),
+  tls: about(BOOLEAN, 'whether to serve clients over TLS, with a generated certificate'),
   auth: {
-    ...fields({ rootPassword: TEXT, users: { type: 'object', additionalProperties: USER } }),
+    ...fields({
+      rootPassword: about(TEXT, 'the password of the user root; default root'),
+      users: { type: 'object', description: 'further users by name', additionalProperties: USER },
+    }),
+    description: 'whether to enable authentication; true creates only the user root',
     type: ['boolean', 'object'],
   },
   authTokenTtl: {
     ...COUNT,
     type: ['integer', 'string'],
-    description: 'a duration such as "5m", or seconds',
+    description: 'how long an unused token is valid: a duration such as "5m", or seconds',
   },
-  autoCompactionMode: { type: 'string', enum: ['periodic', 'revision'] },
-  autoCompactionRetention: TEXT,
-  callLogSize: { ...COUNT, maximum: 100_000, description: 'entries; default 10000' },
-  electionTimeout: MILLISECONDS,
-  enableV2: BOOLEAN,
-  heartbeatInterval: MILLISECONDS,
+  autoCompactionMode: about(
+    { type: 'string', enum: ['periodic', 'revision'] },
+    'whether history is kept by time or by count',
+  ),
+  autoCompactionRetention: about(TEXT, 'the history to keep: hours, a duration, or revisions'),
+  callLogSize: {
+    ...COUNT,
+    maximum: 100_000,
+    description: 'how many entries the call log keeps; default 10000',
+  },
+  electionTimeout: about(MILLISECONDS, 'the time without a heartbeat before an election'),
+  enableV2: about(BOOLEAN, 'whether to serve the v2 API'),
+  heartbeatInterval: about(MILLISECONDS, "the time between the leader's heartbeats"),
   // With much less, a member cannot publish its own URLs and fails to start.
-  maxRequestBytes: { type: 'integer', minimum: 1024 },
-  maxTxnOps: COUNT,
-  quotaBackendBytes: COUNT,
-  snapshotCatchupEntries: COUNT,
-  snapshotCount: COUNT,
-  watchProgressNotifyInterval: MILLISECONDS,
+  maxRequestBytes: about({ type: 'integer', minimum: 1024 }, 'the maximum size of a request'),
+  maxTxnOps: about(COUNT, 'the maximum number of operations in a branch of a transaction'),
+  quotaBackendBytes: about(COUNT, 'the database size that raises the NOSPACE alarm'),
+  snapshotCatchupEntries: about(COUNT, 'how many log entries are kept for slow followers'),
+  snapshotCount: about(COUNT, 'the number of applied entries between Raft snapshots'),
+  watchProgressNotifyInterval: about(MILLISECONDS, 'the time between progress notifications'),
 } satisfies { [Name in keyof EtcdOptions]: Schema });
 
 export const LINK_OPTIONS = fields({
@@ -116,13 +147,16 @@ export const LINK_OPTIONS = fields({
 });
 
 export const DISK_FAULT = fields({
-  delay: DURATION,
-  error: { type: 'string', enum: ['ENOSPC', 'EIO'] },
+  delay: about(DURATION, 'the time added to each sync of the write-ahead log'),
+  error: about(
+    { type: 'string', enum: ['ENOSPC', 'EIO'] },
+    'a full or broken disk; the first failed write stops the member',
+  ),
 } satisfies Record<keyof DiskFault, Schema>);
 
 export const LINK_FAULT = fields({
-  delay: DURATION,
-  loss: { type: 'number', minimum: 0, maximum: 1 },
+  delay: about(DURATION, 'the delay of each message'),
+  loss: about({ type: 'number', minimum: 0, maximum: 1 }, 'the fraction of messages to drop'),
 } satisfies Record<keyof LinkFault, Schema>);
 
 export const EVENTS: Schema = {
