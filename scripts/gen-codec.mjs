@@ -424,7 +424,9 @@ function ruleOf(name, { parsedOptions, requestStream }, Rule) {
   if (requestStream && ['USERS', 'ROOT'].includes(given.callers) && !given.judged_within)
     throw new Error(`${name}: a stream of requests is judged within`);
   const whole = Rule.toObject(Rule.fromObject(given), { enums: String, defaults: true });
-  return Object.fromEntries(Object.entries(whole).map(([key, value]) => [camel(key), value]));
+  // The proto files are published, so the option keeps its name there.
+  const fieldOf = (key) => (key === 'judged_within' ? 'checksAccess' : camel(key));
+  return Object.fromEntries(Object.entries(whole).map(([key, value]) => [fieldOf(key), value]));
 }
 
 /** File name in src/codec/gen/ to text. */
