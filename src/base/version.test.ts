@@ -9,11 +9,7 @@ it('has an entry in the changelog, with its storage format', () => {
 });
 
 it('claims versions of digits and dots', () => {
-  for (const claimed of [
-    version.SERVER_VERSION,
-    version.CLUSTER_VERSION,
-    version.STORAGE_VERSION,
-  ]) {
+  for (const claimed of [version.SERVER_VERSION, version.MIN_CLUSTER_VERSION]) {
     expect(claimed).toMatch(/^\d+\.\d+\.\d+$/);
   }
 });

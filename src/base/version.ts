@@ -7,9 +7,6 @@ import manifest from '../../package.json' with { type: 'json' };
 
 /** The etcd release whose behaviour is matched. */
 export const SERVER_VERSION = '3.7.5';
-/** The highest cluster version this member can take part in. */
-export const CLUSTER_VERSION = '3.7.0';
-export const STORAGE_VERSION = '3.7.0';
 /** The lowest cluster version this member can join. */
 export const MIN_CLUSTER_VERSION = '3.0.0';
 

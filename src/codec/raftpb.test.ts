@@ -4,22 +4,22 @@ import type { ConfState, Entry, Message } from '../raft/messages.ts';
 import {
   decodeConfChange,
   decodeConfChangeV2,
-  decodeConfState,
   decodeEntry,
   decodeHardState,
   decodeMessage,
   decodeSnapshot,
   encodeConfChange,
   encodeConfChangeV2,
-  encodeConfState,
   encodeEntry,
   encodeHardState,
   encodeMessage,
   encodeSnapshot,
   putVarint,
+  readConfState,
   varintSize,
+  writeConfState,
 } from './raftpb.ts';
-import { DecodeError } from './wire.ts';
+import { decode, DecodeError, encode } from './wire.ts';
 
 const hex = (bytes: Uint8Array) => Buffer.from(bytes).toString('hex');
 const bytes = (text: string) => Buffer.from(text.replaceAll(' ', ''), 'hex');
@@ -98,7 +98,7 @@ describe('membership', () => {
   };
 
   test('configuration, plain and packed', () => {
-    expect(decodeConfState(encodeConfState(joint))).toEqual(joint);
+    expect(decode(readConfState, encode(writeConfState, joint))).toEqual(joint);
     const one = {
       voters: [C],
       learners: [],
@@ -106,8 +106,8 @@ describe('membership', () => {
       learnersNext: [],
       autoLeave: false,
     };
-    expect(hex(encodeConfState(one))).toBe('08012800');
-    expect(decodeConfState(bytes('0a02 0105'))).toEqual({ ...one, voters: [1n, 5n] });
+    expect(hex(encode(writeConfState, one))).toBe('08012800');
+    expect(decode(readConfState, bytes('0a02 0105'))).toEqual({ ...one, voters: [1n, 5n] });
   });
 
   test('a change as etcd 3.7 bootstraps with it', () => {

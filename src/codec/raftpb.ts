@@ -222,14 +222,6 @@ function readHardState(r: Reader): HardState {
   return { term, vote: optionalId(vote), commit };
 }
 
-export function encodeConfState(state: ConfState): Uint8Array {
-  return encode(writeConfState, state);
-}
-
-export function decodeConfState(bytes: Uint8Array): ConfState {
-  return decode(readConfState, bytes);
-}
-
 export function writeConfState(w: Writer, state: ConfState): void {
   for (const id of state.voters) writeId(w, 0x08, id);
   for (const id of state.learners) writeId(w, 0x10, id);

@@ -163,7 +163,6 @@ describe('expiry', () => {
       expect(lessor.renew(id(1), now)).toEqual({
         case: 'renewed',
         ttlSeconds: 10,
-        checkpointed: false,
       });
       expect(expired(lessor, now)).toEqual([]);
     }
@@ -264,8 +263,9 @@ describe('promotion', () => {
     expect(next.get(id(1))?.remainingTtl).toBe(30);
     next.promote(0, 0);
     expect(next.timeToLive(id(1), 0)?.remainingMs).toBe(30_000);
-    expect(next.renew(id(1), 5)).toEqual({ case: 'renewed', ttlSeconds: 600, checkpointed: true });
-    expect(next.renew(id(1), 5)).toEqual({ case: 'renewed', ttlSeconds: 600, checkpointed: false });
+    expect(next.renew(id(1), 5)).toEqual({ case: 'renewed', ttlSeconds: 600 });
+    expect(next.get(id(1))?.remainingTtl).toBe(0);
+    expect(next.renew(id(1), 5)).toEqual({ case: 'renewed', ttlSeconds: 600 });
     expect(expired(next, 599_999)).toEqual([]);
   });
 

@@ -46,12 +46,9 @@ interface TimeToLive {
   readonly keys: readonly Key[];
 }
 
-/**
- * `expired`: the lease has expired but is not yet revoked. `Lessor.renewed` awaits the revocation.
- * `checkpointed`: the lease had a checkpoint, which other members keep until one of 0 replaces it.
- */
+/** `expired`: the lease has expired but is not yet revoked. `Lessor.renewed` awaits that. */
 type Renewal =
-  | { readonly case: 'renewed'; readonly ttlSeconds: number; readonly checkpointed: boolean }
+  | { readonly case: 'renewed'; readonly ttlSeconds: number }
   | { readonly case: 'missing' }
   | { readonly case: 'expired' }
   | { readonly case: 'not-primary' };
@@ -197,11 +194,11 @@ export class Lessor {
     if (lease === undefined) return { case: 'missing' };
     if (nowMs >= lease.expiryMs) return { case: 'expired' };
     this.#renewals++;
-    const checkpointed = lease.remainingTtl > 0;
+    // Other members keep the checkpoint until one of 0 replaces it.
     lease.remainingTtl = 0;
     // `promote` may already have set a later expiry.
     lease.expiryMs = Math.max(lease.expiryMs, nowMs + lease.ttlSeconds * 1000);
-    return { case: 'renewed', ttlSeconds: lease.ttlSeconds, checkpointed };
+    return { case: 'renewed', ttlSeconds: lease.ttlSeconds };
   }
 
   /**

@@ -89,7 +89,8 @@ describe('a single voter', () => {
 
   test('commits a batch with exactly one write', () => {
     const raft = loneLeader();
-    expect(raft.proposeBatch([bytes('a'), bytes('b')])).toBe(2);
+    expect(raft.propose(bytes('a'))).toBe(true);
+    expect(raft.propose(bytes('b'))).toBe(true);
     expect(raft.propose(bytes('c'))).toBe(true);
     const first = raft.takeReady();
     expect(texts(first.persist?.entries ?? [])).toEqual(['a', 'b', 'c']);
@@ -313,7 +314,8 @@ describe('proposals on a follower', () => {
     expect(raft.propose(bytes('a'))).toBe(false);
     const none = new Uint8Array(0);
     raft.step({ type: 'heartbeat', from: TWO, to: ONE, term: 1, commit: 0, context: none });
-    expect(raft.proposeBatch([bytes('a'), bytes('b')])).toBe(2);
+    expect(raft.propose(bytes('a'))).toBe(true);
+    expect(raft.propose(bytes('b'))).toBe(true);
     const props = raft.takeReady().send.filter((m) => m.type === 'prop');
     expect(props).toMatchObject([{ to: TWO, from: ONE, entries: [{ term: 0 }, { index: 0 }] }]);
   });

@@ -219,16 +219,6 @@ export class Raft {
     return propose(this.#core, 'normal', data, isBound);
   }
 
-  /** Proposes `datas` in order until one is dropped. Returns how many were accepted. */
-  proposeBatch(datas: readonly Uint8Array[]): number {
-    let taken = 0;
-    for (const data of datas) {
-      if (!propose(this.#core, 'normal', data)) break;
-      taken++;
-    }
-    return taken;
-  }
-
   /**
    * Proposes an encoded conf change. The leader appends an empty entry instead if another change is
    * pending or this one is invalid for the current configuration.

@@ -41,11 +41,12 @@ import { storedKey } from './record.ts';
 import { RowCache, rowCacheBytes } from './row-cache.ts';
 import { checksumOnce } from './value-reader.ts';
 
+/** Letter of the bucket whose rows are never replaced, so a put need not read the old row. */
+const APPEND_ONLY = buckets.key.letter.charCodeAt(0);
+
 interface RowTableOptions {
   readonly cacheBytes?: number;
   readonly keepsSums?: boolean;
-  /** Letter of the bucket whose rows are never replaced, so a put need not read the old row. */
-  readonly appendOnlyBucket?: string;
 }
 
 const FIRST_ROW = '"' as RowKey;
@@ -147,7 +148,6 @@ export class RowTable implements StagedRows {
   readonly #engine: DurableRows;
   readonly #cache: RowCache;
   readonly #options: RowTableOptions;
-  readonly #appendOnly: number;
   #staged = new Staged();
   #stagedBytes = 0;
   #inFlight: Staged = NO_ROWS;
@@ -165,7 +165,6 @@ export class RowTable implements StagedRows {
     this.#liveRows = totals.rows;
     this.#options = options;
     this.#cache = new RowCache(options.cacheBytes ?? rowCacheBytes);
-    this.#appendOnly = (options.appendOnlyBucket ?? buckets.key.letter).charCodeAt(0);
   }
 
   /** Opens the table with the stored totals, or counts the rows if no totals are stored. */
@@ -233,7 +232,7 @@ export class RowTable implements StagedRows {
   }
 
   put(key: RowKey, value: Uint8Array): void {
-    if (key.charCodeAt(0) === this.#appendOnly) {
+    if (key.charCodeAt(0) === APPEND_ONLY) {
       this.#staged.add(key, value);
       this.writes?.addPair(checksumOnce(value));
       this.#stagedBytes += key.length + value.length;
@@ -260,7 +259,7 @@ export class RowTable implements StagedRows {
     this.#liveRows--;
     this.#stage(key, null, bytes);
     // Only for an append-only row is this surely the checksum of the value that the engine holds.
-    if (checksum !== undefined && key.charCodeAt(0) === this.#appendOnly) {
+    if (checksum !== undefined && key.charCodeAt(0) === APPEND_ONLY) {
       this.#staged.checksums.set(key, checksum);
     }
   }
@@ -353,7 +352,7 @@ export class RowTable implements StagedRows {
   *#batch(own: readonly RowWrite[]): Generator<RowWrite> {
     for (const row of this.#inFlight.all()) {
       if (row.value === null) this.#cache.delete(row.key);
-      else if (row.key.charCodeAt(0) !== this.#appendOnly) this.#cache.set(row.key, row.value);
+      else if (row.key.charCodeAt(0) !== APPEND_ONLY) this.#cache.set(row.key, row.value);
       yield row;
     }
     // Give all rows the same object shape, so that V8 keeps the engine's loop optimized.
@@ -371,7 +370,7 @@ export class RowTable implements StagedRows {
     this.#stagedBytes -= before === undefined ? -key.length : before === null ? 0 : before.length;
     this.#staged.set(key, value, formerBytes);
     // Do not sum deletions from the append-only bucket: each member compacts at its own pace.
-    const isSummed = this.writes !== null && key.charCodeAt(0) !== this.#appendOnly;
+    const isSummed = this.writes !== null && key.charCodeAt(0) !== APPEND_ONLY;
     const part = isSummed ? partOf(key) : null;
     if (part === null) return;
     const keySum = crc32c(Buffer.from(key, 'latin1'));
