@@ -173,3 +173,7 @@ export const errors = {
   /** An unexpected exception, whose details are in the log. Not in etcd, which would panic. */
   internal: new EtcdError(Code.INTERNAL, 'etcdserver: internal error'),
 } as const;
+
+export function errorMessage(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}

@@ -8,7 +8,7 @@
  */
 
 import { posix } from 'node:path';
-import { errors } from '../base/errors.ts';
+import { errorMessage, errors } from '../base/errors.ts';
 import type { Clock } from '../base/ports.ts';
 import { pause } from '../base/ports.ts';
 import { hexId, type MemberId, type Revision } from '../base/types.ts';
@@ -136,7 +136,7 @@ export class Discovery {
       this.#log('info', 'discovery joined cluster successfully', { cluster });
       return cluster;
     } catch (error) {
-      const reason = textOf(error);
+      const reason = errorMessage(error);
       this.#log('error', 'discovery failed to join cluster', { cluster, error: reason });
       throw error;
     }
@@ -248,7 +248,7 @@ export class Discovery {
     try {
       return await withTimeout(clock, config.discoveryRequestTimeout, signal, request);
     } catch (error) {
-      this.#log('warn', failure, { ...fields, error: textOf(error) });
+      this.#log('warn', failure, { ...fields, error: errorMessage(error) });
       throw error;
     }
   }
@@ -300,7 +300,7 @@ class Service implements DiscoveryStore {
     try {
       await this.#request(unaryMethods.authenticate, { name, password }, signal);
     } catch (error) {
-      if (textOf(error) !== errors.authNotEnabled.message) throw error;
+      if (errorMessage(error) !== errors.authNotEnabled.message) throw error;
     }
   }
 
@@ -387,8 +387,4 @@ function checkUrls(cluster: string): void {
     if (!(error instanceof ValueError)) throw error;
     throw new PermanentError('discovery: invalid peer URL', { cause: error });
   }
-}
-
-function textOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
 }

@@ -8,6 +8,7 @@
 
 import { isIP } from 'node:net';
 import { must } from '../base/assert.ts';
+import { errorMessage } from '../base/errors.ts';
 import { type Clock, pause } from '../base/ports.ts';
 import { type ClusterId, hexId, type MemberId } from '../base/types.ts';
 import {
@@ -19,7 +20,7 @@ import {
   type Version,
 } from '../base/version.ts';
 import type { Settings } from '../config/flags.ts';
-import { goQuote } from '../config/go-text.ts';
+import { goList, goQuote } from '../config/go-text.ts';
 import {
   bootstrapProblem,
   duplicateProblem,
@@ -97,7 +98,7 @@ async function discovered(deps: JoinDeps, self: MemberId): Promise<string> {
   try {
     return await discoverCluster(deps, self, deps.config.initialCluster);
   } catch (error) {
-    throw new DiscoveryError(error instanceof Error ? error.message : String(error));
+    throw new DiscoveryError(errorMessage(error));
   }
 }
 
@@ -201,7 +202,7 @@ async function fetchMembers(
     } catch (error) {
       log.warn('failed to get cluster response', {
         address: `${url}/members`,
-        error: textOf(error),
+        error: errorMessage(error),
       });
       continue;
     }
@@ -327,15 +328,11 @@ async function firstResponse<T>(
       log.warn('failed to reach the peer URL', {
         address: url,
         'remote-member-id': hexId(member.id),
-        error: textOf(error),
+        error: errorMessage(error),
       });
     }
   }
   return null;
-}
-
-function textOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
 }
 
 /** Formats a cluster as etcd does in error messages. */
@@ -387,7 +384,7 @@ export class PeerUrls {
       const texts = [resolvedLeft[at] ?? '', resolvedRight[at] ?? ''].map(goQuote);
       return `resolved urls: ${texts.join(' != ')}`;
     } catch (error) {
-      return error instanceof Error ? error.message : String(error);
+      return errorMessage(error);
     }
   }
 
@@ -415,7 +412,7 @@ export class PeerUrls {
           await pause(this.#clock, RETRY_MS, NEVER);
           continue;
         }
-        const reason = error instanceof Error ? error.message : String(error);
+        const reason = errorMessage(error);
         throw new Error(`failed to resolve ${goQuote(url)} (${reason})`, { cause: error });
       }
     }
@@ -425,9 +422,4 @@ export class PeerUrls {
 /** Returns an IPv6 address in canonical form, and any other host unchanged. */
 function normalAddress(host: string): string {
   return isIP(host) === 6 ? new URL(`http://[${host}]`).hostname.slice(1, -1) : host;
-}
-
-/** Formats a list like Go's `%q`. */
-function goList(texts: readonly string[]): string {
-  return `[${texts.map(goQuote).join(' ')}]`;
 }

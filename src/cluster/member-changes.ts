@@ -11,11 +11,12 @@ import type { Clock } from '../base/ports.ts';
 import { EMPTY_BYTES, hexId, type MemberId } from '../base/types.ts';
 import { ValueError } from '../config/go-text.ts';
 import { checkUrl } from '../config/url.ts';
+import { goJson } from '../go-forms/json-text.ts';
 import type { Log } from '../log/log.ts';
 import type { PeerRequests } from '../peer/client.ts';
 import type { ConfChange } from '../raft/messages.ts';
 import { encodeJointChange, type MemberChange } from '../replica/entry.ts';
-import { goJson, type Member, memberIdOf, memberJson } from '../replica/members.ts';
+import { type Member, memberIdOf, memberJson } from '../replica/members.ts';
 import type { Replica } from '../replica/replica.ts';
 
 type ChangingReplica = Pick<
@@ -318,15 +319,7 @@ export type MemberStep =
   | { readonly promote: MemberId };
 
 interface JointChangesDeps {
-  readonly replica: Pick<Replica, 'memberId' | 'proposeEncoded'> & {
-    view(): {
-      readonly members: {
-        readonly learnersMax?: number;
-        get(id: MemberId): Member | null;
-        list(): readonly Member[];
-      };
-    };
-  };
+  readonly replica: Pick<Replica, 'memberId' | 'proposeEncoded'> & Pick<ChangingReplica, 'view'>;
   readonly changes: Pick<MemberChanges, 'newMember' | 'checkPromote' | 'checkVoters'>;
   readonly peers: Pick<PeerRequests, 'version'>;
   readonly requestTimeoutMs: number;

@@ -4,6 +4,7 @@
  * The caller provides the resolver.
  */
 
+import { errorMessage } from '../base/errors.ts';
 import type { Settings } from '../config/flags.ts';
 import { joinHostPort, splitUrl } from '../config/url.ts';
 import type { Log } from '../log/log.ts';
@@ -80,7 +81,7 @@ async function entriesOf(
       own.set(joinHostPort(await resolver.host(host), port), url);
     }
   } catch (error) {
-    return { entries: [], error: textOf(error) };
+    return { entries: [], error: errorMessage(error) };
   }
   const errorPrefix = `error querying DNS SRV records for _${service}`;
   try {
@@ -95,7 +96,7 @@ async function entriesOf(
     const error = entries.length > 0 || problem === null ? null : `${errorPrefix} ${problem}`;
     return { entries, error };
   } catch (error) {
-    return { entries: [], error: `${errorPrefix} ${textOf(error)}` };
+    return { entries: [], error: `${errorPrefix} ${errorMessage(error)}` };
   }
 }
 
@@ -120,7 +121,7 @@ async function namedEntries(
     try {
       address = await resolver.host(target);
     } catch (error) {
-      problem = textOf(error);
+      problem = errorMessage(error);
       continue;
     }
     const ownUrl = own.get(joinHostPort(address, port));
@@ -134,8 +135,4 @@ async function namedEntries(
     problem = `${what} has scheme mismatch with expected peer ${ownUrl}`;
   }
   return { entries, problem };
-}
-
-function textOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
 }

@@ -9,6 +9,7 @@
 
 import { must, unreachable } from '../base/assert.ts';
 import { EMPTY_BYTES, type MemberId } from '../base/types.ts';
+import { EMPTY_CONF_STATE } from '../raft/membership.ts';
 import type {
   ConfChange,
   ConfChangeTransition,
@@ -55,14 +56,6 @@ const MESSAGE_NUMBERS: Readonly<Record<MessageType, number>> = {
 const MESSAGE_TYPES: ReadonlyMap<number, MessageType> = new Map(
   Object.entries(MESSAGE_NUMBERS).map(([type, number]) => [number, type as MessageType]),
 );
-
-export const EMPTY_CONF_STATE: ConfState = {
-  voters: [],
-  learners: [],
-  votersOutgoing: [],
-  learnersNext: [],
-  autoLeave: false,
-};
 
 function named<T>(names: readonly T[], number: number, what: string): T {
   const name = names[number];

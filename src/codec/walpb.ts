@@ -4,8 +4,9 @@
  */
 
 import type { ClusterId, MemberId } from '../base/types.ts';
+import { EMPTY_CONF_STATE } from '../raft/membership.ts';
 import type { SnapshotMetadata } from '../raft/messages.ts';
-import { EMPTY_CONF_STATE, readConfState, writeConfState } from './raftpb.ts';
+import { readConfState, writeConfState } from './raftpb.ts';
 import { encode, Reader } from './wire.ts';
 
 export interface WalMetadata {

@@ -137,3 +137,8 @@ export function durationErrorText(text: string): string {
     return `time: missing unit in duration ${goQuote(text)}`;
   return `time: invalid duration ${goQuote(text)}`;
 }
+
+/** As Go's %q of a list. */
+export function goList(texts: readonly string[]): string {
+  return `[${texts.map(goQuote).join(' ')}]`;
+}

@@ -8,7 +8,7 @@ import { GIT_SHA, goArch, SERVER_VERSION } from '../base/version.ts';
 import { goDuration, parseDuration } from '../go-forms/duration.ts';
 import type { Log } from '../log/log.ts';
 import type { Settings } from './flags.ts';
-import { durationErrorText, goQuote, parseInteger, ValueError } from './go-text.ts';
+import { durationErrorText, goList, goQuote, parseInteger, ValueError } from './go-text.ts';
 import { gateEnabled } from './kinds.ts';
 import { redactedUser } from './note.ts';
 import { checkUrl, parseUrls, splitUrl } from './url.ts';
@@ -174,11 +174,6 @@ function advertiseProblem(config: BootstrapSettings, listed: readonly string[]):
   const has = onlyAdvertised.join(',');
   const from = clusterText(new Map([[name, advertised]]));
   return `--initial-advertise-peer-urls has ${has} but missing from --initial-cluster=${from}`;
-}
-
-/** As Go's %q of a list. */
-function goList(texts: readonly string[]): string {
-  return `[${texts.map(goQuote).join(' ')}]`;
 }
 
 /** Returns etcd's error message if listeners conflict or lack a certificate, otherwise `null`. */

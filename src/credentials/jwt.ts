@@ -24,6 +24,7 @@ import { Code, EtcdError, errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { normalizePem } from '../config/pem.ts';
 import { jsonSyntaxError } from '../go-forms/json-syntax.ts';
+import { goJson } from '../go-forms/json-text.ts';
 import type { Log } from '../log/log.ts';
 
 interface JwtTokensOptions {
@@ -204,14 +205,6 @@ function decode(what: string, segment: string): Buffer {
 
 function encode(text: string): string {
   return Buffer.from(text).toString('base64url');
-}
-
-/** Serializes like Go's encoding/json, which escapes characters that are special in HTML. */
-function goJson(value: unknown): string {
-  return JSON.stringify(value).replace(
-    /[<>&\u2028\u2029]/g,
-    (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`,
-  );
 }
 
 // JWT signing keys for the RFC 7518 algorithms that etcd supports, using Node's crypto. As in Go,

@@ -7,11 +7,10 @@ import { bucketRange, buckets, keyInBucket } from '../base/buckets.ts';
 import { limits } from '../base/limits.ts';
 import { pause } from '../base/ports.ts';
 import { hexId, type Index, type MemberId } from '../base/types.ts';
-import { EMPTY_CONF_STATE } from '../codec/raftpb.ts';
 import type { WalMetadata } from '../codec/walpb.ts';
 import { effective } from '../config/start.ts';
 import type { PeerClient } from '../peer/client.ts';
-import { memberIds } from '../raft/membership.ts';
+import { EMPTY_CONF_STATE, memberIds } from '../raft/membership.ts';
 import type { Peers } from '../raft/peers.ts';
 import {
   compareLostRevisions,

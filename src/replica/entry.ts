@@ -31,8 +31,9 @@ import {
   type V2Request,
 } from '../codec/v2-request.ts';
 import { DecodeError, decode } from '../codec/wire.ts';
+import { goJson } from '../go-forms/json-text.ts';
 import type { ConfChange, ConfChangeTransition, ConfChangeV2, Entry } from '../raft/messages.ts';
-import { goJson, type Member, memberJson, memberOf } from './members.ts';
+import { type Member, memberJson, memberOf } from './members.ts';
 import type { V2Outcome } from './v2-port.ts';
 
 /**

@@ -12,6 +12,7 @@ import { type EtcdError, errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import type { Rows } from '../base/ports.ts';
 import { type ClusterId, hexId, type MemberId } from '../base/types.ts';
+import { goJson } from '../go-forms/json-text.ts';
 import type { ConfChange } from '../raft/messages.ts';
 
 export interface Member {
@@ -71,14 +72,6 @@ export function clusterIdOf(ids: readonly MemberId[]): ClusterId {
 
 export function compareIds(a: MemberId, b: MemberId): number {
   return a < b ? -1 : a > b ? 1 : 0;
-}
-
-/** Encodes JSON as Go does, escaping `<`, `>`, `&`, U+2028 and U+2029. */
-export function goJson(value: string | readonly string[]): string {
-  return JSON.stringify(value).replace(
-    /[<>&\u2028\u2029]/g,
-    (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`,
-  );
 }
 
 /** Encodes a member in etcd's JSON. The text is built by hand, because IDs can exceed 2^53. */

@@ -9,9 +9,9 @@ import { buckets, metaRows, rowKey } from '../base/buckets.ts';
 import { readU64BE, u64Key } from '../base/bytes.ts';
 import type { DurableRows, RowWrite } from '../base/ports.ts';
 import { EMPTY_BYTES, type Index, type MemberId, type RowKey } from '../base/types.ts';
-import { EMPTY_CONF_STATE } from '../codec/raftpb.ts';
+import { goJson } from '../go-forms/json-text.ts';
+import { EMPTY_CONF_STATE } from '../raft/membership.ts';
 import type { ConfState, SnapshotMetadata } from '../raft/messages.ts';
-import { goJson } from './members.ts';
 
 export type GetRow = DurableRows['get'];
 

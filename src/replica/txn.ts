@@ -356,7 +356,7 @@ function* runOps(path: Path, change: Change): Steps<ResponseOp[]> {
 function runPut(request: PutRequest, change: Change): ResponseOp['response'] {
   if (readsPrevious(request)) change.state.counts.ranges++;
   const prevKv = put(request, change);
-  return { case: 'responsePut', value: { header: nestedHeader(change.write.revision), prevKv } };
+  return { case: 'responsePut', value: { header: revisionHeader(change.write.revision), prevKv } };
 }
 
 function* runOp(op: RequestOp, path: Path, change: Change): Steps<ResponseOp['response']> {
@@ -368,7 +368,7 @@ function* runOp(op: RequestOp, path: Path, change: Change): Steps<ResponseOp['re
     }
     case 'requestDeleteRange': {
       const { deleted, prevKvs } = yield* deleteRange(op.request.value, change);
-      const value = { header: nestedHeader(write.revision), deleted, prevKvs };
+      const value = { header: revisionHeader(write.revision), deleted, prevKvs };
       return { case: 'responseDeleteRange', value };
     }
     case 'requestTxn': {
@@ -376,7 +376,7 @@ function* runOp(op: RequestOp, path: Path, change: Change): Steps<ResponseOp['re
       if (nested === undefined) return null;
       const responses = yield* runOps(nested, change);
       // As in etcd, the header of a nested transaction is present but empty.
-      const value = { header: nestedHeader(0), succeeded: nested.succeeded, responses };
+      const value = { header: revisionHeader(0), succeeded: nested.succeeded, responses };
       return { case: 'responseTxn', value };
     }
     default:
@@ -394,7 +394,7 @@ function rangeResponse(found: RangeResult | EtcdError, { counts }: ReadState): R
   counts.ranges++;
   if (found instanceof EtcdError) throw found;
   const { kvs, more, count, revision } = found;
-  return { header: nestedHeader(revision), kvs, more, count };
+  return { header: revisionHeader(revision), kvs, more, count };
 }
 
 function put(request: PutRequest, { write, state }: Change): EncodedKeyValue | null {
@@ -435,6 +435,6 @@ function* deleteRange(request: DeleteRangeRequest, { write, state }: Change) {
 }
 
 /** As in etcd, headers inside a transaction carry only the revision. */
-function nestedHeader(revision: Revision): ResponseHeader {
+export function revisionHeader(revision: Revision): ResponseHeader {
   return { clusterId: 0n as ClusterId, memberId: 0n as MemberId, revision, raftTerm: 0 };
 }

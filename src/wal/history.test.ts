@@ -1,8 +1,8 @@
 import { beforeEach, expect, it } from 'vitest';
 import { must } from '../base/assert.ts';
 import type { ClusterId, MemberId } from '../base/types.ts';
-import { EMPTY_CONF_STATE } from '../codec/raftpb.ts';
 import { MemoryDisk } from '../platform/memory-disk.ts';
+import { EMPTY_CONF_STATE } from '../raft/membership.ts';
 import { readHistory } from './history.ts';
 import { scanSegment } from './scan.ts';
 import { Wal } from './wal.ts';

@@ -9,8 +9,8 @@
 import { assert, must } from '../base/assert.ts';
 import type { Disk } from '../base/ports.ts';
 import type { Index, Term } from '../base/types.ts';
-import { EMPTY_CONF_STATE } from '../codec/raftpb.ts';
 import { decodeWalMetadata, type WalMetadata } from '../codec/walpb.ts';
+import { EMPTY_CONF_STATE } from '../raft/membership.ts';
 import type { Entry, HardState, SnapshotMetadata } from '../raft/messages.ts';
 import { readSegment, type Segment, type SegmentName, WalCorruptError } from './segment.ts';
 

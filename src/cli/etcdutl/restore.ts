@@ -20,7 +20,6 @@ import {
   initialClusterProblem,
   PeerUrls,
 } from '../../cluster/join.ts';
-import { EMPTY_CONF_STATE } from '../../codec/raftpb.ts';
 import { ValueError } from '../../config/go-text.ts';
 import { initialClusterUrls } from '../../config/start.ts';
 import { parseUrls } from '../../config/url.ts';
@@ -29,6 +28,7 @@ import { encodeCompactRevision, recordRowKey } from '../../mvcc/record.ts';
 import { systemClock } from '../../platform/clock.ts';
 import { systemDisk } from '../../platform/disk.ts';
 import { resolveHost } from '../../platform/hosts.ts';
+import { EMPTY_CONF_STATE } from '../../raft/membership.ts';
 import type { SnapshotMetadata } from '../../raft/messages.ts';
 import { Members } from '../../replica/members.ts';
 import {

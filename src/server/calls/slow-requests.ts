@@ -5,7 +5,6 @@
  */
 
 import { EtcdError, errors } from '../../base/errors.ts';
-import type { ClusterId, MemberId, Revision } from '../../base/types.ts';
 import {
   decodePutRequest,
   decodeTxnRequest,
@@ -39,6 +38,7 @@ import type { RangeResult } from '../../mvcc/range.ts';
 import type { Entry } from '../../raft/messages.ts';
 import type { Outcomes, Result, TxnOutcome } from '../../replica/entry.ts';
 import type { Applied } from '../../replica/state-machine.ts';
+import { revisionHeader } from '../../replica/txn.ts';
 import type { CompletedCall } from './calls.ts';
 import type { UnaryMethod } from './rpc.ts';
 
@@ -135,10 +135,6 @@ function txnSize({ revision, succeeded, responses }: TxnOutcome): string {
   );
   const whole = { header: revisionHeader(revision), succeeded, responses };
   return `responses:<${counts.join(' ')}> size:${encodedLength(encodeTxnResponse, whole)}`;
-}
-
-function revisionHeader(revision: Revision): ResponseHeader {
-  return { clusterId: 0n as ClusterId, memberId: 0n as MemberId, revision, raftTerm: 0 };
 }
 
 type Encoders = {

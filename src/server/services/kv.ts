@@ -19,6 +19,7 @@ import {
 } from '../../codec/gen/etcdserverpb.ts';
 import type { KV } from '../../codec/gen/methods.ts';
 import type { EncodedKeyValue } from '../../codec/key-value.ts';
+import { varintSize } from '../../codec/raftpb.ts';
 import type { RangeResult, ReadOptions } from '../../mvcc/range.ts';
 import { checkTxnAccess } from '../../replica/auth-apply.ts';
 import { putCost, txnCost } from '../../replica/entry.ts';
@@ -358,14 +359,8 @@ function nextChunk(
   { kvs, revision }: { readonly kvs: readonly EncodedKeyValue[]; readonly revision: Revision },
   requestBytesMax: number,
 ): number {
-  let bytes = 2 + (1 + varintBytes(revision)) + 2 + (1 + varintBytes(keys + 1));
-  for (const kv of kvs) bytes += 1 + varintBytes(kv.length) + kv.length;
+  let bytes = 2 + (1 + varintSize(revision)) + 2 + (1 + varintSize(keys + 1));
+  for (const kv of kvs) bytes += 1 + varintSize(kv.length) + kv.length;
   if (bytes < Math.floor(requestBytesMax / 2)) return keys * 2;
   return bytes > requestBytesMax * 2 ? Math.max(1, Math.floor(keys / 2)) : keys;
-}
-
-function varintBytes(value: number): number {
-  let bytes = 1;
-  for (let rest = value; rest > 0x7f; rest = Math.floor(rest / 128)) bytes++;
-  return bytes;
 }

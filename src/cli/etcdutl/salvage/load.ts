@@ -4,13 +4,13 @@ import { bucketOf, bucketRange, buckets, metaRows } from '../../../base/buckets.
 import { PackedRows } from '../../../base/packed-rows.ts';
 import type { Engine, Row, StagedRows } from '../../../base/ports.ts';
 import { type LeaseId, NO_LEASE, type Revision, type RowKey } from '../../../base/types.ts';
-import { EMPTY_CONF_STATE } from '../../../codec/raftpb.ts';
 import { Lessor } from '../../../lease/lessor.ts';
 import { type Index, IndexBuilder } from '../../../mvcc/build-index.ts';
 import { readCheckpoint } from '../../../mvcc/index-checkpoint.ts';
 import { decodeCompactRevision, encodeCompactRevision } from '../../../mvcc/record.ts';
 import { KvStore } from '../../../mvcc/store.ts';
 import { yieldToLoop } from '../../../platform/clock.ts';
+import { EMPTY_CONF_STATE } from '../../../raft/membership.ts';
 import { loadBucket } from '../../../replica/open-state.ts';
 import { positionRows, receivedIndex, storedNumber } from '../../../replica/position.ts';
 import { nullIfCorrupt } from '../../../storage/errors.ts';
