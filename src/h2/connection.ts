@@ -92,7 +92,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   readonly #bandwidthPings: BandwidthPings;
   readonly #idle: IdleMonitor;
   readonly #flow: Flow;
-  readonly #resetBudget: TokenBucket;
+  readonly #resetLimit: TokenBucket;
   readonly #streamsMax: number;
   readonly #streams = new Map<number, Stream>();
   /** Streams that wait for the connection's window, send buffer or `turnBytes`, oldest first. */
@@ -132,11 +132,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     this.#idle = new IdleMonitor(options.keepalive, nowMs);
     this.#streamsMax = Math.min(options.maxConcurrentStreams, limits.h2StreamsMax);
     this.#heads = new HeadDecoder(options.headerBytesMax);
-    this.#resetBudget = new TokenBucket(
-      limits.h2ResetsBurstMax,
-      limits.h2ResetsPerSecondMax,
-      nowMs,
-    );
+    this.#resetLimit = new TokenBucket(limits.h2ResetsBurstMax, limits.h2ResetsPerSecondMax, nowMs);
     this.#phaseEndsMs = nowMs + limits.h2EstablishTimeoutMs;
     this.#flow = options.fairQueue.createFlow();
     this.#sendServerPreface();
@@ -543,7 +539,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
 
   /** Rate-limits resets and SETTINGS, which are cheap to send but costly to handle. */
   #chargeResetBudget(): void {
-    if (this.closed || this.#resetBudget.take(this.#options.monotonic())) return;
+    if (this.closed || this.#resetLimit.take(this.#options.monotonic())) return;
     this.#fail(ErrorCode.ENHANCE_YOUR_CALM, 'too many resets');
   }
 

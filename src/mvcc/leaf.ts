@@ -366,7 +366,7 @@ export class Leaf implements Relocatable {
     }
     this.arena.deallocate(this.block, this.size);
     this.#length = length;
-    this.#setAllocation(block, begin, size, capacity, textEnd - textStart);
+    this.#place(block, begin, size, capacity, textEnd - textStart);
     this.#unused = 0;
     this.#longHistories = longHistories;
     this.#prefixLength = length === 0 ? 0 : this.#sharedWith(0, this.keyAt(length - 1));
@@ -378,7 +378,7 @@ export class Leaf implements Relocatable {
   reserveFor({ keyLength }: Leaf): void {
     const size = LEAF_KEYS_MAX * KEY_BYTES + keyLength;
     const block = this.arena.allocate(size);
-    this.#setAllocation(block, block.end - size, size, LEAF_KEYS_MAX, 0);
+    this.#place(block, block.end - size, size, LEAF_KEYS_MAX, 0);
   }
 
   /** Frees the leaf's memory. The leaf must not be used afterwards. */
@@ -386,31 +386,19 @@ export class Leaf implements Relocatable {
     this.arena.deallocate(this.block, this.size);
     this.#length = 0;
     this.#longHistories = null;
-    this.#setAllocation(NO_BLOCK, 0, 0, 0, 0);
+    this.#place(NO_BLOCK, 0, 0, 0, 0);
   }
 
   move(): void {
     const { block, begin, size } = this;
     const taken = this.arena.allocate(size);
     block.bytes.copy(taken.bytes, taken.end - size, begin, begin + size);
-    this.#setAllocation(
-      taken,
-      taken.end - size,
-      size,
-      this.#capacity(),
-      this.#textEnd - this.#textStart,
-    );
+    this.#place(taken, taken.end - size, size, this.#capacity(), this.#textEnd - this.#textStart);
     this.arena.deallocate(block, size);
   }
 
   /** Points the leaf at an allocation with `capacity` record slots. */
-  #setAllocation(
-    block: Block,
-    begin: number,
-    size: number,
-    capacity: number,
-    textBytes: number,
-  ): void {
+  #place(block: Block, begin: number, size: number, capacity: number, textBytes: number): void {
     this.block = block;
     this.begin = begin;
     this.size = size;
@@ -428,13 +416,7 @@ export class Leaf implements Relocatable {
     const { block, begin, size } = this;
     const taken = arena.allocate(size);
     block.bytes.copy(taken.bytes, taken.end - size, begin, begin + size);
-    copy.#setAllocation(
-      taken,
-      taken.end - size,
-      size,
-      this.#capacity(),
-      this.#textEnd - this.#textStart,
-    );
+    copy.#place(taken, taken.end - size, size, this.#capacity(), this.#textEnd - this.#textStart);
     copy.#length = this.#length;
     copy.#prefixLength = this.#prefixLength;
     copy.#unused = this.#unused;
@@ -491,7 +473,7 @@ export class Leaf implements Relocatable {
     const size = length * KEY_BYTES + textBytes;
     arena.occupy(block, size);
     leaf.#length = length;
-    leaf.#setAllocation(block, begin, size, length, textBytes);
+    leaf.#place(block, begin, size, length, textBytes);
     leaf.#unused = packed.readDoubleLE(from + 2 * NUMBER_BYTES);
     leaf.#prefixLength = packed.readDoubleLE(from + 3 * NUMBER_BYTES);
     let at = begin + size;

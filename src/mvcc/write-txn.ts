@@ -109,15 +109,7 @@ export class WriteTxn {
       if (!live) tree.reweigh(key, 1);
     }
     const revision = main;
-    this.#recordEvent({
-      type: 'put',
-      key,
-      revision,
-      createRevision,
-      version,
-      lease: heldLease,
-      kv,
-    });
+    this.#addEvent({ type: 'put', key, revision, createRevision, version, lease: heldLease, kv });
     return { prev, prevLease };
   }
 
@@ -170,7 +162,7 @@ export class WriteTxn {
   }
 
   /** Records an event. Beyond `limits.txnEventsMax` changes, all events are discarded. */
-  #recordEvent(event: Event): void {
+  #addEvent(event: Event): void {
     if (this.#changes > limits.txnEventsMax) this.#events = [];
     // `push` would allocate 16 spare slots, which stay allocated as long as the array does.
     else if (this.#changes === 1) this.#events = [event];
@@ -186,7 +178,7 @@ export class WriteTxn {
     const { key } = entry;
     this.#source.rows.put(tombstoneRowKey(main, sub), encodeTombstone(key));
     recordDelete(entry, main, sub);
-    this.#recordEvent(deleteEvent(key, main));
+    this.#addEvent(deleteEvent(key, main));
     return key;
   }
 

@@ -18,12 +18,8 @@ import type { ClientTls, Target } from '../tls/client-tls.ts';
 const CONNECT_TIMEOUT_MS = 2000;
 const TCP_KEEP_ALIVE_MS = 5000;
 const POOL_IDLE_MS = 4000;
-const POOL_IDLE_SOCKETS_MAX = 16;
-const POOL_OPTIONS = {
-  keepAlive: true,
-  maxFreeSockets: POOL_IDLE_SOCKETS_MAX,
-  timeout: POOL_IDLE_MS,
-};
+const POOL_IDLE_MAX = 16;
+const POOL_OPTIONS = { keepAlive: true, maxFreeSockets: POOL_IDLE_MAX, timeout: POOL_IDLE_MS };
 
 export interface DialOptions {
   readonly url: string;

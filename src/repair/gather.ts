@@ -79,7 +79,7 @@ export class RowFetcher {
     const own = new Set(stretch.rows.map(({ key }) => key));
     const combined = new Map<RowKey, Row>();
     for await (const [donor] of this.#responders()) {
-      const rows = await this.#fetchRowsExcept(donor, stretch, own);
+      const rows = await this.#fetchExcept(donor, stretch, own);
       let picked = pickLostRows(stretch, rows, index);
       if (picked.match === 'other values') this.diverged.add(donor);
       if (picked.match === 'other rows') {
@@ -125,11 +125,7 @@ export class RowFetcher {
     return probe;
   }
 
-  async #fetchRowsExcept(
-    donor: MemberId,
-    range: KeyRange,
-    own: ReadonlySet<RowKey>,
-  ): Promise<Row[]> {
+  async #fetchExcept(donor: MemberId, range: KeyRange, own: ReadonlySet<RowKey>): Promise<Row[]> {
     const rows: Row[] = [];
     let bytes = 0;
     for (let from: string | null = range.from; from !== null && bytes < FETCHED_BYTES_MAX; ) {

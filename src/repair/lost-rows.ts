@@ -27,14 +27,10 @@ export interface Picked {
 const SEARCH_STEPS_MAX = 200_000;
 const SEARCH_DEPTH_MAX = 16;
 
-/** `offered` must exclude the rows that are still intact in `stretch`. */
-export function pickLostRows(
-  stretch: DigestRange,
-  offered: readonly Row[],
-  index: KeyIndex,
-): Picked {
-  const { digest } = stretch;
-  const own = stretch.rows.map(shareOfRecord);
+/** `offered` must exclude the rows that are still intact in `range`. */
+export function pickLostRows(range: DigestRange, offered: readonly Row[], index: KeyIndex): Picked {
+  const { digest } = range;
+  const own = range.rows.map(shareOfRecord);
   const picked = (rows: readonly Row[]): Picked => ({
     rows,
     match: compareWith(digest, [...own, ...rows.map(shareOfRow)]),

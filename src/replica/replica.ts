@@ -308,11 +308,7 @@ export class Replica {
     });
     if (data.length > this.#options.config.maxRequestBytes)
       return Promise.reject(errors.requestTooLarge);
-    return this.#enqueueProposal(id, {
-      kind: 'normal',
-      data: this.#entryPool.keep(data),
-      onlyInTerm,
-    });
+    return this.#addProposal(id, { kind: 'normal', data: this.#entryPool.keep(data), onlyInTerm });
   }
 
   /**
@@ -325,7 +321,7 @@ export class Replica {
   ): Promise<R> {
     if (this.#phase !== 'running') return Promise.reject(errors.stopped);
     const id = this.requestIds.next();
-    return this.#enqueueProposal(id, { kind, data: this.#entryPool.keep(encode(id)) });
+    return this.#addProposal(id, { kind, data: this.#entryPool.keep(encode(id)) });
   }
 
   /**
@@ -336,7 +332,7 @@ export class Replica {
     await this.proposeEncoded('conf-change', (id) => encodeConfChange({ ...change, id }));
   }
 
-  #enqueueProposal<T>(id: bigint, offer: QueuedProposal): Promise<T> {
+  #addProposal<T>(id: bigint, offer: QueuedProposal): Promise<T> {
     this.#schedule();
     const nowMs = this.#options.clock.monotonic();
     return this.#proposals.add<T>(id, offer, nowMs, this.#times.requestTimeoutMs);

@@ -45,7 +45,7 @@ export const CLIENT_CHUNK_BYTES: number = 32 * 1024;
 /** The chunk size for streaming a snapshot to a peer, which need not match etcd's. */
 const PEER_CHUNK_BYTES = 256 * 1024;
 
-export interface OpenedSnapshot {
+export interface PeerSnapshot {
   /** The applied index, term and configuration of the snapshot. */
   readonly metadata: SnapshotMetadata;
   /** The Raft snapshot's `data`: the v2 store, from which etcd 3.4 and 3.5 read the members. */
@@ -76,7 +76,7 @@ export async function openPeerSnapshot(
   pace: Pace,
   v2?: V2Backend,
   isHashed = false,
-): Promise<OpenedSnapshot> {
+): Promise<PeerSnapshot> {
   const view = engine.snapshot();
   return closingOnError(view, async () => {
     const metadata = await positionOf(view);

@@ -28,7 +28,7 @@ import { RowTable } from '../storage/rows.ts';
 import type { CommandOf, ProposalKind } from './entry.ts';
 import { type Member, Members, membershipStoreJson, parseMembershipStore } from './members.ts';
 import { positionRows } from './position.ts';
-import { loadReceivedSnapshot, reconcileMembers, Snapshots } from './snapshot.ts';
+import { loadPeerSnapshot, reconcileMembers, Snapshots } from './snapshot.ts';
 
 const LEASE = 0x77n as LeaseId;
 const never = new AbortController().signal;
@@ -421,13 +421,13 @@ describe('an unusable snapshot', () => {
     }
     const { options, lone } = follower;
     const { state } = lone;
-    await expect(loadReceivedSnapshot(options, state, message, cutOff(), never)).rejects.toThrow(
+    await expect(loadPeerSnapshot(options, state, message, cutOff(), never)).rejects.toThrow(
       'cannot be used: socket hang up',
     );
-    const stopped = loadReceivedSnapshot(options, state, message, stuck(), stop.signal);
+    const stopped = loadPeerSnapshot(options, state, message, stuck(), stop.signal);
     await expect(stopped).rejects.toThrow('the member stops');
     expect(await follower.lone.disk.list(DIR)).toEqual([]);
-    const received = await loadReceivedSnapshot(options, state, message, piecesOf(body), never);
+    const received = await loadPeerSnapshot(options, state, message, piecesOf(body), never);
     await received.replacement.discard();
     expect(follower.lone.replica.applied).toBe(0);
     await follower.lone.close();
@@ -469,13 +469,7 @@ describe('a snapshot from etcd 3.4.23', () => {
     if (message?.type !== 'snap') throw new Error('not a snapshot');
     const { lone, options } = await emptyFollower();
     const body = request.subarray(8 + length);
-    const { state } = await loadReceivedSnapshot(
-      options,
-      lone.state,
-      message,
-      piecesOf(body),
-      never,
-    );
+    const { state } = await loadPeerSnapshot(options, lone.state, message, piecesOf(body), never);
     expect(state.appliedIndex).toBe(21);
     expect(state.appliedTerm).toBe(2);
     expect(state.clusterVersion).toBe('3.4.0');
@@ -493,13 +487,7 @@ describe('a snapshot from etcd 3.4.23', () => {
     const body = fixture('bbolt/snapshot-3keys.db');
     const metadata = { index: 7, term: 2, confState: alone(0x93c4a4ed5e77f1c2n) };
     const message = messageFor(metadata, Buffer.alloc(0));
-    const { state } = await loadReceivedSnapshot(
-      options,
-      lone.state,
-      message,
-      piecesOf(body),
-      never,
-    );
+    const { state } = await loadPeerSnapshot(options, lone.state, message, piecesOf(body), never);
     const { store, members } = state;
     expect(await lone.whileRunning(store.hashKv(0))).toMatchObject({
       hash: 1789617539,

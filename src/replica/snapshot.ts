@@ -23,12 +23,7 @@ import type { Durability, ReceivedSnapshot } from './durability.ts';
 import { type Member, Members, parseMembershipStore } from './members.ts';
 import { openState } from './open-state.ts';
 import { type GetRow, positionRows, receivedRow, storedNumber } from './position.ts';
-import {
-  type OpenedSnapshot,
-  openPeerSnapshot,
-  type RowLoad,
-  replaceRows,
-} from './snapshot-file.ts';
+import { type PeerSnapshot, openPeerSnapshot, type RowLoad, replaceRows } from './snapshot-file.ts';
 import { REQUEST_TERM } from './snapshot-request.ts';
 import type { StateMachine } from './state-machine.ts';
 
@@ -118,13 +113,7 @@ export class Snapshots {
   ): Promise<void> {
     const { state } = this.#durability;
     try {
-      const incoming = await loadReceivedSnapshot(
-        this.#options,
-        state,
-        message,
-        body,
-        this.#stopping,
-      );
+      const incoming = await loadPeerSnapshot(this.#options, state, message, body, this.#stopping);
       this.#incoming = incoming;
       if (!this.#stopping.aborted && offer()) return;
       this.#incoming = null;
@@ -164,7 +153,7 @@ export class Snapshots {
       await yieldToLoop();
       stopping.throwIfAborted();
     };
-    let opened: OpenedSnapshot;
+    let opened: PeerSnapshot;
     try {
       await this.#durability.flush();
       opened = await openPeerSnapshot(
@@ -217,7 +206,7 @@ const RECEIVED_FILE = /^[0-9a-f]{16}\.snap\.db$/;
  * Rejects with the reason if the snapshot is unusable, and the caller must then close `body`. Calls
  * must not overlap.
  */
-export async function loadReceivedSnapshot(
+export async function loadPeerSnapshot(
   options: ReceiveOptions,
   former: StateMachine,
   message: SnapMessage,

@@ -27,7 +27,7 @@ import { BootstrapError } from './bootstrap-error.ts';
 import type { ReceivedSnapshot } from './durability.ts';
 import { lostWalError, markLostWal } from './lost-wal.ts';
 import { flushState, type Rebuilding, replay } from './replay.ts';
-import { loadReceivedSnapshot } from './snapshot.ts';
+import { loadPeerSnapshot } from './snapshot.ts';
 import { snapshotRequest } from './snapshot-request.ts';
 import { hashIn } from './state-hash.ts';
 import type { StateMachine } from './state-machine.ts';
@@ -126,7 +126,7 @@ class StateFetch {
     if (message.snapshot.metadata.index < index) {
       throw new Error(`the WAL needs a snapshot at index ${index} or later`);
     }
-    this.#receiving = loadReceivedSnapshot(this.#options, state, message, body, signal).then(
+    this.#receiving = loadPeerSnapshot(this.#options, state, message, body, signal).then(
       (incoming) => {
         this.#incoming = incoming;
         this.#fetched = {

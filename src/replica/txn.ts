@@ -204,13 +204,13 @@ function* evaluateCompare(
     const state = store.get(compare.key, revision);
     return state === null
       ? compareMissing(compare)
-      : compareExisting(compare, state, store, revision);
+      : compareFound(compare, state, store, revision);
   }
   let found = false;
   let all = true;
   const visit = (state: KeyState): boolean => {
     found = true;
-    all = compareExisting(compare, state, store, revision);
+    all = compareFound(compare, state, store, revision);
     return all;
   };
   yield* store.visitRange(compare.key, compare.rangeEnd, visit, revision);
@@ -226,7 +226,7 @@ function compareMissing(compare: Compare): boolean {
   return matchesOperator(compare, order(0, numericOperand(compare)));
 }
 
-function compareExisting(
+function compareFound(
   compare: Compare,
   state: KeyState,
   store: ReadState['store'],

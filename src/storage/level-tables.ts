@@ -162,7 +162,7 @@ class MergeCursor {
     if (isBelow(length - 1)) return length;
     let step = 1;
     while (this.at + step < length && isBelow(this.at + step)) step *= 2;
-    return binarySearch(this.at + (step >>> 1), this.at + step, (i) => i >= length || !isBelow(i));
+    return bisect(this.at + (step >>> 1), this.at + step, (i) => i >= length || !isBelow(i));
   }
 
   /** Advances this cursor, and all others that are at an older version of the same key. */
@@ -225,7 +225,7 @@ async function firstTable(directory: string, run: Run, range: EntryRange): Promi
 }
 
 /** Binary search: the first index in [`low`, `high`) where `holds` is true, or else `high`. */
-export function binarySearch(low: number, high: number, holds: (i: number) => boolean): number {
+export function bisect(low: number, high: number, holds: (i: number) => boolean): number {
   let [from, to] = [low, high];
   while (from < to) {
     const middle = (from + to) >>> 1;
@@ -256,7 +256,7 @@ export class BlockIndex {
   }
 
   countBelow(key: Buffer): number {
-    return binarySearch(0, this.length, (at) => !this.isBelow(at, key));
+    return bisect(0, this.length, (at) => !this.isBelow(at, key));
   }
 
   /** The byte range of a block in the file, including its trailer. */
@@ -749,7 +749,7 @@ class Decompressor {
         if (length + WORD_BYTES > this.#buffer.bytes.length) {
           this.#buffer = memoryOf(Buffer.allocUnsafeSlow(length + WORD_BYTES));
         }
-        decompressSnappy(memoryOf(block), sizes.at, end, this.#buffer, length);
+        decompress(memoryOf(block), sizes.at, end, this.#buffer, length);
         return memoryOf(this.#buffer.bytes.subarray(0, length));
       }
       default:
@@ -767,13 +767,7 @@ export function maskedSum(bytes: Buffer, start: number, end: number): number {
 }
 
 /** Decompresses Snappy data, a sequence of literals and back-references. */
-function decompressSnappy(
-  packed: Memory,
-  start: number,
-  end: number,
-  out: Memory,
-  length: number,
-): void {
+function decompress(packed: Memory, start: number, end: number, out: Memory, length: number): void {
   const [source, target] = [packed.bytes, out.bytes];
   let at = start;
   let filled = 0;

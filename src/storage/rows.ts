@@ -36,7 +36,7 @@ import type {
 import type { RowKey } from '../base/types.ts';
 import { partOf, WriteSums } from '../base/write-sums.ts';
 import { contentOfValue } from './digests.ts';
-import { binarySearch } from './level-tables.ts';
+import { bisect } from './level-tables.ts';
 import { storedKey } from './record.ts';
 import { RowCache, rowCacheBytes } from './row-cache.ts';
 import { checksumOnce } from './value-reader.ts';
@@ -88,7 +88,7 @@ class Staged {
     const keys = this.#addedKeys;
     // Skip the search in the common case, a row that is older than all staged ones.
     if (keys.length === 0 || key <= (keys[0] as RowKey)) return 0;
-    return binarySearch(1, keys.length, (at) => (keys[at] as RowKey) >= key);
+    return bisect(1, keys.length, (at) => (keys[at] as RowKey) >= key);
   }
 
   /** Stages a new row of the append-only bucket. */

@@ -13,13 +13,7 @@ import { type Digest, DigestCheck, Digests, type KeyRange } from './digests.ts';
 import { corrupt, isCorrupt } from './errors.ts';
 import type { Level, Pinned } from './level.ts';
 import { loggedEntries } from './level-log.ts';
-import {
-  binarySearch,
-  type Entries,
-  newestEntries,
-  type Run,
-  verifyTable,
-} from './level-tables.ts';
+import { bisect, type Entries, newestEntries, type Run, verifyTable } from './level-tables.ts';
 import type { Metadata } from './metadata.ts';
 import {
   isDisposable,
@@ -99,8 +93,8 @@ export class View {
     if (range.from >= range.to) return;
     const reader = new SequentialReader(this.#path);
     for await (const { rows, pointers } of this.#chunks(range)) {
-      let done = binarySearch(0, rows.length, (at) => rows.keyAt(at) >= range.from);
-      const end = binarySearch(done, rows.length, (at) => rows.keyAt(at) >= range.to);
+      let done = bisect(0, rows.length, (at) => rows.keyAt(at) >= range.from);
+      const end = bisect(done, rows.length, (at) => rows.keyAt(at) >= range.to);
       let large: Row[] = [];
       let bytes = 0;
       for (const [at, pointer] of pointers) {

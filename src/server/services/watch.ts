@@ -309,9 +309,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
 
   #refuseFor(error: unknown): void {
     if (!(error instanceof EtcdError)) throw error;
-    this.#refuse(
-      statusText(REPORTED_AUTH_ERRORS.includes(error) ? error : errors.permissionDenied),
-    );
+    this.#refuse(statusText(REPORTED_ERRORS.includes(error) ? error : errors.permissionDenied));
   }
 
   #createPermitted(who: Identity, key: Key, request: WatchCreateRequest): void {
@@ -468,7 +466,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
 }
 
 /** Auth errors that etcd reports as a watch's cancel reason. Others become `permissionDenied`. */
-const REPORTED_AUTH_ERRORS: readonly EtcdError[] = [
+const REPORTED_ERRORS: readonly EtcdError[] = [
   errors.invalidAuthToken,
   errors.authOldRevision,
   errors.userEmpty,
