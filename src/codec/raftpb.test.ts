@@ -19,7 +19,7 @@ import {
   varintSize,
   writeConfState,
 } from './raftpb.ts';
-import { decode, DecodeError, encode } from './wire.ts';
+import { DecodeError, decode, encode } from './wire.ts';
 
 const hex = (bytes: Uint8Array) => Buffer.from(bytes).toString('hex');
 const bytes = (text: string) => Buffer.from(text.replaceAll(' ', ''), 'hex');

@@ -1,3 +1,5 @@
+/** JSON text that is byte for byte what Go's encoding/json writes. */
+
 /** Encodes JSON as Go does, escaping `<`, `>`, `&`, U+2028 and U+2029. */
 export function goJson(value: unknown): string {
   return JSON.stringify(value).replace(

@@ -23,7 +23,7 @@ import type { Durability, ReceivedSnapshot } from './durability.ts';
 import { type Member, Members, parseMembershipStore } from './members.ts';
 import { openState } from './open-state.ts';
 import { type GetRow, positionRows, receivedRow, storedNumber } from './position.ts';
-import { type PeerSnapshot, openPeerSnapshot, type RowLoad, replaceRows } from './snapshot-file.ts';
+import { openPeerSnapshot, type PeerSnapshot, type RowLoad, replaceRows } from './snapshot-file.ts';
 import { REQUEST_TERM } from './snapshot-request.ts';
 import type { StateMachine } from './state-machine.ts';
 

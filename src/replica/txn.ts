@@ -202,9 +202,7 @@ function* evaluateCompare(
 ): Steps<boolean> {
   if (compare.rangeEnd === EMPTY_KEY) {
     const state = store.get(compare.key, revision);
-    return state === null
-      ? compareMissing(compare)
-      : compareFound(compare, state, store, revision);
+    return state === null ? compareMissing(compare) : compareFound(compare, state, store, revision);
   }
   let found = false;
   let all = true;
