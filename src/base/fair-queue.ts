@@ -36,7 +36,6 @@ export class FairQueue {
   readonly #clock: Pick<Clock, 'monotonic' | 'defer'>;
   /** Sorted by virtual finish time, with ties in arrival order. */
   readonly #entries: QueuedWork[] = [];
-  /** The virtual clock. */
   #virtualMs = 0;
   /** When this event loop iteration started to use its time budget, or `null` if it has not. */
   #sinceMs: number | null = null;

@@ -88,7 +88,6 @@ export const limits = {
   walLoopSyncBytesMax: 64 * KIB,
   /** The WAL syncs on the event loop only while the average fsync takes at most this long. */
   walLoopSyncMsMax: 0.5,
-  /** The largest lease TTL, in seconds. */
   leaseTtlSecondsMax: 9_000_000_000,
   /** A new leader with at least this many leases spreads their expiry (etcd: the revoke rate). */
   leasesSpreadMin: 1000,
@@ -151,7 +150,6 @@ export const limits = {
   peerPipelineQueueBytesMax: 64 * MIB,
   /** etcd: bytes of one frame of a stream from another member. */
   peerFrameBytesMax: 512 * MIB,
-  /** Entries in one frame of a stream. */
   peerFrameEntriesMax: 1_000_000,
   /** Bytes of one message that another member posts. */
   peerPostBytesMax: 64 * MIB,
@@ -246,15 +244,12 @@ export const limits = {
   httpHeaderBytesMax: 256 * KIB,
   /** Hard limit on open streams per connection, regardless of --max-concurrent-streams. */
   h2StreamsMax: 200_000,
-  /** The HTTP/2 receive window of one stream. */
   h2StreamWindowBytes: 1 * MIB,
-  /** The HTTP/2 receive window of a connection. */
   h2ConnectionWindowBytes: 16 * MIB,
   /** Responses stay queued in their streams while a connection has more unsent bytes than this. */
   h2SendBufferBytesMax: 1 * MIB,
   /** A connection stops reading while it has more unsent bytes than this. */
   h2UnreadBytesMax: 2 * MIB,
-  /** Bytes of one compressed header block. */
   h2HeaderBlockBytesMax: 64 * KIB,
   /** CONTINUATION frames of one header block. */
   h2ContinuationsMax: 16,

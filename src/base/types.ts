@@ -24,7 +24,6 @@ export type Term = number;
 /** Main revision of the store; an empty store is at 1. */
 export type Revision = number;
 
-/** The lease ID of a key without a lease. */
 export const NO_LEASE = 0n as LeaseId;
 export const EMPTY_KEY = '' as Key;
 export const EMPTY_BYTES: Uint8Array = new Uint8Array(0);
@@ -33,7 +32,6 @@ export function keyFromBytes(bytes: Uint8Array): Key {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString('latin1') as Key;
 }
 
-/** A `Key` from text, encoded as UTF-8. */
 export function keyFromText(text: string): Key {
   return Buffer.from(text, 'utf8').toString('latin1') as Key;
 }

@@ -15,7 +15,6 @@
 export const PAGE_HEADER_BYTES = 16;
 export const ELEMENT_BYTES = 16;
 export const BUCKET_HEADER_BYTES = 16;
-/** The first page that is not a meta page. */
 export const FIRST_PAGE = 2;
 export const KEY_BYTES_MAX = 32_768;
 

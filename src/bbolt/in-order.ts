@@ -23,7 +23,6 @@ import {
 import { type BucketItems, inSteps, NO_ITEMS, readBranch, readLeaf, UNBOUNDED } from './reader.ts';
 import { PAGE_BYTES, TXID } from './writer.ts';
 
-/** The meta pages and the first label page. */
 const HEAD_PAGES = FIRST_PAGE + 1;
 
 /** A stream (`all`) and its first bytes (`head`): `HEAD_PAGES` or more, unless it is shorter. */
@@ -155,7 +154,6 @@ function isLeafOfBuckets(page: Buffer): boolean {
   return flags === PageFlag.LEAF && count === 1 && page.readUInt32LE(16) === BUCKET_ITEM;
 }
 
-/** Returns the bucket name in a label page; null if the page is not a label. */
 function labelIn(page: Buffer, id: number): string | null {
   const items = readLeaf(page, id, UNBOUNDED, BUCKET_ITEM);
   return items.valueBytesAt(0) === 0 ? items.restOfKeyAt(0) : null;

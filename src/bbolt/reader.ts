@@ -34,7 +34,6 @@ export interface BboltBucket {
   readonly root: number | Uint8Array;
 }
 
-/** Some items of a bucket. */
 export interface BucketItems {
   readonly name: string;
   readonly items: PackedRows;

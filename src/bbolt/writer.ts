@@ -43,7 +43,6 @@ const LEAF_BYTES = 32 * PAGE_BYTES;
 /** Transaction ID of the first meta page; the second has one less. Later writes raise it. */
 export const TXID = 2;
 
-/** The root's page number and the total page count. */
 export interface BboltTotals {
   readonly root: number;
   readonly pages: number;
@@ -337,7 +336,6 @@ class Tree {
     branch.bytes += childBytes(child);
   }
 
-  /** Writes the first `count` children as one page. */
   #writeBranch(branch: Branch, count: number): Child {
     const children = branch.children.splice(0, count);
     let bytes = PAGE_HEADER_BYTES;

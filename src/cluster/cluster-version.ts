@@ -61,7 +61,6 @@ const V3_SINCE: Version = { major: 3, minor: 5, patch: 0 };
 /** The first etcd version that records a storage version in its database. */
 const STORAGE_SINCE: Version = { major: 3, minor: 6, patch: 0 };
 
-/** The versions that the members reported, including this one. */
 export interface ReportedVersions {
   /** Each member's server version; `null` if its response was missing or malformed. */
   readonly servers: readonly (Version | null)[];
@@ -110,7 +109,6 @@ type Downgraded =
   | { readonly version: Version | null }
   | { readonly name: 'cluster-version' | 'minimal-server-version'; readonly from: Version };
 
-/** Returns the lowest server version, or `null` if any is unknown. */
 function lowestOf(servers: readonly (Version | null)[]): Version | null {
   let lowest = LOCAL_VERSION;
   for (const server of servers) {

@@ -17,7 +17,6 @@ import { reasonOf } from '../peer/exchange.ts';
 import type { PeerAddress } from '../raft/peers.ts';
 import { BootstrapError } from '../replica/bootstrap.ts';
 
-/** A peer's HashKV response. */
 export interface PeerHash {
   /** The peer's current revision. */
   readonly revision: Revision;

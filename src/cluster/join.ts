@@ -53,7 +53,6 @@ interface JoinDeps {
   readonly signal: AbortSignal;
 }
 
-/** Discovery failed, so no cluster was bootstrapped. */
 export class DiscoveryError extends BootstrapError {
   constructor(reason: string) {
     super(`failed to join discovery cluster (${reason})`);

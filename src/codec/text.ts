@@ -90,7 +90,6 @@ function valueText(field: FieldSchema, r: Reader): string {
   }
 }
 
-/** `null` for a number without a name. */
 export function enumName(type: string, number: number): string | null {
   const names = Object.entries(enumSchemas[type] ?? {});
   return names.find(([, value]) => value === number)?.[0] ?? null;

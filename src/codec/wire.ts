@@ -125,14 +125,12 @@ export class Reader {
     return joined(this.#low, this.#high).getBigUint64(0);
   }
 
-  /** An int64 as decimal text. */
   int64Text(): string {
     this.#varint();
     if (this.#high < 0x20_0000) return String(this.#high * TWO_32 + this.#low);
     return String((BigInt(this.#high | 0) << 32n) | BigInt(this.#low));
   }
 
-  /** A uint64 as decimal text. */
   uint64Text(): string {
     this.#varint();
     if (this.#high < 0x20_0000) return String(this.#high * TWO_32 + this.#low);
@@ -292,7 +290,6 @@ export function encodeInSteps<T>(
   return written(encoder, message, (writer) => writer.finishInSteps());
 }
 
-/** Returns the encoded size of a message. */
 export function encodedLength<T>(encoder: (w: Writer, message: T) => void, message: T): number {
   return written(encoder, message, (writer) => writer.length);
 }
@@ -313,7 +310,6 @@ function written<T, R>(
 
 /** Once a message reaches this size, copying the remaining items of a list is deferred. */
 const WHOLE_BYTES_MAX = 1024 * 1024;
-/** Bytes copied in one step. */
 const STEP_BYTES = 256 * 1024;
 
 /** Values of at least this size are deferred, so that they are copied only once. */

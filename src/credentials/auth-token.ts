@@ -15,7 +15,6 @@ import type { Log } from '../log/log.ts';
 import { isSigningMethod, JwtTokens, openSigningKey, SigningKeyError } from './jwt.ts';
 
 interface AuthTokenOptions {
-  /** The text of `--auth-token`. */
   readonly authToken: string;
   /** The TTL of a simple token in seconds. */
   readonly authTokenTtl: number;

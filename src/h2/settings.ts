@@ -19,7 +19,6 @@ interface PeerSettings {
   streamsMax: number | null;
 }
 
-/** Throws `ConnectionError` if the frame or one of its values is invalid. */
 export function parseSettings(chunk: Buffer, start: number, end: number): PeerSettings {
   if ((end - start) % SETTING_BYTES !== 0) {
     throw new ConnectionError(ErrorCode.FRAME_SIZE_ERROR, 'malformed settings');

@@ -46,9 +46,7 @@ export interface Logger {
   debug(fields: object, msg: string): void;
   /** Logs an event of normal operation. */
   info(fields: object, msg: string): void;
-  /** Logs a warning. */
   warn(fields: object, msg: string): void;
-  /** Logs an error. */
   error(fields: object, msg: string): void;
   /** Logs an error after which the member cannot continue. */
   fatal(fields: object, msg: string): void;
@@ -142,7 +140,6 @@ export function timestamp(milliseconds: number): string {
 
 const STACK_FRAMES_MAX = 16;
 
-/** Returns up to `limit` stack frames, starting at the caller of `below`. */
 function callFrames(below: (msg: string) => unknown, limit: number): string[] {
   const holder: { stack?: string } = {};
   const before = Error.stackTraceLimit;

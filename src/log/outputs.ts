@@ -24,7 +24,6 @@ type Output = (line: string, record?: string) => void;
 
 interface OutputOptions {
   readonly outputs: readonly string[];
-  /** `null` disables rotation. */
   readonly rotation: LogRotation | null;
   /**
    * The journal's socket, which is closed if no output needs it. If `null`, journal lines go to

@@ -345,7 +345,6 @@ interface DrainDeadline {
   readonly giveUp: () => void;
 }
 
-/** Replaces port 0 in an advertised URL with the port of the first client listener. */
 function withPort(url: string, clients: readonly Listener[]): string {
   const port = clients[0] === undefined ? '' : new URL(clients[0].url).port;
   return url.replace(/:0$/, `:${port}`);

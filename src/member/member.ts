@@ -159,7 +159,6 @@ function directoryOf({
   };
 }
 
-/** Resolves and logs the settings that the member starts with. */
 async function resolveSettings(
   { log, memory }: MemberOptions,
   given: Settings,

@@ -28,7 +28,6 @@ export interface MemberPorts extends RuntimePorts {
   readonly log: Log;
   readonly boundary: Boundary;
   readonly observation: Observation;
-  /** Enables `WatchPacer`. */
   readonly pacesWatches?: boolean;
   readonly probe?: Probe;
 }

@@ -61,7 +61,6 @@ interface ServiceOptions extends RuntimePorts {
   readonly auth: AuthParts;
   readonly observation: Observation;
   readonly peers: PeerCalls;
-  /** Enables `WatchPacer`. */
   readonly pacesWatches?: boolean;
   readonly isDamaged?: () => boolean;
 }
@@ -148,7 +147,6 @@ export function createServices(options: ServiceOptions): Served {
   };
 }
 
-/** Returns `null` if the quota is disabled. */
 function newSpaceWatch(options: ServiceOptions): SpaceWatch | null {
   const { config, log, storage, observation } = options;
   const { quotaBytes } = effective(config);

@@ -130,7 +130,6 @@ export class MemoryDataDir {
     return new MemoryDataDir(disk, engine, index);
   }
 
-  /** Returns an independent copy. */
   copy(): MemoryDataDir {
     const index = this.#index === null ? null : copyIndex(this.#index);
     return new MemoryDataDir(this.disk.copy(), this.#engine.copy(), index);

@@ -76,7 +76,6 @@ export interface CompactionHash {
   readonly compactRevision: Revision;
 }
 
-/** The hashes computed by the last compactions. */
 export class CompactionHashes {
   readonly #hashes: CompactionHash[] = [];
 

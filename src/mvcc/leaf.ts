@@ -182,7 +182,6 @@ export class Leaf implements Relocatable {
     return live;
   }
 
-  /** Total length of all keys. */
   get keyLength(): number {
     let length = 0;
     for (let at = 0; at < this.#length; at++) {
@@ -425,7 +424,6 @@ export class Leaf implements Relocatable {
     return copy;
   }
 
-  /** The number of bytes that `pack` writes. */
   get packedBytes(): number {
     let numbers = HEAD_NUMBERS;
     for (const history of this.#longHistories ?? []) {

@@ -196,7 +196,6 @@ export function* readRange(
   return { kvs, count, more, revision: current };
 }
 
-/** A visitor of `scanSteps` returns this to stop the scan. */
 export const STOP_SCAN = -1;
 
 /**

@@ -102,7 +102,6 @@ export function isTombstoneAt({ bounds }: PackedRows, at: number): boolean {
   return (bounds[2 * at + 1] as number) - (bounds[2 * at] as number) === LENGTH;
 }
 
-/** The first possible row of a main revision. */
 export function firstRowOf(main: Revision): RowKey {
   return rowKey(buckets.key, u64Key(main));
 }

@@ -90,7 +90,6 @@ export class Tree {
     return this.#size;
   }
 
-  /** Total length of all keys. */
   get keyLength(): number {
     return this.#keyLength;
   }

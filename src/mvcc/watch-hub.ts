@@ -25,7 +25,6 @@ import { keyBounds } from './key-range.ts';
 import { bytesOf, RecentEvents } from './recent-events.ts';
 import type { KvStore } from './store.ts';
 
-/** Where a watcher's events go. */
 export interface WatchSink {
   /**
    * Takes the events of whole revisions, in order; the array may be shared among watchers.

@@ -12,7 +12,6 @@ import { SOCKET_TIMEOUT_MS } from './context.ts';
 import { ByteQueue } from './frames.ts';
 
 export interface Ticks {
-  /** Calls `check` on every tick of the transport. */
   everyTick(check: (nowMs: number) => void): Stop;
 }
 

@@ -154,7 +154,6 @@ function parseHead(text: string): ResponseHead {
   return { status: Number(status), headers };
 }
 
-/** Returns -1 if the byte is not a hex digit. */
 function hexDigit(byte: number): number {
   if (byte >= 0x30 && byte <= 0x39) return byte - 0x30;
   const lower = byte | 0x20;

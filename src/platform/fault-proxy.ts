@@ -115,7 +115,6 @@ export class FaultProxy {
     return false;
   }
 
-  /** Clears all faults. */
   heal(): void {
     this.#faults.clear();
   }

@@ -170,7 +170,6 @@ export class MemoryDisk implements Disk {
     return new MemoryDisk(root);
   }
 
-  /** Sets or, with null, ends fault injection. */
   setFault(fault: DiskFault | null): void {
     this.#fault = fault;
   }

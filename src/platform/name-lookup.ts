@@ -97,7 +97,6 @@ export const nameLookup = new NameLookup({
   },
 });
 
-/** For the `lookup` option of sockets. */
 export const socketLookup: LookupFunction = (name, options, done) => {
   nameLookup.addresses(name).then(
     (addresses) => {

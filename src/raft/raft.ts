@@ -76,7 +76,6 @@ export interface RestoredState {
   readonly hardState: HardState;
   /** The position before the first entry. Index and term are 0 if the log was never compacted. */
   readonly snapshot: SnapshotMetadata;
-  /** The configuration as of `applied`. */
   readonly confState: ConfState;
   /** Everything after `snapshot.index`. */
   readonly entries: readonly Entry[];
@@ -282,7 +281,6 @@ export class Raft {
     return core.config;
   }
 
-  /** Reports whether the snapshot for member `to` was delivered. */
   snapshotSent(to: MemberId, ok: boolean): void {
     const progress = this.#core.progress.get(to);
     if (this.#core.state === 'leader' && progress !== undefined) snapshotReported(progress, ok);

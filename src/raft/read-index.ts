@@ -54,7 +54,6 @@ export function releasePostponedReads(core: Core): void {
   for (const read of core.reads.takePostponed()) addRead(core, read);
 }
 
-/** Responds to every read that a quorum has confirmed. */
 export function respondToConfirmedReads(core: Core): void {
   const { voters, votersOutgoing } = core.config;
   for (const read of core.reads.takeConfirmed(core.id, voters, votersOutgoing)) respond(core, read);

@@ -38,7 +38,6 @@ export class CompactionRunner {
     stopping.addEventListener('abort', () => this.#stop.abort(stopping.reason), { once: true });
   }
 
-  /** Starts the pending compaction, if there is one and none is running. */
   start(store: KvStore): void {
     const { clock, pauseMs, stopping, failed } = this.#options;
     if (this.#running !== null || stopping.aborted || !store.compactionPending) return;

@@ -109,7 +109,6 @@ function parseMember(text: string, id: MemberId): MemberContext {
   };
 }
 
-/** Parses a member from etcd's JSON. */
 export function memberOf(text: string, id: MemberId): Member {
   const { isPromote: _, learnersMax: __, ...member } = parseMember(text, id);
   return member;

@@ -260,7 +260,6 @@ class Chunker {
 export interface RowLoad {
   /** The items of all buckets in the file, in order. */
   readonly items: AsyncIterable<BucketItems>;
-  /** Buckets to skip. */
   readonly without?: readonly Bucket[];
   /** Called for each row of the `key` bucket, in order. */
   readonly record?: (row: Row) => void;

@@ -154,7 +154,6 @@ export class Digests {
     this.#changed.set(digest.from, digest);
   }
 
-  /** The digests that may have rows of a range. */
   within({ from, to }: KeyRange): readonly Digest[] {
     const [first, last] = [this.#indexOf(from), this.#indexOf(to)];
     const start = this.mayHave(from) ? first : first + 1;

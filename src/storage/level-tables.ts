@@ -133,7 +133,6 @@ function compare(a: MergeCursor, b: MergeCursor): number {
   return compareKeys(a.entries, a.at, b.entries, b.at);
 }
 
-/** A cursor over one sorted source of the merge. */
 class MergeCursor {
   readonly #source: AsyncGenerator<Entries>;
   #isDone = false;
@@ -614,7 +613,6 @@ function copy(source: Memory, from: number, to: number, target: Memory, at: numb
   }
 }
 
-/** A `Buffer` and a `DataView` of the same bytes. */
 interface Memory {
   readonly bytes: Buffer;
   readonly view: DataView;

@@ -15,7 +15,6 @@ export interface Metadata {
   readonly values: ValueFiles;
 }
 
-/** A LevelDB key and its record. */
 export type StoredRecord = readonly [key: string, record: Buffer];
 
 interface Head extends ValueFilesState {

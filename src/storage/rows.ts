@@ -78,7 +78,6 @@ class Staged {
     return this.#others.size === 0 ? undefined : this.#others.get(key);
   }
 
-  /** The position of an added row, or -1. */
   #indexOf(key: RowKey): number {
     const at = this.#countBelow(key);
     return at < this.#addedKeys.length && this.#addedKeys[at] === key ? at : -1;

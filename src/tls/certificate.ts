@@ -52,7 +52,6 @@ function addressText(bytes: Buffer): string {
   return isV4 ? bytes.subarray(-4).join('.') : canonicalAddress(hex.replace(/.{4}(?=.)/g, '$&:'));
 }
 
-/** Returns the subject's common name, or '' if it has none. */
 export function commonNameOf(cert: X509Certificate): string {
   return parsedNames(cert).commonName;
 }

@@ -170,7 +170,6 @@ function distributionPoints(value: DerCursor): Found {
   return {};
 }
 
-/** The elements of a list of sequences. */
 function sequences(value: DerCursor, tag?: number): DerCursor[] {
   return value.enter(tag).all((list) => list.enter());
 }

@@ -41,7 +41,6 @@ const CHAIN_TEXTS: Readonly<Record<string, string>> = {
     'a root or intermediate certificate is not authorized to sign for this name',
 };
 
-/** OpenSSL's verification error for a chain. */
 interface OpenSslVerifyError {
   readonly code: string;
   readonly message: string;

@@ -57,7 +57,6 @@ export function hasCertificate(info: TlsInfo): boolean {
   return info.certFile !== '' || info.keyFile !== '' || info.inMemory !== null;
 }
 
-/** Options for generating a certificate with auto TLS. */
 interface GenerateOptions {
   /** Keep the certificate in memory instead of writing it to the data directory. */
   readonly inMemory: boolean;

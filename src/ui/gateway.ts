@@ -79,7 +79,6 @@ class GatewayError extends Error {
 }
 
 export class Gateway {
-  /** The logged-in user, or null. */
   user: string | null = null;
   #token: string | null = null;
   /** Called on logout, and when the member rejects a request as unauthenticated. */

@@ -140,7 +140,6 @@ export class Space {
     return !this.#isMemoryFull;
   }
 
-  /** Raises the NOSPACE alarm, then throws `noSpace`. */
   async refuse(): Promise<never> {
     await must(this.#replica, 'who asks for space has a replica').raiseNoSpace();
     throw errors.noSpace;

@@ -39,7 +39,6 @@ export class PeerSupport {
     return this.#known.get(id) ?? 'unknown';
   }
 
-  /** Another member with one of these kinds of support. */
   find(...kinds: readonly Support[]): MemberId | undefined {
     return this.#others().find(({ id }) => kinds.includes(this.of(id)))?.id;
   }

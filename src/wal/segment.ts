@@ -85,7 +85,6 @@ export interface Segment {
    */
   readonly entries: readonly Entry[];
   readonly snapshots: readonly SnapshotRecord[];
-  /** The segment's last hard state. */
   readonly state: HardState | null;
   readonly metadata: Uint8Array;
   /** The rolling crc at the start of the segment; null if it has no crc record. */

@@ -87,7 +87,6 @@ export const authCommand: Command = {
   commands: authCommands,
 };
 
-/** Returns the `simple` and `fields` output for a response that has only a header. */
 function done(call: Call, header: ResponseHeader | null, said: string): Omit<Formatters, 'json'> {
   return { simple: () => [`${said}\n`], fields: () => [headerFields(header, isHex(call))] };
 }

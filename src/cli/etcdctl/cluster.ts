@@ -34,7 +34,6 @@ const KEEP_ALIVE_MS_MIN = 10_000;
 
 type Use = (cluster: Cluster) => Promise<void>;
 
-/** Overrides the exit code and the message for a failed RPC. */
 export interface FailureOptions {
   readonly exitCode?: number;
   readonly formatMessage?: (text: string) => string;

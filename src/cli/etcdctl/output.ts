@@ -105,7 +105,6 @@ export function pairFields(prefix: string, encoded: Uint8Array, hex: boolean): s
   ].join('');
 }
 
-/** Formats the key and the value on one line each, or only the value. */
 export function pairLines(encoded: Uint8Array, hex: boolean, valueOnly = false): readonly Part[] {
   const { key, value } = decodeKeyValue(encoded);
   const bytes = bytesFromKey(key);

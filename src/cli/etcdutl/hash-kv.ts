@@ -13,7 +13,6 @@ import { openSnapshot, withFile } from './snapshot-file.ts';
 interface Hashing {
   readonly revision: number;
   readonly advance: (bytes: number) => void;
-  /** Yields to the event loop. */
   readonly yieldToLoop: () => Promise<void>;
 }
 

@@ -69,7 +69,6 @@ interface RestoreOptions {
   readonly log: Log;
   /** Reports bytes read. The file is read twice: for its hash, and for its rows. */
   readonly advance: (bytes: number) => void;
-  /** Yields to the event loop. */
   readonly yieldToLoop: () => Promise<void>;
   readonly signal: AbortSignal;
 }

@@ -122,7 +122,6 @@ export class Access {
     return given === null ? caller.commonName : (this.#info(withoutBearer(given))?.user ?? '');
   }
 
-  /** Requires an authenticated user if auth is enabled. */
   async requireUser(caller: Caller | undefined): Promise<Identity> {
     if (!this.enabled) return ANONYMOUS_IDENTITY;
     const who = await this.identify(caller);

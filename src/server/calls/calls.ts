@@ -128,7 +128,6 @@ export class UnaryCall {
   }
 }
 
-/** The transport's sink for the responses of a stream. */
 export interface ResponseSink extends Omit<Output<Uint8Array>, 'end'> {
   /** Ends the stream. `null` means OK. */
   end(error: EtcdError | null): void;

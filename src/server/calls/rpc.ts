@@ -61,7 +61,6 @@ type ResponseOf<M> = M extends {
   : never;
 
 type Unary<Req, Res> = (request: Req, caller?: Caller) => Promise<Res>;
-/** A unary handler that may return its response synchronously. */
 type MaybeSyncUnary<Req, Res> = (request: Req, caller?: Caller) => Res | Promise<Res>;
 /**
  * A server-streaming handler. The stream ends when the promise settles. If it resolves to a
@@ -233,7 +232,6 @@ function bidi(row: MethodSchema, run: Bidi<unknown, never>, access: Access): Str
   };
 }
 
-/** Resolves when the output has drained or the call is cancelled. */
 export function drained<Res>(output: Output<Res>, caller: Caller): Promise<void> {
   if (caller.cancelled) return Promise.resolve();
   return new Promise((resolve) => {

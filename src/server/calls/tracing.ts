@@ -246,7 +246,6 @@ const CODE_NAMES: Readonly<Record<number, string>> = {
   [Code.CANCELED]: 'CANCELLED',
 };
 
-/** Returns `null` if tracing is disabled. */
 export function openTracer(config: Settings, log: Log, boundary: Boundary): Tracer | null {
   if (!config.enableDistributedTracing) return null;
   log.debug('distributed tracing enabled', {

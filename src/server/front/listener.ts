@@ -15,7 +15,6 @@ import { resolveHost } from '../../platform/hosts.ts';
 import type { Protocols, ServerTls } from '../../tls/server-tls.ts';
 import type { ConnectionLimit } from './connection-limit.ts';
 
-/** The HTTP/2 client connection preface. */
 const PREFACE = Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n');
 /** The first byte of a TLS connection. */
 const TLS_HANDSHAKE = 0x16;

@@ -12,7 +12,6 @@ interface WebUiFile {
   readonly body: Uint8Array;
 }
 
-/** The web UI's files by URL path. */
 export type WebUiFiles = ReadonlyMap<string, WebUiFile>;
 
 export const WEB_UI_PATH = '/ui/';

@@ -42,7 +42,6 @@ export function createAuth(
     return replica.propose(kind, request, await access.identify(caller));
   }
 
-  /** Creates a handler that proposes the request and responds with only a header. */
   function headerOnlyHandler<C extends AuthKind>(kind: C) {
     return async (request: CommandOf<C>, caller?: Caller) => {
       await propose(kind, request, caller);

@@ -412,7 +412,6 @@ function prefixOf(name: Key): Key {
   return `${name}/` as Key;
 }
 
-/** The end of the range of keys that begin with `prefix`. */
 function prefixEnd(prefix: Key): Key {
   for (let i = prefix.length - 1; i >= 0; i--) {
     const code = prefix.charCodeAt(i);

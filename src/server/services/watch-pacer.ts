@@ -131,7 +131,6 @@ export class WatchPacer {
     watch.send(batches);
   }
 
-  /** Refills the response budget and returns the current time. */
   #refill(): number {
     const nowMs = this.#clock.monotonic();
     const earned = ((nowMs - this.#budgetAtMs) * RESPONSES_PER_SECOND) / 1000;

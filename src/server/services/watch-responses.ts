@@ -39,7 +39,6 @@ export function encodeResponse(fields: Partial<PartResponse>): Uint8Array {
 export interface EventBatch {
   /** The encoded `header` field of a response. */
   readonly header: Uint8Array;
-  /** The revision in `header`. */
   readonly revision: Revision;
   /** The encoded `events` field of a response. */
   readonly bytes: Uint8Array;

@@ -61,7 +61,6 @@ export function httpFailure(fields: Fields): Failure | null {
   };
 }
 
-/** Returns the gRPC status in the trailers, or null for OK. */
 export function statusOf(trailers: Fields): Failure | null {
   const status = field(trailers, 'grpc-status');
   if (status === undefined) return { code: 'INTERNAL', text: 'the trailers have no grpc-status' };

@@ -50,7 +50,6 @@ export async function findLostRows(
   }
 }
 
-/** Lists the row if it is a v2 key or user. */
 export function noteV2(key: string, losses: Losses): void {
   if (key.startsWith(`${V2_NODE}/1/`)) losses.add('v2 key', key.slice(V2_NODE.length + 2), NO_V2);
   if (key.startsWith(`${V2_NODE}/2/users/`)) losses.add('auth', 'v2 users', NO_V2);

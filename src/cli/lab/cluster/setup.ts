@@ -212,7 +212,6 @@ async function freePorts(ranges: readonly number[], size: Pick<Plan, 'nodes' | '
   throw labError(`no free ports from ${Math.min(...ranges)} on`);
 }
 
-/** Null if the port is in use. */
 function listenAt(port: number): Promise<Server | null> {
   const server = createServer().unref();
   return new Promise((resolve) => {

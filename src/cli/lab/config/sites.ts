@@ -47,6 +47,5 @@ export function parseSites(text: string | undefined, { nodes, members }: Names):
 export const formatSites = (sites: Sites): string =>
   [...sites].map(([site, names]) => `${site}=${names.join()}`).join('/');
 
-/** Whether `names` include a quorum of the etcd members. */
 export const isQuorum = (names: readonly string[], members: readonly string[]): boolean =>
   members.filter((member) => names.includes(member)).length > members.length / 2;

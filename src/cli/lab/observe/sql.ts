@@ -24,7 +24,6 @@ export class Connection {
     this.#login = login;
   }
 
-  /** Connects unless it is connected. */
   async connect(): Promise<Client> {
     if (this.#open !== null) return this.#open.client;
     return this.#connect(false).catch((error: unknown) => {
@@ -68,7 +67,6 @@ export class Connection {
   }
 }
 
-/** Runs one query on a new connection, with a timeout. */
 export async function queryOnce<Row>(login: Login, text: string): Promise<Row[]> {
   const connection = new Connection(login);
   let isLate = false;

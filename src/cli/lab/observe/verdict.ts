@@ -283,7 +283,6 @@ function describeAvailability(verdict: Verdict): string {
   return `${summaryOf(verdict)} Longest stall: ${stall}. Writes: ${counts.join(', ')}.`;
 }
 
-/** Availability in one sentence. */
 export function summaryOf(verdict: Verdict): string {
   const { unavailableMs, isWritable, writes, splitBrain, lost } = verdict;
   return line('Availability', unavailableMs, (ms) => {
