@@ -7,6 +7,7 @@ import { must } from '../../base/assert.ts';
 import { messageSchemas } from '../../codec/gen/schema.ts';
 import type { FieldSchema } from '../../codec/schema.ts';
 import { Reader } from '../../codec/wire.ts';
+import { goJson as goJsonString } from '../../go-forms/json-text.ts';
 
 /** The fields that `--hex` prints as hexadecimal strings. */
 const IDS = ['cluster_id', 'member_id', 'ID'];
@@ -45,12 +46,7 @@ function enclosed(open: string, items: readonly (string | JsonChunks)[], end: st
   return length <= JOINED_LENGTH_MAX ? [chunks.join('')] : chunks;
 }
 
-export function goJsonString(text: string): string {
-  return JSON.stringify(text).replace(
-    /[<>&\u2028\u2029]/g,
-    (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`,
-  );
-}
+export { goJsonString };
 
 /** Builds a JSON object from values that are already JSON text. Omits undefined values. */
 export function goJsonObject(fields: Readonly<Record<string, string | undefined>>): string {

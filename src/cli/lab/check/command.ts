@@ -4,6 +4,7 @@ import { setMaxListeners } from 'node:events';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { parse, resolve } from 'node:path';
+import { errorMessage } from '../../../base/errors.ts';
 import type { Call, Command } from '../../commands/command.ts';
 import { valueAt } from '../config/directory.ts';
 import { isOn } from '../config/features.ts';
@@ -18,7 +19,6 @@ import {
 import { readConfig } from '../config/user-config.ts';
 import { exitWith, OUT_FLAG, removeLogs, untilEnded } from '../scenario/reporting.ts';
 import { EXIT_CODES, junitOf } from '../scenario/result.ts';
-import { messageOf } from '../scenario/run.ts';
 import type { Options } from '../scenario/scenario.ts';
 import { checkName } from '../scenario/source.ts';
 import { type Advice, curedBy, jobFor, planAdvice } from './advice.ts';
@@ -91,7 +91,7 @@ async function checkAndReport(call: Call): Promise<Report['status']> {
   write('the check did not finish');
   removeLogs(base);
   const work = untilEnded((signal) => check(call, name, base, progress, signal));
-  const report = write(await work.then(() => null, messageOf));
+  const report = write(await work.then(() => null, errorMessage));
   if (report.error !== null) throw new Error(report.error);
   call.out(`\n${textOf(report)}Results: ${base}.html, .json and .xml\nLogs: ${base}.*.log\n`);
   return report.status;

@@ -1,9 +1,9 @@
 /** Distributes failures over labs, which run side by side while the machine has room for them. */
 
 import { isDeepStrictEqual } from 'node:util';
+import { errorMessage } from '../../../base/errors.ts';
 import type { Print } from '../cluster/lab.ts';
 import { LABELS } from '../scenario/result.ts';
-import { messageOf } from '../scenario/run.ts';
 import type { Options } from '../scenario/scenario.ts';
 import { withLab } from '../scenario/temporary.ts';
 import type { Session } from '../session.ts';
@@ -108,11 +108,11 @@ export class Runner {
     try {
       await withLab(options, { logPrefix, print: () => undefined, signal }, work);
     } catch (error) {
-      if (job === undefined) this.#say(`cannot clean up a lab: ${messageOf(error)}`);
+      if (job === undefined) this.#say(`cannot clean up a lab: ${errorMessage(error)}`);
       // Another lab with these options would not start either, unless one already has.
       const isDoomed = (next: Job) => next.options === options && !this.#proven.has(options);
       for (; job !== undefined; job = this.#take(isDoomed)) {
-        this.#finish(job, unfinished(job.failure, messageOf(error), logs));
+        this.#finish(job, unfinished(job.failure, errorMessage(error), logs));
       }
     }
   }

@@ -1,5 +1,6 @@
 /** Runs one failure in a healthy lab: injects it, watches, repairs it and reads the outcome. */
 
+import { errorMessage } from '../../../base/errors.ts';
 import { poll, sleep, until } from '../cluster/lab.ts';
 import { DIVERGED } from '../cluster/logs.ts';
 import { leaderOf, untilModesApply } from '../cluster/nodes.ts';
@@ -9,7 +10,6 @@ import { excerptOf, type Write } from '../observe/record.ts';
 import { type Effective, readEffective } from '../observe/settings.ts';
 import { STALL_MS, verdictOf } from '../observe/verdict.ts';
 import { type Result, statusOf } from '../scenario/result.ts';
-import { messageOf } from '../scenario/run.ts';
 import type { Session } from '../session.ts';
 import type { Failure } from './failures.ts';
 import { checksOf } from './findings.ts';
@@ -78,7 +78,7 @@ export async function runTrial(session: Session, failure: Failure, logs: string)
     };
   } catch (cause) {
     const strain = monitor.problem();
-    const error = messageOf(cause) + (strain === null ? '' : `; ${strain}`);
+    const error = errorMessage(cause) + (strain === null ? '' : `; ${strain}`);
     const record = excerptOf(session.record, originMs);
     return { ...base, error, steps, record, durationMs: now(), wasTooBusy: strain !== null };
   }

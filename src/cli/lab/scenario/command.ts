@@ -3,6 +3,7 @@
 import { existsSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs';
 import { join, parse, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { errorMessage } from '../../../base/errors.ts';
 import { MIB, readTextFile } from '../../../config/text-file.ts';
 import type { Call, Command } from '../../commands/command.ts';
 import { LAB_FLAGS, optionsOf } from '../config/options.ts';
@@ -10,7 +11,7 @@ import { readEffective } from '../observe/settings.ts';
 import { pageOf } from './page.ts';
 import { exitWith, OUT_FLAG, removeLogs, untilEnded } from './reporting.ts';
 import { EXIT_CODES, junitOf, type Result, statusOf, textOf } from './result.ts';
-import { messageOf, play } from './run.ts';
+import { play } from './run.ts';
 import { parseScenario } from './scenario.ts';
 import { withLab } from './temporary.ts';
 
@@ -52,7 +53,7 @@ async function runAndReport(call: Call): Promise<Result['status']> {
   try {
     await untilEnded((signal) => runScenario(call, path, base, signal, update));
   } catch (error) {
-    update({ error: messageOf(error) });
+    update({ error: errorMessage(error) });
   }
   const durationMs = Math.round(performance.now() - startMs);
   update({ status: statusOf(result.checks, result.error), durationMs });

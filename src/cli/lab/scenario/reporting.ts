@@ -2,9 +2,9 @@
 
 import { readdirSync, rmSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
+import { errorMessage } from '../../../base/errors.ts';
 import { CommandError, type Flag } from '../../commands/command.ts';
 import { EXIT_CODES, type Result } from './result.ts';
-import { messageOf } from './run.ts';
 
 const ENDINGS = ['SIGINT', 'SIGTERM', 'uncaughtException'] as const;
 
@@ -18,7 +18,7 @@ export const OUT_FLAG: Flag = {
 
 export async function exitWith(work: Promise<Result['status']>): Promise<void> {
   const status = await work.catch((error) => {
-    throw new CommandError(EXIT_CODES.error, messageOf(error));
+    throw new CommandError(EXIT_CODES.error, errorMessage(error));
   });
   if (status !== 'passed') throw new CommandError(EXIT_CODES[status], '');
 }
@@ -35,7 +35,7 @@ export function removeLogs(base: string): void {
 export async function untilEnded(work: (signal: AbortSignal) => Promise<void>): Promise<void> {
   const controller = new AbortController();
   const end = (cause: unknown): void =>
-    controller.abort(new Error(`interrupted by ${messageOf(cause)}`));
+    controller.abort(new Error(`interrupted by ${errorMessage(cause)}`));
   for (const event of ENDINGS) process.on(event, end);
   try {
     await work(controller.signal);

@@ -1,6 +1,7 @@
 /** Runs a scenario's steps in a lab, and checks its expectations. */
 
 import { setTimeout } from 'node:timers/promises';
+import { errorMessage } from '../../../base/errors.ts';
 import type { Print } from '../cluster/lab.ts';
 import { seconds } from '../observe/record.ts';
 import { type Effective, readEffective } from '../observe/settings.ts';
@@ -92,11 +93,8 @@ export async function play(
     return { checks, steps, verdict, error: null };
   } catch (error) {
     const cause = lab.signal.aborted ? lab.signal.reason : error;
-    return { checks, steps, verdict: null, error: where + messageOf(cause) };
+    return { checks, steps, verdict: null, error: where + errorMessage(cause) };
   } finally {
     unfollow();
   }
 }
-
-export const messageOf = (error: unknown): string =>
-  error instanceof Error ? error.message : String(error);

@@ -6,11 +6,11 @@ import { chmodSync, mkdtempSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { errorMessage } from '../../../base/errors.ts';
 import type { Print } from '../cluster/lab.ts';
 import { keepLogs } from '../cluster/logs.ts';
 import type { LabOptions } from '../config/options.ts';
 import { type Session, startLab } from '../session.ts';
-import { messageOf } from './run.ts';
 
 /** Its input closes when this process dies. PostgreSQL is then stopped through its PID file. */
 const REMOVER = `read -r _
@@ -35,7 +35,7 @@ export function withLab(
       const session = await startLab({ spreadPorts: true, ...options, dir }, print, signal);
       await work(session).finally(() => session.close());
     } catch (error) {
-      const [head, ...paths] = messageOf(error).split(`${dir}/`);
+      const [head, ...paths] = errorMessage(error).split(`${dir}/`);
       const moved = paths.map((rest) => (/^\w+\.log/.test(rest) ? logPrefix : `${dir}/`) + rest);
       throw new Error([head, ...moved].join(''));
     } finally {
