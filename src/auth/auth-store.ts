@@ -137,7 +137,6 @@ export class AuthStore {
     return this.#users.get(user)?.roles.includes(role) === true;
   }
 
-  /** Returns `null` if `who` may access the key or range, and otherwise the error. */
   check(who: Identity, access: Access, key: Key, rangeEnd: Key = EMPTY_KEY): EtcdError | null {
     if (!this.#enabled) return null;
     if (who.revision === 0) return errors.userEmpty;

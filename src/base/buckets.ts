@@ -38,7 +38,6 @@ export function rowKey(bucket: Bucket, key: string): RowKey {
   return (bucket.letter + key) as RowKey;
 }
 
-/** Strips the bucket letter from a row key. */
 export function keyInBucket(key: RowKey): string {
   return key.slice(1);
 }

@@ -58,7 +58,6 @@ export class IntervalTree<T> {
     this.#insertFixup(node);
   }
 
-  /** Returns the value stored for exactly this interval, or `null`. */
   get(interval: Interval): T | null {
     return this.#find(interval)?.value ?? null;
   }

@@ -240,7 +240,6 @@ export const limits = {
   /** Bounds on the bytes parsed from one HTTP/1.1 connection before yielding to others. */
   httpChunkBytesMin: 512,
   httpChunkBytesMax: 64 * KIB,
-  /** Bytes of the head of an HTTP request. */
   httpHeaderBytesMax: 256 * KIB,
   /** Hard limit on open streams per connection, regardless of --max-concurrent-streams. */
   h2StreamsMax: 200_000,

@@ -24,7 +24,6 @@ export interface Page {
 
 /** The other members, as a source of rows. */
 export interface Donors {
-  /** Returns the connected members. */
   active(): readonly MemberId[];
   /** Requests one page. Returns `null` on a timeout or if the connection is lost. */
   fetchPage(donor: MemberId, range: KeyRange, signal: AbortSignal): Promise<Page | null>;

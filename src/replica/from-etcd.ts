@@ -61,7 +61,6 @@ function positionIn(rows: StagedRows, log: RecoveredLog): Pick<SnapshotMetadata,
   throw new Error(`it is at index ${index}, but the WAL covers ${snapshot.index} to ${end}`);
 }
 
-/** Reads the `.snap` file that belongs to a snapshot record of the WAL. */
 async function readSnapshot(disk: Disk, config: Settings, snapshotRecord: SnapshotMetadata) {
   const { snapDir } = effective(config);
   const file = await disk.open(`${snapDir}/${snapFile(snapshotRecord)}`, 'read');

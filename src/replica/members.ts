@@ -182,7 +182,6 @@ export class Members {
     return [...this.#members.values()].sort((a, b) => compareIds(a.id, b.id));
   }
 
-  /** Returns the error that rejects a conf change, or `null` if it is valid. */
   validate(change: ConfChange): EtcdError | null {
     const id = change.nodeId;
     if (id === null) return null;

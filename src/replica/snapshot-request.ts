@@ -16,7 +16,6 @@ export function snapshotRequest(from: MemberId, to: MemberId, index: Index): Mes
   return { type: 'heartbeat-resp', from, to, term: REQUEST_TERM, context };
 }
 
-/** Returns the index in a snapshot request, or `null` for any other message. */
 export function requestedIndex(message: Message): Index | null {
   if (message.type !== 'heartbeat-resp' || message.term !== REQUEST_TERM) return null;
   const match = /^snapshot (\d{1,15})$/.exec(Buffer.from(message.context).toString('latin1'));

@@ -47,7 +47,6 @@ interface ListedTable extends TableFile {
   readonly last: Buffer;
 }
 
-/** The tables of each level, by number. */
 type Levels = readonly Map<number, ListedTable>[];
 
 export async function readManifest(directory: string): Promise<Manifest> {

@@ -170,7 +170,6 @@ function findRow({ memory, bounds, length }: Entries, from: number, key: string)
   return -1;
 }
 
-/** Compares the LevelDB key in `bytes` with that of a row. */
 function compareRowKey(bytes: Buffer, start: number, end: number, key: string): number {
   let order = (bytes[start] as number) - Keys.ROW.charCodeAt(0);
   const length = end - start - 1;

@@ -23,7 +23,6 @@ export interface RecoveredLog {
   /** The consecutive entries after `snapshot`. */
   readonly entries: Entry[];
   readonly snapshot: SnapshotMetadata;
-  /** The segment that is appended to. */
   readonly last: Segment;
 }
 

@@ -67,7 +67,6 @@ export class Links {
     return this.#proxied.has(name);
   }
 
-  /** The file to start a member with. */
   memberFile(member: string): string {
     if (!this.isProxied(member)) return fileOf(this.#lab, member);
     const port = this.#peerPortOf(member) + PROXY_PORT_OFFSET;
