@@ -114,3 +114,11 @@ it.each([
   expect((await program.end()).code).toBe(code);
   expect(program.output + program.log).toMatch(text);
 });
+
+it.each(['/ui', '/ui/'])('%s names the flag that turns the web UI on', async (path) => {
+  const response = await fetch(`${running.clientUrls[0]}${path}`);
+  expect([response.status, await response.text()]).toEqual([
+    404,
+    expect.stringContaining('--ext-ui'),
+  ]);
+});

@@ -20,7 +20,7 @@ import { HttpCaller } from './http-caller.ts';
 import { type Exchange, type HttpClient, type HttpRequest, JSON_TYPE } from './http-exchange.ts';
 import { requestPath } from './http-path.ts';
 import { adaptExchange } from './plain-http2.ts';
-import { WEB_UI_PATH, type WebUiFiles } from './web-ui.ts';
+import { WEB_UI_OFF, WEB_UI_PATH, type WebUiFiles } from './web-ui.ts';
 import { acceptWebSocket, isWebSocket, webSocketToken } from './websocket.ts';
 
 /** Handles everything under `/v2/`. */
@@ -248,6 +248,9 @@ function route(deps: HttpDeps, scope: HttpScope, exchange: Exchange): void | Pro
     if (path === '/v3') return redirect(exchange, target.replace('/v3', '/v3/'));
   }
   if (scope === 'client' && deps.page.has(`${path}/`)) return redirect(exchange, WEB_UI_PATH);
+  if (scope === 'client' && deps.page.size === 0 && [path, `${path}/`].includes(WEB_UI_PATH)) {
+    return respondText(exchange, 404, WEB_UI_OFF);
+  }
   const endpoint = endpointOf(deps, scope, path);
   if (endpoint === null) return respondText(exchange, 404, '404 page not found\n');
   if (!endpoint.anyVerb && request.method !== 'GET') {
