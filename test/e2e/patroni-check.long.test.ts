@@ -39,7 +39,7 @@ describe.runIf(isInstalled).concurrent('check', { timeout: LAB_MS_MAX }, () => {
     const flags = ['--only', 'site-loss-dc1', '--sites', '2'];
     const run = startCheck(patroniFile({ postgresql: {} }), flags, onTestFinished);
     await run.expectExit(1);
-    const diff = expect.stringMatching(/synchronous_node_count: 2.*witness=etcd3/s);
+    const diff = expect.stringMatching(/synchronous_mode: true.*witness=pg3,etcd3/s);
     expect(run.result.advice, run.program.output).toMatchObject([
       { recommendedFor: ['site-loss-dc1'], diff },
     ]);

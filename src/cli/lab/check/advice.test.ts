@@ -33,7 +33,7 @@ it('changes a parameter where the file sets it, and shows no other line', () => 
 it.each([
   ['dcs-outage', {}, 'failsafe_mode: true'],
   ['node-crash', { synchronous_mode_strict: true }, 'synchronous_mode_strict: false'],
-  ['site-loss-dc1', {}, '+ --sites dc1=pg1,pg3,etcd1/dc2=pg2,etcd2/witness=etcd3'],
+  ['site-loss-dc1', {}, '+ --sites dc1=pg1,etcd1/dc2=pg2,etcd2/witness=pg3,etcd3'],
 ])('proposes a change if writes stop in %s', (name, own, line) => {
   const trial = trialOf(name, FAILOVER, { resumes: false, settings: { ...SETTINGS, ...own } });
   expect(planAdvice([trial], {}, { sites: '2' }).advice[0]?.diff).toContain(line);
@@ -68,4 +68,11 @@ it.each([
   const given = { resumes: phases === SPLIT, settings: { ...SETTINGS, ...own } };
   const { advice } = planAdvice([trialOf('partition', phases, given)], file, {});
   expect(advice[0]?.diff).toContain(line);
+});
+
+it("proposes a synchronous standby outside the primary's site", () => {
+  const given = { resumes: false, settings: { ...SETTINGS, synchronous_mode: true } };
+  const options = { sites: 'dc1=pg1,pg3,etcd1/dc2=pg2,etcd2/dc3=etcd3' };
+  const { advice } = planAdvice([trialOf('site-loss-dc1', FAILOVER, given)], {}, options);
+  expect(advice[0]?.diff).toContain('synchronous_node_count: 2');
 });

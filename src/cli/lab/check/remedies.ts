@@ -90,6 +90,7 @@ export function* remediesFor(
   // With as many synchronous standbys as the primary's site has nodes, one of them is elsewhere.
   const count = gone.includes('pg1') ? gone.filter((one) => names.nodes.includes(one)).length : 0;
   const needsRemoteStandby =
+    !needsThirdSite &&
     count > Number(valueAt(file, `${DCS}.synchronous_node_count`) ?? 1) &&
     (mayLoseWrites || (failed('writes-resume') && settings.synchronous_mode !== false));
   if (needsRemoteStandby) yield { set: { [`${DCS}.synchronous_node_count`]: count }, ...WAITS };
@@ -122,15 +123,19 @@ export function* remediesFor(
   }
 }
 
-/** The nodes stay where they are, and each of three sites gets one member. */
+/**
+ * Each of three sites gets one member. Standbys move out of the primary's site: after a failover
+ * they would be ahead of the new primary, and Patroni does not always rewind a crashed standby.
+ */
 function withThreeSites({ nodes, sites }: Required<Names>): string {
   const all = [...new Set([...sites.keys(), 'witness', 'witness2'])];
+  const siteOf = (node: string) => all.find((site) => sites.get(site)?.includes(node));
+  const third = all.slice(0, 3).findLast((site) => site !== siteOf('pg1'));
+  const newSiteOf = (node: string) =>
+    node !== 'pg1' && siteOf(node) === siteOf('pg1') ? third : siteOf(node);
   const placed = all.map((site, i): [string, string[]] => [
     site,
-    [
-      ...nodes.filter((node) => sites.get(site)?.includes(node)),
-      ...(i < 3 ? [`etcd${i + 1}`] : []),
-    ],
+    [...nodes.filter((node) => newSiteOf(node) === site), ...(i < 3 ? [`etcd${i + 1}`] : [])],
   ]);
   return formatSites(new Map(placed.filter(([, names]) => names.length > 0)));
 }
