@@ -107,7 +107,7 @@ function listedPairs(rows: Rows, isBulk: boolean): Pairs {
 /** A candidate for the response, with the fields needed to filter and sort it. */
 interface Hit {
   readonly key: Key;
-  /** The revision that was read. The key may change before the response is assembled. */
+  /** The mod revision of the version found. The key may change before the response is built. */
   readonly main: Revision;
   readonly sub: number;
   readonly createRevision: Revision;

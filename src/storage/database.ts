@@ -267,7 +267,7 @@ export class Database implements DurableRows {
     return bytes;
   }
 
-  /** Adds the content sums that an earlier release did not write. */
+  /** Adds the sum of value checksums to digests that predate that field (see `digests.ts`). */
   async completeDigests(pace: Pace): Promise<void> {
     const isDue = ({ content }: Digest): boolean => content === null;
     const due = this.#metadata.digests.list.filter(isDue);

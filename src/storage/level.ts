@@ -7,15 +7,15 @@
  * (google/leveldb#320). The owner runs `write`, `entries` and `pin` one at a time.
  *
  * Unsafe defaults, and what is done about them:
- * - Recovery skips damaged log records and then deletes unreferenced files. Validation comes first,
- *   `createIfMissing` is off, and `repair` is never called.
+ * - Recovery skips damaged log records and then deletes unreferenced files. We validate the files
+ *   before opening, turn `createIfMissing` off, and never call `repair`.
  * - Reads and compactions verify no checksums. Our record checksums and digests do that job.
  * - `get`, `getMany`, `has`, `clear` and iterators take snapshots. We use only `getSync`, and
  *   iterate only between writes.
- * - A new log's directory entry is not synced. The directory is synced after each batch.
- * - A MANIFEST record is appended before the names of its files are synced. A last record whose
- *   files are missing is dropped if the files that the earlier records list all exist.
- * - `compactRange` reports no errors. The batch number in the tables is checked before a read.
+ * - LevelDB does not sync a new log's directory entry. We sync the directory after each batch.
+ * - LevelDB appends a MANIFEST record before syncing its files' directory entries. If the last
+ *   record's files are missing, we drop it, provided that the previous state's files all exist.
+ * - `compactRange` reports no errors. We number every batch, and `pin` checks that none is missing.
  * - A failed second `open` in one process releases the lock. The data directory has a lock of its
  *   own, and `multithreading` is off.
  */

@@ -14,7 +14,7 @@ export interface RepairableEngine extends Engine {
    * Damaged large values go to `onLost` instead, if it is given.
    */
   scrub(pace: Pace, onLost?: OnLost): Promise<void>;
-  /** Adds the content sums that an earlier release did not write. */
+  /** Adds the sum of value checksums to digests that predate that field (see `digests.ts`). */
   completeDigests?(pace: Pace): Promise<void>;
   /** Filters `lost` to the values that have not been deleted or rewritten since. */
   stillLost(lost: readonly LostValue[]): Promise<readonly LostValue[]>;

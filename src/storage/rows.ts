@@ -52,7 +52,7 @@ interface RowTableOptions {
 const FIRST_ROW = '"' as RowKey;
 /** Sorts after every row key, because bucket letters are ASCII. */
 const ROWS_END = '\u00ff' as RowKey;
-/** Unflushed rows yielded per step of a walk. */
+/** Page size in `walk` for the unflushed rows that sort after the last stored row. */
 const STAGED_PER_STEP = 512;
 
 /**
