@@ -163,7 +163,7 @@ export function createLease(
       }
       const { ttl, grantedTtl } = found;
       if (!keys) return { header: header(), id, ttl, grantedTtl, keys: [] };
-      // Yield first: one quorum response may wake many calls, and a lease may have 100 000 keys.
+      // Yield first: applying one entry may wake many calls, and a lease may have 100 000 keys.
       await yieldToLoop();
       // The leader may return keys not yet attached on this member. Unlike etcd, check those too.
       const named = { keys: found.keys };
