@@ -2,9 +2,10 @@
 
 import { describe, expect, it } from 'vitest';
 import { type SimulationError, simulate } from '../../src/kit/simulation/simulate.ts';
+import { missingOutput } from '../support/page.ts';
 import { BUGS, optionsOf } from './guide.ts';
 
-describe.each(BUGS)('$title', { timeout: 600_000 }, ({ buggy, fixed, symptom }) => {
+describe.each(BUGS)('$title', { timeout: 600_000 }, ({ buggy, fixed, symptom, shown }) => {
   it('is found within 200 seeds, replays, and is gone after the fix', async () => {
     // Shrinking would take most of the time, and has its own tests.
     const options = { ...optionsOf(buggy), shrink: false };
@@ -12,6 +13,7 @@ describe.each(BUGS)('$title', { timeout: 600_000 }, ({ buggy, fixed, symptom }) 
     await expect(found).rejects.toThrow(symptom);
     const { seed, message, timeline }: SimulationError = await found.catch((error) => error);
     expect(message).toContain(`{ seed: ${seed} }`);
+    expect(missingOutput(shown[0] ?? '', `SimulationError: ${message}`), message).toEqual([]);
     expect(timeline.join()).toContain('fault: ');
     const again = await simulate({ ...options, seed, seeds: 1 }).catch((error) => error);
     expect([again.message, again.timeline]).toEqual([message, timeline]);

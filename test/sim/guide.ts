@@ -27,7 +27,9 @@ function bug(title: string, symptom: RegExp) {
   const without = (lines: RegExp): string => diff.replace(lines, '').replace(/^./gm, '');
   const fixed = buggy.replace(without(/^\+.*\n/gm), () => without(/^-.*\n/gm));
   assert.notEqual(fixed, buggy, `the fix of ${title} applies`);
-  return { title, symptom, buggy, fixed };
+  // The output that the section shows: the failure, and then the shrunk schedule.
+  const shown = section.slice(0, section.indexOf('```diff')).match(/^```text\n.*?^```\n/gms) ?? [];
+  return { title, symptom, buggy, fixed, shown };
 }
 
 /** What the program passes to `simulate`. */
