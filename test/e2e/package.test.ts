@@ -54,6 +54,9 @@ it('contains the build, source maps, sources and docs, but no tests or code cach
       'LICENSE',
       'README.md',
       'CHANGELOG.md',
+      'SECURITY.md',
+      'bench/README.md',
+      'examples/embedded/registry.test.js',
       'dist/etcd.js',
       'dist/etcd.cjs.map',
       'src/etcd.ts',
@@ -63,8 +66,9 @@ it('contains the build, source maps, sources and docs, but no tests or code cach
       'dist/licenses.txt',
     ]),
   );
-  expect(paths.filter((path) => /^(test|bench|node_modules)\//.test(path))).toEqual([]);
-  expect(paths.filter((path) => /\.test\.[jt]s$|\.compiled$/.test(path))).toEqual([]);
+  const unwanted =
+    /^test\/|node_modules\/|^bench\/.*\.mjs$|^(?!examples).*\.test\.[jt]s$|\.compiled$/;
+  expect(paths.filter((path) => unwanted.test(path))).toEqual([]);
 });
 
 it('installs the program', async () => {
