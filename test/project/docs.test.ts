@@ -30,33 +30,63 @@ function anchorsOf(page: string): string[] {
   );
 }
 
+function targetOf(page: string, link: string): string {
+  const [file] = link.split('#');
+  return file ? join(dirname(page), file) : page;
+}
+
 function resolves(page: string, link: string): boolean {
-  const [file, anchor] = link.split('#');
-  const target = file ? join(dirname(page), file) : page;
+  const [target, anchor] = [targetOf(page, link), link.split('#')[1]];
   if (!existsSync(join(ROOT, target))) return false;
   return anchor === undefined || anchorsOf(target).includes(anchor);
 }
 
+const MANIFEST: { files: string[]; dependencies: object } = JSON.parse(read('package.json'));
+const links = [...readdirSync(ROOT), ...['docs', 'bench', 'examples', 'test'].flatMap(filesUnder)]
+  .filter((path) => path.endsWith('.md') && !path.includes('node_modules'))
+  .flatMap((page) => captures(proseOf(page), /\]\(([^):\s]+)\)/g).map((link) => ({ page, link })));
+
 it('links lead to existing files and headings', () => {
-  const links = [...readdirSync(ROOT), ...['docs', 'bench', 'test'].flatMap(filesUnder)]
-    .filter((path) => path.endsWith('.md') && !path.includes('node_modules'))
-    .flatMap((page) =>
-      captures(proseOf(page), /\]\(([^):\s]+)\)/g).map((link) => ({ page, link })),
-    );
   expect(links.length).toBeGreaterThan(50);
   expect(links.filter(({ page, link }) => !resolves(page, link))).toEqual([]);
   expect(resolves('README.md', 'missing.md')).toBe(false);
   expect(resolves('README.md', '#missing')).toBe(false);
 });
 
-it('the troubleshooting page quotes messages that are in the source', () => {
+it('pages in the package link only to files in the package', () => {
+  const isShipped = (path: string): boolean =>
+    MANIFEST.files.some((entry) => join(path, '/').startsWith(join(entry, '/')));
+  expect(['docs/README.md', 'test/sim/README.md'].map(isShipped)).toEqual([true, false]);
+  const shipped = links.filter(({ page }) => isShipped(page));
+  expect(shipped.filter(({ page, link }) => !isShipped(targetOf(page, link)))).toEqual([]);
+});
+
+it('the index lists every page, and none of them needs a clone to run a program', () => {
+  const pages = filesUnder('docs').filter((path) => /^docs.(tutorials.)?[a-z\d-]+\.md$/.test(path));
+  const listed = links
+    .filter(({ page }) => page === join('docs', 'README.md'))
+    .map(({ page, link }) => targetOf(page, link));
+  expect(pages.length).toBeGreaterThan(20);
+  expect(pages.filter((page) => !listed.includes(page))).toEqual([]);
+  expect(pages.filter((page) => /^[ $]*node dist\//m.test(read(page)))).toEqual([]);
+});
+
+it('the README lists the packages that a user installs', () => {
+  const listed = captures(read('README.md'), /^\| `(\S+)` \|/gm);
+  expect(listed).toEqual(Object.keys(MANIFEST.dependencies));
+});
+
+it('the troubleshooting and recovery pages quote messages that are in the source', () => {
   const code = filesUnder('src')
     .filter((path) => /(?<!\.test)\.ts$/.test(path))
     .map((path) => read(path).replace(/^ *(\/\/|\/?\*).*/gm, ''))
     .concat(Object.values(errors).map(({ message }) => message))
     .join('\n')
     .replace(/\$\{[^{}]*\}/g, '…');
-  const messages = captures(read('docs/troubleshooting.md'), /^\|([^|]+)\|/gm)
+  const messages = captures(
+    read('docs/troubleshooting.md') + read('docs/recovery.md'),
+    /^\|([^|]+)\|/gm,
+  )
     .flatMap((cell) => captures(cell, /`([^`]+)`/g))
     .map((message) => message.replace(/^… | …$/g, ''));
   expect(messages.length).toBeGreaterThan(30);

@@ -65,7 +65,7 @@ export function scriptOf(page: string, atHeading = (_title: string) => ''): stri
  */
 export function missingOutput(page: string, output: string, varying?: RegExp): string[] {
   const plain = (line: string): string =>
-    (varying ? line.replace(varying, '…') : line).replace(/\s+/g, ' ').trim();
+    (varying ? line.replace(varying, '') : line).replace(/\s+/g, ' ').trim();
   const printed = output.split('\n').map(plain);
   const missing = [...page.matchAll(/console\.log\(.*\); \/\/ (.*)/g)]
     .flatMap(([, comment = '']) => comment.split(', '))

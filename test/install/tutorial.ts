@@ -1,0 +1,21 @@
+// Follows a tutorial in a directory that holds only the tarball of the current build.
+import { readFile } from 'node:fs/promises';
+import { expect } from 'vitest';
+import { missingOutput, pageDirectory, runScript, scriptOf } from '../support/page.ts';
+import { pack } from './installation.ts';
+
+const SURROUNDINGS = `
+export npm_config_prefer_offline=true npm_config_audit=false npm_config_fund=false NO_COLOR=1
+export ETCDCTL_COMMAND_TIMEOUT=60s ETCDCTL_DIAL_TIMEOUT=60s
+unset FORCE_COLOR
+`;
+
+/** `varying` matches what differs between runs. `setup` is a command to run first. */
+export async function expectTutorial(name: string, varying: RegExp, setup = ''): Promise<void> {
+  const page = await readFile(`docs/tutorials/${name}.md`, 'utf8');
+  const directory = await pageDirectory();
+  await pack('.', directory);
+  const output = await runScript(`${SURROUNDINGS}${setup}\n${scriptOf(page)}`, directory);
+  expect(missingOutput(page, output, varying), output).toEqual([]);
+  expect(missingOutput(page, '', varying), 'the page shows output').not.toEqual([]);
+}
