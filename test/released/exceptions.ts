@@ -19,6 +19,11 @@ export const EXCEPTIONS: readonly Exception[] = [
       '{"walDir":"nowhere"} is refused': 'to be an instance of ValueError',
     },
   },
+  {
+    commit: '6dedf14',
+    reason: 'A backup lost all v2 keys without a warning. `--skip-v2` still restores without them.',
+    tests: { 'leaves them out of a snapshot file': 'expected undefined to be 100' },
+  },
 ];
 
 /** The failures that no exception allows, and the exceptions that match no failure. */

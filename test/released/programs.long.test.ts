@@ -1,54 +1,28 @@
-// Each release's own client and test kit tests and doc examples run and compile with this build.
-// The slow ones are in slow-programs.long.test.ts.
+// With this build, the newest release's client and test kit tests pass, and every release's tests
+// compile and its doc examples run. slow-programs.long.test.ts runs the remaining tests.
 import { appendFile, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { it } from 'vitest';
-import { builtRelease } from '../support/releases.mjs';
+import { builtRelease, RELEASES } from '../support/releases.mjs';
 import { CONTRADICTIONS } from './contradictions.ts';
-import { breaks, EXCEPTIONS } from './exceptions.ts';
+import { breaks } from './exceptions.ts';
 import { compile, projectOf, runExamples, runTests } from './project.ts';
+import { expectTestsToPass, SUITES } from './suites.ts';
 
 const TIMEOUT = { timeout: 1_200_000 };
 
-const FIRST = ['test/embed.test.ts', 'test/embed-cluster.test.ts', 'test/maintenance.test.ts'];
-const SECOND = [
-  ...FIRST,
-  'src/client/client.test.ts',
-  'test/client-faults.test.ts',
-  'test/disk-faults.test.ts',
-  'test/runners.test.ts',
-  'test/stories.test.ts',
-];
-const THIRD = [
-  ...SECOND,
-  'src/client/resilience.test.ts',
-  'src/client/unix-socket.test.ts',
-  'src/simulation/simulate.test.ts',
-  'test/e2e/directory-lock.test.ts',
-  'test/e2e/tls-cluster.test.ts',
-  'test/embed-faults.test.ts',
-  'test/embed-state.test.ts',
-  'test/sim/guide.test.ts',
-];
-/** A release never changes, so the numbers of tests and of example programs are exact. */
-const SUITES = {
-  bc62f5b: { files: FIRST, tests: 17, programs: 2 },
-  '50064bc': { files: SECOND, tests: 130, programs: 9 },
-  eefdbee: { files: THIRD, tests: 271, programs: 4 },
-};
+it.concurrent.for(RELEASES.slice(-1))('passes the tests of %s', TIMEOUT, (commit, { expect }) =>
+  expectTestsToPass(commit, expect),
+);
 
-const COMMITS = Object.keys(SUITES) as (keyof typeof SUITES)[];
-
-// Concurrent, because the tests spend much of their time waiting.
-it.concurrent.for(COMMITS)('keeps the programs of %s', TIMEOUT, async (commit, { expect }) => {
-  const { files, ...counts } = SUITES[commit];
-  await using project = await projectOf(commit);
-  const compiled = await compile(project, files);
-  const programs = await runExamples(project);
-  const tests = await runTests(project, files);
-  const exceptions = EXCEPTIONS.filter((exception) => exception.commit === commit);
-  expect(breaks([...compiled, ...programs, ...tests], exceptions)).toEqual([]);
-  expect({ tests: tests.length, programs: programs.length }).toEqual(counts);
+it.concurrent('compiles and runs the programs of each release', TIMEOUT, async ({ expect }) => {
+  for (const commit of RELEASES) {
+    await using project = await projectOf(commit);
+    const compiled = await compile(project, SUITES[commit].files);
+    const programs = await runExamples(project);
+    expect.soft(breaks([...compiled, ...programs], []), commit).toEqual([]);
+    expect.soft(programs, commit).toHaveLength(SUITES[commit].programs);
+  }
 });
 
 it('reports a build that behaves or compiles differently', TIMEOUT, async ({ expect }) => {

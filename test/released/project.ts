@@ -35,6 +35,12 @@ const STORIES = `import { test } from 'etcd-node/vitest';
     test.extend({ etcdOptions: options })(name, ({ etcd, client }) => run({ etcd, client }));
   }`;
 
+/** Stands in for the imports with which a test runs the release's etcdutl in its own process. */
+const ETCDUTL = `import { spawnSync } from 'node:child_process';
+  const etcdutl = 'dist/etcdutl.js';
+  const execute = async (program: string, words: string[], _output: object) =>
+    spawnSync(process.execPath, [program, ...words], { timeout: 100_000 }).status;`;
+
 /** A test, an example or a compilation. `failure` is null if it passed. */
 export interface Result {
   readonly name: string;
@@ -75,6 +81,7 @@ export async function projectOf(commit: string): Promise<Project> {
   // The last part of this file runs the release's own grpc-proxy, which needs its server.
   await edit('test/compat/client-stories.test.ts', /^import \{ startProxy.*/m, '');
   await edit('test/compat/client-stories.test.ts', /^clientStories\(.*/ms, '');
+  await edit('test/member/v2.test.ts', /^import \{ execute .*\nimport \{ etcdutl .*/m, ETCDUTL);
   for (const [path, texts] of commit === '50064bc' ? Object.entries(CONTRADICTIONS) : []) {
     for (const [old, text] of Object.entries(texts)) await edit(path, old, text);
   }

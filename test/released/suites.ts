@@ -1,0 +1,69 @@
+// The quick client and test kit tests of each release. Each file has a successor in the next one.
+import type { ExpectStatic } from 'vitest';
+import { breaks, EXCEPTIONS } from './exceptions.ts';
+import { projectOf, runTests } from './project.ts';
+
+const FIRST = ['test/embed.test.ts', 'test/embed-cluster.test.ts', 'test/maintenance.test.ts'];
+const SECOND = [
+  ...FIRST,
+  'src/client/client.test.ts',
+  'test/client-faults.test.ts',
+  'test/disk-faults.test.ts',
+  'test/runners.test.ts',
+  'test/stories.test.ts',
+];
+const THIRD = [
+  ...SECOND,
+  'src/client/resilience.test.ts',
+  'src/client/unix-socket.test.ts',
+  'src/simulation/simulate.test.ts',
+  'test/e2e/directory-lock.test.ts',
+  'test/e2e/tls-cluster.test.ts',
+  'test/embed-faults.test.ts',
+  'test/embed-state.test.ts',
+  'test/sim/guide.test.ts',
+];
+const FOURTH = [
+  ...THIRD.map(movedIn6dedf14),
+  'src/client/options.test.ts',
+  'src/client/replaced-store.test.ts',
+  'src/simulation/globals.test.ts',
+  'src/simulation/loops.test.ts',
+  'src/simulation/slice.test.ts',
+  'test/kit/background-calls.test.ts',
+  'test/kit/gateway-faults.test.ts',
+  'test/member/v2.test.ts',
+];
+
+export function movedIn6dedf14(path: string): string {
+  return path
+    .replace(/^test\/(?=embed|runners|\w+-faults)/, 'test/kit/')
+    .replace('test/maintenance', 'test/member/maintenance');
+}
+
+/** A release never changes, so the numbers of tests and of example programs are exact. */
+export const SUITES = {
+  bc62f5b: { files: FIRST, tests: 17, programs: 2 },
+  '50064bc': { files: SECOND, tests: 130, programs: 9 },
+  eefdbee: { files: THIRD, tests: 271, programs: 4 },
+  '6dedf14': { files: FOURTH, tests: 404, programs: 4 },
+};
+
+/** Runs the release's files and the examples that are tests. */
+export async function expectTestsToPass(
+  commit: keyof typeof SUITES,
+  expect: ExpectStatic,
+): Promise<void> {
+  const { files, tests } = SUITES[commit];
+  // In two halves at once, because the tests spend much of their time waiting.
+  const halves = [0, 1].map(async (half) => {
+    await using project = await projectOf(commit);
+    const examples = half === 0 ? project.examples : new Map();
+    const own = files.filter((_, i) => i % 2 === half);
+    return await runTests({ ...project, examples }, own);
+  });
+  const results = (await Promise.all(halves)).flat();
+  const exceptions = EXCEPTIONS.filter((exception) => exception.commit === commit);
+  expect(breaks(results, exceptions)).toEqual([]);
+  expect(results).toHaveLength(tests);
+}
