@@ -12,8 +12,8 @@ export interface PeerEvents {
   /** Messages to peer `id` may have been lost. */
   unreachable(id: MemberId): void;
   /**
-   * Delivers a snapshot, whose `body` is a bbolt file. Resolves once Raft has stepped the message.
-   * Rejects without changing anything if the snapshot is unusable.
+   * Delivers a snapshot, whose `body` is a bbolt file. Resolves once it is loaded, which does not
+   * mean installed. Rejects without changing anything if it is unusable or another is in progress.
    */
   snapshot(message: SnapMessage, body: AsyncIterable<Uint8Array>): Promise<void>;
   /** A peer reports that this member was permanently removed from the cluster. */

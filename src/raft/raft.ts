@@ -212,7 +212,7 @@ export class Raft {
 
   /**
    * Proposes an entry. Returns false if it was dropped; true does not guarantee that it commits.
-   * With `isBound`, the leader appends it in the current term or not at all.
+   * With `isBound`, a leader that checks terms appends it in the current term or not at all.
    */
   propose(data: Uint8Array, isBound = false): boolean {
     return propose(this.#core, 'normal', data, isBound);

@@ -1,4 +1,4 @@
-/** A copy of a member's Raft state, for debug endpoints, metrics and tests. */
+/** A copy of a member's Raft state, for learner promotion, `/debug/vars` and tests. */
 
 import type { Index, MemberId, Term } from '../base/types.ts';
 import type { Core, StateName } from './core.ts';

@@ -5,5 +5,5 @@ export class BootstrapError extends Error {
   override readonly name = 'BootstrapError';
 }
 
-/** The backend is missing, or older than the WAL's last snapshot record. It must be rebuilt. */
+/** The backend is missing, or is older than the WAL's last snapshot record or the state digest. */
 export class StaleBackendError extends BootstrapError {}

@@ -4,14 +4,14 @@
  * Clients wait for WAL appends, so an append waits only for another WAL write. Meanwhile, the
  * following stages run in the background, one at a time:
  * - flush: writes the staged rows and the applied index in one synced batch.
- * - mark: after a flush, writes a WAL snapshot record, from which the next start replays. This
- *   happens every --snapshot-count entries, or when the WAL has grown too much.
+ * - mark: after a flush, writes a WAL snapshot record, where the next start's log begins. This
+ *   happens every --snapshot-count entries, when the WAL has grown too much, or on request.
  * - release: releases the WAL segments before that record.
  * - install: replaces the state with a received snapshot, and writes its snapshot record.
  *
  * Invariants: only entries that are durable in the WAL are flushed. Snapshot records ascend and
  * never pass the backend. No other write runs during an install. Only segments covered by a
- * snapshot record are released. After a failure no stage starts, and the owner stops the member.
+ * snapshot record are released. After a failure no flush or install starts, and the member stops.
  */
 
 import { assert } from '../base/assert.ts';

@@ -14,7 +14,7 @@ import {
 } from '../codec/gen/etcdserverpb.ts';
 import type { Command } from './entry.ts';
 
-/** The part of the state that each command can change. */
+/** The part of the state that each command can change. `leaseRevoke` also deletes keys. */
 export const CHANGES = {
   put: 'key',
   deleteRange: 'key',

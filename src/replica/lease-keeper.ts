@@ -16,7 +16,7 @@ import type { Lessor } from '../lease/lessor.ts';
  * to a client that counts from a late response. etcd's 500 ms poll has the same average delay.
  */
 const GRACE_MS = 250;
-/** The delay before a failed revocation is retried. */
+/** A failed revocation is retried after this delay plus `GRACE_MS`. */
 const RETRY_MS = 500;
 
 export class LeaseKeeper {

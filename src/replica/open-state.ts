@@ -23,7 +23,7 @@ export interface StateOptions extends RuntimePorts {
   readonly v2?: V2Backend;
   readonly auth: Omit<AuthStoreOptions, 'rows'>;
   readonly checkpointSizes?: StoreOptions['checkpointSizes'];
-  /** Whether `cost` more bytes fit within the quota. */
+  /** Whether `cost` more bytes fit within the quota, and the member has memory to spare. */
   readonly space: (cost: number) => boolean;
 }
 

@@ -172,7 +172,7 @@ export class Replica {
     this.#options = options;
     this.#started = started;
     this.#times = effective(config);
-    allowManyListeners(this.stopping); // Every pending call adds a listener.
+    allowManyListeners(this.stopping); // Each pending leader call or hash adds a listener.
     this.memberId = started.memberId;
     this.clusterId = started.clusterId;
     this.peers = peers;
@@ -312,7 +312,7 @@ export class Replica {
   }
 
   /**
-   * Proposes an entry that is not an `InternalRaftRequest`, and waits until it is applied locally.
+   * Proposes an entry without `propose`'s size and backlog limits, and waits for its local apply.
    * `encode` must embed the given request ID in the entry.
    */
   proposeEncoded<R extends Result>(
@@ -774,7 +774,7 @@ export class Replica {
     if (!(result instanceof EtcdError)) {
       this.#proposals.outcomes.resolve(requestId, result);
     } else if (result === errors.noSpace && !this.view().alarms.has(AlarmType.NOSPACE)) {
-      // As in etcd, the request that exceeded the quota was applied. Each member raises its alarm.
+      // As in etcd, the request was applied. Each member whose quota it exceeded raises an alarm.
       this.#options.observer.quotaExceeded();
       this.raiseNoSpace().then(
         () => this.#proposals.outcomes.reject(requestId, result),

@@ -66,7 +66,7 @@ export class Snapshots {
 
   /**
    * Sends a snapshot at `message`'s index or later, and resolves to whether it was delivered.
-   * Returns `null` if one is already being sent to that peer. Rejects on a disk error.
+   * Returns `null` if one is already being sent to that peer. Rejects on a fatal disk error.
    */
   send(message: SnapMessage): Promise<boolean> | null {
     const { to } = message;
@@ -201,7 +201,7 @@ const RECEIVED_FILE = /^[0-9a-f]{16}\.snap\.db$/;
  * pointer swap.
  *
  * Invariants: an unusable snapshot leaves no file or rows behind, and the next start removes what a
- * crash leaves. Memory holds both key indexes and a few MiB of rows, however large the file is.
+ * crash leaves. Memory holds both state machines, but only a few MiB of the file's rows.
  *
  * Rejects with the reason if the snapshot is unusable, and the caller must then close `body`. Calls
  * must not overlap.

@@ -34,7 +34,7 @@ import type { StateMachine } from './state-machine.ts';
 
 interface FetchOptions extends Rebuilding {
   readonly recovered: Recovered;
-  /** The minimum index that the state must reach. The WAL records it as committed. */
+  /** The index up to which the leader's entries are applied. It is known to be committed. */
   readonly index: Index;
   /** The minimum index of a snapshot. Below `index` if WAL replay is to cover the difference. */
   readonly snapshotIndex: () => Index;

@@ -1,11 +1,11 @@
-/** The hash of a whole backend: keys, leases, users, members and alarms. */
+/** The hash of a backend's buckets: keys, leases, users, members and alarms, but not v2 data. */
 
 import { allBuckets, bucketRange, buckets, metaRows } from '../base/buckets.ts';
 import { crc32c } from '../base/bytes.ts';
 import type { Engine, EngineSnapshot } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
 
-/** Rows that depend on when the member last flushed. etcd 3.7 also omits them from the hash. */
+/** The rows that etcd 3.7 omits from the hash, because they can change without a client's write. */
 const EXCLUDED_ROWS: ReadonlySet<RowKey> = new Set([
   metaRows.consistentIndex,
   metaRows.term,

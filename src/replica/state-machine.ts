@@ -1,8 +1,8 @@
 /**
  * Applies committed entries to the replicated state: the store, leases, alarms, auth, membership
- * and the cluster version. Entries are applied one at a time, without a clock or randomness, so all
- * members reach the same state. An entry that touches many keys takes several steps, between which
- * readers see the previous revision.
+ * and the cluster version. Entries are applied one at a time, and all members reach the same state,
+ * except that each salts a plaintext password from etcd 3.4 itself. An entry that touches many keys
+ * takes several steps, between which readers see the previous revision.
  *
  * Expected errors are returned as results, not thrown. An entry that cannot be decoded stops the
  * member, because skipping it would make the state diverge.
@@ -167,7 +167,7 @@ export class StateMachine implements View {
   #downgradeInfo: DowngradeInfo;
   #space: (cost: number) => boolean;
 
-  /** `space` returns whether `cost` more bytes fit within this member's local quota. */
+  /** `space` returns whether `cost` more bytes fit within this member's quota and memory. */
   constructor(parts: StateMachineParts, space: (cost: number) => boolean) {
     this.rows = parts.rows;
     this.store = parts.store;
@@ -213,7 +213,7 @@ export class StateMachine implements View {
     return this.#downgradeInfo;
   }
 
-  /** Applies one entry in steps. Between steps, readers see the state before the entry. */
+  /** Applies one entry in steps. Between steps, readers of `store` see the previous revision. */
   *apply(entry: Entry): Steps<Applied> {
     assert(!this.#isApplying, 'one entry is applied at a time');
     assert(entry.index === this.#appliedIndex + 1, 'entries are applied without gaps');
@@ -248,7 +248,7 @@ export class StateMachine implements View {
       const fits = cost === 0 || this.#space(cost);
       result = isLong(request) ? yield* this.#runInSteps(request) : this.#run(request);
       // As in etcd, a request that exceeds the quota is still applied, so that members with
-      // different backend sizes do not diverge. Its client gets `noSpace`.
+      // different backend sizes do not diverge. A client of this member gets `noSpace`.
       if (!fits && !(result instanceof EtcdError)) result = errors.noSpace;
     }
     const notes = this.auth.takeLogEntries();

@@ -43,7 +43,7 @@ import type { WriteTxn } from '../mvcc/write-txn.ts';
 import type { DeleteRangeOutcome, PutOutcome, TxnOutcome } from './entry.ts';
 import { keepsPrevious, readsHistory } from './footprint.ts';
 
-/** A transaction yields after this many compares or operations. */
+/** A transaction yields after this many compares and, except in `readTxn`, operations. */
 const OPS_PER_STEP = 50;
 
 export interface TxnState {

@@ -49,7 +49,7 @@ export interface V2Backend {
   ): Promise<V2State>;
   /** Stages the store that a Raft snapshot carries, in rows that have no v2 store yet. */
   restore(rows: Rows, snapshot: Snapshot, yieldToLoop: RuntimePorts['yieldToLoop']): Promise<void>;
-  /** The `data` of a Raft snapshot: the members and the v2 store, in etcd 3.4's JSON format. */
+  /** A Raft snapshot's `data`, as v2 store JSON: the members and, if it is complete, the store. */
   save(
     view: EngineSnapshot,
     members: Membership,
