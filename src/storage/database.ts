@@ -104,7 +104,7 @@ export class Database implements DurableRows {
 
   async #validate(): Promise<void> {
     // `get` cannot detect a missing or outdated record, so check the digests now. Skip bucket
-    // `key`, where the index reveals missing rows, and bucket `lease`, which only scans read.
+    // `key`, where the index reveals missing rows, and bucket `lease`, which startup scans.
     await this.#visit({ ...ALL_ROWS, to: buckets.key.letter }, () => true);
     await this.#visit({ ...ALL_ROWS, from: bucketRange(buckets.lease).to }, () => true);
     const { values } = this.#metadata;
@@ -397,10 +397,10 @@ export class Database implements DurableRows {
   }
 
   /**
-   * Defragments the database. LevelDB compacts each level into the next but never rewrites the
-   * deepest one, so rows that were written and deleted within one memtable keep their space. They
-   * can make up most of a small store, so a second pass rewrites all its tables. In a large store
-   * that pass would stall writes for little gain.
+   * Defragments the database. LevelDB compacts each level into the next but rewrites a table of the
+   * deepest one only if a table above overlaps it. So rows written and deleted within one memtable
+   * may keep their space. They can make up most of a small store, so a second pass rewrites all its
+   * tables. In a large store that pass would stall writes for little gain.
    */
   async compact(): Promise<void> {
     const { values } = this.#metadata;

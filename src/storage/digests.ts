@@ -3,8 +3,8 @@
  * cannot show that, and LevelDB's compactions give damaged blocks new checksums.
  *
  * The rows are divided into ranges of a few hundred. A digest holds the number of rows in its range
- * and the sum of their checksums, and is written in the same batch as they are. Readers always read
- * whole ranges and compare them with the digests.
+ * and the sum of their checksums, and is written in the same batch as they are. Scans and walks
+ * read whole ranges and compare them with the digests. A lookup of one row does not.
  *
  * Rows of bucket `key` never change, so only the checksums of their keys are summed. To verify a
  * value from another source, such as a peer, a digest also has a content sum, which covers values.
@@ -32,7 +32,7 @@ export interface Digest {
   count: number;
   /** The sum of the rows' checksums, modulo 2^32. */
   sum: number;
-  /** A sum over keys and values. `null` if a release up to 0.4.0 last changed the range. */
+  /** Sums keys and values. A write by a release up to 0.4.0 leaves `null` until recomputed. */
   content: number | null;
 }
 

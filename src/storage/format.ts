@@ -39,7 +39,7 @@ export async function generationsIn(path: string): Promise<readonly number[]> {
   return names.map(Number).sort((a, b) => a - b);
 }
 
-/** The text of FORMAT. In every format it is a JSON line with `format`, then its CRC-32C. */
+/** The text of FORMAT. From format 3 on it is a JSON line with `format`, then its CRC-32C. */
 export function formatText(generation: number, format: number = FORMAT): string {
   return withChecksum(JSON.stringify({ format, generation }));
 }

@@ -2,7 +2,7 @@
  * Finds, creates or migrates the current generation of a backend.
  *
  * Invariant: a generation that was once current is not removed before its successor has been
- * validated and FORMAT names it durably. An interrupted creation or migration starts over.
+ * opened and FORMAT names it durably. An interrupted creation or migration starts over.
  */
 
 import { dirname, join } from 'node:path';

@@ -48,7 +48,7 @@ export class LevelEngine implements RepairableEngine {
   #current: Generation;
   #lastNumber: number;
   #isReplacing = false;
-  /** All open databases, including one being loaded and replaced ones that views still read. */
+  /** All open databases, including an uncommitted replacement and replaced ones still in use. */
   readonly #open: Set<Database>;
   #removing: Promise<void> = Promise.resolve();
   #failure: Error | null = null;

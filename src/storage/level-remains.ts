@@ -1,6 +1,6 @@
 /**
- * Reads what is left of damaged LevelDB tables. A put is returned only if its record matches its
- * own checksum. It may be outdated, since a newer version may be lost: digests have to confirm it.
+ * Reads what is left of damaged LevelDB tables. A put is returned if its block or its record passes
+ * its checksum. It may be outdated, since a newer version may be lost: digests have to confirm it.
  */
 
 import { crc32c } from '../base/bytes.ts';

@@ -119,8 +119,8 @@ export function encodePointer({ file, offset, length, checksum }: Pointer): Buff
 
 /**
  * Returns the outline of a large row in bucket `key`: its pair without the value. Outlines let
- * index builds and compactions skip the value files, so a damaged value fails only reads of that
- * value. Empty for other buckets and for long keys.
+ * index builds and resumed compactions skip the value files, so a damaged value does not fail
+ * them. Empty for other buckets and for long keys.
  */
 export function outlineOf(rowKey: string, value: Uint8Array): Uint8Array {
   if (rowKey[0] !== buckets.key.letter) return EMPTY_BYTES;

@@ -10,8 +10,8 @@ export interface RepairableEngine extends Engine {
   readonly findings: readonly EngineError[];
   forgetDamage(): void;
   /**
-   * Verifies everything on disk. Rejects with the damage, or with what `pace` rejects with.
-   * Damaged large values go to `onLost` instead, if it is given.
+   * Verifies the stored rows, except large values of the index checkpoint. Rejects with the damage,
+   * or with what `pace` rejects with. Damaged large values go to `onLost` instead, if given.
    */
   scrub(pace: Pace, onLost?: OnLost): Promise<void>;
   /** Adds the sum of value checksums to digests that predate that field (see `digests.ts`). */

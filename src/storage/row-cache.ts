@@ -23,7 +23,7 @@ const MIB = 1024 * 1024;
 
 const memoryBytes = Math.min(totalmem(), memoryLimitBytes);
 
-/** A member's cache budget: an eighth of the available memory, from 32 MiB to 1 GiB. */
+/** The default cache budget: an eighth of the available memory, from 32 MiB to 1 GiB. */
 export const rowCacheBytes = Math.min(1024 * MIB, Math.max(32 * MIB, memoryBytes / 8));
 
 export class RowCache {

@@ -4,7 +4,7 @@
  *
  * A lookup tries the staged rows, the batch in flight, the cache and the engine, in that order.
  *
- * Invariant: `liveBytes` is the total size of all keys and values visible to readers, and
+ * Invariant: `liveBytes` is the total size of the keys and values of all but member-local rows, and
  * `peakBytes` its highest observed value since `forgetPeak`. Both are stored in `TOTALS_ROW` with
  * the row count, in the same batch as the rows that they count.
  * Invariant: only one flush runs at a time. After a failed flush the table only serves reads: the

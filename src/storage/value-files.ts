@@ -1,7 +1,7 @@
 /**
  * Append-only files for large values (`docs/decisions/0005-large-values.md`). Each entry is the
- * length of the key, the length of the value, the LevelDB key and the value. Only the garbage
- * collection of these files reads the first three, to find the record that may point to the value.
+ * length of the key, the length of the value, the LevelDB key and the value. A pointer locates only
+ * the value. Garbage collection reads the other three to find the record that may point to it.
  *
  * Invariants: a value is durable before a record points to it. A file is removed only when no
  * record points into it, neither now nor in an open view. File numbers are never reused.
@@ -23,7 +23,7 @@ import {
 } from './value-reader.ts';
 
 export const ENTRY_HEADER_BYTES = 8;
-/** A file takes no more values once it has this size. */
+/** `drain` ends the current file once it has at least this size. */
 const FILE_BYTES = 32 * 1024 * 1024;
 /** A file is worth collecting only if its garbage exceeds the required fraction by this much. */
 const GARBAGE_BYTES_MIN = 64 * 1024;
@@ -197,7 +197,7 @@ export class ValueFiles {
     return tail.handle;
   }
 
-  /** Removes files without live values. The batch that released them must be durable. */
+  /** Removes finished files without live values, once unpinned. The last batch must be durable. */
   async removeUnused(): Promise<void> {
     for (const file of this.#files.values()) {
       if (file.liveBytes > 0 || file === this.#tail?.file) continue;

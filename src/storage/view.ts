@@ -134,7 +134,7 @@ export class View {
     return found;
   }
 
-  /** Verifies every table block, record, digest and value. `onLost` takes damaged values. */
+  /** Verifies blocks, records, digests and non-disposable values. `onLost` takes damaged values. */
   async verify(pace: Pace, onLost?: OnLost): Promise<void> {
     for (const table of this.#pinned.runs.flat()) await verifyTable(this.#path, table, pace);
     const reader = new SequentialReader(this.#path);

@@ -55,7 +55,7 @@ export function isTempSegment(file: string): boolean {
   return ['0.tmp', '1.tmp', `${segmentFile(0, 0)}.tmp`].includes(file);
 }
 
-/** The WAL has damage that a torn last append cannot explain. The member must not start on it. */
+/** The WAL is damaged. Recovery tolerates a torn last append, but `scanSegment` does not. */
 export class WalCorruptError extends Error {
   override readonly name = 'WalCorruptError';
   readonly file: string;
@@ -199,7 +199,7 @@ class SegmentReader {
   #crcRecord(record: WalRecord, length: number, offset: number): StopReason | null {
     // As in etcd, any value is accepted while the rolling crc is still 0.
     if (this.#crc !== 0 && record.crc !== this.#crc) return 'crc chain mismatch';
-    // No checksum covers this record, so it must be exactly an append mark or a plain crc record.
+    // The rolling crc omits this record, so it must be exactly an append mark or plain crc record.
     const mark = appendMarkOf(record, offset);
     if (mark === null && length !== plainCrcRecordSize(record.crc)) return 'malformed record';
     if (mark !== null) this.append = mark;

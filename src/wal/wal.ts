@@ -4,7 +4,7 @@
  *
  * Invariants: only one append is in flight; a synced append survives a power loss; every segment
  * begins with the rolling crc, the metadata and, except for the first, the latest hard state;
- * nothing is written after a disk operation has failed.
+ * nothing is written after an append, a preallocation or a change of segment has failed.
  *
  * The caller holds the data directory's lock (`storage/lock.ts`), decides when to sync, and stops
  * the member when the WAL throws a disk error.
@@ -275,7 +275,7 @@ export class Wal {
     return this.#failure;
   }
 
-  /** Bytes written since the last snapshot record, which the next startup has to replay. */
+  /** Bytes written since the last snapshot record. Recovered entries count only their data. */
   get bytesSinceSnapshot(): number {
     return this.#bytesSinceSnapshot;
   }
@@ -293,7 +293,7 @@ export class Wal {
     }));
   }
 
-  /** Begins a new segment after the next append. */
+  /** Begins a new segment after the next synced append. */
   endSegment(): void {
     this.#isCutWanted = true;
   }
