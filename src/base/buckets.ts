@@ -30,7 +30,7 @@ export const buckets = {
   meta: { name: 'meta', letter: 'o' },
 } as const satisfies Record<string, Bucket>;
 
-/** All buckets, sorted by name and therefore also by letter. */
+/** All of etcd's buckets, sorted by name and thus by letter. The v2 store's is not among them. */
 export const allBuckets: readonly Bucket[] = Object.values(buckets);
 
 /** Prepends the bucket's letter to `key`, which must be a latin1 string. */

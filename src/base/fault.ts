@@ -2,7 +2,7 @@
 
 /** An injected fault. `using fault = …` clears it at the end of the block. */
 export interface Fault extends Disposable {
-  /** How many calls, messages or writes the fault has affected. Zero means it tested nothing. */
+  /** How many calls, messages, writes or connections it affected. Zero means it tested nothing. */
   readonly hits: number;
   /** False once the fault has been cleared or used up. */
   readonly isActive: boolean;

@@ -16,13 +16,13 @@ export const limits = {
   authNameBytesMax: 32_768,
   /** Maximum number of proposals waiting for a leader to accept them. */
   proposalsQueuedMax: 20_000,
-  /** Bytes of committed entries applied in one batch. The replica may yield between batches. */
+  /** Bytes of committed entries that Raft hands over at once. Applying them may span turns. */
   applyBytesMax: 1 * MIB,
   /** Events kept per transaction. Watchers read a larger transaction from the backend. */
   txnEventsMax: 20_000,
   /** Milliseconds after which the replica's loop yields to I/O and timers. */
   turnMsMax: 3,
-  /** Time budget per event loop iteration for parsing the input of all connections. */
+  /** Time budget per event loop iteration for all connections that share a `FairQueue`. */
   receiveMsPerTurn: 5,
   /** Time budget per event loop iteration, shared by all long reads, scans and hashes. */
   longWorkMsPerTurn: 5,
@@ -42,9 +42,9 @@ export const limits = {
   raftLogBytesAloneMax: 1 * MIB,
   /** etcd: the in-memory Raft log is compacted in steps of this many entries. */
   raftLogStepEntries: 100,
-  /** The highest term or index accepted from a peer. No real cluster counts this far. */
+  /** The highest term or snapshot index accepted from a peer. No real cluster counts this far. */
   raftNumberMax: 2 ** 52,
-  /** Linearizable reads that may wait for a quorum on the leader. Further ones are dropped. */
+  /** ReadIndex requests, each for a batch of reads, that the leader queues. It drops others. */
   readsPendingMax: 10_000,
   /** etcd: bytes of gRPC overhead allowed beyond --max-request-bytes. */
   grpcOverheadBytes: 512 * KIB,
@@ -54,7 +54,7 @@ export const limits = {
   stagedBytesFlush: 4 * MIB,
   /** Staged bytes beyond which proposals are refused until a flush has caught up. */
   stagedBytesMax: withinMemory(256 * MIB, 1 / 16),
-  /** A read of more rows than this adds none to a full row cache, so that hot rows stay in it. */
+  /** A Range of more keys than this adds no rows to a full row cache, so that hot rows stay. */
   rowsCachedPerReadMax: 20_000,
   /** Size of LevelDB's block cache. The row cache is separate. */
   engineBlockCacheBytes: withinMemory(8 * MIB, 1 / 64),
@@ -70,7 +70,7 @@ export const limits = {
    * staged writes are already durable in the WAL, and every flush delays the WAL's fsyncs.
    */
   flushIntervalMs: 1000,
-  /** The flush interval while an index checkpoint is written, which takes one flush per chunk. */
+  /** The flush interval while an index checkpoint is written, a few chunks per flush. */
   checkpointIntervalMs: 300,
   /** Bytes of one WAL segment (etcd: SegmentSizeBytes). */
   walSegmentBytes: 64_000_000,
@@ -91,7 +91,7 @@ export const limits = {
   leaseTtlSecondsMax: 9_000_000_000,
   /** A new leader with at least this many leases spreads their expiry (etcd: the revoke rate). */
   leasesSpreadMin: 1000,
-  /** The rate at which leases expire after a new leader has spread their expiry times. */
+  /** The highest rate at which leases expire after a new leader has spread their expiry times. */
   leaseSpreadPerSecond: 750,
   /** Maximum number of revocations of expired leases in flight. */
   leaseRevokesInflightMax: 16,
@@ -125,11 +125,11 @@ export const limits = {
   stepBytesMax: 256 * KIB,
   /** Hashes of the last compactions kept for HashKV (etcd: hashStorageMaxSize). */
   compactionHashesMax: 10,
-  /** Rows read from the engine in one step of a long scan. */
+  /** Rows requested by one `scan` call of a paged read. It does not limit the batches of `walk`. */
   scanPageRowsMax: 2000,
   /** Maximum number of concurrent snapshot downloads by clients. */
   snapshotsMax: 4,
-  /** Maximum number of concurrent Hash and HashKV requests. Each may scan the whole backend. */
+  /** Most Hash and HashKV requests of clients that run at once. Each may scan the whole backend. */
   hashesMax: 16,
   /** etcd: maximum number of snapshots in flight to peers. */
   snapshotsInflightMax: 16,
@@ -153,7 +153,7 @@ export const limits = {
   peerFrameEntriesMax: 1_000_000,
   /** Bytes of one message that another member posts. */
   peerPostBytesMax: 64 * MIB,
-  /** Total bytes of request bodies from peers that are buffered and not yet consumed. */
+  /** Total bytes of buffered request bodies from peers. Each counts until its request closes. */
   peerPostsBytesMax: withinMemory(512 * MIB, 1 / 8),
   /** etcd: maximum size of the Raft message that precedes the data of a snapshot. */
   peerSnapshotMessageBytesMax: 64 * MIB,
@@ -178,7 +178,7 @@ export const limits = {
   snapshotBlockBytes: 512 * KIB,
   /** Number of blocks cached while a received snapshot file is open. */
   snapshotBlocksCached: 64,
-  /** Maximum number of current and removed members loaded at startup. */
+  /** Maximum number of current members, and separately of removed ones, loaded at startup. */
   membersMax: 10_000,
   /** Maximum number of alarms loaded at startup: two per member. */
   alarmsMax: 20_000,
@@ -207,13 +207,13 @@ export const limits = {
   connectionsMax: 20_000,
   /** Maximum number of peer connections, across all peer URLs. */
   peerConnectionsMax: 1000,
-  /** File descriptors reserved for peers, the WAL and the backend. */
+  /** File descriptors reserved for peers, the WAL and the backend, but at most half of all. */
   descriptorsReserved: 2048,
   /** Total bytes of partially received client requests. */
   incompleteRequestBytesMax: withinMemory(512 * MIB, 1 / 8),
   /** Total bytes of decompressed requests being served. Watch keys have a budget of equal size. */
   admittedRequestBytesMax: withinMemory(512 * MIB, 1 / 8),
-  /** A partially received request fails unless it grows by `memoryStepBytes` within this time. */
+  /** An incomplete client request fails unless it grows by `memoryStepBytes` within this time. */
   requestIdleMsMax: 60_000,
   /** A holder of a `MemoryBudget` counts as making progress each time it moves this many bytes. */
   memoryStepBytes: 16 * KIB,

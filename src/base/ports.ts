@@ -10,7 +10,7 @@ import type { WriteSums } from './write-sums.ts';
 export type Stop = () => void;
 
 export interface Clock {
-  /** Wall clock in milliseconds since the Unix epoch: for ids and log lines, never for ordering. */
+  /** Milliseconds since the Unix epoch, for IDs, timestamps and expiry dates. It may jump. */
   now(): number;
   /** Monotonic milliseconds, fractional. */
   monotonic(): number;
@@ -92,7 +92,7 @@ export interface DiskFile {
 export interface RuntimePorts {
   readonly clock: Clock;
   readonly random: Random;
-  /** Yields to the event loop between steps of a long task. */
+  /** Awaited between the steps of a long task. It may resolve at once while a time budget lasts. */
   readonly yieldToLoop: () => Promise<void>;
 }
 
@@ -169,7 +169,7 @@ export interface Engine extends DurableRows {
   beginReplacement(rows?: AsyncIterable<PackedRows>): Promise<Replacement>;
   /**
    * Reclaims the disk space of deleted rows, without blocking reads or writes. If the disk is too
-   * full for that, it rejects with an `EtcdError` and changes nothing.
+   * full for that, it rejects with an `EtcdError`, possibly after reclaiming part of the space.
    */
   compact(): Promise<void>;
   sizeOnDisk(): Promise<number>;
@@ -208,11 +208,11 @@ export interface Rows {
   /** Like `get`, for one of many rows of bucket `key` that are known to exist. */
   getExisting?(key: RowKey, isBulk: boolean): Uint8Array | null;
   put(key: RowKey, value: Uint8Array): void;
-  /** `known` is the row's current value or that value's length. Passing it saves a lookup. */
+  /** `known`, the row's current value or its length, saves a lookup. The row must then exist. */
   delete(key: RowKey, known?: Uint8Array | number): void;
   /** Staged and engine rows merged, as they are at the moment of the call. */
   scan(range: RowRange): Promise<readonly Row[]>;
-  /** Like `scan`, but yields a range of any size in batches. */
+  /** Yields a range of any size in batches, as it is when the first batch is requested. */
   walk(range: WalkRange): AsyncGenerator<PackedRows>;
 }
 
@@ -224,7 +224,7 @@ export interface StagedRows extends Rows {
   readonly liveRows: number;
   /** Bytes of all rows, keys and values. */
   readonly liveBytes: number;
-  /** The highest value of `liveBytes` since `forgetPeak`. It survives a restart. */
+  /** The peak of `liveBytes` since `forgetPeak`, sampled when read and stored with each flush. */
   readonly peakBytes: number;
   forgetPeak(): void;
   /** Checksums for verifying a rebuild. `null` for an in-memory backend, which is never rebuilt. */

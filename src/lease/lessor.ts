@@ -34,7 +34,7 @@ interface LessorOptions {
 export interface LeaseView {
   readonly id: LeaseId;
   readonly ttlSeconds: number;
-  /** The remaining TTL in seconds at the last checkpoint; 0 if there is none. */
+  /** The remaining TTL in seconds at the last checkpoint; 0 if none, or if renewed here since. */
   readonly remainingTtl: number;
   readonly keys: ReadonlySet<Key>;
 }
@@ -203,7 +203,7 @@ export class Lessor {
 
   /**
    * Renews a lease and resolves with its TTL, or 0 if it is missing. For an expired lease it waits
-   * for the revocation and gives 0. Rejects with `notPrimaryLessor` on a follower or on demotion.
+   * for the revocation and gives 0. Rejects with `notPrimaryLessor` unless primary, or on demotion.
    */
   renewed(id: LeaseId, nowMs: number): Promise<number> {
     const renewal = this.renew(id, nowMs);

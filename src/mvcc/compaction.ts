@@ -39,7 +39,7 @@ interface CompactorDeps extends SweepDeps {
 }
 
 interface CompactionRun {
-  /** Waits between two batches of rows (etcd: --compaction-sleep-interval). */
+  /** Waits after a full batch, unless the job is behind (etcd: --compaction-sleep-interval). */
   readonly pause: () => Promise<void>;
   /** Stops the job between two batches. The next call of `run` starts the job over. */
   readonly signal: AbortSignal;

@@ -20,7 +20,7 @@ export interface HashResult {
   readonly hashRevision: Revision;
   /** -1 on a store that was never compacted. */
   readonly compactRevision: Revision;
-  /** The store's revision when the hash was asked for. */
+  /** The store's revision when hashing began, after any earlier hashes had finished. */
   readonly currentRevision: Revision;
 }
 

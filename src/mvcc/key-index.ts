@@ -34,7 +34,7 @@
 
 import { type Key, type LeaseId, NO_LEASE, type Revision } from '../base/types.ts';
 
-/** The state of a key after its newest change. `version` is 0 if that was a deletion. */
+/** The state of a key after one of its changes. `version` is 0 if that was a deletion. */
 export interface KeyState {
   readonly key: Key;
   readonly createRevision: Revision;

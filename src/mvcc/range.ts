@@ -200,7 +200,7 @@ export const STOP_SCAN = -1;
 
 /**
  * Visits the index entries of a range in order, including deleted keys. `visit` returns how many
- * bytes it read. Keys may be added and removed between steps.
+ * bytes it read, or `STOP_SCAN`. Keys may be added and removed between steps.
  */
 export function* scanSteps(
   source: Pick<RangeSource, 'tree'>,

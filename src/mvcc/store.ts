@@ -70,7 +70,7 @@ export interface StoreOptions {
   readonly compactionBatchLimit?: number;
   /** Yields to the event loop. Awaited between the steps of long scans. */
   readonly yieldToLoop?: () => Promise<void>;
-  /** An index that was built while the rows were written. If absent, `open` builds one. */
+  /** An index built while the rows were written, or a copied one. If absent, `open` builds one. */
   readonly index?: Index | null;
   readonly checkpointSizes?: CheckpointSizes | undefined;
   /** The store that this one replaces, from which it inherits the compaction hashes. */
@@ -303,7 +303,7 @@ export class KvStore {
     },
   };
 
-  /** Compacts logically, which affects reads at once. `runCompaction` deletes the rows. */
+  /** Compacts logically, which affects new reads at once. `runCompaction` deletes the rows. */
   compact(revision: Revision): EtcdError | null {
     assert(!this.#writing, 'a compaction is a request of its own');
     if (revision <= this.#compactRevision) return errors.compacted;

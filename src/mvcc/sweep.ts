@@ -3,7 +3,7 @@
  *
  * etcd's hash of a compaction covers every row up to its revision, so a sweep first tries to read
  * them all. If writes outrun this scan, which waits for the disk, or if it meets a damaged value,
- * the sweep abandons the hash. It then finds the remaining rows in the index and reads no values.
+ * the sweep abandons the hash. It then finds the other rows in the index and reads no large values.
  *
  * Invariant: a key's rows are deleted oldest first, so that a crash cannot revive a deleted key.
  */
