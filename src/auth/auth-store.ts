@@ -3,7 +3,7 @@
  * and are the same on every member. Each returns `null`, or an `EtcdError` and changes nothing.
  *
  * Invariant: the auth revision grows by one with every change to users, roles or permissions, and
- * when auth is disabled. Identities with an older revision must authenticate again.
+ * when auth is disabled. Key access at an older revision is refused, so a JWT must be replaced.
  *
  * The store is independent of KV requests and connections. It hashes passwords only for entries
  * proposed by members older than 3.5.
@@ -112,7 +112,7 @@ export class AuthStore {
     tokens.invalidateUsers(changed);
   }
 
-  /** The identity for the member's own proposals. */
+  /** The identity for the member's own proposals that need permissions, such as lease expiry. */
   get root(): Identity {
     return this.#enabled ? { user: ROOT, revision: this.#revision } : ANONYMOUS_IDENTITY;
   }

@@ -4,8 +4,8 @@ export interface Identity {
   /** Empty for an anonymous caller. No user has an empty name. */
   readonly user: string;
   /**
-   * The auth revision at which the caller was identified; 0 if unauthenticated. Reads and writes
-   * are refused if it is older than the store's.
+   * The auth revision at which the caller was identified, or its JWT was issued; 0 if
+   * unauthenticated. Reads and writes of keys are refused if it is older than the store's.
    */
   readonly revision: number;
 }

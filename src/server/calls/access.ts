@@ -1,7 +1,7 @@
 /**
  * Authenticates callers by token or certificate, and provides the services' permission checks.
- * Users and permissions live in the auth store. Requests that go through Raft are authorized when
- * they are applied.
+ * Users and permissions live in the auth store. Key writes, lease revocations and Auth requests are
+ * authorized when they are applied, and other proposals before they are made.
  *
  * While auth is disabled, all checks are skipped and tokens are ignored.
  */

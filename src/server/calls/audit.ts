@@ -6,8 +6,8 @@
  * hashes and tokens. A unary response waits until its line is written. See `audit-file.ts` for the
  * timeout and for write failures.
  *
- * Limits: a request over `limits.auditRequestBytesMax` is logged by size only. Peer requests and
- * the health and metrics endpoints are not audited.
+ * Limits: if the audited fields exceed `limits.auditRequestBytesMax`, only the request's size is
+ * logged. Only v3 calls are audited, not peer requests, HTTP probes, or v2 keys, users and roles.
  */
 
 import type { Boundary } from '../../base/boundary.ts';

@@ -1,6 +1,6 @@
 /**
- * OpenTelemetry tracing, configured by etcd's flags. As in etcd, a sampled call gets a server span
- * and a child span for its operation. A `traceparent` header continues the caller's trace.
+ * OpenTelemetry tracing, configured by etcd's flags. As in etcd, a sampled call gets a server span.
+ * KV, Watch and some Lease calls get child spans too. `traceparent` continues the caller's trace.
  *
  * While tracing is disabled, calls bypass this module. Finished spans wait in a bounded queue and
  * are dropped if it is full, so a call never waits for the collector.
@@ -44,7 +44,7 @@ import type { RpcGate } from './rpc-gate.ts';
 
 type Method = UnaryMethod | StreamMethod;
 
-/** OpenTelemetry's defaults for a batch. */
+/** OpenTelemetry's defaults for batching, and for the timeout of its OTLP exporter. */
 const EXPORT_INTERVAL_MS = 5000;
 const BATCH_SPANS = 512;
 const EXPORT_TIMEOUT_MS = 10_000;

@@ -2,8 +2,8 @@
  * The Auth service: users, roles and login. Every request goes through Raft and is authorized when
  * applied. Passwords are hashed and compared here, so that no entry holds a plaintext password.
  *
- * Safety: an unknown user takes as long to reject as a wrong password, so timing does not reveal
- * which users exist. (etcd rejects an unknown user immediately.)
+ * Safety: an unknown user takes as long to reject as a wrong password. (etcd rejects it at once.)
+ * This hides which users exist, except for `noPassword` users, who get a different error.
  */
 
 import type { Passwords, TokenProvider } from '../../auth/token-provider.ts';

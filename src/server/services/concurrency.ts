@@ -314,7 +314,7 @@ const SESSION_TTL_SECONDS = 60;
 
 /**
  * Returns the caller's lease, or grants a new one. As in etcd, an existing lease is renewed once,
- * without credentials. A failure is ignored, because the following put reports a missing lease.
+ * without credentials. That fails with auth on. Errors are ignored: the put reports a lost lease.
  */
 async function session(service: LeaseService, id: LeaseId, caller: Caller): Promise<LeaseId> {
   if (id === NO_LEASE) {

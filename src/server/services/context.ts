@@ -36,7 +36,7 @@ export function headerAt(
   return { clusterId, memberId, revision, raftTerm };
 }
 
-/** Observes reads that bypass the Raft log, for metrics and the slow-request log. */
+/** Observes Range calls and read-only transactions, for metrics and the slow-request log. */
 export interface KvObserver {
   /** Records how long the store took to read a range. */
   rangeRead(seconds: number, ok: boolean): void;

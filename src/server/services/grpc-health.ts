@@ -1,6 +1,6 @@
 /**
  * The gRPC health service. As in etcd, the only service name is '', and it starts as SERVING. With
- * the feature gate `StopGRPCServiceOnDefrag`, it is NOT_SERVING during defragmentation.
+ * the feature gate `StopGRPCServiceOnDefrag`, it is NOT_SERVING during a Defragment call.
  */
 
 import { Code, EtcdError } from '../../base/errors.ts';

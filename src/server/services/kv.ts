@@ -126,8 +126,8 @@ function readInSteps<T>(
 }
 
 /**
- * Continues a long read, yielding between steps. The revision is pinned, so compaction deletes
- * nothing that the read needs. If a snapshot is installed meanwhile, the read restarts.
+ * Continues a long read, yielding between steps. `revision` is pinned against compaction, but older
+ * ones that a transaction reads are not. If a snapshot is installed meanwhile, the read restarts.
  */
 async function continueRead<T>(
   { replica, yieldToLoop }: ServiceContext,

@@ -75,7 +75,7 @@ interface Watch extends PacedWatch {
 
 /** What all streams of a member share. */
 interface Shared {
-  /** Limits the memory held by the keys of all watches. */
+  /** Limits the memory held by watch keys. A key and range end within 1 KiB are not counted. */
   readonly budget: RequestBudget;
   readonly encoder: EventEncoder;
   readonly pacer: WatchPacer;
@@ -348,7 +348,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
 
   /**
    * Whether the user may still read the watched range. (etcd checks only at creation.) If not,
-   * events stop now, but the watch is cancelled on the next tick because the hub may be using it.
+   * events stop now, and `tick` cancels the watch.
    */
   #checkPermission(watch: Watch): boolean {
     if (watch.permission.holds) return true;
