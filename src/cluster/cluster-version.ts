@@ -52,7 +52,7 @@ type RequestForm = 'v2' | 'v3';
 const MONITOR_MS = 4000;
 /** The delay before the leader polls again when it could not choose a request form. */
 const RETRY_MS = 200;
-/** How long to wait for an unresponsive member that might run etcd 3.4. */
+/** How long to wait for a member that might run etcd 3.4, both per request and since startup. */
 const VERSION_WAIT_MS = 1000;
 const LOCAL_VERSION = must(parseVersion(SERVER_VERSION), 'the local version is valid');
 /** The first version that understands the v3 request form. */
@@ -62,7 +62,7 @@ const V3_SINCE: Version = { major: 3, minor: 5, patch: 0 };
 const STORAGE_SINCE: Version = { major: 3, minor: 6, patch: 0 };
 
 export interface ReportedVersions {
-  /** Each member's server version; `null` if its response was missing or malformed. */
+  /** Each member's server version (`null` if unknown), plus `cluster` if v2 data pins it. */
   readonly servers: readonly (Version | null)[];
   /** The local cluster version, else the highest that a peer reports; `null` if undecided. */
   readonly cluster: Version | null;

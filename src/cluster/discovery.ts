@@ -1,7 +1,7 @@
 /**
  * v3 discovery. Members with the same token register in another etcd cluster, wait until the
- * configured cluster size is reached, and then bootstrap together. The keys, request order,
- * messages and backoff match etcd's.
+ * configured cluster size is reached, and then bootstrap together. The keys, messages and backoff
+ * match etcd's. Unlike etcd, a waiting member reads the size and members again after each change.
  *
  * Each get and put times out after `--discovery-request-timeout`. Discovery retries until it
  * succeeds, fails permanently or is aborted.

@@ -344,7 +344,7 @@ function goCluster({ clusterId, members }: { clusterId: ClusterId; members: read
   return `{ClusterID:${hexId(clusterId)} Members:[${each.join(' ')}] RemovedMemberIDs:[]}`;
 }
 
-/** Resolves a host name to its first address. */
+/** Resolves a host name to one address, preferring IPv4. */
 type Resolve = (host: string) => Promise<string>;
 
 /** As in etcd, failed DNS lookups are retried every `RETRY_MS` for this long in total. */

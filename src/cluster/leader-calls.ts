@@ -42,7 +42,7 @@ export type CallLeader = <T>(call: LeaderCall<T>) => Promise<T>;
 /** Resolves with `null` if the attempt failed and the call should be retried. */
 type Attempt<T> = Promise<{ readonly value: T } | null>;
 
-/** The retry interval when the leader is unreachable, as in etcd. */
+/** The interval between retries of failed calls. etcd uses it for forwarded lease renewals. */
 const RETRY_MS = 50;
 
 export function createLeaderCalls({

@@ -36,7 +36,7 @@ export interface PrimaryLeases {
   renew(id: LeaseId): Promise<number>;
   /** The synchronous fast path of `renew`. Returns `null`, with no effect, if `renew` is needed. */
   renewNow(id: LeaseId): number | null;
-  /** `null` for a missing lease. Rejects with `notPrimaryLessor`. */
+  /** `null` for a missing lease. Rejects with `notPrimaryLessor`, or as `caughtUp` does. */
   timeToLive(id: LeaseId): Promise<LeaseTimes | null>;
 }
 

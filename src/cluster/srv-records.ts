@@ -20,7 +20,7 @@ interface SrvRecord {
 export interface SrvResolver {
   /** Looks up `_service._tcp.domain`. Rejects with Go's error message. */
   srv(service: string, domain: string): Promise<readonly SrvRecord[]>;
-  /** Resolves a host name to its first address. Rejects with Go's error message. */
+  /** Resolves a host name to one address, preferring IPv4. Rejects with Go's error message. */
   host(name: string): Promise<string>;
 }
 

@@ -9,7 +9,7 @@ import { Flag } from './frames.ts';
 import type { Output } from './output.ts';
 
 const PAYLOAD = Buffer.from([2, 4, 16, 16, 9, 14, 7, 7]);
-/** Sending this much ends the delay. The client enlarges its window only at 2/3 of 64 KiB. */
+/** This much output since the last release ends the delay. Windows grow only at 2/3 of 64 KiB. */
 const HELD_BYTES_MAX = 16 * 1024;
 
 export class BandwidthPings {

@@ -45,7 +45,7 @@ export type { Http2Connection, Http2Options } from './options.ts';
 
 /**
  * Starts serving a connection. `head` holds the bytes already read from the socket. `commonName`
- * comes from the client's certificate, and is '' if there is none.
+ * comes from the client's certificate, and is '' if there is none or it is not used for auth.
  */
 export function serveHttp2(
   socket: Http2Socket,

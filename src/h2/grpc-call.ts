@@ -35,8 +35,8 @@ export interface GrpcCall {
   onMessage: (message: Uint8Array) => void;
   onHalfClose: () => void;
   /**
-   * Called if the call is aborted by a client reset, its deadline, a lost connection or an invalid
-   * request. It is called at most once, and never after `end` or `reply`.
+   * Called if the call is aborted by a client reset, its deadline, a lost connection, an invalid
+   * request or a memory budget. It is called at most once, and never after `end` or `reply`.
    */
   onCancel: () => void;
   /** Called when messages that had to wait have all been sent, unless the call has ended. */

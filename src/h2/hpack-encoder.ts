@@ -1,5 +1,5 @@
 /**
- * HPACK encoding of response headers. The few common blocks are precomputed.
+ * HPACK encoding of response headers and etcdctl's request headers. Common blocks are precomputed.
  *
  * Only three fields ever enter the dynamic table: the content type with the first response, and
  * `grpc-status` and `grpc-message` with the first success. After that, headers and trailers take

@@ -33,7 +33,7 @@ export interface PlainHead {
   readonly path: string;
   /** The regular header fields, plus `:authority` under the name `host`. */
   readonly fields: readonly HeaderField[];
-  /** The response to send if the listener serves only gRPC. */
+  /** The response to send if the connection has no `onPlain` handler. */
   readonly refusal: RefusedHead;
 }
 

@@ -1,7 +1,7 @@
 /**
- * The client for non-Raft requests to another member's peer URL. A response that stands for an
- * error in the catalogue rejects with that `EtcdError`. A timeout or a malformed response rejects
- * with another kind of error.
+ * The client for non-Raft requests to another member's peer URL. Each method lists the
+ * `EtcdError`s that it recognizes. Any other error response, a timeout or a malformed response
+ * rejects with another kind of error.
  */
 
 import { errors } from '../base/errors.ts';
@@ -62,7 +62,7 @@ export interface PeerHash {
   readonly hashRevision: Revision;
 }
 
-/** The requests that can be sent to a member without knowing its cluster ID. */
+/** The requests for a member's view of the cluster. They do not need its cluster ID. */
 export type PeerRequests = Pick<PeerClient, 'members' | 'version' | 'downgradeEnabled'>;
 
 /** The timeout of requests whose caller passes only an abort signal. */

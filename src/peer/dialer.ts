@@ -1,5 +1,5 @@
 /**
- * Opens every connection to another member, with a connect timeout.
+ * Opens every connection to another member. Only `connectPlain` sets no TCP connect timeout.
  *
  * A request uses either a connection of its own or one that is kept alive for the next request.
  * etcd closes connections that are idle for five seconds, so ours are closed a little earlier.
@@ -42,7 +42,7 @@ export class Dialer {
   readonly #tls: ClientTls | null;
   readonly #socketOptions: Pick<Target, 'localAddress' | 'family' | 'lookup'>;
   readonly #connectTimeoutMs: number;
-  /** Sockets with an unfinished TLS handshake. No request owns them; `close` destroys them. */
+  /** TCP sockets with an unfinished TLS handshake. No request owns them; `close` destroys them. */
   readonly #opening = new Set<Socket>();
   readonly #agent = new Agent(POOL_OPTIONS);
   readonly #tlsAgent = new Agent(POOL_OPTIONS);
@@ -88,7 +88,7 @@ export class Dialer {
     return opened;
   }
 
-  /** Destroys pooled connections, and TLS connections that are still being established. */
+  /** Destroys pooled connections, and the TCP sockets of unfinished TLS connections. */
   close(): void {
     for (const socket of this.#opening) socket.destroy(new Error('dial was cancelled'));
     this.#agent.destroy();

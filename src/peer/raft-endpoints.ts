@@ -1,6 +1,6 @@
 /**
- * HTTP handlers under `/raft`: streams, posted messages, snapshots and probes. The checks, their
- * order and their error messages match etcd's, because peers compare the messages.
+ * HTTP handlers under `/raft`: streams, posted messages, snapshots and probes. The header checks,
+ * their order and their error messages match etcd's, because peers compare the messages.
  */
 
 import type { IncomingMessage, ServerResponse } from 'node:http';

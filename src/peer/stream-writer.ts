@@ -2,9 +2,9 @@
  * An outbound stream to a peer: a message queue, and the connection that the peer has dialed to
  * read it. Messages queued between two flushes are written in batches.
  *
- * The queue is bounded. When the connection closes, unsent messages are dropped and the peer is
- * reported unreachable, so that Raft resends what it needs. `node:http` writes the response
- * headers; this class writes the body's chunks directly to the socket.
+ * The queue is bounded. If the connection fails or closes with unsent messages, the queue is
+ * dropped and the peer is reported unreachable, so that Raft resends what it needs. `node:http`
+ * writes the response headers; this class writes the body's chunks directly to the socket.
  */
 
 import type { ServerResponse } from 'node:http';
