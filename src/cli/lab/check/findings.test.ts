@@ -1,8 +1,17 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { FAILOVER, SETTINGS, SPLIT, STEADY, trialOf } from '../../../../test/support/lab-result.ts';
+import {
+  FAILOVER,
+  finalOf,
+  recordOf,
+  SETTINGS,
+  SPLIT,
+  STEADY,
+  trialOf,
+} from '../../../../test/support/lab-result.ts';
 import { must } from '../../../base/assert.ts';
 import { namesOf } from '../config/options.ts';
 import { UserConfig } from '../config/user-config.ts';
+import { verdictOf } from '../observe/verdict.ts';
 import { failuresOf } from './failures.ts';
 import { tablesOf } from './report.ts';
 import { hasRecovered, hidesFailure } from './runner.ts';
@@ -93,4 +102,21 @@ it('names another DCS, the emulated watchdog and replaced access rules beside th
 it('does not expect two nodes in strict mode to survive the crash of their only standby', () => {
   const names = failuresOf(namesOf({ nodes: 2 }), true).map(({ name }) => name);
   expect(names).not.toContain('standby-crash');
+});
+
+it.each([
+  ['has', true, []],
+  ['lacks', false, ['pg1', 'pg2']],
+])('judges a late acknowledgement of a row that the new primary %s', (_, isKept, nodes) => {
+  const record = recordOf(FAILOVER);
+  const without = finalOf(record, 'pg2');
+  record.writes.push({
+    id: 999,
+    node: 'pg1',
+    startMs: 9900,
+    endMs: 25_000,
+    outcome: 'acknowledged',
+  });
+  const final = isKept ? finalOf(record, 'pg2') : without;
+  expect(verdictOf(record, [0, 40_000], final).splitBrain).toMatchObject({ nodes });
 });

@@ -98,7 +98,8 @@ function verdictOnWrites(record: LabRecord, window: Span, final: Final | Unknown
   const count = (outcome: Write['outcome']) => writes.filter((w) => w.outcome === outcome).length;
   const acknowledged = writes.filter(isAcknowledged).sort(byEnd);
   const blind = blindDuring(record, [window]);
-  const splitBrain = splitBrainOf(record.nodes, writes, window);
+  const own = writes.filter((write) => !wasOnlyReportedLate(write, acknowledged, final));
+  const splitBrain = splitBrainOf(record.nodes, own, window);
   return {
     fromMs,
     toMs,
@@ -116,6 +117,13 @@ function verdictOnWrites(record: LabRecord, window: Span, final: Final | Unknown
     notRejoined: isUnknown(final) ? final : final.notRejoined,
     rejoinProblems: isUnknown(final) ? [] : (final.rejoinProblems ?? []),
   };
+}
+
+/** A commit that was replicated before its primary froze is no write of a second primary. */
+function wasOnlyReportedLate(write: Write, all: readonly Write[], final: Final | Unknown): boolean {
+  if (isUnknown(final) || isUnknown(final.ids) || !isAcknowledged(write)) return false;
+  if (write.endMs - write.startMs <= STALL_MS || !final.ids.has(write.id)) return false;
+  return all.every(({ node, startMs }) => node !== final.primary || startMs > write.startMs);
 }
 
 function blindDuring(record: LabRecord, spans: readonly Span[]): Unknown | undefined {
