@@ -261,8 +261,10 @@ export class Durability {
       this.#isReplaced.abort();
       this.#isReplaced = new AbortController();
     });
-    // The snapshot replaces the log, so recovery must start from this record.
-    await wal.saveSnapshot(position, persist.hardState);
+    // The snapshot replaces the log, so recovery must start from this record. A commit index
+    // beyond the snapshot is written only with the entries that it covers.
+    const hardState = persist.hardState && { ...persist.hardState, commit: position.index };
+    await wal.saveSnapshot(position, hardState);
     await wal.append(persist);
     await wal.release(position.index);
     // Wait until hash computations on the old store have stopped. The install cancelled them.

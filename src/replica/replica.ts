@@ -618,6 +618,11 @@ export class Replica {
     for (;;) {
       // Try in every iteration, because the previous one may have completed an election.
       if (this.#proposals.unaccepted > 0) this.#submitProposals();
+      // Safety: a snapshot covers the unapplied entries, and Raft already uses its configuration,
+      // which an older conf change would alter. So drop them; a partly applied one must finish.
+      if (this.#raft.snapshotPending) {
+        this.#committed = this.#committed.slice(0, this.#steps === null ? 0 : 1);
+      }
       const ready = this.#raft.takeReady();
       if (ready.role !== null) this.#onRole(ready.role);
       if (ready.send.length > 0) this.#send(ready.send);
@@ -659,8 +664,6 @@ export class Replica {
   /** Writes `persist`. Clients are waiting, so a turn runs as soon as an async write completes. */
   #persist(persist: Persist): void {
     const { snapshot } = persist;
-    // The snapshot covers the unapplied entries, so drop them. A partly applied one must finish.
-    if (snapshot !== null) this.#committed = this.#committed.slice(0, this.#steps === null ? 0 : 1);
     const written =
       snapshot === null
         ? this.#durability.append(persist)

@@ -233,6 +233,8 @@ class SegmentReader {
 
   /** Drops the entries before a committed snapshot, since recovery starts there or later. */
   #dropBefore(index: Index): void {
+    // An earlier record of the same snapshot marks where it replaced the log, and must stay.
+    if (this.#snapshots.some(({ metadata }) => metadata.index === index)) return;
     const needed = this.#entries.findLastIndex((at) => this.#entryAt(at).index <= index);
     if (needed <= 0) return;
     this.#entries.splice(0, needed);

@@ -544,3 +544,19 @@ test('closes a segment before renaming it, as Windows requires', async () => {
   await (await Wal.create(disk, DIR, metadata, options)).close();
   expect.hasAssertions();
 });
+
+test('opens after the record of a received snapshot was torn at any offset', async () => {
+  const commits = new Set<number>();
+  for (let padding = 0; padding < 512; padding += 8) {
+    const { disk, wal } = await newWal();
+    await save(wal, [entry(1, 1, 'x'.repeat(padding))], state(1, 1));
+    const file = await disk.open(`${DIR}/${(await walFiles(disk))[0]}`, 'write');
+    const used = (await file.read(0, 2048)).findLastIndex((byte) => byte !== 0) + 1;
+    await wal.saveSnapshot(mark(9, 2), state(2, 9));
+    file.write(Math.ceil(used / 512) * 512, new Uint8Array(512));
+    const { hardState, snapshot } = await Wal.open(disk, DIR, options);
+    expect(snapshot.index).toBe(hardState.commit === 9 ? 9 : 0);
+    commits.add(hardState.commit);
+  }
+  expect(commits).toEqual(new Set([1, 9]));
+});

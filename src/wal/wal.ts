@@ -362,6 +362,10 @@ export class Wal {
     assert(metadata.index <= this.#latest.commit, 'a snapshot is of committed entries');
     this.#lastIndex = Math.max(this.#lastIndex, metadata.index);
     this.#frames.begin(this.#head);
+    // Safety: a received snapshot brings a commit index that the old log does not cover, and a torn
+    // append must not keep that alone. So its record comes first, as in etcd. It is repeated after
+    // the hard state, where release 0.4.0 expects it.
+    if (hardState !== null) this.#frames.snapshot(metadata);
     this.#frameState();
     this.#frames.snapshot(metadata);
     await this.#writeAndSync(this.#frames.finish());
