@@ -319,9 +319,9 @@ export class ClusterVersion {
   }
 
   /**
-   * Whether the cluster version must stay at 3.4 or 3.5 because there is v2 data. No later etcd can
-   * read that data, and those releases refuse a higher cluster version. False if a Go member
-   * already runs a later release.
+   * Whether the cluster version must stay at 3.4 or 3.5 because there is v2 data. etcd 3.6 and
+   * later cannot read that data, and 3.4 and 3.5 refuse a cluster version above their own. False if
+   * a Go member already runs 3.6 or later.
    */
   #isPinnedByV2Data(cluster: Version, responses: readonly (PeerVersions | null)[]): boolean {
     const { replica } = this.#deps;

@@ -54,7 +54,7 @@ export interface Fetched {
 
 const POLL_MS = 10;
 const REQUEST_INTERVAL_MS = 500;
-/** Snapshot requests per peer before we force a leader change. The total doubles per attempt. */
+/** Snapshot requests per peer before we force a leader change. Each forced change doubles it. */
 const ROUNDS = 3;
 
 /** Resolves when the state is durable in the engine. Waits for peers until it is aborted. */

@@ -14,7 +14,7 @@ const TEXTS: Readonly<Record<EngineErrorKind, string>> = {
 /** The backend cannot be opened, read or written. */
 export class EngineError extends Error {
   override readonly name = 'EngineError';
-  /** What went wrong. `locked` means that another member is using the data directory. */
+  /** What went wrong. `locked` means that a member or etcdutl is using the data directory. */
   readonly kind: EngineErrorKind;
   /** The file at fault, or its directory if the file is not known. */
   readonly path: string;

@@ -243,7 +243,7 @@ class SegmentReader {
 
   #entryAt(offset: number): Entry {
     const frame = frameAt(this.#bytes, offset);
-    assert(frame.kind === 'frame', 'it was one before');
+    assert(frame.kind === 'frame', 'the frame was valid');
     return decodeEntry(decodeRecord(frame.record).data);
   }
 
@@ -255,8 +255,9 @@ class SegmentReader {
   }
 }
 
-// The crc does not cover a record's type, and entries and hard states begin with the same fields.
-// These checks reject data that fits only the other message, to detect a corrupt type.
+// The crc does not cover a record's type, and entries and hard states begin with three varints.
+// These checks detect a corrupt type: a vote read as a term is usually huge, and an entry read as a
+// hard state has its data left over.
 
 export function decodeCheckedEntry(data: Uint8Array): Entry {
   const entry = decodeEntry(data);
