@@ -3,7 +3,7 @@
 import { cgroupMemoryLimit } from './memory-cgroup.ts';
 
 const MIB = 1024 * 1024;
-/** A member cannot run in less memory, so `withinMemory` treats a lower limit as this one. */
+/** `withinMemory` treats a lower limit as this one, so that buffers keep a usable size. */
 const MEMORY_BYTES_MIN = 128 * MIB;
 
 /**

@@ -224,7 +224,7 @@ export interface StagedRows extends Rows {
   readonly liveRows: number;
   /** Bytes of all rows, keys and values. */
   readonly liveBytes: number;
-  /** The peak of `liveBytes` since `forgetPeak`, sampled when read and stored with each flush. */
+  /** The highest `liveBytes` since `forgetPeak`. Only reading it updates it, as each flush does. */
   readonly peakBytes: number;
   forgetPeak(): void;
   /** Checksums for verifying a rebuild. `null` for an in-memory backend, which is never rebuilt. */

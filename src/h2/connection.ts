@@ -97,7 +97,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   readonly #streams = new Map<number, Stream>();
   /** Streams that wait for the connection's window, send buffer or `turnBytes`, oldest first. */
   readonly #connectionBlocked = new Set<Stream>();
-  /** Streams blocked on their own flow-control window. */
+  /** Streams that have run out of their own window at some time. Retried if SETTINGS raises it. */
   readonly #windowBlocked = new Set<Stream>();
   /** Streams whose response finished before the request did. The next flush closes them. */
   #finishedEarly: Stream[] = [];

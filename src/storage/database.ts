@@ -233,7 +233,8 @@ export class Database implements DurableRows {
   }
 
   async #scan(range: RowRange): Promise<readonly Row[]> {
-    // Keys written out of order enlarge a digest's range. Split it, or each page reads all of it.
+    // A scan reads a digest's whole range to verify it. Keys written out of order can make that
+    // range large, so split it first.
     await this.#recomputeDigest(range.from, ({ count }) => count > 2 * DIGEST_ROWS);
     const { limit, bytesMax = Number.POSITIVE_INFINITY } = range;
     const rows: { readonly key: RowKey; value: Buffer }[] = [];
