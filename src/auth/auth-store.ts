@@ -1,9 +1,9 @@
 /**
  * etcd's auth store: users, roles and whether auth is enabled. Changes come from applied entries
- * and are the same on every member. Each returns `null`, or an `EtcdError` and changes nothing.
+ * and are the same on every member. A change that fails returns an `EtcdError` and has no effect.
  *
- * Invariant: the auth revision grows by one with every change to users, roles or permissions, and
- * when auth is disabled. Key access at an older revision is refused, so a JWT must be replaced.
+ * Invariant: changing users, roles or permissions, or disabling auth, adds one to the auth
+ * revision. Key access at an older revision is refused, so JWTs issued earlier must be replaced.
  *
  * The store is independent of KV requests and connections. It hashes passwords only for entries
  * proposed by members older than 3.5.
@@ -28,7 +28,7 @@ import { ANONYMOUS_IDENTITY, type Identity } from './identity.ts';
 import { type Access, isPermissionRange, UserPermissions } from './permissions.ts';
 import type { Passwords, TokenProvider } from './token-provider.ts';
 
-/** The user and the role that may do everything. */
+/** The role that may do everything, and the user who must have that role while auth is enabled. */
 export const ROOT = 'root';
 
 const enabledRow = rowKey(buckets.auth, 'authEnabled');
@@ -382,7 +382,8 @@ export class AuthStore {
 
 /**
  * Adds or updates `perm`. As in etcd, only the first permission with the same key can be updated,
- * so a range may be listed twice. The sort decides which is first, and all members must agree.
+ * so a range may be listed twice. All members must agree on which is first. Our sort is stable, so
+ * it is the oldest. Go's sort may choose another if the role has more than 12 permissions.
  */
 function withPermission(permissions: readonly Permission[], perm: Permission): Permission[] {
   const first = permissions.findIndex(({ key }) => key >= perm.key);

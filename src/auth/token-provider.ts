@@ -53,7 +53,7 @@ export interface Passwords {
    * does not reveal which users exist. Throws an `EtcdError` if the queue is full.
    */
   matches(password: string, hash: string | null): Promise<boolean>;
-  /** Synchronous `hash`, for entries with a plaintext password. Returns null on failure. */
+  /** Synchronous `hash`, for entries with a plaintext password. Returns null if it is too long. */
   hashNow(password: string): string | null;
   /** Fails queued and later hashing with the `stopped` error. Running hashes still finish. */
   close(): Promise<void>;

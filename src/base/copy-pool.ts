@@ -6,7 +6,7 @@
 const SLAB_BYTES = 8192;
 const POOLED_BYTES_MAX = SLAB_BYTES / 2;
 
-/** Copies share slabs only with each other. Drop the oldest first, so that slabs can be freed. */
+/** Copies share slabs only with each other. Callers should drop them oldest first to free slabs. */
 export class CopyPool {
   #slab = Buffer.alloc(0);
   #used = 0;

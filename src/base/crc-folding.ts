@@ -2,11 +2,11 @@
  * Folds a large buffer into a few KiB with the same CRC-32C, six times faster than a table-driven
  * CRC.
  *
- * A CRC is the remainder of the input, read as a polynomial over GF(2), modulo P. P divides
- * Q = x^209 + x^144 + x^54 + x^39 + x^14 + 1, so it also divides Q(x^128) = Q^128. A 16-byte block
- * can therefore be removed if it is XORed into the blocks 65, 155, 170, 195 and 209 positions
- * later. WebAssembly SIMD handles a block at a time. A JavaScript loop would be no faster than the
- * tables.
+ * A CRC is the remainder of the input, read as a polynomial over GF(2), modulo the CRC's polynomial
+ * P. P divides Q = x^209 + x^144 + x^54 + x^39 + x^14 + 1, so it also divides Q(x^128) = Q^128. A
+ * 16-byte block can therefore be removed if it is XORed into the blocks 65, 155, 170, 195 and 209
+ * positions later. WebAssembly SIMD handles a block at a time. A JavaScript loop would be no faster
+ * than the tables.
  *
  * With values of 100 kB, a member uses about 12 % less CPU time for puts and 30 % less for HashKV
  * than with the tables alone.

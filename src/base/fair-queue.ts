@@ -5,8 +5,8 @@
  *
  * The queue shares time, not turns (weighted fair queueing). A virtual clock tracks the time that
  * each waiting connection is entitled to, and connections run in order of virtual finish time. A
- * cheap connection runs soon, and an expensive one runs once per round. The cost of a connection's
- * next time slice is estimated from its previous one.
+ * cheap connection runs soon, and an expensive one waits until the others have had their share. The
+ * cost of a connection's next time slice is estimated from its previous one.
  */
 
 import { afterPromises } from './host.ts';
@@ -44,7 +44,6 @@ export class FairQueue {
     this.#clock = clock;
   }
 
-  /** The number of queued work items. */
   get waiting(): number {
     return this.#entries.length;
   }

@@ -2,8 +2,8 @@
  * An interval tree over keys. It finds the intervals that contain a key, and checks whether the
  * intervals together cover a range.
  *
- * A client may send an inverted range. For those, etcd's result depends on which nodes the search
- * visits, and that result decides whether a Raft entry is applied. This must therefore be the same
+ * If a client sends an inverted range, etcd's permission check depends on which nodes the search
+ * visits, and that check decides whether a Raft entry takes effect. This must therefore be the same
  * tree as etcd's: red-black, ordered by start and end, with each node storing the greatest end in
  * its subtree. It is updated in place, and its height is at most 2 log(n + 1) (Cormen et al.,
  * chapters 13 and 14.3).

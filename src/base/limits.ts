@@ -1,6 +1,6 @@
 /**
- * Resource limits that several modules share. "etcd:" marks a value taken from etcd. Configurable
- * limits are in `config/flags.ts`, and local ones are constants beside their use.
+ * Most of the server's resource limits. "etcd:" marks a value taken from etcd. Configurable limits
+ * are in `config/flags.ts`, and the others are constants beside their use.
  */
 
 import { assert } from './assert.ts';
@@ -18,7 +18,7 @@ export const limits = {
   proposalsQueuedMax: 20_000,
   /** Bytes of committed entries that Raft hands over at once. Applying them may span turns. */
   applyBytesMax: 1 * MIB,
-  /** Events kept per transaction. Watchers read a larger transaction from the backend. */
+  /** A transaction with more events keeps none in memory. Watchers read them from the backend. */
   txnEventsMax: 20_000,
   /** Milliseconds after which the replica's loop yields to I/O and timers. */
   turnMsMax: 3,
@@ -42,9 +42,9 @@ export const limits = {
   raftLogBytesAloneMax: 1 * MIB,
   /** etcd: the in-memory Raft log is compacted in steps of this many entries. */
   raftLogStepEntries: 100,
-  /** The highest term or snapshot index accepted from a peer. No real cluster counts this far. */
+  /** Highest term, append index or snapshot index accepted from a peer. No cluster reaches it. */
   raftNumberMax: 2 ** 52,
-  /** ReadIndex requests, each for a batch of reads, that the leader queues. It drops others. */
+  /** Most ReadIndex requests (one per batch of reads) a leader queues. Further ones are dropped. */
   readsPendingMax: 10_000,
   /** etcd: bytes of gRPC overhead allowed beyond --max-request-bytes. */
   grpcOverheadBytes: 512 * KIB,
@@ -70,7 +70,7 @@ export const limits = {
    * staged writes are already durable in the WAL, and every flush delays the WAL's fsyncs.
    */
   flushIntervalMs: 1000,
-  /** The flush interval while an index checkpoint is written, a few chunks per flush. */
+  /** The flush interval during an index checkpoint, of which each flush writes a few chunks. */
   checkpointIntervalMs: 300,
   /** Bytes of one WAL segment (etcd: SegmentSizeBytes). */
   walSegmentBytes: 64_000_000,
@@ -86,7 +86,7 @@ export const limits = {
   walBufferBytesKept: 16 * MIB,
   /** The largest WAL append that may be synced on the event loop instead of the thread pool. */
   walLoopSyncBytesMax: 64 * KIB,
-  /** The WAL syncs on the event loop only while the average fsync takes at most this long. */
+  /** The adaptive rule syncs on the event loop only while fsyncs average at most this long. */
   walLoopSyncMsMax: 0.5,
   leaseTtlSecondsMax: 9_000_000_000,
   /** A new leader with at least this many leases spreads their expiry (etcd: the revoke rate). */
@@ -117,7 +117,6 @@ export const limits = {
   keepAlivesQueuedMax: 10_000,
   /** Requests queued on one watch stream while its auth token is being resolved. */
   watchRequestsHeldMax: 1000,
-  /** Maximum number of watches on one stream. */
   watchesPerStreamMax: 100_000,
   /** Keys visited in one step of long work. */
   stepKeysMax: 500,
@@ -174,9 +173,9 @@ export const limits = {
   snapshotBufferedBytesMax: 1 * MIB,
   /** The file of an incoming snapshot is synced after every this many bytes. */
   snapshotUnsyncedBytesMax: 16 * MIB,
-  /** Block size for reading a received snapshot file. A multiple of every bbolt page size. */
+  /** Block size for reading a bbolt file. It is a multiple of every supported page size. */
   snapshotBlockBytes: 512 * KIB,
-  /** Number of blocks cached while a received snapshot file is open. */
+  /** Number of blocks cached for each open bbolt file. */
   snapshotBlocksCached: 64,
   /** Maximum number of current members, and separately of removed ones, loaded at startup. */
   membersMax: 10_000,
@@ -207,7 +206,7 @@ export const limits = {
   connectionsMax: 20_000,
   /** Maximum number of peer connections, across all peer URLs. */
   peerConnectionsMax: 1000,
-  /** File descriptors reserved for peers, the WAL and the backend, but at most half of all. */
+  /** File descriptors kept for peers, the WAL and the backend, up to half the process's limit. */
   descriptorsReserved: 2048,
   /** Total bytes of partially received client requests. */
   incompleteRequestBytesMax: withinMemory(512 * MIB, 1 / 8),
@@ -227,7 +226,10 @@ export const limits = {
   connectionsWaitingMax: 10_000,
   /** etcd: milliseconds that a TLS handshake may take. */
   tlsHandshakeMsMax: 10_000,
-  /** Concurrent TLS handshakes, for clients or for peers. One more aborts the oldest. */
+  /**
+   * Maximum number of concurrent TLS handshakes, counted separately for clients, metrics and peers.
+   * A handshake that exceeds the limit aborts the oldest one.
+   */
   tlsHandshakesMax: 2000,
   /** How long in-flight requests may take to finish during shutdown. */
   closeGraceMs: 1000,
@@ -237,7 +239,7 @@ export const limits = {
   httpLingerMs: 500,
   /** Maximum number of pipelined HTTP/1.1 requests waiting on one connection. */
   httpPipelinedMax: 100,
-  /** Bounds on the bytes parsed from one HTTP/1.1 connection before yielding to others. */
+  /** Bounds on the adaptive size of the chunks in which HTTP/1.1 input is parsed. */
   httpChunkBytesMin: 512,
   httpChunkBytesMax: 64 * KIB,
   httpHeaderBytesMax: 256 * KIB,

@@ -1,9 +1,9 @@
 /**
  * Shared memory budgets for slow connections: partially received requests and unread responses.
  *
- * A holder is one such transfer. When a holder needs room, those that have stalled longest are
- * evicted, so stalled transfers go before active ones. If no more holders have stalled for
- * `graceMs`, the one that needs the room is evicted itself.
+ * A holder is one such transfer. When a holder needs room, holders that have stalled for at least
+ * `graceMs` are evicted, starting with the one that has stalled longest. If that does not free
+ * enough, the holder that needs the room is evicted itself.
  */
 
 import { limits } from './limits.ts';
@@ -101,7 +101,7 @@ export const requestMemory = new MemoryBudget({
   progress: 'more',
   idleMsMax: limits.requestIdleMsMax,
 });
-/** The process-wide budget for partially received peer requests. */
+/** The process-wide budget for the buffered bodies of peer requests. */
 export const peerRequestMemory = new MemoryBudget({
   bytesMax: limits.peerPostsBytesMax,
   progress: 'more',
@@ -194,7 +194,6 @@ export class ReassemblyBuffer {
     this.#length = length;
   }
 
-  /** Returns the contents and resets the buffer. */
   take(): Buffer {
     const { bytes } = this;
     this.clear();

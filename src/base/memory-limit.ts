@@ -3,7 +3,7 @@
 import { cgroupMemoryLimit } from './memory-cgroup.ts';
 
 const MIB = 1024 * 1024;
-/** `withinMemory` treats a lower limit as this one, so that buffers keep a usable size. */
+/** `withinMemory` assumes at least this much memory, so that buffers keep a usable size. */
 const MEMORY_BYTES_MIN = 128 * MIB;
 
 /**

@@ -22,7 +22,7 @@ interface Row extends Item {
 }
 
 export class PackedRows implements Iterable<Row> {
-  /** The prefix shared by all keys of the requested range. It is omitted from `bytes`. */
+  /** The bucket letter if the range lies within one bucket, or ''. The keys in `bytes` omit it. */
   readonly prefix: string;
   readonly bytes: Buffer;
   /** Offsets into `bytes`: the start of each key and of its value, then the end of the last. */

@@ -81,8 +81,8 @@ export interface DiskFile {
   syncNow(): void;
   truncate(size: number): Promise<void>;
   /**
-   * Makes later writes below `size` cheap to sync by reserving (zeroed) space for them. When the
-   * device fails meanwhile, the next `sync` fails as well.
+   * Extends the file with zeros to `size`, so that later writes there are cheap to sync. Do not
+   * write there until it resolves. If the device fails meanwhile, the next `sync` fails as well.
    */
   allocate(size: number): Promise<void>;
   close(): Promise<void>;
@@ -110,7 +110,7 @@ export interface RowWrite {
    * has no existing value of `limits.largeValueBytesMin` bytes or more.
    */
   readonly hadLarge?: boolean;
-  /** When deleting a row with a small value: its checksum from `describe`, to save a lookup. */
+  /** A deleted row's checksum from `describe`, to save a lookup. Used if `hadLarge` is false. */
   readonly checksum?: number | undefined;
 }
 
@@ -208,7 +208,7 @@ export interface Rows {
   /** Like `get`, for one of many rows of bucket `key` that are known to exist. */
   getExisting?(key: RowKey, isBulk: boolean): Uint8Array | null;
   put(key: RowKey, value: Uint8Array): void;
-  /** `known`, the row's current value or its length, saves a lookup. The row must then exist. */
+  /** To save a lookup, pass the row's value or length as `known`, but only if the row exists. */
   delete(key: RowKey, known?: Uint8Array | number): void;
   /** Staged and engine rows merged, as they are at the moment of the call. */
   scan(range: RowRange): Promise<readonly Row[]>;
@@ -224,10 +224,10 @@ export interface StagedRows extends Rows {
   readonly liveRows: number;
   /** Bytes of all rows, keys and values. */
   readonly liveBytes: number;
-  /** The highest `liveBytes` since `forgetPeak`. Only reading it updates it, as each flush does. */
+  /** The highest `liveBytes` since `forgetPeak`, sampled at each flush and when this is read. */
   readonly peakBytes: number;
   forgetPeak(): void;
-  /** Checksums for verifying a rebuild. `null` for an in-memory backend, which is never rebuilt. */
+  /** Checksums for verifying a rebuild. `null` for a backend that is never rebuilt. */
   readonly writes: WriteSums | null;
   /**
    * Durably writes all staged rows and `extra` in one batch. Calls must not overlap. `own` holds

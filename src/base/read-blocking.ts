@@ -1,4 +1,4 @@
-/** Synchronous reads from standard input, which Node or another process may make non-blocking. */
+/** Synchronous reads that work even if Node or another process made the descriptor non-blocking. */
 
 import { readSync } from 'node:fs';
 

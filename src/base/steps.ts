@@ -9,7 +9,6 @@ const SORTED_PER_STEP = 2048;
 
 export type Steps<T> = Generator<void, T, void>;
 
-/** Runs all steps synchronously and returns the result. */
 export function finish<T>(steps: Steps<T>): T {
   for (;;) {
     const step = steps.next();
