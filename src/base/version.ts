@@ -16,7 +16,7 @@ export const PACKAGE_VERSION: string = manifest.version;
 /** The format of the backend that this release writes (`docs/storage.md`). */
 export const STORAGE_FORMAT = 3;
 
-/** What etcd prints when it was built outside its own build script. */
+/** Starts with "Not provided", as the Git SHA of an etcd built without its build script does. */
 export const GIT_SHA = `Not provided (${PACKAGE_NAME} ${PACKAGE_VERSION})`;
 
 /** Maps Node's `process.arch` to Go's GOARCH. */

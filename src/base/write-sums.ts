@@ -1,6 +1,6 @@
 /**
  * Checksums of the writes applied since a given Raft index, one for each part of the state.
- * Replaying the same entries must give the same sums, whenever compactions and flushes run.
+ * Replaying the same entries must give the same sums, no matter when compactions and flushes run.
  */
 
 import { buckets } from './buckets.ts';

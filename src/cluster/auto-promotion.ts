@@ -10,7 +10,7 @@ import type { Replica } from '../replica/replica.ts';
 import { HEALTHY_MS, type MemberChanges } from './member-changes.ts';
 
 /**
- * Under load a learner never reaches the latest commit index. It only has to reach a sample of that
+ * Under load a learner may always trail the commit index. It only has to reach a sample of that
  * index, which is refreshed at this interval.
  */
 const LAG_MS_MAX = 1000;

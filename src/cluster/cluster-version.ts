@@ -4,8 +4,8 @@
  * because both proposals have a v2 and a v3 form, and the members' versions decide which to use.
  *
  * etcd 3.4 crashes on the v3 form and etcd 3.7 on the v2 form, so the v2 form is used only while a
- * member may run 3.4. A member that has not responded might. The wait for it is short, because
- * otherwise one member that is down could keep the others from starting.
+ * member may run 3.4. If the choice depends on a member that has not responded, we wait briefly and
+ * then use the v3 form, so that a member that is down cannot keep the others from starting.
  */
 
 import { must } from '../base/assert.ts';

@@ -4,7 +4,7 @@
  * fails the initial check does not start.
  *
  * Invariant: hashes are compared only at the same compact revision, so that they cover the same
- * history. A member that lags or does not respond is never reported as corrupt.
+ * history. A member is never reported as corrupt merely for lagging or not responding.
  *
  * The caller schedules the checks and provides the requests to peers.
  */
@@ -33,7 +33,7 @@ interface CorruptionCheckDeps {
   readonly compactionHashes: () => readonly CompactionHash[];
   /** Requests the hash from one peer URL. Resolves or rejects within the request timeout. */
   readonly fetchHash: (url: string, revision: Revision) => Promise<PeerHash>;
-  /** Rejects as a linearizable read does. */
+  /** Waits until a local read would be linearizable. Rejects as a linearizable read does. */
   readonly readBarrier: () => Promise<void>;
   /** Raises the CORRUPT alarm for a member, or the whole cluster (ID 0), without waiting. */
   readonly raiseAlarm: (member: MemberId) => void;
@@ -321,7 +321,6 @@ function numbered({ hashRevision, compactRevision, hash }: HashResult, which: 1 
   };
 }
 
-/** Returns why a peer's hash cannot be compared, or `null` if it can. */
 function skipReason(own: CompactionHash, hash: PeerHash | null): string | null {
   if (hash === null) return 'no response';
   if (hash.compactRevision === own.compactRevision) return null;

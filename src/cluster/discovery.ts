@@ -82,7 +82,6 @@ export async function discoverCluster(
   }
 }
 
-/** Runs `request` with a signal that aborts after `ms`, or when `signal` does. */
 async function withTimeout<T>(
   clock: Pick<Clock, 'every'>,
   ms: number,
@@ -253,7 +252,6 @@ export class Discovery {
     }
   }
 
-  /** Backs off before the next attempt. Rethrows if the error is permanent or after an abort. */
   async #retry(error: unknown, reason: string): Promise<void> {
     const { clock, signal } = this.#deps;
     if (error instanceof PermanentError || signal.aborted) throw error;
@@ -345,8 +343,8 @@ class Service implements DiscoveryStore {
 /** grpc-go raises any shorter keepalive interval to this minimum. */
 const KEEPALIVE_MS_MIN = 10_000;
 /**
- * Disables the client's own call timeout in effect, so that the caller's signal alone sets the
- * deadline. This is the longest delay that Node's timers support.
+ * The longest delay that Node's timers support. It is passed as the client's call timeout, so that
+ * the caller's signal alone sets the deadline.
  */
 const NO_TIMEOUT_MS = 2 ** 31 - 1;
 
@@ -375,7 +373,6 @@ function tlsOptions(settings: Settings, log: Log): TlsOptions | undefined {
   };
 }
 
-/** A permanent discovery error, which is not retried. */
 class PermanentError extends Error {
   override readonly name = 'Refusal';
 }

@@ -314,7 +314,6 @@ async function isDowngrading(deps: JoinDeps, others: readonly Member[]): Promise
   return false;
 }
 
-/** Tries a member's peer URLs in order. Returns the first response, or `null` if all fail. */
 async function firstResponse<T>(
   { log }: Pick<JoinDeps, 'log'>,
   member: Pick<Member, 'id' | 'peerUrls'>,

@@ -3,8 +3,8 @@
  * here if this member leads, and otherwise go to the leader's peer port. When the leader changes,
  * an attempt in flight is cancelled and sent to the new leader, until the request times out.
  *
- * Limit: calls that failed wait in one queue, and only one of them is retried per interval. The
- * others follow when it succeeds or the leader changes, so retries do not grow with the load.
+ * Calls that failed wait in one queue, and only one of them is retried per interval. The others
+ * follow when a retry succeeds or the leader changes, so retries do not grow with the load.
  */
 
 import { AssertionError } from '../base/assert.ts';

@@ -8,7 +8,8 @@ import type { Replica } from '../replica/replica.ts';
 import type { View } from '../replica/state-machine.ts';
 
 // The primary lessor serves local clients and requests that followers forward. A lease may be
-// reported missing only after `caughtUp`. `timeToLive` waits for that, but `renew` does not.
+// reported missing only after `caughtUp`. `timeToLive` waits for that, but `renew` leaves the wait
+// to its caller.
 
 interface PrimaryLeasesDeps {
   readonly replica: Pick<Replica, 'commit' | 'whenApplied' | 'propose'> & {
@@ -52,7 +53,7 @@ export function createPrimaryLeases({
     async renew(id) {
       const { lessor } = replica.view();
       const lease = lessor.get(id);
-      // Read this first: the renewal clears the checkpoint, but only on this member.
+      // Check before renewing: the renewal clears the checkpoint, though only on this member.
       const isCheckpointed = checkpoints && lease !== null && lease.remainingTtl > 0;
       const ttl = await lessor.renewed(id, clock.monotonic());
       if (isCheckpointed && ttl > 0) await clearCheckpoint(replica, id);
@@ -70,7 +71,7 @@ export function createPrimaryLeases({
     async timeToLive(id) {
       await caughtUp();
       const { lessor } = replica.view();
-      // A new leader may not have applied the latest grants yet, so it cannot call a lease missing.
+      // A lessor that is not primary may lack the latest grants, so it cannot call a lease missing.
       if (!lessor.isPrimary) throw errors.notPrimaryLessor;
       const found = lessor.timeToLive(id, clock.monotonic());
       if (found === null) return null;

@@ -213,7 +213,7 @@ export class MemberChanges {
       .filter(({ isLearner }) => !isLearner);
   }
 
-  /** As in etcd, a single voter may always add a second, as needed after a restore. */
+  /** As in etcd, a sole voter that has started may add a second, as needed after a restore. */
   #mayAddVoter(voters: readonly Member[]): boolean {
     const count = started(voters);
     if (count === 1 && voters.length === 1) return true;

@@ -5,7 +5,7 @@
 
 import { errors } from '../base/errors.ts';
 
-/** Named background tasks, each called once per heartbeat interval. A call may outlast that. */
+/** Named background tasks. Each is called once per heartbeat interval, and may run for longer. */
 export type Upkeep = Readonly<Record<string, (nowMs: number) => void | Promise<void>>>;
 
 interface PeriodicWork {

@@ -9,7 +9,10 @@ import { Flag } from './frames.ts';
 import type { Output } from './output.ts';
 
 const PAYLOAD = Buffer.from([2, 4, 16, 16, 9, 14, 7, 7]);
-/** This much output since the last release ends the delay. Windows grow only at 2/3 of 64 KiB. */
+/**
+ * The delay ends once this much has been sent since the previous probe was acknowledged. The client
+ * first enlarges its 64 KiB windows when 2/3 of that size arrives during one probe.
+ */
 const HELD_BYTES_MAX = 16 * 1024;
 
 export class BandwidthPings {

@@ -4,7 +4,7 @@
  *
  * Invariants: a stream is in `#streams` from its HEADERS frame until both sides have closed it or
  * one has reset it. A connection error sends GOAWAY with the matching code and closes the
- * connection. All memory that a peer can make us hold is bounded (`limits.h2*`).
+ * connection. `limits.h2*` and the memory budgets bound all memory that a peer can make us hold.
  *
  * The connection has no timers, so its owner must call `tick`. It is independent of the services.
  */
@@ -59,7 +59,7 @@ export function serveHttp2(
 /** The payload of the PING sent between the two GOAWAY frames of a graceful shutdown. */
 const DRAIN_PING = Buffer.from('drained?', 'latin1');
 const ALIVE_PING = Buffer.from('alive???', 'latin1');
-/** The most frames parsed in one time slice. One chunk from the socket may hold 2 000 calls. */
+/** The most frames parsed in one `fairQueue` time slice. One socket chunk may hold 2 000 calls. */
 const FRAMES_PER_TURN = 1000;
 /** Replaces `FRAMES_PER_TURN` while other connections are waiting for a time slice. */
 const FRAMES_WHEN_CONTENDED = 64;
@@ -97,7 +97,10 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   readonly #streams = new Map<number, Stream>();
   /** Streams that wait for the connection's window, send buffer or `turnBytes`, oldest first. */
   readonly #connectionBlocked = new Set<Stream>();
-  /** Streams that have run out of their own window at some time. Retried if SETTINGS raises it. */
+  /**
+   * Streams that have run out of their own window. A WINDOW_UPDATE does not remove a stream from
+   * this set. All are retried when SETTINGS raises the initial window size.
+   */
   readonly #windowBlocked = new Set<Stream>();
   /** Streams whose response finished before the request did. The next flush closes them. */
   #finishedEarly: Stream[] = [];
@@ -138,7 +141,8 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     this.#sendServerPreface();
     socket.on('data', (chunk: Buffer) => this.#onData(chunk));
     socket.on('drain', () => this.#onDrain());
-    // Thousands of peers may disconnect at once, so close their sockets through the fair queue.
+    // Thousands of peers may disconnect at once. Keep Node from closing the socket on EOF, so that
+    // `#onEnd` can close it through the fair queue.
     socket.allowHalfOpen = true;
     socket.on('end', () => this.#onEnd());
     socket.on('error', () => this.destroy());
@@ -606,7 +610,6 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     this.#options.fairQueue.take(this.#flow, () => this.destroy());
   }
 
-  /** Checks and strips the client preface, and returns the rest of the chunk. */
   #readPreface(chunk: Buffer): Buffer {
     const bytes = Math.min(chunk.length, CLIENT_PREFACE.length - this.#prefaceBytes);
     const from = this.#prefaceBytes;
@@ -697,7 +700,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   }
 }
 
-/** Whether the client never opened this stream. A client's stream IDs are odd and ascending. */
+/** Whether the ID is even or above the client's latest. A client's IDs are odd and ascending. */
 function isIdle(streamId: number, lastStreamId: number): boolean {
   return streamId === 0 || streamId % 2 === 0 || streamId > lastStreamId;
 }

@@ -29,7 +29,7 @@ export interface GrpcCall {
   readonly cancelled: boolean;
   /** Response bytes queued on this call and not yet written to the connection. */
   readonly bufferedBytes: number;
-  /** The status if the request ends mid-message. As in etcd: Unknown if unary, else Internal. */
+  /** The status of a truncated request. As in etcd it is Internal; unary handlers set Unknown. */
   truncatedCode: Code;
   /** Called with each complete, decompressed request message. */
   onMessage: (message: Uint8Array) => void;

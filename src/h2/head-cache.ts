@@ -2,7 +2,7 @@
  * Caches parsed request headers by their HPACK bytes. A repeated call often consists of the same
  * bytes. Their meaning depends on the dynamic table, so the table's generation is part of the key.
  *
- * Limit: `SLOTS` blocks of at most `BLOCK_BYTES_MAX`. On a collision the newer block wins.
+ * The cache holds `SLOTS` blocks of at most `BLOCK_BYTES_MAX`. On a collision the newer one wins.
  */
 
 import type { RequestHead } from './request-head.ts';

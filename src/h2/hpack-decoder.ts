@@ -159,7 +159,6 @@ export class HpackDecoder {
   }
 }
 
-/** A field value may contain no control characters except tab. */
 function isValidValue(value: string): boolean {
   for (let i = 0; i < value.length; i++) {
     const code = value.charCodeAt(i);

@@ -2,8 +2,8 @@
  * HPACK encoding of response headers and etcdctl's request headers. Common blocks are precomputed.
  *
  * Only three fields ever enter the dynamic table: the content type with the first response, and
- * `grpc-status` and `grpc-message` with the first success. After that, headers and trailers take
- * two bytes each. The table is not used if the peer's is smaller than the default.
+ * `grpc-status` and `grpc-message` with the first success. After that, `headers` and `success`
+ * return two bytes each. The table is not used if the peer limits it to less than the default size.
  */
 
 import { STATIC_TABLE } from './hpack-static-table.ts';

@@ -20,7 +20,6 @@ const TIMEOUT_DEFAULT_MS = 20_000;
 const IDLE_MIN_TIME_MS = 2 * 3600 * 1000;
 const STRIKES_MAX = 2;
 
-/** Enforces the minimum interval between a client's pings. */
 export class PingPolicy {
   readonly #minTimeMs: number;
   #lastPingMs = Number.NEGATIVE_INFINITY;

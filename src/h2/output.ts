@@ -1,6 +1,6 @@
 /**
  * Serializes a connection's outgoing frames into one buffer, so that they share a socket write.
- * `onFirst` is called when the first frame is buffered, and the connection then schedules `flush`.
+ * `onFirst` is called when a frame enters an empty buffer. The connection then schedules `flush`.
  *
  * This class has no limit and no protocol state. The connection applies backpressure by checking
  * `pendingBytes` before it adds frames that can wait.
@@ -55,7 +55,6 @@ export class Output {
     return this.#flushedBytes + this.#length;
   }
 
-  /** Called on the socket's 'drain' event. */
   drained(): void {
     this.#backlog = 0;
   }
@@ -148,7 +147,6 @@ export class Output {
     buffer.set(debug, pos + FRAME_HEADER_BYTES + 8);
   }
 
-  /** Writes a HEADERS frame, and CONTINUATION frames if the block does not fit in one frame. */
   headers(streamId: number, block: Uint8Array, endStream: boolean): void {
     let type: number = FrameType.HEADERS;
     let flags: number = endStream ? Flag.END_STREAM : 0;

@@ -1,6 +1,6 @@
 /**
  * Classifies a request by its headers: a gRPC call, a plain HTTP request, an immediate error
- * response or a stream reset. The order of checks and the messages are grpc-go's. The result
+ * response or a stream reset. The error responses follow grpc-go's in order and wording. The result
  * depends only on the fields, so it can be cached.
  */
 
@@ -100,7 +100,7 @@ export function parseHead(fields: readonly HeaderField[]): RequestHead {
     }
   }
   const head = classify(draft);
-  // As in etcd, a content type that contains application/grpc means gRPC, even if it is invalid.
+  // As on etcd's TLS ports, even an invalid content type means gRPC if it has application/grpc.
   if (head.kind !== 'refused' || draft.contentType.includes(CONTENT_TYPE)) return head;
   return plainHead(draft, fields, head);
 }
@@ -120,7 +120,10 @@ function plainHead(
 const COLON = 0x3a;
 const PSEUDO_NAMES: readonly string[] = [':method', ':path', ':scheme', ':authority'];
 
-/** Returns false if the field is unknown or repeated. A proxy may have checked only one copy. */
+/**
+ * Returns false if the field is unknown or repeated. A repeat is unsafe because a proxy may have
+ * checked one copy while this server would use the other.
+ */
 function takePseudo({ pseudo, metadata }: ParseState, field: HeaderField): boolean {
   const { name, value } = field;
   if (!PSEUDO_NAMES.includes(name) || pseudo.has(name)) return false;

@@ -1,4 +1,4 @@
-/** The text of a status in `grpc-message`: UTF-8, percent-encoded outside printable ASCII. */
+/** The encoding of `grpc-message`: UTF-8, with `%` and all but printable ASCII percent-encoded. */
 
 const PLAIN = /^[ -$&-~]*$/;
 

@@ -20,7 +20,6 @@ import { BodyReader, type PlainExchange } from './plain-exchange.ts';
 import { type CallHead, CONTENT_TYPE, type PlainHead } from './request-head.ts';
 import { percentEncode } from './status-text.ts';
 
-/** What a stream needs of its connection. */
 export interface StreamHost {
   readonly output: Output;
   readonly encoder: ResponseEncoder;
@@ -79,7 +78,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
   readonly #reader: Pick<MessageReader, 'insideMessage' | 'clear' | 'read'>;
   /** The headers of a plain HTTP request, or `null` for a gRPC call. */
   readonly #plain: PlainHead | null;
-  /** The offset at which sending a message starts. Plain responses skip the gRPC prefix. */
+  /** The initial value of `#sent` for each message. Plain responses start past the gRPC prefix. */
   readonly #startOffset: number;
   #receiveWindow: number = limits.h2StreamWindowBytes;
   /** Bytes received and not yet returned to the peer in a WINDOW_UPDATE. */
@@ -182,7 +181,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     this.#host.decompressedBytes += bytes;
   }
 
-  /** As in etcd, an invalid message fails the call immediately, without involving the handler. */
+  /** As in etcd, an invalid message fails the call at once. The handler only sees `onCancel`. */
   onBadMessage(code: Code, text: string): void {
     if (this.closed) return;
     if (this.#plain !== null) return this.#host.onReset(this, ErrorCode.PROTOCOL_ERROR);
