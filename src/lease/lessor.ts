@@ -46,7 +46,7 @@ interface TimeToLive {
   readonly keys: readonly Key[];
 }
 
-/** `expired`: the lease has expired but is not yet revoked. `Lessor.renewed` awaits that. */
+/** `expired` means that the lease has expired but is not yet revoked. */
 type Renewal =
   | { readonly case: 'renewed'; readonly ttlSeconds: number }
   | { readonly case: 'missing' }
@@ -194,7 +194,7 @@ export class Lessor {
     if (lease === undefined) return { case: 'missing' };
     if (nowMs >= lease.expiryMs) return { case: 'expired' };
     this.#renewals++;
-    // Other members keep the checkpoint until one of 0 replaces it.
+    // Other members keep their checkpoint until they apply one with a remaining TTL of 0.
     lease.remainingTtl = 0;
     // `promote` may already have set a later expiry.
     lease.expiryMs = Math.max(lease.expiryMs, nowMs + lease.ttlSeconds * 1000);
@@ -203,7 +203,8 @@ export class Lessor {
 
   /**
    * Renews a lease and resolves with its TTL, or 0 if it is missing. For an expired lease it waits
-   * for the revocation and gives 0. Rejects with `notPrimaryLessor` unless primary, or on demotion.
+   * for the revocation and resolves with 0. Rejects with `notPrimaryLessor` if this lessor is not
+   * the primary or is demoted during that wait.
    */
   renewed(id: LeaseId, nowMs: number): Promise<number> {
     const renewal = this.renew(id, nowMs);

@@ -39,7 +39,7 @@ interface CompactorDeps extends SweepDeps {
 }
 
 interface CompactionRun {
-  /** Waits after a full batch, unless the job is behind (etcd: --compaction-sleep-interval). */
+  /** The wait between batches (--compaction-sleep-interval). Skipped if writes outpace the job. */
   readonly pause: () => Promise<void>;
   /** Stops the job between two batches. The next call of `run` starts the job over. */
   readonly signal: AbortSignal;
@@ -145,8 +145,8 @@ export class Compactor {
   }
 
   /**
-   * Keeps the rows visible at `revision` from being deleted until the returned function is called.
-   * A compaction still takes effect immediately for new reads.
+   * Keeps jobs above `revision` from starting, and so from deleting rows visible at it, until the
+   * returned function is called. A compaction still takes effect immediately for new reads.
    */
   hold(revision: Revision): () => void {
     const held = { revision };

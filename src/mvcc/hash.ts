@@ -85,8 +85,8 @@ export class CompactionHashes {
   }
 
   /**
-   * Returns the hash of the compaction to `revision`. etcd: although 0 should mean the current
-   * revision, it finds the hash of a compaction to 0 until ten newer hashes have evicted that hash.
+   * Returns the hash of the compaction to `revision`. etcd: HashKV at 0 should hash the current
+   * revision, but after a compaction to 0 returns that compaction's hash until ten more evict it.
    */
   at(revision: Revision): CompactionHash | null {
     return this.#hashes.find((hash) => hash.revision === revision) ?? null;

@@ -7,10 +7,10 @@
  * but none is durable before the rows that it refers to. Startup replays the rows written since the
  * checkpoint began, and skips the revisions that the index already has.
  *
- * Invariant: the manifest, a row that lists the chunks, names a complete checkpoint, because it
- * switches in the same batch as the last chunk. A compaction past the checkpoint's revision deletes
- * rows that the replay needs. In that case, without a manifest, or if a chunk is corrupt, the index
- * is rebuilt from all rows.
+ * Invariant: the manifest, a row that lists the chunks, switches to a new checkpoint only in the
+ * batch that completes it. The index is rebuilt from all rows if no checkpoint is complete, if a
+ * chunk is corrupt, or if a compaction has passed the checkpoint's revision and so may have deleted
+ * rows that the replay needs.
  */
 
 import { readU64BE, u64Key } from '../base/bytes.ts';
@@ -21,7 +21,7 @@ import { trimIndex } from './compaction.ts';
 import { Leaf } from './leaf.ts';
 import { Tree } from './tree.ts';
 
-/** The manifest's row. It is member-local: it sorts below every bucket and is not in the totals. */
+/** The manifest's row is member-local: it sorts below every bucket and `RowTotals` omits it. */
 const MANIFEST_ROW = '!copy' as RowKey;
 /** The manifest's row in an obsolete layout, whose rows are deleted when found. */
 const LEGACY_MANIFEST_ROW = '!index' as RowKey;
@@ -40,8 +40,8 @@ export interface CheckpointSizes {
 
 const SIZES: CheckpointSizes = { rowsMin: 20_000, chunkBytes: 1024 * 1024 };
 /**
- * Bounds write amplification: if a checkpoint cost N bytes, the next is due only after N divided by
- * this many changes. After a rewrite of every chunk, that is about one change per eight keys.
+ * Bounds write amplification: each change pays for this many bytes of the last checkpoint, and the
+ * next waits until all are paid. After a full rewrite, that takes about one change per eight keys.
  */
 const CHECKPOINT_BYTES_PER_CHANGE = 640;
 /** The cost of checking an unchanged leaf, expressed in bytes written. */
@@ -99,7 +99,7 @@ export class IndexCheckpoints {
   #completeBytes = 0;
   /** The first key of the next chunk; null after the last chunk. */
   #next: Key | null = null;
-  /** Rows that startup would replay after the complete checkpoint, and after the next one. */
+  /** Rows that startup would replay after the complete checkpoint, and after the one under way. */
   #rowsToReplay: number;
   #rowsToReplayNext = 0;
   /** Changes since the checkpoint last advanced. */
@@ -213,7 +213,7 @@ export class IndexCheckpoints {
     this.#inProgress = null;
   }
 
-  /** Returns the chunk that begins at `first` and the next leaf; null unless it can be reused. */
+  /** Returns the reusable chunk that begins at `first` and the leaf after that chunk, or null. */
   #unchangedChunkAt(
     first: Leaf,
   ): { readonly chunk: CheckpointChunk; readonly nextLeaf: Leaf | null } | null {

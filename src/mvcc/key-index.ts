@@ -172,7 +172,6 @@ export function hasRevision(entry: KeyEntry, main: Revision, sub: number): boole
   return false;
 }
 
-/** What a compaction left of an entry. */
 type Compacted =
   /** No revision at all: the entry must leave the index. */
   | 'empty'

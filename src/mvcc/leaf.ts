@@ -24,7 +24,7 @@ const MOD_SUB = 32;
 /** This field holds the key's offset from the start of the text area. */
 const KEY_START = 36;
 const KEY_LENGTH = 40;
-/** This field counts the numbers of the history that follows the key; 0 if it is in an array. */
+/** This field holds the length of the history stored after the key; 0 if that is in an array. */
 const HISTORY_LENGTH = 44;
 const RECORD_BYTES = 48;
 const NUMBER_BYTES = 8;
@@ -373,7 +373,7 @@ export class Leaf implements Relocatable {
     this.arena.defragment(size);
   }
 
-  /** Allocates room in this empty leaf for 64 keys with the total length of the given leaf's. */
+  /** Allocates room in this empty leaf for 64 keys, as long in total as the given leaf's keys. */
   reserveFor({ keyLength }: Leaf): void {
     const size = LEAF_KEYS_MAX * KEY_BYTES + keyLength;
     const block = this.arena.allocate(size);
@@ -396,7 +396,6 @@ export class Leaf implements Relocatable {
     this.arena.deallocate(block, size);
   }
 
-  /** Points the leaf at an allocation with `capacity` record slots. */
   #place(block: Block, begin: number, size: number, capacity: number, textBytes: number): void {
     this.block = block;
     this.begin = begin;

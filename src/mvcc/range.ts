@@ -245,8 +245,8 @@ function isFiltered(options: ReadOptions): boolean {
   );
 }
 
-// Returns how many keys to fetch. etcd: without an explicit order or a filter, only the first limit
-// + 1 keys are fetched, so sorting by a target other than the key considers only those.
+// Returns how many keys to fetch. etcd: without an explicit order or a filter, only the first
+// `limit + 1` keys are fetched, so sorting by a target other than the key considers only those.
 function fetchMax(options: ReadOptions, plain: boolean): number {
   const { limit, sortOrder } = options;
   if (options.countOnly) return 0;
@@ -377,7 +377,7 @@ function passes(options: ReadOptions, hit: Hit): boolean {
   );
 }
 
-/** Returns `null` for sorting by key, which the scan already does. Ties stay in key order. */
+/** Returns a sorter that keeps ties in key order, or `null` if the scan, by key, suffices. */
 function sortingOf(options: ReadOptions): BatchSorter<Hit> | null {
   const sign = isDescending(options) ? -1 : 1;
   const max = options.limit > 0 ? options.limit : Number.POSITIVE_INFINITY;

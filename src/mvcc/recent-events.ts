@@ -17,8 +17,8 @@ type Change = Event | readonly Event[];
 /** Estimated memory of an event's objects, in addition to its key and value. */
 const EVENT_OVERHEAD_BYTES = 250;
 /**
- * The first `add` after a period evicts the events from before that period. On a quiet member each
- * event retains a slab of Node's buffer pool, so with only a byte limit memory grows for hours.
+ * The first `add` after a period ends evicts the events from before that period. A byte limit alone
+ * would let a quiet member grow for hours, since there each event pins a slab of the buffer pool.
  */
 const PERIOD_MS = 60_000;
 

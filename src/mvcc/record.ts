@@ -47,7 +47,6 @@ export function recordRowKey(main: Revision, sub: number): RowKey {
   ) as RowKey;
 }
 
-/** Like `recordRowKey`, with the tombstone suffix. */
 export function tombstoneRowKey(main: Revision, sub: number): RowKey {
   const high = Math.floor(main / 0x1_0000_0000);
   const low = main >>> 0;

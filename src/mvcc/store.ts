@@ -109,7 +109,8 @@ export class KvStore {
     this.#yieldToLoop = options.yieldToLoop;
     this.#revision = index.revision;
     this.#compactRevision = Math.max(finished, scheduled);
-    // etcd: after a restore that bumps the revision, the compact revision may exceed all rows.
+    // The compact revision may exceed all rows: older etcd versions delete a tombstone at that
+    // revision, and a salvage may skip revisions.
     this.#revision = Math.max(this.#revision, this.#compactRevision, FIRST_REVISION);
     this.#source = { tree: index.tree, newest: this.#revision, rows };
     this.#compactor = new Compactor(
@@ -315,7 +316,6 @@ export class KvStore {
     return null;
   }
 
-  /** Whether `checkpointRows` has rows to write. */
   get isCheckpointDue(): boolean {
     return this.#checkpoints.isDue(this.#revisions());
   }
@@ -334,7 +334,6 @@ export class KvStore {
     return { revision: this.#revision, compactRevision: this.#compactRevision, finished };
   }
 
-  /** Whether `runCompaction` has something to do. */
   get compactionPending(): boolean {
     return this.#compactor.pending;
   }
@@ -419,7 +418,10 @@ export class KvStore {
     }
   }
 
-  /** Finds records up to `compactRevision` that are visible at `revision`; null if no key is. */
+  /**
+   * Finds the records up to `compactRevision` that are visible at `revision`. Returns null if the
+   * store was never compacted or no key exists at `revision`.
+   */
   async #keptAt(revision: Revision, compactRevision: Revision): Promise<KeptRecords | null> {
     // Without a compaction, the hasher never consults the set.
     if (compactRevision < 0) return null;

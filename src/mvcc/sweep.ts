@@ -1,9 +1,10 @@
 /**
  * Deletes the rows of one compaction, at least as fast as new ones are written.
  *
- * etcd's hash of a compaction covers every row up to its revision, so a sweep first tries to read
- * them all. If writes outrun this scan, which waits for the disk, or if it meets a damaged value,
- * the sweep abandons the hash. It then finds the other rows in the index and reads no large values.
+ * etcd's hash of a compaction is computed from the rows up to its revision, so a sweep first tries
+ * to read them all. If writes outrun this scan, which waits for the disk, or if the scan meets a
+ * damaged value, the sweep abandons the hash. It then deletes the remaining rows by the revisions
+ * that were trimmed from the index, without reading large values.
  *
  * Invariant: a key's rows are deleted oldest first, so that a crash cannot revive a deleted key.
  */
@@ -26,7 +27,7 @@ export interface SweepDeps {
   readonly yieldToLoop: () => Promise<void>;
 }
 
-/** Controls a sweep. Every sweep method rejects with the signal's reason once it aborts. */
+/** Controls a sweep. Once the signal aborts, the sweep's next batch rejects with its reason. */
 interface Run {
   readonly pause: () => Promise<void>;
   readonly signal: AbortSignal;

@@ -17,7 +17,7 @@ import { Arena } from './arena.ts';
 import { isLive, type KeyEntry } from './key-index.ts';
 import { LEAF_KEYS_MAX, Leaf, type Part } from './leaf.ts';
 
-/** Limit: entries of a leaf and children of an inner node. */
+/** The maximum number of entries in a leaf, and of children in an inner node. */
 const NODE_MAX = LEAF_KEYS_MAX;
 const NODE_MIN = 20;
 /** Children per inner node in a bulk-built tree, which leaves space for insertions. */
@@ -128,7 +128,6 @@ export class Tree {
     };
   }
 
-  /** Returns whether the key was present. */
   delete(key: string): boolean {
     const entry = this.get(key);
     if (entry === null) return false;
@@ -381,7 +380,7 @@ function splitInner(node: Inner, atEnd: boolean): Split {
   return { key, right };
 }
 
-/** Returns the new separator. */
+/** Returns the new separator, or an empty string after a merge. */
 function rebalanceLeaves(left: Leaf, right: Leaf, merge: boolean): string {
   if (merge) {
     left.fill([wholeOf(left), wholeOf(right)]);
@@ -405,7 +404,7 @@ function wholeOf(leaf: Leaf): Part {
   return { leaf, from: 0, to: leaf.length };
 }
 
-/** Returns the new separator. */
+/** Returns the new separator, or an empty string after a merge. */
 function rebalanceInners(left: Inner, right: Inner, separator: string, merge: boolean): string {
   const keys = [...left.keys, separator, ...right.keys];
   const children = left.children.concat(right.children);

@@ -51,7 +51,6 @@ export interface Watcher {
 }
 
 interface WatchHubOptions {
-  /** Yields to the event loop during a long catch-up. */
   readonly yieldToLoop: () => Promise<void>;
   readonly monotonic: () => number;
 }
@@ -132,7 +131,7 @@ export class WatchHub {
 
   /**
    * Publishes the events of one revision as they become visible. They are delivered immediately, or
-   * batched if `beginBatch` was called.
+   * batched after `beginBatch`. If there are very many, watchers get them by catching up instead.
    */
   publish(revision: Revision, events: readonly Event[]): void {
     // Without watchers, cache no events: objects that live for a while cost the garbage collector
