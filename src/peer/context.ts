@@ -146,7 +146,6 @@ export class UrlPicker {
     return must(this.#urls[this.#picked], 'one of the URLs is picked');
   }
 
-  /** Moves on to the next URL, unless `url` is no longer the current one. */
   unreachable(url: string): void {
     if (url === this.pick()) this.#picked = (this.#picked + 1) % this.#urls.length;
   }

@@ -1,5 +1,5 @@
 /**
- * Opens every connection to another member. Only `connectPlain` sets no TCP connect timeout.
+ * Opens every connection to another member. All but `connectPlain` set a TCP connect timeout.
  *
  * A request uses either a connection of its own or one that is kept alive for the next request.
  * etcd closes connections that are idle for five seconds, so ours are closed a little earlier.

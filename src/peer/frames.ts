@@ -331,7 +331,6 @@ export class AppendDecoder implements FrameDecoder {
   /** The next part of the frame to read. `#need` is its size in bytes. */
   #part: Part = 'kind';
   #need = 1;
-  // State of the frame being read.
   #entries: Entry[] = [];
   #entriesLeft = 0;
   #bytes = 0;

@@ -33,8 +33,8 @@ export const JOINT_CHANGES_HEADER = 'X-Etcd-Joint-Changes';
 /** Set on `/version` responses by etcd-node with a v2 store: `data`, `empty` or `incomplete`. */
 export const V2_STORE_HEADER = 'X-Etcd-V2-Store';
 /**
- * Set to `true` on a member's stream requests to promise that it drops a forwarded proposal that is
- * bound to a term other than its own (see `replica/proposals.ts`).
+ * A member sets this to `true` on its stream requests. The member thereby promises to drop
+ * forwarded proposals that are bound to any term but its current one (see `replica/proposals.ts`).
  */
 export const PROPOSAL_TERMS_HEADER = 'X-Etcd-Proposal-Terms';
 
@@ -71,7 +71,6 @@ export function versionProblem(
 /** The first version that has both kinds of streams. */
 const STREAMS_SINCE: Version = { major: 2, minor: 1, patch: 0 };
 
-/** Whether the member that sent these response headers supports both stream types. */
 export function hasStreams(headers: IncomingHttpHeaders): boolean {
   const version = parseVersion(headerOf(headers, 'x-server-version') || DEFAULT_VERSION);
   return version !== null && compareMinor(version, STREAMS_SINCE) >= 0;

@@ -50,7 +50,6 @@ export class HeldMessages {
     if (this.#bytes > HELD_BYTES_MAX) this.release();
   }
 
-  /** Schedules a flush of the held messages in `ms`, unless one is already scheduled. */
   startTimer(ms: number): void {
     if (this.#messages.length === 0 || this.#stopTimer !== null) return;
     const { clock, boundary } = this.#context;

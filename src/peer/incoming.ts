@@ -140,7 +140,6 @@ export function notFound(response: ServerResponse): void {
   respondError(response, 404, '404 page not found');
 }
 
-/** Responds with 405 and returns false if the request uses another method. */
 export function allowMethod(response: ServerResponse, method: 'GET' | 'POST'): boolean {
   if (response.req.method === method) return true;
   response.setHeader('Allow', method);

@@ -8,8 +8,9 @@
  *   (spare) followers get merged rounds, which complete the round if the quorum stalls.
  * - A duplicate acknowledgement waits for the next message.
  *
- * Nothing is held for a follower whose own proposal is in flight. Any other message releases what
- * is held. Safety: to Raft, this is a network that delays messages or drops superseded ones.
+ * Nothing is held for a follower whose own proposal is in flight. A message that is not held
+ * releases those held for the same peer. Safety: to Raft, this is a network that delays messages or
+ * drops superseded ones.
  */
 
 import type { Index, MemberId } from '../base/types.ts';
@@ -22,11 +23,14 @@ export const HOLD_MS = 2;
 /** The hold time for a spare follower. A stalled quorum delays a round by this much. */
 export const SPARE_HOLD_MS = 5;
 /**
- * A round counts toward the streak if both the time since the previous round and the quorum's
- * latency are below this. Slower rounds would rarely merge within `SPARE_HOLD_MS`.
+ * A round is fast if both the time since the previous round and the quorum's latency are below
+ * this. Slower rounds would rarely merge within `SPARE_HOLD_MS`.
  */
 export const FAST_MS = 2;
-/** Appends and rounds are held only after a streak of this many fast writes or rounds. */
+/**
+ * The `writeStreak` needed to hold commit indexes, and the streak of fast rounds needed to treat
+ * followers as spare.
+ */
 export const STREAK_MIN = 8;
 /** Caps the streak of fast rounds. A slow round, as in a GC pause, shortens it by only one. */
 const STREAK_MAX = 4 * STREAK_MIN;
@@ -87,14 +91,12 @@ export class Pacer {
     this.#context = context;
   }
 
-  /** Adds a peer, or updates whether it votes. */
   set(id: MemberId, outlet: Outlet, isVoter: boolean): void {
     const lane = this.#lanes.get(id) ?? new PeerState(this.#context, outlet);
     lane.isVoter = isVoter;
     this.#lanes.set(id, lane);
   }
 
-  /** Sends the messages held for the peer, and removes the peer. */
   remove(id: MemberId): void {
     this.#lanes.get(id)?.held.flush();
     this.#lanes.delete(id);

@@ -71,7 +71,7 @@ export class Peer {
     return this.#writers.message.checksProposalTerms;
   }
 
-  /** Aborted when the member is removed, or the transport closes. */
+  /** Aborted shortly after the member is removed, or when the transport closes. */
   get closed(): AbortSignal {
     return this.#closing.signal;
   }
@@ -151,8 +151,9 @@ export class Peer {
   }
 
   /**
-   * Deactivates the peer, unless the outbound message stream is open, which has its own timeouts. A
-   * stream activates the peer only when it connects, so a working peer would stay marked inactive.
+   * Deactivates the peer, unless the outbound message stream is open. That stream has its own
+   * timeouts, and activates the peer only on connecting. If a failed POST deactivated the peer, the
+   * peer would stay marked inactive although the stream works.
    */
   #postFailed(failure: Failure): void {
     if (!this.#writers.message.isAttached) this.status.deactivate(failure);

@@ -2,8 +2,9 @@
  * Probes another member, and reports the smoothed round-trip time, failures and clock drift.
  * As in etcd, nothing depends on the result.
  *
- * etcd opens a new connection for every other probe. A TLS handshake would be most of an idle
- * member's CPU time, so probes share a connection, and only test a new one every few minutes.
+ * One of etcd's two probers opens a connection for each probe. Such TLS handshakes would take most
+ * of an idle member's CPU time, so our probes share a connection, and test a new one only every few
+ * minutes.
  */
 
 import { limits } from '../base/limits.ts';

@@ -2,7 +2,7 @@
  * Parses the HTTP/1.1 response to a stream request. Every Raft message arrives in such a body, and
  * `node:http` would pass each through two Node streams.
  *
- * Whatever bytes arrive, it either reports them or throws `FrameError`.
+ * Whatever bytes arrive, the parser either reports them or throws `FrameError`.
  */
 
 import { maxHeaderSize } from 'node:http';

@@ -1,6 +1,7 @@
 /**
  * An inbound stream from a peer. The reader dials the peer and decodes the long-lived response.
- * When that ends it redials, at most ten times a second, and at the next URL if the dial failed.
+ * When the response ends or the dial fails, the reader redials, at most ten times a second. After a
+ * failed dial it uses the peer's next URL.
  *
  * Malformed input can do no more than close the connection.
  */

@@ -239,7 +239,6 @@ export class Transport implements Peers {
     return () => this.#incomingSnapshots.delete(cancel);
   }
 
-  /** Calls `check` on every tick, until the returned function is called. */
   everyTick(check: (nowMs: number) => void): Stop {
     this.#tickListeners.add(check);
     this.#tickEvery(TICK_MS);

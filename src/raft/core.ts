@@ -30,7 +30,6 @@ export interface ReadState {
   readonly index: Index;
 }
 
-/** Parameters that are fixed while the member runs. */
 interface Settings {
   readonly electionTicks: number;
   readonly heartbeatTicks: number;

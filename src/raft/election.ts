@@ -59,8 +59,9 @@ function campaign(core: Core, kind: CampaignKind): void {
   const term = pre ? core.term + 1 : core.term;
   for (const id of voterIds(core)) {
     if (id === core.id) continue;
-    // The request cites our last entry, so that must be durable first. Otherwise a crash could lose
-    // it, and a vote counted after the restart could elect a leader that lacks it.
+    // The request cites our last entry, which must be durable first. Otherwise we could lose the
+    // entry and the new term in a crash, campaign in the same term again, and win with votes that
+    // were granted for the longer log.
     sendAfterPersist(core, {
       type: pre ? 'pre-vote' : 'vote',
       from: core.id,
@@ -106,7 +107,7 @@ export function countOwnVote(core: Core): void {
   if (!core.votes.has(core.id)) recordVote(core, core.id, true);
 }
 
-/** A new leader appends an empty entry, whose commit commits all earlier ones (thesis 3.6.2). */
+/** A new leader appends an empty entry in order to commit all earlier entries (thesis 3.6.2). */
 function becomeLeader(core: Core): void {
   assert(core.state === 'candidate', 'only a candidate becomes leader');
   assert(core.durability.durable.term === core.term, 'a leader has its term on disk');
@@ -158,7 +159,6 @@ export function inLeaderLease(core: Core, message: VoteRequest): boolean {
   );
 }
 
-/** Advances the election timer of a follower or candidate, and campaigns when it expires. */
 export function tickElection(core: Core, ticks: number): void {
   core.electionElapsed += ticks;
   if (core.electionElapsed < core.electionTimeout) return;

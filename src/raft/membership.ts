@@ -38,12 +38,10 @@ export function isVoter(config: ConfState, id: MemberId): boolean {
   return config.voters.includes(id) || config.votersOutgoing.includes(id);
 }
 
-/** Returns the IDs of all voters and learners, ascending. */
 export function memberIds(config: ConfState): readonly MemberId[] {
   return ascending(new Set([...config.voters, ...config.votersOutgoing, ...config.learners]));
 }
 
-/** Sorts and deduplicates the ID lists, and asserts the configuration's invariants. */
 export function normalize(config: ConfState): ConfState {
   const result: ConfState = {
     voters: ascending(new Set(config.voters)),

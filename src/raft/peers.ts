@@ -12,8 +12,9 @@ export interface PeerEvents {
   /** Messages to peer `id` may have been lost. */
   unreachable(id: MemberId): void;
   /**
-   * Delivers a snapshot, whose `body` is a bbolt file. Resolves once it is loaded, which does not
-   * mean installed. Rejects without changing anything if it is unusable or another is in progress.
+   * Delivers a snapshot, whose `body` is a bbolt file. Resolves once the file is validated and
+   * offered to Raft, and does not wait for it to replace the member's state. Rejects without
+   * changing anything if the snapshot is unusable or another is being received or installed.
    */
   snapshot(message: SnapMessage, body: AsyncIterable<Uint8Array>): Promise<void>;
   /** A peer reports that this member was permanently removed from the cluster. */

@@ -42,7 +42,7 @@ export function newProgress(options: {
   return { ...options, sentCommit: 0, flow: { kind: 'probe', paused: false } };
 }
 
-/** Enters the probe state after `match`, or after the pending snapshot if that is later. */
+/** Starts probing at the entry after `match` or after the pending snapshot, whichever is later. */
 export function becomeProbe(progress: Progress): void {
   const floor = progress.flow.kind === 'snapshot' ? progress.flow.pending + 1 : 0;
   progress.flow = { kind: 'probe', paused: false };
@@ -73,7 +73,7 @@ export function snapshotReported(progress: Progress, ok: boolean): void {
   progress.flow = { kind: 'probe', paused: true };
 }
 
-/** Records that an append with `count` entries of `bytes` payload was sent, carrying `commit`. */
+/** Records a sent append. `count` is its number of entries, and `bytes` their estimated size. */
 export function sentAppend(
   progress: Progress,
   sent: { readonly count: number; readonly bytes: number; readonly commit: Index },

@@ -2,11 +2,11 @@
  * A leader appends a proposal, a follower with a leader forwards it, and other members drop it.
  *
  * As in etcd, the leader replaces a conf change with an empty entry if another one is pending or
- * the rules of joint consensus forbid it. Its proposer times out.
+ * the rules of joint consensus forbid it. The proposer of the replaced change times out.
  *
  * Unlike in etcd, a follower can bind a proposal to the current term by setting the entry's term
  * field, which etcd leaves at 0. A bound proposal is either appended by the leader of that term or
- * dropped. It is never forwarded again, so its proposer can prove that it was lost.
+ * dropped. It is never forwarded again, so its proposer can detect a loss (`replica/proposals.ts`).
  */
 
 import { EMPTY_BYTES, type MemberId } from '../base/types.ts';
@@ -34,9 +34,10 @@ function proposeAsLeader(core: Core, type: EntryType, data: Uint8Array): boolean
 }
 
 /**
- * Whether `bytes` more would exceed the limit on uncommitted bytes. A proposal always fits if
- * nothing is uncommitted, so that an oversized one can succeed. An empty proposal always fits too,
- * so that the limit cannot prevent leaving a joint configuration.
+ * Whether `bytes` more would exceed the limit on uncommitted bytes. Despite the name, an entry
+ * counts until it is applied. A proposal always fits if the count is 0, so that an oversized one
+ * can succeed. An empty proposal always fits too, so that the limit cannot prevent leaving a joint
+ * configuration.
  */
 function exceedsUncommitted(core: Core, bytes: number): boolean {
   if (bytes === 0 || core.uncommittedBytes === 0) return false;
@@ -105,7 +106,7 @@ export function flushForwarded(core: Core): void {
 }
 
 /**
- * Proposes the empty change that leaves an `autoLeave` joint configuration once that is applied.
+ * Once an `autoLeave` joint configuration is applied, proposes the empty change that leaves it.
  * Called after every apply, because a leadership transfer may have dropped the last attempt.
  */
 export function maybeLeaveJoint(core: Core): void {

@@ -2,10 +2,12 @@
  * The in-memory Raft log: an array of the entries after a compacted base position.
  *
  * Unless a snapshot is pending: base <= applied <= applying <= min(commit, durable) <= last.
+ * `applying` is the last index that was handed out to be applied.
  *
- * `durable` is the index up to which the disk is known to match this log. Overwriting an entry
- * lowers it. Only one `Persist` is in flight at a time, and its completion never marks an entry as
- * durable that was overwritten in the meantime.
+ * `durable` is the index up to which the disk is known to match this log, except that `restore`
+ * sets it before the snapshot is written. Overwriting an entry lowers it. Only one `Persist` is in
+ * flight at a time, and its completion never marks an entry as durable that was overwritten in the
+ * meantime.
  *
  * Invariants: indexes are consecutive, terms never decrease, committed entries are never
  * overwritten, and `commit` never decreases.
