@@ -59,8 +59,8 @@ export interface RaftOptions {
   readonly readsPendingMax?: number;
   /**
    * Decodes a conf-change or conf-change-v2 entry, or returns `null` if it is malformed. A
-   * conf-change-v2 without data is the empty change, which leaves a joint configuration. It is
-   * injected so that this module does not depend on the codec.
+   * conf-change-v2 without data is the empty change, which leaves a joint configuration. The
+   * function is injected so that this module does not depend on the codec.
    */
   readonly decodeConfChange: (entry: Entry) => ConfChange | ConfChangeV2 | null;
   /** Returns the reason to reject a peer's entry, or `null`. By default all are accepted. */
@@ -109,7 +109,10 @@ export class Raft {
     return this.#core.abstains;
   }
 
-  /** Stops abstaining. The lost WAL may have held a vote, so this term's vote counts as cast. */
+  /**
+   * Stops abstaining. A member abstains after losing its WAL, which may have held a vote in this
+   * term, so that vote counts as cast.
+   */
   resumeVoting(): void {
     this.#core.abstains = false;
     this.#core.vote ??= this.#core.lead ?? this.id;
@@ -164,7 +167,6 @@ export class Raft {
     return voters.length === 1 && voters[0] === this.id && votersOutgoing.length === 0;
   }
 
-  /** Whether this member is the only voter and there are no learners. */
   get isSingleMember(): boolean {
     return this.isSingleVoter && this.#core.config.learners.length === 0;
   }
@@ -191,8 +193,8 @@ export class Raft {
    * Advances the logical clock. As in etcd, one tick is one heartbeat interval.
    *
    * One call advances it by at most half an election timeout, however long the process was paused.
-   * Messages sent during the pause can then arrive before a timeout expires, so the pause alone
-   * neither starts an election nor fails a leader's quorum check.
+   * A timer that was reset just before the pause therefore does not expire, and delayed messages
+   * can still arrive in time to prevent an election or a failed quorum check.
    */
   tick(ticks = 1): void {
     const core = this.#core;
@@ -212,7 +214,8 @@ export class Raft {
 
   /**
    * Proposes an entry. Returns false if it was dropped; true does not guarantee that it commits.
-   * With `isBound`, a leader that checks terms appends it in the current term or not at all.
+   * With `isBound`, a follower forwards the entry marked with the current term. A leader that
+   * checks this mark appends the entry in that term or not at all (`proposals.ts`).
    */
   propose(data: Uint8Array, isBound = false): boolean {
     return propose(this.#core, 'normal', data, isBound);
@@ -230,7 +233,7 @@ export class Raft {
     return propose(this.#core, type, data, isBound);
   }
 
-  /** Requests a read index, returned in `ready.reads`. It can be lost, so callers must retry. */
+  /** Requests a read index for `ready.reads`. The request can be lost, so callers must retry. */
   requestRead(context: Uint8Array): boolean {
     return requestRead(this.#core, this.#core.id, context);
   }

@@ -39,8 +39,8 @@ function addRead(core: Core, read: PendingRead): void {
  * Whether this leader and the requesting follower form a quorum, as they do among three voters.
  * Such a read needs no heartbeat round.
  *
- * Safety: a follower, in Go's etcd too, drops a response from an earlier term. So if it accepts our
- * response, it had voted in no later term when the read began. A heartbeat would prove no more.
+ * Safety: a follower, in Go's etcd too, drops a response from an earlier term. So a follower that
+ * accepts ours had voted in no later term when the read began. A heartbeat would prove no more.
  */
 function isQuorumWith(core: Core, from: MemberId): boolean {
   if (from === core.id) return false;

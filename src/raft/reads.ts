@@ -6,7 +6,7 @@
  * response that echoes n acknowledges every read up to n. Followers do not interpret the bytes, so
  * this works with followers of any version.
  *
- * Limit: `pendingMax` unconfirmed reads. Further ones are dropped, and the requester retries.
+ * At most `pendingMax` reads are postponed or unconfirmed. More are dropped, and requesters retry.
  */
 
 import { EMPTY_BYTES, type Index, type MemberId } from '../base/types.ts';

@@ -5,8 +5,8 @@
  * accumulates into the next one, which is how writes are batched.
  *
  * A new commit index goes out with the next `Persist` or, after a tick, in one of its own, which
- * the WAL only buffers. Safety does not depend on it, because a leader determines it again. It is
- * stored for replay after a restart, for --force-new-cluster and for offline tools.
+ * the WAL only buffers. Safety does not depend on the stored index, because a leader determines it
+ * again. It is used for replay after a restart, by --force-new-cluster and by offline tools.
  */
 
 import { assert } from '../base/assert.ts';

@@ -65,7 +65,7 @@ export function broadcastAppends(core: Core): void {
   }
 }
 
-/** Like `maybeSendAppend`, but also sends an empty append, to probe or carry the commit index. */
+/** Like `maybeSendAppend`, but sends even without entries, to probe or carry the commit index. */
 export function sendAppend(core: Core, id: MemberId, progress: Progress): void {
   maybeSendAppend(core, id, progress, true);
 }

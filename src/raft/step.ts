@@ -59,7 +59,7 @@ function isResponseFromNonMember(core: Core, message: Message): boolean {
 
 /** Compares the message's term with ours, and may step down. Returns false to drop the message. */
 function checkTerm(core: Core, message: Message): boolean {
-  // Forwarded proposals and reads carry no term, and are treated like local ones.
+  // Forwarded proposals and reads have no message term. `handleProp` checks the entries' terms.
   if (message.type === 'prop' || message.type === 'read-index') return true;
   const { term } = message;
   if (term === core.term) return true;

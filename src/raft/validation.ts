@@ -54,7 +54,6 @@ function isOutOfRange(value: number): boolean {
   return value > limits.raftNumberMax;
 }
 
-/** Checks that indexes are consecutive, and terms neither decrease nor exceed the message's. */
 function entriesProblem(
   index: Index,
   logTerm: Term,

@@ -104,7 +104,7 @@ function checkOp({ request }: RequestOp, who: Identity, state: AuthState): EtcdE
 
 /**
  * As in etcd, a put with a lease also needs write permission on every key attached to that lease,
- * because those keys are deleted together.
+ * because a user may attach keys only to a lease that the user could revoke.
  */
 function checkPut(
   { key, lease, prevKv }: PutRequest,

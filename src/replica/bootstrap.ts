@@ -51,7 +51,7 @@ export type Start =
       readonly memberId: MemberId;
       /** The members and their peer URLs, as reported by the cluster. */
       readonly remotes: readonly PeerAddress[];
-      /** The member has run before, and other members may rely on the log that it had. */
+      /** Set if the member has run before, so other members may rely on the log that it lost. */
       readonly hasLostWal?: boolean;
     };
 
@@ -229,8 +229,8 @@ async function recover(
 /**
  * Writes a snapshot record for `position` and closes the WAL. A received snapshot is installed in
  * the backend before its record is written. After a crash in between, the WAL lacks the record and
- * may hold conflicting entries. Raising the term and clearing the vote is safe, because a vote in
- * the higher term would be in the WAL.
+ * may hold conflicting entries. If the snapshot's term is higher than the WAL's, it is adopted
+ * without a vote. That is safe, because any vote in that term would be in the WAL.
  */
 export async function writeSnapshotRecord(
   { wal, hardState }: Pick<Recovered, 'wal' | 'hardState'>,

@@ -72,7 +72,6 @@ export class CompactionRunner {
   }
 }
 
-/** Times the phases of a compaction and reports them to the observer. */
 class Stopwatch implements CompactionProgress {
   readonly #clock: Clock;
   readonly #observer: CompactionObserver;

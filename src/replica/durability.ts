@@ -135,7 +135,7 @@ export class Durability {
 
   /**
    * Starts an install or a flush if one is due. Called after each turn and when the stages finish.
-   * Both need a consistent state, so neither starts while an entry is partly applied.
+   * Both need a consistent state, so they wait for a partly applied entry and for unstaged v2 rows.
    */
   advance(): void {
     const { wal, failed } = this.#options;
@@ -206,7 +206,6 @@ export class Durability {
     );
   }
 
-  /** Whether enough entries or bytes follow the last WAL snapshot record to write a new one. */
   #isSnapshotRecordDue(index: Index): boolean {
     const { raft, wal, snapshotEntries } = this.#options;
     const bytesMax = raft.isSingleMember
@@ -261,8 +260,8 @@ export class Durability {
       this.#isReplaced.abort();
       this.#isReplaced = new AbortController();
     });
-    // The snapshot replaces the log, so recovery must start from this record. A commit index
-    // beyond the snapshot is written only with the entries that it covers.
+    // The snapshot replaces the log, so recovery must start from this record. Its commit index is
+    // capped at the snapshot, because the later entries are not in the WAL yet.
     const hardState = persist.hardState && { ...persist.hardState, commit: position.index };
     await wal.saveSnapshot(position, hardState);
     await wal.append(persist);

@@ -65,12 +65,11 @@ export function keepsPrevious({ ignoreValue, ignoreLease }: Put): boolean {
   return ignoreValue || ignoreLease;
 }
 
-/** Whether a range in a txn names a revision, which may be compacted. Negative ones count too. */
+/** Whether a range in a txn can fail as compacted. Even one with a negative revision can. */
 export function readsHistory({ revision }: RangeRequest): boolean {
   return revision !== 0;
 }
 
-/** Whether the compare tests a key's value or lease, rather than its version or revisions. */
 export function comparesContent({ target }: Compare): boolean {
   return target === CompareTarget.VALUE || target === CompareTarget.LEASE;
 }

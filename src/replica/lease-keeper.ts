@@ -12,8 +12,8 @@ import type { LeaseId, Term } from '../base/types.ts';
 import type { Lessor } from '../lease/lessor.ts';
 
 /**
- * The delay between a lease's expiry and its revocation, so that it does not seem to expire early
- * to a client that counts from a late response. etcd's 500 ms poll has the same average delay.
+ * The delay between a lease's expiry and its revocation. A client that counts the TTL from the
+ * response would otherwise see an early expiry. etcd's 500 ms poll has the same average delay.
  */
 const GRACE_MS = 250;
 /** A failed revocation is retried after this delay plus `GRACE_MS`. */
@@ -50,7 +50,6 @@ export class LeaseKeeper {
     this.#primary = null;
   }
 
-  /** Revokes expired leases, with at most `leaseRevokesInflightMax` in flight. */
   revokeExpired(): void {
     if (this.#primary === null) return;
     const { lessor } = this.#primary;

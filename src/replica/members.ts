@@ -2,8 +2,9 @@
  * The member table: current members with their names and URLs, and the IDs of removed members. It
  * uses etcd's buckets (`members`, `members_removed`) and etcd's JSON for conf change contexts.
  *
- * All members accept or reject the same entries at apply, unless they fall back on different
- * `learnersMax` values. Raft's configuration is kept separately, in `Raft`.
+ * All members accept or reject the same entries at apply, with one exception: an entry that adds a
+ * learner and carries no learner limit is checked against the local `--max-learners`. Raft's
+ * configuration is kept separately, in `Raft`.
  */
 
 import { createHash } from 'node:crypto';
@@ -335,7 +336,7 @@ function memberNode(member: Member): [string, Node] {
   const own: string[] = [];
   if (member.name !== '') own.push(`"name":${goJson(member.name)}`);
   if (member.clientUrls.length > 0) own.push(`"clientURLs":${goJson(member.clientUrls)}`);
-  // As in etcd, a member without a name or client URLs has no `attributes` node.
+  // As in etcd, a member with neither a name nor client URLs has no `attributes` node.
   if (own.length > 0) nodes.push(['attributes', file(`${path}/attributes`, `{${own.join(',')}}`)]);
   nodes.push(['raftAttributes', file(`${path}/raftAttributes`, `{${raft.join(',')}}`)]);
   return [hexId(member.id), dir(path, nodes)];

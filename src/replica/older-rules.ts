@@ -1,7 +1,7 @@
 /**
  * Older etcd releases check fewer permissions in a transaction: none for a put's `prev_kv` or
  * lease, and none in nested transactions. The log does not show which patch release applied an
- * entry. We refuse to take over etcd's data if replay would reject what etcd may have acknowledged.
+ * entry, so we refuse a takeover if replay would reject what etcd may have acknowledged.
  */
 
 import type { StagedRows } from '../base/ports.ts';

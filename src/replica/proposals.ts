@@ -1,15 +1,15 @@
 /**
  * This member's proposals, from the request until the entry is applied here, across leader changes.
  *
- * A proposal that is forwarded to a leader which checks terms is bound to that leader's term: it is
- * appended in that term or not at all (`raft/proposals.ts`). Terms never decrease along the log. So
- * if this member applies an entry of a later term without having applied the proposal, the proposal
- * will never commit, and it is proposed again.
+ * If the leader supports it, a forwarded proposal is bound to the leader's term, which means that
+ * it is appended in that term or not at all (`raft/proposals.ts`). Terms never decrease along the
+ * log. So if this member applies an entry of a later term without having applied the proposal, the
+ * proposal will never commit, and it is proposed again.
  *
- * Safety: nothing else is proposed twice. An unbound proposal may still commit, because a deposed
+ * Safety: no other proposal is retried. An unbound proposal may still commit, because a deposed
  * leader running Go's etcd or etcd-node up to 0.4.0 forwards it to the new leader. A proposal in
- * flight during a snapshot install may be in that snapshot. Unless they are applied soon after an
- * election, both kinds fail with an unknown outcome, as do the entries that we appended as leader.
+ * flight during a snapshot install may be in that snapshot. These proposals, and those that we
+ * appended as leader, fail with an unknown outcome unless they are applied soon after an election.
  */
 
 import { type EtcdError, errors } from '../base/errors.ts';
@@ -50,7 +50,6 @@ export class Proposals {
     this.#graceMs = graceMs;
   }
 
-  /** The number of proposals that Raft has not accepted yet. */
   get unaccepted(): number {
     return this.#unaccepted.size;
   }
@@ -119,7 +118,7 @@ export class Proposals {
 
   /** Removes a timed-out proposal. Returns its error, or `null` if the cause is unknown. */
   withdraw(id: bigint): EtcdError | null {
-    // As in etcd, a proposal that Raft never accepted fails with "deadline exceeded".
+    // Raft never accepted it. etcd gives the same error if a proposal waits in vain for a leader.
     if (this.#unaccepted.delete(id)) return errors.deadlineExceeded;
     const term = this.#inFlight.get(id)?.term ?? this.#appliedTerm;
     this.#inFlight.delete(id);

@@ -121,7 +121,7 @@ export class Replica {
   readonly #firstElection: FirstElection | null;
   #raisingNoSpace: Promise<void> | null = null;
   #messages: Message[] = [];
-  /** Forwarded proposals, held until a leadership transfer ends because Raft would drop them. */
+  /** Forwarded proposals that Raft would drop during a leadership transfer, held until it ends. */
   readonly #heldProposals: Message[] = [];
   readonly #leaderListeners: (() => void)[] = [];
   #turnDue = false;
@@ -407,7 +407,7 @@ export class Replica {
 
   /**
    * Activates this member's NOSPACE alarm. Concurrent callers share one proposal. It never rejects:
-   * as in etcd, the client then gets the same error whether or not the alarm was raised.
+   * as in etcd, the client gets `noSpace` whether or not the alarm was raised.
    */
   raiseNoSpace(): Promise<void> {
     const { memberId } = this;
@@ -462,7 +462,6 @@ export class Replica {
     }
   }
 
-  /** Stops the timer and lease expiry, and rejects all pending requests. */
   #stop(): void {
     this.#stopTicking?.();
     this.#stopping.abort(errors.stopped);
@@ -551,7 +550,6 @@ export class Replica {
     this.#firstElection?.maybeAdvanceTicks(this.#raft, this.peers, this.confState.voters);
   }
 
-  /** Expires leases and timed-out requests, and stops a removed member after its grace period. */
   #expire(): void {
     const nowMs = this.#nowMs;
     this.#leases.revokeExpired();
@@ -581,9 +579,9 @@ export class Replica {
   }
 
   /**
-   * Makes Raft acknowledge our commit index to the leader, by stepping a made-up stale append.
-   * During a rebuild (`state-fetch.ts`) we rejected appends, so the leader may think that our log
-   * is empty. It then offers only snapshots, which it cannot send if its own backend is damaged.
+   * Steps a made-up stale append, which Raft answers by acknowledging our commit index. During a
+   * rebuild (`state-fetch.ts`) we rejected appends, so the leader may think that our log is empty.
+   * It then offers only snapshots, which it cannot send if its own backend is damaged.
    */
   #reportCommit({ from, to, term }: Extract<Message, { type: 'heartbeat' }>): void {
     if (term !== this.#raft.term || this.#raft.commit === 0) return;
@@ -618,8 +616,9 @@ export class Replica {
     for (;;) {
       // Try in every iteration, because the previous one may have completed an election.
       if (this.#proposals.unaccepted > 0) this.#submitProposals();
-      // Safety: a snapshot covers the unapplied entries, and Raft already uses its configuration,
-      // which an older conf change would alter. So drop them; a partly applied one must finish.
+      // Safety: drop the unapplied entries, which the pending snapshot covers. Raft already uses
+      // the snapshot's configuration, and an older conf change would alter it. A partly applied
+      // entry must still finish.
       if (this.#raft.snapshotPending) {
         this.#committed = this.#committed.slice(0, this.#steps === null ? 0 : 1);
       }
@@ -644,7 +643,8 @@ export class Replica {
     const { lead } = this;
     if (lead === null) return;
     const isBound = !this.isLeader && this.peers.checksProposalTerms(lead);
-    // Withhold unbound proposals from an unreachable leader, because they cannot be retried.
+    // A proposal that is not bound to a term cannot be retried (`proposals.ts`), so withhold it
+    // from an unreachable leader.
     if (isBound || this.#leadUnreachableMs === null) this.#proposals.submitTo(this.#raft, isBound);
     else this.#withheldMs = this.#nowMs;
   }
@@ -885,7 +885,7 @@ export class Replica {
 
   /**
    * Compacts the in-memory log in batches, keeping recent entries for slow followers, as etcd does.
-   * While a snapshot's receiver needs the entries after it, only a larger byte limit applies.
+   * While a peer needs the entries after a snapshot, the only limit is `raftLogBytesAwaitedMax`.
    */
   #trimLog(): void {
     const { snapshotCatchupEntries: catchUpEntries, snapshotCount } = this.#options.config;
@@ -894,7 +894,7 @@ export class Replica {
       ? limits.raftLogBytesAloneMax
       : limits.raftLogBytesMax;
     const kept = this.applied - this.#raft.firstIndex;
-    // etcd also truncates at every snapshot, which matters with a small --snapshot-count.
+    // A small --snapshot-count shrinks the batch, because etcd compacts its log at every snapshot.
     const step = Math.min(raftLogStepEntries, snapshotCount || raftLogStepEntries);
     const isLong = kept >= catchUpEntries + step;
     if (!isLong && this.#raft.logBytes <= bytesMax) return;

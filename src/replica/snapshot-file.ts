@@ -7,7 +7,7 @@
  * chunks are held in memory.
  *
  * The backend uses etcd's keys and values, so rows are copied unchanged. Only the applied position,
- * the members and the cluster version are interpreted.
+ * the members, the cluster version and the v2 store are interpreted.
  */
 
 import {
@@ -155,7 +155,7 @@ async function totalsOf(view: EngineSnapshot, pace: Pace, withV2: boolean): Prom
   }
   if (withV2)
     for await (const _ of writeV2Bucket(counting, view, await positionOf(view))) await pace();
-  // The stored totals always include the v2 rows, so those must be subtracted too.
+  // The large buckets' size is the stored total minus all other rows, including the v2 rows.
   for await (const rows of view.walk(V2_ROWS)) count(small, rows);
   const all = await storedTotals(view);
   const large = { rows: (all?.rows ?? 0) - small.rows, bytes: (all?.bytes ?? 0) - small.bytes };

@@ -1,7 +1,8 @@
 /**
  * A member that is rebuilding its backend can ask any peer for a snapshot. Raft has no such
- * message, so the request is a heartbeat response of term 1. That term never has a leader, so Go's
- * etcd ignores it. The snapshot goes only to the registered peer URL of the member named in `from`.
+ * message, so the request is a heartbeat response of term 1. Clusters start at term 1 and elect
+ * their first leader in a later term, so Go's etcd ignores the request. The snapshot goes only to
+ * the registered peer URL of the member named in `from`.
  */
 
 import type { Index, MemberId } from '../base/types.ts';
