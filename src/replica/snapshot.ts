@@ -325,7 +325,7 @@ async function loadFile(
 function checkPosition(get: GetRow, { index, term }: SnapshotMetadata): void {
   const found = storedNumber(get, metaRows.consistentIndex);
   if (found !== index) throw new Error(`its applied index is ${found}`);
-  // An older term is valid: etcd 3.4 never writes this row, but may inherit it from a snapshot.
+  // The stored term may be older: etcd 3.4 never writes it, but may inherit it from a snapshot.
   const foundTerm = storedNumber(get, metaRows.term);
   if (foundTerm > term) throw new Error(`its last entry has term ${foundTerm}, not ${term}`);
 }

@@ -4,7 +4,8 @@
  *
  * Each peer is first asked for a snapshot (`snapshot-request.ts`). Go's etcd sends one only from a
  * leader to a lagging follower, so we also reject appends as if our log were empty. A leader never
- * lowers a follower's match index within its term, so we may have to force a leader change.
+ * lowers a follower's match index within its term, so we may have to force a leader change, which
+ * resets that index.
  *
  * Safety: the log's entries are not modified, and only indexes known to be committed are
  * acknowledged. Terms and votes go through a normal Raft instance over that log, which has no
@@ -36,7 +37,7 @@ interface FetchOptions extends Rebuilding {
   readonly recovered: Recovered;
   /** The index up to which the leader's entries are applied. It is known to be committed. */
   readonly index: Index;
-  /** The minimum index of a snapshot. Below `index` if WAL replay is to cover the difference. */
+  /** The lowest acceptable snapshot index. It is below `index` if the WAL can supply the rest. */
   readonly snapshotIndex: () => Index;
   readonly peers: Peers;
   /** The peers known so far. Messages from other senders are ignored. */
@@ -57,7 +58,7 @@ const REQUEST_INTERVAL_MS = 500;
 /** Snapshot requests per peer before we force a leader change. Each forced change doubles it. */
 const ROUNDS = 3;
 
-/** Resolves when the state is durable in the engine. Waits for peers until it is aborted. */
+/** Resolves when the state is durable in the engine. Waits for peers until `signal` aborts. */
 export async function fetchState(options: FetchOptions): Promise<Fetched> {
   const { recovered } = options;
   const restored = { ...recovered, confState: EMPTY_CONF_STATE, applied: recovered.snapshot.index };
@@ -177,7 +178,7 @@ class StateFetch {
     entries,
   }: Extract<Message, { type: 'app' }>): Promise<void> {
     const { peers, state } = this.#options;
-    // Ignore appends from other terms. A new leader's heartbeat updates our term, and it resends.
+    // Ignore appends from other terms. A new leader resends them after a heartbeat sets our term.
     if (term !== this.#raft.term || this.#options.distrusted.has(from)) return;
     const response = { type: 'app-resp', from: to, to: from, term, logTerm: 0 } as const;
     const applied = state.appliedIndex;
@@ -206,7 +207,7 @@ class StateFetch {
       this.#changeLeader(active);
   }
 
-  /** Asks the leader to transfer to the next untried peer. If none is left, deposes it instead. */
+  /** Transfers leadership to the next untried peer, or deposes the leader if no peer is left. */
   #changeLeader(active: readonly MemberId[]): void {
     const { id, lead: to, term } = this.#raft;
     if (to === null || term !== this.#stuckTerm) return;

@@ -17,7 +17,7 @@ export function hashDatabase(engine: Engine, yieldToLoop: () => Promise<void>): 
   return hashView(view, yieldToLoop).finally(() => view.close());
 }
 
-/** CRC-32C over every bucket's name, keys and values in order. */
+/** Computes a CRC-32C of each bucket's name, keys and values in order, except `EXCLUDED_ROWS`. */
 export async function hashView(
   view: EngineSnapshot,
   yieldToLoop: () => Promise<void>,
@@ -45,7 +45,6 @@ export function withHash(data: Uint8Array, hash: number): Uint8Array {
   return Buffer.concat([Buffer.from(`{"BackendHash":${hash},`), data.subarray(1)]);
 }
 
-/** Returns the hash that `withHash` added to a snapshot's `data`, or `null` if there is none. */
 export function hashIn(data: Uint8Array): number | null {
   const match = /^\{"BackendHash":(\d+),/.exec(Buffer.from(data.subarray(0, 32)).toString());
   return match === null ? null : Number(match[1]);

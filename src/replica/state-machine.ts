@@ -1,8 +1,9 @@
 /**
  * Applies committed entries to the replicated state: the store, leases, alarms, auth, membership
- * and the cluster version. Entries are applied one at a time, and all members reach the same state,
- * except that each salts a plaintext password from etcd 3.4 itself. An entry that touches many keys
- * takes several steps, between which readers see the previous revision.
+ * and the cluster version. Entries are applied one at a time, and all members reach the same state.
+ * The exception is a plaintext password from etcd 3.4, which each member hashes with its own salt.
+ * An entry that touches many keys takes several steps, between which readers of the store see the
+ * previous revision.
  *
  * Expected errors are returned as results, not thrown. An entry that cannot be decoded stops the
  * member, because skipping it would make the state diverge.
@@ -107,7 +108,7 @@ export type StoreView = Pick<
   | 'copyIndex'
   | 'isIndexed'
 >;
-/** Includes `renew`, which needs no log entry because it changes only the leader's expiry time. */
+/** Includes `renew`, which needs no log entry because it changes only the leader's local state. */
 type LessorView = Pick<
   Lessor,
   | 'isPrimary'

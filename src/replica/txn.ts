@@ -43,7 +43,10 @@ import type { WriteTxn } from '../mvcc/write-txn.ts';
 import type { DeleteRangeOutcome, PutOutcome, TxnOutcome } from './entry.ts';
 import { keepsPrevious, readsHistory } from './footprint.ts';
 
-/** A transaction yields after this many compares and, except in `readTxn`, operations. */
+/**
+ * A transaction yields after this many compares. `applyTxn` counts its operations separately, and
+ * also yields after this many of those.
+ */
 const OPS_PER_STEP = 50;
 
 export interface TxnState {
@@ -143,7 +146,6 @@ export function* deleteKeys(keys: readonly Key[], state: TxnState): Steps<void> 
   finish(change);
 }
 
-/** A write transaction in progress. */
 interface Change {
   readonly write: WriteTxn;
   readonly state: TxnState;

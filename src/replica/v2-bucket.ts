@@ -58,8 +58,8 @@ export class V2BucketReader {
   }
 
   /**
-   * Stages the v2 rows. Returns false instead if the bucket is stale, that is, not written at
-   * `position`: Go's etcd keeps it after a restore and copies it unchanged into its own snapshots.
+   * Stages the v2 rows, or returns false if the bucket was not written at `position`. Go's etcd
+   * keeps the bucket after a restore, and copies the stale contents into its own snapshots.
    */
   stage(rows: Pick<Rows, 'put'>, position: SnapshotMetadata): boolean {
     const stamp = String(this.#items[0]);

@@ -34,7 +34,7 @@ export interface V2State {
   /** The index up to which this member may have missed v2 entries, or 0 if it missed none. */
   readonly missedUpTo: Index;
   apply(request: V2Request, index: Index): Steps<V2Outcome>;
-  /** Advances the v2 index as etcd 3.4 does, which keeps members and the cluster version in v2. */
+  /** Advances the v2 index to match etcd 3.4, which keeps members and the cluster version in v2. */
   clusterChanged(change: ConfChange['type'] | 'attributes' | 'version'): void;
   /** Called when this state, loaded from a snapshot, replaces `former`. */
   inherit(former: V2State): void;
@@ -49,7 +49,10 @@ export interface V2Backend {
   ): Promise<V2State>;
   /** Stages the store that a Raft snapshot carries, in rows that have no v2 store yet. */
   restore(rows: Rows, snapshot: Snapshot, yieldToLoop: RuntimePorts['yieldToLoop']): Promise<void>;
-  /** A Raft snapshot's `data`, as v2 store JSON: the members and, if it is complete, the store. */
+  /**
+   * Returns a Raft snapshot's `data` as v2 store JSON. It always lists the members, and includes
+   * the v2 data only if this member has missed no v2 entries.
+   */
   save(
     view: EngineSnapshot,
     members: Membership,

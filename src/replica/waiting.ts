@@ -66,7 +66,6 @@ export class Waiters<WaitKey, Value = void> {
     for (const key of this.#waiters.keys()) this.reject(key, error);
   }
 
-  /** Rejects each waiter whose deadline has passed, with the error that `errorFor` returns. */
   expire(nowMs: number, errorFor: (key: WaitKey, sinceMs: number) => EtcdError): void {
     if (nowMs < this.#earliestMs) return;
     this.#earliestMs = Number.POSITIVE_INFINITY;

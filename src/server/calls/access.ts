@@ -23,7 +23,7 @@ export interface Caller {
   metadata(name: string): string | null;
   /**
    * The user to assume if there is no token, or ''. For gRPC with `--client-cert-auth`, it is the
-   * certificate's common name. Health checks and the v2 API also set it, but the gateway does not.
+   * certificate's common name. In-process callers and the v2 API may set it. The gateway does not.
    */
   readonly commonName: string;
   /** Whether the call came through the JSON gateway. */
@@ -164,7 +164,8 @@ export class Access {
 
   /**
    * Waits for the entry that issued the token. As in etcd, a token holds the applied index from
-   * before that entry. A forged token can hold any index, so unlike in etcd the wait times out.
+   * before that entry. A forged token can hold any index, so the wait has its own timeout. etcd
+   * waits until the call ends.
    */
   async #identifyLater(token: string, index: Index): Promise<Identity> {
     try {
@@ -222,7 +223,6 @@ function withoutBearer(given: string): string {
   return given.startsWith(BEARER) ? given.slice(BEARER.length) : given;
 }
 
-/** Returns the raw value of the `token` header, or else of the `authorization` header. */
 export function tokenOf(caller: Caller): string | null {
   return caller.metadata('token') ?? caller.metadata('authorization');
 }

@@ -2,8 +2,8 @@
  * Where audit lines go: a regular file, which is rotated, or a pipe, socket or device.
  *
  * A full disk or a stalled reader must not become an outage, so requests are served even if their
- * lines are lost. No loss is silent: it is counted and logged as an error, and a `lost` event with
- * the number of lines precedes the next line that can be written.
+ * lines are lost. Every loss is counted, an error is logged at most once a minute, and a `lost`
+ * event with the number of lines precedes the next line that can be written.
  */
 
 import { monotonicMs } from '../../base/host.ts';

@@ -12,7 +12,7 @@ import type { StreamMethod } from './rpc.ts';
 
 export interface Outcome {
   readonly code: Code;
-  /** Set only for errors from the catalogue, because other messages may quote the request. */
+  /** Set only for the fixed messages in `errors`, because others may quote the request. */
   readonly error?: string;
   readonly watchId?: number;
 }

@@ -60,7 +60,10 @@ export function audited(gate: RpcGate, deps: AuditDeps): RpcGate {
   };
 }
 
-/** Logs each request of a stream once a response or the end of the stream gives its outcome. */
+/**
+ * Logs each request of a stream. One that expects a response is logged when that response or the
+ * end of the stream gives its outcome.
+ */
 function auditedStream(
   gate: RpcGate,
   deps: AuditDeps,
@@ -164,7 +167,6 @@ function requestFields({ request: { type } }: Method, bytes: Uint8Array): object
 
 type Fields = Readonly<Record<string, unknown>>;
 
-/** Returns only the audited fields of a message in JSON form. */
 function auditedFields(type: string, message: Fields): Fields {
   const fields: Record<string, unknown> = {};
   for (const { name, kind, type: inner, audited } of messageSchemas[type] ?? []) {

@@ -134,8 +134,8 @@ export interface ResponseSink extends Omit<Output<Uint8Array>, 'end'> {
 }
 
 /**
- * A streaming call. It is open until the service ends it or the caller cancels it, and then it
- * closes the service's `Input` exactly once.
+ * A streaming call. It is open until the service ends it or the caller cancels it. The service's
+ * `Input` is then closed exactly once.
  */
 export class StreamCall implements Output<Uint8Array> {
   readonly #calls: Calls;

@@ -134,7 +134,7 @@ interface UserLimitDeps {
 }
 
 /**
- * Wraps `gate` with an opt-in rate limit per user, or per address for anonymous callers. Calls over
+ * Wraps `gate` with an opt-in rate limit per user, or per host for anonymous callers. Calls over
  * the limit fail with `ResourceExhausted`. Messages on an open stream are not counted, and have
  * their own limits. The root user is exempt, so that an operator can always intervene.
  *

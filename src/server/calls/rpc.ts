@@ -107,7 +107,6 @@ export function methodsOf<S extends ServiceSchema>(
   });
 }
 
-/** The request cannot be decoded as the method's request type. */
 export class MalformedRequest extends EtcdError {
   constructor(text: string, { message }: DecodeError) {
     super(Code.INTERNAL, `grpc: ${text}: ${message}`);
@@ -154,7 +153,6 @@ function unary(
   };
 }
 
-/** Encodes a response, yielding to the event loop if it is large. */
 function encodeYielding<Res>(
   encoder: (w: Writer, response: Res) => void,
   response: Res,
@@ -219,7 +217,7 @@ function bidi(row: MethodSchema, run: Bidi<unknown, never>, access: Access): Str
     ...row,
     kind: 'bidi',
     open(caller, output) {
-      // Bidirectional methods authorize each request. Deny one whose rule needs a check here.
+      // A bidirectional method must authorize each request itself. Deny a method that does not.
       if (access.admit(row, caller) !== null) throw errors.permissionDenied;
       const input = run(caller, new EncodedOutput(output, row.response.encode));
       return {

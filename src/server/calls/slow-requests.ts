@@ -243,7 +243,6 @@ interface Stats {
 
 export class RequestStats {
   readonly #log: Log;
-  /** Calls that take longer than this are logged. */
   readonly #limitMs: number;
   readonly #level: 'debug' | 'warn';
   readonly #now: () => number;

@@ -44,7 +44,7 @@ import type { RpcGate } from './rpc-gate.ts';
 
 type Method = UnaryMethod | StreamMethod;
 
-/** OpenTelemetry's defaults for batching, and for the timeout of its OTLP exporter. */
+/** The next three are OpenTelemetry's defaults for batching and for its OTLP exporter's timeout. */
 const EXPORT_INTERVAL_MS = 5000;
 const BATCH_SPANS = 512;
 const EXPORT_TIMEOUT_MS = 10_000;
@@ -355,7 +355,6 @@ function tracedStream(
 /** The description of a request in its span, with etcd's attribute names. */
 interface Work {
   readonly attributes: Attributes;
-  /** Whether the request is proposed through Raft. */
   readonly isProposed: boolean;
 }
 
@@ -467,7 +466,6 @@ function firstType(ops: readonly RequestOp[]): string {
   return first === null ? '' : TYPES[first.case];
 }
 
-/** The lease ID of the first put, or -1 if there is no put. */
 function firstLease(ops: readonly RequestOp[]): bigint {
   for (const { request } of ops) {
     if (request?.case === 'requestPut') return BigInt(request.value.lease);

@@ -2,8 +2,8 @@
  * HTTP/1.1 pipelining and parse errors. As in Go, a connection serves one request at a time, and a
  * malformed request gets Go's error response.
  *
- * Limit: `limits.httpPipelinedMax` requests may wait per connection. By itself, Node would start
- * all requests in a chunk, possibly a thousand, before serving any other client.
+ * Limit: a connection with over `limits.httpPipelinedMax` waiting requests is closed. By itself,
+ * Node would start all requests in a chunk, possibly a thousand, before serving any other client.
  */
 
 import type { IncomingMessage, ServerResponse } from 'node:http';
@@ -38,8 +38,9 @@ export class HttpConnections {
   }
 
   /**
-   * Closes the connection after a client error. It sends an error response unless that could be
-   * mistaken for another request's, and lingers so that a client that is still writing can read it.
+   * Closes the connection after a client error. It sends an error response, and lingers so that a
+   * client that is still writing can read it. Nothing is sent after a timeout or a reset, or if the
+   * response could be mistaken for another request's.
    */
   refuse({ code }: NodeJS.ErrnoException, socket: HttpSocket): void {
     // The connection is already closing. Discard further input.

@@ -2,8 +2,8 @@
  * Wraps a client's socket for `node:http`, and feeds the parser small chunks through the fair queue
  * that all connections share. The chunk size adapts to how long the previous chunk took.
  *
- * Safety: Node's parser cannot be interrupted within a chunk, and a body in one-byte HTTP chunks
- * takes a thousand times longer to parse than the same body unchunked.
+ * Safety: Node's parser cannot be interrupted within a chunk, and a body that `Transfer-Encoding`
+ * splits into single bytes takes a thousand times longer to parse than the same body sent whole.
  */
 
 import type { Server as HttpServer, IncomingMessage } from 'node:http';
@@ -49,7 +49,7 @@ export class HttpSocket extends Duplex {
     socket.on('close', () => this.destroy());
   }
 
-  /** `node:http` expects this method of `net.Socket`. */
+  /** `node:http` expects its sockets to have this `net.Socket` method. */
   setTimeout(ms: number, onTimeout: () => void): void {
     this.#socket.setTimeout(ms, onTimeout);
   }
@@ -129,7 +129,6 @@ export function connectionOf({ socket }: Pick<IncomingMessage, 'socket'>): HttpS
   return socket;
 }
 
-/** Passes client connections to `node:http`, each wrapped in an `HttpSocket`. */
 export function pacedBy(http: HttpServer): OnConnection {
   return (socket, head, commonName) => {
     http.emit('connection', new HttpSocket(socket, head, commonName));

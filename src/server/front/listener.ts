@@ -1,7 +1,7 @@
 /**
  * Serves HTTP/2 with prior knowledge (gRPC) and HTTP/1.1 on one port. The protocol is detected from
- * a connection's first bytes, after the TLS handshake if there is one. As in etcd, connections are
- * accepted immediately but served only once the member is ready.
+ * a connection's first bytes, after the TLS handshake if there is one. As in etcd, client
+ * connections are accepted immediately but served only once the member is ready.
  */
 
 import { once } from 'node:events';
@@ -20,7 +20,7 @@ const PREFACE = Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n');
 const TLS_HANDSHAKE = 0x16;
 const NO_HEAD = Buffer.alloc(0);
 const REQUEST_LINE = /^[^ ]* [^ ]* HTTP\/1\.\d\r?$/;
-/** As in etcd, a connection with no newline in this many bytes is not treated as HTTP. */
+/** As in etcd, plaintext with no newline within this many bytes is not treated as HTTP. */
 const REQUEST_LINE_BYTES_MAX = 4096;
 
 /** Takes over a connection. `head` holds the bytes already read from it. */
@@ -60,7 +60,6 @@ export interface Listener {
   sever(isSevered: boolean): void;
   /** Stops accepting, and closes the connections not yet passed to a protocol handler. */
   stopAccepting(): void;
-  /** Resolves when there is no connection left. */
   whenEmpty(): Promise<void>;
   /** Stops listening and destroys all connections. */
   close(): Promise<void>;
@@ -179,7 +178,7 @@ function protocolsOf({ onHttp1, onHttp2 }: ListenerHandlers): Protocols {
   return onHttp1 === null ? ['h2'] : ['h2', 'http/1.1'];
 }
 
-/** Detects the protocol from a connection's first bytes, and passes it to that handler. */
+/** Detects the protocol from the first bytes, and passes the connection to the matching handler. */
 function dispatch(
   socket: Socket,
   { onHttp1, onHttp2 }: ListenerHandlers,
@@ -233,7 +232,7 @@ async function bind(server: Server, url: string): Promise<string> {
     once(server, 'listening').catch((error) => Promise.reject(bindError(error, address)));
   if (/^unixs?:/.test(url)) {
     const { address: path } = splitUrl(url);
-    // etcd: a socket file left by an earlier run is removed.
+    // As in etcd, remove a socket file left by an earlier run.
     if (statSync(path, { throwIfNoEntry: false })?.isSocket() === true) await rm(path);
     server.listen({ path });
     await listening(`unix ${path}`);
@@ -244,7 +243,7 @@ async function bind(server: Server, url: string): Promise<string> {
   const host = await resolveHost(hostname.replace(/^\[|\]$/g, '')).catch((cause: Error) => {
     throw new ListenError(`listen tcp: lookup ${hostname}: ${cause.message}`, { cause });
   });
-  // Go listens on both IPv4 and IPv6 for either wildcard. Node does so only if given no host.
+  // Go listens on both IPv4 and IPv6 for either wildcard. Omitting the host makes Node do so too.
   server.listen(host === '0.0.0.0' || host === '::' ? { port } : { host, port });
   await listening(`tcp ${joinHostPort(host, port)}`);
   return `${protocol}//${hostname}:${(server.address() as AddressInfo).port}`;

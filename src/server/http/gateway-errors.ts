@@ -35,7 +35,7 @@ export function errorBody({ code, message }: EtcdError): object {
   return { error: message, message, code };
 }
 
-/** As in `errorBody`, with the names that 3.4 and 3.5 use inside a stream. */
+/** Like `errorBody`, this adds older field names: those that 3.4 and 3.5 use inside a stream. */
 export function streamErrorBody({ code, message }: EtcdError): object {
   return { code, message, grpc_code: code, http_code: httpStatus(code) };
 }

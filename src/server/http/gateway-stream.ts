@@ -98,7 +98,6 @@ export class JsonRequests {
     this.#take(() => this.#splitter.push(bytes));
   }
 
-  /** Stops parsing and releases any partial request. */
   close(): void {
     this.#isClosed = true;
     this.#partial.clear();
@@ -131,7 +130,6 @@ export class JsonRequests {
   }
 }
 
-/** Opens a streaming call whose responses are written to `sink` as JSON lines. */
 export function openStream(
   { calls }: StreamDeps,
   method: StreamMethod,

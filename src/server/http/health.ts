@@ -10,7 +10,6 @@ import { type Caller, LOCAL_CALLER } from '../calls/access.ts';
 import type { Kv } from '../services/kv.ts';
 
 export interface HealthObserver {
-  /** Records the result of a `/health` request. */
   health(ok: boolean): void;
   /** Records the result of one `/livez` or `/readyz` check. */
   check(type: string, name: string, ok: boolean): void;

@@ -70,7 +70,6 @@ export function sendMessage(
   return null;
 }
 
-/** Writes a large response in chunks, respecting backpressure and yielding between chunks. */
 async function writeChunks(
   response: HttpResponse,
   type: string,

@@ -1,4 +1,4 @@
-/** The path of a request as Go's ServeMux reads it: decoded, and redirected unless it is clean. */
+/** Decodes a request's path as Go's ServeMux does. Empty or dot segments cause a redirect. */
 
 type RequestPath =
   | { readonly kind: 'path'; readonly path: string }
@@ -8,7 +8,7 @@ type RequestPath =
 /** Matches paths that need the slow path: double slashes, dot segments, escapes, absolute URLs. */
 const SPECIAL = /\/\/|\/\.|%|^[^/]/;
 
-/** `target` is the path and query of the request line. */
+/** `target` comes from the request line. It is a path or an absolute URL, with any query. */
 export function requestPath(target: string): RequestPath {
   const end = target.indexOf('?');
   const path = end < 0 ? target : target.slice(0, end);

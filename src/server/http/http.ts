@@ -1,6 +1,6 @@
 /**
  * HTTP on the client port: access checks, routing, and the endpoints outside the gateway. The order
- * of checks and the messages follow etcd's access controller and Go's ServeMux.
+ * of checks and most messages follow etcd's access controller and Go's ServeMux.
  */
 
 import { createServer, type IncomingMessage, type Server } from 'node:http';
@@ -180,7 +180,10 @@ const COMMON_NAME_REFUSED =
   'CommonName of client sending a request against gateway will be ignored and ' +
   'not used as expected\n';
 
-/** As in etcd, with auth on the gateway refuses a client whose certificate has a common name. */
+/**
+ * As in etcd, while auth is enabled the gateway refuses a client whose certificate has a common
+ * name. Unlike in etcd, WebSocket upgrades skip this check.
+ */
 function hasCommonNameOnGateway({ gateway, isAuthEnabled }: HttpDeps, exchange: Exchange): boolean {
   if (gateway === null || !/^\/v3(beta)?\//.test(exchange.request.url ?? '')) return false;
   return isAuthEnabled() && exchange.client.commonName !== '';
@@ -205,8 +208,8 @@ function hostAllowed(
 const ORIGIN_REFUSED = 'requests from this origin are not allowed; see --cors\n';
 
 /**
- * etcd lets origins outside --cors write and open watches, and only hides the responses. With the
- * web UI enabled we reject them, because the UI user's browser also visits other sites.
+ * etcd lets origins outside --cors write and open watches, and only omits the CORS headers. With
+ * the web UI enabled we reject those origins, as the UI user's browser also visits other sites.
  */
 function originAllowed({ page, cors }: HttpDeps, { headers }: Pick<HttpRequest, 'headers'>) {
   const { origin, host } = headers;
@@ -351,7 +354,6 @@ function webUiEndpoint({ page }: HttpDeps, path: string): Endpoint | null {
   };
 }
 
-/** `clusterVersion` is empty until it is decided. */
 export function versionText(clusterVersion: string): string {
   return JSON.stringify({
     etcdserver: SERVER_VERSION,
