@@ -27,7 +27,7 @@ import {
 import { keysIn, type ValueFile } from './value-files.ts';
 import { SequentialReader } from './value-reader.ts';
 
-/** The work to do before yielding to the event loop: a few milliseconds. A small row counts 1. */
+/** The units of work between yields, which take a few milliseconds. A small row is one unit. */
 const WORK_PER_TURN = 2048;
 const WORK_PER_TURN_MAX = 4 * WORK_PER_TURN;
 const LOOKUP_WORK = 10;
@@ -82,7 +82,7 @@ export class Batch {
     }
   }
 
-  /** Makes the next table overlap all others, so that a compaction rewrites them. */
+  /** Deletes the two outermost keys, so that a compaction of this batch rewrites every table. */
   spanAllKeys(): void {
     this.#chain.del(latin1(Keys.START)).del(latin1(Keys.END));
   }
@@ -97,7 +97,10 @@ export class Batch {
     await this.#metadata.values.removeUnused();
   }
 
-  /** Puts or deletes a row. `deleted`, the checksum of a deleted inline record, saves a lookup. */
+  /**
+   * Puts or deletes a row. When deleting a row with an inline value, the caller may pass its
+   * record's checksum as `deleted`, which saves looking the record up.
+   */
   #set(key: string, value: Uint8Array | null, deleted?: number): Buffer | null {
     const { digests, values } = this.#metadata;
     const stored = storedKey(key);

@@ -47,7 +47,7 @@ export class DamagedBackend {
     this.#source = source;
   }
 
-  /** Returns `null` if the files that list the tables are lost, or the format is older. */
+  /** Returns `null` if FORMAT, CURRENT or the MANIFEST is lost or damaged, or the format is old. */
   static async open(path: string): Promise<DamagedBackend | null> {
     try {
       const directory = generationPath(path, await readGeneration(path));
@@ -76,7 +76,7 @@ export class DamagedBackend {
     return this.#source.digests !== null;
   }
 
-  /** Yields intact rows in order. They may be outdated or, in bucket `key`, compacted. */
+  /** Yields intact rows in order. They may include outdated rows and compacted revisions. */
   async *rows({ from, to }: KeyRange): AsyncGenerator<IntactRow> {
     for await (const [key, record] of this.#source.records(storedKey(from), storedKey(to))) {
       yield { key: key.slice(1) as RowKey, record, pointer: pointerOf(record) };

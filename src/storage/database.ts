@@ -1,5 +1,6 @@
 /**
- * The rows in one LevelDB directory and its value files. Nothing is returned unverified.
+ * The rows in one LevelDB directory and its value files. Every read verifies the checksums of what
+ * it returns. Scans and walks also check the digests, which reveal missing and outdated rows.
  *
  * Batches, scans and the opening of views run one at a time, in call order, as `level.ts` requires.
  * `get` and open views do not wait.
@@ -168,7 +169,7 @@ export class Database implements DurableRows {
     }
   }
 
-  /** Checks for damage after a miss in bucket `key`, where callers ask only for indexed rows. */
+  /** Checks for damage after a miss in bucket `key`: callers ask only for rows in the key index. */
   #checkMiss(key: RowKey): void {
     const done = (): void => {
       this.#checkingMiss = null;
@@ -268,7 +269,7 @@ export class Database implements DurableRows {
     return bytes;
   }
 
-  /** Adds the sum of value checksums to digests that predate that field (see `digests.ts`). */
+  /** Computes the content sum of each digest that has none (see `Digest.content`). */
   async completeDigests(pace: Pace): Promise<void> {
     const isDue = ({ content }: Digest): boolean => content === null;
     const due = this.#metadata.digests.list.filter(isDue);
@@ -399,9 +400,10 @@ export class Database implements DurableRows {
 
   /**
    * Defragments the database. LevelDB compacts each level into the next but rewrites a table of the
-   * deepest one only if a table above overlaps it. So rows written and deleted within one memtable
-   * may keep their space. They can make up most of a small store, so a second pass rewrites all its
-   * tables. In a large store that pass would stall writes for little gain.
+   * deepest one only if a table above overlaps it. A memtable can be flushed straight to that
+   * level, so rows written and deleted within it may keep their space. Such rows can make up most
+   * of a small store, so a second pass rewrites all its tables. In a large store that pass would
+   * stall writes for little gain.
    */
   async compact(): Promise<void> {
     const { values } = this.#metadata;

@@ -30,9 +30,12 @@ export interface Digest {
   /** No row of the range has a greater key. */
   last: string;
   count: number;
-  /** The sum of the rows' checksums, modulo 2^32. */
+  /** The sum of the records' checksums (in bucket `key`, of the keys' checksums), modulo 2^32. */
   sum: number;
-  /** Sums keys and values. A write by a release up to 0.4.0 leaves `null` until recomputed. */
+  /**
+   * The sum of checksums that cover both the key and the value of each row. After a release up to
+   * 0.4.0 has changed the range, it is `null` until it is recomputed.
+   */
   content: number | null;
 }
 
@@ -59,7 +62,7 @@ export function contentOfValue(keySum: number, value: Uint8Array): number {
   return crc32c(INLINE_KIND, crc32c(value, keySum)) | 0;
 }
 
-/** The returned `sum` is wrong for a large value outside bucket `key`: it needs the pointer. */
+/** `sum` is wrong for a large value outside bucket `key`, as the true sum covers its pointer. */
 export function shareOfRow({ key, value }: Row): RowSums {
   const keySum = crc32c(storedKey(key));
   const content = contentOfValue(keySum, value);
@@ -101,7 +104,7 @@ export class Digests {
   /** The position that the last search found. */
   #recent = 0;
 
-  /** `removed` lists obsolete ranges whose leftover records the next batch deletes. */
+  /** `removed` lists the ranges whose digest is gone. The next batch deletes their content sums. */
   constructor(list: Digest[] = [], removed: Iterable<string> = []) {
     for (const from of removed) this.#changed.set(from, null);
     this.#list = list;

@@ -50,7 +50,6 @@ export async function replaceFile(path: string, text: string, syncs: boolean): P
   await syncDirectory(dirname(path), syncs);
 }
 
-/** Reads a file that must exist. */
 export function readRequired(path: string): Promise<Buffer> {
   return readFile(path).catch((error: unknown) => {
     throw readError(path, error);

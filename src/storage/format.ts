@@ -1,7 +1,7 @@
 /**
  * The layout of the backend's directory (`docs/storage.md`). It holds generations: 0 is the
  * directory itself, and each replacement of all rows gets a numbered subdirectory. The file FORMAT
- * names the format and the current generation, so replacing it switches generations atomically.
+ * names the format and the current generation, so replacing FORMAT switches generations atomically.
  */
 
 import { join } from 'node:path';
@@ -16,8 +16,8 @@ export const FORMAT_FILE = 'FORMAT';
 /** Exists while generation 0 is first written, and is then renamed to FORMAT. */
 export const CREATING_FILE = 'CREATING';
 /**
- * Written to CURRENT when generation 0 is removed, so that earlier releases fail to open a MANIFEST
- * of this name. Without CURRENT they would take the directory as new and delete its subdirectories.
+ * Written to CURRENT when generation 0 is removed. Earlier releases take it for a MANIFEST's name
+ * and fail. Without CURRENT they would take the directory as new and delete its subdirectories.
  */
 const GUARD = `storage-format-${FORMAT}-needs-a-newer-etcd-node\n`;
 /** Matches the files of a generation in any format, so that removing one spares unrelated files. */
@@ -33,7 +33,6 @@ export function generationPath(path: string, generation: number): string {
   return generation === 0 ? path : join(path, String(generation));
 }
 
-/** The numbered subdirectories, ascending. */
 export async function generationsIn(path: string): Promise<readonly number[]> {
   const names = (await systemDisk.list(path)).filter((name) => /^[1-9]\d*$/.test(name));
   return names.map(Number).sort((a, b) => a - b);
@@ -59,7 +58,7 @@ export async function readGeneration(path: string): Promise<number> {
   throw new EngineError('format', path, `${reason}; upgrade etcd-node`);
 }
 
-/** Makes a generation, whose files are durable, the current one. */
+/** Makes a generation the current one. The contents of its files must already be synced. */
 export async function switchGeneration(
   path: string,
   generation: number,

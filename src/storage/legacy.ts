@@ -39,7 +39,7 @@ export async function legacyGeneration(path: string): Promise<number> {
     if ((await systemDisk.list(generationPath(path, generation))).includes('current'))
       return generation;
   }
-  // None is marked, so use the oldest. It is complete, or its predecessor would still exist.
+  // None is marked, so use the oldest. If that were incomplete, its predecessor would still exist.
   const hasFirst = (await systemDisk.list(path)).some((name) =>
     /^MANIFEST-|\.(ldb|log)$/.test(name),
   );

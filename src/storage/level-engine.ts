@@ -31,7 +31,7 @@ import type { LostValue, OnLost, Pace, ViewFiles } from './view.ts';
 export { hasDatabase } from './format.ts';
 
 export interface LevelEngineOptions extends Partial<GenerationOptions> {
-  /** Called for the first damage found since opening or `forgetDamage`. The read still throws. */
+  /** Called for the first damage since opening or `forgetDamage`. A failed read throws as well. */
   readonly onDamage?: (error: EngineError) => void;
   readonly onClosed?: () => Promise<void>;
 }
@@ -39,7 +39,7 @@ export interface LevelEngineOptions extends Partial<GenerationOptions> {
 type Options = LevelEngineOptions &
   GenerationOptions & { readonly findings: Map<string, EngineError> };
 
-/** Limit: distinct corruption errors that are remembered. */
+/** The maximum number of distinct corruption errors that are remembered. */
 const FINDINGS_MAX = 1000;
 
 export class LevelEngine implements RepairableEngine {

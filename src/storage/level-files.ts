@@ -61,10 +61,10 @@ export async function readManifest(directory: string): Promise<Manifest> {
   const names = new Set(await systemDisk.list(directory));
   const hasFiles = ({ runs, logNumber }: Manifest): boolean =>
     names.has(logPath('', logNumber)) && runs.flat().every((table) => names.has(tableName(table)));
-  // The first two records are never dropped: LevelDB writes them when it opens the database.
+  // LevelDB writes the first two records when it opens the database, so they are always kept.
   if (hasFiles(manifest) || records.length <= 2) return manifest;
-  // LevelDB appends a record before it syncs the directory, so the new files can be missing after a
-  // power loss. In that case the files that they replace still exist.
+  // Try without the last record. LevelDB appends a record before it syncs the directory, so a power
+  // loss can lose the new files. In that case the files that they replace still exist.
   const before = replay(path, records.slice(0, -1), file.length);
   return hasFiles(before) ? before : manifest;
 }
@@ -165,7 +165,6 @@ export async function readLogs(
   return { batches, parts, damage };
 }
 
-/** Paths of the logs numbered `from` or higher, oldest first. */
 export async function logPaths(directory: string, from: number): Promise<readonly string[]> {
   return (await systemDisk.list(directory))
     .map((name) => Number(/^(\d+)\.log$/.exec(name)?.[1]))

@@ -27,7 +27,7 @@ interface ParsedLog {
   readonly hasHole: boolean;
 }
 
-/** Parses from offset `from`, 0 or a record's end. Modifies `file`, to join fragments in place. */
+/** `from` must be 0 or the end of a record. Fragments are joined in place, modifying `file`. */
 export function parseLog(file: Buffer, from = 0): ParsedLog {
   const records: LogRecord[] = [];
   let isBroken = false;

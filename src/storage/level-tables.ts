@@ -3,8 +3,8 @@
  * row, which takes ten times as long as finding the row.
  *
  * A table consists of blocks of sorted entries and an index of those blocks (LevelDB's
- * doc/table_format.md). An entry is one version of a row, with a sequence number. Above level 0,
- * the tables of a level do not overlap. Where tables do overlap, the highest sequence number wins.
+ * doc/table_format.md). An entry is one version of a row, with a sequence number. Except in level
+ * 0, the tables of a level do not overlap. Where tables overlap, the highest sequence number wins.
  *
  * Safety: the caller must keep the files from being deleted, and supply any newer entries that are
  * not in tables yet.
@@ -113,7 +113,7 @@ export async function verifyTable(
   await pace?.(file.bytes);
 }
 
-/** It takes this many consecutive entries from one source to yield them without copying. */
+/** The minimum number of consecutive entries from one source that are yielded without copying. */
 const ZERO_COPY_ENTRIES_MIN = 256;
 
 /** The cursor with the smallest key. Among equal keys, the newest version wins. */
@@ -147,7 +147,6 @@ class MergeCursor {
     return this.entries.sequenceAt(this.at);
   }
 
-  /** Whether the buffered entries are used up and the source may have more. */
   get needsFill(): boolean {
     return this.at >= this.entries.length && !this.#isDone;
   }
@@ -287,7 +286,7 @@ export function parseFooter(footer: Buffer, end: number): { start: number; middl
   const numbers = new Varints(footer, 0);
   const start = numbers.next();
   const middle = start + numbers.next() + TRAILER_BYTES;
-  // The footer has no checksum, but the two index blocks that it locates lie right before it.
+  // The footer has no checksum, so check that the two index blocks lie right before it.
   const fits = numbers.next() === middle && middle + numbers.next() + TRAILER_BYTES === end;
   if (!fits || !footer.subarray(-MAGIC.length).equals(MAGIC)) throw damaged('invalid footer');
   return { start, middle };
@@ -443,7 +442,7 @@ export class Varints {
     }
   }
 
-  /** A length followed by that many bytes. */
+  /** Reads a length, and returns that many of the bytes that follow. */
   slice(): Buffer {
     const length = this.next();
     this.at += length;
@@ -516,7 +515,6 @@ export class Entries {
     return part;
   }
 
-  /** Appends an entry, copying its key from `key` and its value from `block`. */
   add(
     key: Memory,
     keyFrom: number,
@@ -542,7 +540,6 @@ export class Entries {
     this.length++;
   }
 
-  /** Appends copies of the entries `from <= at < to` of `others`. */
   append(others: Entries, from: number, to: number): void {
     const start = others.bounds[2 * from] as number;
     const end = others.bounds[2 * to] as number;

@@ -9,8 +9,8 @@ import type { PlainExchange } from '../../h2/plain-exchange.ts';
 import type { Exchange, HttpClient } from './http-exchange.ts';
 
 /**
- * Calls `serve` once the first chunk or the end of the body arrives. As in etcd, a body that does
- * not match Content-Length is rejected even if the handler would not read it.
+ * Delays `serve` until the first chunk or the end of the body arrives. A mismatch with
+ * Content-Length that shows by then is rejected, as in etcd, even if the handler ignores the body.
  */
 export function adaptExchange(stream: PlainExchange, serve: (exchange: Exchange) => void): void {
   const request = new Http2Request(stream);

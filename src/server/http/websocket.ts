@@ -2,7 +2,7 @@
  * Gateway streams over WebSocket, as in etcd's WebSocket proxy. Each client message is appended to
  * the request body, and each response line is sent as a message.
  *
- * This file is independent of the methods. The `ws` library handles the framing (RFC 6455).
+ * Nothing here depends on which RPC is called. The `ws` library handles the framing (RFC 6455).
  */
 
 import type { IncomingMessage } from 'node:http';
@@ -26,7 +26,6 @@ const LINE_BREAK = Buffer.from('\n');
  */
 const FRAMES_MAX = 256;
 
-/** Receives the client's messages. */
 interface MessageTarget {
   /** Appends bytes to the request body. */
   push(bytes: Buffer): void;

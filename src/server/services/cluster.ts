@@ -37,7 +37,7 @@ export function createCluster(
   let hasWarned = false;
   const list = (): readonly Member[] => replica.view().members.list();
   const responseOf = (members: readonly ClusterMember[] = list()) => ({
-    // etcd: headers of this service carry no revision.
+    // As in etcd, the response headers of this service carry no revision.
     header: headerAt(context, 0),
     members,
   });
@@ -52,8 +52,8 @@ export function createCluster(
     return list();
   };
   /**
-   * Requires a user, and warns about Patroni before 4.0.10, which lists members with no token or a
-   * stale one, as older etcd versions allowed. It retries every few seconds, so warn only once.
+   * Requires a user. Patroni before 4.0.10 lists members with no token or a stale one, as older
+   * etcd versions allowed. The warning is logged once, because Patroni retries every few seconds.
    */
   const requireGatewayUser = async (caller: Caller): Promise<void> => {
     try {

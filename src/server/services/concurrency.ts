@@ -177,7 +177,7 @@ export function createElection(deps: ConcurrencyDeps, access: Access): ElectionS
 
 /**
  * Wraps the caller of Observe so that it counts as cancelled once it loses read permission. This is
- * stricter than etcd, which checks permissions only when it looks up a leader.
+ * stricter than etcd, which checks only when it looks up a leader or creates a watch.
  */
 class Observer implements Caller {
   readonly #caller: Caller;
@@ -313,8 +313,9 @@ async function enqueue(
 const SESSION_TTL_SECONDS = 60;
 
 /**
- * Returns the caller's lease, or grants a new one. As in etcd, an existing lease is renewed once,
- * without credentials. That fails with auth on. Errors are ignored: the put reports a lost lease.
+ * Returns the caller's lease, or grants a new one. As in etcd, an existing lease is renewed once
+ * without credentials, which fails if auth is enabled. A failed renewal is ignored, because the put
+ * that follows reports a missing lease.
  */
 async function session(service: LeaseService, id: LeaseId, caller: Caller): Promise<LeaseId> {
   if (id === NO_LEASE) {
@@ -354,7 +355,6 @@ interface WatchRange {
   readonly from: Revision;
 }
 
-/** Resolves with the first event at or after `where.from` that satisfies `isWanted`. */
 function nextChange(
   hub: View['hub'],
   caller: Caller,
@@ -365,8 +365,8 @@ function nextChange(
 }
 
 /**
- * Watches a range and passes its events to `take`, until `take` returns the event to resolve with.
- * `take` returns 'later' to apply backpressure. Rejects if the call is cancelled.
+ * Watches a range and passes its events to `take`, which returns the event to resolve with, `null`
+ * to keep watching, or 'later' to apply backpressure. Rejects if the call is cancelled.
  */
 function follow(
   hub: View['hub'],
@@ -424,7 +424,6 @@ function rangeRequest(key: Key, options: Partial<RangeRequest> = {}): RangeReque
   return { ...readOptions(key), serializable: false, ...options };
 }
 
-/** Builds a request for the key with the lowest create revision under `prefix`. */
 function firstCreated(prefix: Key): RangeRequest {
   return rangeRequest(prefix, {
     rangeEnd: prefixEnd(prefix),

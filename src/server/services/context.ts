@@ -27,7 +27,6 @@ export interface ServiceContext extends RuntimePorts {
   };
 }
 
-/** Returns a response header for `revision`, which defaults to the store's current revision. */
 export function headerAt(
   { replica }: Pick<ServiceContext, 'replica'>,
   revision: Revision = replica.view().store.revision,

@@ -22,7 +22,6 @@ export function logServingStatus(log: Log, status: 'SERVING' | 'NOT_SERVING', re
   else log.warn(text, { ...fields, reason });
 }
 
-/** The member's serving status, and the watchers to notify when it changes. */
 export class Serving {
   #isServing = true;
   readonly #watchers = new Set<(response: HealthCheckResponse) => void>();

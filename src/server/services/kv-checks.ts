@@ -58,7 +58,7 @@ export function checkTxn(request: TxnRequest, opsMax: number): void {
   checkIntervals(request.failure);
 }
 
-/** Also limits nesting: apply is recursive, and a stack overflow there would stop every member. */
+/** Nesting is limited because apply is recursive, and a stack overflow would stop every member. */
 function checkTxnOps(request: TxnRequest, opsMax: number, depth = 1): void {
   const ops = Math.max(request.compare.length, request.success.length, request.failure.length);
   if (ops > opsMax || depth > limits.txnDepthMax) throw errors.tooManyOps;

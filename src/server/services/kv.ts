@@ -353,7 +353,10 @@ async function countFrom(stream: RangeStream, range: ReadOptions, key: Key): Pro
   return (await readWhole(stream, { ...range, key, countOnly: true })).count;
 }
 
-/** Returns the next chunk's key count. As in etcd, it depends on the last response's full size. */
+/**
+ * Returns the next chunk's key count. As in etcd, it depends on the size that the last chunk would
+ * have as a Range response, including the header, `more` and `count`, which are not sent.
+ */
 function nextChunk(
   keys: number,
   { kvs, revision }: { readonly kvs: readonly EncodedKeyValue[]; readonly revision: Revision },

@@ -24,7 +24,7 @@ import type { Access, Caller } from '../calls/access.ts';
 import { drained, type Input, type Output, type Service } from '../calls/rpc.ts';
 import { headerAt, type ServiceContext } from './context.ts';
 
-/** Forwards lease requests to the leader. Both methods may reject with its `leaseNotFound`. */
+/** Forwards lease requests to the leader. Both methods may reject with `leaseNotFound`. */
 export interface LeasePeers {
   /** Renews the lease and returns its granted TTL. */
   leaseKeepAlive(url: string, id: LeaseId, signal: AbortSignal): Promise<number>;
@@ -63,15 +63,15 @@ export function createLease(
   const renewsFast = gateEnabled(config.featureGates, 'FastLeaseKeepAlive');
   const stallMsMax = MISSED_TICKS_MAX * config.heartbeatInterval;
   let tickedMs = clock.monotonic();
-  /** The number of stalls so far. `confirmedStall` is its value when leadership was confirmed. */
+  /** Counts the stalls. `confirmedStall` is the count when leadership was last confirmed. */
   let stalls = 0;
   let confirmedStall = 0;
 
   /**
-   * A leader that was paused may have been deposed, and must not renew leases that the new leader
-   * will expire. etcd skips this check once it has ticked again, but a resumed process ticks before
-   * it handles requests, so we require a quorum's confirmation after every stall. If another member
-   * is now the leader, the renewal is forwarded to it.
+   * Has a quorum confirm this member's leadership after a stall. A paused leader may have been
+   * deposed, and must not renew leases that the new leader will expire. etcd skips the confirmation
+   * once it has ticked again. We cannot, because a resumed process ticks before it handles
+   * requests. If another member is now the leader, `renew` forwards the renewal to it.
    */
   async function ensureLeadership(): Promise<void> {
     const stall = stalls;
@@ -185,7 +185,7 @@ export function createLease(
   return service;
 }
 
-/** A catch handler that turns `leaseNotFound` into `value`, for calls that etcd does not fail. */
+/** Makes a catch handler for the calls in which etcd does not treat a missing lease as an error. */
 function missingAs<T>(value: T): (error: unknown) => T {
   return (error) => {
     if (error === errors.leaseNotFound) return value;

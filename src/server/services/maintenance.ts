@@ -37,7 +37,6 @@ import { drained, type Output, type Service } from '../calls/rpc.ts';
 import { headerAt, type ServiceContext } from './context.ts';
 import { logServingStatus, type Serving } from './grpc-health.ts';
 
-/** The parts of the backend that the Maintenance service uses. */
 interface Database {
   readonly engine: Engine;
   readonly size: DatabaseSize;

@@ -6,7 +6,7 @@ import type { Usage } from '../../codec/gen/methods.ts';
 import type { Service } from '../calls/rpc.ts';
 import { headerAt, type ServiceContext } from './context.ts';
 
-/** The number of read steps per response, which bounds the response's latency and size. */
+/** The maximum number of read steps per response, which bounds the response's latency and size. */
 const STEPS_PER_PAGE = 8;
 
 export function createUsage(context: ServiceContext): Service<typeof Usage> {

@@ -22,7 +22,7 @@ export const RESPONSES_BURST = 20_000;
 export const RESPONSES_PER_SECOND = 10_000;
 /** With fewer busy watches than this, clients keep up, and holding events only adds latency. */
 export const BUSY_WATCHES_MIN = 250;
-/** Events held this long are sent regardless of the budget. It is etcd's watcher sync interval. */
+/** Events held this long (etcd's watcher sync interval) are sent regardless of the budget. */
 export const HOLD_MS_MAX = 100;
 export const RELEASE_INTERVAL_MS = 5;
 /** The maximum size of a merged response, far below the size at which responses are fragmented. */
@@ -54,7 +54,7 @@ export class WatchPacer {
   #stopTimer: Stop | null = null;
   #isReleaseDeferred = false;
 
-  /** Disable pacing if the clock can be paused, because held events would then never be sent. */
+  /** `isEnabled` must be false if the clock can be paused, or held events might never be sent. */
   constructor(clock: Clock, isEnabled: boolean) {
     this.#clock = clock;
     this.#isEnabled = isEnabled;

@@ -9,7 +9,7 @@ import type { Event } from '../../mvcc/event.ts';
 import type { StoreView } from '../../replica/state-machine.ts';
 import { headerAt, type ServiceContext } from './context.ts';
 
-/** A response whose events, its last field, are encoded already. */
+/** A response whose events are already encoded. They are its last field, so can be appended. */
 export interface PartResponse extends WatchResponse {
   readonly encoded: Uint8Array;
 }
@@ -35,7 +35,7 @@ export function encodeResponse(fields: Partial<PartResponse>): Uint8Array {
   return encode(writeResponse, { ...EMPTY_RESPONSE, ...fields });
 }
 
-/** Events of whole revisions, encoded for any watch ID. */
+/** The encoded events of whole revisions. A batch has no watch ID, so watches can share it. */
 export interface EventBatch {
   /** The encoded `header` field of a response. */
   readonly header: Uint8Array;

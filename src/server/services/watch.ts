@@ -75,7 +75,7 @@ interface Watch extends PacedWatch {
 
 /** What all streams of a member share. */
 interface Shared {
-  /** Limits the memory held by watch keys. A key and range end within 1 KiB are not counted. */
+  /** Limits the memory of watch keys. A key and range end totalling at most 1 KiB are exempt. */
   readonly budget: RequestBudget;
   readonly encoder: EventEncoder;
   readonly pacer: WatchPacer;
@@ -208,7 +208,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     if (watch === undefined) return;
     this.#byWatcher.delete(watcher);
     this.#pacer.release(watch);
-    // etcd: the id stays taken until the client cancels it, and the header's revision is 0.
+    // As in etcd, the ID stays taken until the client cancels it, and the header's revision is 0.
     this.#send({
       header: headerAt(this.#context, 0),
       watchId: watch.id,
@@ -347,8 +347,8 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   }
 
   /**
-   * Whether the user may still read the watched range. (etcd checks only at creation.) If not,
-   * events stop now, and `tick` cancels the watch.
+   * Returns whether the user may still read the watched range. If not, events stop now, and `tick`
+   * cancels the watch. etcd checks the permission only when the watch is created.
    */
   #checkPermission(watch: Watch): boolean {
     if (watch.permission.holds) return true;
@@ -422,7 +422,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
 
   /** As in etcd, a watch that starts at a future revision does not count as synced. */
   #isSynced({ watcher, startRevision }: Watch): boolean {
-    // A watch that has lost its permission misses events until the next tick cancels it.
+    // A watch that was compacted or has lost its permission no longer receives events.
     if (!this.#byWatcher.has(watcher)) return false;
     return watcher.state === 'live' && startRevision <= this.#context.replica.view().store.revision;
   }
