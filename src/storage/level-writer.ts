@@ -22,7 +22,7 @@ import { FOOTER_BYTES, MAGIC, maskedSum, TRAILER_BYTES } from './level-tables.ts
 const TABLE_BYTES = 8 * 1024 * 1024;
 /** Target size of a block. Reading one row costs reading its whole block. */
 const BLOCK_BYTES = 8 * 1024;
-/** Limit: table writes in flight, because WAL syncs queue behind them. */
+/** Few tables are written at once, because WAL syncs queue behind these writes. */
 const TABLES_AT_ONCE = 2;
 /** The number of entries between two restart points. LevelDB searches these entries linearly. */
 const RESTART_ENTRIES = 16;
@@ -89,7 +89,7 @@ class TableWriter {
     return this.#at >= TABLE_BYTES;
   }
 
-  /** Adds rows from `from` on until the block is full. Returns the first row not added. */
+  /** Adds rows from `from` on until the block is full. Returns the index of the next row. */
   add(rows: PackedRows, from: number): number {
     const { prefix, bytes, bounds, length } = rows;
     const head = Buffer.from(prefix, 'latin1');
@@ -178,7 +178,7 @@ function keyOf({ prefix, bytes, bounds }: PackedRows, at: number): Buffer {
   return Buffer.concat([Buffer.from(prefix, 'latin1'), rest, VERSION]);
 }
 
-/** Compares internal keys without their suffixes, which would sort "a" after "a\0". */
+/** Compares internal keys without their suffixes. With them, "a" would sort after "a\0". */
 function isBefore(key: Buffer, next: Buffer): boolean {
   const plain = next.subarray(0, -VERSION.length);
   return key.length === 0 || key.subarray(0, -VERSION.length).compare(plain) < 0;

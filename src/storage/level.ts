@@ -47,7 +47,7 @@ export type LevelBatch = ReturnType<Binding['batch']>;
 
 /** The disk space to allow for one LevelDB compaction. If one fails, LevelDB refuses all writes. */
 export const COMPACTION_BYTES_MAX: number = 64 * 1024 * 1024;
-/** Kept small, as the binding retains the last entries until the iterator is garbage collected. */
+/** Reads are small: the binding retains the last one until the iterator is garbage collected. */
 const ENTRIES_PER_READ = 128;
 const READ_BYTES_MAX = 1024 * 1024;
 /** Up to this size, reading the logs for a view is cheaper than flushing the memtable. */
@@ -61,7 +61,7 @@ export interface LevelOptions {
   readonly syncs: boolean;
 }
 
-/** The database at one moment: tables, kept until `release`, and batches not yet in them. */
+/** The database at one moment: its tables (kept until `release`) and the batches they lack. */
 export interface Pinned {
   readonly runs: readonly Run[];
   readonly batches: readonly Buffer[];
@@ -263,7 +263,7 @@ export async function assertUnlocked(path: string): Promise<void> {
 }
 
 async function bindingFor(path: string, options: object): Promise<Binding> {
-  // Load the binding lazily: in-memory members do not use it, and start faster than it loads.
+  // Load the binding lazily. In-memory members do not use it, and it would dominate their startup.
   const { ClassicLevel } =
     unsandboxed<typeof import('classic-level')>('classic-level') ?? (await import('classic-level'));
   const encodings = { keyEncoding: 'buffer', valueEncoding: 'buffer' };

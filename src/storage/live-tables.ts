@@ -9,7 +9,7 @@ import { applyEdit, emptyLevels } from './level-files.ts';
 import { LOG_BLOCK_BYTES, parseLog } from './level-log.ts';
 import type { TableFile } from './level-tables.ts';
 
-/** Limit: bytes read per call. A larger record, listing some 10 000 tables, is never read. */
+/** The most that one call reads. A larger record, listing some 10 000 tables, is never read. */
 const READ_BYTES_MAX = 1024 * 1024;
 
 /** A table with its first and last key, in latin1. */

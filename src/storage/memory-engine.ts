@@ -35,8 +35,8 @@ interface Storage {
 
 interface MemoryEngineOptions {
   /**
-   * Decides when a batch becomes durable: it calls `apply`, which stores the whole batch, once and
-   * then resolves. To simulate a crash it never resolves, with or without having called `apply`.
+   * Decides when a batch becomes durable. It must call `apply` once to store the whole batch, and
+   * then resolve. To simulate a crash it never resolves, with or without having called `apply`.
    */
   readonly commit?: (apply: () => void) => Promise<void>;
 }
@@ -45,7 +45,6 @@ type Commit = (apply: () => void) => Promise<void>;
 
 const CHUNK_ROWS_MAX = 512;
 
-/** Rows yielded per step of a walk. */
 const WALK_ROWS = 100;
 
 export class MemoryEngine implements Engine {
@@ -253,7 +252,7 @@ function writeAt(writes: readonly Write[], at: number): Write {
   return must(writes[at], 'a write within the batch');
 }
 
-/** Appends the chunks that replace `chunk` to `target`; returns by how many bytes they grew. */
+/** Appends the chunks that replace `chunk` to `target`. Returns the change in stored bytes. */
 function replaceChunk(chunk: Chunk, writes: readonly Write[], target: Chunk[]): number {
   const keys: RowKey[] = [];
   const values: Uint8Array[] = [];
@@ -317,7 +316,6 @@ function chunkBelow(chunks: Chunks, key: RowKey): number {
   return low - 1;
 }
 
-/** The position of the first key that is not below `key`. */
 function lowerBound(keys: readonly RowKey[], key: RowKey): number {
   let low = 0;
   let high = keys.length;

@@ -28,7 +28,7 @@ import { INLINE, Keys, storedKey, TRAILER_BYTES, verifyRecord } from './record.t
 
 /** Read-ahead starts after this many ascending reads of nearby rows. */
 const STREAK_MIN = 4;
-/** Read-ahead pauses for this many reads after a miss, as for a row still in LevelDB's memtable. */
+/** A miss pauses read-ahead for this many reads. Rows still in LevelDB's memtable cause misses. */
 const BACKOFF_READS = 500;
 /** Rows are nearby if they share the bucket letter and 7 of the main revision's 8 bytes. */
 const NEARBY_PREFIX = 8;
@@ -144,7 +144,8 @@ export class ReadAhead {
     if (this.#decoder === null) return null;
     const { entries } = this.#decoder;
     const { bytes } = entries.memory;
-    // A miss keeps `#next`: a rewritten key's row is elsewhere, but the next key's may be here.
+    // A miss leaves `#next` unchanged. If a client has updated one key of a range, its row is in
+    // another block, but the row of the following key may still be in this one.
     const at = findRow(entries, this.#next, key);
     if (at < 0 || entries.isDeletedAt(at)) return null;
     const keyStart = entries.bounds[2 * at] as number;

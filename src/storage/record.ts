@@ -19,7 +19,7 @@ export const Keys = {
   DIGEST: '\x02',
   HEAD: '\x03',
   BATCH: '\x04',
-  /** Prefix of the content sums, which releases up to 0.4.0 do not read. */
+  /** Prefix of the content sums (see `digests.ts`), which releases up to 0.4.0 do not read. */
   CONTENT: '\x04c',
   END: '\x05',
 } as const;
@@ -96,7 +96,7 @@ export function checksumOf(bytes: Buffer, end: number = bytes.length): number {
   return bytes.readUInt32LE(end - CHECKSUM_BYTES);
 }
 
-/** A checksum of a row's key and value that is the same on every member, wherever the value is. */
+/** Checksums a row's key and value. A large value's location is left out, so all members agree. */
 export function contentOf(keySum: number, bytes: Buffer, end: number = bytes.length): number {
   const kindAt = end - TRAILER_BYTES;
   return bytes[kindAt] === POINTER
@@ -118,9 +118,9 @@ export function encodePointer({ file, offset, length, checksum }: Pointer): Buff
 }
 
 /**
- * Returns the outline of a large row in bucket `key`: its pair without the value. Outlines let
- * index builds and resumed compactions skip the value files, so a damaged value does not fail
- * them. Empty for other buckets and for long keys.
+ * Returns the outline of a large row in bucket `key`: its `KeyValue` without the value. With
+ * outlines, index builds and resumed compactions skip the value files, and so succeed even if a
+ * value is damaged. The result is empty for other buckets and for long keys.
  */
 export function outlineOf(rowKey: string, value: Uint8Array): Uint8Array {
   if (rowKey[0] !== buckets.key.letter) return EMPTY_BYTES;
@@ -134,7 +134,6 @@ export function outlineOf(rowKey: string, value: Uint8Array): Uint8Array {
   }
 }
 
-/** Decodes a record's value pointer. Returns `null` if the value is inline. */
 export function pointerOf(bytes: Buffer, end: number = bytes.length): Pointer | null {
   if (bytes[end - TRAILER_BYTES] !== POINTER) return null;
   const at = end - TRAILER_BYTES - POINTER_BYTES;

@@ -6,7 +6,7 @@ import type { EngineError } from './errors.ts';
 import type { LostValue, OnLost, Pace } from './view.ts';
 
 export interface RepairableEngine extends Engine {
-  /** The distinct corruption errors found since the last `forgetDamage`. */
+  /** The distinct corruption errors found since the last `forgetDamage`, up to a limit. */
   readonly findings: readonly EngineError[];
   forgetDamage(): void;
   /**

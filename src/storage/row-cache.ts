@@ -116,7 +116,7 @@ class AdmissionFilter {
 
 /** Rows up to this size are packed. Copying a longer one costs more than keeping its buffer. */
 const PACKED_BYTES_MAX = 4096;
-/** Limit: total bytes of the long (unpacked) rows in a generation. */
+/** The maximum total size of the long (unpacked) values in a generation. */
 const LONG_BYTES_MAX = 16 * MIB;
 
 function isLong(key: RowKey, value: Uint8Array): boolean {
@@ -158,7 +158,7 @@ class Generation {
   bytes = 0;
   readonly #tables: (Table | undefined)[] = [];
   readonly #chunks: Uint8Array[] = [];
-  /** Bytes of each chunk that are in use. */
+  /** For each chunk, the bytes of the rows that have not been replaced or deleted. */
   readonly #used: number[] = [];
   #newest = -1;
   /** Offset of the next row in the newest chunk. */
@@ -280,7 +280,6 @@ class Generation {
     this.bytes += slots.byteLength;
   }
 
-  /** Appends a row to the newest chunk and returns its position. */
   #pack(key: RowKey, value: Uint8Array): number {
     const size = HEAD_BYTES + key.length + value.length;
     while (this.#end + size > (this.#chunks[this.#newest] ?? NO_ROWS).length) this.#addChunk();

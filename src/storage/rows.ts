@@ -63,7 +63,7 @@ class Staged {
   readonly #addedKeys: RowKey[] = [];
   readonly #addedValues: (Uint8Array | null)[] = [];
   readonly #others = new Map<RowKey, Uint8Array | null>();
-  /** The keys in `#others` for which the engine may hold a large value. */
+  /** The staged keys for which the engine may hold a large value. */
   readonly #large = new Set<RowKey>();
   /** Checksums of deleted rows of the append-only bucket, which save the engine a lookup. */
   readonly checksums = new Map<RowKey, number>();
@@ -90,7 +90,6 @@ class Staged {
     return bisect(1, keys.length, (at) => (keys[at] as RowKey) >= key);
   }
 
-  /** Stages a new row of the append-only bucket. */
   add(key: RowKey, value: Uint8Array): void {
     const keys = this.#addedKeys;
     const ascends = keys.length === 0 || (keys[keys.length - 1] as RowKey) < key;
@@ -257,7 +256,8 @@ export class RowTable implements StagedRows {
     this.#liveBytes -= key.length + bytes;
     this.#liveRows--;
     this.#stage(key, null, bytes);
-    // Only for an append-only row is this surely the checksum of the value that the engine holds.
+    // The checksum must be that of the value in the engine. Only an append-only row guarantees
+    // this, because any other row may have been overwritten since the last flush.
     if (checksum !== undefined && key.charCodeAt(0) === APPEND_ONLY) {
       this.#staged.checksums.set(key, checksum);
     }
@@ -281,7 +281,8 @@ export class RowTable implements StagedRows {
     for (const row of overlay) if (row.value === null) deleted++;
     // Each deleted row hides at most one row of the engine, so this many always suffice.
     const limit = range.limit + deleted;
-    // With deletions, ignore `bytesMax`: they could empty a short page, which would signal the end.
+    // With deletions, ignore `bytesMax`. They could hide every row of a page that was cut short,
+    // and the caller would take the empty page for the end of the range.
     const mayStop = range.bytesMax !== undefined && deleted === 0;
     const stored = this.#engine.scan(mayStop ? { ...range, from } : { from, to: range.to, limit });
     if (overlay.length === 0) return stored;
@@ -346,7 +347,7 @@ export class RowTable implements StagedRows {
   /**
    * Yields the rows in flight. There may be very many, so the cache is updated as the engine
    * consumes them, which is safe because rows in flight shadow the cache. Rows of the append-only
-   * bucket are cached only when read, or all history would pass through the cache.
+   * bucket are cached only when read. Otherwise all history would pass through the cache.
    */
   *#batch(own: readonly RowWrite[]): Generator<RowWrite> {
     for (const row of this.#inFlight.all()) {

@@ -4,7 +4,7 @@
  * the value. Garbage collection reads the other three to find the record that may point to it.
  *
  * Invariants: a value is durable before a record points to it. A file is removed only when no
- * record points into it, neither now nor in an open view. File numbers are never reused.
+ * record points into it, neither now nor in an open view. A committed file number is never reused.
  */
 
 import { existsSync, statSync } from 'node:fs';
@@ -101,7 +101,7 @@ export class ValueFiles {
     return new Set([...this.#files.values()].filter(isShort).map(({ number }) => number));
   }
 
-  /** Removes the files that a crash left behind. */
+  /** Removes the files that the stored state does not list, such as those left by a crash. */
   async removeOrphans(): Promise<void> {
     for (const name of await systemDisk.list(join(this.#database, VALUES_DIRECTORY))) {
       if (!/^\d{1,9}$/.test(name) || this.#files.has(Number(name))) continue;
@@ -197,7 +197,10 @@ export class ValueFiles {
     return tail.handle;
   }
 
-  /** Removes finished files without live values, once unpinned. The last batch must be durable. */
+  /**
+   * Removes the finished files that have no live values. A pinned file stays until its last view
+   * closes. The caller must first make the last batch durable.
+   */
   async removeUnused(): Promise<void> {
     for (const file of this.#files.values()) {
       if (file.liveBytes > 0 || file === this.#tail?.file) continue;
@@ -224,7 +227,7 @@ export class ValueFiles {
     await rm(valueFilePath(this.#database, number), { force: true });
   }
 
-  /** Returns the finished files, not yet collected, with over `fraction` plus 64 KiB of garbage. */
+  /** Returns finished, uncollected files whose garbage is well over `fraction` of their size. */
   sparse(fraction: number): readonly ValueFile[] {
     return [...this.#files.values()].filter(
       (file) =>

@@ -48,7 +48,6 @@ function verified(database: string, { file, offset, checksum }: Pointer, value: 
   throw corrupt(valueFilePath(database, file), reason);
 }
 
-/** Reads single values synchronously. */
 export class RandomReader {
   readonly #database: string;
   /** Open descriptors by file number, least recently used first. */

@@ -42,7 +42,7 @@ export interface LostValue {
 
 export type OnLost = (value: LostValue) => void;
 
-/** Verified rows. Those in `pointers`, by position, hold a pointer in place of their value. */
+/** Verified rows. `pointers` maps the position of each row with a large value to its pointer. */
 interface Chunk {
   readonly rows: PackedRows;
   readonly pointers: ReadonlyMap<number, Pointer>;
@@ -134,7 +134,10 @@ export class View {
     return found;
   }
 
-  /** Verifies blocks, records, digests and non-disposable values. `onLost` takes damaged values. */
+  /**
+   * Verifies blocks, records, digests and large values, except values of the index checkpoint. If
+   * `onLost` is given, a damaged large value is passed to it and does not fail the check.
+   */
   async verify(pace: Pace, onLost?: OnLost): Promise<void> {
     for (const table of this.#pinned.runs.flat()) await verifyTable(this.#path, table, pace);
     const reader = new SequentialReader(this.#path);

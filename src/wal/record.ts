@@ -9,8 +9,8 @@
  * the length word, the type, the crc itself or the padding. A crc record carries the current value
  * into a segment, and does not change it.
  *
- * We add one extension. Every append begins with an *append mark*: a crc record with data, which
- * etcd ignores. It holds the append's offset and length, so recovery can distinguish a torn append
+ * We add one extension. Every append begins with an *append mark*: a crc record whose data etcd
+ * ignores. The data holds the append's offset and length, so recovery can distinguish a torn append
  * from corruption of an acknowledged one (`tail.ts`).
  */
 
@@ -193,7 +193,6 @@ function putDataHead(target: Buffer, at: number, size: number): number {
   return putVarint(target, at + 1, size);
 }
 
-/** Bytes of a crc record without data. */
 export function plainCrcRecordSize(crc: number): number {
   return 3 + varintSize(crc);
 }
@@ -250,8 +249,9 @@ export function frameAt(bytes: Buffer, offset: number): FrameStatus {
 const FAST_VARINT_BYTES_MAX = 7;
 
 /**
- * Fast path that verifies entry frames without decoding them. It accepts only the encoding that
- * etcd and we write. Most of a WAL is entries before the last snapshot, which recovery never needs.
+ * Fast path that verifies entry frames without decoding them, as most of a WAL is entries before
+ * the last snapshot, which recovery never needs. It accepts only the encoding that we and etcd up
+ * to 3.6 write. etcd 3.7 omits the type of a normal entry, so those entries take the slow path.
  */
 export class EntryFrameVerifier {
   readonly #bytes: Buffer;
@@ -324,7 +324,6 @@ export function appendMarkAt(bytes: Buffer, offset: number): AppendMark | null {
   }
 }
 
-/** Parses the record found at `offset` as an append mark. Returns null if it is not one. */
 export function appendMarkOf(record: WalRecord, offset: number): AppendMark | null {
   const data = record.data;
   if (record.type !== RecordType.CRC || data.length !== MARK_DATA_BYTES) return null;

@@ -50,7 +50,6 @@ export function parseSegmentFile(file: string): SegmentName | null {
   };
 }
 
-/** Whether `file` is the temporary name of a segment that is being prepared. */
 export function isTempSegment(file: string): boolean {
   return ['0.tmp', '1.tmp', `${segmentFile(0, 0)}.tmp`].includes(file);
 }
@@ -93,7 +92,7 @@ export interface Segment {
   readonly crc: number;
   /** Offset just past the last valid frame. */
   readonly end: number;
-  /** Offset of the last append, or `end` if unknown. Everything before it was synced. */
+  /** Offset of the last append, the only one that may be unsynced; `end` if there is no mark. */
   readonly appendStart: number;
   /** Why the tail after `end` must be truncated; null if it is not torn. */
   readonly torn: string | null;

@@ -12,8 +12,8 @@
  * drop all later records, even acknowledged ones. We fail with the file and offset instead.
  *
  * Regions written by etcd have no append marks. There, two consecutive valid frames after the
- * invalid one count as a later append. etcd flushes whole pages, so the only crash that this
- * mistakes for corruption is one that loses a page in the middle of a large flush.
+ * invalid one count as a later append. This mistakes a crash of etcd for corruption if the disk
+ * lost a sector of the last write but kept two whole frames after that sector.
  */
 
 import { crc32c } from '../base/bytes.ts';
@@ -44,7 +44,7 @@ export interface Stop {
   readonly reason: StopReason;
   /** Offset of the invalid frame, or of where the next frame would begin. */
   readonly offset: number;
-  /** End of the invalid frame, capped at the file's end, or of its length word if that is bad. */
+  /** End of the invalid frame, capped at the file's end. A bad length word counts as the frame. */
   readonly frameEnd: number;
 }
 

@@ -28,7 +28,7 @@ import {
   segmentFile,
 } from './segment.ts';
 
-/** Where fdatasync runs: chosen per append, in the thread pool, or on the event loop. */
+/** Where fdatasync runs: in the thread pool or on the event loop. `adaptive` picks per append. */
 type SyncRule = 'adaptive' | 'pool' | 'loop';
 
 export interface WalObserver {
@@ -85,7 +85,6 @@ const WALS_MAX_DEFAULT = 5;
 const INITIAL_PREALLOCATION_BYTES = 64 * 1024;
 /** Weight of the newest sync in the running average of their durations. */
 const SYNC_WEIGHT = 1 / 8;
-/** Decay factor of `#largestBytes` per append. */
 const LARGEST_DECAY = 7 / 8;
 
 interface WalInit {
@@ -124,7 +123,7 @@ export class Wal {
   #head: number;
   /** Size of the largest recent append. It decays with each smaller one. */
   #largestBytes = 0;
-  /** The preallocated length of the file, which is zero from `#head` on. */
+  /** The preallocated length of the file. All bytes from `#head` on are zero. */
   #preallocatedBytes: number;
   #preallocating: Promise<void> | null = null;
   #next: Promise<DiskFile> | null = null;
@@ -224,7 +223,7 @@ export class Wal {
     return wal;
   }
 
-  /** Recovers the WAL. Throws `WalCorruptError` if acknowledged data is missing or corrupt. */
+  /** Recovers the WAL. Throws `WalCorruptError` for damage that a torn append cannot explain. */
   static async open(
     disk: Disk,
     dir: string,
@@ -362,9 +361,9 @@ export class Wal {
     assert(metadata.index <= this.#latest.commit, 'a snapshot is of committed entries');
     this.#lastIndex = Math.max(this.#lastIndex, metadata.index);
     this.#frames.begin(this.#head);
-    // Safety: a received snapshot brings a commit index that the old log does not cover, and a torn
-    // append must not keep that alone. So its record comes first, as in etcd. It is repeated after
-    // the hard state, where release 0.4.0 expects it.
+    // Safety: a received snapshot brings a commit index that the old log does not cover. A torn
+    // append must not keep that index without the snapshot record, so the record comes first, as in
+    // etcd. The record is repeated after the hard state, where release 0.4.0 expects it.
     if (hardState !== null) this.#frames.snapshot(metadata);
     this.#frameState();
     this.#frames.snapshot(metadata);
@@ -558,7 +557,7 @@ export class Wal {
   #prepareNext(): void {
     if (this.#next !== null) return;
     const next = this.#createNext();
-    // Avoids an unhandled rejection before `#cut` awaits the file.
+    // Stop further writes on failure, and avoid an unhandled rejection before `#cut` runs.
     next.catch((cause: unknown) => {
       this.#failure ??= cause;
     });
