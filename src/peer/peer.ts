@@ -282,7 +282,8 @@ class Pipeline {
         method: 'POST',
         path: '/raft',
         headers: { ...requestHeaders(this.#context), 'Content-Type': 'application/protobuf' },
-        connection: 'kept',
+        // Safety: a reset of a pooled connection is retried, which could apply a proposal twice.
+        connection: message.type === 'prop' ? 'own' : 'kept',
         body,
         timeoutMs: dialTimeoutMs + SOCKET_TIMEOUT_MS,
         responseBytesMax: limits.peerErrorBodyBytesMax,

@@ -120,6 +120,30 @@ describe('members', () => {
     await eventually(() => a.received.length === 1);
   });
 
+  it('never post a proposal twice, even if its connection is reset after delivery', async () => {
+    let posts = 0;
+    const server = createServer((request, response) => {
+      request.resume().on('end', () => {
+        // Streams and probes get no response.
+        if (request.method !== 'POST') return;
+        if (++posts === 1) response.writeHead(204).end();
+        else request.socket.resetAndDestroy();
+      });
+    });
+    await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
+    cleanups.push(async () => server.close().closeAllConnections());
+    const { port } = server.address() as AddressInfo;
+    const leader = { id: 0xb2n as MemberId, url: `http://127.0.0.1:${port}` };
+    const a = await start({ id: 0xa1n, clock: new HandClock() });
+    a.knows(leader);
+    a.transport.send([heartbeat(a, leader, 1)]);
+    await eventually(() => a.isActive(leader));
+    const entries = [{ type: 'normal', term: 0, index: 0, data: Buffer.from('put') }] as const;
+    a.transport.send([{ type: 'prop', from: a.id, to: leader.id, entries }]);
+    await eventually(() => a.unreachable.length > 0);
+    expect(posts).toBe(2);
+  });
+
   it('track since when a peer is active', async () => {
     const clock = new HandClock();
     await clock.advance(1000);
