@@ -135,7 +135,7 @@ describe('members', () => {
     const { port } = server.address() as AddressInfo;
     const leader = { id: 0xb2n as MemberId, url: `http://127.0.0.1:${port}` };
     const a = await start({ id: 0xa1n, clock: new HandClock() });
-    a.knows(leader);
+    a.transport.setMembers([{ id: leader.id, peerUrls: [leader.url] }], new Set());
     a.transport.send([heartbeat(a, leader, 1)]);
     await eventually(() => a.isActive(leader));
     const entries = [{ type: 'normal', term: 0, index: 0, data: Buffer.from('put') }] as const;
