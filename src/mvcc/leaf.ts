@@ -37,7 +37,7 @@ const HEAD_NUMBERS = 5;
 
 /** A history of at least this many numbers is kept in an array, which grows in place. */
 const LONG_HISTORY = 64;
-/** Keys can have a million bytes. Above this length, a native copy or comparison beats a loop. */
+/** Length above which a native copy or comparison beats a loop. Keys can exceed a megabyte. */
 const LONG_TEXT = 256;
 /** Spare record slots that a leaf gets when it is reallocated. */
 const SPARE_RECORDS = 16;

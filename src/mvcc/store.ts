@@ -70,7 +70,7 @@ export interface StoreOptions {
   readonly compactionBatchLimit?: number;
   /** Yields to the event loop. Awaited between the steps of long scans. */
   readonly yieldToLoop?: () => Promise<void>;
-  /** An index built while the rows were written, or a copied one. If absent, `open` builds one. */
+  /** A prebuilt key index, which must match the rows. If absent, `open` builds one. */
   readonly index?: Index | null;
   readonly checkpointSizes?: CheckpointSizes | undefined;
   /** The store that this one replaces, from which it inherits the compaction hashes. */

@@ -107,7 +107,10 @@ export class LevelEngine implements RepairableEngine {
     return this.#current.database.snapshot();
   }
 
-  /** Pins a view for another process until `read` settles. Reports damage that `read` throws. */
+  /**
+   * Keeps a view's files on disk until `read` settles, so that another process can read them. If
+   * `read` throws a corruption error, it is passed to `onDamage` and rethrown.
+   */
   withView<T>(read: (files: ViewFiles) => Promise<T>): Promise<T> {
     return this.#current.database.withView(read);
   }

@@ -1,6 +1,6 @@
 /**
  * The static files of the web UI at /ui/, which are built from `src/ui`. The UI gets its data from
- * the JSON gateway like any other client.
+ * the JSON gateway and /metrics, like any other client.
  */
 
 import { readdirSync, readFileSync } from 'node:fs';
