@@ -1,5 +1,6 @@
 /**
- * Finds, creates or migrates the current generation of a backend.
+ * Finds, creates or migrates the current generation of a backend. A generation is one complete,
+ * numbered database. A snapshot install or a migration builds the next one.
  *
  * Invariant: a generation that was once current is not removed before its successor has been
  * opened and FORMAT names it durably. An interrupted creation or migration starts over.
