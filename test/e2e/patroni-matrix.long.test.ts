@@ -31,7 +31,7 @@ describe.runIf(isInstalled)('check agrees with the manuals', { timeout: CHECK_MS
     expect(failures.map(({ name }) => name).sort()).toEqual(Object.keys(expected).sort());
     const statusIf = (fails: unknown) =>
       fails === 'either' ? expect.stringMatching(/^(passed|failed)$/) : fails ? 'failed' : 'passed';
-    for (const { name, checks, verdict, resumes, error, wasTooBusy } of failures) {
+    for (const { name, checks, verdict, record, resumes, error, wasTooBusy } of failures) {
       const wanted = expected[name];
       // Against its manual, Patroni 3.0.2 can take the leader key back when it wakes. The rows of
       // the new primary are then lost in any mode.
@@ -41,10 +41,13 @@ describe.runIf(isInstalled)('check agrees with the manuals', { timeout: CHECK_MS
         expect.soft(checks[0]).toMatchObject({ text: 'no-lost-writes', status: 'failed' });
         continue;
       }
+      // It also blocks on a commit of its own if it makes another dead standby synchronous.
+      const choices = record?.messages.filter(({ text }) => text.startsWith('Assigning sync'));
+      const isBlocked = major < 4 && name === 'standby-loss' && choices?.[0]?.text.includes("['pg");
       const statuses = Object.fromEntries(checks.map(({ text, status }) => [text, status]));
       const observed = [name, ...checks.map((check) => check.observed)].join('; ');
       expect.soft({ ...statuses, resumes, error, wasTooBusy }, observed).toMatchObject({
-        ...{ error: null, wasTooBusy: false, resumes: wanted?.resumes },
+        ...{ error: null, wasTooBusy: false, resumes: !isBlocked && wanted?.resumes },
         'no-lost-writes': statusIf(wanted?.losesWrites),
         'one-primary': statusIf(wanted?.hasTwoPrimaries),
         'replicas-rejoin': 'passed',
