@@ -46,7 +46,9 @@ export interface Logger {
   debug(fields: object, msg: string): void;
   /** Logs an event of normal operation. */
   info(fields: object, msg: string): void;
+  /** Logs an unexpected event that the member can handle. */
   warn(fields: object, msg: string): void;
+  /** Logs a failed operation. */
   error(fields: object, msg: string): void;
   /** Logs an error after which the member cannot continue. */
   fatal(fields: object, msg: string): void;
