@@ -13,7 +13,7 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
   'a flush also resolves waiters that came after it began': {
     patch: { file: 'src/replica/durability.ts', from: 'splice(0, waiterCount)', to: 'splice(0)' },
     file: 'src/replica/durability.test.ts',
-    test: 'with a flush that was already running',
+    test: 'does not resolve flush() with a flush that was already running',
     failure: 'the durable index after the second flush',
   },
   'a repair from a peer always counts as verified': {

@@ -11,7 +11,7 @@ const vitest = await startVitest(
     config: false,
     watch: false,
     include: [file],
-    testNamePattern: `^${test}$`,
+    testNamePattern: `^${test.replace(/[^\w ]/g, '\\$&')}$`,
     testTimeout: 120_000,
     reporters: [{}],
   },
