@@ -43,7 +43,8 @@ describe.runIf(isInstalled)('check agrees with the manuals', { timeout: CHECK_MS
       }
       // It also blocks on a commit of its own if it makes another dead standby synchronous.
       const choices = record?.messages.filter(({ text }) => text.startsWith('Assigning sync'));
-      const isBlocked = major < 4 && name === 'standby-loss' && choices?.[0]?.text.includes("['pg");
+      const waitsForStandby = name === 'standby-loss' && !title.startsWith('local-commit');
+      const isBlocked = major < 4 && waitsForStandby && choices?.[0]?.text.includes("['pg");
       const statuses = Object.fromEntries(checks.map(({ text, status }) => [text, status]));
       const observed = [name, ...checks.map((check) => check.observed)].join('; ');
       expect.soft({ ...statuses, resumes, error, wasTooBusy }, observed).toMatchObject({
