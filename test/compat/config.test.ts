@@ -10,9 +10,9 @@ const { node, go, exact } = await findBinaries();
 describe.runIf(exact)('configuration, compared with etcd 3.7', () => {
   it.each(cases)('%s', { timeout: 60_000 }, async (_, tried) => {
     const [ours, theirs] = await Promise.all([start(node, tried), start(go ?? [], tried)]);
-    // etcd logs neither of these lines (F2 and O29 in docs/compat.md).
+    // etcd logs none of these lines (C16, F2 and O29 in docs/compat.md).
     const lines = ours.lines.filter(
-      (line) => !/ignoring an unknown setting|etcd-node version/.test(line),
+      (line) => !/ignoring an unknown setting|etcd-node version|^Unknown command /.test(line),
     );
     expect({ ...ours, lines }).toEqual(theirs);
   });
