@@ -12,6 +12,7 @@ const UNLISTED = [
   ...['dev', 'run', 'lab'].map((name) => `etcd ${name}`),
   ...['ls', 'history', 'diff', 'export', 'import', 'manual'].map((name) => `etcdctl ${name}`),
 ];
+const PROXIES = ['etcd gateway', 'etcd grpc-proxy'];
 
 async function helpOf(checkout: string, command: string): Promise<string> {
   const [program, ...words] = command.split(' ');
@@ -33,6 +34,12 @@ function commandsIn(help: string): readonly string[] {
 it.each([
   ['bc62f5b', ['etcd', 'etcdutl'], 120],
   ['50064bc', ['etcd', 'etcdutl', 'etcdctl', ...UNLISTED], 350],
+  ['eefdbee', ['etcd', 'etcdutl', 'etcdctl', ...UNLISTED, ...PROXIES], 400],
+  [
+    '6dedf14',
+    ['etcd', 'etcdutl', 'etcdctl', ...UNLISTED, ...PROXIES, 'etcd serve', 'etcdctl du'],
+    450,
+  ],
 ])('keeps the commands and flags of %s', { timeout: 600_000 }, async (commit, roots, namesMin) => {
   const release = await builtRelease(commit);
   const commands = [...roots];

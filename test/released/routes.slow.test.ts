@@ -1,6 +1,5 @@
-// Every gRPC method and HTTP route of the last release responds with the same status in this build.
+// Every gRPC method and HTTP route of a release responds with the same status in this build.
 import { join } from 'node:path';
-import { pathToFileURL } from 'node:url';
 import { expect, it, onTestFinished } from 'vitest';
 import type { MethodSchema } from '../../src/codec/schema.ts';
 import { nodeCommand } from '../compat/binaries.ts';
@@ -8,7 +7,7 @@ import { GrpcClient } from '../compat/client.ts';
 import { httpRequest } from '../compat/http-client.ts';
 import { Server } from '../compat/servers.ts';
 import { freePort } from '../support/ports.ts';
-import { builtRelease } from '../support/releases.mjs';
+import { builtRelease, RELEASES } from '../support/releases.mjs';
 
 const NOT_FOUND = 404;
 const UNIMPLEMENTED = 12;
@@ -48,12 +47,10 @@ async function statusesOf(command: readonly string[], methods: readonly MethodSc
   return statuses;
 }
 
-it('keeps the routes of 50064bc', { timeout: 600_000 }, async () => {
-  const dist = join(await builtRelease('50064bc'), 'dist');
-  const { methodSchemas } = await import(
-    pathToFileURL(join(dist, 'esm/codec/gen/methods.js')).href
-  );
-  const before = await statusesOf([process.execPath, join(dist, 'etcd.js')], methodSchemas);
+it.each(RELEASES.slice(1))('keeps the routes of %s', { timeout: 600_000 }, async (commit) => {
+  const release = await builtRelease(commit);
+  const { methodSchemas } = await import(join(release, 'src/codec/gen/methods.ts'));
+  const before = await statusesOf([process.execPath, join(release, 'dist/etcd.js')], methodSchemas);
   const unknown = [...before].filter(([, status]) => [NOT_FOUND, UNIMPLEMENTED].includes(status));
   expect(unknown.map(([path]) => path)).toEqual(['/v3/unknown', '/etcdserverpb.KV/Unknown']);
   expect(await statusesOf(nodeCommand(), methodSchemas)).toEqual(before);
