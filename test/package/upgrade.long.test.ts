@@ -57,10 +57,7 @@ async function request(machine: Sandbox, method: string, body: object): Promise<
   }
 }
 
-// A package cannot be upgraded to its own version.
-const EARLIER = RELEASES.filter((commit) => commit !== '6dedf14' || manifest.version !== '0.4.0');
-
-describe.each(EARLIER)('from %s', (commit) => {
+describe.each(RELEASES)('from %s', (commit) => {
   it.each(Object.entries(MANAGERS))('the %s keeps data and settings', async (kind, manager) => {
     const machine = await Sandbox.open(await mkdtemp(join(folder, 'machine-')));
     onTestFinished(() => machine.close());
