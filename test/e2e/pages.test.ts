@@ -31,6 +31,8 @@ const PROGRAMS = new Map([
 ]);
 /** Pages whose sections are for a cluster in trouble, and the script that causes and checks it. */
 const STATES = new Map([['docs/operating.md', 'test/e2e/operating-states.sh']]);
+/** What differs from run to run in a page's output. */
+const VARYING = new Map([['docs/calls.md', /\d+\.\d+s/g]]);
 
 const pages = ['README.md', ...readdirSync(join(ROOT, 'docs')).map((name) => `docs/${name}`)];
 const withCommands = pages.filter(
@@ -89,7 +91,7 @@ describe('each command does what its page says', () => {
         .replace(DONE, '')
         .replace(IN_FOREGROUND, 'in_another_terminal ');
       const output = await runScript(SURROUNDINGS + commands, directory);
-      expect(missingOutput(read(page), output), output).toEqual([]);
+      expect(missingOutput(read(page), output, VARYING.get(page)), output).toEqual([]);
     });
   }
 });

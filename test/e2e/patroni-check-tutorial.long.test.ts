@@ -2,10 +2,8 @@
 import { it } from 'vitest';
 import { expectTutorial } from '../install/tutorial.ts';
 import { PAGE_MS_MAX } from '../support/page.ts';
-
-/** Durations, numbers of lost rows, and references to notes. */
-const FIGURES = /(?<= )[\d.]+(?= [s!])|\[[\d,]+\]/g;
+import { CHECK_FIGURES } from '../support/patroni-matrix.ts';
 
 it('finds lost writes, and none after the advice', { timeout: PAGE_MS_MAX }, async () => {
-  await expectTutorial('check-patroni', FIGURES);
+  await expectTutorial('check-patroni', CHECK_FIGURES);
 });

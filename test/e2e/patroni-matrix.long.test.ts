@@ -1,11 +1,12 @@
 // `lab patroni check` agrees with the manuals on nine configurations. Each takes 5 to 9 minutes.
 // PATRONI is the program, RUNS the number of runs of each, and RESULTS a directory to keep them in.
 import { spawnSync } from 'node:child_process';
-import { cpSync } from 'node:fs';
+import { cpSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, it } from 'vitest';
+import { missingOutput } from '../support/page.ts';
 import { isInstalled } from '../support/patroni-lab.ts';
-import { MATRIX } from '../support/patroni-matrix.ts';
+import { CHECK_FIGURES, MATRIX } from '../support/patroni-matrix.ts';
 import { patroniFile, startCheck } from '../support/patroni-scenario.ts';
 
 const { PATRONI = 'patroni', RUNS = '1', RESULTS } = process.env;
@@ -53,6 +54,10 @@ describe.runIf(isInstalled)('check agrees with the manuals', { timeout: CHECK_MS
         'one-primary': statusIf(wanted?.hasTwoPrimaries),
         'replicas-rejoin': 'passed',
       });
+    }
+    if (title.startsWith('asynchronous-')) {
+      const [page, { output }] = [readFileSync('docs/patroni-check.md', 'utf8'), run.program];
+      expect(missingOutput(page, output, CHECK_FIGURES), output).toEqual([]);
     }
     // Each of them stops in a DCS outage or loses writes in a crash.
     expect(code).toBe(1);

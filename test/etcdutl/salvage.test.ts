@@ -12,6 +12,7 @@ import { systemDisk } from '../../src/platform/disk.ts';
 import { Wal } from '../../src/wal/wal.ts';
 import { noise } from '../storage/rows.ts';
 import { filesIn, flipBit, largeValue } from '../support/damage.ts';
+import { blocksOf } from '../support/page.ts';
 import { v2 } from '../support/v2.ts';
 import { salvaged, stateOfMember, unreported } from './salvaged.ts';
 import { copyOf, DB, newPath, stateOf, utl } from './support.ts';
@@ -75,7 +76,10 @@ describe('a damaged value', () => {
     const dataDir = await restoredAfter(fill);
     flipBit(join(dataDir, DB), CURRENT);
     const [before, path, target] = [stateOf(dataDir), newPath('out.db'), newPath()];
-    expect(await utl('salvage', dataDir, path)).toEqual({
+    const result = await utl('salvage', dataDir, path);
+    const [sample] = blocksOf(readFileSync('docs/salvage.md', 'utf8'));
+    expect(sample?.text).toContain(result.stdout.replace(path, 'salvaged.db'));
+    expect(result).toEqual({
       code: 3,
       stdout:
         'lost: key "large": its value is damaged\n' +

@@ -52,6 +52,9 @@ const SYNCHRONOUS = {
   partition: SURVIVES,
 };
 
+/** What varies in the output of a check: durations, numbers of lost rows, and references to notes. */
+export const CHECK_FIGURES = /(?<= )[\d.]+(?= [s!])|\[[\d,]+\]/g;
+
 const SYNC = { synchronous_mode: true };
 
 export const MATRIX: Readonly<Record<string, Configuration>> = {
