@@ -114,6 +114,24 @@ describe('outgoing data', () => {
     expect(call.bufferedBytes).toBe(0);
   });
 
+  it('signals drain when a message is sent just after SETTINGS opened the window', async () => {
+    let drained = 0;
+    const peer = await Http2Peer.greeted(
+      (call) => {
+        call.onDrain = () => drained++;
+        call.onMessage = () => call.send(Buffer.alloc(1));
+      },
+      { callBufferedBytesMax: 1000 },
+      [Setting.INITIAL_WINDOW_SIZE, 0],
+    );
+    peer.send(request(1));
+    await peer.settled();
+    expect(firstCall(peer).send(Buffer.alloc(2000))).toBe(false);
+    peer.send(Buffer.concat([initialWindow(10_000), data(1, Buffer.alloc(5))]));
+    await peer.until(() => peer.dataBytes(1) === 2011);
+    expect(drained).toBe(1);
+  });
+
   it('stays buffered in the calls while the client does not read', async () => {
     const window = 0x7fffffff;
     const peer = await Http2Peer.greeted(undefined, {}, [Setting.INITIAL_WINDOW_SIZE, window]);

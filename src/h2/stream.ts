@@ -238,7 +238,8 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     this.#buffered(bytes);
     // The memory budget may have evicted this stream.
     if (this.#finished) return false;
-    this.#sendQueued();
+    // Earlier messages wait for `pump`. Sending them here would skip its `onDrain`.
+    if (this.#queue.length === 1) this.#sendQueued();
     return this.#bufferedBytes <= this.#host.callBufferedBytesMax;
   }
 
