@@ -1,5 +1,5 @@
 // A command in the wrong state names the cause and the next step. Expects a fresh build.
-import { mkdtempSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
@@ -21,7 +21,10 @@ afterAll(() => running.close());
 
 function wordsOf(line: string): string[] {
   const { host } = new URL(String(running.clientUrls[0]));
-  return line.split(' ').map((word) => word.replace('ADDRESS', host).replace('DIR', dir));
+  return line
+    .replace('PEER', String(running.peerUrls[0]))
+    .split(' ')
+    .map((word) => word.replace('ADDRESS', host).replace('DIR', dir));
 }
 
 /** The hints of a command that must fail. */
@@ -59,6 +62,37 @@ describe('etcdctl', () => {
     expect(await hintsOf(etcdctl, `move-leader 1 ${flags}`)).toContain('Add the leader');
   });
 
+  it('does not call a member unreachable whose login waits for a quorum', async () => {
+    await using cluster = await startCluster(2, { time: 'manual', callLogSize: 0, auth: true });
+    await cluster.crash('m2');
+    await cluster.advance('5s');
+    const flags = `--endpoints=${cluster.member('m1').clientUrls} --user=root:x --command-timeout=2s`;
+    const lines = ['put a b', 'endpoint status', 'endpoint health'];
+    for (const hint of await Promise.all(
+      lines.map((line) => hintsOf(etcdctl, `${line} ${flags}`)),
+    )) {
+      expect(hint).toMatch(/^Hint: The login .*quorum.*\/health.*$/);
+    }
+    expect(await hintsOf(etcdctl, `snapshot save DIR/none.db ${flags}`)).toContain('quorum');
+  });
+
+  it.each([
+    ['member remove', 'member list'],
+    ['member remove 1234', 'member list'],
+    ['snapshot save DIR/missing/a.db', 'Create the directory'],
+  ])('gives the next step for %s', async (line, hint) => {
+    const flags = '--endpoints=ADDRESS --command-timeout=25s';
+    expect(await hintsOf(etcdctl, `${line} ${flags}`)).toContain(hint);
+  });
+
+  it('explains why a member cannot be added while another is down', async () => {
+    await using cluster = await startCluster(3, { time: 'manual' });
+    const leader = await cluster.leader();
+    await cluster.crash(leader.name === 'm1' ? 'm2' : 'm1');
+    const line = `member add m4 --peer-urls=http://127.0.0.1:1 --endpoints=${leader.clientUrls}`;
+    expect(await hintsOf(etcdctl, `${line} --command-timeout=25s`)).toContain('five seconds');
+  });
+
   it('explains a membership change that would lose the quorum', async () => {
     await using etcd = await startEtcd();
     const { members } = await etcd.client.rpc.memberList({});
@@ -71,8 +105,10 @@ describe('etcdctl', () => {
     [{ quotaBackendBytes: 1 }, 'alarm disarm'],
   ])('gives the next step with %j', async (options, hint) => {
     await using etcd = await startEtcd(options);
-    const line = `put a b --endpoints=${etcd.clientUrls} --command-timeout=25s`;
-    expect(await hintsOf(etcdctl, line)).toContain(hint);
+    for (const command of ['put a b', 'endpoint health']) {
+      const line = `${command} --endpoints=${etcd.clientUrls} --command-timeout=25s`;
+      expect(await hintsOf(etcdctl, line)).toContain(hint);
+    }
   });
 
   it('refuses to save a snapshot as a directory, before it downloads one', async () => {
@@ -97,8 +133,17 @@ it.each([
   expect(await hintsOf(etcdutl, `${line} --timeout=1ms`)).toContain(hint);
 });
 
+it('etcdutl verify says what to do about damage', async () => {
+  await (await startEtcd({ dataDir: join(dir, 'damaged') })).close();
+  rmSync(join(dir, 'damaged/member/wal'), { recursive: true });
+  expect(await hintsOf(etcdutl, 'verify DIR/damaged')).toContain('salvage');
+});
+
 const ANY = 'http://127.0.0.1:0';
 const MEMBER = `--listen-peer-urls=${ANY} --advertise-client-urls=${ANY} --listen-client-urls`;
+const JOINING =
+  '--initial-cluster-state=existing --initial-advertise-peer-urls=http://127.0.0.1:1 ' +
+  '--initial-cluster=default=http://127.0.0.1:1,other=PEER';
 
 it.each([
   ['help', 0, /--listen-client-urls/],
@@ -108,6 +153,7 @@ it.each([
   ['gateway start --listen-addr=ADDRESS --endpoints=127.0.0.1:1', 1, /^Hint: .*--listen-addr/m],
   [`${MEMBER}=http://ADDRESS --data-dir=DIR/second`, 1, /"hint":".*--listen-client-urls/],
   [`${MEMBER}=${ANY} --data-dir=DIR/running`, 1, /"hint":".*--data-dir/],
+  [`${MEMBER}=${ANY} --data-dir=DIR/third ${JOINING}`, 1, /unequal","hint":".*--initial-cluster/],
 ])('etcd-node %s', async (line, code, text) => {
   const program = new Program([process.execPath, 'dist/etcd.js', ...wordsOf(line)]);
   onTestFinished(() => program.close());

@@ -21,7 +21,7 @@ import { variableOf, withEnvironment } from '../commands/environment.ts';
 import { logTo, type ShortLog } from '../commands/log.ts';
 import { statusText } from '../commands/status-text.ts';
 import { FORMATS } from './flags.ts';
-import { hintFor } from './hints.ts';
+import { AUTHENTICATE, hintFor } from './hints.ts';
 import { SocketChannel } from './transport/channel.ts';
 
 const PREFIX = 'ETCDCTL';
@@ -173,7 +173,6 @@ export class Cluster {
   }
 }
 
-const AUTHENTICATE = 'Auth/Authenticate';
 /** Stands in for the memory address that identifies a Go client in its log lines. */
 const ADDRESS = `0x${(BigInt(process.pid) << 24n).toString(16)}`;
 

@@ -3,6 +3,8 @@
 import { errors } from '../../base/errors.ts';
 import type { ClientError } from '../../client/errors.ts';
 
+export const AUTHENTICATE = 'Auth/Authenticate';
+
 const CHECK_QUORUM =
   'Run "etcdctl endpoint status" for each member, and start those that are down.';
 
@@ -10,22 +12,33 @@ export const NO_RESPONSE =
   'No response came in time. The cluster may have no quorum, or need a longer ' +
   `--command-timeout. ${CHECK_QUORUM}`;
 
+export const NO_SPACE =
+  'The NOSPACE alarm is raised. Free space with "etcdctl del", "compaction" and "defrag", ' +
+  'then run "etcdctl alarm disarm".';
+
+const NO_LOGIN =
+  'The login timed out. It needs a quorum, so the member may still be running. Request /health ' +
+  'from each member, which needs no login, and start those that are down.';
+
 const BY_ERROR: readonly (readonly [Error, string])[] = [
   [errors.noLeader, `The member cannot reach a quorum, or is electing a leader. ${CHECK_QUORUM}`],
   [errors.timeout, `The cluster may have no quorum, or a slow disk. ${CHECK_QUORUM}`],
   [errors.memberNotEnoughStarted, `The change would leave no quorum. ${CHECK_QUORUM}`],
   [errors.userEmpty, 'Authentication is enabled. Log in with --user.'],
+  [errors.noSpace, NO_SPACE],
   [
-    errors.noSpace,
-    'The NOSPACE alarm is raised. Free space with "etcdctl del", "compaction" and "defrag", ' +
-      'then run "etcdctl alarm disarm".',
+    errors.unhealthy,
+    'A member is down, or has been connected for less than five seconds. Try again, or first ' +
+      'remove the failed member.',
   ],
 ];
 
 export function hintFor(error: ClientError): string | undefined {
+  const { code, text, isUnsent, method } = error;
+  const hasTimedOut = code === 'DEADLINE_EXCEEDED' || error.is(errors.timeout);
+  if (method === AUTHENTICATE && hasTimedOut) return NO_LOGIN;
   const known = BY_ERROR.find(([each]) => error.is(each));
   if (known !== undefined) return known[1];
-  const { code, text, isUnsent } = error;
   if (isUnsent && (code === 'UNAVAILABLE' || code === 'DEADLINE_EXCEEDED')) {
     const cause = /desc = "(?:transport: )?(.*)"$/.exec(text)?.[1] ?? text;
     return (

@@ -22,6 +22,7 @@ import { type Cluster, withCluster } from './cluster.ts';
 import { clusterFlag } from './flags.ts';
 import { goJson, goJsonObject, goJsonString } from './go-json.ts';
 import { MAINTENANCE } from './groups.ts';
+import { AUTHENTICATE, NO_SPACE } from './hints.ts';
 import { revisionOf } from './numbers.ts';
 import { headerFields, isHex, message, show, wireOf } from './output.ts';
 
@@ -137,7 +138,7 @@ async function healthOf(cluster: Cluster, endpoint: string): Promise<Health> {
     // "Permission denied" still counts as healthy, since the member processed the read.
     const text = cluster.logFailure(thrown, 'client');
     if (!thrown.is(errors.permissionDenied)) error = text;
-    if (thrown.method === 'Auth/Authenticate') return { endpoint, health: false, took: '', error };
+    if (thrown.method === AUTHENTICATE) return { endpoint, health: false, took: '', error };
   }
   const took = goDuration(systemClock.monotonic() - since);
   if (error === '') error = await alarmsOf(cluster, rpc);
@@ -148,6 +149,7 @@ async function alarmsOf(cluster: Cluster, rpc: ReturnType<Cluster['client']>['rp
   try {
     const { alarms } = await rpc.alarm({ action: AlarmAction.GET });
     if (alarms.length === 0) return '';
+    if (alarms.some(({ alarm }) => alarm === AlarmType.NOSPACE)) cluster.hint(NO_SPACE);
     return `Active Alarm(s): ${alarms.map(({ alarm }) => `${alarmName(alarm)} `).join('')}`;
   } catch (error) {
     if (!(error instanceof ClientError)) throw error;

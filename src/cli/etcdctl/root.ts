@@ -22,6 +22,11 @@ export const root: Program = {
       /^no leader endpoint given/,
       'Add the leader to --endpoints. "etcdctl endpoint status --cluster" shows which it is.',
     ],
+    [
+      /^(etcdserver: member not found|member ID is not provided)$/,
+      'Give an ID from the first column of "etcdctl member list".',
+    ],
+    [/^could not open .*\.part .*no such file or directory/, 'Create the directory first.'],
   ],
   commands: COMMON,
 };

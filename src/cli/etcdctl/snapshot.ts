@@ -16,7 +16,7 @@ import { statusText } from '../commands/status-text.ts';
 import { printStatus, restoreCommand, statusCommand } from '../etcdutl/snapshot-commands.ts';
 import { type Cluster, textOf, withCluster } from './cluster.ts';
 import { MAINTENANCE } from './groups.ts';
-import { hintFor } from './hints.ts';
+import { hintFor, NO_RESPONSE } from './hints.ts';
 
 const PRIVATE = 0o600;
 /** A complete snapshot is a whole number of sectors followed by a SHA-256 digest. */
@@ -101,7 +101,10 @@ async function save(cluster: Cluster, path: string, interrupt: AbortSignal): Pro
       cluster.hint(hintFor(error));
       throw interrupted(textOf(error));
     }
-    if (error instanceof DOMException) throw interrupted('context deadline exceeded');
+    if (error instanceof DOMException) {
+      if (!interrupt.aborted) cluster.hint(NO_RESPONSE);
+      throw interrupted('context deadline exceeded');
+    }
     throw error instanceof Error ? interrupted(error.message) : error;
   } finally {
     await file.close().catch(() => undefined);

@@ -20,4 +20,9 @@ export const HINTS: Hints = [
     /^(invalid database|file size too small \d+|seek .*: invalid argument)$/,
     'This is not a complete snapshot. Give a file that "etcdctl snapshot save" has written.',
   ],
+  [
+    /failed verification: it is damaged$/,
+    'A member repairs its backend when it runs, if its WAL or a peer has the data. Otherwise ' +
+      'replace the member, restore a backup, or run "etcdutl salvage".',
+  ],
 ];
