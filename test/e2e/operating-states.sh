@@ -97,10 +97,10 @@ after_scheduled_backup() { grep -q /app/state backups/*.db; }
 
 # One of the lost members returns after all.
 after_lost_quorum() {
-  etcdctl put /app/state alone
+  etcdctl put /app/state recovered
   start s3
   wait $(cat s3.pid) || true
   grep -q 'permanently removed' s3.log
-  [ "$(etcdctl member list | wc -l)" = 1 ]
-  expect_value /app/state alone
+  [ "$(etcdctl member list | wc -l)" = 2 ]
+  ETCDCTL_ENDPOINTS=https://127.0.0.2:2379 expect_value /app/state recovered
 }
