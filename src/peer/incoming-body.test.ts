@@ -1,19 +1,23 @@
 // The memory that buffers peer request bodies is bounded and released.
-import type { IncomingMessage } from 'node:http';
+import { EventEmitter } from 'node:events';
+import type { ServerResponse } from 'node:http';
 import { PassThrough } from 'node:stream';
-import { afterEach, describe, expect, it } from 'vitest';
+import { afterEach, describe, expect, it, vi } from 'vitest';
 import { limits } from '../base/limits.ts';
 import { peerRequestMemory } from '../base/memory-budget.ts';
 import { IncomingBody, TooLongError } from './incoming.ts';
 
-const ticks = { everyTick: () => () => undefined };
 const others = peerRequestMemory.share(() => {});
 
 afterEach(() => others(0));
 
-function bodyOf(): { stream: PassThrough; body: IncomingBody } {
+function bodyOf() {
   const stream = new PassThrough();
-  return { stream, body: new IncomingBody(stream as unknown as IncomingMessage, ticks) };
+  const response = Object.assign(new EventEmitter(), { req: stream });
+  const stopTicks = vi.fn();
+  const ticks = { everyTick: () => stopTicks };
+  const body = new IncomingBody(response as unknown as ServerResponse, ticks);
+  return { stream, response, stopTicks, body };
 }
 
 describe('a peer request body', () => {
@@ -24,6 +28,17 @@ describe('a peer request body', () => {
     expect(peerRequestMemory.bytes).toBe(10);
     stream.destroy();
     await expect.poll(() => peerRequestMemory.bytes).toBe(0);
+  });
+
+  it('is released with its response, even if it was not read to its end', async () => {
+    const { stream, response, stopTicks, body } = bodyOf();
+    stream.write('0123456789');
+    await body.take(10);
+    response.emit('close');
+    expect(stopTicks).toHaveBeenCalled();
+    stream.write('late');
+    await body.take(4);
+    expect(peerRequestMemory.bytes).toBe(0);
   });
 
   it('is dropped when it stalls and others need the memory', async () => {

@@ -32,8 +32,10 @@ export class IncomingBody {
    */
   #waitingSinceMs: number | null | undefined = null;
   #chargedBytes = 0;
+  #isReleased = false;
 
-  constructor(request: IncomingMessage, ticks: Ticks) {
+  constructor(response: ServerResponse, ticks: Ticks) {
+    const request = response.req;
     this.#request = request;
     this.#chunks = request[Symbol.asyncIterator]() as AsyncIterator<Buffer>;
     this.#stop = ticks.everyTick((nowMs) => {
@@ -44,16 +46,20 @@ export class IncomingBody {
     this.#chargeMemory = peerRequestMemory.share(() =>
       request.destroy(new TooLongError('too many requests')),
     );
-    request.once('close', () => {
+    const release = (): void => {
+      this.#isReleased = true;
       this.#stop();
       this.#chargeMemory(0);
-    });
+    };
+    request.once('close', release);
+    // A request that is not read to its end may never emit 'close' once its response is sent.
+    response.once('close', release);
   }
 
   #push(chunk: Buffer): void {
     this.#queue.push(chunk);
     this.#chargedBytes += chunk.length;
-    if (!this.#request.closed) this.#chargeMemory(this.#chargedBytes);
+    if (!this.#isReleased && !this.#request.closed) this.#chargeMemory(this.#chargedBytes);
   }
 
   /** Reads exactly `count` bytes. Rejects if the body is shorter. */

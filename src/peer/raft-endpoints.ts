@@ -114,7 +114,7 @@ async function servePost(
   };
   let bytes: Buffer;
   try {
-    bytes = await new IncomingBody(request, transport).all(limits.peerPostBytesMax);
+    bytes = await new IncomingBody(response, transport).all(limits.peerPostBytesMax);
   } catch (error) {
     return refuse('failed to read Raft message', reasonOf(error), 'error reading raft message');
   }
@@ -150,7 +150,7 @@ async function serveSnapshot(
   response.setHeader('X-Etcd-Cluster-ID', hexId(clusterId));
   if (!isCompatible(transport, request, response)) return refused();
   if (!addRemoteFrom(transport, request)) return disconnect(request);
-  const problem = await receiveSnapshot(transport, request);
+  const problem = await receiveSnapshot(transport, request, response);
   if (problem === null) response.writeHead(204).end();
   else respondAndClose(response, problem.status, problem.text);
 }
@@ -227,10 +227,11 @@ const TWO_32 = 0x1_0000_0000;
 async function receiveSnapshot(
   transport: Transport,
   request: IncomingMessage,
+  response: ServerResponse,
 ): Promise<SnapshotProblem | null> {
   const { observer, log, memberId } = transport.context;
   const local = { 'local-member-id': hexId(memberId) };
-  const body = new IncomingBody(request, transport);
+  const body = new IncomingBody(response, transport);
   let message: Message | null;
   let bytes: number;
   try {

@@ -245,7 +245,7 @@ async function readLeaseRequest<T>(
     return null;
   }
   try {
-    const body = await new IncomingBody(request, transport).all(limits.peerRequestBytesMax);
+    const body = await new IncomingBody(response, transport).all(limits.peerRequestBytesMax);
     return decode(decoder, body);
   } catch (error) {
     reasonOf(error);
@@ -282,7 +282,7 @@ async function serveHashKv(
   }
   let body: Buffer;
   try {
-    body = await new IncomingBody(request, transport).all(limits.peerRequestBytesMax);
+    body = await new IncomingBody(response, transport).all(limits.peerRequestBytesMax);
   } catch (error) {
     reasonOf(error);
     return respondAndClose(response, 400, 'error reading body');
