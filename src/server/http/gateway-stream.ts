@@ -16,7 +16,7 @@ import type { Deadlines } from '../front/http-deadlines.ts';
 import { httpStatus, streamErrorBody } from './gateway-errors.ts';
 import { MalformedText, requestFromJson, textBytesMax } from './gateway-request.ts';
 import { HttpCaller } from './http-caller.ts';
-import { type Exchange, JSON_TYPE, readBody, sendError } from './http-exchange.ts';
+import { closeWithClient, type Exchange, JSON_TYPE, readBody, sendError } from './http-exchange.ts';
 
 export interface StreamDeps {
   /** As in etcd, gateway calls are run and counted as gRPC calls. */
@@ -70,6 +70,7 @@ export function serveBidi(
   request.on('data', (chunk: Buffer) => requests.push(chunk));
   request.on('end', () => requests.end());
   request.once('close', () => requests.close());
+  exchange.response.once('finish', () => closeWithClient(exchange));
 }
 
 /**

@@ -19,7 +19,13 @@ import {
   serveServerStream,
 } from './gateway-stream.ts';
 import { grpcTimeoutMs, HttpCaller } from './http-caller.ts';
-import { type Exchange, readBody, sendError, sendMessage } from './http-exchange.ts';
+import {
+  closeWithClient,
+  type Exchange,
+  readBody,
+  sendError,
+  sendMessage,
+} from './http-exchange.ts';
 
 interface GatewayDeps extends Omit<StreamDeps, 'deadlines'> {
   readonly methods: readonly Method[];
@@ -82,6 +88,7 @@ function serveUnary(
   const caller = new HttpCaller(exchange.request, exchange.client);
   const refuse = (error: EtcdError): void => sendError(exchange, error);
   deps.deadlines.add(timeoutMs, exchange.response, () => {
+    closeWithClient(exchange);
     refuse(errors.deadlineExceeded);
     caller.cancel();
   });

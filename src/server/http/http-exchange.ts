@@ -151,4 +151,15 @@ export function readBody(
   });
 }
 
+/**
+ * For a request whose response can end before its body does. `node:http` would not close it when
+ * the client disconnects, and its partial body would stay in the memory budget.
+ */
+export function closeWithClient({ request, client }: Exchange): void {
+  if (request.destroyed) return;
+  const close = (): void => void request.destroy();
+  client.once('close', close);
+  request.once('close', () => client.off('close', close));
+}
+
 const NO_BODY = Buffer.alloc(0);
