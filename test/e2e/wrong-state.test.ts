@@ -77,7 +77,6 @@ describe('etcdctl', () => {
   });
 
   it.each([
-    ['member remove', 'member list'],
     ['member remove 1234', 'member list'],
     ['snapshot save DIR/missing/a.db', 'Create the directory'],
   ])('gives the next step for %s', async (line, hint) => {

@@ -23,7 +23,7 @@ export const root: Program = {
       'Add the leader to --endpoints. "etcdctl endpoint status --cluster" shows which it is.',
     ],
     [
-      /^(etcdserver: member not found|member ID is not provided)$/,
+      /^etcdserver: member not found$/,
       'Give an ID from the first column of "etcdctl member list".',
     ],
     [/^could not open .*\.part .*no such file or directory/, 'Create the directory first.'],
