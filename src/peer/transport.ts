@@ -13,6 +13,7 @@ import type { Boundary } from '../base/boundary.ts';
 import { microtask } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
 import type { Clock, SnapshotImage, Stop } from '../base/ports.ts';
+import { withAnySignal } from '../base/signals.ts';
 import { type ClusterId, hexId, type MemberId, type Term } from '../base/types.ts';
 import { MIN_CLUSTER_VERSION, SERVER_VERSION } from '../base/version.ts';
 import { goDuration } from '../go-forms/duration.ts';
@@ -158,11 +159,9 @@ export class Transport implements Peers {
     try {
       const peer = this.#peers.get(message.to);
       if (peer === undefined || this.#isClosed) return false;
-      return await peer.sendSnapshot(message, {
-        image,
-        ticks: this,
-        signal: AbortSignal.any([signal, peer.closed]),
-      });
+      return await withAnySignal([signal, peer.closed], (cancelled) =>
+        peer.sendSnapshot(message, { image, ticks: this, signal: cancelled }),
+      );
     } finally {
       await image.close();
     }

@@ -1,4 +1,6 @@
 // Two members exchange rows over a direct connection, on a manual clock.
+import { getEventListeners } from 'node:events';
+import { types } from 'node:util';
 import { expect, it } from 'vitest';
 import { HandClock } from '../../test/support/hand-clock.ts';
 import { pause } from '../base/ports.ts';
@@ -56,4 +58,12 @@ it('waits longer for a donor whose responses come too late', async () => {
 
 it('stops waiting when the connection is lost', async () => {
   expect(await requestsTo(2000, 20_500)).toEqual([true, false, false, false]);
+});
+
+it("leaves nothing in the caller's signal", async () => {
+  await requestsTo(1000);
+  expect(getEventListeners(signal, 'abort')).toEqual([]);
+  // Node 20 keeps a set with an entry for each signal derived with `AbortSignal.any`.
+  const fields = Reflect.ownKeys(signal).map((key) => Reflect.get(signal, key));
+  expect(fields.filter((field) => types.isSet(field) && field.size > 0)).toEqual([]);
 });

@@ -6,6 +6,7 @@
 
 import { crc32c } from '../base/bytes.ts';
 import { type Clock, pause, type Row } from '../base/ports.ts';
+import { withAnySignal } from '../base/signals.ts';
 import type { MemberId, RowKey } from '../base/types.ts';
 import type { Log } from '../log/log.ts';
 import type { Message } from '../raft/messages.ts';
@@ -100,7 +101,9 @@ export class RowExchange implements Donors {
     const stopChecking = clock.every(CONNECTION_CHECK_MS, () => {
       if (this.peers.activeSinceMs(donor) === null) settled.abort();
     });
-    await pause(clock, this.#timeoutMs(donor), AbortSignal.any([signal, settled.signal]));
+    await withAnySignal([signal, settled.signal], (ended) =>
+      pause(clock, this.#timeoutMs(donor), ended),
+    );
     stopChecking();
     // A later attempt may have registered a request for the same range.
     if (this.#waiting.get(name) === take) this.#waiting.delete(name);

@@ -22,6 +22,7 @@ import { EtcdError, errors } from '../base/errors.ts';
 import { allowManyListeners } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
 import type { Stop } from '../base/ports.ts';
+import { withAnySignal } from '../base/signals.ts';
 import type { Steps } from '../base/steps.ts';
 import {
   type ClusterId,
@@ -386,21 +387,11 @@ export class Replica {
   ): Promise<T> {
     for (;;) {
       const { state, replaced } = this.#durability;
-      // On Node 20, `AbortSignal.any` would leave a reference in both signals for every call.
-      const cancel = new AbortController();
-      const abort = (): void => cancel.abort((stopped.aborted ? stopped : replaced).reason);
-      for (const source of [stopped, replaced]) {
-        allowManyListeners(source);
-        source.addEventListener('abort', abort);
-        if (source.aborted) abort();
-      }
       try {
-        const result = await work(state, cancel.signal);
+        const result = await withAnySignal([stopped, replaced], (signal) => work(state, signal));
         if (!replaced.aborted) return result;
       } catch (error) {
         if (!replaced.aborted || stopped.aborted) throw error;
-      } finally {
-        for (const source of [stopped, replaced]) source.removeEventListener('abort', abort);
       }
     }
   }
