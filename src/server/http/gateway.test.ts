@@ -34,6 +34,7 @@ const HANG = keyFromText('hang');
 
 /** A watch stream as the service saw it. */
 interface SeenStream {
+  readonly caller: Caller;
   readonly requests: WatchRequest[];
   readonly output: Output<WatchResponse>;
   halfClosed: boolean;
@@ -77,8 +78,8 @@ const kv: Service<{ Range: typeof Range; Put: typeof Put }, 'Range'> = {
 };
 
 const watches: Service<typeof Watch> = {
-  watch(_caller, output) {
-    const seen: SeenStream = { requests: [], output, halfClosed: false, closed: 0 };
+  watch(caller, output) {
+    const seen: SeenStream = { caller, requests: [], output, halfClosed: false, closed: 0 };
     streams.push(seen);
     return {
       message: (request) => seen.requests.push(request),
@@ -547,6 +548,18 @@ describe('an upgrade', () => {
     await open.until('{"result":{"watch_id":"4","created":true}}');
     open.socket.destroy();
     await until(() => stream().closed === 1);
+  });
+
+  it("to WebSocket ignores the common name in the client's certificate", async () => {
+    certificateUser = 'alice';
+    const open = new Raw(upgrade('GET', '/v3/watch', 'websocket', `${KEY}\r\n`));
+    try {
+      await open.until('101 Switching Protocols');
+      expect(stream().caller.commonName).toBe('');
+    } finally {
+      certificateUser = '';
+      open.socket.destroy();
+    }
   });
 });
 
