@@ -109,6 +109,10 @@ const START_HINTS: readonly (readonly [error: RegExp, hint: string])[] = [
   ],
   [/another process uses the database/, 'stop that process, or give another --data-dir'],
   [/cannot access .* permission denied/, 'run as the owner of that directory, or change its owner'],
+  [
+    /^open .*: no such file or directory$/,
+    'correct the setting that names this file; a relative path starts at the working directory',
+  ],
   [/member count is unequal/, 'set --initial-cluster to the list that "etcdctl member add" prints'],
 ];
 

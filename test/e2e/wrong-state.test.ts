@@ -153,6 +153,13 @@ it.each([
   [`${MEMBER}=http://ADDRESS --data-dir=DIR/second`, 1, /"hint":".*--listen-client-urls/],
   [`${MEMBER}=${ANY} --data-dir=DIR/running`, 1, /"hint":".*--data-dir/],
   [`${MEMBER}=${ANY} --data-dir=DIR/third ${JOINING}`, 1, /unequal","hint":".*--initial-cluster/],
+  [
+    `${MEMBER}=https://127.0.0.1:0 --data-dir=DIR/tls --cert-file=DIR/none --key-file=DIR/none`,
+    1,
+    /none: no such file or directory","hint":"correct/,
+  ],
+  ['dev --port=0 --seed=DIR/none.yml', 1, /none.yml'\nHint: Correct the path/],
+  ['run --seed=DIR/none.db -- true', 1, /none.db'\nHint: Correct the path/],
 ])('etcd-node %s', async (line, code, text) => {
   const program = new Program([process.execPath, 'dist/etcd.js', ...wordsOf(line)]);
   onTestFinished(() => program.close());

@@ -53,6 +53,10 @@ export async function withArguments<Own>(
     if (!(error instanceof Error) || error.name === 'AssertionError') throw error;
     const isUsage = error instanceof UsageError;
     stdio.err(`${isUsage ? `${syntax.usage}\nerror: ` : ''}${error.message}\n`);
+    const { code, syscall } = error as NodeJS.ErrnoException;
+    if (code === 'ENOENT' && syscall === 'open') {
+      stdio.err('Hint: Correct the path. A relative path starts at the working directory.\n');
+    }
     return isUsage ? 2 : 1;
   }
 }
