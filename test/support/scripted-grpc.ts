@@ -38,7 +38,7 @@ const TRAILERS = last({ 'grpc-status': '0' });
 export const SUCCESS = [HEAD, MESSAGE, TRAILERS];
 const MAX = 0x7fffffff;
 
-/** `trickle`: each ping gets one byte of a successful response, and no acknowledgement. */
+/** `trickle`: after the frames, each ping gets one more byte of a successful response. */
 type Ending = 'end' | 'reset' | 'trickle' | undefined;
 
 /** Never acknowledges a ping. `pauseMs` precedes each frame. */
@@ -46,11 +46,13 @@ export async function scriptedServer(frames: readonly Buffer[], ending?: Ending,
   const goAwayCodes: number[] = [];
   const server = createServer((socket) => {
     const rest = [...MESSAGE, ...TRAILERS];
+    let hasResponded = false;
     const respond = async (): Promise<void> => {
       for (const bytes of pauseMs > 0 ? frames : [Buffer.concat(frames)]) {
         await sleep(pauseMs);
         socket.write(bytes);
       }
+      hasResponded = true;
       if (ending === 'end') socket.end();
       if (ending === 'reset') socket.resetAndDestroy();
     };
@@ -61,7 +63,9 @@ export async function scriptedServer(frames: readonly Buffer[], ending?: Ending,
         if (id === 1 && (flags & Flag.END_STREAM) !== 0) void respond();
         if (id > 1 && type === HEADERS) socket.write(last(SENT_AGAIN, id));
         if (type === GOAWAY) goAwayCodes.push(chunk.readUInt32BE(start + 4));
-        if (type === PING && ending === 'trickle') socket.write(Buffer.from(rest.splice(0, 1)));
+        if (type === PING && ending === 'trickle' && hasResponded) {
+          socket.write(Buffer.from(rest.splice(0, 1)));
+        }
       },
     });
     let prefaceBytes = CLIENT_PREFACE.length;

@@ -251,7 +251,8 @@ describe('the connection', () => {
   });
 
   it('stays open while data arrives, though no ping is acknowledged', async () => {
-    const server = await scriptedServer([HEAD], 'trickle');
+    // The pause lets the first ping arrive before the response begins.
+    const server = await scriptedServer([HEAD], 'trickle', 50);
     const channel = channelTo(server.endpoint, { keepAlive: { intervalMs: 5, timeoutMs: 10_000 } });
     await channel.connect();
     expect(await call(channel)).toHaveLength(0);
