@@ -66,8 +66,10 @@ export class ClientTls {
       return end(error, null);
     }
     const fail = (error: Error): void => {
-      end(error, null);
+      // Safety: destroy this socket before the caller can destroy the TCP socket under it. In the
+      // other order Node frees the TLS state at once, and in `secureConnect` OpenSSL still uses it.
       socket.destroy();
+      end(error, null);
     };
     socket.setTimeout(limits.tlsHandshakeMsMax, () => fail(new TlsError(HANDSHAKE_TIMEOUT)));
     // Rewrite the message in place, so that other error listeners also see Go's wording.

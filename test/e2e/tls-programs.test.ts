@@ -1,7 +1,9 @@
-// What the programs trust without a CA file, and how they report a file that OpenSSL rejects.
+// What the programs trust without a CA file, and how they handle certificates that they reject.
+import { once } from 'node:events';
 import { mkdtempSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { createServer } from 'node:tls';
 import { fileURLToPath } from 'node:url';
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
 import { connect, type Etcd, startEtcd } from '../../src/index.ts';
@@ -101,4 +103,36 @@ it('a member and etcdctl name a certificate file that OpenSSL rejects', async ()
   expect(member.log).toContain(`"msg":"failed to load TLS files","error":"${error}`);
   expect((await etcdctl.end()).code).toBe(128);
   expect(etcdctl.log).toContain(`Error: ${error}`);
+});
+
+/** Makes glibc overwrite freed memory, so that a use after free is likely to crash. */
+const POISONED = { GLIBC_TUNABLES: 'glibc.malloc.tcache_count=0:glibc.malloc.perturb=165' };
+
+it.each([
+  ['signed by unknown authority', () => new Authority().issue(), []],
+  ['has expired', () => ca.issue({ validDays: [-3, -1] }), []],
+  ['is valid for 10.0.0.1', () => ca.issue({ names: ['10.0.0.1'] }), []],
+  ['authentication failed', () => own, ['--peer-cert-allowed-cn=other']],
+])('a member keeps running after it dials a peer: certificate %s', async (error, issue, flags) => {
+  const { cert, key } = issue();
+  const peer = createServer({ cert, key }, (socket) => socket.on('error', () => {}));
+  onTestFinished(() => void peer.close());
+  const port = await freePort();
+  await once(peer.listen(port, '127.0.0.1'), 'listening');
+  const self = `https://127.0.0.1:${await freePort()}`;
+  const args = [
+    ...(await memberFlags('http')),
+    ...[`--listen-peer-urls=${self}`, `--initial-advertise-peer-urls=${self}`],
+    `--initial-cluster=default=${self},other=https://127.0.0.1:${port}`,
+    ...[`--peer-cert-file=${own.certFile}`, `--peer-key-file=${own.keyFile}`],
+    `--peer-trusted-ca-file=${ca.certFile}`,
+    '--log-level=debug',
+    ...flags,
+  ];
+  let dials = 0;
+  peer.on('connection', () => dials++);
+  const member = run('etcd', args, POISONED);
+  await expect.poll(() => dials >= 10 || member.hasEnded).toBe(true);
+  if (!member.hasEnded) await member.saw(`certificate ${error}`);
+  expect(await member.stop('SIGKILL')).toEqual({ code: null, signal: 'SIGKILL' });
 });
