@@ -1,9 +1,10 @@
-/** Allocates client ports from a fixed range and rewrites URL hosts, for use in containers. */
+/** Allocates the ports of members and links, and rewrites URL hosts for use in containers. */
 
 import { once } from 'node:events';
 import { createServer } from 'node:net';
 import { parsePortRange } from '../../config/port-range.ts';
 import { ListenError } from '../../server/front/listener.ts';
+import { isReservable, type Reservation, reservePort } from './port-reservation.ts';
 
 /** Reserved ports. A stopped member keeps its port, although the OS sees it as free. */
 const taken = new Set<number>();
@@ -17,11 +18,12 @@ export function advertised(url: string, host: string | undefined): string {
   return host === undefined ? url : url.replace(/^(https?):\/\/.*:/, `$1://${host}:`);
 }
 
-/** The client ports of one member or link. */
+/** The ports of one member or link. */
 export class Ports {
   readonly #range: string | undefined;
   readonly #host: string;
   readonly #own: number[] = [];
+  readonly #reservations: Reservation[] = [];
 
   constructor({ ports, host = '127.0.0.1' }: { readonly ports?: string; readonly host?: string }) {
     this.#range = ports;
@@ -57,7 +59,17 @@ export class Ports {
     return assigned;
   }
 
+  /** `urls` with a reserved port in place of port 0, if it is a single URL that can have one. */
+  async reserve(urls: readonly string[]): Promise<readonly string[]> {
+    const [url = ''] = urls;
+    const reservation = urls.length === 1 && isReservable(url) ? await reservePort() : null;
+    if (reservation === null) return urls;
+    this.#reservations.push(reservation);
+    return [`${url.slice(0, -1)}${reservation.port}`];
+  }
+
   release(): void {
+    for (const reservation of this.#reservations.splice(0)) reservation.release();
     for (const port of this.#own.splice(0)) taken.delete(port);
   }
 }

@@ -132,7 +132,11 @@ export interface Plan {
   /** The server settings, with default listen URLs and absolute paths. */
   readonly settings: Options;
   readonly isInMemory: boolean;
+  /** The options for which the kit chooses the port. */
+  readonly defaultedUrls: readonly ('listenClientUrls' | 'listenPeerUrls')[];
 }
+
+const LISTEN_OPTIONS = ['listenClientUrls', 'listenPeerUrls'] as const;
 
 /** Any of these turns logging on. */
 export const LOG_SETTINGS = ['logLevel', 'logOutputs', 'logFormat', 'enableLogRotation'] as const;
@@ -168,7 +172,8 @@ export function planOf(options: WithDurations<EtcdOptions>): Plan {
   if (kit.tls === true && !isSecure(settings.listenClientUrls)) {
     throw new ValueError('tls: true requires an https URL in listenClientUrls');
   }
-  return { kit, settings, isInMemory };
+  const defaultedUrls = LISTEN_OPTIONS.filter((option) => !(option in given));
+  return { kit, settings, isInMemory, defaultedUrls };
 }
 
 /** A string as `logger` is etcd's --logger flag. */
@@ -242,7 +247,7 @@ export function forkPlan({ kit }: Plan, origin: Options): Plan {
     listenClientUrls: freePort(isSecure(origin.listenClientUrls), kit.host),
     listenPeerUrls: freePort(isSecure(origin.listenPeerUrls)),
   };
-  return { kit, settings, isInMemory: true };
+  return { kit, settings, isInMemory: true, defaultedUrls: LISTEN_OPTIONS };
 }
 
 export function isSecure(urls: readonly string[] = []): boolean {

@@ -115,6 +115,9 @@ export class Host {
     if (plan.kit.ports !== undefined) {
       this.configure({ listenClientUrls: await this.ports.assign(this.listenUrls) });
     }
+    for (const option of plan.defaultedUrls) {
+      this.configure({ [option]: await this.ports.reserve(this.settings[option] ?? []) });
+    }
     const { config } = configFromOptions(this.settings);
     const opened = await openMember({
       config,
