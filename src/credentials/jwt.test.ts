@@ -65,6 +65,16 @@ it('reads a signing key saved as UTF-16', () => {
   expect(signed.info(signed.assign('u', 7))).toEqual({ user: 'u', revision: 7 });
 });
 
+it('does not accept tokens of a key that is commented out', () => {
+  const old = generateKeyPairSync('ed25519');
+  const file = Buffer.from(`#${publicPem(old)}${publicPem(ed)}`);
+  const { signed } = tokens(openSigningKey('EdDSA', file, NONE));
+  const tokenOf = (pair: Pair) =>
+    tokens(openSigningKey('EdDSA', NONE, privatePem(pair))).signed.assign('u', 7);
+  expect(signed.info(tokenOf(old))).toBeNull();
+  expect(signed.info(tokenOf(ed))).toEqual({ user: 'u', revision: 7 });
+});
+
 describe('a JWT', () => {
   const methods: readonly (readonly [string, Pair])[] = [
     ...['RS256', 'RS384', 'RS512', 'PS256', 'PS384', 'PS512'].map((name) => [name, rsa] as const),

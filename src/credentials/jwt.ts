@@ -22,7 +22,7 @@ import {
 import type { TokenInfo, TokenProvider } from '../auth/token-provider.ts';
 import { Code, EtcdError, errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { normalizePem } from '../config/pem.ts';
+import { readPem, writePem } from '../config/pem.ts';
 import { jsonSyntaxError } from '../go-forms/json-syntax.ts';
 import { goJson } from '../go-forms/json-text.ts';
 import type { Log } from '../log/log.ts';
@@ -410,9 +410,10 @@ function parsed(key: Buffer, type: 'pkcs1' | 'pkcs8' | 'sec1'): KeyObject | null
 
 function readPublic(kind: KeyKind, pem: Buffer): KeyObject {
   const der = firstBlock(pem);
+  const certificate = writePem({ label: 'CERTIFICATE', bytes: der });
   const key =
     attempt(() => createPublicKey({ key: der, format: 'der', type: 'spki' })) ??
-    attempt(() => (kind.certificates ? new X509Certificate(der).publicKey : null)) ??
+    attempt(() => (kind.certificates ? new X509Certificate(certificate).publicKey : null)) ??
     attempt(() =>
       kind === RSA_KIND ? createPublicKey({ key: der, format: 'der', type: 'pkcs1' }) : null,
     );
@@ -435,10 +436,9 @@ function attempt(read: () => KeyObject | null): KeyObject | null {
 }
 
 function firstBlock(pem: Buffer): Buffer {
-  const text = normalizePem(pem).toString('latin1');
-  const block = /-----BEGIN ([^\n]*?)-----[^\n]*\n([\s\S]*?)\n?-----END \1-----/.exec(text)?.[2];
+  const [block] = readPem(pem).blocks;
   if (block === undefined) {
     throw new SigningKeyError('invalid key: Key must be a PEM encoded PKCS1 or PKCS8 key');
   }
-  return Buffer.from(block.replace(/^[^\n]*:[^\n]*\n/gm, ''), 'base64');
+  return block.bytes;
 }

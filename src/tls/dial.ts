@@ -3,6 +3,7 @@
 import type { X509Certificate } from 'node:crypto';
 import { Agent } from 'node:https';
 import { type ConnectionOptions, connect, type SecureContext, type TLSSocket } from 'node:tls';
+import { normalizePem, readPem } from '../config/pem.ts';
 import type { Log } from '../log/log.ts';
 import { hostnameProblem, realTimeMs } from './certificate.ts';
 import { chainProblem } from './chain.ts';
@@ -47,13 +48,13 @@ export function withSystemTrust<T extends Pick<ConnectionOptions, 'secureContext
  * `tls.connect` with Go's checks of the server. If they fail, the socket is destroyed with a
  * `TlsError` before it sends data, and before other listeners of `secureConnect` run.
  */
-export function connectVerified(options: ConnectionOptions, host: string): TLSSocket {
+export function connectVerified(given: ConnectionOptions, host: string): TLSSocket {
+  const options = withNormalPem(given);
   const { secureContext, ca, cert: own } = options;
   const trust = secureContext ? trustOf(secureContext) : trustIn(ca);
-  const isOneFile = typeof own === 'string' || Buffer.isBuffer(own);
   const all = {
     ...options,
-    ...(trust && isOneFile && { cert: trust.toPresent(own.toString()) }),
+    ...(trust && Buffer.isBuffer(own) && { cert: Buffer.from(trust.toPresent(own.toString())) }),
   };
   if (options.rejectUnauthorized === false) return connect(all);
   const socket = connectTls(all);
@@ -99,10 +100,22 @@ function openSslProblem(socket: TLSSocket, cert: X509Certificate, nowMs: number)
   return verifyFailure && chainError(verifyFailure, cert, nowMs);
 }
 
+/** Replaces the caller's PEM with the blocks that `readPem` finds in it. */
+function withNormalPem(options: ConnectionOptions): ConnectionOptions {
+  const normal = (value: unknown): unknown => {
+    if (Array.isArray(value)) return value.map(normal);
+    if (typeof value === 'string') return normalizePem(value);
+    if (!ArrayBuffer.isView(value)) return value;
+    return normalizePem(Buffer.from(value.buffer, value.byteOffset, value.byteLength));
+  };
+  const given = (['ca', 'cert', 'key', 'crl'] as const).filter((name) => options[name]);
+  return { ...options, ...Object.fromEntries(given.map((name) => [name, normal(options[name])])) };
+}
+
 function trustIn(ca: ConnectionOptions['ca']): Trust | null {
-  const texts = [ca || []].flat().map((each) => Buffer.from(each).toString('latin1'));
-  const text = texts.join('\n');
+  if (!ca) return null;
+  const blocks = [ca].flat().flatMap((each) => readPem(each).blocks);
   // Only OpenSSL reads these forms.
-  if (text === '' || /BEGIN (TRUSTED|X509) CERTIFICATE/.test(text)) return null;
-  return new Trust(certificatesIn(text));
+  if (blocks.some(({ label }) => /^(TRUSTED|X509) CERTIFICATE$/.test(label))) return null;
+  return new Trust(certificatesIn(blocks));
 }

@@ -74,6 +74,18 @@ it('explains encrypted, corrupt and swapped files', () => {
   );
 });
 
+it('skips a certificate, key and CA that are commented out, without a warning', () => {
+  const old = ca.issue();
+  const certFile = ca.file('renewed.crt', `#${old.cert}${good.cert}`);
+  const keyFile = ca.file('renewed.key', `#${old.key}${good.key}`);
+  load({ certFile, keyFile: good.keyFile }, ca.file('bundle', `#${old.cert}${ca.cert}`))();
+  load({ certFile: good.certFile, keyFile })();
+  expect(log.warn).not.toHaveBeenCalled();
+  expect(load({ ...good, keyFile: ca.file('none.key', `#${good.key}`) })).toThrow(
+    'tls: failed to find any PEM data in key input',
+  );
+});
+
 it('refuses a key of another type than the certificate', () => {
   const { keyFile } = ca.issue({ keys: rsaKeys(2048) });
   expect(load({ ...good, keyFile })).toThrow('tls: private key does not match public key');

@@ -9,7 +9,7 @@
 import { constants, createPrivateKey, X509Certificate } from 'node:crypto';
 import { readFileSync, statSync } from 'node:fs';
 import { createSecureContext, type SecureContext, type SecureContextOptions } from 'node:tls';
-import { normalizePem } from '../config/pem.ts';
+import { normalizePem, readPem } from '../config/pem.ts';
 import type { Log } from '../log/log.ts';
 import { openSslCiphers } from './cipher-suites.ts';
 import { fileError, weakness } from './go-errors.ts';
@@ -58,7 +58,7 @@ function signatureOf(path: string): string {
 
 function readFile(path: string): Buffer {
   try {
-    return normalizePem(readFileSync(path));
+    return readFileSync(path);
   } catch (error) {
     throw new TlsError(fileError(path, error as NodeJS.ErrnoException), { cause: error });
   }
@@ -142,7 +142,8 @@ export class Material {
   /** System CAs load slowly. A server without client auth needs them only to complete its chain. */
   #needsSystemTrust(pair: KeyPair | null): boolean {
     if (this.#role === 'client' || this.#info.clientCertAuth) return true;
-    const [leaf, ...rest] = new Trust(certificatesIn(String(pair?.cert))).certificates;
+    const { blocks } = readPem(pair?.cert ?? '');
+    const [leaf, ...rest] = new Trust(certificatesIn(blocks)).certificates;
     return rest.length === 0 && leaf?.subject !== leaf?.issuer;
   }
 
@@ -191,11 +192,11 @@ function keyPair(
   [cert, key]: readonly Buffer[],
   log: MaterialLog,
 ): KeyPair {
-  const [certPem, keyPem] = [cert ?? Buffer.alloc(0), key ?? Buffer.alloc(0)];
-  if (!certPem.includes('-----BEGIN ')) {
+  const [certPem, keyPem] = [normalizePem(cert ?? ''), normalizePem(key ?? '')];
+  if (certPem.length === 0) {
     throw new TlsError('tls: failed to find any PEM data in certificate input');
   }
-  if (!keyPem.includes('-----BEGIN ')) {
+  if (keyPem.length === 0) {
     throw new TlsError('tls: failed to find any PEM data in key input');
   }
   const certProblem = openSslProblem({ cert: certPem });
@@ -215,7 +216,7 @@ function keyPair(
     throw new TlsError('tls: private key does not match public key');
   }
   // As in etcd, such a certificate still loads. Warn, as peers will not say why they reject it.
-  const { certificates, malformed } = new Trust(certificatesIn(certPem.toString('latin1')));
+  const { certificates, malformed } = new Trust(certificatesIn(readPem(certPem).blocks));
   const errors = [
     ...malformed.map(({ error }) => error),
     ...certificates.map((each) => (each.subject === each.issuer ? null : each.signatureProblem)),
@@ -235,10 +236,10 @@ function openSslProblem(options: SecureContextOptions): string | null {
   }
 }
 
-/** Loads a CA file. As in etcd, other PEM blocks are skipped, and no CAs means no trust. */
+/** Loads a CA file. Other PEM blocks are skipped. As in etcd, no CAs means no trust. */
 function authorities(path: string, [file]: readonly Buffer[], log: MaterialLog): Trust {
-  const text = file?.toString('latin1') ?? '';
-  const pems = certificatesIn(text);
+  const { blocks, damaged } = readPem(file ?? '');
+  const pems = certificatesIn(blocks);
   const trust = new Trust(pems);
   for (const pem of trust.pems) {
     try {
@@ -269,7 +270,8 @@ function authorities(path: string, [file]: readonly Buffer[], log: MaterialLog):
     else if (weak !== null) warn(ca.subject, weak, 'weak CA in trusted CA file');
   }
   for (const { pem, error } of trust.malformed) warn(new X509Certificate(pem).subject, error);
-  const begun = text.match(/-----BEGIN [A-Z\d ]*(CERTIFICATE|PKCS7)-/g)?.length ?? 0;
+  const labels = [...blocks.map(({ label }) => label), ...damaged];
+  const begun = labels.filter((label) => /(CERTIFICATE|PKCS7)$/.test(label)).length;
   if (pems.length < Math.max(1, begun)) {
     warn('', 'each CA must be a complete PEM block of the type CERTIFICATE');
   }

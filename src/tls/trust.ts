@@ -4,7 +4,7 @@ import { X509Certificate } from 'node:crypto';
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import tls from 'node:tls';
-import { normalizePem } from '../config/pem.ts';
+import { type PemBlock, readPem, writePem } from '../config/pem.ts';
 import { realTimeMs } from './certificate.ts';
 import { type ParsedCertificate, parseCertificate } from './parsed-certificate.ts';
 import { DerError, loadCertificate } from './x509.ts';
@@ -37,7 +37,7 @@ export class Trust {
     const parsed: Parsed = { certificates: [], malformed: [] };
     for (const pem of this.pems) {
       try {
-        const raw = Buffer.from(pem.replace(/-----[A-Z ]+-----/g, ''), 'base64');
+        const raw = readPem(pem).blocks[0]?.bytes ?? Buffer.alloc(0);
         parsed.certificates.push(parseCertificate(raw));
       } catch (error) {
         if (!(error instanceof DerError)) throw error;
@@ -59,7 +59,7 @@ export class Trust {
    * matching CA subjects. If several CAs share a subject, this selects the actual signers.
    */
   toPresent(cert: string): string {
-    const [leaf, ...rest] = certificatesIn(cert);
+    const [leaf, ...rest] = certificatesIn(readPem(cert).blocks);
     const source = rest.length > 0 ? new Trust(rest) : this;
     if (leaf === undefined || !source.hasDuplicateSubjects) return cert;
     const cas = source.certificates
@@ -75,10 +75,11 @@ export class Trust {
   }
 }
 
-const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g;
-
-export function certificatesIn(text: string): readonly string[] {
-  return text.match(CERTIFICATE) ?? [];
+/** The certificates among `blocks`, each in PEM as `tls.rootCertificates` has them. */
+export function certificatesIn(blocks: readonly PemBlock[]): readonly string[] {
+  return blocks
+    .filter(({ label }) => label === 'CERTIFICATE')
+    .map(({ label, bytes }) => writePem({ label, bytes }).trimEnd());
 }
 
 /** Go's search paths. It uses the first readable file, and all files in all the directories. */
@@ -132,10 +133,10 @@ function filesOf(directory: string): readonly string[] {
   }
 }
 
-/** Returns the certificates in a file. As in Go, an unreadable file is skipped. */
+/** A file's certificates. As in Go, unreadable files and blocks with headers are skipped. */
 function readable(path: string): readonly string[] {
   try {
-    return certificatesIn(normalizePem(readFileSync(path)).toString('latin1'));
+    return certificatesIn(readPem(readFileSync(path)).blocks.filter(({ headers }) => !headers));
   } catch {
     return [];
   }

@@ -3,6 +3,7 @@
 import { createHash, generateKeyPairSync, randomBytes, sign, X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
 import { must } from '../base/assert.ts';
+import { readPem, writePem } from '../config/pem.ts';
 
 // A minimal DER reader and writer.
 
@@ -106,17 +107,18 @@ export function derOid(dotted: string): Buffer {
 // Revocation lists (CRLs). As in etcd, only the serial numbers are used, and a list's signature,
 // issuer and age are not checked.
 
-const CRL = /-----BEGIN X509 CRL-----([^-]*)-----END X509 CRL-----/g;
+const CRL = 'X509 CRL';
 
 /** The serials of all lists in a DER or PEM file, as `serialKey` writes them. Throws `DerError`. */
 export function revokedSerials(file: Buffer): ReadonlySet<string> {
-  const text = file.toString('latin1');
-  const blocks = [...text.matchAll(CRL)].map(([, body = '']) => Buffer.from(body, 'base64'));
+  const { blocks: all, damaged } = readPem(file);
+  const blocks = all.filter(({ label }) => label === CRL).map(({ bytes }) => bytes);
   try {
     const lists = blocks.length === 0 ? readDer(file) : blocks.flatMap(readDer);
     // Safety: reject a partially written file, which would revoke too few certificates.
-    const begun = text.split('-----BEGIN X509 CRL').length - 1;
-    if (lists.length < Math.max(1, begun)) throw new DerError('truncated file');
+    if (damaged.includes(CRL) || lists.length < Math.max(1, blocks.length)) {
+      throw new DerError('truncated file');
+    }
     return new Set(lists.flatMap(serialsOf));
   } catch (error) {
     if (!(error instanceof DerError)) throw error;
@@ -193,7 +195,10 @@ export function makeSelfSigned(hosts: readonly string[], years: number, nowMs: n
   );
   const signature = der(Tag.BIT_STRING, Buffer.from([0]), sign('sha512', signed, privateKey));
   return {
-    cert: pem('CERTIFICATE', der(Tag.SEQUENCE, signed, algorithm, signature)),
+    cert: writePem({
+      label: 'CERTIFICATE',
+      bytes: der(Tag.SEQUENCE, signed, algorithm, signature),
+    }),
     key: privateKey.export({ type: 'sec1', format: 'pem' }).toString(),
     notAfterMs,
   };
@@ -253,10 +258,5 @@ function addressBytes(address: string): Buffer {
 
 /** Safety: given DER, Node looks for PEM first, and would find it inside an extension. */
 export function loadCertificate(raw: Buffer): X509Certificate {
-  return new X509Certificate(pem('CERTIFICATE', raw));
-}
-
-function pem(label: string, bytes: Buffer): string {
-  const lines = bytes.toString('base64').replace(/.{64}(?=.)/g, '$&\n');
-  return `-----BEGIN ${label}-----\n${lines}\n-----END ${label}-----\n`;
+  return new X509Certificate(writePem({ label: 'CERTIFICATE', bytes: raw }));
 }

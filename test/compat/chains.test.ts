@@ -7,12 +7,14 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { connect, createSecureContext, createServer, type SecureContext } from 'node:tls';
 import { afterAll, expect, it, onTestFinished } from 'vitest';
+import { readPem } from '../../src/config/pem.ts';
 import { silentLog } from '../../src/log/log.ts';
 import { ClientTls } from '../../src/tls/client-tls.ts';
 import { clientContext, connectVerified } from '../../src/tls/dial.ts';
 import { NO_TLS } from '../../src/tls/tls-info.ts';
 import { certificatesIn, Trust } from '../../src/tls/trust.ts';
 import { Authority } from '../support/certificates.ts';
+import { DISABLED_BY } from '../support/disabled-pem.ts';
 import { referenceProgram } from '../support/go-programs.mjs';
 import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
@@ -63,7 +65,8 @@ it('accepts on the client and peer ports what etcd accepts', async () => {
   // A server verifies differently if its CA file has namesakes.
   const batches = [true, false].flatMap((wanted) => {
     const all = cases.filter(
-      ({ trusted }) => new Trust(certificatesIn(trusted)).hasDuplicateSubjects === wanted,
+      ({ trusted }) =>
+        new Trust(certificatesIn(readPem(trusted).blocks)).hasDuplicateSubjects === wanted,
     );
     return Array.from({ length: Math.ceil(all.length / CASES_PER_SERVER) }, (_, i) =>
       all.slice(i * CASES_PER_SERVER, (i + 1) * CASES_PER_SERVER),
@@ -96,7 +99,30 @@ it('accepts on the client and peer ports what etcd accepts', async () => {
   expectAgreement(outcomes);
 });
 
-async function serverFor(batch: readonly ChainCase[], label: string, command: readonly string[]) {
+it('does not trust a CA that is commented out, as etcd does not', async () => {
+  const binaries = await findBinaries();
+  const edits = Object.entries({ ...DISABLED_BY, nothing: (pem: string) => pem });
+  const batch = edits.map(([story, edit], i) => {
+    const ca = new Authority(`CA ${i}`, { folder: mkdtempSync(join(folder, 'ca')) });
+    const { cert, key } = ca.issue();
+    const context = createSecureContext({ cert, key });
+    return { story, trusted: edit(ca.cert), revoked: [], context };
+  });
+  for (const side of ['node', 'go'] as const) {
+    await using member = await serverFor(batch, side, binaries[side]);
+    for (const port of [member.client, member.peer]) {
+      const served: string[] = [];
+      for (const { story, context } of batch) if (await isServed(port, context)) served.push(story);
+      expect(served, side).toEqual(['nothing']);
+    }
+  }
+});
+
+async function serverFor(
+  batch: readonly Pick<ChainCase, 'trusted' | 'revoked'>[],
+  label: string,
+  command: readonly string[],
+) {
   const own = new Authority('server', { folder: mkdtempSync(join(folder, label)) });
   const { certFile, keyFile } = own.issue();
   const caFile = own.file('trusted', batch.map(({ trusted }) => trusted).join(''));

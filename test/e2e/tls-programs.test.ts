@@ -7,7 +7,9 @@ import { createServer } from 'node:tls';
 import { fileURLToPath } from 'node:url';
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
 import { connect, type Etcd, startEtcd } from '../../src/index.ts';
+import { connectVerified } from '../../src/tls/dial.ts';
 import { Authority, rsaKeys } from '../support/certificates.ts';
+import { DISABLED_BY } from '../support/disabled-pem.ts';
 import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
 
@@ -59,6 +61,39 @@ it.each([
   const etcdctl = run('etcdctl', args, env);
   await etcdctl.end();
   expect(etcdctl.output).toBe('key\nvalue\n');
+});
+
+const commentedOut = Object.values(DISABLED_BY).map((disable) => disable(ca.cert));
+
+it.each(['--cacert', 'SSL_CERT_FILE', 'NODE_EXTRA_CA_CERTS'])(
+  'etcdctl does not trust a CA that is commented out in %s',
+  async (source) => {
+    const get = (bundle: string): Program => {
+      const file = ca.file('bundle', commentedOut.join('') + bundle);
+      const args = [`--endpoints=${url}`, 'get', 'key'];
+      return source === '--cacert'
+        ? run('etcdctl', [`--cacert=${file}`, ...args])
+        : run('etcdctl', args, { [source]: file });
+    };
+    await get(new Authority('other').cert).saw('certificate signed by unknown authority');
+    await get(ca.cert).saw('key\nvalue\n');
+  },
+);
+
+it('connect() does not trust a CA that is commented out', async () => {
+  const openSslForm = new Authority('other').cert.replaceAll(' CERT', ' TRUSTED CERT');
+  for (const bundle of [...commentedOut, commentedOut.join('') + openSslForm]) {
+    const socket = connectVerified(
+      { host: '127.0.0.1', port: Number(new URL(url).port), ca: bundle },
+      '127.0.0.1',
+    );
+    const [error] = await once(socket, 'error');
+    expect(error.message, bundle).toContain('certificate signed by unknown authority');
+  }
+  await using refusing = connect(url, { tls: { ca: commentedOut.join('') }, timeoutMs: 1000 });
+  await expect(refusing.get('key')).rejects.toThrow();
+  await using trusting = connect(url, { tls: { ca: commentedOut.join('') + ca.cert } });
+  expect(await trusting.get('key')).toBe('value');
 });
 
 it('etcdctl for the v2 API trusts SSL_CERT_FILE, unless it has a CA file', async () => {

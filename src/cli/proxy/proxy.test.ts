@@ -275,6 +275,10 @@ describe('grpc-proxy', () => {
     await expect(
       startProxy('grpc-proxy', ...flags, `--cert=${certFile}`, `--key=${keyFile}`),
     ).rejects.toThrow('non empty Common Name');
+    const saved = ca.file('utf-16', Buffer.from(`#${ca.issue().cert}${cert}`, 'utf16le'));
+    await expect(
+      startProxy('grpc-proxy', ...flags, `--cert=${saved}`, `--key=${keyFile}`),
+    ).rejects.toThrow('non empty Common Name (root)');
   });
 
   it('offers only --listen-cipher-suites', async () => {

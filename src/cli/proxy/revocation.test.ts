@@ -123,6 +123,18 @@ describe.each(LISTENERS)('the %s port', (listener) => {
     },
   );
 
+  it('skips a list that is commented out, and refuses all while one is damaged', async () => {
+    const [empty, list] = [sound.revoke([]), root.revoke([serial])].map((it) =>
+      pem('X509 CRL', it),
+    );
+    writeFileSync(crlFile, `${empty}#${list}`);
+    expect(await serves(direct, revoked)).toBe(true);
+    for (const damaged of [`x${list}`, `${list?.trimEnd()} x`, list?.replace('\n', '\n!')]) {
+      writeFileSync(crlFile, `${empty}${damaged}`);
+      expect(await serves(good, sound)).toBe(false);
+    }
+  });
+
   it('reads every list in the file, and refuses all while one is incomplete', async () => {
     const lists = [sound.revoke([]), root.revoke([serial])];
     const text = lists.map((list) => pem('X509 CRL', list)).join('');

@@ -5,6 +5,7 @@ import { readFileSync } from 'node:fs';
 import type { Boundary } from '../../base/boundary.ts';
 import type { TlsOptions } from '../../client/runtime.ts';
 import { configFromOptions } from '../../config/options.ts';
+import { normalizePem } from '../../config/pem.ts';
 import type { Log } from '../../log/log.ts';
 import { openSecurity } from '../../member/security.ts';
 import { commonNameOf } from '../../tls/certificate.ts';
@@ -23,7 +24,8 @@ export function upstreamTls({ flag, isSet }: Call, log: Log): TlsOptions | undef
     return rejectUnauthorized ? undefined : { rejectUnauthorized };
   const secureContext = contextOf(files, log);
   // Members would treat every caller without a token as the user that the certificate names.
-  const name = files.cert && commonNameOf(new X509Certificate(readFileSync(files.cert)));
+  const name =
+    files.cert && commonNameOf(new X509Certificate(normalizePem(readFileSync(files.cert))));
   if (name !== '')
     throw new CommandError(Exit.ERROR, `cert has non empty Common Name (${name}): ${files.cert}`);
   return { secureContext, rejectUnauthorized };

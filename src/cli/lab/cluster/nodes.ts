@@ -3,6 +3,7 @@
 import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
+import { normalizePem } from '../../../config/pem.ts';
 import { yaml } from '../../../config/yaml.ts';
 import { appliedConfigOf, configOf, fileOf, labError, valueAt } from '../config/directory.ts';
 import { isOn, synchronousModeOf } from '../config/features.ts';
@@ -52,7 +53,7 @@ async function patronictl(lab: Lab, print: Print, ...args: string[]): Promise<st
 function get<Body>(lab: Lab, node: string, path: string): Promise<Body> {
   const { restapi, ctl } = configOf(lab, node);
   const { certfile, keyfile = certfile, keyfile_password } = ctl?.certfile ? ctl : restapi;
-  const read = (file = '') => readFileSync(resolve(lab.folder, file));
+  const read = (file = '') => normalizePem(readFileSync(resolve(lab.folder, file)));
   const tls = restapi.certfile
     ? // The lab started this server itself. It may require a client certificate.
       { rejectUnauthorized: false, cert: read(certfile), key: read(keyfile) }
