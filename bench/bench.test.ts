@@ -29,27 +29,31 @@ function resultOf(figure: string, rounds: number[][], other = 'etcd 3.7.5'): Res
 }
 
 describe('a run', () => {
-  it.each(GROUPS)('measures the group %s, and the page shows its rows', async (group) => {
-    const out = join(directory, 'results/node26.json');
-    await bench(`--out=${out}`, `--rows=${group}`);
-    const template = readFileSync(join(import.meta.dirname, 'README.md'), 'utf8');
-    writeFileSync(join(directory, 'README.md'), template.replace(/^\|.*\n/gm, ''));
-    publish(directory);
-    const page = readFileSync(join(directory, 'README.md'), 'utf8');
-    expect(page).not.toMatch(/NaN|undefined|\*\*failed/);
-    const results = readResults(out);
-    for (const { name, lines } of rowsNamed([group])) {
-      expect(page).toContain(`| \`${name}\`: `);
-      const figures = lines?.flatMap(({ figure, isCount }) => (isCount ? [] : figure)) ?? [
-        'cold.rate',
-        'warm.rate',
-        'warm.rss',
-      ];
-      for (const figure of figures) {
-        expect(results[name]?.rounds[0]?.[0]?.[figure], `${name} ${figure}`).toBeGreaterThan(0);
+  // The faults have tests of their own.
+  it.each(GROUPS.filter((group) => group !== 'faults'))(
+    'measures the group %s, and the page shows its rows',
+    async (group) => {
+      const out = join(directory, 'results/node26.json');
+      await bench(`--out=${out}`, `--rows=${group}`);
+      const template = readFileSync(join(import.meta.dirname, 'README.md'), 'utf8');
+      writeFileSync(join(directory, 'README.md'), template.replace(/^\|.*\n/gm, ''));
+      publish(directory);
+      const page = readFileSync(join(directory, 'README.md'), 'utf8');
+      expect(page).not.toMatch(/NaN|undefined|\*\*failed/);
+      const results = readResults(out);
+      for (const { name, lines } of rowsNamed([group])) {
+        expect(page).toContain(`| \`${name}\`: `);
+        const figures = lines?.map(({ figure }) => figure) ?? [
+          'cold.rate',
+          'warm.rate',
+          'warm.rss',
+        ];
+        for (const figure of figures) {
+          expect(results[name]?.rounds[0]?.[0]?.[figure], `${name} ${figure}`).toBeGreaterThan(0);
+        }
       }
-    }
-  });
+    },
+  );
 
   it('continues a row, or replaces it and keeps the others', async () => {
     const out = join(directory, 'resumed.json');
@@ -100,6 +104,7 @@ describe('a run', () => {
   it.each([
     ['--rounds=0', '--rounds must be'],
     ['--scale=x', '--scale must be'],
+    ['--parallel=0', '--parallel must be'],
     ['--resume', '--resume needs --out'],
     ['--rows=nothing', '"nothing" is not a row'],
     ['--rows=put-1 --publish', '--publish takes no other'],

@@ -14,22 +14,51 @@ import { PROFILE_HOOK, profiled } from './profile.ts';
 import type { Side } from './sides.ts';
 
 const READY_MS_MAX = 120_000;
-const POLL_MS = 2;
 const STOP_MS_MAX = 30_000;
 
 /** Every start writes this key, and the range loads read it. */
 export const SEED = { key: keyOf('seed-key'), value: Buffer.alloc(256, 's') };
 
+/** Where a member runs. */
+export interface Place {
+  readonly address: string;
+  /** The time between two attempts to reach a member that is starting. */
+  readonly pollMs: number;
+  /** A command that runs `command` there, in the same process. */
+  within(command: readonly string[]): readonly string[];
+  /** The URL at which the other members reach `peerUrl`, if that is another. */
+  advertise?(peerUrl: string): Promise<string>;
+}
+
+const LOOPBACK: Place = { address: '127.0.0.1', pollMs: 2, within: (command) => command };
+
+interface Addresses {
+  readonly place: Place;
+  readonly url: string;
+  readonly peerUrl: string;
+}
+
 export class Member {
   readonly url: string;
+  /** Where it listens for its peers. */
+  readonly peerUrl: string;
+  readonly #place: Place;
+  #earlierLog = '';
   /** The CA of its certificate, if it uses TLS. */
   readonly ca: string | undefined;
   readonly #flags: readonly string[];
   readonly #profile: string | undefined;
   #running: { program: Program; connection: Connection } | undefined;
 
-  constructor(url: string, flags: readonly string[], profile: string | undefined, ca?: string) {
+  constructor(
+    { place, url, peerUrl }: Addresses,
+    flags: readonly string[],
+    profile: string | undefined,
+    ca?: string,
+  ) {
     this.url = url;
+    this.peerUrl = peerUrl;
+    this.#place = place;
     this.ca = ca;
     this.#flags = flags;
     this.#profile = profile;
@@ -43,6 +72,11 @@ export class Member {
     return this.#started.connection;
   }
 
+  /** Of all its starts. */
+  get log(): string {
+    return this.#earlierLog + (this.#running?.program.log ?? '');
+  }
+
   get #started(): { program: Program; connection: Connection } {
     if (this.#running === undefined) throw new Error('the member has not been started');
     return this.#running;
@@ -52,8 +86,9 @@ export class Member {
   async start({ server: [file = '', ...args], build }: Side): Promise<void> {
     const hook = this.#profile !== undefined && build !== null ? ['--import', PROFILE_HOOK] : [];
     const command = [file, ...hook, ...args, ...this.#flags];
-    const program = launch(command, { BENCH_PROFILE: this.#profile });
-    for (const end = performance.now() + READY_MS_MAX; ; await sleep(POLL_MS)) {
+    this.#earlierLog = this.log;
+    const program = launch(this.#place.within(command), { BENCH_PROFILE: this.#profile });
+    for (const end = performance.now() + READY_MS_MAX; ; await sleep(this.#place.pollMs)) {
       this.#running?.connection.close();
       this.#running = { program, connection: new Connection(this.url, this.ca) };
       try {
@@ -87,6 +122,8 @@ export class Member {
 export class Cluster {
   readonly directory: string;
   readonly members: Member[] = [];
+  /** Before `start`: the places of the members, if they are not on loopback. */
+  readonly places: Place[] = [];
   readonly #side: Side;
   #tls: { readonly ca: string; readonly flags: readonly string[] } | undefined;
   readonly #profile: string | undefined;
@@ -120,18 +157,25 @@ export class Cluster {
     sides: readonly Side[] = [],
   ): Promise<Member> {
     const scheme = this.#tls === undefined ? 'http' : 'https';
-    const url = async (): Promise<string> => `${scheme}://127.0.0.1:${await freePort()}`;
-    const peers = await Promise.all(Array.from({ length: size }, url));
+    const places = Array.from({ length: size }, (_, i) => this.places[i] ?? LOOPBACK);
+    const peers = await Promise.all(
+      places.map(async (place) => {
+        const free = async (): Promise<string> =>
+          `${scheme}://${place.address}:${await freePort()}`;
+        const [url, peerUrl] = [await free(), await free()];
+        return { place, url, peerUrl, advertised: (await place.advertise?.(peerUrl)) ?? peerUrl };
+      }),
+    );
     for (const [i, peer] of peers.entries()) {
-      const client = await url();
+      const { url, peerUrl, advertised } = peer;
       const all = [
         ...[`--name=m${i}`, `--data-dir=${join(this.directory, `m${i}`)}`],
-        ...[`--listen-client-urls=${client}`, `--advertise-client-urls=${client}`],
-        ...[`--listen-peer-urls=${peer}`, `--initial-advertise-peer-urls=${peer}`],
-        `--initial-cluster=${peers.map((each, n) => `m${n}=${each}`).join(',')}`,
+        ...[`--listen-client-urls=${url}`, `--advertise-client-urls=${url}`],
+        ...[`--listen-peer-urls=${peerUrl}`, `--initial-advertise-peer-urls=${advertised}`],
+        `--initial-cluster=${peers.map((each, n) => `m${n}=${each.advertised}`).join(',')}`,
         ...[`--quota-backend-bytes=${2 ** 33}`, ...(this.#tls?.flags ?? []), ...flags],
       ];
-      this.members.push(new Member(client, all, this.#profile, this.#tls?.ca));
+      this.members.push(new Member(peer, all, this.#profile, this.#tls?.ca));
     }
     await Promise.all(this.members.map((member, i) => member.start(sides[i] ?? this.#side)));
     return this.leader();

@@ -3,7 +3,7 @@
  * it hides neither a failure nor a delay.
  */
 
-import { type ClientHttp2Session, type ClientHttp2Stream, connect } from 'node:http2';
+import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants } from 'node:http2';
 import type { Method } from '../src/client/rpc.ts';
 
 const PREFIX_BYTES = 5;
@@ -63,12 +63,28 @@ export class Connection {
     return stream;
   }
 
-  async call<Req, Res>(method: Method<Req, Res>, request: NoInfer<Partial<Req>>): Promise<Res> {
+  /** The call is cancelled after `msMax`. */
+  async call<Req, Res>(
+    method: Method<Req, Res>,
+    request: NoInfer<Partial<Req>>,
+    msMax?: number,
+  ): Promise<Res> {
     const stream = this.open(method.path).end(frame(method.encode(request)));
+    if (msMax !== undefined) {
+      const timer = setTimeout(() => {
+        stream.close(constants.NGHTTP2_CANCEL);
+        stream.destroy(new Error(`no response within ${msMax} ms`));
+      }, msMax);
+      stream.once('close', () => clearTimeout(timer));
+    }
     let response: Res | undefined;
     for await (const message of messagesOf(stream)) response = method.decode(message);
     if (response === undefined) throw new Error(`${method.path} sent no response`);
     return response;
+  }
+
+  get isClosed(): boolean {
+    return this.#session.closed || this.#session.destroyed;
   }
 
   close(): void {

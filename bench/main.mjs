@@ -2,7 +2,7 @@
 
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join, resolve } from 'node:path';
+import { dirname, join, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { build } from 'rolldown';
 
@@ -10,17 +10,23 @@ const HERE = import.meta.dirname;
 const dir = mkdtempSync(join(tmpdir(), 'etcd-bench-code-'));
 process.once('exit', () => rmSync(dir, { recursive: true }));
 await build({
-  input: ['run', 'profile-hook', 'in-process', 'rewind-process'].map((name) =>
+  input: ['run', 'profile-hook', 'in-process', 'rewind-process', 'fault-process'].map((name) =>
     join(HERE, `${name}.ts`),
   ),
   platform: 'node',
-  // Paths relative to the sources stay valid. `import.meta.url` is the bundle's.
-  transform: { target: 'es2023', define: { 'import.meta.dirname': JSON.stringify(HERE) } },
+  transform: { target: 'es2023' },
   plugins: [
     {
+      // `import.meta.url` is the bundle's.
+      name: 'paths relative to the sources stay valid',
+      transform: (code, id) => code.replaceAll('import.meta.dirname', JSON.stringify(dirname(id))),
+    },
+    {
       name: 'plain JavaScript stays in place',
-      resolveId: (id) =>
-        id.endsWith('.mjs') ? { id: pathToFileURL(resolve(HERE, id)).href, external: true } : null,
+      resolveId: (id, importer = '') =>
+        id.endsWith('.mjs')
+          ? { id: pathToFileURL(resolve(dirname(importer), id)).href, external: true }
+          : null,
     },
   ],
   output: { dir, entryFileNames: '[name].mjs', chunkFileNames: '[name]-[hash].mjs' },

@@ -13,7 +13,7 @@ const namesIn = (group: string): string[] => rowsNamed([group]).map(({ name }) =
 
 export const HELP = `Usage: npm run bench -- [options]
 
-  --rows A,B      rows or groups to measure (default: all)
+  --rows A,B      rows, groups or the first words of rows to measure (default: all)
   --rounds N      rounds of each row (default: 5)
   --scale X       multiplies the size of each row (default: 1)
   --cold-only     leaves out the warm run of each load
@@ -25,6 +25,9 @@ export const HELP = `Usage: npm run bench -- [options]
   --resume        keeps the rounds in that file, and measures the missing ones
   --publish       only regenerates the tables of bench/README.md from bench/results
   --guard         fails if a request costs over 1.5 times the CPU time of the last release
+  --parallel N    clusters that run at a time in the group faults (default: 8)
+  --counts-only   judges that group by its shares and counts, and not by its times
+  --logs DIR      keeps the members' logs and the calls of each of its rounds
   --dir DIR       where members keep their data, on a disk (default: the temporary directory)
   --tool PATH     etcd's benchmark tool (default: built with Go on first use)
 
@@ -44,6 +47,9 @@ const OPTIONS = {
   resume: { type: 'boolean', default: false },
   publish: { type: 'boolean', default: false },
   guard: { type: 'boolean', default: false },
+  parallel: { type: 'string', default: '8' },
+  'counts-only': { type: 'boolean', default: false },
+  logs: { type: 'string' },
   dir: { type: 'string', default: tmpdir() },
   tool: { type: 'string' },
   help: { type: 'boolean', default: false },
@@ -53,10 +59,12 @@ export const OWN_DIST = join(import.meta.dirname, '../dist');
 
 type Values = ReturnType<typeof parseArgs<{ options: typeof OPTIONS }>>['values'];
 
-export interface Options extends Omit<Values, 'rows' | 'rounds' | 'scale' | 'against'> {
+export interface Options
+  extends Omit<Values, 'rows' | 'rounds' | 'scale' | 'parallel' | 'against'> {
   readonly rows: readonly Row[];
   readonly rounds: number;
   readonly scale: number;
+  readonly parallel: number;
   readonly against: readonly string[];
 }
 
@@ -65,6 +73,8 @@ export function parseOptions(args: string[]): Options {
   const [rounds, scale] = [Number(values.rounds), Number(values.scale)];
   if (!Number.isInteger(rounds) || rounds < 1) throw new Error('--rounds must be 1, 2, 3, …');
   if (!Number.isFinite(scale) || scale <= 0) throw new Error('--scale must be a number above 0');
+  const parallel = Number(values.parallel);
+  if (!Number.isInteger(parallel) || parallel < 1) throw new Error('--parallel must be 1, 2, 3, …');
   if (values.resume && values.out === undefined) throw new Error('--resume needs --out');
   if (values.publish && args.length > 1) throw new Error('--publish takes no other option');
   if (values.profile !== undefined && values.out !== undefined) {
@@ -74,7 +84,7 @@ export function parseOptions(args: string[]): Options {
   const against = values.against ?? (values.guard ? RELEASES.at(-1) : undefined) ?? 'etcd';
   return {
     ...values,
-    ...{ rounds, scale, rows: names === undefined ? ROWS : rowsNamed(names.split(',')) },
+    ...{ rounds, scale, parallel, rows: names === undefined ? ROWS : rowsNamed(names.split(',')) },
     against: against === 'none' ? [] : against.split(','),
   };
 }

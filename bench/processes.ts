@@ -1,6 +1,7 @@
 /** Starts processes that do not outlive the benchmark, and reads their CPU time and memory. */
 
 import { readFileSync } from 'node:fs';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { Program } from '../test/support/program.ts';
 
 const RUN_MS_MAX = 600_000;
@@ -30,8 +31,11 @@ export function killAll(): void {
 }
 
 /** Rejects unless the program exits with 0. */
-export async function run(command: readonly string[]): Promise<Program> {
-  const program = launch(command);
+export async function run(
+  command: readonly string[],
+  env: NodeJS.ProcessEnv = {},
+): Promise<Program> {
+  const program = launch(command, env);
   const timer = setTimeout(() => program.kill('SIGKILL'), RUN_MS_MAX);
   const { code, signal } = await program.ended.finally(() => clearTimeout(timer));
   if (code === 0) return program;
@@ -57,6 +61,17 @@ export async function elapsedMs(work: () => Promise<unknown>): Promise<number> {
   const from = performance.now();
   await work();
   return performance.now() - from;
+}
+
+/** Rejects unless `holds` comes true in time. */
+export async function until(
+  what: string,
+  holds: () => boolean | Promise<boolean>,
+  { msMax = 30_000, pollMs = 50 } = {},
+): Promise<void> {
+  for (const end = performance.now() + msMax; !(await holds()); await sleep(pollMs)) {
+    if (performance.now() > end) throw new Error(`not within ${msMax / 1000} s: ${what}`);
+  }
 }
 
 /** Runs `work` for 0 to `count` - 1, `width` at a time. */

@@ -3,6 +3,7 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { chartOf } from './chart.ts';
+import { FAULT_COLUMNS, faultCells } from './faults/verdict.ts';
 import { type Result, type Results, readResults, valuesOf } from './results.ts';
 import { GROUPS, type Group, grouped, type Line, type Row } from './row.ts';
 import { ROWS } from './rows.ts';
@@ -16,6 +17,7 @@ const LOAD_COLUMNS = [
   ...['run', 'per second', 'ratio', 'p99, ms', 'ratio'],
   ...['server CPU each, µs', 'peak RSS, MiB', 'ratio less bare Node'],
 ];
+const OTHER_COLUMNS = ['measurement', 'median', 'ratio'];
 
 function shown(value: number): string {
   return value >= 100 ? grouped(value) : String(Number(value.toPrecision(3)));
@@ -38,7 +40,7 @@ function cells(result: Result, other: number, line: Omit<Line, 'what'>): [string
   if (ours.length === 0) return ['', ''];
   const both = [ours, theirs].flatMap((values) => (values.length > 0 ? shown(median(values)) : []));
   const medians = judged(both.join(' / '), median(ours), limit) + named(limit);
-  if (theirs.length === 0 || line.isCount) return [medians, ''];
+  if (theirs.length === 0) return [medians, ''];
 
   const ratio = ratioOf(ours, theirs);
   // Rounded against the build under test.
@@ -60,6 +62,7 @@ function linesOf(row: Row, result: Result, other: number, usual?: string): strin
   const against = [usual, undefined].includes(sides[other]) ? '' : `, against ${sides[other]}`;
   const head = `\`${name}\`: ${title}${against}`;
   if (result.failure !== undefined) return [[head, `**failed**: ${result.failure}`]];
+  if (row.group === 'faults') return [[head, ...faultCells(result, other)]];
   const of = (line: Omit<Line, 'what'>): [string, string] => cells(result, other, line);
   const body =
     lines?.map((line) => [line.what, ...of(line)]) ??
@@ -74,8 +77,13 @@ function linesOf(row: Row, result: Result, other: number, usual?: string): strin
   return body.map((line, i) => [i === 0 ? head : '', ...line]);
 }
 
-/** The table of those rows that have results, which must be all loads or all other rows. */
-function tableOf(rows: readonly Row[], results: Results): string {
+function columnsOf({ group, lines }: Row): readonly string[] {
+  if (group === 'faults') return FAULT_COLUMNS;
+  return lines === undefined ? LOAD_COLUMNS : OTHER_COLUMNS;
+}
+
+/** The table of those rows that have results. */
+function tableOf(heads: readonly string[], rows: readonly Row[], results: Results): string {
   const measured = rows.flatMap((row) => {
     const result = results[row.name];
     return result === undefined ? [] : [{ row, result }];
@@ -98,8 +106,7 @@ function tableOf(rows: readonly Row[], results: Results): string {
 
   const [usual] = measured.flatMap(({ result }) => result.conditions.sides.slice(1));
   const sides = usual === undefined ? 'etcd-node' : `etcd-node / ${usual}`;
-  const isLoad = measured[0]?.row.lines === undefined;
-  const columns = [sides, ...(isLoad ? LOAD_COLUMNS : ['measurement', 'median', 'ratio'])];
+  const columns = [sides, ...heads];
   const body = measured.flatMap(({ row, result }) =>
     Array.from({ length: Math.max(1, result.conditions.sides.length - 1) }, (_, i) =>
       linesOf(row, result, i + 1, usual),
@@ -111,8 +118,11 @@ function tableOf(rows: readonly Row[], results: Results): string {
 
 export function report(results: Results, groups: readonly Group[] = GROUPS): string {
   const rows = ROWS.filter(({ group }) => groups.includes(group));
-  const kinds = [rows.filter(({ lines }) => !lines), rows.filter(({ lines }) => lines)];
-  return kinds.flatMap((kind) => tableOf(kind, results) || []).join('\n');
+  const tables = [LOAD_COLUMNS, OTHER_COLUMNS, FAULT_COLUMNS].map((heads) => {
+    const alike = rows.filter((row) => columnsOf(row) === heads);
+    return tableOf(heads, alike, results);
+  });
+  return tables.filter((table) => table !== '').join('\n');
 }
 
 /** Goals guide the work on a change, and tell a reader of the page nothing. */

@@ -15,6 +15,8 @@ export interface Site {
   readonly tool: string;
   readonly scale: number;
   readonly coldOnly: boolean;
+  /** The prefix of the files in which a fault keeps its logs. */
+  readonly logs: string | undefined;
 }
 
 /** A figure in the report. Lower is better, unless it is a rate. */
@@ -22,8 +24,6 @@ export interface Line {
   readonly figure: string;
   readonly what: string;
   readonly isRate?: true;
-  /** It may be 0, so it has no ratio. */
-  readonly isCount?: true;
   /** The worst acceptable ratio to etcd. */
   readonly goal?: number | undefined;
   /** The highest acceptable value. */
@@ -43,7 +43,7 @@ export const GROUPS = [
   'watch',
   'page',
   'operations',
-  'failover',
+  'faults',
   'dcs',
   'other',
 ] as const;
@@ -52,9 +52,11 @@ export type Group = (typeof GROUPS)[number];
 export interface Row {
   readonly name: string;
   readonly group: Group;
-  /** Missing for a load of etcd's tool, whose figures are always the same. */
+  /** Missing for a fault and for a load of etcd's tool, whose figures are always the same. */
   readonly lines?: readonly Line[];
   readonly goals?: LoadGoals;
+  /** It mostly waits, so it runs beside other such rows. */
+  readonly isLight?: boolean;
   /** What replaces the reference etcd, if that lacks the feature. */
   readonly reference?: 'none' | 'etcd 3.4';
   title(scale: number): string;

@@ -2,7 +2,7 @@
 
 import { fileURLToPath } from 'node:url';
 import { DCS } from './dcs.ts';
-import { FAILOVER } from './failover.ts';
+import { MATRIX } from './faults/rows.ts';
 import { LAB } from './lab.ts';
 import { LOADS } from './loads.ts';
 import { OPERATIONS } from './operations.ts';
@@ -51,7 +51,7 @@ function inProcess(row: string): Row['measure'] {
 export const ROWS: readonly Row[] = [
   ...LOADS.map(rowOf),
   ...OPERATIONS,
-  ...FAILOVER,
+  ...MATRIX,
   ...DCS,
   PROGRESS,
   ...V2,
@@ -61,10 +61,11 @@ export const ROWS: readonly Row[] = [
   LAB,
 ].sort((a, b) => GROUPS.indexOf(a.group) - GROUPS.indexOf(b.group));
 
-/** The rows with these names or in these groups, in the order given. */
+/** The rows with these names, in these groups or else with these first words, in the order given. */
 export function rowsNamed(names: readonly string[]): Row[] {
   const rows = names.flatMap((name) => {
-    const found = ROWS.filter((row) => row.name === name || row.group === name);
+    const exact = ROWS.filter((row) => row.name === name || row.group === name);
+    const found = exact.length > 0 ? exact : ROWS.filter((row) => row.name.startsWith(`${name}-`));
     if (found.length === 0) throw new Error(`--rows: "${name}" is not a row or a group`);
     return found;
   });

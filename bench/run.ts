@@ -5,6 +5,8 @@ import { join, resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { benchmarkTool } from '../test/support/go-programs.mjs';
 import { Cluster } from './cluster.ts';
+import { verdictOf } from './faults/verdict.ts';
+import { Lanes } from './lanes.ts';
 import { HELP, type Options, OWN_DIST, parseOptions } from './options.ts';
 import { killAll, run } from './processes.ts';
 import { guard, publish, report } from './report.ts';
@@ -19,7 +21,11 @@ import {
 import type { Figures, Row } from './row.ts';
 import { buildSide, etcdSide, otherSide, ownCommit, type Side } from './sides.ts';
 
+/** Between the starts of two clusters. Each takes some 1.5 s of CPU time. */
+const STAGGER_MS = 1900;
+
 interface Setup extends Options {
+  readonly lanes: Lanes;
   readonly tool: string;
   /** Holds the members' data, and is removed at exit. */
   readonly parent: string;
@@ -36,13 +42,16 @@ async function sidesOf({ reference }: Row, { ours, others }: Setup): Promise<Sid
   return [ours, ...builds, old];
 }
 
-async function measureSide(row: Row, side: Side, setup: Setup): Promise<Figures> {
+async function measureSide(row: Row, side: Side, round: number, setup: Setup): Promise<Figures> {
   const { profile, tool, scale } = setup;
   const prefix =
     profile !== undefined && side === setup.ours ? resolve(profile, row.name) : undefined;
   const cluster = new Cluster(side, setup.parent, prefix);
+  const file = `${row.name}-${round + 1}-${side.label.replace(/[^\w.]+/g, '-')}`;
+  const logs = setup.logs === undefined ? undefined : resolve(setup.logs, file);
   try {
-    const figures = await row.measure({ side, cluster, tool, scale, coldOnly: setup['cold-only'] });
+    const coldOnly = setup['cold-only'];
+    const figures = await row.measure({ side, cluster, tool, scale, coldOnly, logs });
     const entries = Object.entries(figures).map(([name, value]): [string, number] => {
       if (!Number.isFinite(value)) throw new Error(`${name} is ${value}`);
       return [name, Number(value.toPrecision(6))];
@@ -63,9 +72,15 @@ async function measureRound(
   setup: Setup,
 ): Promise<Figures[]> {
   const figures: Figures[] = [];
-  for (const side of round % 2 === 0 ? sides : sides.toReversed()) {
-    figures[sides.indexOf(side)] = await measureSide(row, side, setup);
-  }
+  const jobs = (round % 2 === 0 ? sides : sides.toReversed()).map((side) => async () => {
+    figures[sides.indexOf(side)] = await measureSide(row, side, round, setup);
+  });
+  if (row.isLight) {
+    const runs = jobs.map((job) => setup.lanes.run(job));
+    // No cluster may outlast its row.
+    await Promise.allSettled(runs);
+    await Promise.all(runs);
+  } else for (const job of jobs) await job();
   return figures;
 }
 
@@ -81,7 +96,7 @@ async function measureRows(setup: Setup): Promise<Results> {
   };
   const date = new Date().toISOString().slice(0, 10);
   const about = { date, syncMs: syncMs(setup.parent), bareMib: ours.bareMib };
-  for (const row of setup.rows) {
+  const measureRow = async (row: Row): Promise<void> => {
     const conditions = { ...shared, title: row.title(setup.scale), sides: [ours.label] };
     const result: Result = { conditions, ...about, rounds: [] };
     results[row.name] = result;
@@ -108,7 +123,9 @@ async function measureRows(setup: Setup): Promise<Results> {
       result.failure = messageOf(error).replace(/\n.*/s, '');
       save();
     }
-  }
+  };
+  for (const row of setup.rows) if (!row.isLight) await measureRow(row);
+  await Promise.all(setup.rows.filter(({ isLight }) => isLight).map(measureRow));
   return results;
 }
 
@@ -119,19 +136,24 @@ async function measure(options: Options): Promise<boolean> {
     rmSync(parent, { recursive: true, force: true, maxRetries: 5 });
   });
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.once(signal, () => process.exit(1));
-  if (options.profile !== undefined) mkdirSync(options.profile, { recursive: true });
+  for (const path of [options.profile, options.logs]) {
+    if (path !== undefined) mkdirSync(path, { recursive: true });
+  }
   console.error('Preparing the programs. The first run builds them, which takes a few minutes.');
   const ours = await buildSide('etcd-node', options.dist ?? OWN_DIST, options.node);
   const others = await Promise.all(options.against.map((name) => otherSide(name, options.node)));
-  const tool = options.tool ?? (await benchmarkTool());
-  const results = await measureRows({ ...options, tool, parent, ours, others });
-  if (!options.guard) {
-    console.log(report(results));
-    return Object.values(results).every(({ failure }) => failure === undefined);
-  }
-  const verdicts = Object.entries(results).map(([name, result]) => guard(name, result));
+  const faults = options.rows.filter(({ group }) => group === 'faults').map(({ name }) => name);
+  const tool = options.tool ?? (faults.length < options.rows.length ? await benchmarkTool() : '');
+  const lanes = new Lanes(options.parallel, STAGGER_MS);
+  const results = await measureRows({ ...options, tool, parent, ours, others, lanes });
+  if (!options.guard) console.log(report(results));
+  const verdicts = Object.entries(results).flatMap(([name, result]) => {
+    if (faults.includes(name)) return verdictOf(name, result, options['counts-only']);
+    return options.guard ? guard(name, result) : [];
+  });
   for (const { text } of verdicts) console.log(text);
-  return verdicts.every(({ passed }) => passed);
+  const hasFailed = Object.values(results).some(({ failure }) => failure !== undefined);
+  return !hasFailed && verdicts.every(({ passed }) => passed);
 }
 
 function messageOf(error: unknown): string {
