@@ -124,19 +124,26 @@ export class Dialer {
     return socket.once('connect', stop).once('close', stop);
   }
 
-  /** Connects with TLS, through the HTTPS proxy if set. Throws without a TLS configuration. */
-  connectSecure(target: Address, onConnected: OnSocket): void {
+  /**
+   * Connects with TLS, through the HTTPS proxy if set. Calls `onHandshake` when the TLS handshake
+   * begins. Throws without a TLS configuration.
+   */
+  connectSecure(target: Address, onConnected: OnSocket, onHandshake?: () => void): void {
     const tls = this.#tls;
     if (tls === null) throw new Error('peer TLS is not configured');
-    if (target.path !== null) return void tls.connect(target, onConnected);
+    if (target.path !== null) {
+      onHandshake?.();
+      return void tls.connect(target, onConnected);
+    }
     this.#connectTcp(target)
-      .then((socket) =>
+      .then((socket) => {
+        onHandshake?.();
         tls.connect({ ...target, socket }, (error, secured) => {
           this.#opening.delete(socket);
           if (error !== null) socket.destroy();
           onConnected(error, secured);
-        }),
-      )
+        });
+      })
       .catch((error: Error) => onConnected(error, null));
   }
 

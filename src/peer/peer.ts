@@ -76,8 +76,9 @@ export class Peer {
     return this.#closing.signal;
   }
 
-  get isDialing(): boolean {
-    return this.#readers.some((reader) => reader.isDialing);
+  /** Whether an inbound stream is being dialed, or times out before `untilMs` if it stays silent. */
+  needsTickBefore(untilMs: number): boolean {
+    return this.#readers.some((reader) => reader.needsTickBefore(untilMs));
   }
 
   update(urls: readonly string[]): void {

@@ -69,8 +69,8 @@ export class StreamReader {
     this.#status = peer.status;
   }
 
-  get isDialing(): boolean {
-    return this.#attempt?.isEstablished !== true;
+  needsTickBefore(untilMs: number): boolean {
+    return this.#attempt?.isEstablished !== true || this.#attempt.deadlineMs < untilMs;
   }
 
   tick(nowMs: number): void {

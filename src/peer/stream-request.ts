@@ -10,6 +10,7 @@ import { forwardedBy } from '../platform/http-tunnel.ts';
 import { CLOSED_AFTER_HANDSHAKE, type Dialer, type DialOptions, isReset } from './dialer.ts';
 
 interface StreamEvents {
+  /** Called after the TCP handshake, and again after a TLS handshake. */
   connected(): void;
   /** Bytes of the response, which the receiver may keep. */
   data(bytes: Buffer): void;
@@ -56,13 +57,14 @@ export function requestStream(
     opened.write(head, 'latin1');
   };
   if (secure) {
-    dialer.connectSecure(target, (error, opened) => {
+    const onSecured = (error: Error | null, opened: Socket | null): void => {
       if (opened === null) return events.failed(error?.message ?? 'connection closed');
       if (isStopped) return void opened.destroy();
       begin(opened);
       events.connected();
       opened.on('data', (bytes: Buffer) => events.data(bytes));
-    });
+    };
+    dialer.connectSecure(target, onSecured, () => events.connected());
   } else {
     // All reads reuse one buffer. Otherwise Node allocates 64 KiB for each.
     const buffer = Buffer.allocUnsafeSlow(READ_BYTES);

@@ -48,8 +48,8 @@ interface TransportOptions {
 /** Half of the redial interval, which is the shortest interval that ticks drive. */
 const TICK_MS = 50;
 /**
- * The tick interval while no peer is being dialed or removed and no body is in transfer. It saves
- * CPU time, and suffices because all remaining intervals are longer than a second.
+ * The tick interval while no peer is being dialed or removed, no stream is about to time out and no
+ * body is in transfer. It saves CPU time, and all remaining intervals are longer than a second.
  */
 const IDLE_TICK_MS = 500;
 /** How long the outbound streams to a removed member stay open for its last messages. */
@@ -112,7 +112,7 @@ export class Transport implements Peers {
     let isIdle = this.#tickListeners.size === 0 && this.#leaving.length === 0;
     for (const peer of this.#peers.values()) {
       boundary.run('peers', () => peer.tick(nowMs));
-      isIdle &&= !peer.isDialing;
+      isIdle &&= !peer.needsTickBefore(nowMs + IDLE_TICK_MS);
     }
     for (const check of this.#tickListeners) boundary.run('peers', () => check(nowMs));
     boundary.run('peers', () => this.#closeLeaving(nowMs));

@@ -6,6 +6,7 @@ import type { Clock } from '../../src/base/ports.ts';
 import type { ClusterId, MemberId } from '../../src/base/types.ts';
 import type { LogFields } from '../../src/log/log.ts';
 import type { PeerLog, PeerObserver } from '../../src/peer/context.ts';
+import type { Dialer } from '../../src/peer/dialer.ts';
 import type { PeerApi } from '../../src/peer/server.ts';
 import { createPeerServer } from '../../src/peer/server.ts';
 import { Transport } from '../../src/peer/transport.ts';
@@ -33,6 +34,7 @@ export interface NodeOptions {
   readonly clusterId?: ClusterId;
   readonly clock?: Clock;
   readonly observer?: PeerObserver;
+  readonly dialer?: Dialer;
   readonly api?: PeerApi;
   readonly port?: number;
   readonly snapshot?: PeerEvents['snapshot'];
@@ -85,6 +87,7 @@ export class TransportNode {
       clock: options.clock ?? systemClock,
       log: { debug: write, info: write, warn: write, error: write },
       ...(options.observer === undefined ? {} : { observer: options.observer }),
+      ...(options.dialer === undefined ? {} : { dialer: options.dialer }),
       boundary: quietBoundary(),
     });
     const server = createPeerServer(transport, options.api ?? silentApi);
