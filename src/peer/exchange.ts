@@ -13,6 +13,8 @@ interface ExchangeOptions extends DialOptions {
   readonly timeoutMs: number;
   readonly responseBytesMax: number;
   readonly signal: AbortSignal | null;
+  /** Set if the request must not reach the peer twice. It is then never retried. */
+  readonly isAtMostOnce?: boolean;
 }
 
 export interface PeerResponse {
@@ -28,7 +30,7 @@ interface ExchangePorts {
 
 /** Resolves with a response of any status. Rejects if no complete response arrives. */
 export function exchange(ports: ExchangePorts, options: ExchangeOptions): Promise<PeerResponse> {
-  return attempt(ports, options, options.connection === 'own');
+  return attempt(ports, options, options.isAtMostOnce ?? false);
 }
 
 /**

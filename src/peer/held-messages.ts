@@ -74,7 +74,7 @@ export class HeldMessages {
 }
 
 /** Merges two messages of the same type. Returns `null` if both must be sent. */
-function merge(earlier: Holdable, later: Holdable): Holdable | null {
+export function merge(earlier: Holdable, later: Holdable): Holdable | null {
   if (earlier.term !== later.term) return null;
   if (earlier.type !== 'app' || later.type !== 'app') return later;
   if (earlier.index + earlier.entries.length !== later.index) return null;

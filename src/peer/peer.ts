@@ -18,7 +18,7 @@ import {
   UrlPicker,
 } from './context.ts';
 import { exchange, type PeerResponse, reasonOf } from './exchange.ts';
-import { messageBytesMax, type StreamKind } from './frames.ts';
+import type { StreamKind } from './frames.ts';
 import {
   CLUSTER_ID_MISMATCH,
   headerOf,
@@ -26,6 +26,7 @@ import {
   MEMBER_REMOVED,
   requestHeaders,
 } from './headers.ts';
+import { PipelineQueue } from './pipeline-queue.ts';
 import { Prober } from './prober.ts';
 import { postSnapshot, type SnapshotSendOptions } from './snapshot-sender.ts';
 import { StreamReader } from './stream-reader.ts';
@@ -162,6 +163,10 @@ export class Peer {
 
   attach(kind: StreamKind, response: ServerResponse, socket: Socket): void {
     this.#writers[kind].attach(response, socket);
+    if (kind !== 'message') return;
+    // The pipeline's connections may hang, and newer messages would overtake those that wait.
+    for (const message of this.#pipeline.takeQueued()) this.send(message);
+    this.flush();
   }
 
   tick(nowMs: number): void {
@@ -215,8 +220,8 @@ export class Remote {
   }
 }
 
-// Sends each message in its own POST to a peer that has not opened a stream. As in etcd, four
-// requests run at once. The queue is short, since it is needed only until the streams connect.
+// Posts messages to a peer that has not opened a stream. As in etcd, four requests run at once, on
+// connections that are kept alive.
 
 const SOURCE = 'pipeline';
 
@@ -227,8 +232,8 @@ class Pipeline {
   readonly #peer: MemberId;
   readonly #picker: UrlPicker;
   readonly #status: PostStatus;
-  readonly #queue: Message[] = [];
-  #queuedBytes = 0;
+  readonly #timeoutMs: number;
+  readonly #queue: PipelineQueue;
   #posts = 0;
   readonly #closing = new AbortController();
 
@@ -240,29 +245,38 @@ class Pipeline {
     this.#peer = peer.id;
     this.#picker = peer.picker;
     this.#status = peer.status;
+    this.#timeoutMs = context.dialTimeoutMs + SOCKET_TIMEOUT_MS;
+    // This is about the request timeout, after which no client waits for the proposal.
+    this.#queue = new PipelineQueue(this.#timeoutMs, () => context.observer.sendFailed(peer.id));
   }
 
   /** Returns false, and drops the message, if the queue is full. */
   enqueue(message: Message): boolean {
-    if (this.#queue.length >= limits.peerPipelineQueueMax) return false;
-    if (this.#queuedBytes >= limits.peerPipelineQueueBytesMax) return false;
-    this.#queue.push(message);
-    this.#queuedBytes += messageBytesMax(message);
+    if (!this.#queue.add(message, this.#context.clock.monotonic())) return false;
     this.#drainQueue();
     return true;
   }
 
+  /** Removes and returns the messages whose POST has not begun. */
+  takeQueued(): readonly Message[] {
+    const messages: Message[] = [];
+    for (let next = this.#take(); next !== null; next = this.#take()) messages.push(next);
+    return messages;
+  }
+
+  #take(): Message | null {
+    return this.#queue.take(this.#context.clock.monotonic());
+  }
+
   close(): void {
-    this.#queue.length = 0;
-    this.#queuedBytes = 0;
+    this.#queue.clear();
     this.#closing.abort();
   }
 
   #drainQueue(): void {
     while (this.#posts < limits.peerPipelinePostsMax && !this.#closing.signal.aborted) {
-      const message = this.#queue.shift();
-      if (message === undefined) return;
-      this.#queuedBytes -= messageBytesMax(message);
+      const message = this.#take();
+      if (message === null) return;
       this.#posts++;
       const done = (): void => {
         this.#posts--;
@@ -273,7 +287,7 @@ class Pipeline {
   }
 
   async #post(message: Message): Promise<void> {
-    const { observer, dialTimeoutMs } = this.#context;
+    const { observer } = this.#context;
     const url = this.#picker.pick();
     const body = encodeMessage(message);
     let reason: string | null;
@@ -283,10 +297,11 @@ class Pipeline {
         method: 'POST',
         path: '/raft',
         headers: { ...requestHeaders(this.#context), 'Content-Type': 'application/protobuf' },
-        // Safety: a reset of a pooled connection is retried, which could apply a proposal twice.
-        connection: message.type === 'prop' ? 'own' : 'kept',
+        connection: 'kept',
+        // Safety: the peer may have read a proposal before a reset, and would apply a second copy.
+        isAtMostOnce: message.type === 'prop',
         body,
-        timeoutMs: dialTimeoutMs + SOCKET_TIMEOUT_MS,
+        timeoutMs: this.#timeoutMs,
         responseBytesMax: limits.peerErrorBodyBytesMax,
         signal: this.#closing.signal,
       });

@@ -1,0 +1,112 @@
+/**
+ * The messages that wait to be posted to one peer. A POST takes a round trip and only four run at
+ * once, so a message joins or replaces a waiting one of its type where possible. The queue then
+ * stays short at any request rate. etcd posts each message separately, and drops the excess.
+ *
+ * Safety: to Raft, this is a network that reorders messages or drops superseded ones. Each proposed
+ * entry leaves the queue at most once.
+ */
+
+import { limits } from '../base/limits.ts';
+import type { Message } from '../raft/messages.ts';
+import { REQUEST_TERM } from '../replica/snapshot-request.ts';
+import { messageBytesMax } from './frames.ts';
+import { merge } from './held-messages.ts';
+
+/** Entries are joined up to this size, which is that of etcd's largest append. */
+const JOINED_BYTES_MAX = 1024 * 1024;
+/** A proposal joins only a recent one, because the two expire together. */
+const JOIN_MS_MAX = 1000;
+
+interface Queued {
+  message: Message;
+  /** The sum of `messageBytesMax` of the parts that `message` still holds. */
+  bytes: number;
+  readonly sinceMs: number;
+}
+
+export class PipelineQueue {
+  readonly #proposalMsMax: number;
+  readonly #onExpired: () => void;
+  #queue: Queued[] = [];
+  #bytes = 0;
+
+  /** A proposal that has waited for `proposalMsMax` is dropped, and `onExpired` is called. */
+  constructor(proposalMsMax: number, onExpired: () => void) {
+    this.#proposalMsMax = proposalMsMax;
+    this.#onExpired = onExpired;
+  }
+
+  /** Returns false, and drops the message, if the queue is full. */
+  add(message: Message, nowMs: number): boolean {
+    if (this.#bytes >= limits.peerPipelineQueueBytesMax) return false;
+    const bytes = messageBytesMax(message);
+    if (this.#merge(message, bytes, nowMs)) return true;
+    if (this.#queue.length >= limits.peerPipelineQueueMax) return false;
+    this.#queue.push({ message, bytes, sinceMs: nowMs });
+    this.#bytes += bytes;
+    return true;
+  }
+
+  /** Removes and returns the oldest message, or `null` if there is none. */
+  take(nowMs: number): Message | null {
+    for (let next = this.#queue.shift(); next !== undefined; next = this.#queue.shift()) {
+      this.#bytes -= next.bytes;
+      const isExpired = next.message.type === 'prop' && nowMs - next.sinceMs >= this.#proposalMsMax;
+      if (!isExpired) return next.message;
+      this.#onExpired();
+    }
+    return null;
+  }
+
+  clear(): void {
+    this.#queue = [];
+    this.#bytes = 0;
+  }
+
+  #merge(message: Message, bytes: number, nowMs: number): boolean {
+    const { type, from } = message;
+    // A follower passes on the proposals and reads of others under their IDs.
+    const last = this.#queue.findLast(
+      (one) => one.message.type === type && one.message.from === from,
+    );
+    if (last === undefined) return false;
+    const isJoined = 'entries' in message;
+    if (isJoined && last.bytes + bytes > JOINED_BYTES_MAX) return false;
+    if (type === 'prop' && nowMs - last.sinceMs >= JOIN_MS_MAX) return false;
+    const both = merged(last.message, message);
+    if (both === null) return false;
+    const added = isJoined ? bytes : bytes - last.bytes;
+    last.message = both;
+    last.bytes += added;
+    this.#bytes += added;
+    return true;
+  }
+}
+
+/** Merges two messages of the same type and sender. Returns `null` if both must be sent. */
+function merged(earlier: Message, later: Message): Message | null {
+  if ('term' in earlier && 'term' in later) {
+    // The requests and responses of a repair only look like heartbeat responses.
+    if (earlier.term !== later.term || later.term === REQUEST_TERM) return null;
+  }
+  if (earlier.type === 'prop' && later.type === 'prop') {
+    return { ...earlier, entries: earlier.entries.concat(later.entries) };
+  }
+  if (earlier.type === 'app' && later.type === 'app') return merge(earlier, later);
+  if (earlier.type === 'app-resp' && later.type === 'app-resp') {
+    if (earlier.reject || later.reject) return null;
+    return earlier.index > later.index ? earlier : later;
+  }
+  switch (later.type) {
+    // A heartbeat's context covers all earlier reads (`raft/reads.ts`), and so does the response to
+    // a member's latest ReadIndex request (`replica/read-barriers.ts`).
+    case 'heartbeat':
+    case 'heartbeat-resp':
+    case 'read-index':
+    case 'read-index-resp':
+      return later;
+    default:
+      return null;
+  }
+}
