@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { createServer as createSecureServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
-import { expect, it } from 'vitest';
+import { expect, it, onTestFinished } from 'vitest';
 import { Authority } from '../../test/support/certificates.ts';
 import { silentLog } from '../log/log.ts';
 import { ClientTls } from '../tls/client-tls.ts';
@@ -36,6 +36,24 @@ it.each(['http', 'https'])('dials from the configured local address over %s', as
   dialer.close();
   server.close();
   expect(seen).toEqual([source, source]);
+});
+
+it('keeps a TLS connection whose response takes longer than the idle timeout', async () => {
+  const server = createSecureServer({ cert, key }).listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  const url = `https://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const dialer = new Dialer({ tls: toMembers() });
+  onTestFinished(() => {
+    dialer.close();
+    server.close();
+  });
+  const request = dialer.open({ url, method: 'GET', path: '/', headers: {}, connection: 'kept' });
+  const responded = once(request.end(), 'response');
+  const [, response] = await once(server, 'request');
+  // This shortens the timeout that the pool has set on the socket.
+  await once(request.setTimeout(1), 'timeout');
+  response.end();
+  expect((await responded)[0].statusCode).toBe(200);
 });
 
 function toMembers(): ClientTls {

@@ -71,7 +71,8 @@ export class ClientTls {
       socket.destroy();
       end(error, null);
     };
-    socket.setTimeout(limits.tlsHandshakeMsMax, () => fail(new TlsError(HANDSHAKE_TIMEOUT)));
+    const onTimeout = (): void => fail(new TlsError(HANDSHAKE_TIMEOUT));
+    socket.setTimeout(limits.tlsHandshakeMsMax, onTimeout);
     // Rewrite the message in place, so that other error listeners also see Go's wording.
     socket.on('error', (error) => {
       error.message = handshakeError(error);
@@ -81,7 +82,8 @@ export class ClientTls {
     socket.once('secureConnect', () => {
       const problem = this.#problem(socket, host, secureContext);
       if (problem !== null) return fail(new TlsError(problem));
-      socket.setTimeout(0);
+      // The listener would also act on a later timeout, such as a pool's limit on idle time.
+      socket.setTimeout(0).off('timeout', onTimeout);
       end(null, socket);
     });
   }
