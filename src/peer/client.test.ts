@@ -249,6 +249,26 @@ describe('lease forwarding', () => {
     expect(Buffer.from(text, 'latin1').toString('hex')).toBe('1005');
   });
 
+  it('gives up on a silent connection in time to renew the lease on another', async () => {
+    const clock = new HandClock();
+    const patient = new PeerClient({ clock });
+    let requests = 0;
+    answering({
+      leaseKeepAlive: () => (++requests === 1 ? new Promise(() => {}) : Promise.resolve(60)),
+    });
+    let failure: unknown = null;
+    patient.leaseKeepAlive(node.url, LEASE, never).catch((error: unknown) => {
+      failure = error;
+    });
+    await expect.poll(() => requests).toBe(1);
+    await clock.advance(3999);
+    expect(failure).toBeNull();
+    await clock.advance(1);
+    expect(failure).toEqual(new Error('request timed out'));
+    expect(await patient.leaseKeepAlive(node.url, LEASE, never)).toBe(60);
+    patient.close();
+  });
+
   it('returns the TTL, with or without keys', async () => {
     const keys = ['a' as Key, '\xff' as Key];
     const times = { ttl: 12, grantedTtl: 60, keys };

@@ -67,6 +67,11 @@ export type PeerRequests = Pick<PeerClient, 'members' | 'version' | 'downgradeEn
 
 /** The timeout of requests whose caller passes only an abort signal. */
 const TIMEOUT_MS_MAX = 60_000;
+/**
+ * A pooled connection may have died silently. Giving up before the request timeout lets the caller
+ * renew the lease on another one. By then the pool has closed those that were idle.
+ */
+const RENEWAL_TIMEOUT_MS = 4000;
 
 interface PeerRequestOptions {
   readonly method?: 'GET' | 'POST';
@@ -137,7 +142,7 @@ export class PeerClient {
     const response = await this.#request(url, `/members/promote/${id}`, {
       method: 'POST',
       headers: token === null ? {} : { Authorization: token },
-      // Promotion is not idempotent, and `exchange` never retries on a dedicated connection.
+      // Promotion is not idempotent, and `exchange` retries only on a connection that was reused.
       connection: 'own',
       signal,
     });
@@ -155,7 +160,8 @@ export class PeerClient {
   /** Returns the granted TTL. Rejects with `leaseNotFound` or `timeoutWaitAppliedIndex`. */
   async leaseKeepAlive(url: string, id: LeaseId, signal: AbortSignal): Promise<number> {
     const request = encode(encodeLeaseKeepAliveRequest, { id });
-    const body = await this.#requestLease(url, '/leases', request, signal);
+    const options = { body: request, signal, timeoutMs: RENEWAL_TIMEOUT_MS };
+    const body = await this.#requestLease(url, '/leases', options);
     const response = decode(decodeLeaseKeepAliveResponse, body);
     if (response.id !== id) throw new Error('lease: renew id mismatch');
     return response.ttl;
@@ -169,7 +175,7 @@ export class PeerClient {
     signal: AbortSignal,
   ): Promise<LeaseTimes> {
     const request = encode(encodeLeaseInternalRequest, { leaseTimeToLiveRequest: { id, keys } });
-    const body = await this.#requestLease(url, '/leases/internal', request, signal);
+    const body = await this.#requestLease(url, '/leases/internal', { body: request, signal });
     const response = decode(decodeLeaseInternalResponse, body).leaseTimeToLiveResponse;
     if (response?.id !== id) throw new Error('lease: TTL id mismatch');
     return { ttl: response.ttl, grantedTtl: response.grantedTtl, keys: response.keys };
@@ -214,14 +220,9 @@ export class PeerClient {
     this.#dialer.close();
   }
 
-  async #requestLease(
-    url: string,
-    path: string,
-    body: Uint8Array,
-    signal: AbortSignal,
-  ): Promise<Buffer> {
+  async #requestLease(url: string, path: string, options: PeerRequestOptions): Promise<Buffer> {
     const headers = { 'Content-Type': 'application/protobuf' };
-    const response = await this.#request(url, path, { method: 'POST', headers, body, signal });
+    const response = await this.#request(url, path, { ...options, method: 'POST', headers });
     if (response.status === 408) throw errors.timeoutWaitAppliedIndex;
     if (response.status === 404) throw errors.leaseNotFound;
     if (response.status !== 200)
