@@ -261,6 +261,57 @@ describe('joining an existing cluster', () => {
     expect(await problemOf(existing)).toBe('incompatible with current running cluster');
   });
 
+  describe('whose quorum may need the joiner', () => {
+    const incompatible = 'incompatible with current running cluster';
+    const two = { ...existing, initialCluster: `m1=${url(1)},m2=${url(2)}` };
+    const downgradeRequests = () => asked.filter((request) => request.startsWith('downgrade'));
+    const setMembers = (...list: Member[]) =>
+      members.set(url(2), { clusterId: CLUSTER, members: list });
+
+    it('does not ask the only other voter, or a learner, for the downgrade status', async () => {
+      setMembers(member(ID2, 2), member(NEW_ID, 1));
+      await expect(start(two)).resolves.toMatchObject({ memberId: NEW_ID });
+      setMembers(member(ID2, 2), member(ID3, 3, { isLearner: true }), member(NEW_ID, 1));
+      await expect(start(existing)).resolves.toMatchObject({ memberId: NEW_ID });
+      expect(downgradeRequests()).toEqual([]);
+    });
+
+    it('asks the only voter if the joiner is a learner', async () => {
+      setMembers(member(ID2, 2), member(NEW_ID, 1, { isLearner: true }));
+      downgrades.set(url(2), true);
+      expect(await problemOf(two)).toBe(incompatible);
+      expect(downgradeRequests()).toEqual([`downgrade ${url(2)} 7000`]);
+    });
+
+    it.each(['2.3.0', '3.8.0', '3.9.0'])(
+      'still rejects the cluster version %s',
+      async (cluster) => {
+        setMembers(member(ID2, 2), member(NEW_ID, 1));
+        versions.set(url(2), { server: cluster, cluster });
+        downgrades.clear();
+        expect(await problemOf(two)).toBe(incompatible);
+      },
+    );
+
+    it('asks briefly if too few voters respond, since they may reach the others', async () => {
+      versions.delete(url(3));
+      downgrades.set(url(2), true);
+      expect(await problemOf(existing)).toBe(incompatible);
+      expect(downgradeRequests()).toEqual([`downgrade ${url(2)} 1000`]);
+      // The worst case: the response is late, and a member of the old version joins a downgrade.
+      downgrades.clear();
+      await expect(start(existing)).resolves.toMatchObject({ memberId: NEW_ID });
+    });
+
+    it('waits the full time if only a downgrade lets it join', async () => {
+      versions.delete(url(3));
+      versions.set(url(2), { server: '3.8.0', cluster: '3.8.0' });
+      downgrades.set(url(2), true);
+      await expect(start(existing)).resolves.toMatchObject({ memberId: NEW_ID });
+      expect(downgradeRequests()).toEqual([`downgrade ${url(2)} 7000`]);
+    });
+  });
+
   it('enforces the local --max-learners', async () => {
     const learner = { isLearner: true };
     const list = [member(ID2, 2), member(ID3, 3, learner), member(NEW_ID, 1, learner)];

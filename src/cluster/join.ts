@@ -38,6 +38,7 @@ import {
   type Start,
 } from '../replica/bootstrap.ts';
 import type { Member } from '../replica/members.ts';
+import { isQuorum } from './quorum.ts';
 
 interface JoinDeps {
   readonly config: Settings;
@@ -62,6 +63,8 @@ export class DiscoveryError extends BootstrapError {
 /** Short, as in etcd: an initial member that is slow to respond has probably not started. */
 const BOOTSTRAPPED_TIMEOUT_MS = 1000;
 const MEMBERS_TIMEOUT_MS = 10_000;
+/** The wait for the downgrade status if the voters that responded are not a quorum. */
+const UNLIKELY_QUORUM_TIMEOUT_MS = 1000;
 
 /** Chooses how to start from a data directory without a WAL. Rejects with `BootstrapError`. */
 export function chooseStart(deps: JoinDeps): Promise<Start> {
@@ -265,7 +268,16 @@ async function isCompatible(
   let [low, high] = [must(parseVersion(MIN_CLUSTER_VERSION), 'a version'), own];
   // Skip unresponsive members, each of which would cost another timeout.
   const reachable = others.filter((_, at) => versions[at] !== null);
-  if (await isDowngrading(deps, reachable)) low = high = { ...own, minor: own.minor + 1 };
+  const needsDowngrade = versions.some((reported) => {
+    const version = parseVersion(reported?.cluster ?? '');
+    return version !== null && sideOf(version, low, high) === 'high';
+  });
+  // The status is a linearizable read, so it takes a quorum, which may need this member. As in
+  // etcd, no response means no downgrade. That outcome is not hurried if it would refuse the join.
+  const isWorthWaiting = needsDowngrade || isQuorum(reachable, members);
+  const timeoutMs = isWorthWaiting ? requestTimeoutMs : UNLIKELY_QUORUM_TIMEOUT_MS;
+  const asked = isWorthWaiting || isQuorum(others, members) ? reachable : [];
+  if (await isDowngrading(deps, asked, timeoutMs)) low = high = { ...own, minor: own.minor + 1 };
   let isKnown = false;
   for (const [at, { id }] of others.entries()) {
     const cluster = versions[at]?.cluster;
@@ -302,11 +314,15 @@ function sideOf(version: Version, low: Version, high: Version): 'low' | 'high' |
 }
 
 /** Returns the downgrade status from the first member that responds; false if none does. */
-async function isDowngrading(deps: JoinDeps, others: readonly Member[]): Promise<boolean> {
-  const { peers, log, requestTimeoutMs } = deps;
+async function isDowngrading(
+  deps: JoinDeps,
+  others: readonly Member[],
+  timeoutMs: number,
+): Promise<boolean> {
+  const { peers, log } = deps;
   for (const member of others) {
     const enabled = await firstResponse(deps, member, (url) =>
-      peers.downgradeEnabled(url, requestTimeoutMs),
+      peers.downgradeEnabled(url, timeoutMs),
     );
     if (enabled !== null) return enabled;
     log.warn('failed to get downgrade enabled status', { 'remote-member-id': hexId(member.id) });

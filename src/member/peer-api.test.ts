@@ -112,4 +112,26 @@ describe('the peer API', () => {
     services.replica.readBarrier = () => Promise.reject(errors.timeout);
     await expect(api.downgradeEnabled()).rejects.toBe(errors.timeout);
   });
+
+  const other = (id: bigint, name: string, isLearner = false): Member => ({
+    ...LEARNER,
+    ...{ id: id as MemberId, name, isLearner },
+  });
+
+  it.each<[string, Member[], bigint[], boolean]>([
+    ['a second voter has not started', [other(2n, '')], [], false],
+    ['one voter is down and one has not started', [other(2n, 'b'), other(3n, '')], [], false],
+    ['only a learner is connected', [other(2n, 'b', true), other(3n, '')], [2n], false],
+    ['the connected voters are a quorum', [other(2n, 'b'), other(3n, '')], [2n], true],
+    ['the new voter is connected', [other(2n, '')], [2n], true],
+    ['the joiner is a learner', [other(2n, 'b'), other(3n, '', true)], [], true],
+  ])('decides whether to read the downgrade status if %s', async (_, others, active, reads) => {
+    const { replica } = services;
+    const { members } = replica.view();
+    const all = [...members.list(), ...others];
+    members.list = () => all;
+    replica.peers.activeSinceMs = (id) => (active.includes(id) ? 0 : null);
+    replica.readBarrier = () => Promise.reject(errors.timeout);
+    await expect(api.downgradeEnabled()).rejects.toBe(reads ? errors.timeout : errors.unhealthy);
+  });
 });

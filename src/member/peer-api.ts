@@ -5,7 +5,9 @@
 
 import { errors } from '../base/errors.ts';
 import type { PrimaryLeases } from '../cluster/leases.ts';
+import { isQuorum } from '../cluster/quorum.ts';
 import type { PeerApi } from '../peer/server.ts';
+import type { Peers } from '../raft/peers.ts';
 import { type Member, memberJson } from '../replica/members.ts';
 import type { DowngradeInfo } from '../replica/position.ts';
 import type { Replica } from '../replica/replica.ts';
@@ -15,7 +17,8 @@ import type { ClusterService } from '../server/services/cluster.ts';
 import type { Maintenance } from '../server/services/maintenance.ts';
 
 interface PeerApiDeps {
-  readonly replica: Pick<Replica, 'clusterId' | 'readBarrier'> & {
+  readonly replica: Pick<Replica, 'memberId' | 'clusterId' | 'readBarrier'> & {
+    readonly peers: Pick<Peers, 'activeSinceMs'>;
     view(): {
       readonly members: { list(): readonly Member[] };
       readonly clusterVersion: string;
@@ -66,10 +69,23 @@ export function createPeerApi(deps: PeerApiDeps): PeerApi {
     hashKv: async (revision) => maintenance.hashKV({ revision }),
 
     async downgradeEnabled() {
+      // The read would time out, while the joiner that asks holds back the missing vote. After an
+      // error it asks the next member, and finally assumes that there is no downgrade.
+      if (quorumNeedsJoiner(replica)) throw errors.unhealthy;
       await replica.readBarrier();
       return replica.view().downgradeInfo.enabled;
     },
   };
+}
+
+/** Whether a voter has never started, and the connected members are no quorum without it. */
+function quorumNeedsJoiner(replica: PeerApiDeps['replica']): boolean {
+  const members = replica.view().members.list();
+  const isConnected = ({ id }: Member): boolean =>
+    id === replica.memberId || replica.peers.activeSinceMs(id) !== null;
+  const isJoiner = (member: Member): boolean =>
+    !member.isLearner && member.name === '' && !isConnected(member);
+  return members.some(isJoiner) && !isQuorum(members.filter(isConnected), members);
 }
 
 function listText(members: readonly Member[]): string {
