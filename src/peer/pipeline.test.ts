@@ -2,7 +2,7 @@
 // distant one does, and time is manual.
 import { once } from 'node:events';
 import { createServer, type ServerResponse } from 'node:http';
-import type { AddressInfo, Socket } from 'node:net';
+import { type AddressInfo, connect, type Socket } from 'node:net';
 import { afterEach, expect, it } from 'vitest';
 import { HandClock } from '../../test/support/hand-clock.ts';
 import { cleanups, closeAll, eventually, start } from '../../test/support/transports.ts';
@@ -120,6 +120,21 @@ it('moves waiting messages to a stream that opens, ahead of newer ones', async (
   member.transport.send([proposal(99)]);
   await eventually(() => entriesOf(peer.received).includes(99));
   expect(entriesOf(peer.received)).toEqual([POSTS, POSTS + 1, 99]);
+});
+
+it('closes a connection that is idle for five seconds, so no POST arrives later', async () => {
+  const member = await start({ id: from });
+  const client = connect(member.port, '127.0.0.1').resume();
+  const socket: Socket = (await once(member.server, 'connection'))[0];
+  expect(socket.timeout).toBe(5000);
+  client.write('POST /leases HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n');
+  await once(member.server, 'request');
+  expect(socket.timeout).toBe(0);
+  client.write('x');
+  await once(client, 'data');
+  expect(socket.timeout).toBe(5000);
+  socket.setTimeout(1);
+  await once(client, 'close');
 });
 
 function drain(queue: PipelineQueue, nowMs: number): Message[] {

@@ -22,7 +22,7 @@ import {
 } from '../codec/gen/etcdserverpb.ts';
 import { decodeLeaseInternalRequest, encodeLeaseInternalResponse } from '../codec/gen/leasepb.ts';
 import { DecodeError, decode, encode, type Reader } from '../codec/wire.ts';
-import type { PeerLog } from './context.ts';
+import { type PeerLog, SOCKET_TIMEOUT_MS } from './context.ts';
 import { reasonOf } from './exchange.ts';
 import { CLUSTER_ID_MISMATCH, headerOf, JOINT_CHANGES_HEADER, V2_STORE_HEADER } from './headers.ts';
 import {
@@ -39,15 +39,13 @@ import {
 import { serveRaft } from './raft-endpoints.ts';
 import type { Transport } from './transport.ts';
 
-/** How long an idle connection stays open. etcd's peer listener closes one after five seconds. */
-const KEEP_ALIVE_MS = 10_000;
-
 /** `api` is `null` while the member repairs its storage. Only Raft traffic is served then. */
 export function createPeerServer(transport: Transport, api: PeerApi | null): Server {
   const { boundary } = transport.context;
   const server = createServer(
     {
-      keepAliveTimeout: KEEP_ALIVE_MS,
+      // The socket timeout below replaces this one, to which Node adds a margin.
+      keepAliveTimeout: 0,
       // Streams and snapshots have no maximum duration. Both have their own stall timeouts.
       requestTimeout: 0,
       headersTimeout: limits.httpHeadersTimeoutMs,
@@ -55,6 +53,9 @@ export function createPeerServer(transport: Transport, api: PeerApi | null): Ser
       noDelay: true,
     },
     (request, response) => {
+      const { socket } = request;
+      socket.setTimeout(0);
+      response.once('finish', () => socket.setTimeout(SOCKET_TIMEOUT_MS));
       const path = (request.url ?? '/').replace(/[?#].*$/s, '');
       const serve = (): Promise<void> | void => {
         if (path === '/raft' || path.startsWith('/raft/'))
@@ -69,7 +70,9 @@ export function createPeerServer(transport: Transport, api: PeerApi | null): Ser
     },
   );
   server.maxRequestsPerSocket = 0;
-  server.timeout = 0;
+  // As in etcd, a connection without a request is closed after five seconds. This also limits how
+  // late TCP can deliver a proposal that was posted into a partition.
+  server.timeout = SOCKET_TIMEOUT_MS;
   return server;
 }
 
