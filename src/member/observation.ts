@@ -140,15 +140,22 @@ export class Observation {
       else this.#log.info('starting local member', ids);
       return;
     }
-    if (forced.discarded > 0) {
-      this.#log.info('discarding uncommitted WAL entries', {
+    if (forced.uncertain > 0) {
+      this.#log.warn('keeping WAL entries that are not known to be committed', {
         'commit-index-from-wal': forced.foundCommit,
-        'number-of-discarded-entries': forced.discarded,
+        'number-of-kept-entries': forced.uncertain,
       });
+    }
+    if (forced.skipped.length > 0) {
+      this.#log.warn('skipping WAL entries that cannot be read', { indexes: forced.skipped });
+    }
+    if (forced.wasMissing) {
+      this.#log.warn('this member was not in its cluster; its data may be outdated', ids);
     }
     this.#log.info('forcing restart member', {
       ...ids,
       'wal-commit-index': forced.foundCommit,
+      'removed-member-ids': forced.removed.map(hexId),
       ...commit,
     });
   }

@@ -7,10 +7,12 @@ import { bucketRange, buckets, keyInBucket } from '../base/buckets.ts';
 import { limits } from '../base/limits.ts';
 import { pause } from '../base/ports.ts';
 import { hexId, type Index, type MemberId } from '../base/types.ts';
+import { decodeConfChange, decodeConfChangeV2 } from '../codec/raftpb.ts';
 import type { WalMetadata } from '../codec/walpb.ts';
 import { effective } from '../config/start.ts';
 import type { PeerClient } from '../peer/client.ts';
-import { EMPTY_CONF_STATE, memberIds } from '../raft/membership.ts';
+import { changeMembership, EMPTY_CONF_STATE, memberIds } from '../raft/membership.ts';
+import type { ConfState, Entry } from '../raft/messages.ts';
 import type { Peers } from '../raft/peers.ts';
 import {
   compareLostRevisions,
@@ -26,7 +28,6 @@ import { pageOfDamagedBackend } from '../repair/pages.ts';
 import { compareHashes } from '../repair/peer-hashes.ts';
 import { type Donors, RowExchange } from '../repair/row-exchange.ts';
 import { walReach } from '../repair/wal-reach.ts';
-import { confStateAfter } from '../replica/force-new-cluster.ts';
 import { memberOf } from '../replica/members.ts';
 import type { Rebuilding } from '../replica/replay.ts';
 import { type Fetched, fetchState } from '../replica/state-fetch.ts';
@@ -306,4 +307,13 @@ function namedPeers(
   return [committed, entries]
     .flatMap((part) => memberIds(part.reduce(confStateAfter, confState)))
     .filter((id) => id !== metadata.memberId);
+}
+
+/** The configuration after `entry`, assuming that the member table, which is lost, accepted it. */
+function confStateAfter(config: ConfState, entry: Entry): ConfState {
+  if (entry.type === 'normal') return config;
+  const change =
+    entry.type === 'conf-change' ? decodeConfChange(entry.data) : decodeConfChangeV2(entry.data);
+  const result = changeMembership(config, change);
+  return result.ok ? result.config : config;
 }

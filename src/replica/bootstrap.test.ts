@@ -2,14 +2,11 @@ import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { LoneReplica } from '../../test/support/lone-replica.ts';
 import { walEntries } from '../../test/support/wal-entries.ts';
-import { EMPTY_BYTES, hexId, type MemberId } from '../base/types.ts';
-import { decodeConfChange, encodeConfChangeV2 } from '../codec/raftpb.ts';
-import { EMPTY_CONF_STATE } from '../raft/membership.ts';
-import type { ConfState, Entry } from '../raft/messages.ts';
+import { hexId, type MemberId } from '../base/types.ts';
+import { decodeConfChange } from '../codec/raftpb.ts';
+import type { Entry } from '../raft/messages.ts';
 import type { Peers } from '../raft/peers.ts';
 import { BootstrapError } from './bootstrap-error.ts';
-import { encodeJointChange } from './entry.ts';
-import { forcedLogOf } from './force-new-cluster.ts';
 import { bootstrapLog } from './new-cluster.ts';
 
 /** One URL each; ids as etcd gives them for the token `etcd-cluster`. */
@@ -99,85 +96,7 @@ function plain({ type, term, index, data }: Entry): string {
   return `${type} ${term} ${index} ${Buffer.from(data).toString('hex')}`;
 }
 
-const id = (value: bigint) => value as MemberId;
-const [A, B, C] = [id(0xan), id(0xbn), id(0xcn)];
-const metadata = { memberId: A, clusterId: 1n as never };
-const config = (more: Partial<ConfState>): ConfState => ({ ...EMPTY_CONF_STATE, ...more });
-const normal = (index: number): Entry => ({ type: 'normal', term: 2, index, data: EMPTY_BYTES });
-const force = (entries: Entry[], commit: number, applied: number, confState: ConfState) =>
-  forcedLogOf({ metadata, entries, hardState: { term: 4, vote: B, commit } }, applied, confState);
-const told = (entries: readonly Entry[]): string[] =>
-  entries.map(({ type, term, index, data }) => {
-    if (type !== 'conf-change') return `${index}: ${type} of term ${term}`;
-    const { type: kind, nodeId } = decodeConfChange(data);
-    return `${index}: ${kind} ${nodeId?.toString(16)} of term ${term}`;
-  });
-
-describe('the log rewrite of --force-new-cluster', () => {
-  it('drops uncommitted entries and removes the other members', () => {
-    const entries = [normal(5), normal(6), normal(7), normal(8)];
-    const forced = force(entries, 6, 4, config({ voters: [A, B], learners: [C] }));
-    expect(told(forced.added)).toEqual([
-      '7: remove-node b of term 4',
-      '8: remove-node c of term 4',
-    ]);
-    expect(told(forced.entries).slice(0, 2)).toEqual([
-      '5: normal of term 2',
-      '6: normal of term 2',
-    ]);
-    expect(forced).toMatchObject({ foundCommit: 6, discarded: 2 });
-    expect(forced.hardState).toEqual({ term: 4, vote: B, commit: 8 });
-  });
-
-  it('treats applied entries as committed', () => {
-    const forced = force([normal(5), normal(6), normal(7)], 5, 7, config({ voters: [A, B] }));
-    expect(told(forced.added)).toEqual(['8: remove-node b of term 4']);
-    expect(forced.discarded).toBe(0);
-  });
-
-  it('removes members added by unapplied entries', () => {
-    const data = encodeJointChange(1n, [
-      {
-        type: 'add-node',
-        nodeId: C,
-        member: { id: C, name: '', peerUrls: [], clientUrls: [], isLearner: false },
-      },
-    ]);
-    const entries: Entry[] = [{ type: 'conf-change-v2', term: 2, index: 5, data }];
-    const forced = force(entries, 5, 4, config({ voters: [A] }));
-    expect(told(forced.added)).toEqual(['6: remove-node c of term 4']);
-  });
-
-  it('leaves a joint configuration first', () => {
-    const data = encodeConfChangeV2({
-      transition: 'joint-explicit',
-      changes: [
-        { type: 'add-node', nodeId: C },
-        { type: 'remove-node', nodeId: B },
-      ],
-      context: EMPTY_BYTES,
-    });
-    const entries: Entry[] = [{ type: 'conf-change-v2', term: 2, index: 5, data }];
-    const forced = force(entries, 5, 4, config({ voters: [A, B] }));
-    expect(told(forced.added)).toEqual([
-      '6: conf-change-v2 of term 4',
-      '7: remove-node c of term 4',
-    ]);
-  });
-
-  it('makes the local member a voter before removing the others', () => {
-    const learning = force([], 4, 4, config({ voters: [B], learners: [A] }));
-    expect(told(learning.added)).toEqual(['5: add-node a of term 4', '6: remove-node b of term 4']);
-    const context = Buffer.from(decodeConfChange(learning.added[0]?.data ?? EMPTY_BYTES).context);
-    expect(context.toString()).toContain('"isPromote":true');
-    const unknown = force([], 4, 4, config({ voters: [B] }));
-    expect(told(unknown.added)).toEqual(['5: add-node a of term 4', '6: remove-node b of term 4']);
-  });
-
-  it('adds no entries in a single-member cluster', () => {
-    expect(force([normal(5)], 5, 4, config({ voters: [A] })).added).toEqual([]);
-  });
-});
+const [A, B] = [0xan as MemberId, 0xbn as MemberId];
 
 const silent: Peers = {
   start() {},

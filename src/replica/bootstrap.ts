@@ -26,7 +26,7 @@ import type { RecoveredLog } from '../wal/recover.ts';
 import { type Recovered, Wal, type WalObserver, type WalOptions } from '../wal/wal.ts';
 import { BootstrapError, StaleBackendError } from './bootstrap-error.ts';
 import { entryProblem } from './entry.ts';
-import { type ForcedLog, forceSingleMember } from './force-new-cluster.ts';
+import { type Forced, forceSingleMember } from './force-new-cluster.ts';
 import { clearLostWal, hasLostWal, lostWalError, markLostWal } from './lost-wal.ts';
 import { bootstrapLog, type NewCluster } from './new-cluster.ts';
 import { openState, type StateOptions } from './open-state.ts';
@@ -80,7 +80,7 @@ export interface Bootstrapped {
   readonly remotes: readonly PeerAddress[];
   readonly repaired: Recovered['repaired'];
   /** Set if this start applied `--force-new-cluster`. */
-  readonly forced: Pick<ForcedLog, 'foundCommit' | 'discarded'> | null;
+  readonly forced: Forced | null;
 }
 
 /** Where `snapshot restore` builds the member directory. */
@@ -128,18 +128,18 @@ async function assemble(
   index: KeyIndex | null,
 ): Promise<Bootstrapped> {
   const { config } = options;
-  const { index: applied, confState } = positionOf(options.rows);
-  checkPosition(applied, recovered, effective(config).walDir);
+  checkPosition(positionOf(options.rows).index, recovered, effective(config).walDir);
   const state = await openState(options, options.rows, index);
   const problem = clusterVersionProblem(state.clusterVersion);
   if (problem !== null) throw new BootstrapError(problem);
   const { memberId, clusterId } = recovered.metadata;
-  const forced =
+  const target = { ...options, state, signal: new AbortController().signal };
+  const { log, forced } =
     start === null && config.forceNewCluster
-      ? await forceSingleMember(state, recovered, confState)
-      : null;
+      ? await forceSingleMember(target, recovered, config.initialAdvertisePeerUrls)
+      : { log: recovered, forced: null };
   if (forced !== null) await clearLostWal(options);
-  const log = { ...recovered, ...forced };
+  const { appliedIndex: applied, confState } = state;
   const raft = await restoreRaft(options, memberId, { ...log, confState, applied });
   return {
     memberId,

@@ -1,22 +1,29 @@
-/** Applies committed entries to a backend that is being rebuilt, outside the Raft loop. */
+/** Applies entries outside the Raft loop: in a rebuild, a forced start or an offline tool. */
 
 import { limits } from '../base/limits.ts';
+import type { Disk, Engine, RowWrite } from '../base/ports.ts';
 import type { Index } from '../base/types.ts';
 import { effective } from '../config/start.ts';
 import { changeMembership } from '../raft/membership.ts';
 import type { Entry } from '../raft/messages.ts';
 import { readHistory } from '../wal/history.ts';
+import type { StateOptions } from './open-state.ts';
 import { positionRows } from './position.ts';
-import type { ReceiveOptions } from './snapshot.ts';
 import { digestRow } from './state-digest.ts';
 import type { StateMachine } from './state-machine.ts';
 
-/** A backend under construction, and the state machine over it. */
-export interface Rebuilding extends ReceiveOptions {
+/** A state machine that no Raft drives. */
+export interface Replaying extends Pick<StateOptions, 'clock' | 'yieldToLoop'> {
   readonly state: StateMachine;
   readonly signal: AbortSignal;
   /** Called after each entry is applied and any compaction that it requested has finished. */
   readonly onApplied?: (state: StateMachine) => Promise<void>;
+}
+
+/** A backend under construction, and the state machine over it. */
+export interface Rebuilding extends Replaying, StateOptions {
+  readonly disk: Disk;
+  readonly engine: Engine;
 }
 
 /** Replays the WAL up to its snapshot record at `upTo`. Returns false if history is missing. */
@@ -28,7 +35,7 @@ export async function replayWal(target: Rebuilding, upTo: Index): Promise<boolea
 }
 
 /** Applies `entries`, flushing periodically. The caller must call `flushState` at the end. */
-export async function replay(target: Rebuilding, entries: readonly Entry[]): Promise<void> {
+export async function replay(target: Replaying, entries: readonly Entry[]): Promise<void> {
   const { state, clock, yieldToLoop, signal } = target;
   let untilMs = clock.monotonic() + limits.turnMsMax;
   const pace = async (): Promise<void> => {
@@ -54,7 +61,11 @@ export async function replay(target: Rebuilding, entries: readonly Entry[]): Pro
   }
 }
 
-export function flushState(state: StateMachine): Promise<void> {
+/** `local` are member-local rows to write in the same batch. */
+export function flushState(state: StateMachine, local: readonly RowWrite[] = []): Promise<void> {
   const digest = digestRow(state);
-  return state.rows.flush(positionRows(state.position), digest === null ? [] : [digest]);
+  return state.rows.flush(
+    positionRows(state.position),
+    digest === null ? local : [...local, digest],
+  );
 }
