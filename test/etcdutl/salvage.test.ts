@@ -297,6 +297,9 @@ describe('entries that the backend has not applied', () => {
     await log.wal.append({ entries: [entry], hardState: null, mustSync: true });
     await log.wal.close();
     expect(await outcome(dataDir)).toEqual(expected);
+    // The member may have acknowledged the write, so it must be possible to save it.
+    const keys = { key: 'newer' };
+    expect(await outcome(dataDir, '--keep-uncertain')).toEqual({ ...expected, keys });
   });
 });
 

@@ -9,6 +9,7 @@ import { execute } from '../../src/cli/commands/command-line.ts';
 import { etcdutl } from '../../src/cli/etcdutl/commands.ts';
 import { startEtcd } from '../../src/index.ts';
 import { filesIn, flipBit, largeValue } from '../support/damage.ts';
+import { appendToWal, putEntry } from '../support/log-tail.ts';
 
 const VALUE = largeValue();
 const DB = 'member/snap/db';
@@ -152,6 +153,20 @@ describe('snapshot restore', () => {
     expect((await restored(copy, '--skip-hash-check')).keys).toEqual(dumps.get(LATEST));
     flipBit(copy, VALUE);
     await expect(restored(copy, '--skip-hash-check')).rejects.toThrow('corrupt');
+  });
+
+  it('includes the writes that are only in the WAL of a data directory, or says why not', async () => {
+    const dataDir = await copyOf();
+    await appendToWal(dataDir, [putEntry('acknowledged', 'yes')]);
+    const target = () => `--data-dir=${join(root, `${++count}`)}`;
+    const restore = async (from: string) => (await run('snapshot', 'restore', from, target())).text;
+    expect((await restored(dataDir)).keys).toEqual({ ...dumps.get(LATEST), acknowledged: 'yes' });
+    expect(await restore(dataDir)).toMatch(/"entries": ?1, ?"not-known-to-be-committed": ?1/);
+    expect(await restore(dataDir)).not.toContain('are not included');
+    expect(await restore(join(dataDir, DB))).toMatch(/are not included.*pass the data directory/);
+    await rm(join(dataDir, 'member/wal'), { recursive: true });
+    expect(await restore(dataDir)).toMatch(/are not included.*there is no WAL/);
+    expect((await restored(dataDir)).keys).toEqual(dumps.get(LATEST));
   });
 
   it.each([COMPACTED, 5, LEASED, 7, LATEST])('restores revision %i', async (revision) => {

@@ -44,6 +44,7 @@ import { LevelEngine } from '../../storage/level-engine.ts';
 import { RowTable } from '../../storage/rows.ts';
 import { Wal } from '../../wal/wal.ts';
 import { join } from '../commands/files.ts';
+import { applyWal } from './apply-wal.ts';
 import { whileStopped, withVerifiedCopy } from './read-only.ts';
 import { checkTargets, removingOnError, stagingDirOf, stagingWalDir } from './restore-target.ts';
 import { Rewind } from './rewind.ts';
@@ -96,7 +97,7 @@ export async function restoreSnapshot(options: RestoreOptions): Promise<void> {
 
 type Items = AsyncIterable<BucketItems>;
 
-/** The source is a snapshot file, or a backend directory, which has checksums instead of a hash. */
+/** The source is a snapshot file, or a data or backend directory, which has checksums instead. */
 async function withSource(options: RestoreOptions, use: (items: Items) => Promise<void>) {
   const { path, log, yieldToLoop, signal } = options;
   const database = findDatabase(path);
@@ -112,16 +113,25 @@ async function withSource(options: RestoreOptions, use: (items: Items) => Promis
       await use((await openSnapshot(file)).all());
     });
   }
-  log.warn('restoring a backend; writes that were only in its WAL are not included', {
-    path: database,
-  });
+  const member = { disk: systemDisk, dataDir: path, walDir: join(path, 'member', 'wal') };
   // Copy into the target: the temporary directory may share the source's volume, and be full.
   await systemDisk.makeDir(options.dataDir);
-  return whileStopped({ database, timeoutMs: 1, scratchIn: options.dataDir, signal }, (scratch) =>
+  const source = { database, walDir: member.walDir, timeoutMs: 1, scratchIn: options.dataDir };
+  return whileStopped({ ...source, signal }, (scratch) =>
     withVerifiedCopy(
       database,
       { scratch, signal, onNotice: (level, message, fields) => log[level](message, fields) },
       async (engine) => {
+        const reason =
+          database === path
+            ? 'to include them, pass the data directory'
+            : await applyWal(engine, member, options);
+        if (reason !== null) {
+          log.warn('restoring a backend; writes that were only in its WAL are not included', {
+            path: database,
+            reason,
+          });
+        }
         const image = await openImage(engine, yieldToLoop);
         await use(readInOrder(image.read())).finally(() => image.close());
       },

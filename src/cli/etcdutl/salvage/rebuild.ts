@@ -16,6 +16,7 @@ import { systemDisk } from '../../../platform/disk.ts';
 import { systemRandom } from '../../../platform/random.ts';
 import { memberIds } from '../../../raft/membership.ts';
 import { readDigest } from '../../../repair/digest-file.ts';
+import { entryProblem } from '../../../replica/entry.ts';
 import { hasLostWal } from '../../../replica/lost-wal.ts';
 import { openState } from '../../../replica/open-state.ts';
 import { flushState, type Rebuilding } from '../../../replica/replay.ts';
@@ -78,7 +79,7 @@ async function fromBackend(
   const catchUp = new CatchUp(target, losses, loaded.revision !== null);
   const draft = { source: 'backend', target, catchUp, losses, recreated, digest } as const;
   const doubt = applied.isExact ? null : 'it is not known whether the backend has applied a write';
-  await applyTail(draft, await readWalTail(options.walDir, applied), doubt);
+  await applyTail(draft, await readWalTail(options.walDir, applied), doubt, options);
   return draft;
 }
 
@@ -104,25 +105,41 @@ async function fromWholeWal(
     if (contradictsDigest(draft)) return null;
   }
   if (!(await agrees(target.state, loaded))) return null;
-  await applyTail(draft, { ...wal, entries: wal.entries.slice(compared) }, null);
+  await applyTail(draft, { ...wal, entries: wal.entries.slice(compared) }, null, options);
   return draft;
 }
 
 /** If `doubt` is set, all entries are skipped with that reason. */
-async function applyTail(draft: Draft, tail: WalTail, doubt: string | null): Promise<void> {
+async function applyTail(
+  draft: Draft,
+  tail: WalTail,
+  doubt: string | null,
+  { keepUncertain }: RebuildOptions,
+): Promise<void> {
   const { target, catchUp, losses } = draft;
   const { state } = target;
   let reason = doubt;
   const lastIndex = tail.entries.at(-1)?.index ?? state.appliedIndex;
   let problem = tail.problem;
   if (lastIndex < (draft.digest?.index ?? 0)) problem ??= 'the WAL ends before an applied entry';
+  // What is applied but may not be committed. It is listed last, so that later entries still apply.
+  const uncommitted = new Losses();
+  const lister = new CatchUp(target, uncommitted, true);
   for (const entry of tail.entries) {
     // A member that is alone records its commit index only with the next append.
     const isAlone = memberIds(state.confState).length === 1 && !losses.has('member');
-    if (entry.index > tail.commit && !isAlone) reason ??= 'a write may or may not be committed';
+    if (reason === null && entry.index > tail.commit && !isAlone) {
+      // The member may have acknowledged it, because the commit index is written lazily.
+      if (keepUncertain && entryProblem(entry) === null) lister.skip(entry, UNCOMMITTED);
+      else reason = UNCOMMITTED;
+    }
     if (reason === null) await catchUp.apply(entry);
     else catchUp.skip(entry, reason);
     if (contradictsDigest(draft)) problem ??= 'replaying the WAL does not give the recorded state';
+  }
+  for (const loss of uncommitted.list()) {
+    if (loss.kind === 'key' && loss.name !== null) losses.doubtKey(loss.name as Key, loss.reason);
+    else losses.add(loss.kind, loss.name, loss.reason, loss.state);
   }
   if (tail.isTorn) losses.doubtEveryKind(TORN);
   if (await hasLostWal(target)) problem = 'the member had lost entries';
@@ -143,6 +160,7 @@ function contradictsDigest({ target: { state }, catchUp, digest }: Draft): boole
   return state.store.revision !== digest.totals['revision'];
 }
 
+const UNCOMMITTED = 'a write may or may not be committed';
 const TORN =
   'the last append to the WAL is incomplete. If a crash interrupted it, nothing is lost; ' +
   'if it was damaged later, its changes are missing';

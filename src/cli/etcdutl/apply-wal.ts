@@ -1,0 +1,63 @@
+/** Brings a copy of a stopped member's backend up to the end of its WAL. */
+
+import type { Engine } from '../../base/ports.ts';
+import { configFromOptions } from '../../config/options.ts';
+import { type Log, silentLog } from '../../log/log.ts';
+import { openAuth } from '../../member/storage.ts';
+import { systemClock, yieldToLoop } from '../../platform/clock.ts';
+import type { Entry } from '../../raft/messages.ts';
+import { BootstrapError } from '../../replica/bootstrap-error.ts';
+import { openState } from '../../replica/open-state.ts';
+import { flushState, replay } from '../../replica/replay.ts';
+import { RowTable } from '../../storage/rows.ts';
+import { v2Backend } from '../../v2/backend.ts';
+import { WalCorruptError } from '../../wal/segment.ts';
+import {
+  backendPosition,
+  checkConsistency,
+  DamageError,
+  readWal,
+  type StoppedMember,
+} from './consistency.ts';
+
+/**
+ * Like `--force-new-cluster`, applies even the entries that are not known to be committed, because
+ * the member may have acknowledged them. Returns why the WAL is unusable, or `null` on success.
+ */
+export async function applyWal(
+  engine: Engine,
+  member: StoppedMember,
+  { log, signal }: { readonly log: Log; readonly signal: AbortSignal },
+): Promise<string | null> {
+  const position = backendPosition((key) => engine.get(key));
+  let entries: readonly Entry[];
+  let commit: number;
+  try {
+    const wal = await readWal(member);
+    await checkConsistency(member, position, wal);
+    // A received snapshot has replaced the log, even if its record is not written yet.
+    if (position.isReceived && position.applied > wal.snapshot.index) return null;
+    entries = wal.entries.filter(({ index }) => index > position.applied);
+    commit = wal.hardState.commit;
+  } catch (error) {
+    const kinds = [DamageError, WalCorruptError, BootstrapError];
+    if (!kinds.some((kind) => error instanceof kind)) throw error;
+    return (error as Error).message;
+  }
+  if (entries.length === 0) return null;
+  const { config } = configFromOptions({ dataDir: member.dataDir });
+  const auth = openAuth(config, systemClock, silentLog());
+  try {
+    const parts = { config, auth, clock: systemClock, yieldToLoop, v2: v2Backend };
+    const state = await openState({ ...parts, space: () => true }, await RowTable.open(engine));
+    await replay({ ...parts, state, signal }, entries);
+    await flushState(state);
+  } finally {
+    await auth.passwords.close();
+  }
+  log.info('applied the WAL entries that the backend lacked', {
+    entries: entries.length,
+    'not-known-to-be-committed': entries.filter(({ index }) => index > commit).length,
+  });
+  return null;
+}
