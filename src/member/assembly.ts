@@ -58,16 +58,22 @@ export async function assembleMember(options: AssemblyOptions): Promise<Assemble
   let unlock: Unlock | null = null;
   let member: AssembledMember | null = null;
   let closed: Promise<void> | null = null;
+  let { config } = options;
   const supervisor = new Supervisor({
     ...options,
     disk,
     metrics: observation.repair,
-    open(hooks) {
+    async open(hooks) {
       const auth = firstAuth ?? openAuth();
       firstAuth = null;
-      return openRun({ ...options, ...hooks, auth, signal: stopping.signal });
+      const run = await openRun({ ...options, ...hooks, config, auth, signal: stopping.signal });
+      // Safety: the run after a repair must not remove the members that have been added since.
+      if (config.forceNewCluster) config = { ...config, forceNewCluster: false };
+      return run;
     },
-    rebuild: backends && ((damage, keyIndex) => rebuild(options, backends, damage, keyIndex)),
+    rebuild:
+      backends &&
+      ((damage, keyIndex) => rebuild({ ...options, config }, backends, damage, keyIndex)),
   });
   const close = (stopMode: StopMode = 'alone'): Promise<void> => {
     closed ??= closeWithLog(options, async () => {
