@@ -194,7 +194,7 @@ describe('a run', () => {
   it('injects each kind of fault, and keeps the logs', async () => {
     const effects = {
       'stall-follower': 'delayed syncs of m2',
-      'cpu-follower': 'throttled periods of m2',
+      'cpu-follower': 'throttled periods',
       'pause-follower': 'pause of m2',
       'delay-follower': 'delayed messages of m2',
       'loss-follower': 'dropped packets',

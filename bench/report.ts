@@ -7,7 +7,7 @@ import { FAULT_COLUMNS, faultCells } from './faults/verdict.ts';
 import { type Result, type Results, readResults, valuesOf } from './results.ts';
 import { GROUPS, type Group, grouped, type Line, type Row } from './row.ts';
 import { ROWS } from './rows.ts';
-import { median, ratioOf } from './statistics.ts';
+import { median, percentile, ratioOf } from './statistics.ts';
 
 /** Of peak RSS less a bare Node process, in every load. */
 const MEMORY_GOAL = 1.5;
@@ -91,10 +91,12 @@ function tableOf(heads: readonly string[], rows: readonly Row[], results: Result
   if (measured.length === 0) return '';
   const distinct = (of: (result: Result) => unknown): string =>
     [...new Set(measured.map(({ result }) => of(result)))].join(', ');
-  const counts = distinct(({ rounds }) => rounds.length);
-  const rounds = counts.includes(',')
-    ? measured.map(({ row, result }) => `${result.rounds.length} of \`${row.name}\``).join(', ')
-    : counts;
+  const counts = measured.map(({ result }) => result.rounds.length);
+  const usualCount = percentile(counts, 0.5);
+  const exceptions = measured.flatMap(({ row }, i) =>
+    counts[i] === usualCount ? [] : `${counts[i]} of \`${row.name}\``,
+  );
+  const rounds = `${usualCount}${exceptions.length > 0 ? `, but ${exceptions.join(', ')}` : ''}`;
   const middle = (of: (result: Result) => number): string =>
     shown(median(measured.map(({ result }) => of(result))));
   const about =

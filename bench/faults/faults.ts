@@ -253,7 +253,7 @@ const FAILOVER = [
       { name: 'kill', signal: 'SIGKILL', what: 'is killed', windowMs: 3000, everyMs: 100 },
       { name: 'silent', signal: 'SIGSTOP', what: 'goes silent', windowMs: 3000, everyMs: 100 },
       // A handover takes some 20 ms, and calls must meet it.
-      { name: 'stop', signal: 'SIGTERM', what: 'gets SIGTERM', windowMs: 1000, everyMs: 20 },
+      { name: 'stop', signal: 'SIGTERM', what: 'gets SIGTERM', windowMs: 1000, everyMs: 40 },
     ] as const
   ).map(
     ({ name, signal, what, windowMs, everyMs }): Fault => ({

@@ -97,9 +97,12 @@ export class Testbed {
       const limit = new CpuLimit();
       this.#limits.push(limit);
       limit.apply(this.member(i).program.pid, quotaMs, periodMs);
-      this.#effects.set(`throttled periods of m${i}`, () => limit.throttledPeriods);
       this.#cures.push(() => limit.lift());
     }
+    // In all, because a member that is killed soon may have stayed within its quota.
+    this.#effects.set('throttled periods', () =>
+      this.#limits.reduce((sum, limit) => sum + limit.throttledPeriods, 0),
+    );
   }
 
   /** A member's Raft messages leave on the streams that its peers open, so through its proxy. */
