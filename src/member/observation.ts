@@ -347,6 +347,11 @@ function replicaObserver(
       server.proposalsFailedTotal.inc();
     },
     campaignRefused: (reason, term) => log.info('cannot campaign', { term, reason }),
+    gaveWay(successor) {
+      log.warn('giving up leadership, because the followers sync faster than the local disk', {
+        'successor-id': hexId(successor),
+      });
+    },
     messageRefused({ type, from }, error) {
       log.error('refused Raft message', { type, from: hexId(from), error });
     },

@@ -46,6 +46,7 @@ interface Settings {
   /** Returns the reason to reject an entry received from a peer, or `null` if it is valid. */
   readonly entryProblem: (entry: Entry) => string | null;
   readonly onCampaignRefused: (reason: string, term: Term) => void;
+  readonly onGaveWay: (successor: MemberId) => void;
 }
 
 interface Outbox {
@@ -69,6 +70,15 @@ interface PersistState {
   durable: HardState;
 }
 
+/** Samples how long the leader's entries take to commit, one entry at a time. */
+interface CommitTimer {
+  /** The entry being timed, or `null` if none is. */
+  index: Index | null;
+  ticks: number;
+  /** How long the previous sample took. */
+  lastTicks: number;
+}
+
 export interface Core {
   readonly id: MemberId;
   readonly settings: Settings;
@@ -85,12 +95,17 @@ export interface Core {
   /** IDs of all voters and learners, ascending. Broadcasts are sent in this order. */
   members: readonly MemberId[];
   readonly progress: Map<MemberId, Progress>;
+  /** The responses to this member's vote requests in the current term, and its own vote. */
   readonly votes: Map<MemberId, boolean>;
+  readonly preVotes: Map<MemberId, boolean>;
   reads: ReadQueue;
   electionElapsed: number;
+  /** The part of `electionElapsed` that this member spent waiting for its own disk. */
+  electionDiskTicks: number;
   heartbeatElapsed: number;
   /** Random in [electionTicks, 2 * electionTicks). `resetForTerm` draws a new value. */
   electionTimeout: number;
+  commitTimer: CommitTimer;
   transferee: MemberId | null;
   /** The leader accepts no conf change until this index is applied. */
   pendingConfIndex: Index;
@@ -116,11 +131,6 @@ export function ownProgress(core: Core): Progress | null {
 
 export function progressOf(core: Core, id: MemberId): Progress {
   return must(core.progress.get(id), 'a member has progress');
-}
-
-export function hasOtherVoters(core: Core): boolean {
-  const { voters, votersOutgoing } = core.config;
-  return voters.some((id) => id !== core.id) || votersOutgoing.some((id) => id !== core.id);
 }
 
 /** Why this member cannot become the leader now, or `null` if it can. */
@@ -164,9 +174,10 @@ export function resetForTerm(core: Core, term: Term): void {
     core.vote = null;
   }
   core.lead = null;
-  core.electionElapsed = 0;
+  resetElectionTimer(core);
   core.heartbeatElapsed = 0;
   resetRandomizedElectionTimeout(core);
+  core.commitTimer = { index: null, ticks: 0, lastTicks: 0 };
   core.transferee = null;
   core.votes.clear();
   for (const [id, progress] of core.progress) {
@@ -188,6 +199,11 @@ export function resetForTerm(core: Core, term: Term): void {
   core.outbox.readsDue = false;
 }
 
+export function resetElectionTimer(core: Core): void {
+  core.electionElapsed = 0;
+  core.electionDiskTicks = 0;
+}
+
 function resetRandomizedElectionTimeout(core: Core): void {
   const { electionTicks, random } = core.settings;
   core.electionTimeout = electionTicks + random.below(electionTicks);
@@ -202,7 +218,7 @@ export function becomeFollower(core: Core, term: Term, lead: MemberId | null): v
 /** Leaves the term and vote unchanged, so a failed pre-vote does not disrupt the cluster. */
 export function becomePreCandidate(core: Core): void {
   assert(core.state !== 'leader', 'a leader does not campaign');
-  core.votes.clear();
+  core.preVotes.clear();
   core.lead = null;
   core.state = 'pre-candidate';
 }

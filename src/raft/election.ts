@@ -1,6 +1,6 @@
 /**
- * Elections (thesis 3.4, 9.6): campaigning with or without pre-vote, granting and counting votes,
- * and the checks that make a leader step down.
+ * Elections (thesis 3.4, 9.6): campaigning with or without pre-vote, and granting and counting
+ * votes. `timers.ts` decides when a member campaigns or steps down.
  *
  * Safety: a candidate counts its own vote only once it is durable (`countOwnVote`). A pre-candidate
  * counts its own immediately, because a pre-vote promises nothing.
@@ -13,9 +13,8 @@ import {
   becomeFollower,
   becomePreCandidate,
   type Core,
-  diskStalled,
-  hasOtherVoters,
   ownProgress,
+  resetElectionTimer,
   resetForTerm,
   sendAfterPersist,
   unpromotableReason,
@@ -23,7 +22,7 @@ import {
 import type { Message } from './messages.ts';
 import { becomeReplicate } from './progress.ts';
 import { jointVote } from './quorum.ts';
-import { appendAsLeader, broadcastHeartbeat } from './replication.ts';
+import { appendAsLeader } from './replication.ts';
 
 type CampaignKind = 'pre-election' | 'election' | 'transfer';
 type VoteRequest = Extract<Message, { type: 'vote' | 'pre-vote' }>;
@@ -72,32 +71,37 @@ function campaign(core: Core, kind: CampaignKind): void {
       context: kind === 'transfer' ? TRANSFER_CONTEXT : EMPTY_BYTES,
     });
   }
-  if (pre) recordVote(core, core.id, true);
+  if (pre) recordPreVote(core, core.id, true);
 }
 
-function voterIds(core: Core): readonly MemberId[] {
+export function voterIds(core: Core): readonly MemberId[] {
   const { voters, votersOutgoing } = core.config;
   return core.members.filter((id) => voters.includes(id) || votersOutgoing.includes(id));
 }
 
-/** Records a member's vote, ignoring duplicates, and acts if the election is decided. */
+export function recordPreVote(core: Core, from: MemberId, granted: boolean): void {
+  if (tally(core, core.preVotes, from, granted)) campaign(core, 'election');
+}
+
 export function recordVote(core: Core, from: MemberId, granted: boolean): void {
+  if (tally(core, core.votes, from, granted)) becomeLeader(core);
+}
+
+/** Adds a vote, ignoring duplicates. Returns whether this member has won. A loser steps down. */
+function tally(
+  core: Core,
+  votes: Map<MemberId, boolean>,
+  from: MemberId,
+  granted: boolean,
+): boolean {
   assert(
     core.state === 'candidate' || core.state === 'pre-candidate',
     'only candidates count votes',
   );
-  if (!core.votes.has(from)) core.votes.set(from, granted);
-  switch (jointVote(core.config.voters, core.config.votersOutgoing, core.votes)) {
-    case 'won':
-      if (core.state === 'pre-candidate') campaign(core, 'election');
-      else becomeLeader(core);
-      break;
-    case 'lost':
-      becomeFollower(core, core.term, null);
-      break;
-    case 'pending':
-      break;
-  }
+  if (!votes.has(from)) votes.set(from, granted);
+  const result = jointVote(core.config.voters, core.config.votersOutgoing, votes);
+  if (result === 'lost') becomeFollower(core, core.term, null);
+  return result === 'won';
 }
 
 /** Counts a candidate's vote for itself once it is durable. Called after each `Persist`. */
@@ -109,7 +113,7 @@ export function countOwnVote(core: Core): void {
 
 /** A new leader appends an empty entry in order to commit all earlier entries (thesis 3.6.2). */
 function becomeLeader(core: Core): void {
-  assert(core.state === 'candidate', 'only a candidate becomes leader');
+  assert(core.vote === core.id, 'a leader has voted for itself');
   assert(core.durability.durable.term === core.term, 'a leader has its term on disk');
   resetForTerm(core, core.term);
   core.lead = core.id;
@@ -144,7 +148,7 @@ export function handleVoteRequest(core: Core, message: VoteRequest): void {
     reject: !granted,
   });
   if (granted && !pre) {
-    core.electionElapsed = 0;
+    resetElectionTimer(core);
     core.vote = message.from;
   }
 }
@@ -157,44 +161,4 @@ export function inLeaderLease(core: Core, message: VoteRequest): boolean {
     core.electionElapsed < core.settings.electionTicks &&
     !isTransfer(message.context)
   );
-}
-
-export function tickElection(core: Core, ticks: number): void {
-  core.electionElapsed += ticks;
-  if (core.electionElapsed < core.electionTimeout) return;
-  if (unpromotableReason(core) === null) core.electionElapsed = 0;
-  maybeCampaign(core, core.settings.preVote ? 'pre-election' : 'election');
-}
-
-export function tickLeader(core: Core, ticks: number): void {
-  if (diskStalled(core) && hasOtherVoters(core)) {
-    // Step down, because our heartbeats would prevent the election of a member with a working disk.
-    becomeFollower(core, core.term, null);
-    return;
-  }
-  core.heartbeatElapsed += ticks;
-  core.electionElapsed += ticks;
-  if (core.electionElapsed >= core.settings.electionTicks) {
-    core.electionElapsed = 0;
-    if (core.settings.checkQuorum && !checkQuorum(core)) return;
-    // Abort a leadership transfer that has not finished within an election timeout.
-    core.transferee = null;
-  }
-  if (core.heartbeatElapsed >= core.settings.heartbeatTicks) {
-    core.heartbeatElapsed = 0;
-    broadcastHeartbeat(core);
-  }
-}
-
-/** Steps down and returns false if no quorum has responded since the last check (thesis 6.2). */
-function checkQuorum(core: Core): boolean {
-  const active = new Map<MemberId, boolean>();
-  for (const [id, progress] of core.progress) {
-    active.set(id, id === core.id || progress.recentActive);
-    if (id !== core.id) progress.recentActive = false;
-  }
-  const { voters, votersOutgoing } = core.config;
-  if (jointVote(voters, votersOutgoing, active) === 'won') return true;
-  becomeFollower(core, core.term, null);
-  return false;
 }

@@ -5,7 +5,14 @@
  */
 
 import type { Index, MemberId } from '../base/types.ts';
-import { becomeFollower, type Core, sendAfterPersist, sendNow, syncProgress } from './core.ts';
+import {
+  becomeFollower,
+  type Core,
+  resetElectionTimer,
+  sendAfterPersist,
+  sendNow,
+  syncProgress,
+} from './core.ts';
 import { normalize } from './membership.ts';
 import type { Message, Snapshot } from './messages.ts';
 
@@ -14,7 +21,7 @@ type Heartbeat = Extract<Message, { type: 'heartbeat' }>;
 
 export function followLeader(core: Core, lead: MemberId): void {
   if (core.state !== 'follower') becomeFollower(core, core.term, lead);
-  core.electionElapsed = 0;
+  resetElectionTimer(core);
   core.lead = lead;
 }
 

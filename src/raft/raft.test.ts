@@ -293,18 +293,150 @@ describe('ordering of messages and disk writes', () => {
     expect(ready.send).toMatchObject([{ type: 'app', to: TWO, entries: [{}, {}] }]);
     expect(ready.persist?.entries.length).toBe(2);
   });
+});
 
-  test('a leader whose disk stalls beyond an election steps down and does not campaign', () => {
-    const raft = leaderOfThree({ checkQuorum: false });
+describe('slow disks', () => {
+  const context = new Uint8Array(0);
+  const pass = (raft: Raft, ticks: number, eachTick = (): unknown => null): void => {
+    for (let i = 0; i < ticks; i++) {
+      eachTick();
+      raft.tick();
+    }
+  };
+  const respond = (raft: Raft) => () =>
+    raft.step({ type: 'heartbeat-resp', from: TWO, to: ONE, term: 1, context });
+  const acknowledge = (raft: Raft, from: MemberId): void => {
+    const rest = { reject: false, rejectHint: 0, logTerm: 0 };
+    raft.step({ type: 'app-resp', from, to: ONE, term: 1, index: raft.lastIndex, ...rest });
+  };
+  const grant = (raft: Raft, type: 'vote-resp' | 'pre-vote-resp', from = TWO) =>
+    raft.step({ type, from, to: ONE, term: 1, reject: false });
+  const sent = (raft: Raft, type: string) => raft.takeReady().send.filter((m) => m.type === type);
+
+  /** A leader that is writing an entry which its followers have not acknowledged yet. */
+  function writingLeader(): Raft {
+    const raft = leaderOfThree();
+    for (const id of [TWO, THREE]) acknowledge(raft, id);
     raft.propose(bytes('a'));
     raft.takeReady();
-    for (let i = 0; i < 11; i++) raft.tick();
+    return raft;
+  }
+
+  test('a leader gives way to followers that commit without it', () => {
+    const raft = writingLeader();
+    for (const id of [TWO, THREE]) acknowledge(raft, id);
+    raft.propose(bytes('b'));
+    acknowledge(raft, THREE);
+    pass(raft, 1);
+    acknowledge(raft, TWO);
+    raft.propose(bytes('c'));
+    pass(raft, 8);
+    acknowledge(raft, THREE);
+    acknowledge(raft, TWO);
+    // The last commit took 8 ticks, so the write has to take over 16.
+    pass(raft, 7, respond(raft));
+    expect(raft.state).toBe('leader');
+    raft.propose(bytes('d'));
+    acknowledge(raft, THREE);
+    pass(raft, 1);
     expect(raft.state).toBe('follower');
-    for (let i = 0; i < 50; i++) raft.tick();
+    expect(sent(raft, 'timeout-now')).toMatchObject([{ to: THREE }]);
+    pass(raft, 100);
     expect(raft.state).toBe('follower');
+  });
+
+  test.each([
+    ['no follower has synced', []],
+    ['its own disk is needed for a quorum', [TWO]],
+  ])('a leader stays if %s', (_, synced) => {
+    const raft = writingLeader();
+    for (const id of synced) acknowledge(raft, id);
+    pass(raft, 100, respond(raft));
+    expect(raft.state).toBe('leader');
+    expect(raft.isQuorumOverdue).toBe(false);
+  });
+
+  test('a leader stays if equally slow followers finish before it', () => {
+    const raft = writingLeader();
+    pass(raft, 1);
+    raft.propose(bytes('b'));
+    pass(raft, 12, respond(raft));
     raft.persisted();
-    for (let i = 0; i < 10; i++) raft.tick();
-    expect(raft.state).toBe('candidate');
+    raft.takeReady();
+    pass(raft, 1);
+    for (const id of [TWO, THREE]) acknowledge(raft, id);
+    pass(raft, 12, respond(raft));
+    expect([raft.state, raft.commit - raft.durableIndex]).toEqual(['leader', 1]);
+  });
+
+  test("a leader waits for silent followers during its own sync, as Go's are silent in theirs", () => {
+    const raft = writingLeader();
+    pass(raft, 30);
+    expect([raft.state, raft.isQuorumOverdue]).toEqual(['leader', true]);
+    pass(raft, 1, respond(raft));
+    expect([raft.state, raft.isQuorumOverdue]).toEqual(['leader', false]);
+    raft.persisted();
+    pass(raft, 10);
+    expect(raft.state).toBe('follower');
+  });
+
+  test('short writes do not keep an isolated leader in office', () => {
+    const raft = writingLeader();
+    pass(raft, 20, () => {
+      raft.persisted();
+      raft.propose(bytes('b'));
+      raft.takeReady();
+    });
+    expect(raft.state).toBe('follower');
+  });
+
+  test('a transfer outlasts the syncs that the transferee needs to catch up', () => {
+    const raft = writingLeader();
+    raft.transferLeadership(TWO);
+    pass(raft, 20, respond(raft));
+    raft.persisted();
+    acknowledge(raft, TWO);
+    expect(sent(raft, 'timeout-now')).toHaveLength(1);
+    raft.persisted();
+    pass(raft, 10, respond(raft));
+    expect(raft.isTransferring).toBe(false);
+  });
+
+  test("a candidate's own sync does not count against its timeout", () => {
+    const raft = raftOf([ONE, TWO, THREE], { preVote: false });
+    raft.campaign();
+    raft.takeReady();
+    pass(raft, 9);
+    raft.persisted();
+    pass(raft, 8);
+    expect(raft.term).toBe(1);
+    pass(raft, 1);
+    expect(raft.term).toBe(2);
+  });
+
+  function timedOutCandidate(): Raft {
+    const raft = raftOf([ONE, TWO, THREE]);
+    raft.campaign();
+    grant(raft, 'pre-vote-resp');
+    raft.takeReady();
+    raft.persisted();
+    pass(raft, 30);
+    expect(raft.state).toBe('pre-candidate');
+    return raft;
+  }
+
+  test('a vote that arrives after the timeout still elects the candidate', () => {
+    const raft = timedOutCandidate();
+    grant(raft, 'vote-resp');
+    expect([raft.state, raft.term]).toEqual(['leader', 1]);
+  });
+
+  test('duplicates of votes do not elect a member twice in one term', () => {
+    const raft = timedOutCandidate();
+    grant(raft, 'vote-resp');
+    pass(raft, 30);
+    for (const id of [TWO, THREE]) grant(raft, 'vote-resp', id);
+    expect(raft.state).toBe('pre-candidate');
   });
 });
 

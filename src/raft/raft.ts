@@ -16,8 +16,15 @@ import { assert } from '../base/assert.ts';
 import { limits } from '../base/limits.ts';
 import type { Random } from '../base/ports.ts';
 import type { Index, MemberId, Term } from '../base/types.ts';
-import { becomeFollower, type Core, type Role, type StateName, syncProgress } from './core.ts';
-import { maybeCampaign, tickElection, tickLeader } from './election.ts';
+import {
+  becomeFollower,
+  type Core,
+  diskStalled,
+  type Role,
+  type StateName,
+  syncProgress,
+} from './core.ts';
+import { maybeCampaign } from './election.ts';
 import { changeMembership, normalize } from './membership.ts';
 import type {
   ConfChange,
@@ -37,6 +44,7 @@ import { hasReady, persisted, type Ready, takeReady } from './ready.ts';
 import { maybeCommit } from './replication.ts';
 import { type RaftStatus, statusOf } from './status.ts';
 import { step } from './step.ts';
+import { isQuorumCheckDue, tick } from './timers.ts';
 import { abortTransferToNonVoter, transferLeadership } from './transfer.ts';
 import { validateMessage } from './validation.ts';
 
@@ -67,6 +75,8 @@ export interface RaftOptions {
   readonly entryProblem?: (entry: Entry) => string | null;
   /** Reports why this member did not campaign. Consecutive repeats within a term are omitted. */
   readonly onCampaignRefused?: (reason: string, term: Term) => void;
+  /** Reports that this leader has stepped down, because its disk is slower than its followers'. */
+  readonly onGaveWay?: (successor: MemberId) => void;
   /** If set, the member neither votes nor campaigns until `resumeVoting` is called. */
   readonly abstains?: boolean;
   readonly restored: RestoredState;
@@ -129,6 +139,19 @@ export class Raft {
   /** Whether this leader is transferring leadership, during which it drops proposals. */
   get isTransferring(): boolean {
     return this.#core.transferee !== null;
+  }
+
+  /**
+   * Whether this leader remains in office only because its own disk is slow, without a quorum
+   * check that it has passed in time. Another leader may have been elected.
+   */
+  get isQuorumOverdue(): boolean {
+    return isQuorumCheckDue(this.#core);
+  }
+
+  /** Whether the write in flight has taken longer than an election timeout. */
+  get isDiskStalled(): boolean {
+    return diskStalled(this.#core);
   }
 
   get commit(): Index {
@@ -198,11 +221,7 @@ export class Raft {
    */
   tick(ticks = 1): void {
     const core = this.#core;
-    const passed = Math.min(ticks, Math.max(1, core.settings.electionTicks >> 1));
-    if (core.durability.inFlight !== null) core.durability.inFlightTicks += passed;
-    core.outbox.commitDue = true;
-    if (core.state === 'leader') tickLeader(core, passed);
-    else tickElection(core, passed);
+    tick(core, Math.min(ticks, Math.max(1, core.settings.electionTicks >> 1)));
   }
 
   /** Processes a message from a peer. Returns the reason if it is invalid, otherwise `null`. */
@@ -346,6 +365,7 @@ function createCore(options: RaftOptions): Core {
       decodeConfChange: options.decodeConfChange,
       entryProblem: options.entryProblem ?? (() => null),
       onCampaignRefused: options.onCampaignRefused ?? (() => undefined),
+      onGaveWay: options.onGaveWay ?? (() => undefined),
     },
     log: new RaftLog({
       base: { index: restored.snapshot.index, term: restored.snapshot.term },
@@ -372,10 +392,13 @@ function createCore(options: RaftOptions): Core {
     members: [],
     progress: new Map(),
     votes: new Map(),
+    preVotes: new Map(),
     reads: new ReadQueue(readsPendingMax),
     electionElapsed: 0,
+    electionDiskTicks: 0,
     heartbeatElapsed: 0,
     electionTimeout: electionTicks,
+    commitTimer: { index: null, ticks: 0, lastTicks: 0 },
     transferee: null,
     pendingConfIndex: 0,
     uncommittedBytes: 0,

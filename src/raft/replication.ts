@@ -34,6 +34,7 @@ type HeartbeatResp = Extract<Message, { type: 'heartbeat-resp' }>;
 export function appendAsLeader(core: Core, type: EntryType, data: Uint8Array): void {
   core.log.append({ type, term: core.term, index: core.log.last + 1, data });
   core.uncommittedBytes += data.length;
+  core.commitTimer.index ??= core.log.last;
   core.outbox.appendsDue = true;
 }
 
@@ -49,6 +50,12 @@ export function maybeCommit(core: Core): boolean {
   const { voters, votersOutgoing } = core.config;
   const index = jointIndex(voters, votersOutgoing, (id) => core.progress.get(id)?.match ?? 0);
   if (!core.log.maybeCommit(index, core.term)) return false;
+  const timer = core.commitTimer;
+  if (timer.index !== null && timer.index <= index) {
+    timer.index = null;
+    timer.lastTicks = timer.ticks;
+    timer.ticks = 0;
+  }
   core.outbox.appendsDue = true;
   releasePostponedReads(core);
   return true;

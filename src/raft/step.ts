@@ -8,7 +8,13 @@
 
 import type { Term } from '../base/types.ts';
 import { becomeFollower, type Core, sendAfterPersist } from './core.ts';
-import { handleVoteRequest, inLeaderLease, maybeCampaign, recordVote } from './election.ts';
+import {
+  handleVoteRequest,
+  inLeaderLease,
+  maybeCampaign,
+  recordPreVote,
+  recordVote,
+} from './election.ts';
 import {
   acknowledge,
   followLeader,
@@ -131,14 +137,22 @@ function stepLeader(core: Core, message: Message): void {
   }
 }
 
-/** A candidate ignores pre-vote responses and a pre-candidate ignores vote responses, as stale. */
+/**
+ * A candidate ignores pre-vote responses, as stale. A pre-candidate still counts the votes of a
+ * campaign that timed out in this term, because a voter's sync may take longer than any timeout.
+ *
+ * Safety: its own vote is in the tally only from that campaign until the member next becomes a
+ * follower or the leader. So its log is the one that the voters saw, and it has not led this term.
+ */
 function stepCandidate(core: Core, message: Message): void {
   switch (message.type) {
     case 'vote-resp':
-      if (core.state === 'candidate') recordVote(core, message.from, !message.reject);
+      if (core.state === 'candidate' || core.votes.has(core.id)) {
+        recordVote(core, message.from, !message.reject);
+      }
       break;
     case 'pre-vote-resp':
-      if (core.state === 'pre-candidate') recordVote(core, message.from, !message.reject);
+      if (core.state === 'pre-candidate') recordPreVote(core, message.from, !message.reject);
       break;
     default:
       stepLeaderMessage(core, message);

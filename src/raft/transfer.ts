@@ -5,7 +5,7 @@
  */
 
 import type { MemberId } from '../base/types.ts';
-import { type Core, sendNow } from './core.ts';
+import { type Core, resetElectionTimer, sendNow } from './core.ts';
 import { isVoter } from './membership.ts';
 import { sendAppend, sendTimeoutNow } from './replication.ts';
 
@@ -24,7 +24,7 @@ function startTransfer(core: Core, to: MemberId): void {
   // Abort any transfer in progress. A transfer to the leader itself does only that.
   core.transferee = null;
   if (to === core.id) return;
-  core.electionElapsed = 0;
+  resetElectionTimer(core);
   core.transferee = to;
   if (progress.match === core.log.last) sendTimeoutNow(core, to);
   else sendAppend(core, to, progress);

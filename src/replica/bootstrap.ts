@@ -64,6 +64,7 @@ export interface BootstrapOptions extends StateOptions {
   readonly observer: {
     readonly wal: WalObserver;
     campaignRefused?(reason: string, term: number): void;
+    gaveWay?(successor: MemberId): void;
   };
 }
 
@@ -176,6 +177,7 @@ export async function restoreRaft(
       type === 'conf-change' ? decodeConfChange(data) : decodeConfChangeV2(data),
     entryProblem,
     onCampaignRefused: (reason, term) => options.observer?.campaignRefused?.(reason, term),
+    onGaveWay: (successor) => options.observer?.gaveWay?.(successor),
     abstains: await hasLostWal(options),
     restored,
   });

@@ -74,6 +74,8 @@ export interface ReplicaObserver extends ReadObserver, DurabilityObserver {
   proposalFailed(): void;
   /** Raft did not start an election, for the given reason. */
   campaignRefused(reason: string, term: Term): void;
+  /** This leader has stepped down, because its disk is much slower than its followers'. */
+  gaveWay(successor: MemberId): void;
   /** Raft dropped an invalid message from a peer. */
   messageRefused(message: Message, reason: string): void;
   roleChanged(role: Role, self: MemberId): void;

@@ -15,6 +15,7 @@ export const DEAF: ReplicaObserver = {
   requestCompleted() {},
   proposalFailed() {},
   campaignRefused() {},
+  gaveWay() {},
   messageRefused() {},
   roleChanged() {},
   snapshotSaved() {},
