@@ -38,6 +38,13 @@ export function pause(clock: Pick<Clock, 'every'>, ms: number, signal: AbortSign
   });
 }
 
+/** A call that its client may give up on. */
+export interface Cancellable {
+  readonly cancelled: boolean;
+  /** If set, the call's writes are proposed even after it was cancelled. */
+  readonly keepsWrites?: boolean;
+}
+
 export interface Random {
   /** A uniformly chosen integer in [0, n). */
   below(n: number): number;

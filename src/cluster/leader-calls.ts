@@ -9,7 +9,7 @@
 
 import { AssertionError } from '../base/assert.ts';
 import { type EtcdError, errors } from '../base/errors.ts';
-import type { Clock, Stop } from '../base/ports.ts';
+import type { Cancellable, Clock, Stop } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
 import type { Member } from '../replica/members.ts';
 import type { Replica } from '../replica/replica.ts';
@@ -31,6 +31,8 @@ interface LeaderCall<T> {
   readonly forward: (url: string, signal: AbortSignal) => Promise<T>;
   /** The errors of `forward` that are final. After any other the call is retried. */
   readonly finalErrors: readonly EtcdError[];
+  /** The call is not retried once this caller has cancelled. */
+  readonly caller?: Cancellable | undefined;
 }
 
 /**
@@ -96,6 +98,7 @@ export function createLeaderCalls({
         return response.value;
       }
       if (changes === before) await retries.wait(signal);
+      if (call.caller?.cancelled) throw errors.contextCanceled;
     }
     if (replica.stopping.aborted) throw errors.stopped;
     throw leader() === null ? errors.noLeader : errors.timeout;

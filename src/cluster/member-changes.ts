@@ -7,7 +7,7 @@
  */
 
 import { type EtcdError, errors } from '../base/errors.ts';
-import type { Clock } from '../base/ports.ts';
+import type { Cancellable, Clock } from '../base/ports.ts';
 import { EMPTY_BYTES, hexId, type MemberId } from '../base/types.ts';
 import { ValueError } from '../config/go-text.ts';
 import { checkUrl } from '../config/url.ts';
@@ -69,35 +69,39 @@ export class MemberChanges {
   }
 
   /** Returns the added member, with its new ID and sorted peer URLs. */
-  async add(peerUrls: readonly string[], isLearner: boolean): Promise<Member> {
+  async add(
+    peerUrls: readonly string[],
+    isLearner: boolean,
+    caller?: Cancellable,
+  ): Promise<Member> {
     const member = this.newMember(peerUrls, isLearner);
     this.checkAdd(member);
-    await this.#propose(addition(member, this.#deps.replica.view().members.learnersMax));
+    await this.#propose(addition(member, this.#deps.replica.view().members.learnersMax), caller);
     return member;
   }
 
-  async remove(id: MemberId): Promise<void> {
+  async remove(id: MemberId, caller?: Cancellable): Promise<void> {
     this.checkRemove(id);
-    await this.#propose(removal(id));
+    await this.#propose(removal(id), caller);
   }
 
   /**
    * Replaces a member's peer URLs. Unlike etcd, this rejects invalid URLs, because Go members crash
    * when they apply such an entry.
    */
-  async update(id: MemberId, peerUrls: readonly string[]): Promise<void> {
+  async update(id: MemberId, peerUrls: readonly string[], caller?: Cancellable): Promise<void> {
     if (!areValid(peerUrls)) {
       const isKnown = this.#deps.replica.view().members.get(id) !== null;
       throw isKnown ? errors.memberBadUrls : errors.memberNotFound;
     }
     const context = `{"id":${id},"peerURLs":${goJson(peerUrls)}}`;
-    await this.#propose({ type: 'update-node', nodeId: id, context: Buffer.from(context) });
+    await this.#propose({ type: 'update-node', nodeId: id, context: Buffer.from(context) }, caller);
   }
 
   /** Promotes a learner. Only the leader knows its progress; others reject with `notLeader`. */
-  async promote(id: MemberId): Promise<void> {
+  async promote(id: MemberId, caller?: Cancellable): Promise<void> {
     await this.checkPromote(id);
-    await this.#propose(promotion(id));
+    await this.#propose(promotion(id), caller);
   }
 
   /** Creates a member as MemberAdd does, with an ID derived from its URLs and the time. */
@@ -194,11 +198,11 @@ export class MemberChanges {
     });
   }
 
-  async #propose(change: ProposedChange): Promise<void> {
+  async #propose(change: ProposedChange, caller: Cancellable | undefined): Promise<void> {
     const { replica, log } = this.#deps;
     // In a configuration change entry, ID 0 means "no member".
     if (change.nodeId === 0n) throw errors.memberNotFound;
-    await replica.changeMembership(change);
+    await replica.changeMembership(change, caller);
     log.info('applied a configuration change through raft', {
       'local-member-id': hexId(replica.memberId),
       'raft-conf-change': TYPE_NAMES[change.type],

@@ -10,19 +10,28 @@
  * leader running Go's etcd or etcd-node up to 0.4.0 forwards it to the new leader. A proposal in
  * flight during a snapshot install may be in that snapshot. These proposals, and those that we
  * appended as leader, fail with an unknown outcome unless they are applied soon after an election.
+ *
+ * A proposal is neither submitted nor retried once its caller has given up. The caller may have
+ * written a newer value through another member since.
  */
 
 import { type EtcdError, errors } from '../base/errors.ts';
+import type { Cancellable } from '../base/ports.ts';
 import type { MemberId, Term } from '../base/types.ts';
 import type { Raft } from '../raft/raft.ts';
 import { Waiters } from './waiting.ts';
 
-/** An encoded proposal that Raft has not accepted yet. */
-export interface QueuedProposal {
-  readonly kind: 'normal' | 'conf-change' | 'conf-change-v2';
-  readonly data: Uint8Array;
+export interface Conditions {
   /** If set, the proposal is never forwarded, and fails unless this member leads in this term. */
   readonly onlyInTerm?: Term | undefined;
+  /** If this caller has cancelled before Raft accepts the proposal, it is dropped. */
+  readonly caller?: Cancellable | undefined;
+}
+
+/** An encoded proposal that Raft has not accepted yet. */
+export interface QueuedProposal extends Conditions {
+  readonly kind: 'normal' | 'conf-change' | 'conf-change-v2';
+  readonly data: Uint8Array;
 }
 
 /** A proposal that Raft has accepted. */
@@ -69,6 +78,11 @@ export class Proposals {
     if (this.#inFlight.size > 0 && (this.#boundTerm ?? term) < term) return;
     for (const [id, offer] of this.#unaccepted) {
       const { kind, data, onlyInTerm } = offer;
+      if (isAbandoned(offer)) {
+        // It fails at the end of this turn, through `withdraw`.
+        this.outcomes.shorten(id, Number.NEGATIVE_INFINITY);
+        continue;
+      }
       if (onlyInTerm !== undefined && (raft.state !== 'leader' || term !== onlyInTerm)) {
         this.#unaccepted.delete(id);
         this.outcomes.reject(id, errors.leaderChanged);
@@ -118,12 +132,20 @@ export class Proposals {
 
   /** Removes a timed-out proposal. Returns its error, or `null` if the cause is unknown. */
   withdraw(id: bigint): EtcdError | null {
-    // Raft never accepted it. etcd gives the same error if a proposal waits in vain for a leader.
-    if (this.#unaccepted.delete(id)) return errors.deadlineExceeded;
+    const offer = this.#unaccepted.get(id);
+    // Raft never accepted it. etcd gives the same errors if a proposal waits in vain for a leader.
+    if (offer !== undefined) {
+      this.#unaccepted.delete(id);
+      return isAbandoned(offer) ? errors.contextCanceled : errors.deadlineExceeded;
+    }
     const term = this.#inFlight.get(id)?.term ?? this.#appliedTerm;
     this.#inFlight.delete(id);
     return term < this.#appliedTerm ? errors.timeoutDueToLeaderFail : null;
   }
+}
+
+function isAbandoned({ caller }: Conditions): boolean {
+  return caller !== undefined && caller.cancelled && caller.keepsWrites !== true;
 }
 
 export interface LostProposal {

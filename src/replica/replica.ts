@@ -21,7 +21,7 @@ import { CopyPool } from '../base/copy-pool.ts';
 import { EtcdError, errors } from '../base/errors.ts';
 import { allowManyListeners } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
-import type { Stop } from '../base/ports.ts';
+import type { Cancellable, Stop } from '../base/ports.ts';
 import { withAnySignal } from '../base/signals.ts';
 import type { Steps } from '../base/steps.ts';
 import {
@@ -55,7 +55,7 @@ import type { CommandOf, Outcomes, ProposalKind, Result } from './entry.ts';
 import { FirstElection } from './first-election.ts';
 import { LeaseKeeper } from './lease-keeper.ts';
 import { clearLostWal, lostWalError, markLostWal } from './lost-wal.ts';
-import { lostProposalError, Proposals, type QueuedProposal } from './proposals.ts';
+import { type Conditions, lostProposalError, Proposals, type QueuedProposal } from './proposals.ts';
 import { ReadBarriers, type ReadObserver } from './read-barriers.ts';
 import { removeReceived, Snapshots } from './snapshot.ts';
 import { REQUEST_TERM, requestedIndex } from './snapshot-request.ts';
@@ -190,7 +190,7 @@ export class Replica {
     const failed = (error: unknown): void => this.#fail(error);
     this.#leases = new LeaseKeeper(clock, this.#times.electionTimeoutMs, async (id) => {
       // Propose only in this term, because a later leader may have renewed the lease.
-      await this.propose('leaseRevoke', { id }, this.view().auth.root, this.term);
+      await this.propose('leaseRevoke', { id }, this.view().auth.root, { onlyInTerm: this.term });
       observer.leaseExpired();
     });
     this.#compaction = new CompactionRunner({
@@ -287,13 +287,13 @@ export class Replica {
 
   /**
    * Proposes a command and waits until it is applied locally. Rejects with the command's error,
-   * `tooManyRequests`, `requestTooLarge`, `stopped`, a timeout, or `leaderChanged` (`onlyInTerm`).
+   * `tooManyRequests`, `requestTooLarge`, `stopped`, a timeout, or an error of its `Conditions`.
    */
   propose<C extends ProposalKind>(
     kind: C,
     value: CommandOf<C>,
     { user: username, revision: authRevision }: Identity = ANONYMOUS_IDENTITY,
-    onlyInTerm?: Term,
+    { onlyInTerm, caller }: Conditions = {},
   ): Promise<Outcomes[C]> {
     if (this.#phase !== 'running') return Promise.reject(errors.stopped);
     if (
@@ -311,7 +311,8 @@ export class Replica {
     });
     if (data.length > this.#options.config.maxRequestBytes)
       return Promise.reject(errors.requestTooLarge);
-    return this.#addProposal(id, { kind: 'normal', data: this.#entryPool.keep(data), onlyInTerm });
+    const kept = this.#entryPool.keep(data);
+    return this.#addProposal(id, { kind: 'normal', data: kept, onlyInTerm, caller });
   }
 
   /**
@@ -321,18 +322,19 @@ export class Replica {
   proposeEncoded<R extends Result>(
     kind: QueuedProposal['kind'],
     encode: (requestId: bigint) => Uint8Array,
+    caller?: Cancellable,
   ): Promise<R> {
     if (this.#phase !== 'running') return Promise.reject(errors.stopped);
     const id = this.requestIds.next();
-    return this.#addProposal(id, { kind, data: this.#entryPool.keep(encode(id)) });
+    return this.#addProposal(id, { kind, data: this.#entryPool.keep(encode(id)), caller });
   }
 
   /**
    * Proposes a conf change and waits until it is applied locally. Rejects with a validation error,
    * `stopped` or a timeout. It also times out if Raft discards it because another one is pending.
    */
-  async changeMembership(change: Omit<ConfChange, 'id'>): Promise<void> {
-    await this.proposeEncoded('conf-change', (id) => encodeConfChange({ ...change, id }));
+  async changeMembership(change: Omit<ConfChange, 'id'>, caller?: Cancellable): Promise<void> {
+    await this.proposeEncoded('conf-change', (id) => encodeConfChange({ ...change, id }), caller);
   }
 
   #addProposal<T>(id: bigint, offer: QueuedProposal): Promise<T> {

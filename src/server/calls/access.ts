@@ -9,7 +9,7 @@
 import { ANONYMOUS_IDENTITY, type Identity } from '../../auth/identity.ts';
 import type { TokenProvider } from '../../auth/token-provider.ts';
 import { type EtcdError, errors } from '../../base/errors.ts';
-import type { Stop } from '../../base/ports.ts';
+import type { Cancellable, Stop } from '../../base/ports.ts';
 import type { Index, Key } from '../../base/types.ts';
 import type { MethodSchema } from '../../codec/schema.ts';
 import { tokenFingerprint } from '../../credentials/auth-token.ts';
@@ -18,7 +18,7 @@ import type { Replica } from '../../replica/replica.ts';
 import type { AuthView } from '../../replica/state-machine.ts';
 
 /** The client of a call, as the services see it. */
-export interface Caller {
+export interface Caller extends Cancellable {
   /** First value of a request header, by its lower-case name. */
   metadata(name: string): string | null;
   /**
@@ -29,8 +29,8 @@ export interface Caller {
   /** Whether the call came through the JSON gateway. */
   readonly overGateway: boolean;
   /** The client's `host:port`. Absent for embedded callers. */
-  readonly address?: string;
-  /** True once the call is cancelled. Long tasks check it between steps. */
+  readonly address?: string | undefined;
+  /** True once the call is cancelled. Long tasks and queued writes check it. */
   readonly cancelled: boolean;
   /**
    * Calls `fn` once when the call is cancelled. An earlier cancellation may go unreported, so check
@@ -47,6 +47,19 @@ export const LOCAL_CALLER: Caller = {
   metadata: () => null,
   onCancel: () => () => {},
 };
+
+/** The same caller, for a cleanup or a delayed request whose writes outlive its cancellation. */
+export function keepingWrites(caller: Caller): Caller {
+  const { commonName, overGateway, address } = caller;
+  return {
+    ...{ commonName, overGateway, address, keepsWrites: true },
+    get cancelled() {
+      return caller.cancelled;
+    },
+    metadata: (name) => caller.metadata(name),
+    onCancel: (fn) => caller.onCancel(fn),
+  };
+}
 
 /** The part of the replica that knows users and roles. */
 type Users = Pick<Replica, 'applied' | 'whenApplied'> & { view(): { readonly auth: AuthView } };

@@ -39,7 +39,7 @@ export function createAuth(
     request: CommandOf<C>,
     caller: Caller | undefined,
   ): Promise<Outcomes[C]> {
-    return replica.propose(kind, request, await access.identify(caller));
+    return replica.propose(kind, request, await access.identify(caller), { caller });
   }
 
   function headerOnlyHandler<C extends AuthKind>(kind: C) {
@@ -86,7 +86,7 @@ export function createAuth(
           throw error;
         });
         const command = { name, password: '', simpleToken: tokens.prefix() };
-        const { token } = await replica.propose('authenticate', command);
+        const { token } = await replica.propose('authenticate', command, undefined, { caller });
         // If the auth revision has changed, the password may have changed too, so check it again.
         if (revision === access.auth.revision) return { header: header(), token };
         log.info('revision when password checked became stale; retrying');

@@ -41,9 +41,9 @@ export function createCluster(
     header: headerAt(context, 0),
     members,
   });
-  const promote = async (id: MemberId): Promise<readonly Member[]> => {
+  const promote = async (id: MemberId, caller?: Caller): Promise<readonly Member[]> => {
     try {
-      await changes.promote(id);
+      await changes.promote(id, caller);
     } catch (error) {
       if (error instanceof EtcdError) observation.promoted(error);
       throw error;
@@ -76,17 +76,17 @@ export function createCluster(
         normalUrls(peerUrls);
         await access.requireAdmin(caller);
       }
-      const member = await changes.add(peerUrls, isLearner);
+      const member = await changes.add(peerUrls, isLearner, caller);
       return { ...responseOf(), member };
     },
 
-    async memberRemove({ id }) {
-      await changes.remove(id);
+    async memberRemove({ id }, caller) {
+      await changes.remove(id, caller);
       return responseOf();
     },
 
-    async memberUpdate({ id, peerUrls }) {
-      await changes.update(id, peerUrls);
+    async memberUpdate({ id, peerUrls }, caller) {
+      await changes.update(id, peerUrls, caller);
       return responseOf();
     },
 
@@ -110,11 +110,12 @@ export function createCluster(
         return list();
       };
       const members = await callLeader({
-        runLocal: () => promote(id).catch(unlessDone(forwarded > 0)),
+        runLocal: () => promote(id, caller).catch(unlessDone(forwarded > 0)),
         notLeaderError: errors.notLeader,
         forward: (url, signal) =>
           peers.promote(url, id, token, signal).catch(unlessDone(forwarded++ > 0)),
         finalErrors: [errors.memberNotFound, errors.memberNotLearner, errors.learnerNotReady],
+        caller,
       });
       return responseOf(members);
     },

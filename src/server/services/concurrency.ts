@@ -40,7 +40,13 @@ import type { Event } from '../../mvcc/event.ts';
 import { readOptions } from '../../mvcc/range.ts';
 import type { Watcher } from '../../mvcc/watch-hub.ts';
 import type { View } from '../../replica/state-machine.ts';
-import { type Access, type Caller, LOCAL_CALLER, ReadPermission } from '../calls/access.ts';
+import {
+  type Access,
+  type Caller,
+  keepingWrites,
+  LOCAL_CALLER,
+  ReadPermission,
+} from '../calls/access.ts';
 import type { Output, Service } from '../calls/rpc.ts';
 import type { Kv } from './kv.ts';
 import type { LeaseService } from './lease.ts';
@@ -82,7 +88,7 @@ export function createLock(deps: ConcurrencyDeps): Service<typeof Lock> {
         .then(() => kv.range(rangeRequest(key), caller))
         .catch(async (error: unknown) => {
           // Remove the waiter's key. If that fails, it is deleted when its lease expires.
-          await unlock(key, caller).catch(expectEtcdError);
+          await unlock(key, keepingWrites(caller)).catch(expectEtcdError);
           throw error;
         });
       if (held.kvs.length === 0) throw errors.sessionExpired;
@@ -135,7 +141,7 @@ export function createElection(deps: ConcurrencyDeps, access: Access): ElectionS
       } catch (error) {
         // Remove the candidate's key, unless it has been recreated since. If that fails, it is
         // deleted when its lease expires.
-        await resign(leader, caller).catch(expectEtcdError);
+        await resign(leader, keepingWrites(caller)).catch(expectEtcdError);
         throw error;
       }
       return { header, leader };

@@ -66,14 +66,14 @@ export function createKv(context: ServiceContext): Kv {
       if (!context.space.fits(putCost(request))) await context.space.refuse();
       checkPut(request);
       const who = access.enabled ? await access.identify(caller) : ANONYMOUS_IDENTITY;
-      const { revision, prevKv } = await replica.propose('put', request, who);
+      const { revision, prevKv } = await replica.propose('put', request, who, { caller });
       return { header: headerAt(context, revision), prevKv };
     },
 
     async deleteRange(request, caller) {
       checkDeleteRange(request);
       const who = access.enabled ? await access.identify(caller) : ANONYMOUS_IDENTITY;
-      const outcome = await replica.propose('deleteRange', request, who);
+      const outcome = await replica.propose('deleteRange', request, who, { caller });
       const { revision, deleted, prevKvs } = outcome;
       return { header: headerAt(context, revision), deleted, prevKvs };
     },
@@ -175,6 +175,7 @@ async function txn(
         'txn',
         request,
         access.enabled ? await access.identify(caller) : ANONYMOUS_IDENTITY,
+        { caller },
       );
   const { revision, succeeded, responses } = outcome;
   return { header: headerAt(context, revision), succeeded, responses };
@@ -220,7 +221,7 @@ async function compact(
   const { replica, access } = context;
   const who = access.enabled ? await access.identify(caller) : ANONYMOUS_IDENTITY;
   try {
-    const { revision } = await replica.propose('compaction', request, who);
+    const { revision } = await replica.propose('compaction', request, who, { caller });
     // A physical compaction responds only after this member has deleted the old revisions.
     if (request.physical) await replica.whenCompacted();
     return { header: headerAt(context, revision) };

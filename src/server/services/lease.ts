@@ -103,7 +103,7 @@ export function createLease(
       const id = request.id === NO_LEASE ? replica.requestIds.nextLease() : request.id;
       const who = await access.requireUser(caller);
       const ttl = Math.max(request.ttl, replica.view().lessor.minTtlSeconds);
-      const granted = await replica.propose('leaseGrant', { id, ttl }, who);
+      const granted = await replica.propose('leaseGrant', { id, ttl }, who, { caller });
       return {
         header: header(granted.revision),
         id: granted.id,
@@ -113,11 +113,8 @@ export function createLease(
     },
 
     async leaseRevoke(request, caller) {
-      const { revision } = await replica.propose(
-        'leaseRevoke',
-        request,
-        await access.requireUser(caller),
-      );
+      const who = await access.requireUser(caller);
+      const { revision } = await replica.propose('leaseRevoke', request, who, { caller });
       return { header: header(revision) };
     },
 
@@ -143,6 +140,7 @@ export function createLease(
         notLeaderError: errors.notPrimaryLessor,
         forward: (url, signal) => peers.leaseKeepAlive(url, id, signal),
         finalErrors: [errors.leaseNotFound],
+        caller,
       }).catch(missingAs(0));
       return { header: before, id, ttl };
     },
@@ -156,6 +154,7 @@ export function createLease(
         notLeaderError: errors.notPrimaryLessor,
         forward: (url, signal) => peers.leaseTimeToLive(url, id, keys, signal),
         finalErrors: [errors.leaseNotFound],
+        caller,
       }).catch(missingAs(null));
       if (found === null) return { header: header(), id, ttl: -1, grantedTtl: 0, keys: [] };
       if (keys && access.enabled && revision !== access.auth.revision) {

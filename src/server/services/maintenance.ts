@@ -91,7 +91,7 @@ export function createMaintenance(
       if (![GET, ACTIVATE, DEACTIVATE].some((action) => action === request.action)) {
         throw new EtcdError(Code.INVALID_ARGUMENT, 'etcdserver: unknown alarm action');
       }
-      const outcome = await replica.propose('alarm', request);
+      const outcome = await replica.propose('alarm', request, undefined, { caller });
       const { action, alarm } = request;
       const isListing = action === GET && (alarm === AlarmType.NONE || alarm === AlarmType.CORRUPT);
       return { header: header(), alarms: isListing ? withDamage(outcome.alarms) : outcome.alarms };
@@ -272,11 +272,11 @@ export function createDowngrade(context: Pick<ServiceContext, 'replica' | 'log'>
     return target;
   }
 
-  async function enable(version: string): Promise<DowngradeResponse> {
+  async function enable(version: string, caller?: Caller): Promise<DowngradeResponse> {
     try {
       const ver = parse(version);
       await validate(ver);
-      await replica.propose('downgradeInfoSet', { enabled: true, ver });
+      await replica.propose('downgradeInfoSet', { enabled: true, ver }, undefined, { caller });
     } catch (error) {
       log.warn('reject downgrade request', { error: etcdErrorMessage(error) });
       throw error;
@@ -285,18 +285,21 @@ export function createDowngrade(context: Pick<ServiceContext, 'replica' | 'log'>
   }
 
   /** As in etcd, a failure is only logged, and the client still gets a successful response. */
-  async function cancel(): Promise<DowngradeResponse> {
+  async function cancel(caller?: Caller): Promise<DowngradeResponse> {
     try {
       await replica.readBarrier();
       if (!replica.view().downgradeInfo.enabled) throw errors.noInflightDowngrade;
-      await replica.propose('downgradeInfoSet', { enabled: false, ver: '' });
+      await replica.propose('downgradeInfoSet', { enabled: false, ver: '' }, undefined, { caller });
     } catch (error) {
       log.warn('failed to cancel downgrade', { error: etcdErrorMessage(error) });
     }
     return response();
   }
 
-  return async ({ action, version }: DowngradeRequest): Promise<DowngradeResponse> => {
+  return async (
+    { action, version }: DowngradeRequest,
+    caller?: Caller,
+  ): Promise<DowngradeResponse> => {
     switch (action) {
       case DowngradeAction.VALIDATE: {
         const target = parse(version);
@@ -305,9 +308,9 @@ export function createDowngrade(context: Pick<ServiceContext, 'replica' | 'log'>
         return response();
       }
       case DowngradeAction.ENABLE:
-        return enable(version);
+        return enable(version, caller);
       case DowngradeAction.CANCEL:
-        return cancel();
+        return cancel(caller);
       default:
         throw errors.unknownMethod;
     }

@@ -8,7 +8,7 @@ import type { EtcdError } from '../../../base/errors.ts';
 import { type Fault, InjectedFault } from '../../../base/fault.ts';
 import { EMPTY_BYTES } from '../../../base/types.ts';
 import { BACKGROUND_HEADER, SINGLE_REQUEST_HEADER } from '../../../client/background.ts';
-import type { Caller } from '../../../server/calls/access.ts';
+import { type Caller, keepingWrites } from '../../../server/calls/access.ts';
 import type { Output, StreamMethod, UnaryMethod } from '../../../server/calls/rpc.ts';
 import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
 import type { Pause } from '../faults/pause.ts';
@@ -100,8 +100,11 @@ export class Interceptor {
       finish(null);
     };
     try {
+      // A held request stands for one that is late, so it is executed even if its client has left.
+      const execute = (bytes: Uint8Array, wasHeld: boolean): Response =>
+        gate.unary(method, bytes, wasHeld ? keepingWrites(caller) : caller);
       const response = hasRules
-        ? this.#withFaults(call, request, pause, (bytes) => gate.unary(method, bytes, caller))
+        ? this.#withFaults(call, request, pause, execute)
         : gate.unary(method, request, caller);
       if (response instanceof Promise) response.then(succeed, finish);
       else succeed(response);
@@ -116,7 +119,7 @@ export class Interceptor {
     call: CallRecord,
     request: Uint8Array,
     pause: Pause,
-    execute: (request: Uint8Array) => Response,
+    execute: (request: Uint8Array, wasHeld: boolean) => Response,
   ): Promise<Uint8Array> {
     const released = (hold: Holding, bytes: number): Promise<void> =>
       new Promise((resolve, reject) =>
@@ -132,7 +135,7 @@ export class Interceptor {
     const failure = this.rules.failure(call);
     if (failure?.rule.isCarriedOut === false) fail(failure);
     const late = this.rules.hold(call, true);
-    const executed = (async () => execute(kept))();
+    const executed = (async () => execute(kept, early !== undefined))();
     // An error is held or lost like any other response.
     const response = await executed.catch(() => EMPTY_BYTES);
     call.readResponse(response);

@@ -4,7 +4,7 @@ import type { Socket } from 'node:net';
 import { errors } from '../../../base/errors.ts';
 import { type Fault, FaultSet } from '../../../base/fault.ts';
 import type { Clock, Stop } from '../../../base/ports.ts';
-import type { Caller } from '../../../server/calls/access.ts';
+import { type Caller, keepingWrites } from '../../../server/calls/access.ts';
 import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
 
 /** Above this many held bytes, further requests are refused. */
@@ -78,7 +78,8 @@ export class Pause {
         const kept = this.#keep(request);
         onHeld?.(caller);
         const resumed = new Promise<void>((resolve) => this.run(resolve));
-        return resumed.then(() => gate.unary(method, kept, caller));
+        // A process that resumes may execute a request before it notices that the client has left.
+        return resumed.then(() => gate.unary(method, kept, keepingWrites(caller)));
       },
       stream: (method, caller, output) => {
         const input = gate.stream(method, caller, output);
