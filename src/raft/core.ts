@@ -100,7 +100,7 @@ export interface Core {
   readonly preVotes: Map<MemberId, boolean>;
   reads: ReadQueue;
   electionElapsed: number;
-  /** The part of `electionElapsed` that this member spent waiting for its own disk. */
+  /** The ticks by which syncs, above all this member's own, have put off the election timeout. */
   electionDiskTicks: number;
   heartbeatElapsed: number;
   /** Random in [electionTicks, 2 * electionTicks). `resetForTerm` draws a new value. */

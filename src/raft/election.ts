@@ -108,7 +108,10 @@ function tally(
 export function countOwnVote(core: Core): void {
   const { term, vote } = core.durability.durable;
   if (core.state !== 'candidate' || term !== core.term || vote !== core.id) return;
-  if (!core.votes.has(core.id)) recordVote(core, core.id, true);
+  if (core.votes.has(core.id)) return;
+  // The requests leave only now. Allow the voters as long for their syncs as ours has taken.
+  core.electionDiskTicks *= 2;
+  recordVote(core, core.id, true);
 }
 
 /** A new leader appends an empty entry in order to commit all earlier entries (thesis 3.6.2). */

@@ -402,13 +402,13 @@ describe('slow disks', () => {
     expect(raft.isTransferring).toBe(false);
   });
 
-  test("a candidate's own sync does not count against its timeout", () => {
+  test("a candidate allows for its own sync, and as much again for the voters'", () => {
     const raft = raftOf([ONE, TWO, THREE], { preVote: false });
     raft.campaign();
     raft.takeReady();
     pass(raft, 9);
     raft.persisted();
-    pass(raft, 8);
+    pass(raft, 16);
     expect(raft.term).toBe(1);
     pass(raft, 1);
     expect(raft.term).toBe(2);

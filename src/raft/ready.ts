@@ -6,7 +6,7 @@
  *
  * A new commit index goes out with the next `Persist` or, after a tick, in one of its own, which
  * the WAL only buffers. Safety does not depend on the stored index, because a leader determines it
- * again. It is used for replay after a restart, by --force-new-cluster and by offline tools.
+ * again. It is used for replay after a restart and by offline tools.
  */
 
 import { assert } from '../base/assert.ts';
