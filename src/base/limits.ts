@@ -88,6 +88,8 @@ export const limits = {
   walLoopSyncBytesMax: 64 * KIB,
   /** The adaptive rule syncs on the event loop only while fsyncs average at most this long. */
   walLoopSyncMsMax: 0.5,
+  /** It also needs a sustained load: appends that begin at most this far apart on average. */
+  walLoopSyncIntervalMsMax: 20,
   leaseTtlSecondsMax: 9_000_000_000,
   /** A new leader with at least this many leases spreads their expiry (etcd: the revoke rate). */
   leasesSpreadMin: 1000,

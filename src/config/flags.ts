@@ -469,6 +469,11 @@ export const extensionFlags = {
     0,
     'Time between background checks of all data on disk; 0 means 1h, negative disables them.',
   ),
+  'ext-wal-sync-in-pool': bool(
+    false,
+    'Never sync the WAL on the event loop, so that /livez and /metrics respond even if the disk ' +
+      'hangs under a heavy write load. It lowers the write throughput.',
+  ),
   'ext-space-warning-percent': uint(
     0,
     'Log a warning when the database reaches this percentage of its quota; 0 disables it.',

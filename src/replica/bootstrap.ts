@@ -254,7 +254,8 @@ function positionOf(rows: StagedRows): SnapshotMetadata {
 
 function walOptions(options: BootstrapOptions): WalOptions {
   const { clock, config, observer } = options;
-  return { clock, walsMax: config.maxWals, observer: observer.wal };
+  const sync = config.extWalSyncInPool ? 'pool' : 'adaptive';
+  return { clock, sync, walsMax: config.maxWals, observer: observer.wal };
 }
 
 /** Creates the WAL atomically with its first entries. Only a joining member starts without any. */

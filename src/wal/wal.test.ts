@@ -140,6 +140,57 @@ describe('Wal', () => {
     },
   );
 
+  describe('syncs on the event loop', () => {
+    /** Appends `apartMs` apart, on syncs of `syncMs`. Returns how many of them blocked. */
+    async function blockingSyncs(phases: readonly (readonly [number, number])[], more = {}) {
+      let [nowMs, takesMs, index] = [0, 0, 0];
+      const { disk, wal } = await newWal({ clock: { monotonic: () => nowMs }, ...more });
+      disk.setFault((operation) => {
+        if (operation === 'sync') nowMs += takesMs;
+      });
+      const counts: number[] = [];
+      for (const [apartMs, syncMs] of phases) {
+        let blocked = 0;
+        takesMs = syncMs;
+        for (let i = 0; i < 100; i++, nowMs += apartMs) {
+          const pending = save(wal, [entry(++index)]);
+          if (pending === null) blocked++;
+          await pending;
+        }
+        counts.push(blocked);
+      }
+      return counts;
+    }
+
+    test('only under a sustained load, so that a disk that hangs leaves a quiet member alive', async () => {
+      const [light, heavy, after] = await blockingSyncs([
+        [50, 0.1],
+        [1, 0.1],
+        [500, 0.1],
+      ]);
+      expect(light).toBe(0);
+      expect(heavy).toBeGreaterThan(80);
+      expect(after).toBe(1);
+    });
+
+    // The worst case: the process does nothing else for as long as that sync takes.
+    test('once, if the disk stalls under such a load', async () => {
+      expect(
+        (
+          await blockingSyncs([
+            [1, 0.1],
+            [0, 5000],
+          ])
+        )[1],
+      ).toBe(1);
+    });
+
+    test('never on a slow disk, or if it is turned off', async () => {
+      expect(await blockingSyncs([[0, 1300]])).toEqual([0]);
+      expect(await blockingSyncs([[1, 0.1]], { sync: 'pool' })).toEqual([0]);
+    });
+  });
+
   test('a failed preallocation fails a later append', async () => {
     const { disk, wal } = await newWal();
     disk.setFault((operation) => {
@@ -479,7 +530,7 @@ describe('crashes', () => {
   }
 
   test('recovery syncs an append that a killed process left unsynced', async () => {
-    const { disk, wal } = await newWal();
+    const { disk, wal } = await newWal({ sync: 'loop' });
     await save(wal, entries(1, 2), state(1, 1));
     disk.setFault((operation) => {
       if (operation === 'sync') throw new Error('killed');

@@ -83,8 +83,10 @@ export interface Recovered {
 const EMPTY_STATE: HardState = { term: 0, vote: null, commit: 0 };
 const WALS_MAX_DEFAULT = 5;
 const INITIAL_PREALLOCATION_BYTES = 64 * 1024;
-/** Weight of the newest sync in the running average of their durations. */
+/** Weight of the newest sync in the running averages of their durations and intervals. */
 const SYNC_WEIGHT = 1 / 8;
+/** A longer interval between syncs counts as this long, so that the average soon recovers. */
+const IDLE_MS = 1000;
 const LARGEST_DECAY = 7 / 8;
 
 interface WalInit {
@@ -134,6 +136,8 @@ export class Wal {
   #snapshotIndex: Index;
   #bytesSinceSnapshot: number;
   #syncMs = 0;
+  #intervalMs = IDLE_MS;
+  #appendedMs = Number.NEGATIVE_INFINITY;
   #isCutWanted = false;
   #isBusy = false;
   #isClosed = false;
@@ -452,11 +456,14 @@ export class Wal {
   }
 
   #writeAndSync(bytes: Uint8Array): Promise<void> | null {
+    const began = this.#clock.monotonic();
+    const intervalMs = Math.min(began - this.#appendedMs, IDLE_MS);
+    this.#intervalMs += (intervalMs - this.#intervalMs) * SYNC_WEIGHT;
+    this.#appendedMs = began;
     const mustWait =
       this.#preallocating !== null && this.#head + bytes.length > this.#preallocatedBytes;
     if (mustWait || !this.#shouldSyncOnLoop(bytes)) return this.#commitInPool(bytes);
     try {
-      const began = this.#clock.monotonic();
       this.#file.write(this.#head, bytes);
       this.#wrote(bytes, began);
       const start = this.#clock.monotonic();
@@ -502,11 +509,18 @@ export class Wal {
     this.#finish();
   }
 
-  /** Whether to sync on the event loop. On a fast disk that is cheaper than the thread pool. */
+  /**
+   * Whether to sync on the event loop. On a fast disk that is cheaper than the thread pool, but if
+   * the disk hangs, so does the process. The saving is worth that risk only under load.
+   */
   #shouldSyncOnLoop(bytes: Uint8Array): boolean {
     if (this.#rule !== 'adaptive') return this.#rule === 'loop';
-    if (this.#file.isSlow?.() === true) return false;
+    if (!this.#isUnderLoad || this.#file.isSlow?.() === true) return false;
     return bytes.length <= limits.walLoopSyncBytesMax && this.#syncMs <= limits.walLoopSyncMsMax;
+  }
+
+  get #isUnderLoad(): boolean {
+    return this.#intervalMs <= limits.walLoopSyncIntervalMsMax;
   }
 
   #wrote(bytes: Uint8Array, start: number): void {
@@ -519,7 +533,8 @@ export class Wal {
 
   #observeSync(start: number): void {
     const ms = this.#clock.monotonic() - start;
-    this.#syncMs += (ms - this.#syncMs) * SYNC_WEIGHT;
+    // Only under load is the event loop an option. Before, the pool's delays would rule it out.
+    if (this.#isUnderLoad) this.#syncMs += (ms - this.#syncMs) * SYNC_WEIGHT;
     this.#observer?.synced(ms / 1000);
   }
 
