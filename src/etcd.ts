@@ -146,6 +146,7 @@ async function run(config: Settings, launched: Launched, log: Log): Promise<void
     clock: memberClock,
     memory: null,
     pacesWatches: true,
+    toleratesStalls: true,
     holdsCommits: true,
     wrapPeers: (peers) => peers,
     onFatal: (error) => log.fatal('member failed', { error: textOf(error) }),

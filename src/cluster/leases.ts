@@ -12,9 +12,10 @@ import type { View } from '../replica/state-machine.ts';
 // to its caller.
 
 interface PrimaryLeasesDeps {
-  readonly replica: Pick<Replica, 'commit' | 'whenApplied' | 'propose'> & {
+  readonly replica: Pick<Replica, 'commit' | 'isQuorumOverdue' | 'whenApplied' | 'propose'> & {
     view(): Pick<View, 'lessor'>;
   };
+  /** The replica's `leaseClock`. */
   readonly clock: Pick<Clock, 'monotonic'>;
   /** Whether remaining TTLs are replicated (feature gate `LeaseCheckpoint`). */
   readonly checkpoints: boolean;
@@ -30,6 +31,8 @@ export interface LeaseTimes {
 export interface PrimaryLeases {
   /** Waits for the commit index to be applied. Rejects with `timeoutWaitAppliedIndex` after 1 s. */
   caughtUp(): Promise<void>;
+  /** Call it before a renewal waits for anything, so that the wait cannot expire the lease. */
+  extend(id: LeaseId): void;
   /**
    * Renews the lease and returns its granted TTL. Returns 0 for a missing lease, and for an expired
    * one after it has been revoked. Rejects with `notPrimaryLessor`.
@@ -50,7 +53,11 @@ export function createPrimaryLeases({
   return {
     caughtUp,
 
+    extend: (id) => replica.view().lessor.extend(id, clock.monotonic()),
+
     async renew(id) {
+      // Safety: a successor would not know of this renewal.
+      if (replica.isQuorumOverdue) throw errors.notPrimaryLessor;
       const { lessor } = replica.view();
       const lease = lessor.get(id);
       // Check before renewing: the renewal clears the checkpoint, though only on this member.
@@ -61,6 +68,7 @@ export function createPrimaryLeases({
     },
 
     renewNow(id) {
+      if (replica.isQuorumOverdue) return null;
       const { lessor } = replica.view();
       // Clearing a checkpoint on the other members takes a proposal, so `renew` is needed.
       if ((lessor.get(id)?.remainingTtl ?? 0) > 0) return null;

@@ -196,9 +196,14 @@ export class Lessor {
     this.#renewals++;
     // Other members keep their checkpoint until they apply one with a remaining TTL of 0.
     lease.remainingTtl = 0;
-    // `promote` may already have set a later expiry.
-    lease.expiryMs = Math.max(lease.expiryMs, nowMs + lease.ttlSeconds * 1000);
+    extend(lease, nowMs);
     return { case: 'renewed', ttlSeconds: lease.ttlSeconds };
+  }
+
+  /** Extends a live lease whose renewal has arrived, but cannot be confirmed yet. */
+  extend(id: LeaseId, nowMs: number): void {
+    const lease = this.#leases.get(id);
+    if (lease !== undefined && nowMs < lease.expiryMs) extend(lease, nowMs);
   }
 
   /**
@@ -324,6 +329,11 @@ function newLease(id: LeaseId, storedTtl: number, ttlSeconds: number, remainingT
     keys: new Set(),
     waiters: null,
   };
+}
+
+function extend(lease: Lease, nowMs: number): void {
+  // `promote` may already have set a later expiry.
+  lease.expiryMs = Math.max(lease.expiryMs, nowMs + lease.ttlSeconds * 1000);
 }
 
 function takeWaiters(lease: Lease): readonly Waiter[] {

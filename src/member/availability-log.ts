@@ -1,6 +1,6 @@
 /** While a member cannot serve, logs what it is waiting for, at a fixed interval. */
 
-import { hexId, type Index } from '../base/types.ts';
+import { hexId } from '../base/types.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import type { Log } from '../log/log.ts';
 import type { Replica } from '../replica/replica.ts';
@@ -13,32 +13,39 @@ export class AvailabilityLog {
   isPublished = false;
   readonly #replica: Replica;
   readonly #log: Log;
-  readonly #intervalMs: number;
+  readonly #electionTimeoutMs: number;
   #sinceMs: number | null = null;
-  #loggedMs = 0;
-  #applied: Index = 0;
+  #loggedMs = Number.NEGATIVE_INFINITY;
+  #tickedMs = Number.POSITIVE_INFINITY;
 
   constructor(replica: Replica, log: Log, electionTimeoutMs: number) {
     this.#replica = replica;
     this.#log = log;
-    this.#intervalMs = INTERVAL_ELECTIONS * electionTimeoutMs;
+    this.#electionTimeoutMs = electionTimeoutMs;
   }
 
   tick(nowMs: number): void {
-    const reason = this.#waitingFor();
-    const { applied, commit, lead, memberId } = this.#replica;
-    this.#applied = applied;
+    const intervalMs = INTERVAL_ELECTIONS * this.#electionTimeoutMs;
+    const stalledMs = nowMs - this.#tickedMs;
+    this.#tickedMs = nowMs;
+    if (stalledMs >= intervalMs) this.#warn('its process to run', stalledMs, nowMs);
+    const reason = this.#waitingFor(nowMs);
     if (reason === null) {
       this.#sinceMs = null;
       return;
     }
-    this.#sinceMs ??= nowMs;
-    if (nowMs - Math.max(this.#sinceMs, this.#loggedMs) < this.#intervalMs) return;
+    this.#sinceMs ??= Math.min(nowMs, this.#replica.waitingSinceMs);
+    if (nowMs - Math.max(this.#sinceMs, this.#loggedMs) < intervalMs) return;
+    this.#warn(reason, nowMs - this.#sinceMs, nowMs);
+  }
+
+  #warn(reason: string, waitedMs: number, nowMs: number): void {
+    const { applied, commit, lead, memberId } = this.#replica;
     this.#loggedMs = nowMs;
     this.#log.warn('member cannot serve requests', {
       'local-member-id': hexId(memberId),
       'waiting-for': reason,
-      waited: goDuration(Math.round(nowMs - this.#sinceMs)),
+      waited: goDuration(Math.round(waitedMs)),
       'leader-id': lead === null ? undefined : hexId(lead),
       'unreachable-peers': this.#unreachable(),
       'applied-index': applied,
@@ -46,18 +53,19 @@ export class AvailabilityLog {
     });
   }
 
-  #waitingFor(): string | null {
+  #waitingFor(nowMs: number): string | null {
     const replica = this.#replica;
-    if (replica.lead === null) return 'a leader, which takes a quorum of voting members';
-    const isStalled = replica.applied === this.#applied;
     const isBehind = replica.view().appliedTerm < replica.term;
-    if (isBehind || (isStalled && replica.pendingProposals > 0)) {
-      if (replica.applied < replica.commit) return 'committed entries to be written and applied';
-      return replica.isLeader
-        ? 'a quorum to acknowledge its entries'
-        : 'entries or a snapshot from the leader';
+    const isSlow = nowMs - replica.waitingSinceMs >= this.#electionTimeoutMs;
+    if (replica.lead !== null && !isBehind && !isSlow) {
+      return this.isPublished ? null : 'its name and client URLs to be committed';
     }
-    return this.isPublished ? null : 'its name and client URLs to be committed';
+    if (replica.isDiskStalled) return 'its disk to sync the WAL';
+    if (replica.lead === null) return 'a leader, which takes a quorum of voting members';
+    if (replica.applied < replica.commit) return 'committed entries to be written and applied';
+    return replica.isLeader
+      ? 'a quorum to acknowledge its entries'
+      : 'entries or a snapshot from the leader';
   }
 
   #unreachable(): readonly string[] {

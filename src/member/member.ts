@@ -35,6 +35,8 @@ interface MemberOptions extends NetworkOptions {
   readonly onRunning?: (member: Member) => void;
   /** Enables `WatchPacer`. Must be off if the clock can be paused. */
   readonly pacesWatches?: boolean;
+  /** Keeps stalls from expiring leases. Must be off if a test pauses the member or skips time. */
+  readonly toleratesStalls?: boolean;
   /** All initial members start together, so the "already bootstrapped" check is skipped. */
   readonly bootstrapsTogether?: boolean;
   /** Called when a disk failure or a bug has stopped the replica. The member should be closed. */
@@ -104,6 +106,7 @@ export async function openMember(options: MemberOptions): Promise<OpenedMember> 
         observation,
         bootstrapsTogether: options.bootstrapsTogether ?? false,
         pacesWatches: options.pacesWatches ?? false,
+        toleratesStalls: options.toleratesStalls,
         stopping,
         onRunning: (running) => options.onRunning?.(listening(running)),
         onFatal: options.onFatal,

@@ -51,6 +51,7 @@ export function createPeerApi(deps: PeerApiDeps): PeerApi {
     },
 
     async leaseKeepAlive(id) {
+      primary.extend(id);
       // As in etcd, a forwarded renewal always waits for committed entries, which may hold the
       // grant.
       await primary.caughtUp();

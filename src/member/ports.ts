@@ -9,7 +9,8 @@ import type { PeerClient } from '../peer/client.ts';
 import type { PeerApi } from '../peer/server.ts';
 import type { Peers } from '../raft/peers.ts';
 import type { PreloadedState } from '../replica/bootstrap.ts';
-import type { Replica, ReplicaObserver, ReplicaOptions } from '../replica/replica.ts';
+import type { ReplicaObserver, ReplicaOptions } from '../replica/options.ts';
+import type { Replica } from '../replica/replica.ts';
 import type { StateDigest } from '../replica/state-digest.ts';
 import type { DamagedBackend } from '../storage/damaged-backend.ts';
 import type { Unlock } from '../storage/lock.ts';
@@ -29,6 +30,7 @@ export interface MemberPorts extends RuntimePorts {
   readonly boundary: Boundary;
   readonly observation: Observation;
   readonly pacesWatches?: boolean;
+  readonly toleratesStalls?: boolean | undefined;
   readonly probe?: Probe;
 }
 

@@ -166,6 +166,7 @@ async function openParts(options: RunOptions): Promise<Parts> {
       defragmentation: observation.defragmentation,
     },
     checkpointSizes: probe?.checkpointSizes,
+    toleratesStalls: options.toleratesStalls,
     auth,
     v2: v2Backend,
     start: () => startOf(options, peerClient),

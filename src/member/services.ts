@@ -81,6 +81,7 @@ export interface Served {
 export function createServices(options: ServiceOptions): Served {
   const { config, clock, yieldToLoop, log, storage, auth: given, peers } = options;
   const { replica, space } = storage;
+  const { leaseClock } = replica;
   const { electionTimeoutMs, requestTimeoutMs } = effective(config);
   const access = new Access(replica, given.tokens, log);
   const serviceDeps: ServiceContext = { ...options, replica, space, access };
@@ -89,7 +90,11 @@ export function createServices(options: ServiceOptions): Served {
   const changes = new MemberChanges({ replica, strict: config.strictReconfigCheck, clock, log });
   const checkpointsEnabled = gateEnabled(config.featureGates, 'LeaseCheckpoint');
   const checkpoints = new LeaseCheckpoints({ replica });
-  const primary = createPrimaryLeases({ replica, clock, checkpoints: checkpointsEnabled });
+  const primary = createPrimaryLeases({
+    replica,
+    clock: leaseClock,
+    checkpoints: checkpointsEnabled,
+  });
   const serving = new Serving();
 
   const kv = createKv(serviceDeps);
@@ -142,7 +147,8 @@ export function createServices(options: ServiceOptions): Served {
       ...(config.extAutoPromoteLearners
         ? { 'learner promotion': createAutoPromotion(replica, changes, log) }
         : {}),
-      'lease checkpoints': (nowMs) => (checkpointsEnabled ? checkpoints.tick(nowMs) : undefined),
+      'lease checkpoints': () =>
+        checkpointsEnabled ? checkpoints.tick(leaseClock.monotonic()) : undefined,
     },
   };
 }

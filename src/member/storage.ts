@@ -15,8 +15,9 @@ import { systemClock } from '../platform/clock.ts';
 import { MemoryDisk } from '../platform/memory-disk.ts';
 import { systemRandom } from '../platform/random.ts';
 import { makeMemberDirs, type PreloadedState, writeSnapshotRecord } from '../replica/bootstrap.ts';
+import type { ReplicaOptions } from '../replica/options.ts';
 import { storedPosition } from '../replica/position.ts';
-import { Replica, type ReplicaOptions } from '../replica/replica.ts';
+import { Replica } from '../replica/replica.ts';
 import { MemoryEngine } from '../storage/memory-engine.ts';
 import { RowTable } from '../storage/rows.ts';
 import { Defragmentation } from '../upkeep/defragmentation.ts';
@@ -28,7 +29,15 @@ export interface StorageOptions
   extends RuntimePorts,
     Pick<
       ReplicaOptions,
-      'config' | 'start' | 'connect' | 'auth' | 'v2' | 'checkpointSizes' | 'onFatal' | 'onRemoved'
+      | 'config'
+      | 'start'
+      | 'connect'
+      | 'auth'
+      | 'v2'
+      | 'checkpointSizes'
+      | 'toleratesStalls'
+      | 'onFatal'
+      | 'onRemoved'
     > {
   readonly dataDir: OpenDataDir;
   /** V8's heap size limit. */

@@ -1,6 +1,7 @@
 /**
- * Revokes expired leases while this member is the leader. It starts when the leader has applied an
- * entry of its own term, because only then is the set of leases up to date.
+ * Keeps the time by which leases expire, and revokes expired leases while this member is the
+ * leader. It starts when the leader has applied an entry of its own term, because only then is the
+ * set of leases up to date.
  *
  * The number of revocations in flight is bounded, so they share WAL writes with client requests
  * without starving them.
@@ -18,6 +19,37 @@ import type { Lessor } from '../lease/lessor.ts';
 const GRACE_MS = 250;
 /** A failed revocation is retried after this delay plus `GRACE_MS`. */
 const RETRY_MS = 500;
+
+/** A process that has not run for this many heartbeat intervals has stalled, as in etcd. */
+export const STALL_HEARTBEATS = 3;
+
+/**
+ * The time by which leases expire. It stands still while the leader cannot process renewals, so
+ * that it does not expire a lease whose renewals are waiting. It is never faster than real time.
+ */
+export class LeaseClock {
+  readonly #clock: Pick<Clock, 'monotonic'>;
+  readonly #stepMsMax: number;
+  readonly #isStopped: () => boolean;
+  #readMs: number;
+  #leaseMs: number;
+
+  /** Of the time between two readings, at most `stepMsMax` counts, and none if `isStopped`. */
+  constructor(clock: Pick<Clock, 'monotonic'>, stepMsMax: number, isStopped: () => boolean) {
+    this.#clock = clock;
+    this.#stepMsMax = stepMsMax;
+    this.#isStopped = isStopped;
+    this.#readMs = clock.monotonic();
+    this.#leaseMs = this.#readMs;
+  }
+
+  monotonic(): number {
+    const nowMs = this.#clock.monotonic();
+    if (!this.#isStopped()) this.#leaseMs += Math.min(nowMs - this.#readMs, this.#stepMsMax);
+    this.#readMs = nowMs;
+    return this.#leaseMs;
+  }
+}
 
 export class LeaseKeeper {
   readonly #clock: Pick<Clock, 'monotonic'>;

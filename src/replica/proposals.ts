@@ -145,7 +145,7 @@ export class Proposals {
 }
 
 function isAbandoned({ caller }: Conditions): boolean {
-  return caller !== undefined && caller.cancelled && caller.keepsWrites !== true;
+  return caller?.cancelled === true && caller.keepsWrites !== true;
 }
 
 export interface LostProposal {

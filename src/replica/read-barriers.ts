@@ -58,6 +58,10 @@ export class ReadBarriers {
     this.#observer = observer;
   }
 
+  get oldestMs(): number {
+    return this.#rounds.oldestMs;
+  }
+
   join(nowMs: number): Promise<void> {
     if (this.#joining === null) {
       if (this.#unconfirmed === null) this.#retryAtMs = nowMs + RETRY_MS;

@@ -21,7 +21,7 @@ import { CopyPool } from '../base/copy-pool.ts';
 import { EtcdError, errors } from '../base/errors.ts';
 import { allowManyListeners } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
-import type { Cancellable, Stop } from '../base/ports.ts';
+import type { Cancellable, Clock, Stop } from '../base/ports.ts';
 import { withAnySignal } from '../base/signals.ts';
 import type { Steps } from '../base/steps.ts';
 import {
@@ -39,64 +39,24 @@ import { type Effective, effective } from '../config/start.ts';
 import type { HashResult } from '../mvcc/hash.ts';
 import type { ConfChange, ConfChangeV2, ConfState, Entry, Message } from '../raft/messages.ts';
 import type { PeerAddress, Peers, SnapMessage } from '../raft/peers.ts';
-import type { Persist, Raft, RaftStatus, Ready, Role } from '../raft/raft.ts';
+import type { Persist, Raft, RaftStatus, Ready } from '../raft/raft.ts';
 import { isIdle } from '../raft/ready.ts';
 import { LOST_LOG } from '../raft/validation.ts';
-import type { Wal, WalObserver } from '../wal/wal.ts';
-import {
-  type BootstrapOptions,
-  type Bootstrapped,
-  bootstrap,
-  type PreloadedState,
-} from './bootstrap.ts';
-import { type CompactionObserver, CompactionRunner } from './compaction-runner.ts';
-import { Durability, type DurabilityObserver } from './durability.ts';
+import type { Wal } from '../wal/wal.ts';
+import { type Bootstrapped, bootstrap, type PreloadedState } from './bootstrap.ts';
+import { CompactionRunner } from './compaction-runner.ts';
+import { Durability } from './durability.ts';
 import type { CommandOf, Outcomes, ProposalKind, Result } from './entry.ts';
 import { FirstElection } from './first-election.ts';
-import { LeaseKeeper } from './lease-keeper.ts';
+import { LeaseClock, LeaseKeeper, STALL_HEARTBEATS } from './lease-keeper.ts';
 import { clearLostWal, lostWalError, markLostWal } from './lost-wal.ts';
+import type { ReplicaOptions } from './options.ts';
 import { type Conditions, lostProposalError, Proposals, type QueuedProposal } from './proposals.ts';
-import { ReadBarriers, type ReadObserver } from './read-barriers.ts';
+import { ReadBarriers } from './read-barriers.ts';
 import { removeReceived, Snapshots } from './snapshot.ts';
 import { REQUEST_TERM, requestedIndex } from './snapshot-request.ts';
 import type { Applied, StateMachine, View } from './state-machine.ts';
 import { RequestIds, Waiters } from './waiting.ts';
-
-/** Events for logs and metrics. Other values are read from the replica on demand. */
-export interface ReplicaObserver extends ReadObserver, DurabilityObserver {
-  readonly wal: WalObserver;
-  readonly compactions: CompactionObserver;
-  /** Recovery or bootstrap has finished, so the member and cluster IDs are known. */
-  bootstrapped(started: Bootstrapped): void;
-  entryApplied(applied: Applied, seconds: number, entry: Entry): void;
-  /** A local proposal was applied, `seconds` after it was made. */
-  requestCompleted(kind: string, seconds: number): void;
-  proposalFailed(): void;
-  /** Raft did not start an election, for the given reason. */
-  campaignRefused(reason: string, term: Term): void;
-  /** This leader has stepped down, because its disk is much slower than its followers'. */
-  gaveWay(successor: MemberId): void;
-  /** Raft dropped an invalid message from a peer. */
-  messageRefused(message: Message, reason: string): void;
-  roleChanged(role: Role, self: MemberId): void;
-  /** A received snapshot at `index` has replaced the state machine. */
-  snapshotInstalled(index: Index): void;
-  leaseExpired(): void;
-  /** An applied request exceeded the quota, and this member is raising its NOSPACE alarm. */
-  quotaExceeded(): void;
-}
-
-export interface ReplicaOptions extends BootstrapOptions {
-  readonly observer: ReplicaObserver;
-  /** Creates the peer transport, once the member and cluster IDs are known. */
-  readonly connect: (ids: Pick<Bootstrapped, 'memberId' | 'clusterId'>) => Peers;
-  /** Called when a disk error, a lost WAL or a bug stops the replica. The owner must close it. */
-  readonly onFatal: (error: unknown) => void;
-  /** Called when this member was permanently removed from the cluster and must stop. */
-  readonly onRemoved: () => void;
-  /** Called with the encoded state digest (`state-digest.ts`) at startup and after each flush. */
-  readonly recordDigest?: ((digest: Uint8Array) => void) | undefined;
-}
 
 /** The timeout of `whenApplied`. It equals etcd's `applyTimeout`, which lease requests use. */
 const WAIT_APPLIED_MS = 1000;
@@ -108,6 +68,8 @@ export class Replica {
   readonly clusterId: ClusterId;
   readonly requestIds: RequestIds;
   readonly peers: Peers;
+  /** The clock for every time that is passed to the lessor. */
+  readonly leaseClock: Pick<Clock, 'monotonic'>;
   readonly #options: ReplicaOptions;
   readonly #started: Bootstrapped;
   readonly #raft: Raft;
@@ -188,7 +150,11 @@ export class Replica {
     this.#proposals = new Proposals(started.state.appliedTerm, config.heartbeatInterval);
     this.#reads = new ReadBarriers(this.requestIds, this.#times.requestTimeoutMs, observer);
     const failed = (error: unknown): void => this.#fail(error);
-    this.#leases = new LeaseKeeper(clock, this.#times.electionTimeoutMs, async (id) => {
+    const stepMsMax = options.toleratesStalls
+      ? STALL_HEARTBEATS * config.heartbeatInterval
+      : Number.POSITIVE_INFINITY;
+    this.leaseClock = new LeaseClock(clock, stepMsMax, () => this.isQuorumOverdue);
+    this.#leases = new LeaseKeeper(this.leaseClock, this.#times.electionTimeoutMs, async (id) => {
       // Propose only in this term, because a later leader may have renewed the lease.
       await this.propose('leaseRevoke', { id }, this.view().auth.root, { onlyInTerm: this.term });
       observer.leaseExpired();
@@ -235,6 +201,15 @@ export class Replica {
     return this.#raft.state === 'leader';
   }
 
+  /** Whether this leader may have been replaced, and must not renew leases. */
+  get isQuorumOverdue(): boolean {
+    return this.#raft.isQuorumOverdue;
+  }
+
+  get isDiskStalled(): boolean {
+    return this.#raft.isDiskStalled;
+  }
+
   get commit(): Index {
     return this.#raft.commit;
   }
@@ -249,6 +224,11 @@ export class Replica {
 
   get pendingProposals(): number {
     return this.#proposals.outcomes.size;
+  }
+
+  /** When the oldest pending proposal or read began. Infinite if there is none. */
+  get waitingSinceMs(): number {
+    return Math.min(this.#proposals.outcomes.oldestMs, this.#reads.oldestMs);
   }
 
   /** Aborted when the member stops. */
@@ -536,7 +516,7 @@ export class Replica {
   }
 
   #tick(): void {
-    this.#durability.state.lessor.tick(this.#nowMs);
+    this.#durability.state.lessor.tick(this.leaseClock.monotonic());
     const { heartbeatInterval: tickMs } = this.#options.config;
     const ticks = Math.floor((this.#nowMs - this.#tickedMs) / tickMs);
     if (ticks === 0) return;

@@ -120,6 +120,7 @@ type LessorView = Pick<
   | 'leases'
   | 'leasesByExpiry'
   | 'renew'
+  | 'extend'
   | 'renewed'
   | 'timeToLive'
 >;

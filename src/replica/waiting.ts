@@ -26,6 +26,11 @@ export class Waiters<WaitKey, Value = void> {
     return this.#waiters.size;
   }
 
+  /** When the longest wait began. Infinite if nobody waits. */
+  get oldestMs(): number {
+    return this.#waiters.values().next().value?.sinceMs ?? Number.POSITIVE_INFINITY;
+  }
+
   all(): Iterable<WaitKey> {
     return this.#waiters.keys();
   }

@@ -1,6 +1,6 @@
 /** A no-op `ReplicaObserver`, for tests that ignore what a replica reports. */
 
-import type { ReplicaObserver } from '../../src/replica/replica.ts';
+import type { ReplicaObserver } from '../../src/replica/options.ts';
 
 export const DEAF: ReplicaObserver = {
   wal: { wrote() {}, synced() {}, snapshotSaved() {} },

@@ -52,6 +52,7 @@ export class SimulatedCluster implements Environment {
   /** True until the fault injection phase is over. */
   isInjectingFaults = true;
   isOver = false;
+  toleratesStalls = false;
   onElected: (machine: Machine) => void = () => {};
   explains: Environment['explains'] = () => false;
   #failure: unknown = null;

@@ -38,6 +38,8 @@ export class MachineDisk {
   #nextSyncFails = false;
   /** The maximum latency of an operation, not counting stalls. */
   latencyMs = 2;
+  /** The time that every sync of a file takes in addition. */
+  syncMs = 0;
   readonly #flushesInFlight = new Set<() => void>();
 
   constructor(random: Random, flushMs: number, config: Settings) {
@@ -68,6 +70,7 @@ export class MachineDisk {
     this.#operationsLeft = null;
     this.failsOneIn = 0;
     this.latencyMs = 2;
+    this.syncMs = 0;
   }
 
   /** Replaces the disk with an empty one. */
@@ -211,12 +214,12 @@ export class MachineDisk {
       },
       writeLarge: (offset, bytes) => slowly(0.5, () => file.writeLarge(offset, bytes)),
       sync: async () => {
-        await proc.sleep(this.#nextLatencyMs(proc));
+        await proc.sleep(this.#nextLatencyMs(proc) + this.syncMs);
         maySyncFail();
         await file.sync();
       },
       syncNow: () => {
-        proc.block(this.#nextLatencyMs(proc));
+        proc.block(this.#nextLatencyMs(proc) + this.syncMs);
         maySyncFail();
         file.syncNow();
       },

@@ -43,6 +43,8 @@ export interface Environment extends Wiring {
   readonly log: Log;
   readonly observation: Observation;
   readonly monitor: Monitor | null;
+  /** Whether leases outlast a stall, as in the server program. In the test kit they do not. */
+  readonly toleratesStalls: boolean;
   timerLateMs(): number;
   /** Whether an injected fault explains why a member refuses to run, or refuses a message. */
   explains(machine: Machine, problem: string): boolean;
@@ -251,6 +253,7 @@ export class Machine {
       observation,
       probe: this.#probe(proc),
       bootstrapsTogether: true,
+      toleratesStalls: this.#env.toleratesStalls,
       stopping: new AbortController(),
       onRunning: (member) => {
         if (!proc.hasExited) this.#member = member;

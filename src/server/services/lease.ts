@@ -20,6 +20,7 @@ import { gateEnabled } from '../../config/kinds.ts';
 import type { LeaseView } from '../../lease/lessor.ts';
 import { inTurns } from '../../platform/clock.ts';
 import { leaseGrantCost } from '../../replica/entry.ts';
+import { STALL_HEARTBEATS } from '../../replica/lease-keeper.ts';
 import type { Access, Caller } from '../calls/access.ts';
 import { drained, type Input, type Output, type Service } from '../calls/rpc.ts';
 import { headerAt, type ServiceContext } from './context.ts';
@@ -45,9 +46,6 @@ export interface LeaseService extends Service<typeof Lease> {
   tick(nowMs: number): void;
 }
 
-/** A stall is this many heartbeat intervals without a tick, as in etcd. See `ensureLeadership`. */
-const MISSED_TICKS_MAX = 3;
-
 export function createLease(
   context: Pick<
     ServiceContext,
@@ -61,7 +59,7 @@ export function createLease(
   const leaseOf = (id: LeaseId): LeaseView | null => replica.view().lessor.get(id);
   const header = (revision?: Revision): ResponseHeader => headerAt(context, revision);
   const renewsFast = gateEnabled(config.featureGates, 'FastLeaseKeepAlive');
-  const stallMsMax = MISSED_TICKS_MAX * config.heartbeatInterval;
+  const stallMsMax = STALL_HEARTBEATS * config.heartbeatInterval;
   let tickedMs = clock.monotonic();
   /** Counts the stalls. `confirmedStall` is the count when leadership was last confirmed. */
   let stalls = 0;
@@ -73,9 +71,11 @@ export function createLease(
    * once it has ticked again. We cannot, because a resumed process ticks before it handles
    * requests. If another member is now the leader, `renew` forwards the renewal to it.
    */
-  async function ensureLeadership(): Promise<void> {
+  async function ensureLeadership(id: LeaseId, check: () => Promise<void>): Promise<void> {
     const stall = stalls;
     if (!needsConfirmation()) return;
+    await check();
+    primary.extend(id);
     try {
       await replica.readBarrier();
     } catch (error) {
@@ -132,7 +132,7 @@ export function createLease(
       // As in etcd, take the header before renewing, so that its revision cannot exceed that of a
       // concurrent revocation.
       const before = header();
-      if (replica.lead === replica.memberId) await ensureLeadership();
+      if (replica.lead === replica.memberId) await ensureLeadership(id, check);
       // The peer port does not know the caller, so a renewal is authorized before it is forwarded.
       if (replica.lead !== replica.memberId) await check();
       const ttl = await callLeader({

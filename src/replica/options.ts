@@ -1,0 +1,50 @@
+/** What a replica needs from its owner, and the events that it reports. */
+
+import type { Index, MemberId, Term } from '../base/types.ts';
+import type { Entry, Message } from '../raft/messages.ts';
+import type { Peers } from '../raft/peers.ts';
+import type { Role } from '../raft/raft.ts';
+import type { WalObserver } from '../wal/wal.ts';
+import type { BootstrapOptions, Bootstrapped } from './bootstrap.ts';
+import type { CompactionObserver } from './compaction-runner.ts';
+import type { DurabilityObserver } from './durability.ts';
+import type { ReadObserver } from './read-barriers.ts';
+import type { Applied } from './state-machine.ts';
+
+/** Events for logs and metrics. Other values are read from the replica on demand. */
+export interface ReplicaObserver extends ReadObserver, DurabilityObserver {
+  readonly wal: WalObserver;
+  readonly compactions: CompactionObserver;
+  /** Recovery or bootstrap has finished, so the member and cluster IDs are known. */
+  bootstrapped(started: Bootstrapped): void;
+  entryApplied(applied: Applied, seconds: number, entry: Entry): void;
+  /** A local proposal was applied, `seconds` after it was made. */
+  requestCompleted(kind: string, seconds: number): void;
+  proposalFailed(): void;
+  /** Raft did not start an election, for the given reason. */
+  campaignRefused(reason: string, term: Term): void;
+  /** This leader has stepped down, because its disk is much slower than its followers'. */
+  gaveWay(successor: MemberId): void;
+  /** Raft dropped an invalid message from a peer. */
+  messageRefused(message: Message, reason: string): void;
+  roleChanged(role: Role, self: MemberId): void;
+  /** A received snapshot at `index` has replaced the state machine. */
+  snapshotInstalled(index: Index): void;
+  leaseExpired(): void;
+  /** An applied request exceeded the quota, and this member is raising its NOSPACE alarm. */
+  quotaExceeded(): void;
+}
+
+export interface ReplicaOptions extends BootstrapOptions {
+  readonly observer: ReplicaObserver;
+  /** Creates the peer transport, once the member and cluster IDs are known. */
+  readonly connect: (ids: Pick<Bootstrapped, 'memberId' | 'clusterId'>) => Peers;
+  /** Called when a disk error, a lost WAL or a bug stops the replica. The owner must close it. */
+  readonly onFatal: (error: unknown) => void;
+  /** Called when this member was permanently removed from the cluster and must stop. */
+  readonly onRemoved: () => void;
+  /** If set, time in which the process did not run does not count against leases. */
+  readonly toleratesStalls?: boolean | undefined;
+  /** Called with the encoded state digest (`state-digest.ts`) at startup and after each flush. */
+  readonly recordDigest?: ((digest: Uint8Array) => void) | undefined;
+}
