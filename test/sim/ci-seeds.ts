@@ -29,6 +29,22 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
     seed: 7,
     failure: /^no quorum serves after damaged leader/,
   },
+  'a leader steps down after any slow sync': {
+    isLiveness: true,
+    seed: 18,
+    failure:
+      /^(no quorum serves after slow disks|syncs of \d+ ms on all members cause an election)/,
+  },
+  'a candidate gives up while votes are being synced': {
+    isLiveness: true,
+    seed: 18,
+    failure: /^no quorum serves after slow disks/,
+  },
+  'a cancelled write is proposed once there is a leader': {
+    isLiveness: true,
+    seed: 2,
+    failure: /^a cancelled write was proposed later/,
+  },
   'a proposal that its leader may pass on is proposed again': {
     isLiveness: false,
     seed: 37,

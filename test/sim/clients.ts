@@ -1,6 +1,7 @@
 /**
  * Clients that write, read and compare-and-swap, one request at a time, through the KV service of
- * any member, even an unpublished one. Requests and responses are recorded in the history.
+ * any member, even an unpublished one. Requests and responses are recorded in the history. A client
+ * that gives up cancels its call.
  */
 
 import { must } from '../../src/base/assert.ts';
@@ -15,8 +16,9 @@ import type {
   RangeResponse,
   TxnResponse,
 } from '../../src/codec/gen/etcdserverpb.ts';
+import { remoteCaller } from '../../src/kit/simulation/connection.ts';
 import type { Machine, Running } from '../../src/kit/simulation/machine.ts';
-import { LOCAL_CALLER } from '../../src/server/calls/access.ts';
+import type { Caller } from '../../src/server/calls/access.ts';
 import type { Kv } from '../../src/server/services/kv.ts';
 import type { Operation, Outcome } from '../support/history.ts';
 import type { Answer, Request, Step } from '../support/model.ts';
@@ -37,6 +39,7 @@ const REFUSALS: readonly EtcdError[] = [
   errors.tooManyRequests,
   errors.requestTooLarge,
   errors.deadlineExceeded,
+  errors.contextCanceled,
   errors.leaseNotFound,
 ];
 
@@ -98,8 +101,14 @@ export class Client {
   }
 
   /** `done` is called once, when the client knows the outcome or has given up. */
-  ask(running: Running, request: Request, serializable: boolean, done: () => void): Operation {
-    const { timeline, history, trace } = this.#cluster;
+  ask(
+    running: Running,
+    request: Request,
+    serializable: boolean,
+    done: () => void,
+    patienceMs?: number,
+  ): Operation {
+    const { timeline, history, trace, judge } = this.#cluster;
     const operation: Mutable<Operation> = {
       client: this.name,
       request,
@@ -118,7 +127,17 @@ export class Client {
       done();
     };
     const forget = running.proc.onExit(() => timeline.after(0, once));
-    timeline.after(this.#random.below(2) === 0 ? PATIENCE_MS_MAX : 500, once);
+    const caller = remoteCaller({});
+    let hadNoLeader = (): boolean => false;
+    const cancel = (): void => {
+      if (operation.end !== null) return;
+      caller.cancel();
+      if (request.kind === 'put' && hadNoLeader()) judge.abandoned(request.value);
+    };
+    timeline.after(patienceMs ?? (this.#random.below(2) === 0 ? PATIENCE_MS_MAX : 500), () => {
+      running.proc.run(cancel);
+      once();
+    });
     const heard = (outcome: Outcome): void => {
       if (running.proc.hasExited) return;
       operation.outcome = outcome;
@@ -128,7 +147,8 @@ export class Client {
       once();
     };
     running.proc.run(() => {
-      call(running.served.services.kv, request, serializable).then(
+      hadNoLeader = judge.watchLeader(running.replica);
+      call(running.served.services.kv, request, serializable, caller).then(
         (response) => {
           const { revision } = must(response.header, 'a response has a header');
           const answer = answerOf(response);
@@ -211,20 +231,25 @@ export class Client {
 
 type Response = PutResponse | DeleteRangeResponse | RangeResponse | TxnResponse;
 
-async function call(kv: Kv, request: Request, serializable: boolean): Promise<Response> {
+async function call(
+  kv: Kv,
+  request: Request,
+  serializable: boolean,
+  caller: Caller,
+): Promise<Response> {
   switch (request.kind) {
     case 'put':
-      return kv.put(putRequest(request.key, request.value, request), LOCAL_CALLER);
+      return kv.put(putRequest(request.key, request.value, request), caller);
     case 'delete':
-      return kv.deleteRange(deleteRequest(targetOf(request)), LOCAL_CALLER);
+      return kv.deleteRange(deleteRequest(targetOf(request)), caller);
     case 'get':
-      return kv.range(rangeRequest(targetOf(request), { serializable }), LOCAL_CALLER);
+      return kv.range(rangeRequest(targetOf(request), { serializable }), caller);
     case 'txn': {
       const compare = request.compares.map(({ key, target, result, operand }) =>
         keyTest(key)[target](result, operand as never),
       );
       const [success, failure] = [request.success.map(opOf), request.failure.map(opOf)];
-      return kv.txn({ compare, success, failure }, LOCAL_CALLER);
+      return kv.txn({ compare, success, failure }, caller);
     }
   }
 }

@@ -37,6 +37,7 @@ export class Cluster extends SimulatedCluster {
     super({ seed, random, machines: MACHINES, flushMs, lateMsMax, ...options, settings });
     this.monitor = this.judge;
     this.network.isPaced = true;
+    this.toleratesStalls = true;
   }
 
   /** Runs until `isReached` or for so long; what failed meanwhile is thrown. */

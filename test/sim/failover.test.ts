@@ -1,39 +1,24 @@
 /** What the clients of followers see when the leader is lost, in simulated time. */
 
 import { describe, expect, it } from 'vitest';
-import { must } from '../../src/base/assert.ts';
 import { errors } from '../../src/base/errors.ts';
 import type { LeaseId } from '../../src/base/types.ts';
 import { rangeRequest } from '../../src/client/range.ts';
 import { putRequest } from '../../src/client/txn.ts';
 import type { Machine } from '../../src/kit/simulation/machine.ts';
 import { LOCAL_CALLER } from '../../src/server/calls/access.ts';
-import { Cluster } from './cluster.ts';
+import { runningOn, started, written } from './three-members.ts';
 
 const SEEDS = [1, 2, 3];
 const LEASE = 7n as LeaseId;
 
 type Fault = keyof typeof FAULTS;
 
-const runningOn = ({ running }: Machine) => must(running, 'the member runs');
-const written = ({ judge }: Cluster) =>
-  judge.log.flatMap((event) => (event.type === 'put' ? event.value : []));
-
 const FAULTS = {
   'is killed': (leader: Machine) => leader.kill(),
   'goes silent': (leader: Machine) => runningOn(leader).proc.pause(),
   'is stopped': (leader: Machine) => leader.stop(),
 };
-
-async function started(seed: number, snapshotCatchupEntries = 5000) {
-  const settings = { preVote: true, quotaBackendBytes: 0, snapshotCatchupEntries };
-  const plan = { initialMembers: 3, isStorm: false, isVerbose: false, lateMsMax: 0, flushMs: 0 };
-  const cluster = new Cluster(seed, { ...plan, settings });
-  for (const machine of cluster.machines) machine.boot();
-  await cluster.until(5000);
-  const leader = cluster.machines.find(({ running }) => running?.replica.isLeader);
-  return { cluster, leader: must(leader, 'there is a leader') };
-}
 
 /** Starts calls of every kind at both followers, from just before the fault until the election. */
 async function failover(seed: number, fault: Fault, checksTerms: boolean) {

@@ -1,7 +1,7 @@
 /**
  * The invariant checker. It observes all members and checks Raft's invariants, that equal entries
- * give equal states, and that no lease expires early. It also records the cluster's events by
- * revision.
+ * give equal states, that no lease expires early, and that a write is dropped if its client gave
+ * up before it could leave its member. It also records the cluster's events by revision.
  */
 
 import { assert, must } from '../../src/base/assert.ts';
@@ -17,6 +17,7 @@ import type { Event as StoreEvent } from '../../src/mvcc/event.ts';
 import type { Timeline } from '../../src/platform/timeline.ts';
 import type { Entry } from '../../src/raft/messages.ts';
 import type { Bootstrapped } from '../../src/replica/bootstrap.ts';
+import type { Replica } from '../../src/replica/replica.ts';
 import type { Applied, View } from '../../src/replica/state-machine.ts';
 import type { Event } from '../support/model.ts';
 import { InvariantChecker } from '../support/raft-invariants.ts';
@@ -43,6 +44,8 @@ export class Judge {
   readonly #revisions = new Map<Revision, string>();
   readonly log: Event[] = [];
   readonly #leases = new Map<LeaseId, Promised>();
+  readonly #abandoned = new Set<string>();
+  readonly #leaderChanges = new WeakMap<Replica, { count: number }>();
   /** Members that some member knows to be removed for good. */
   readonly removed = new Set<MemberId>();
 
@@ -76,6 +79,22 @@ export class Judge {
     machine.traceLine(text);
     if (ORDINARY.test(text) || this.#cluster.explains(machine, text)) return;
     this.#cluster.failed(new Error(`member ${machine.name} logged "${text}"`));
+  }
+
+  /** Returns a function that tells whether the member has been without a leader since now. */
+  watchLeader(replica: Replica): () => boolean {
+    const known = this.#leaderChanges.get(replica);
+    const changes = known ?? { count: 0 };
+    if (known === undefined) replica.onLeaderChange(() => changes.count++);
+    this.#leaderChanges.set(replica, changes);
+    const before = replica.lead === null ? changes.count : null;
+    return () => changes.count === before;
+  }
+
+  /** A put of this value was cancelled before its member knew a leader. */
+  abandoned(value: string): void {
+    this.#trace.count('writes cancelled without a leader');
+    this.#abandoned.add(value);
   }
 
   promised(id: LeaseId, ttlSeconds: number, sinceMs: number): void {
@@ -138,7 +157,12 @@ export class Judge {
       return;
     }
     this.#revisions.set(revision, text);
-    for (const event of seen) this.log.push(event);
+    for (const event of seen) {
+      if (event.type === 'put' && this.#abandoned.has(event.value)) {
+        throw new Error(`a cancelled write was proposed later, and made revision ${revision}`);
+      }
+      this.log.push(event);
+    }
   }
 }
 

@@ -1,6 +1,7 @@
 /**
  * The liveness mode. Only a quorum, the core, is healed. Every other member keeps a fault for as
- * long as the check lasts, and no connection is ever refused. A quorum must then serve.
+ * long as the check lasts, and no connection is ever refused. A quorum must then serve, also if
+ * the syncs of all members take longer than an election timeout.
  */
 
 import { EtcdError } from '../../src/base/errors.ts';
@@ -12,6 +13,7 @@ import type { Request } from '../support/model.ts';
 import { Client } from './clients.ts';
 import type { Cluster } from './cluster.ts';
 import { damageLeader } from './damaged-leader.ts';
+import { useRealSyncLimits } from './small-limits.ts';
 
 export const LIVENESS_PLAN = {
   // Without pre-vote, a member that cannot hear may disturb every election, in etcd too.
@@ -20,13 +22,19 @@ export const LIVENESS_PLAN = {
   flushMs: 100,
 };
 
-/** The rounds must have succeeded this long after the core was healed. */
-const SERVES_MS_MAX = 45_000;
+/** Within this many rounds after the core was healed, `ROUNDS_IN_A_ROW` must have succeeded. */
+const ROUNDS_MAX = 45;
 /** In a round, each member of a quorum completes a write, a read, a lease grant and a renewal. */
 const ROUND_MS = 1000;
 const ROUNDS_IN_A_ROW = 5;
 
-const HISTORIES = ['first start', 'random faults', 'damaged leader'] as const;
+/** How long each operation of a stalled disk takes. */
+const STALL_MS = 45_000;
+
+const HISTORIES = ['first start', 'random faults', 'damaged leader', 'slow disks'] as const;
+const SLOW_SYNCS_MS = [800, 1300, 2000];
+/** On slow disks, a round gets this many syncs more. Each of its calls may wait for two. */
+const SYNCS_PER_ROUND = 8;
 
 export class Liveness {
   readonly #cluster: Cluster;
@@ -36,6 +44,7 @@ export class Liveness {
   readonly #quorum: number;
   /** What happens before the core is healed. */
   readonly #history: (typeof HISTORIES)[number];
+  #roundMs = ROUND_MS;
   #isOver = false;
 
   constructor(cluster: Cluster, random: Random) {
@@ -45,6 +54,9 @@ export class Liveness {
     this.#members = cluster.machines.slice(0, cluster.plan.initialMembers);
     this.#quorum = (this.#members.length >> 1) + 1;
     this.#history = oneOf(random, HISTORIES);
+    if (this.#history !== 'slow disks') return;
+    useRealSyncLimits();
+    Object.assign(cluster.config, { snapshotCount: 10_000 });
   }
 
   get hasRandomFaults(): boolean {
@@ -63,13 +75,28 @@ export class Liveness {
         : [],
     );
     if (this.hasRandomFaults) await cluster.until(this.#random.below(15_000));
+    if (this.#history === 'slow disks') await cluster.until(3000);
     while (core.size < this.#quorum) core.add(oneOf(this.#random, this.#members));
     cluster.isInjectingFaults = false;
     cluster.heal();
+    if (this.#history === 'slow disks') await this.#slowDown();
     for (const machine of this.#members) if (!core.has(machine)) this.#breakForGood(machine);
     await this.#expectService(core);
     this.#isOver = true;
     for (const [machine, begin] of begins) machine.bootstrapFlags = begin;
+  }
+
+  /** Makes every disk equally slow, which alone must not cause an election. */
+  async #slowDown(): Promise<void> {
+    const cluster = this.#cluster;
+    await this.#expectService(new Set(this.#members));
+    const syncMs = oneOf(this.#random, SLOW_SYNCS_MS);
+    for (const { disk } of this.#members) disk.syncMs = syncMs;
+    this.#roundMs += SYNCS_PER_ROUND * syncMs;
+    const term = (): number => Math.max(...cluster.running.map(({ replica }) => replica.term));
+    const before = term();
+    await this.#expectService(new Set(this.#members));
+    if (term() > before) throw new Error(`syncs of ${syncMs} ms on all members cause an election`);
   }
 
   #breakForGood(machine: Machine): void {
@@ -81,18 +108,18 @@ export class Liveness {
       }
     };
     // Again and again, because the process may have yet to start, or an earlier pause may end.
-    const hang = (): void => {
+    const keep = (inject: () => void) => (): void => {
       if (this.#isOver) return;
-      machine.proc?.pause();
-      timeline.after(50, hang);
+      inject();
+      timeline.after(50, keep(inject));
     };
     const faults = {
       'powered off': () => {
         machine.bootstrapFlags = null;
         machine.losePower();
       },
-      hung: hang,
-      'stalled disk': () => machine.disk.stallUntil(timeline.nowMs + SERVES_MS_MAX),
+      hung: keep(() => machine.proc?.pause()),
+      'stalled disk': keep(() => machine.disk.stallUntil(timeline.nowMs + STALL_MS)),
       'cannot receive': cut((inwards) => inwards),
       'cannot send': cut((inwards) => !inwards),
       'some one-way links': cut(() => this.#random.below(2) === 0),
@@ -108,13 +135,14 @@ export class Liveness {
     const cluster = this.#cluster;
     let inARow = 0;
     let served: string[] = [];
-    for (let ms = 0; ms < SERVES_MS_MAX; ms += ROUND_MS) {
+    for (let round = 0; round < ROUNDS_MAX; round++) {
       const names: string[] = [];
       for (const { running, clientUrl, name } of this.#members) {
         if (running === null || !cluster.frontends.has(clientUrl)) continue;
         this.#probe(running, () => names.push(name));
       }
       await cluster.until(ROUND_MS);
+      await cluster.until(this.#roundMs - ROUND_MS, () => names.length >= this.#quorum);
       served = [...names];
       inARow = served.length >= this.#quorum ? inARow + 1 : 0;
       if (inARow === ROUNDS_IN_A_ROW) return;
@@ -130,9 +158,8 @@ export class Liveness {
     const { lease } = running.served.services;
     const ask = (request: Request): Promise<boolean> =>
       new Promise((resolve) => {
-        const operation = client.ask(running, request, false, () =>
-          resolve(operation.outcome.case === 'ok'),
-        );
+        const done = (): void => resolve(operation.outcome.case === 'ok');
+        const operation = client.ask(running, request, false, done, this.#roundMs);
       });
     const calls = async (): Promise<void> => {
       if (!(await ask({ kind: 'put', key: 'live', value: client.value() }))) return;

@@ -54,6 +54,20 @@ export const mutations = {
   'a leader appends a proposal of an earlier term': [
     { file: 'src/raft/proposals.ts', from: 'isBound ? core.term : 0', to: '0' },
   ],
+  'a leader steps down after any slow sync': [
+    {
+      file: 'src/raft/timers.ts',
+      from: 'if (isSlowerThanFollowers(core))',
+      to: 'if (diskStalled(core))',
+    },
+  ],
+  'a candidate gives up while votes are being synced': [
+    { file: 'src/raft/timers.ts', from: ' - core.electionDiskTicks', to: '' },
+    { file: 'src/raft/step.ts', from: ' || core.votes.has(core.id)', to: '' },
+  ],
+  'a cancelled write is proposed once there is a leader': [
+    { file: 'src/replica/proposals.ts', from: 'if (isAbandoned(offer)) {', to: 'if (false) {' },
+  ],
   'a vote is not persisted': [
     {
       file: 'src/wal/wal.ts',

@@ -80,6 +80,8 @@ it('a quorum serves while all other members keep their faults', {
     'liveness after first start',
     'liveness after random faults',
     'liveness after damaged leader',
+    'liveness after slow disks',
+    'writes cancelled without a leader',
     'lasting fault: powered off',
     'lasting fault: hung',
     'lasting fault: stalled disk',

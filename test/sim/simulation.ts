@@ -212,7 +212,7 @@ class Run {
     const writers = members.filter(({ replica }) => !replica.isLearner);
     this.#finals = writers.map((running) => {
       const request = { kind: 'put', key: 'last', value: this.#last.value() } as const;
-      return this.#last.ask(running, request, false, () => {});
+      return this.#last.ask(running, request, false, () => {}, REST_MS_MAX);
     });
   }
 

@@ -9,6 +9,20 @@ import { limits } from '../../src/base/limits.ts';
 import type { Random } from '../../src/base/ports.ts';
 
 const KIB = 1024;
+const REAL = { ...limits };
+const SYNC_LIMITS = [
+  'walSegmentBytes',
+  'walReserveBytes',
+  'walPartBytes',
+  'walBytesPerSnapshotMax',
+  'appendBytesMax',
+  'appendsInflightMax',
+] as const;
+
+/** Restores the limits whose small values add syncs, which no slow disk could keep up with. */
+export function useRealSyncLimits(): void {
+  for (const name of SYNC_LIMITS) Object.assign(limits, { [name]: REAL[name] });
+}
 
 /** `isStorm`: entries travel one by one, so that leaders fall in between. */
 export function useSmallLimits(random: Random, isStorm: boolean): void {
@@ -43,5 +57,7 @@ export function useSmallLimits(random: Random, isStorm: boolean): void {
   Object.assign(limits, {
     raftLogBytesAloneMax: limits.raftLogBytesMax / 16,
     walBytesPerSnapshotAloneMax: limits.walBytesPerSnapshotMax / 8,
+    // The simulated load is light, and should reach the syncs on the event loop too.
+    walLoopSyncIntervalMsMax: limits.stepKeysMax < 100 ? 1000 : 20,
   });
 }

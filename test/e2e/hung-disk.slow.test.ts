@@ -1,0 +1,70 @@
+// The server program while its disk hangs or its process is stopped. Expects a fresh build.
+import { mkdtemp, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { expect, it, onTestFinished } from 'vitest';
+import { freePort } from '../compat/servers.ts';
+import { Program } from '../support/program.ts';
+import { SlowDisk } from '../support/slow-disk.ts';
+
+const KEY = btoa('k');
+
+async function started(...flags: readonly string[]) {
+  const directory = await mkdtemp(join(tmpdir(), 'etcd-hung-'));
+  const disk = await SlowDisk.create(directory);
+  const [url, peer] = [await freePort(), await freePort()].map((n) => `http://127.0.0.1:${n}`);
+  const program = new Program(
+    disk.within([
+      ...[process.execPath, '--no-warnings', 'dist/etcd.js', `--data-dir=${directory}/data`],
+      ...[`--listen-client-urls=${url}`, `--advertise-client-urls=${url}`],
+      ...[`--listen-peer-urls=${peer}`, ...flags],
+    ]),
+  );
+  onTestFinished(async () => {
+    disk.delaySyncs(0);
+    await program.close();
+    await rm(directory, { recursive: true });
+  });
+  await program.saw('ready to serve client requests');
+  const request = (path: string, init: RequestInit = {}) =>
+    fetch(`${url}/${path}`, { ...init, signal: AbortSignal.timeout(20_000) });
+  const post = async (path: string, body: object) => {
+    const response = await request(`v3/${path}`, { method: 'POST', body: JSON.stringify(body) });
+    return (await response.json()) as { TTL?: string; result?: { TTL?: string } };
+  };
+  return { disk, program, request, post };
+}
+
+it.each([
+  ['a quiet member', 0, []],
+  ['a busy member with --ext-wal-sync-in-pool', 500, ['--ext-wal-sync-in-pool']],
+])('%s responds to probes while its disk hangs, and logs why it waits', async (_, puts, flags) => {
+  const { disk, program, request, post } = await started(...flags);
+  for (let i = 0; i < puts; i++) await post('kv/put', { key: KEY });
+  disk.delaySyncs(Infinity);
+  const put = post('kv/put', { key: KEY });
+  await program.saw('"waiting-for":"its disk to sync the WAL"');
+  expect(disk.delayedSyncs).toBeGreaterThan(0);
+  for (const path of ['livez', 'metrics']) expect((await request(path)).status, path).toBe(200);
+  expect(await put).toMatchObject({ message: expect.stringContaining('request timed out') });
+});
+
+it('a stop of the process for longer than a TTL expires only the lease that nobody renews', async () => {
+  const { program, post } = await started();
+  const [renewed, abandoned] = [{ ID: '1' }, { ID: '2' }];
+  for (const lease of [renewed, abandoned]) await post('lease/grant', { ...lease, TTL: 3 });
+  const renew = async () => (await post('lease/keepalive', renewed)).result?.TTL;
+  program.kill('SIGSTOP');
+  const waiting = renew();
+  await sleep(4000);
+  program.kill('SIGCONT');
+  const ttls = new Set([await waiting]);
+  await expect
+    .poll(async () => {
+      ttls.add(await renew());
+      return (await post('lease/timetolive', abandoned)).TTL;
+    })
+    .toBe('-1');
+  expect(ttls.add(await renew())).toEqual(new Set(['3']));
+});

@@ -1,0 +1,53 @@
+/** What becomes of a write whose client has given up, and of a lease on a paused member. */
+
+import { expect, it } from 'vitest';
+import { connect, startCluster, startEtcd } from '../../src/index.ts';
+
+const PUTS = {
+  async gRPC(url: string) {
+    await using client = connect(url, { timeoutMs: 300 });
+    await client.put('k', 'old');
+  },
+  async 'the gateway'(url: string) {
+    const body = JSON.stringify({ key: btoa('k'), value: btoa('old') });
+    await fetch(`${url}/v3/kv/put`, { method: 'POST', body, signal: AbortSignal.timeout(300) });
+  },
+};
+
+it.each(Object.entries(PUTS))(
+  'a write over %s that is given up at a member without a leader does not replace a newer one',
+  async (_, put) => {
+    await using cluster = await startCluster(3, { time: 'manual' });
+    const leader = await cluster.leader();
+    const follower = cluster.member(cluster.names.find((name) => name !== leader.name) ?? '');
+    const isolation = cluster.isolate(follower.name);
+    await cluster.advance('3s');
+    await expect(put(follower.clientUrls[0] ?? '')).rejects.toThrow();
+    await leader.client.put('k', 'new');
+    isolation.clear();
+    await cluster.advance('3s');
+    expect(cluster.calls({ method: 'put' })).toMatchObject([{ isAbandoned: true }, {}]);
+    expect(await follower.client.get('k')).toBe('new');
+  },
+);
+
+it.each(['hold', 'pause'])('a write that the kit delays by %s arrives late', async (kind) => {
+  await using etcd = await startEtcd();
+  await etcd.client.put('k', 'first');
+  const fault = kind === 'hold' ? etcd.hold({ method: 'put' }) : etcd.pause();
+  await expect(PUTS['the gateway'](etcd.clientUrls[0] ?? '')).rejects.toThrow();
+  // The member has seen the end of that connection by the time it responds on another.
+  if (kind === 'hold') await etcd.client.get('k');
+  fault.clear();
+  await expect.poll(() => etcd.client.get('k')).toBe('old');
+});
+
+it('a pause counts against a lease in full', async () => {
+  await using etcd = await startEtcd({ time: 'manual' });
+  const { id } = await etcd.client.rpc.leaseGrant({ ttl: 5 });
+  const pause = etcd.pause();
+  await etcd.advance('6s');
+  pause.clear();
+  await etcd.advance('1s');
+  expect(await etcd.client.rpc.leaseTimeToLive({ id })).toMatchObject({ ttl: -1 });
+});
