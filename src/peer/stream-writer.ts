@@ -60,13 +60,14 @@ export class StreamWriter {
     this.#status = status;
   }
 
+  /** False as soon as the peer has closed the connection, which is before its 'close' event. */
   get isAttached(): boolean {
-    return this.#connection !== null;
+    return this.#connection?.socket.writable === true;
   }
 
   /** Whether the peer set `PROPOSAL_TERMS_HEADER` when it opened the current connection. */
   get checksProposalTerms(): boolean {
-    return this.#connection?.checksProposalTerms ?? false;
+    return this.isAttached && this.#connection?.checksProposalTerms === true;
   }
 
   /** Takes over a stream request whose response headers, and no body, have been sent. */

@@ -43,7 +43,7 @@ export interface ReplicaOptions extends BootstrapOptions {
   readonly onFatal: (error: unknown) => void;
   /** Called when this member was permanently removed from the cluster and must stop. */
   readonly onRemoved: () => void;
-  /** If set, time in which the process did not run does not count against leases. */
+  /** If set, a gap between turns is a stall: it does not count against leases, and writes outlast it. */
   readonly toleratesStalls?: boolean | undefined;
   /** Called with the encoded state digest (`state-digest.ts`) at startup and after each flush. */
   readonly recordDigest?: ((digest: Uint8Array) => void) | undefined;

@@ -62,6 +62,8 @@ import { RequestIds, Waiters } from './waiting.ts';
 const WAIT_APPLIED_MS = 1000;
 /** As in etcd, a removed member keeps running this long, so that its peers learn of the commit. */
 const REMOVED_GRACE_MS = 1000;
+/** After a stall this long, peers may have closed their streams, which time out after 5 s. */
+const LONG_STALL_MS = 4000;
 
 export class Replica {
   readonly memberId: MemberId;
@@ -107,6 +109,8 @@ export class Replica {
   #leadUnreachableMs: number | null = null;
   /** When proposals were last withheld because the leader was unreachable. */
   #withheldMs = Number.NEGATIVE_INFINITY;
+  /** Until then a follower forwards no proposal, because a dead stream would lose it. */
+  #reconnectingUntilMs = Number.NEGATIVE_INFINITY;
   readonly #stopping = new AbortController();
   #stopTicking: Stop | null = null;
   #phase: 'running' | 'closing' | 'failed' = 'running';
@@ -492,7 +496,12 @@ export class Replica {
   #turn(): void {
     this.#turnDue = false;
     if (this.#phase !== 'running') return;
-    this.#nowMs = this.#options.clock.monotonic();
+    const { clock, config, toleratesStalls } = this.#options;
+    const previousMs = this.#nowMs;
+    this.#nowMs = clock.monotonic();
+    if (toleratesStalls && this.#nowMs - previousMs >= LONG_STALL_MS) {
+      this.#reconnectingUntilMs = this.#nowMs + config.heartbeatInterval;
+    }
     const messages = this.#messages;
     this.#messages = [];
     for (const message of messages) this.#step(message);
@@ -616,7 +625,7 @@ export class Replica {
 
   #submitProposals(): void {
     const { lead } = this;
-    if (lead === null) return;
+    if (lead === null || (!this.isLeader && this.#nowMs < this.#reconnectingUntilMs)) return;
     const isBound = !this.isLeader && this.peers.checksProposalTerms(lead);
     // A proposal that is not bound to a term cannot be retried (`proposals.ts`), so withhold it
     // from an unreachable leader.

@@ -143,6 +143,23 @@ it("Go's client, ours and Patroni do not take an unknown outcome for a refusal",
     expect(name.toString().trim()).toBe('Unavailable');
   }));
 
+it('writes that waited at a stopped follower succeed, although its streams have timed out', () =>
+  withCluster({ ctl }, async (cluster) => {
+    await cluster.found([tested, tested, tested]);
+    const leader = await cluster.leader();
+    const follower = must(cluster.followersOf(leader)[0], 'there is a follower');
+    // On an open gRPC connection, the member reads the writes before the ends of its streams.
+    await using client = connect(follower.endpoint, { timeoutMs: 30_000 });
+    await client.put('k', 'first');
+    const timeouts = (): number => leader.log.split('i/o timeout').length;
+    const before = timeouts();
+    follower.freeze();
+    const puts = Promise.all(['a', 'b', 'c'].map((key) => client.put(key, 'v')));
+    await expect.poll(timeouts).toBeGreaterThan(before);
+    follower.thaw();
+    expect(await puts).toHaveLength(3);
+  }));
+
 describe('a silent host', () => {
   async function founders(cluster: Cluster) {
     for (let i = 0; i < 3; i++) cluster.members.push(await cluster.newMember(tested));
