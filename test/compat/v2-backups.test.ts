@@ -50,9 +50,22 @@ it("Go's etcd serves it, and its later snapshots do not bring old v2 keys back",
   await expectOnlyV3(again);
 });
 
-it.each(RELEASES)('%s restores it', async (commit) => {
+async function restoredBy(commit: string): Promise<string> {
   const dataDir = newPath();
   const args = ['snapshot', 'restore', await backup(), '--data-dir', dataDir];
   await tool('etcdutl', args, await builtRelease(commit));
-  await expectOnlyV3(dataDir);
+  return dataDir;
+}
+
+const FIRST_WITH_V2 = RELEASES.indexOf('475e55d');
+
+it.each(RELEASES.slice(0, FIRST_WITH_V2))('%s restores it', async (commit) => {
+  await expectOnlyV3(await restoredBy(commit));
+});
+
+it.each(RELEASES.slice(FIRST_WITH_V2))('%s restores it with the v2 data', async (commit) => {
+  await using etcd = await startEtcd({ enableV2: true, dataDir: await restoredBy(commit) });
+  expect(await etcd.dump()).toEqual({ three: '3' });
+  const { text } = await v2(etcd.clientUrls.join(), 'GET /keys/two');
+  expect(JSON.parse(text)).toMatchObject({ node: { value: 'only-in-v2' } });
 });

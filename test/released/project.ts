@@ -3,7 +3,7 @@ import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { cp, mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
-import { delimiter, join } from 'node:path';
+import { delimiter, dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { builtRelease } from '../support/releases.mjs';
 import { CONTRADICTIONS } from './contradictions.ts';
@@ -12,14 +12,38 @@ const ROOT = join(import.meta.dirname, '../..');
 const RUN_MS_MAX = 900_000;
 
 /** Removed, so that no test can pass by running the release's own member or client. */
-const IMPLEMENTATION = ['server', 'member', 'embed', 'client/connection.ts'];
+const IMPLEMENTATION = [
+  ...['server', 'member', 'embed', 'client/connection.ts'],
+  ...['cli', 'kit/control', 'kit/dev', 'kit/embed'],
+];
 const PACKAGE = `export * from 'etcd-node';`;
+/** The control API has no export, so this stands in for it with the command that serves it. */
+const CONTROL = `import { spawn } from 'node:child_process';
+  import { once } from 'node:events';
+  import { writeFileSync } from 'node:fs';
+  import { createInterface } from 'node:readline';
+  export async function startControl({ defaults = { seed: {}, time: 'real' } } = {}) {
+    writeFileSync('seed.json', JSON.stringify(defaults.seed));
+    const words = ['dist/etcd.js', 'serve', '--control', '--time', defaults.time];
+    if (Object.keys(defaults.seed).length > 0) words.push('--seed', 'seed.json');
+    const child = spawn(process.execPath, words, { stdio: ['pipe', 'pipe', 'inherit'] });
+    const closed = once(child, 'close');
+    const { value } = await createInterface(child.stdout)[Symbol.asyncIterator]().next();
+    const { ETCD_CONTROL_URL: url, ETCD_CONTROL_TOKEN: token } = JSON.parse(value);
+    const close = async () => void (child.stdin.end(), await closed);
+    return { url, token, [Symbol.asyncDispose]: close };
+  }`;
 /** The modules from which the tests import public names. Other modules give them only helpers. */
 const PUBLIC_MODULES: Readonly<Record<string, string>> = {
   'index.ts': PACKAGE,
   'client/client.ts': PACKAGE,
   'client/errors.ts': PACKAGE,
   'client/txn.ts': PACKAGE,
+  'kit/control/server.ts': CONTROL,
+  'kit/embed/cluster.ts': PACKAGE,
+  'kit/embed/member.ts': PACKAGE,
+  'kit/simulation/options.ts': PACKAGE,
+  'kit/simulation/simulate.ts': PACKAGE,
   'simulation/options.ts': PACKAGE,
   'simulation/simulate.ts': PACKAGE,
   'errors.ts': `export { etcdErrors as errors } from 'etcd-node';`,
@@ -40,6 +64,20 @@ const ETCDUTL = `import { spawnSync } from 'node:child_process';
   const etcdutl = 'dist/etcdutl.js';
   const execute = async (program: string, words: string[], _output: object) =>
     spawnSync(process.execPath, [program, ...words], { timeout: 100_000 }).status;`;
+
+/** The tests that reach into internals, and what only they use, in files that are otherwise public. */
+const INTERNAL_PARTS: Readonly<Record<string, readonly RegExp[]>> = {
+  'test/kit/options.test.ts': [
+    /^import .*src\/(config|kit)\/.*|^const SOURCES .*/gm,
+    /^function codeFrom.*?^it\('uses every flag.*?^\}\);/ms,
+    /^ {2}it\('is accepted by exactly the options.*?^ {2}\}\);/ms,
+  ],
+  'test/kit/rewind.test.ts': [
+    /type EmbeddedEtcd, type Etcd, |, vi(?= \})|^const memberOf .*/gm,
+    /^it\('compares again after a write.*?^\}\);/ms,
+    /^ {2}it\('of the store does not matter.*?^ {2}\}\);/ms,
+  ],
+};
 
 /** A test, an example or a compilation. `failure` is null if it passed. */
 export interface Result {
@@ -70,7 +108,21 @@ export async function projectOf(commit: string): Promise<Project> {
     const file = join(dir, path);
     if (existsSync(file)) await writeFile(file, (await readFile(file, 'utf8')).replace(old, text));
   };
-  for (const [path, text] of Object.entries(PUBLIC_MODULES)) await edit(`src/${path}`, /.*/s, text);
+  for (const [path, text] of Object.entries(PUBLIC_MODULES)) {
+    if (!existsSync(join(release, 'src', path))) continue;
+    await mkdir(dirname(join(dir, 'src', path)), { recursive: true });
+    await writeFile(join(dir, 'src', path), text);
+  }
+  for (const [path, parts] of Object.entries(INTERNAL_PARTS)) {
+    for (const part of parts) await edit(path, part, '');
+  }
+  // 475e55d takes these from internals, although the package provides them.
+  for (const [old, text] of [
+    [/^import \{ errors \}.*/m, `import { etcdErrors as errors } from 'etcd-node';`],
+    ['memberOf(etcd).memberId', '(await etcd.client.rpc.status({})).header!.memberId'],
+  ] as const) {
+    await edit('test/kit/rewind.test.ts', old, text);
+  }
   for (const path of ['src/types.ts', 'src/base/types.ts']) {
     await edit(path, /^declare const brand.*\ntype Brand.*/m, BRAND);
   }
@@ -102,6 +154,8 @@ async function examplesOf(release: string): Promise<Map<string, string>> {
   for (const page of ['README.md', ...pages]) {
     const text = await readFile(join(release, page === 'README.md' ? '' : 'docs', page), 'utf8');
     for (const [i, [, code = '']] of [...text.matchAll(/^```js\n(.*?)^```/gms)].entries()) {
+      // A fragment, which is not a program.
+      if (!code.includes(`'etcd-node`)) continue;
       const suffix = /'etcd-node\/(vitest|jest)'/.test(code) ? 'test.mjs' : 'mjs';
       const program = code
         // Vitest stands in for Jest, which is not a dependency.
@@ -145,14 +199,15 @@ export async function runTests(
 /** Each example that is a program must exit with 0, and print what it prints with the release. */
 export async function runExamples({ dir, release, examples }: Project): Promise<Result[]> {
   const results: Result[] = [];
-  const withoutPorts = (text: string): string => text.replace(/:\d+/g, '');
+  // Ports and the call log's times differ from run to run.
+  const stable = (text: string): string => text.replace(/:\d+|(?<=^#\d+) +[\d.]+s/gm, '');
   for (const [name, code] of examples) {
     // The simulations have bugs on purpose. test/sim/guide.test.ts runs them and their fixes.
     if (name.endsWith('.test.mjs') || name.startsWith('examples/simulation-')) continue;
     let { stdout, failure } = await execute(dir, process.execPath, [name]);
     if (failure === null && code.includes('console.log')) {
       const before = await execute(release, process.execPath, ['--input-type=module', '-e', code]);
-      const isSame = withoutPorts(stdout) === withoutPorts(before.stdout);
+      const isSame = stable(stdout) === stable(before.stdout);
       failure =
         before.failure ?? (isSame ? null : `printed\n${stdout}instead of\n${before.stdout}`);
     }

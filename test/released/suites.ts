@@ -34,6 +34,20 @@ const FOURTH = [
   'test/kit/gateway-faults.test.ts',
   'test/member/v2.test.ts',
 ];
+const FIFTH = [
+  ...FOURTH.map((path) => path.replace('src/simulation/', 'src/kit/simulation/')),
+  'src/client/decode.test.ts',
+  'src/kit/simulation/confinement.test.ts',
+  'src/kit/simulation/etcd3.test.ts',
+  'src/kit/simulation/inline-work.test.ts',
+  'test/kit/call-faults.test.ts',
+  'test/kit/call-log.test.ts',
+  'test/kit/calls-everywhere.test.ts',
+  'test/kit/options.test.ts',
+  'test/kit/published-ports.test.ts',
+  'test/kit/reserved-ports.test.ts',
+  'test/kit/rewind.test.ts',
+];
 
 export function movedIn6dedf14(path: string): string {
   return path
@@ -47,6 +61,7 @@ export const SUITES = {
   '50064bc': { files: SECOND, tests: 130, programs: 9 },
   eefdbee: { files: THIRD, tests: 271, programs: 4 },
   '6dedf14': { files: FOURTH, tests: 404, programs: 4 },
+  '475e55d': { files: FIFTH, tests: 535, programs: 11 },
 };
 
 /** Runs the release's files and the examples that are tests. */
@@ -64,6 +79,6 @@ export async function expectTestsToPass(
   });
   const results = (await Promise.all(halves)).flat();
   const exceptions = EXCEPTIONS.filter((exception) => exception.commit === commit);
-  expect(breaks(results, exceptions)).toEqual([]);
+  expect.soft(breaks(results, exceptions)).toEqual([]);
   expect(results).toHaveLength(tests);
 }

@@ -57,10 +57,14 @@ it.each([
   },
 );
 
-it.each(['eefdbee', '6dedf14'])(
-  'shares a directory with %s, and adds the content sums that it lacks',
+it.each([
+  ['eefdbee', ['same', 'same keys']],
+  ['6dedf14', ['same', 'same keys']],
+  ['475e55d', ['same']],
+])(
+  'shares a directory with %s, and adds any content sums that it lacks',
   TIMEOUT,
-  async (commit) => {
+  async (commit, matchesOfRelease) => {
     const release = await builtRelease(commit);
     const dataDir = await scratch(onTestFinished);
     const matches = () => digestMatches(join(dataDir, 'member/snap/db'));
@@ -72,7 +76,7 @@ it.each(['eefdbee', '6dedf14'])(
       await fill(old.client, round);
       expected = await readAll(old.client);
       await old.stop();
-      expect(await matches()).toEqual(['same', 'same keys']);
+      expect(await matches()).toEqual(matchesOfRelease);
 
       const ours = await startMember(dataDir, PROJECT, ['--ext-scrub-interval=100ms']);
       expect(await readAll(ours.client)).toEqual(expected);

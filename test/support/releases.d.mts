@@ -1,5 +1,5 @@
 /** The released commits, oldest first. */
-export const RELEASES: readonly ['bc62f5b', '50064bc', 'eefdbee', '6dedf14'];
+export const RELEASES: readonly ['bc62f5b', '50064bc', 'eefdbee', '6dedf14', '475e55d'];
 /**
  * The directory of a commit's checkout with its node_modules and dist; do not write to it. The
  * first call needs git history and the npm registry, and rejects without them.

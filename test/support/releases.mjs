@@ -8,7 +8,7 @@ import { cached } from './cache.mjs';
 const run = promisify(execFile);
 const ROOT = join(import.meta.dirname, '../..');
 
-export const RELEASES = ['bc62f5b', '50064bc', 'eefdbee', '6dedf14'];
+export const RELEASES = ['bc62f5b', '50064bc', 'eefdbee', '6dedf14', '475e55d'];
 
 /** @param {string} commit */
 export function builtRelease(commit) {
