@@ -1,7 +1,9 @@
 /** The rows of the fault matrix: what strikes whom, and for how long. */
 
 import { setTimeout as sleep } from 'node:timers/promises';
+import { keyOf } from '../../src/client/pairs.ts';
 import { unaryMethods } from '../../src/client/rpc.ts';
+import type { Member } from '../cluster.ts';
 import { until } from '../processes.ts';
 import type { Schedule } from './load.ts';
 import {
@@ -38,6 +40,7 @@ export interface Fault {
 
 const [SHORT_MS, LONG_MS] = [5000, 8000];
 const STALL_MS = 3000;
+const WARM_UP_CALLS = 1500;
 /** Longer than a lease's TTL and an election together. */
 const LONG_PAUSE_MS = 9000;
 
@@ -125,6 +128,21 @@ const STALLS = [
   ),
 ];
 
+/** Has each member serve as many requests as the load sends in ten minutes, so that V8 compiles. */
+async function warmUp(testbed: Testbed): Promise<void> {
+  const key = keyOf('warm-up');
+  const client = async ({ connection }: Member): Promise<void> => {
+    const { id } = await connection.call(unaryMethods.leaseGrant, { ttl: 600 });
+    for (let i = 0; i < WARM_UP_CALLS; i++) {
+      await connection.call(unaryMethods.put, { key });
+      await connection.call(unaryMethods.range, { key });
+      await connection.call(unaryMethods.leaseKeepAlive, { id });
+    }
+  };
+  await Promise.all(ALL.map((i) => client(testbed.member(i))));
+  await sleep(2000);
+}
+
 const CPU: Fault[] = [
   ...withKill(
     'cpu',
@@ -136,6 +154,11 @@ const CPU: Fault[] = [
     ...{ name: 'cpu-bursts', title: '20 ms of CPU time once a second at all', struck: ALL },
     ...{ windowMs: LONG_MS, also: 'abandoned' },
     strike: (testbed) => testbed.limitCpu(ALL, 20, 1000),
+  },
+  {
+    ...{ name: 'cpu-warm', title: '5 % of a core at all, after a warm-up', struck: ALL },
+    ...{ windowMs: SHORT_MS, isHeavy: true, prepare: warmUp },
+    strike: (testbed) => testbed.limitCpu(ALL, 5, 100),
   },
 ];
 

@@ -151,7 +151,8 @@ it('writes that waited at a stopped follower succeed, although its streams have 
     // On an open gRPC connection, the member reads the writes before the ends of its streams.
     await using client = connect(follower.endpoint, { timeoutMs: 30_000 });
     await client.put('k', 'first');
-    const timeouts = (): number => leader.log.split('i/o timeout').length;
+    const timeouts = (): number =>
+      leader.log.split(/reader-type":"stream Message".*timeout/).length;
     const before = timeouts();
     follower.freeze();
     const puts = Promise.all(['a', 'b', 'c'].map((key) => client.put(key, 'v')));

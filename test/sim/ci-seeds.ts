@@ -16,7 +16,7 @@ interface Expected {
 export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
   'a silent founder outlasts each attempt to publish': {
     isLiveness: true,
-    seed: 2,
+    seed: 5,
     failure: /^no quorum serves after first start/,
   },
   'a failed snapshot leaves its receiver inactive': {
@@ -42,12 +42,12 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
   },
   'a cancelled write is proposed once there is a leader': {
     isLiveness: true,
-    seed: 2,
+    seed: 1,
     failure: /^a cancelled write was proposed later/,
   },
   'a proposal that its leader may pass on is proposed again': {
     isLiveness: false,
-    seed: 37,
+    seed: 45,
     failure: /^once:/m,
   },
   'a leader appends a proposal of an earlier term': {

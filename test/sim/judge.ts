@@ -159,7 +159,9 @@ export class Judge {
     this.#revisions.set(revision, text);
     for (const event of seen) {
       if (event.type === 'put' && this.#abandoned.has(event.value)) {
-        throw new Error(`a cancelled write was proposed later, and made revision ${revision}`);
+        this.#cluster.failed(
+          new Error(`a cancelled write was proposed later, at revision ${revision}`),
+        );
       }
       this.log.push(event);
     }
