@@ -363,10 +363,10 @@ describe('fatal errors', () => {
       if (operation === 'sync') throw broken;
     });
     const put = outcomeOf(lone.put('b'));
-    const read = outcomeOf(lone.replica.readBarrier());
     await lone.clock.settle();
     expect(lone.fatal).toEqual([broken]);
-    expect([put.value, read.value]).toEqual([errors.stopped, errors.stopped]);
+    expect(put.value).toBe(errors.stopped);
+    await expect(lone.replica.readBarrier()).rejects.toBe(errors.stopped);
     expect(lone.value('b')).toBeNull();
     await expect(lone.put('c')).rejects.toBe(errors.stopped);
     await lone.clock.advance(10_000);

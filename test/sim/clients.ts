@@ -1,7 +1,7 @@
 /**
  * Clients that write, read and compare-and-swap, one request at a time, through the KV service of
  * any member, even an unpublished one. Requests and responses are recorded in the history. A client
- * that gives up cancels its call.
+ * that gives up may cancel its call.
  */
 
 import { must } from '../../src/base/assert.ts';
@@ -135,7 +135,7 @@ export class Client {
       if (request.kind === 'put' && hadNoLeader()) judge.abandoned(request.value);
     };
     timeline.after(patienceMs ?? (this.#random.below(2) === 0 ? PATIENCE_MS_MAX : 500), () => {
-      running.proc.run(cancel);
+      if (this.#cluster.clientsCancel) running.proc.run(cancel);
       once();
     });
     const heard = (outcome: Outcome): void => {

@@ -14,6 +14,8 @@ const MACHINES = 7;
 export class Cluster extends SimulatedCluster {
   readonly judge = new Judge(this);
   readonly history: Operation[] = [];
+  /** Whether a client that gives up cancels its call. If not, more writes are proposed again. */
+  clientsCancel = false;
 
   constructor(
     seed: number,

@@ -55,6 +55,7 @@ export async function simulate(seed: number, options: RunOptions = {}): Promise<
   const initialMembers = [isStorm || isLiveness ? 5 : 1, 3, 3, 5][random.below(4)] ?? 3;
   const plan = isLiveness ? LIVENESS_PLAN : {};
   const cluster = new Cluster(seed, { initialMembers, isStorm, isVerbose, ...plan });
+  cluster.clientsCancel = isLiveness || seed % 5 === 0;
   const liveness = isLiveness ? new Liveness(cluster, seededRandom(random.u64())) : null;
   const run = new Run(cluster, random, liveness);
   let failure: Error | null = null;

@@ -76,10 +76,11 @@ export class Pause {
       unary: (method, request, caller) => {
         if (!this.#isPaused) return gate.unary(method, request, caller);
         const kept = this.#keep(request);
-        onHeld?.(caller);
-        const resumed = new Promise<void>((resolve) => this.run(resolve));
         // A process that resumes may execute a request before it notices that the client has left.
-        return resumed.then(() => gate.unary(method, kept, keepingWrites(caller)));
+        const late = keepingWrites(caller);
+        onHeld?.(late);
+        const resumed = new Promise<void>((resolve) => this.run(resolve));
+        return resumed.then(() => gate.unary(method, kept, late));
       },
       stream: (method, caller, output) => {
         const input = gate.stream(method, caller, output);
