@@ -13,6 +13,7 @@ const UNLISTED = [
   ...['ls', 'history', 'diff', 'export', 'import', 'manual'].map((name) => `etcdctl ${name}`),
 ];
 const PROXIES = ['etcd gateway', 'etcd grpc-proxy'];
+const SINCE_6DEDF14 = ['etcd serve', 'etcdctl du'];
 
 async function helpOf(checkout: string, command: string): Promise<string> {
   const [program, ...words] = command.split(' ');
@@ -35,11 +36,8 @@ it.each([
   ['bc62f5b', ['etcd', 'etcdutl'], 120],
   ['50064bc', ['etcd', 'etcdutl', 'etcdctl', ...UNLISTED], 350],
   ['eefdbee', ['etcd', 'etcdutl', 'etcdctl', ...UNLISTED, ...PROXIES], 400],
-  [
-    '6dedf14',
-    ['etcd', 'etcdutl', 'etcdctl', ...UNLISTED, ...PROXIES, 'etcd serve', 'etcdctl du'],
-    450,
-  ],
+  ['6dedf14', ['etcd', 'etcdutl', 'etcdctl', ...UNLISTED, ...PROXIES, ...SINCE_6DEDF14], 450],
+  ['475e55d', ['etcd', 'etcdutl', 'etcdctl', ...UNLISTED, ...PROXIES, ...SINCE_6DEDF14], 450],
 ])('keeps the commands and flags of %s', { timeout: 600_000 }, async (commit, roots, namesMin) => {
   const release = await builtRelease(commit);
   const commands = [...roots];

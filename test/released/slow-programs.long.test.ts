@@ -3,9 +3,10 @@
 // Neither file runs these:
 // - Tests of internal modules: bulk-put, fault-proxy, the project's own simulation, and the
 //   tls-cluster test of 50064bc. e2e/launch.test.ts is about the layout of the build.
-// - Tests of 6dedf14 that call internal functions: src/control, late-requests, slow-connect,
-//   watch-progress and the simulator's schedule. e2e/serve.test.ts covers the control API.
-// - The long simulations of 6dedf14, for their run time. Those of eefdbee run.
+// - Tests since 6dedf14 that call internal functions: control/, late-requests, slow-connect,
+//   watch-progress, stalls, the simulator's schedule, and INTERNAL_PARTS in project.ts.
+//   e2e/serve.test.ts covers the control API.
+// - The long simulations and recipes since 6dedf14, for their run time. Those of eefdbee run.
 // - guide.test.ts and e2e/projects.test.ts, whose examples and stories project.ts runs itself.
 // - cluster/client-faults.test.ts, which needs the network namespace of the cluster suite.
 import { expect, it } from 'vitest';
@@ -38,6 +39,8 @@ it.for([
   { commit: 'eefdbee', part: 'simulator', files: SIMULATION, tests: 7 },
   { commit: '6dedf14', part: 'client', files: CLIENT, tests: 90 },
   { commit: '6dedf14', part: 'test kit', files: FOURTH_KIT, tests: 60 },
+  { commit: '475e55d', part: 'client', files: CLIENT, tests: 90 },
+  { commit: '475e55d', part: 'test kit', files: FOURTH_KIT, tests: 60 },
 ])('keeps the $part of $commit', { timeout: 1_200_000 }, async ({ commit, files, tests }) => {
   await using project = await projectOf(commit);
   const env = {
