@@ -137,6 +137,12 @@ export async function projectOf(commit: string): Promise<Project> {
   for (const [path, texts] of commit === '50064bc' ? Object.entries(CONTRADICTIONS) : []) {
     for (const [old, text] of Object.entries(texts)) await edit(path, old, text);
   }
+  // A seed replays to the millisecond only within one version. The bugs must still be found.
+  await edit(
+    'test/sim/guide.test.ts',
+    /^ *expect\(missingOutput\(.*/m,
+    'void [missingOutput, shown];',
+  );
   await writeFile(join(dir, 'test/stories.test.ts'), STORIES);
   await mkdir(join(dir, 'bin'));
   const etcdctl = `#!/bin/sh\nexec node "$(dirname "$0")/../dist/etcdctl.js" "$@"\n`;

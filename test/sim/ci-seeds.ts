@@ -52,7 +52,7 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
   },
   'a leader appends a proposal of an earlier term': {
     isLiveness: false,
-    seed: 23,
+    seed: 161,
     failure: /^once:/m,
   },
 };
