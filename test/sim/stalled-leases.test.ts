@@ -76,6 +76,26 @@ it('a forwarded renewal counts while it waits for a slow leader to apply entries
   expect(leases()).toEqual([RENEWED]);
 });
 
+it('a deposed leader renews nothing after an old response has ended its overdue check', async () => {
+  const { cluster, leader, followers, ttls, keepRenewing } = await withLeases();
+  const { proc, served, started, replica } = runningOn(leader);
+  leader.disk.stallUntil(cluster.timeline.nowMs + 60_000);
+  for (const { number } of followers) {
+    cluster.network.link(leader.number, number).isCut = true;
+    cluster.network.link(number, leader.number).isCut = true;
+  }
+  Promise.resolve(served.services.kv.put(putRequest('k', 'v', {}), LOCAL_CALLER)).catch(() => {});
+  await cluster.until(5000);
+  const { memberId: from } = runningOn(followers[0]).replica;
+  const envelope = { from, to: replica.memberId, term: replica.term, context: new Uint8Array() };
+  proc.run(() => started.raft.step({ type: 'heartbeat-resp', ...envelope }));
+  expect(await cluster.until(200, () => !replica.isQuorumOverdue)).toBe(true);
+  keepRenewing(leader);
+  await cluster.until(8000);
+  expect(ttls.length).toBeGreaterThan(0);
+  expect(ttls.filter((ttl) => typeof ttl === 'number')).toEqual([]);
+});
+
 it('an isolated leader that stays in office on a hung disk renews nothing', async () => {
   const { cluster, leader, followers, ttls, keepRenewing } = await withLeases();
   leader.disk.stallUntil(cluster.timeline.nowMs + 60_000);

@@ -177,7 +177,8 @@ export function createLease(
     },
 
     tick(nowMs) {
-      if (nowMs - tickedMs >= stallMsMax) stalls++;
+      // An overdue quorum check may pass on responses that are older than an election.
+      if (nowMs - tickedMs >= stallMsMax || replica.isQuorumOverdue) stalls++;
       tickedMs = nowMs;
     },
   };
