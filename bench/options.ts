@@ -25,7 +25,7 @@ export const HELP = `Usage: npm run bench -- [options]
   --resume        keeps the rounds in that file, and measures the missing ones
   --publish       only regenerates the tables of bench/README.md from bench/results
   --guard         fails if a request costs over 1.5 times the CPU time of the last release
-  --parallel N    clusters that run at a time in the group faults (default: 8)
+  --parallel N    clusters that run at a time in the group faults (default: 4)
   --counts-only   judges that group by its shares and counts, and not by its times
   --logs DIR      keeps the members' logs and the calls of each of its rounds
   --dir DIR       where members keep their data, on a disk (default: the temporary directory)
@@ -47,7 +47,7 @@ const OPTIONS = {
   resume: { type: 'boolean', default: false },
   publish: { type: 'boolean', default: false },
   guard: { type: 'boolean', default: false },
-  parallel: { type: 'string', default: '8' },
+  parallel: { type: 'string', default: '4' },
   'counts-only': { type: 'boolean', default: false },
   logs: { type: 'string' },
   dir: { type: 'string', default: tmpdir() },

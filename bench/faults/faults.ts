@@ -28,8 +28,8 @@ export interface Fault {
   readonly tls?: boolean;
   /** The other two members are Go's etcd on both sides, and only the follower has a client. */
   readonly besideGo?: boolean;
-  /** Its load would disturb other rows. */
-  readonly isHeavy?: true;
+  /** It needs much CPU time, so it would disturb other rows, and they it. */
+  readonly isHeavy?: boolean;
   /** A figure that only some rows have. */
   readonly also?: 'resumed' | 'abandoned' | 'late';
   /** Runs under load, before the window. */
@@ -261,7 +261,7 @@ const NETWORK: Fault[] = [
 const KILLS = TARGETS.slice(1).map(
   ({ suffix, who, struck }): Fault => ({
     ...{ name: `kill-${suffix}`, title: `a kill of ${who}, and a restart after 0.5 s`, struck },
-    windowMs: SHORT_MS,
+    ...{ windowMs: SHORT_MS, isHeavy: true },
     strike: (testbed) => testbed.restart(struck, 500),
   }),
 );
@@ -282,7 +282,7 @@ const FAILOVER = [
     ({ name, signal, what, windowMs, everyMs }): Fault => ({
       ...{ name: `failover-${name}${suffix}`, title: `${leader} ${what}`, struck: [LEADER] },
       ...{ tls: suffix === '-tls', besideGo: suffix === '-go', also: 'resumed' },
-      ...{ windowMs, schedule: { everyMs } },
+      ...{ windowMs, schedule: { everyMs }, isHeavy: suffix === '-tls' },
       strike: (testbed) => testbed.lose(LEADER, signal),
     }),
   ),
