@@ -4,7 +4,10 @@ import { startCluster } from 'etcd-node';
 import { test } from 'etcd-node/node-test';
 import { lookUp, register } from './registry.js';
 
-test('a silent instance expires', { time: 'manual' }, async ({ etcd, client }) => {
+// Clients meet the same errors as on etcd 3.7.
+const options = { behaveAs: '3.7', time: 'manual' };
+
+test('a silent instance expires', options, async ({ etcd, client }) => {
   await register(client, 'api', '10.0.0.1');
   await etcd.advance('59s');
   assert.equal(await lookUp(client, 'api'), '10.0.0.1');
@@ -12,7 +15,7 @@ test('a silent instance expires', { time: 'manual' }, async ({ etcd, client }) =
   assert.equal(await lookUp(client, 'api'), null);
 });
 
-test('registration survives a lost response', async ({ etcd, client }) => {
+test('registration survives a lost response', { behaveAs: '3.7' }, async ({ etcd, client }) => {
   const lost = etcd.fail({ method: 'put', isCarriedOut: true });
   await register(client, 'api', '10.0.0.1');
   assert.equal(lost.hits, 1);
@@ -22,7 +25,7 @@ test('registration survives a lost response', async ({ etcd, client }) => {
 });
 
 test('an instance stays listed when the leader crashes', async () => {
-  const cluster = await startCluster(3, { time: 'manual' });
+  const cluster = await startCluster(3, options);
   try {
     const first = await cluster.leader();
     await register(first.client, 'api', '10.0.0.1');

@@ -43,6 +43,8 @@ export interface Cancellable {
   readonly cancelled: boolean;
   /** If set, the call's writes are proposed even after it was cancelled. */
   readonly keepsWrites?: boolean;
+  /** Set by the test kit, to learn what etcd would have done to this call (`config/behavior.ts`). */
+  onSpared?: ((outcome: string) => void) | undefined;
 }
 
 export interface Random {

@@ -36,6 +36,8 @@ beforeEach(async () => {
     },
     clock,
     requestTimeoutMs: TIMEOUT_MS,
+    electionTimeoutMs: 1000,
+    followsNewLeader: true,
   });
 });
 

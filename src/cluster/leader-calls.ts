@@ -5,12 +5,16 @@
  *
  * Calls that failed wait in one queue, and only one of them is retried per interval. The others
  * follow when a retry succeeds or the leader changes, so retries do not grow with the load.
+ *
+ * Without `followsNewLeader`, calls fare as in etcd: an attempt waits for the former leader until the
+ * request times out, and a call without a leader looks for one once per election timeout.
  */
 
 import { AssertionError } from '../base/assert.ts';
 import { type EtcdError, errors } from '../base/errors.ts';
-import type { Cancellable, Clock, Stop } from '../base/ports.ts';
+import { type Cancellable, type Clock, pause, type Stop } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
+import { SPARED } from '../config/behavior.ts';
 import type { Member } from '../replica/members.ts';
 import type { Replica } from '../replica/replica.ts';
 
@@ -20,6 +24,8 @@ interface LeaderCallsDeps {
   };
   readonly clock: Pick<Clock, 'every'>;
   readonly requestTimeoutMs: number;
+  readonly electionTimeoutMs: number;
+  readonly followsNewLeader: boolean;
 }
 
 interface LeaderCall<T> {
@@ -51,6 +57,8 @@ export function createLeaderCalls({
   replica,
   clock,
   requestTimeoutMs,
+  electionTimeoutMs,
+  followsNewLeader,
 }: LeaderCallsDeps): CallLeader {
   const leader = (): Member | null =>
     replica.lead === null ? null : replica.view().members.get(replica.lead);
@@ -59,6 +67,7 @@ export function createLeaderCalls({
   const attempts = new Map<AbortController, MemberId>();
   let changes = 0;
   replica.onLeaderChange(() => {
+    if (!followsNewLeader) return;
     changes++;
     for (const [attempt, to] of attempts) if (to !== replica.lead) attempt.abort();
     retries.releaseAll();
@@ -82,7 +91,10 @@ export function createLeaderCalls({
     attempts.set(attempt, target.id);
     signal.addEventListener('abort', cancel);
     try {
-      return await atAnyUrl(call, target.peerUrls, attempt.signal);
+      const response = await atAnyUrl(call, target.peerUrls, attempt.signal);
+      const wasMoved = response === null && attempt.signal.aborted && !signal.aborted;
+      if (wasMoved) call.caller?.onSpared?.(SPARED.leaderCall);
+      return response;
     } finally {
       attempts.delete(attempt);
       signal.removeEventListener('abort', cancel);
@@ -92,12 +104,14 @@ export function createLeaderCalls({
   async function retryUntilDone<T>(call: LeaderCall<T>, signal: AbortSignal): Promise<T> {
     for (let isRetry = false; !signal.aborted; isRetry = true) {
       const before = changes;
-      const response = (await forward(call, signal)) ?? (await runLocal(call));
+      let response = await forward(call, signal);
+      if (response === null && !signal.aborted) response = await runLocal(call);
       if (response !== null) {
         if (isRetry) retries.releaseAll();
         return response.value;
       }
-      if (changes === before) await retries.wait(signal);
+      if (!followsNewLeader && leader() === null) await pause(clock, electionTimeoutMs, signal);
+      else if (changes === before) await retries.wait(signal);
       if (call.caller?.cancelled) throw errors.contextCanceled;
     }
     if (replica.stopping.aborted) throw errors.stopped;

@@ -12,6 +12,7 @@ describe('settings that etcd does not have', () => {
     expect(parsed).toMatchObject({
       kind: 'run',
       config: {
+        extBehaveAs: 'etcd-node',
         extBackupDir: '',
         extSpaceWarningPercent: 0,
         extSpaceAlarmClearPercent: 0,
@@ -23,6 +24,7 @@ describe('settings that etcd does not have', () => {
     });
     const off = [0, '', false];
     const {
+      'ext-behave-as': _behavior,
       'ext-backup-interval': _interval,
       'ext-backup-retention': _retention,
       ...switches

@@ -4,6 +4,8 @@
  */
 
 import { goDuration } from '../go-forms/duration.ts';
+import { BEHAVIORS } from './behavior.ts';
+import { goQuote } from './go-text.ts';
 import {
   boolKind,
   choiceKind,
@@ -459,6 +461,11 @@ const tracingFlags = {
 // Settings that etcd does not have. All but the background scrub are off by default.
 
 export const extensionFlags = {
+  'ext-behave-as': text(
+    'etcd-node',
+    'With "3.7", clients meet the errors and waits of etcd 3.7 that this server otherwise spares ' +
+      'them, for example during an election. Use it to test programs that will run against etcd.',
+  ),
   'ext-backup-dir': text(
     '',
     'Path to an existing directory for scheduled backups; empty disables them.',
@@ -512,6 +519,7 @@ const CLEAR_PERCENT_MAX = 95;
 
 /** Validates the extension settings. Returns an error message, or `null` if they are valid. */
 export function extensionError(config: {
+  readonly extBehaveAs: string;
   readonly extBackupDir: string;
   readonly extBackupInterval: number;
   readonly extBackupRetention: number;
@@ -520,6 +528,9 @@ export function extensionError(config: {
   readonly extUi: boolean;
   readonly enableGrpcGateway: boolean;
 }): string | null {
+  if (!BEHAVIORS.some((name) => name === config.extBehaveAs)) {
+    return `--ext-behave-as must be ${BEHAVIORS.join(' or ')} (set to ${goQuote(config.extBehaveAs)})`;
+  }
   if (config.extUi && !config.enableGrpcGateway) return '--ext-ui needs --enable-grpc-gateway';
   const { extBackupDir, extBackupInterval: interval, extBackupRetention: retention } = config;
   if (interval < SECOND) {

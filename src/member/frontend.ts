@@ -5,6 +5,7 @@ import type { Socket } from 'node:net';
 import type { Boundary } from '../base/boundary.ts';
 import { limits } from '../base/limits.ts';
 import { requestMemory } from '../base/memory-budget.ts';
+import { behaviorOf } from '../config/behavior.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective, listenerProblem } from '../config/start.ts';
 import { splitUrl } from '../config/url.ts';
@@ -404,6 +405,7 @@ function httpDeps(config: Settings, served: Served, calls: Calls): HttpDeps {
   });
   return {
     gateway: config.enableGrpcGateway ? gateway : null,
+    isStrict: !behaviorOf(config).hasLenientGateway,
     health: createHealth(replica, served.kv, observation.health, served.isDamaged),
     page: config.extUi ? readWebUi(WEB_UI_DIRECTORY) : new Map(),
     cors: config.cors,

@@ -3,6 +3,7 @@
 import type { Socket } from 'node:net';
 import type { Boundary } from '../base/boundary.ts';
 import type { Clock } from '../base/ports.ts';
+import { behaviorOf } from '../config/behavior.ts';
 import type { Settings } from '../config/flags.ts';
 import { localAddress } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
@@ -50,6 +51,7 @@ const DIAL_BASE_MS = 1000;
 export function systemNetwork(options: NetworkOptions, listening: Listening): MemberNetwork {
   const { config, clock, log, before = (gate) => gate, onClient } = options;
   const { frontend, security, boundary, observation } = listening;
+  const { followsNewLeader } = behaviorOf(config);
   const dialTimeoutMs = DIAL_BASE_MS + config.electionTimeout;
   const newDialer = (): Dialer =>
     new Dialer({
@@ -81,7 +83,12 @@ export function systemNetwork(options: NetworkOptions, listening: Listening): Me
       };
     },
     openPeerClient: () =>
-      new PeerClient({ clock, dialer: newDialer(), around: options.aroundRequest }),
+      new PeerClient({
+        clock,
+        dialer: newDialer(),
+        around: options.aroundRequest,
+        followsNewLeader,
+      }),
     resolve: resolveHost,
     serve: (served) => frontend.serve({ ...served, monotonic, before, onClient }),
     suspendClients: () =>

@@ -7,6 +7,7 @@ import { ClusterVersion } from '../cluster/cluster-version.ts';
 import { chooseStart } from '../cluster/join.ts';
 import type { LeaderTransfer } from '../cluster/leader.ts';
 import type { Periodic, Upkeep } from '../cluster/periodic.ts';
+import { behaviorOf } from '../config/behavior.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
@@ -166,7 +167,7 @@ async function openParts(options: RunOptions): Promise<Parts> {
       defragmentation: observation.defragmentation,
     },
     checkpointSizes: probe?.checkpointSizes,
-    toleratesStalls: options.toleratesStalls,
+    toleratesStalls: options.toleratesStalls && behaviorOf(options.config).toleratesStalls,
     auth,
     v2: v2Backend,
     start: () => startOf(options, peerClient),

@@ -13,6 +13,7 @@ import {
 import type { Upkeep } from '../cluster/periodic.ts';
 import { AlarmAction, AlarmType } from '../codec/gen/etcdserverpb.ts';
 import * as rows from '../codec/gen/methods.ts';
+import { behaviorOf } from '../config/behavior.ts';
 import type { Settings } from '../config/flags.ts';
 import { gateEnabled } from '../config/kinds.ts';
 import { compactionOf, effective } from '../config/start.ts';
@@ -36,7 +37,7 @@ import { createMaintenance, type Maintenance } from '../server/services/maintena
 import { createUsage } from '../server/services/usage.ts';
 import { createWatch, WATCH, type WatchService } from '../server/services/watch.ts';
 import { startAutoCompaction } from '../upkeep/auto-compaction.ts';
-import { compactionsFinished } from '../upkeep/defragmentation.ts';
+import { compactionsFinished, type Defragmentation } from '../upkeep/defragmentation.ts';
 import { SpaceWatch } from '../upkeep/space-watch.ts';
 import type { Observation } from './observation.ts';
 import { createPeerApi } from './peer-api.ts';
@@ -83,10 +84,18 @@ export function createServices(options: ServiceOptions): Served {
   const { replica, space } = storage;
   const { leaseClock } = replica;
   const { electionTimeoutMs, requestTimeoutMs } = effective(config);
-  const access = new Access(replica, given.tokens, log);
+  const behavior = behaviorOf(config);
+  const { rechecksWatches, followsNewLeader, defragmentsOnline } = behavior;
+  const access = new Access(replica, given.tokens, log, rechecksWatches);
   const serviceDeps: ServiceContext = { ...options, replica, space, access };
   const leaderTransfer = createLeaderTransfer({ replica, clock, log, electionTimeoutMs });
-  const callLeader = createLeaderCalls({ replica, clock, requestTimeoutMs });
+  const callLeader = createLeaderCalls({
+    replica,
+    clock,
+    requestTimeoutMs,
+    electionTimeoutMs,
+    followsNewLeader,
+  });
   const changes = new MemberChanges({ replica, strict: config.strictReconfigCheck, clock, log });
   const checkpointsEnabled = gateEnabled(config.featureGates, 'LeaseCheckpoint');
   const checkpoints = new LeaseCheckpoints({ replica });
@@ -97,7 +106,8 @@ export function createServices(options: ServiceOptions): Served {
   });
   const serving = new Serving();
 
-  const kv = createKv(serviceDeps);
+  const ownKv = createKv(serviceDeps);
+  const kv = defragmentsOnline ? ownKv : blockedBy(storage.defragmentation, ownKv);
   const watch = createWatch(serviceDeps, options.pacesWatches ?? false);
   const lease = createLease(serviceDeps, primary, callLeader, peers);
   const cluster = createCluster(serviceDeps, changes, callLeader, peers);
@@ -108,8 +118,8 @@ export function createServices(options: ServiceOptions): Served {
     leaderTransfer,
   );
   const auth = createAuth(serviceDeps, given.tokens, given.passwords);
-  const concurrency = { kv, lease, hub: replica.view().hub };
-  const election = createElection(concurrency, access);
+  const concurrency = { ...behavior, kv, lease, hub: replica.view().hub, access };
+  const election = createElection(concurrency);
 
   const autoCompaction = startAutoCompaction(compactionOf(config), {
     isLeader: () => replica.isLeader,
@@ -151,6 +161,12 @@ export function createServices(options: ServiceOptions): Served {
         checkpointsEnabled ? checkpoints.tick(leaseClock.monotonic()) : undefined,
     },
   };
+}
+
+function blockedBy(defragmentation: Defragmentation, kv: Kv): Kv {
+  const calls: [string, (...given: never[]) => unknown][] = Object.entries(kv);
+  const blocked = calls.map(([name, call]) => [name, defragmentation.blocking(call)]);
+  return Object.fromEntries(blocked);
 }
 
 function newSpaceWatch(options: ServiceOptions): SpaceWatch | null {

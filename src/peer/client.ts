@@ -82,20 +82,32 @@ interface PeerRequestOptions {
   readonly signal?: AbortSignal;
 }
 
-/** Wraps a request to the member at `url`, so that a test can delay or drop it. */
-export type AroundRequest = <T>(url: string, send: () => Promise<T>) => Promise<T>;
+/**
+ * Wraps a request to the member at `url`, so that a test can delay or drop it. A client's call that
+ * is forwarded to the leader has a `signal`, and may be held until that is aborted.
+ */
+export type AroundRequest = <T>(
+  url: string,
+  send: () => Promise<T>,
+  signal?: AbortSignal,
+) => Promise<T>;
 
 export class PeerClient {
   readonly #around: AroundRequest;
   readonly #dialer: Dialer;
   readonly #clock: Pick<Clock, 'every'>;
+  readonly #renewalTimeoutMs: number;
   readonly #closing = new AbortController();
 
   constructor(options: {
     readonly clock: Pick<Clock, 'every'>;
     readonly dialer?: Dialer;
     readonly around?: AroundRequest | undefined;
+    /** If false, a renewal waits on a silent connection for as long as its caller, as in etcd. */
+    readonly followsNewLeader?: boolean;
   }) {
+    this.#renewalTimeoutMs =
+      options.followsNewLeader === false ? TIMEOUT_MS_MAX : RENEWAL_TIMEOUT_MS;
     this.#around = options.around ?? ((_url, send) => send());
     this.#clock = options.clock;
     allowManyListeners(this.#closing.signal);
@@ -139,8 +151,7 @@ export class PeerClient {
     token: string | null,
     signal: AbortSignal,
   ): Promise<readonly Member[]> {
-    const response = await this.#request(url, `/members/promote/${id}`, {
-      method: 'POST',
+    const response = await this.#forward(url, `/members/promote/${id}`, {
       headers: token === null ? {} : { Authorization: token },
       // Promotion is not idempotent, and `exchange` retries only on a connection that was reused.
       connection: 'own',
@@ -160,7 +171,7 @@ export class PeerClient {
   /** Returns the granted TTL. Rejects with `leaseNotFound` or `timeoutWaitAppliedIndex`. */
   async leaseKeepAlive(url: string, id: LeaseId, signal: AbortSignal): Promise<number> {
     const request = encode(encodeLeaseKeepAliveRequest, { id });
-    const options = { body: request, signal, timeoutMs: RENEWAL_TIMEOUT_MS };
+    const options = { body: request, signal, timeoutMs: this.#renewalTimeoutMs };
     const body = await this.#requestLease(url, '/leases', options);
     const response = decode(decodeLeaseKeepAliveResponse, body);
     if (response.id !== id) throw new Error('lease: renew id mismatch');
@@ -222,7 +233,7 @@ export class PeerClient {
 
   async #requestLease(url: string, path: string, options: PeerRequestOptions): Promise<Buffer> {
     const headers = { 'Content-Type': 'application/protobuf' };
-    const response = await this.#request(url, path, { ...options, method: 'POST', headers });
+    const response = await this.#forward(url, path, { ...options, headers });
     if (response.status === 408) throw errors.timeoutWaitAppliedIndex;
     if (response.status === 404) throw errors.leaseNotFound;
     if (response.status !== 200)
@@ -234,6 +245,11 @@ export class PeerClient {
     const response = await this.#request(url, path, options);
     if (response.status === 200) return response;
     throw new Error(`unexpected status ${response.status} from ${url}${path}`);
+  }
+
+  #forward(url: string, path: string, options: PeerRequestOptions): Promise<PeerResponse> {
+    const send = () => this.#send(url, path, { ...options, method: 'POST' });
+    return this.#around(url, send, options.signal);
   }
 
   #request(url: string, path: string, options: PeerRequestOptions): Promise<PeerResponse> {

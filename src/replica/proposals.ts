@@ -13,11 +13,15 @@
  *
  * A proposal is neither submitted nor retried once its caller has given up. The caller may have
  * written a newer value through another member since.
+ *
+ * Without `rescuesWrites`, proposals fare as in etcd: one that an election has lost waits for the
+ * request timeout, and a leader refuses new ones while it transfers its leadership.
  */
 
 import { type EtcdError, errors } from '../base/errors.ts';
 import type { Cancellable } from '../base/ports.ts';
 import type { MemberId, Term } from '../base/types.ts';
+import { SPARED } from '../config/behavior.ts';
 import type { Raft } from '../raft/raft.ts';
 import { Waiters } from './waiting.ts';
 
@@ -41,22 +45,26 @@ interface InFlight {
   retry: QueuedProposal | null;
 }
 
-type Proposer = Pick<Raft, 'propose' | 'proposeMembership' | 'state' | 'term'>;
+type Proposer = Pick<Raft, 'propose' | 'proposeMembership' | 'state' | 'term' | 'isTransferring'>;
 
 export class Proposals {
   /** Waiters by request ID. A proposal may be applied after its timeout; its result is dropped. */
   readonly outcomes = new Waiters<bigint, unknown>();
   readonly #graceMs: number;
+  readonly #rescuesWrites: boolean;
   #unaccepted = new Map<bigint, QueuedProposal>();
   readonly #inFlight = new Map<bigint, InFlight>();
   #appliedTerm: Term;
   /** The latest term that a proposal was bound to. `null` once a later term's entry is applied. */
   #boundTerm: Term | null = null;
+  /** When proposals were last withheld from an unreachable leader, and in which term. */
+  #withheld = { atMs: Number.NEGATIVE_INFINITY, term: 0 };
 
   /** `graceMs` is the extra wait for a proposal that the previous leader may still forward. */
-  constructor(appliedTerm: Term, graceMs: number) {
+  constructor(appliedTerm: Term, graceMs: number, rescuesWrites = true) {
     this.#appliedTerm = appliedTerm;
-    this.#graceMs = graceMs;
+    this.#graceMs = rescuesWrites ? graceMs : Number.POSITIVE_INFINITY;
+    this.#rescuesWrites = rescuesWrites;
   }
 
   get unaccepted(): number {
@@ -68,6 +76,15 @@ export class Proposals {
     return this.outcomes.add(id, sinceMs, timeoutMs) as Promise<T>;
   }
 
+  /** Records that the queued proposals are not submitted, because the leader is unreachable. */
+  withhold(nowMs: number, term: Term): void {
+    this.#withheld = { atMs: nowMs, term };
+  }
+
+  #wasWithheld(sinceMs: number | null): boolean {
+    return sinceMs !== null && sinceMs <= this.#withheld.atMs;
+  }
+
   /**
    * Submits the queued proposals to Raft in order, until it drops one. `isBound` is true if this
    * member is a follower whose leader checks proposal terms.
@@ -77,19 +94,23 @@ export class Proposals {
     // Wait while proposals of an earlier term may need a retry, so that new ones do not overtake.
     if (this.#inFlight.size > 0 && (this.#boundTerm ?? term) < term) return;
     for (const [id, offer] of this.#unaccepted) {
-      const { kind, data, onlyInTerm } = offer;
+      const { kind, data, onlyInTerm, caller } = offer;
       if (isAbandoned(offer)) {
         // It fails at the end of this turn, through `withdraw`.
         this.outcomes.shorten(id, Number.NEGATIVE_INFINITY);
         continue;
       }
       if (onlyInTerm !== undefined && (raft.state !== 'leader' || term !== onlyInTerm)) {
-        this.#unaccepted.delete(id);
-        this.outcomes.reject(id, errors.leaderChanged);
+        this.#refuse(id, errors.leaderChanged);
+        continue;
+      }
+      if (raft.isTransferring) {
+        if (this.#rescuesWrites) caller?.onSpared?.(SPARED.writeInTransfer);
+        else this.#refuse(id, errors.proposalDropped);
         continue;
       }
       // A new leader discards membership changes until it has applied the log that it inherited.
-      if (kind !== 'normal' && this.#appliedTerm < term) return;
+      if (kind !== 'normal' && this.#appliedTerm < term && this.#rescuesWrites) return;
       const isAccepted =
         kind === 'normal'
           ? raft.propose(data, isBound)
@@ -98,7 +119,14 @@ export class Proposals {
       this.#unaccepted.delete(id);
       this.#inFlight.set(id, { term, retry: isBound ? offer : null });
       if (isBound) this.#boundTerm = term;
+      if (caller?.onSpared === undefined || this.#withheld.term === term) continue;
+      if (this.#wasWithheld(this.outcomes.sinceMs(id))) caller.onSpared(SPARED.write);
     }
+  }
+
+  #refuse(id: bigint, error: EtcdError): void {
+    this.#unaccepted.delete(id);
+    this.outcomes.reject(id, error);
   }
 
   /** Records that the proposal's entry was applied. Its result may be reported later. */
@@ -125,7 +153,10 @@ export class Proposals {
       if (proposal.retry === null) this.outcomes.shorten(id, nowMs + this.#graceMs);
       else retries.push([id, proposal.retry]);
     }
-    for (const [id] of retries) this.#inFlight.delete(id);
+    for (const [id, { caller }] of retries) {
+      this.#inFlight.delete(id);
+      caller?.onSpared?.(SPARED.write);
+    }
     this.#unaccepted = new Map([...retries, ...this.#unaccepted]);
     return true;
   }
@@ -136,11 +167,13 @@ export class Proposals {
     // Raft never accepted it. etcd gives the same errors if a proposal waits in vain for a leader.
     if (offer !== undefined) {
       this.#unaccepted.delete(id);
-      return isAbandoned(offer) ? errors.contextCanceled : errors.deadlineExceeded;
+      if (isAbandoned(offer)) return errors.contextCanceled;
+      // etcd would have forwarded a proposal that we withheld, so it counts as lost.
+      return this.#wasWithheld(this.outcomes.sinceMs(id)) ? null : errors.deadlineExceeded;
     }
     const term = this.#inFlight.get(id)?.term ?? this.#appliedTerm;
     this.#inFlight.delete(id);
-    return term < this.#appliedTerm ? errors.timeoutDueToLeaderFail : null;
+    return term < this.#appliedTerm && this.#rescuesWrites ? errors.timeoutDueToLeaderFail : null;
   }
 }
 

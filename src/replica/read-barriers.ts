@@ -2,12 +2,16 @@
  * Linearizable reads: each waits for a ReadIndex response, and then until that index is applied.
  *
  * A response confirms every read that began before its request was sent. So one retry serves all
- * waiting reads, whether the leader is slow or has changed.
+ * waiting reads, whether the leader is slow or has changed. etcd fails the reads of its clients when
+ * the leader changes, and so does this unless `followsNewLeader` is set.
  */
 
+import { must } from '../base/assert.ts';
 import { bytesFromU64 } from '../base/bytes.ts';
 import { type EtcdError, errors } from '../base/errors.ts';
+import type { Cancellable } from '../base/ports.ts';
 import type { Index } from '../base/types.ts';
+import { SPARED } from '../config/behavior.ts';
 import { type RequestIds, Waiters } from './waiting.ts';
 
 /** All reads of one turn. They share one request and one promise. */
@@ -19,6 +23,8 @@ interface Round {
   readonly request: number;
   /** The read index, or `null` until confirmed. The reads may run once it is applied. */
   index: Index | null;
+  /** Called if the leader changes before the round is confirmed. */
+  onLeaderChange?: (() => void)[];
 }
 
 export interface ReadObserver {
@@ -39,6 +45,7 @@ export class ReadBarriers {
   readonly #ids: Pick<RequestIds, 'next'>;
   readonly #timeoutMs: number;
   readonly #observer: ReadObserver;
+  readonly #followsNewLeader: boolean;
   /** The waiting rounds, oldest first, so confirmed rounds precede unconfirmed ones. */
   readonly #rounds = new Waiters<Round>();
   /** The promise shared by new reads, until the next turn sends their request. */
@@ -52,7 +59,13 @@ export class ReadBarriers {
   #retryAtMs = 0;
   #hasNewLeader = false;
 
-  constructor(ids: Pick<RequestIds, 'next'>, timeoutMs: number, observer: ReadObserver) {
+  constructor(
+    ids: Pick<RequestIds, 'next'>,
+    timeoutMs: number,
+    observer: ReadObserver,
+    followsNewLeader = true,
+  ) {
+    this.#followsNewLeader = followsNewLeader;
     this.#ids = ids;
     this.#timeoutMs = timeoutMs;
     this.#observer = observer;
@@ -62,13 +75,29 @@ export class ReadBarriers {
     return this.#rounds.oldestMs;
   }
 
-  join(nowMs: number): Promise<void> {
+  /** A read without a `caller` is the member's own, and always follows a new leader. */
+  join(nowMs: number, caller?: Cancellable): Promise<void> {
     if (this.#joining === null) {
       if (this.#unconfirmed === null) this.#retryAtMs = nowMs + RETRY_MS;
       this.#unconfirmed = { request: this.#sent + 1, index: null };
       this.#joining = this.#rounds.add(this.#unconfirmed, nowMs, this.#timeoutMs);
     }
-    return this.#joining;
+    const confirmed = this.#joining;
+    if (caller === undefined) return confirmed;
+    if (this.#followsNewLeader) {
+      if (caller.onSpared !== undefined) this.#onLeaderChange(() => caller.onSpared?.(SPARED.read));
+      return confirmed;
+    }
+    return new Promise((resolve, reject) => {
+      confirmed.then(resolve, reject);
+      this.#onLeaderChange(() => reject(errors.leaderChanged));
+    });
+  }
+
+  #onLeaderChange(listener: () => void): void {
+    const round = must(this.#unconfirmed, 'a round is not confirmed before its request is sent');
+    round.onLeaderChange ??= [];
+    round.onLeaderChange.push(listener);
   }
 
   /** Registers the next ReadIndex request and returns its context, or `null` if none is due. */
@@ -112,6 +141,9 @@ export class ReadBarriers {
     if (this.#requests.size === 0) return;
     this.#hasNewLeader = true;
     this.#observer.readIndexFailed();
+    for (const { index, onLeaderChange = [] } of this.#rounds.all()) {
+      if (index === null) for (const listener of onLeaderChange.splice(0)) listener();
+    }
   }
 
   expire(nowMs: number): void {

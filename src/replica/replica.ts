@@ -35,6 +35,7 @@ import {
 import { AlarmAction, AlarmType, encodeInternalRaftRequest } from '../codec/gen/etcdserverpb.ts';
 import { encodeConfChange } from '../codec/raftpb.ts';
 import { encode } from '../codec/wire.ts';
+import { type Behavior, behaviorOf } from '../config/behavior.ts';
 import { type Effective, effective } from '../config/start.ts';
 import type { HashResult } from '../mvcc/hash.ts';
 import type { ConfChange, ConfChangeV2, ConfState, Entry, Message } from '../raft/messages.ts';
@@ -76,6 +77,7 @@ export class Replica {
   readonly #started: Bootstrapped;
   readonly #raft: Raft;
   readonly #times: Effective;
+  readonly #behavior: Behavior;
   readonly #entryPool = new CopyPool();
   readonly #proposals: Proposals;
   readonly #reads: ReadBarriers;
@@ -107,8 +109,8 @@ export class Replica {
   #leadElectedMs = Number.NEGATIVE_INFINITY;
   /** When the leader became unreachable. Cleared if it is heard from at least a tick later. */
   #leadUnreachableMs: number | null = null;
-  /** When proposals were last withheld because the leader was unreachable. */
-  #withheldMs = Number.NEGATIVE_INFINITY;
+  /** Without `runsDuringSync`, when the WAL write began that Raft waits for. Otherwise infinite. */
+  #blockedSinceMs = Number.POSITIVE_INFINITY;
   /** Until then a follower forwards no proposal, because a dead stream would lose it. */
   #reconnectingUntilMs = Number.NEGATIVE_INFINITY;
   readonly #stopping = new AbortController();
@@ -141,6 +143,7 @@ export class Replica {
     this.#options = options;
     this.#started = started;
     this.#times = effective(config);
+    this.#behavior = behaviorOf(config);
     allowManyListeners(this.stopping); // Each pending leader call or hash adds a listener.
     this.memberId = started.memberId;
     this.clusterId = started.clusterId;
@@ -151,13 +154,16 @@ export class Replica {
     this.#hasLostWalMarker = started.raft.abstains;
     this.#nowMs = clock.monotonic();
     this.#tickedMs = this.#nowMs;
-    this.#proposals = new Proposals(started.state.appliedTerm, config.heartbeatInterval);
-    this.#reads = new ReadBarriers(this.requestIds, this.#times.requestTimeoutMs, observer);
+    const { rescuesWrites, followsNewLeader } = this.#behavior;
+    const { appliedTerm } = started.state;
+    const { requestTimeoutMs } = this.#times;
+    this.#proposals = new Proposals(appliedTerm, config.heartbeatInterval, rescuesWrites);
+    this.#reads = new ReadBarriers(this.requestIds, requestTimeoutMs, observer, followsNewLeader);
     const failed = (error: unknown): void => this.#fail(error);
     const stepMsMax = options.toleratesStalls
       ? STALL_HEARTBEATS * config.heartbeatInterval
       : Number.POSITIVE_INFINITY;
-    this.leaseClock = new LeaseClock(clock, stepMsMax, () => this.isQuorumOverdue);
+    this.leaseClock = new LeaseClock(clock, stepMsMax, () => this.#raft.isQuorumOverdue);
     this.#leases = new LeaseKeeper(this.leaseClock, this.#times.electionTimeoutMs, async (id) => {
       // Propose only in this term, because a later leader may have renewed the lease.
       await this.propose('leaseRevoke', { id }, this.view().auth.root, { onlyInTerm: this.term });
@@ -207,7 +213,8 @@ export class Replica {
 
   /** Whether this leader may have been replaced, and must not renew leases. */
   get isQuorumOverdue(): boolean {
-    return this.#raft.isQuorumOverdue;
+    const stallMs = STALL_HEARTBEATS * this.#options.config.heartbeatInterval;
+    return this.#raft.isQuorumOverdue || this.#nowMs - this.#blockedSinceMs >= stallMs;
   }
 
   get isDiskStalled(): boolean {
@@ -345,10 +352,10 @@ export class Replica {
   }
 
   /** Resolves when every write that any member acknowledged before the call is applied locally. */
-  readBarrier(): Promise<void> {
+  readBarrier(caller?: Cancellable): Promise<void> {
     if (this.#phase !== 'running') return Promise.reject(errors.stopped);
     this.#schedule();
-    return this.#reads.join(this.#options.clock.monotonic());
+    return this.#reads.join(this.#options.clock.monotonic(), caller);
   }
 
   /** Resolves once entry `index` has been applied here; rejects when that takes over a second. */
@@ -502,6 +509,11 @@ export class Replica {
     if (toleratesStalls && this.#nowMs - previousMs >= LONG_STALL_MS) {
       this.#reconnectingUntilMs = this.#nowMs + config.heartbeatInterval;
     }
+    if (this.#blockedSinceMs <= this.#nowMs && this.#committed.length === 0) {
+      // As in etcd, Raft stands still during the sync, and keeps only one tick.
+      this.#tickedMs = Math.max(this.#tickedMs, this.#nowMs - config.heartbeatInterval);
+      return this.#expire();
+    }
     const messages = this.#messages;
     this.#messages = [];
     for (const message of messages) this.#step(message);
@@ -547,7 +559,7 @@ export class Replica {
   }
 
   #step(message: Message): void {
-    if (message.type === 'prop' && this.#isTransferringLeadership) {
+    if (message.type === 'prop' && this.#isTransferringLeadership && this.#behavior.rescuesWrites) {
       if (this.#heldProposals.length < limits.messagesQueuedMax) this.#heldProposals.push(message);
       return;
     }
@@ -626,11 +638,12 @@ export class Replica {
   #submitProposals(): void {
     const { lead } = this;
     if (lead === null || (!this.isLeader && this.#nowMs < this.#reconnectingUntilMs)) return;
+    if (!this.#behavior.rescuesWrites) return this.#proposals.submitTo(this.#raft, false);
     const isBound = !this.isLeader && this.peers.checksProposalTerms(lead);
     // A proposal that is not bound to a term cannot be retried (`proposals.ts`), so withhold it
     // from an unreachable leader.
     if (isBound || this.#leadUnreachableMs === null) this.#proposals.submitTo(this.#raft, isBound);
-    else this.#withheldMs = this.#nowMs;
+    else this.#proposals.withhold(this.#nowMs, this.term);
   }
 
   #unreachable(id: MemberId): void {
@@ -656,9 +669,11 @@ export class Replica {
       this.#persisted(persist);
       return;
     }
+    if (snapshot === null && !this.#behavior.runsDuringSync) this.#blockedSinceMs = this.#nowMs;
     written.then(
       () =>
         this.#guard(() => {
+          this.#blockedSinceMs = Number.POSITIVE_INFINITY;
           this.#persisted(persist);
           this.#turn();
         }),
@@ -812,7 +827,8 @@ export class Replica {
       // Retry reads even if the same member was re-elected, because it has dropped its read queue.
       this.#reads.leaderChanged();
       this.#requestRead();
-      this.#leadElectedMs = this.#nowMs;
+      // In etcd, only the new leader blames the election for a timeout.
+      if (this.#behavior.rescuesWrites || this.isLeader) this.#leadElectedMs = this.#nowMs;
       for (const listener of this.#leaderListeners) listener();
     }
     this.#lead = role.lead;
@@ -826,9 +842,7 @@ export class Replica {
   #timeoutOf(id: bigint, sinceMs: number): EtcdError {
     this.#options.observer.proposalFailed();
     const known = this.#proposals.withdraw(id);
-    // etcd would have forwarded a proposal that we withheld, so use its error for a lost proposal.
-    const wasWithheld = known === errors.deadlineExceeded && sinceMs <= this.#withheldMs;
-    if (known !== null && !wasWithheld) return known;
+    if (known !== null) return known;
     return lostProposalError({
       sinceMs,
       electedMs: this.#leadElectedMs,

@@ -38,7 +38,7 @@ function fakeRaft(state: 'leader' | 'follower', term: number) {
   const taken: Uint8Array[] = [];
   const propose = (bytes: Uint8Array): boolean => taken.push(bytes) > 0;
   const proposeMembership = (_kind: string, bytes: Uint8Array): boolean => propose(bytes);
-  return { state, term, taken, propose, proposeMembership };
+  return { state, term, isTransferring: false, taken, propose, proposeMembership };
 }
 
 describe('a proposal with onlyInTerm', () => {

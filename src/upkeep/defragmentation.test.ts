@@ -1,5 +1,6 @@
-import { expect, it } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
 import { type Etcd, startCluster, startEtcd } from '../index.ts';
+import { MemoryEngine } from '../storage/memory-engine.ts';
 
 const KIB = 1024;
 /** A compaction of 200 revisions takes 200 steps. */
@@ -19,6 +20,37 @@ it('waits for a compaction that is running', async () => {
   await etcd.client.rpc.defragment();
   expect(await sizeOf(etcd)).toBeLessThan(40 * KIB);
 });
+
+it('does not wait for it when behaving as etcd', async () => {
+  await using etcd = await startEtcd({ behaveAs: '3.7', time: 'manual', ...SLOW });
+  await etcd.client.rpc.compact({ revision: await overwrite(etcd, 200) });
+  await etcd.client.rpc.defragment();
+  expect(await sizeOf(etcd)).toBeGreaterThan(700 * KIB);
+});
+
+it.each([
+  ['etcd-node', ['read', 'defragmented']],
+  ['3.7', ['defragmented', 'read']],
+] as const)(
+  'as %s, the order of a read that arrives meanwhile is %s',
+  async (behaveAs, expected) => {
+    await using etcd = await startEtcd({ behaveAs });
+    const order: string[] = [];
+    let finish = () => {};
+    const compact = vi.spyOn(MemoryEngine.prototype, 'compact');
+    onTestFinished(() => compact.mockRestore());
+    compact.mockReturnValue(new Promise<void>((resolve) => (finish = resolve)));
+    const defragmented = etcd.client.rpc.defragment();
+    await expect.poll(() => compact).toHaveBeenCalled();
+    const read = etcd.client.get('key').then(() => order.push('read'));
+    // These share the read's connection, and are not blocked.
+    for (let i = 0; i < 5; i++) await etcd.client.rpc.status();
+    order.push('defragmented');
+    finish();
+    await Promise.all([read, defragmented]);
+    expect(order).toEqual(expected);
+  },
+);
 
 it('waits for a compaction that has not reached this member yet', async () => {
   await using cluster = await startCluster(3, { memory: true, electionTimeout: 5000 });

@@ -37,6 +37,14 @@ export class Defragmentation {
     this.#deps = deps;
   }
 
+  /** Wraps `call` so that it first waits for a running defragmentation, as calls do in etcd. */
+  blocking<A extends unknown[], R>(call: (...given: A) => R | Promise<R>): typeof call {
+    return (...given) =>
+      this.#running === null
+        ? call(...given)
+        : Promise.allSettled([this.#running]).then(() => call(...given));
+  }
+
   /** `flush` must make the staged rows durable. Rejects if the disk fails. */
   async run(flush: () => Promise<void>): Promise<void> {
     // A running defragmentation may miss rows deleted since it began, so wait and start another.

@@ -140,6 +140,10 @@ export class ClusterServers {
     await this.#processes.get(seat.name)?.shutDown(signal, STOP_MS_MAX);
   }
 
+  signal(seat: Seat, signal: 'SIGSTOP' | 'SIGCONT'): void {
+    this.#processes.get(seat.name)?.kill(signal);
+  }
+
   /** Resolves when the member has ended by itself. */
   async whenEnded(seat: Seat): Promise<void> {
     await until(`${seat.name} ends`, () => (this.#isRunning(seat) ? null : true), READY_MS_MAX);

@@ -68,3 +68,14 @@ it('a stop of the process for longer than a TTL expires only the lease that nobo
     .toBe('-1');
   expect(ttls.add(await renew())).toEqual(new Set(['3']));
 });
+
+it('with --ext-behave-as 3.7, that stop also expires the lease that is being renewed', async () => {
+  const { program, post } = await started('--ext-behave-as=3.7');
+  await post('lease/grant', { ID: '1', TTL: 3 });
+  program.kill('SIGSTOP');
+  const renewal = post('lease/keepalive', { ID: '1' });
+  await sleep(4000);
+  program.kill('SIGCONT');
+  expect((await renewal).result).not.toHaveProperty('TTL');
+  expect((await post('lease/timetolive', { ID: '1' })).TTL).toBe('-1');
+});

@@ -4,21 +4,24 @@ import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
 
 export interface Relay extends Disposable {
   readonly url: string;
-  /** Keeps connections open but drops all data, like a frozen process. */
-  freeze(): void;
+  /**
+   * Keeps connections open but drops all data, like a frozen process. With `text`, only on the
+   * connections whose first request contains it.
+   */
+  freeze(text?: string): void;
   /** Drops all connections. New ones go to `url`, or are dropped too if it is null. */
   redirect(url: string | null): void;
 }
 
 export async function startRelay(url: string): Promise<Relay> {
   let target: string | null = url;
-  let isFrozen = false;
+  let frozen: string | null = null;
   const sockets = new Set<Socket>();
-  const forward = (from: Socket, to: Socket): void => {
+  const forward = (from: Socket, to: Socket, isFrozen: () => boolean): void => {
     sockets.add(from);
     from
       .setNoDelay()
-      .on('data', (data) => isFrozen || to.write(data))
+      .on('data', (data) => isFrozen() || to.write(data))
       .on('error', () => undefined);
     from.on('close', () => {
       sockets.delete(from);
@@ -28,19 +31,24 @@ export async function startRelay(url: string): Promise<Relay> {
   const server = createServer((near) => {
     if (target === null) return void near.destroy();
     const far = connect(Number(new URL(target).port), '127.0.0.1');
-    forward(near, far);
-    forward(far, near);
+    let head = '';
+    near.once('data', (data) => {
+      head = data.toString('latin1');
+    });
+    const isFrozen = () => frozen !== null && head.includes(frozen);
+    forward(near, far, isFrozen);
+    forward(far, near, isFrozen);
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const redirect = (next: string | null): void => {
     target = next;
-    isFrozen = false;
+    frozen = null;
     for (const socket of sockets) socket.destroy();
   };
   return {
     url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
-    freeze() {
-      isFrozen = true;
+    freeze(text = '') {
+      frozen = text;
     },
     redirect,
     [Symbol.dispose]() {

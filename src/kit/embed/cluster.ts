@@ -175,7 +175,9 @@ export async function startCluster(
     throw new ValueError(`startCluster needs the number of members, such as 3, not ${size}`);
   }
   const plan = planOf(options);
-  const pace = plan.isInMemory && plan.kit.time !== 'manual' ? FAST : {};
+  // A faster election would end before a client's own timeout, which it outlasts on etcd.
+  const isFast = plan.kit.time !== 'manual' && plan.settings.extBehaveAs !== '3.7';
+  const pace = plan.isInMemory && isFast ? FAST : {};
   return EmbeddedCluster.start(size, { ...plan, settings: { ...pace, ...plan.settings } });
 }
 

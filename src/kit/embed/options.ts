@@ -7,6 +7,7 @@ import { existsSync } from 'node:fs';
 import { isIPv4 } from 'node:net';
 import { resolve } from 'node:path';
 import type { ConnectOptions } from '../../client/connection.ts';
+import { BEHAVIORS } from '../../config/behavior.ts';
 import { checkFields, type Fields } from '../../config/check-fields.ts';
 import { readDurationOption, type WithDurations } from '../../config/duration-options.ts';
 import { ValueError } from '../../config/go-text.ts';
@@ -51,6 +52,12 @@ export interface EtcdOptions extends Omit<Options, 'logger'> {
    * opening another rejects with a `ListenError`. Default: any free port.
    */
   readonly ports?: string;
+  /**
+   * With `'3.7'`, clients meet the errors and waits of etcd 3.7 that this server otherwise spares
+   * them, such as `leader changed`. Use it for code that will run against etcd. Default:
+   * `'etcd-node'`, with one warning when a call is spared; giving that value silences the warning.
+   */
+  readonly behaveAs?: '3.7' | 'etcd-node';
   /** `manual` stops the clock of an in-memory member until `advance` is called. Default: `real`. */
   readonly time?: 'real' | 'manual';
   /**
@@ -108,6 +115,7 @@ export interface EtcdOptions extends Omit<Options, 'logger'> {
 }
 
 const KIT_FIELDS = {
+  behaveAs: BEHAVIORS,
   memory: 'a boolean',
   host: 'a string',
   advertiseHost: 'a string',
@@ -162,10 +170,14 @@ export function planOf(options: WithDurations<EtcdOptions>): Plan {
   const given: Options = Object.fromEntries(entries.filter((entry) => !isKitOption(entry)));
   const isInMemory = kit.memory ?? (given.dataDir === undefined && given.walDir === undefined);
   checkKit(kit, isInMemory);
+  if (kit.behaveAs !== undefined && (given.extBehaveAs ?? kit.behaveAs) !== kit.behaveAs) {
+    throw new ValueError('behaveAs and extBehaveAs contradict each other: give one');
+  }
   const hasTls = kit.tls === true || given.autoTls === true || given.certFile !== undefined;
   const settings: Options = {
     listenClientUrls: freePort(hasTls, kit.host),
     listenPeerUrls: freePort(given.peerAutoTls === true || given.peerCertFile !== undefined),
+    ...(kit.behaveAs === undefined ? {} : { extBehaveAs: kit.behaveAs }),
     ...(kit.auth ? { bcryptCost: BCRYPT_COST } : {}),
     ...(isInMemory ? without(given, ['dataDir', 'walDir']) : given),
   };

@@ -8,3 +8,17 @@ export function warn(code: string, text: string): void {
   if (isMainThread) process.emitWarning(text, { code });
   else standardQueue(STDERR).write(Buffer.from(`[${code}] Warning: ${text}\n`), () => undefined);
 }
+
+let hasWarnedOfSparedCall = false;
+
+/** Warns once per thread that a call fared better than on etcd. `outcome` is one of `SPARED`. */
+export function warnOfSparedCall(method: string, outcome: string): void {
+  if (hasWarnedOfSparedCall) return;
+  hasWarnedOfSparedCall = true;
+  warn(
+    'ETCD_NODE_SPARED_CALL',
+    `On etcd, a ${method} call would have ${outcome}. This server spared it that, so a test may ` +
+      "pass here and fail on etcd. Pass behaveAs: '3.7' to meet etcd's errors, or " +
+      "behaveAs: 'etcd-node' to silence this warning.",
+  );
+}

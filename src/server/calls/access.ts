@@ -50,9 +50,9 @@ export const LOCAL_CALLER: Caller = {
 
 /** The same caller, for a cleanup or a delayed request whose writes outlive its cancellation. */
 export function keepingWrites(caller: Caller): Caller {
-  const { commonName, overGateway, address } = caller;
+  const { commonName, overGateway, address, onSpared } = caller;
   return {
-    ...{ commonName, overGateway, address, keepsWrites: true },
+    ...{ commonName, overGateway, address, onSpared, keepsWrites: true },
     get cancelled() {
       return caller.cancelled;
     },
@@ -69,11 +69,14 @@ type Check = (who: Identity) => EtcdError | null;
 const BEARER = 'Bearer ';
 
 export class Access {
+  /** Whether a `ReadPermission` can be lost. In etcd it cannot. */
+  readonly rechecksWatches: boolean;
   readonly #replica: Users;
   readonly #tokens: TokenProvider;
   readonly #log: Log;
 
-  constructor(replica: Users, tokens: TokenProvider, log: Log) {
+  constructor(replica: Users, tokens: TokenProvider, log: Log, rechecksWatches = true) {
+    this.rechecksWatches = rechecksWatches;
     this.#replica = replica;
     this.#tokens = tokens;
     this.#log = log;
@@ -215,7 +218,7 @@ export class ReadPermission {
   get holds(): boolean {
     const { auth } = this.#access;
     const now = effectiveAuthRevision(auth);
-    if (this.#checkedAtRevision !== now) {
+    if (this.#checkedAtRevision !== now && this.#access.rechecksWatches) {
       this.#checkedAtRevision = now;
       const who = { user: this.#user, revision: auth.revision };
       this.#holds = auth.check(who, 'read', this.#key, this.#rangeEnd) === null;

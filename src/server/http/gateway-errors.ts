@@ -29,14 +29,16 @@ export function httpStatus(code: Code): number {
 
 /**
  * Includes the error fields of all gateways from etcd 3.4 to 3.7, in 3.4's order, so that clients
- * of any version find the field they expect.
+ * of any version find the field they expect. If `isStrict`, it has only those of 3.7.
  */
-export function errorBody({ code, message }: EtcdError): object {
+export function errorBody({ code, message }: EtcdError, isStrict = false): object {
+  if (isStrict) return { code, message };
   return { error: message, message, code };
 }
 
 /** Like `errorBody`, this adds older field names: those that 3.4 and 3.5 use inside a stream. */
-export function streamErrorBody({ code, message }: EtcdError): object {
+export function streamErrorBody({ code, message }: EtcdError, isStrict = false): object {
+  if (isStrict) return { code, message };
   return { code, message, grpc_code: code, http_code: httpStatus(code) };
 }
 

@@ -161,7 +161,7 @@ function resultLine(type: string, message: Uint8Array): string {
 }
 
 /** As in etcd, headers are sent with the first line, and an empty response has no Content-Type. */
-function httpLines({ response, common }: Exchange): LineSink {
+function httpLines({ response, common, isStrict }: Exchange): LineSink {
   const start = (): void => {
     if (response.headersSent) return;
     const headers = ['Content-Type', JSON_TYPE, 'Grpc-Metadata-Content-Type', 'application/grpc'];
@@ -189,7 +189,7 @@ function httpLines({ response, common }: Exchange): LineSink {
       if (!response.headersSent) {
         response.writeHead(httpStatus(error.code), [...common, 'Content-Type', JSON_TYPE]);
       }
-      response.end(`${JSON.stringify({ error: streamErrorBody(error) })}\n`);
+      response.end(`${JSON.stringify({ error: streamErrorBody(error, isStrict) })}\n`);
     },
   };
 }

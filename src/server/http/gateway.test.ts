@@ -107,6 +107,8 @@ const methods: readonly Method[] = [
   ...methodsOf({ Snapshot }, maintenance, access),
 ];
 
+let isStrict: boolean;
+
 beforeEach(async () => {
   streams = [];
   callers = [];
@@ -139,9 +141,13 @@ beforeEach(async () => {
     calls: { gate, observer, boundary, monotonic: () => nowMs },
     requestBytesMax: REQUEST_BYTES_MAX,
   });
+  isStrict = false;
   server = createHttp(
     {
       gateway,
+      get isStrict() {
+        return isStrict;
+      },
       page: new Map(),
       health: {
         health: async () => ({ ok: false, body: 'ill\n' }),
@@ -556,6 +562,18 @@ describe('an upgrade', () => {
     try {
       await open.until('101 Switching Protocols');
       expect(stream().caller.commonName).toBe('');
+    } finally {
+      certificateUser = '';
+      open.socket.destroy();
+    }
+  });
+
+  it('to WebSocket is refused for that common name when behaving as etcd', async () => {
+    [certificateUser, isStrict] = ['alice', true];
+    const open = new Raw(upgrade('GET', '/v3/watch', 'websocket', `${KEY}\r\n`));
+    try {
+      await open.until('not used as expected');
+      expect(open.received).toContain('400 Bad Request');
     } finally {
       certificateUser = '';
       open.socket.destroy();

@@ -38,6 +38,8 @@ export interface Exchange {
   readonly client: HttpClient;
   /** Headers to add to any response, as alternating names and values. */
   readonly common: readonly string[];
+  /** Errors have only the fields of etcd 3.7. */
+  readonly isStrict?: boolean | undefined;
 }
 
 /**
@@ -107,9 +109,9 @@ function chargeUntilClosed(response: HttpResponse, bytes: number): (bytes: numbe
   return hold;
 }
 
-export function sendError({ response, common }: Exchange, error: EtcdError): void {
+export function sendError({ response, common, isStrict }: Exchange, error: EtcdError): void {
   if (response.destroyed || response.headersSent) return;
-  const text = JSON.stringify(errorBody(error));
+  const text = JSON.stringify(errorBody(error, isStrict));
   const headers = [...common, 'Content-Type', JSON_TYPE];
   if (error.code === Code.UNAUTHENTICATED) headers.push('WWW-Authenticate', error.message);
   headers.push('Content-Length', String(Buffer.byteLength(text)));

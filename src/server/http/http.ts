@@ -34,6 +34,8 @@ export interface HttpDeps {
   readonly v2?: V2Api;
   /** `null` with --enable-grpc-gateway=false. */
   readonly gateway: Gateway | null;
+  /** Set unless the behavior `hasLenientGateway`. */
+  readonly isStrict?: boolean;
   readonly health: Health;
   /** The files of the web UI. Empty if it is disabled. */
   readonly page: WebUiFiles;
@@ -103,7 +105,7 @@ function serve(deps: HttpDeps, scope: HttpScope, bare: Exchange): void | Promise
     return respondText(bare, 421, HOST_REFUSED);
   if (hasCommonNameOnGateway(deps, bare)) return respondText(bare, 400, COMMON_NAME_REFUSED);
   if (!originAllowed(deps, request)) return respondText(bare, 403, ORIGIN_REFUSED);
-  const exchange = { ...bare, common: corsHeaders(deps.cors, request) };
+  const exchange = { ...bare, common: corsHeaders(deps.cors, request), isStrict: deps.isStrict };
   if (request.method === 'OPTIONS') return respond(exchange, 200, [], '');
   return route(deps, scope, exchange);
 }
@@ -125,7 +127,9 @@ function webSocketPath(deps: HttpDeps, request: IncomingMessage): string | null 
   const { gateway } = deps;
   const found = requestPath(request.url ?? '/');
   if (gateway === null || found.kind !== 'path' || !gateway.canOpen(found.path)) return null;
-  const isAllowed = hostAllowed(deps.hostWhitelist, request, connectionOf(request));
+  const client = connectionOf(request);
+  if (deps.isStrict === true && hasCommonNameOnGateway(deps, { request, client })) return null;
+  const isAllowed = hostAllowed(deps.hostWhitelist, request, client);
   return isWebSocket(request) && isAllowed && originAllowed(deps, request) ? found.path : null;
 }
 
@@ -140,7 +144,8 @@ function openWebSocket(
   const token = webSocketToken(request);
   const headers = token === null ? {} : { authorization: token };
   const caller = new HttpCaller({ headers, headersDistinct: {} }, connectionOf(request));
-  const options = { messageBytesMax: gateway.textBytesMax, boundary: deps.boundary };
+  const { boundary, isStrict = false } = deps;
+  const options = { messageBytesMax: gateway.textBytesMax, boundary, isStrict };
   acceptWebSocket(request, socket, head, options, (sink) => {
     const requests = must(gateway.open(path, caller, sink), 'a stream that can be opened');
     return {
@@ -182,9 +187,12 @@ const COMMON_NAME_REFUSED =
 
 /**
  * As in etcd, while auth is enabled the gateway refuses a client whose certificate has a common
- * name. Unlike in etcd, WebSocket upgrades skip this check.
+ * name. Unlike in etcd, WebSocket upgrades skip this check, unless `isStrict` is set.
  */
-function hasCommonNameOnGateway({ gateway, isAuthEnabled }: HttpDeps, exchange: Exchange): boolean {
+function hasCommonNameOnGateway(
+  { gateway, isAuthEnabled }: HttpDeps,
+  exchange: Pick<Exchange, 'request' | 'client'>,
+): boolean {
   if (gateway === null || !/^\/v3(beta)?\//.test(exchange.request.url ?? '')) return false;
   return isAuthEnabled() && exchange.client.commonName !== '';
 }

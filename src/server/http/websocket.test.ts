@@ -9,7 +9,7 @@ import type { LineSink } from './gateway-stream.ts';
 import { acceptWebSocket, isWebSocket, webSocketToken } from './websocket.ts';
 
 const BYTES_MAX = 100_000;
-const OPTIONS = { messageBytesMax: BYTES_MAX, boundary: quietBoundary() };
+const OPTIONS = { isStrict: false, messageBytesMax: BYTES_MAX, boundary: quietBoundary() };
 const TEXT = 1;
 const CONTINUATION = 0;
 

@@ -56,6 +56,8 @@ export function webSocketToken({ headers }: IncomingMessage): string | null {
 interface WebSocketOptions {
   readonly messageBytesMax: number;
   readonly boundary: Boundary;
+  /** Errors have only the fields of etcd 3.7. */
+  readonly isStrict: boolean;
 }
 
 /** Completes the WebSocket handshake, and passes messages to the target that `open` returns. */
@@ -63,7 +65,7 @@ export function acceptWebSocket(
   request: IncomingMessage,
   socket: Duplex,
   head: Buffer,
-  { messageBytesMax, boundary }: WebSocketOptions,
+  { messageBytesMax, boundary, isStrict }: WebSocketOptions,
   open: (sink: LineSink) => MessageTarget,
 ): void {
   const isBearer = request.headers['sec-websocket-protocol']?.startsWith('Bearer') === true;
@@ -79,7 +81,7 @@ export function acceptWebSocket(
     skipUTF8Validation: true,
   };
   const begin = (client: WebSocket): void => {
-    const target = open(linesOf(client, socket));
+    const target = open(linesOf(client, socket, isStrict));
     // `ws` buffers a message until it is complete, so charge those bytes to the budget for partial
     // requests. Each chunk is counted before `ws` sees it.
     let unfinished = 0;
@@ -117,7 +119,7 @@ export function acceptWebSocket(
   boundary.call('websocket', upgrade, () => socket.destroy());
 }
 
-function linesOf(client: WebSocket, socket: Duplex): LineSink {
+function linesOf(client: WebSocket, socket: Duplex, isStrict: boolean): LineSink {
   const send = (line: string): void => {
     if (client.readyState === client.OPEN) client.send(line.trimEnd());
   };
@@ -130,7 +132,7 @@ function linesOf(client: WebSocket, socket: Duplex): LineSink {
       socket.once('drain', fn);
     },
     end(error: EtcdError | null) {
-      if (error !== null) send(JSON.stringify({ error: streamErrorBody(error) }));
+      if (error !== null) send(JSON.stringify({ error: streamErrorBody(error, isStrict) }));
       client.close(CLOSE_NORMAL);
     },
   };

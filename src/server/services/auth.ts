@@ -79,7 +79,7 @@ export function createAuth(
     },
 
     async authenticate({ name, password }, caller) {
-      await replica.readBarrier();
+      await replica.readBarrier(caller);
       for (;;) {
         const revision = await checkPassword(name, password).catch((error: unknown) => {
           logAuthFailure(log, name, error);

@@ -72,7 +72,13 @@ beforeEach(async () => {
   service = createCluster(
     basis as unknown as ServiceContext,
     new MemberChanges({ replica, strict: true, clock, log }),
-    createLeaderCalls({ replica, clock, requestTimeoutMs: 7000 }),
+    createLeaderCalls({
+      replica,
+      clock,
+      requestTimeoutMs: 7000,
+      electionTimeoutMs: 1000,
+      followsNewLeader: true,
+    }),
     {
       promote(url, id, token) {
         asked.push([url, id, token]);

@@ -91,7 +91,7 @@ export function createCluster(
     },
 
     async memberList({ linearizable }, caller) {
-      if (linearizable) await replica.readBarrier();
+      if (linearizable) await replica.readBarrier(caller);
       if (caller?.overGateway !== true) await access.requireUser(caller);
       else if (!config.extOpenMemberList) await requireGatewayUser(caller);
       return responseOf();

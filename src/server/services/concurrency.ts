@@ -21,6 +21,7 @@ import {
   type Compare,
   CompareResult,
   CompareTarget,
+  type LeaseKeepAliveResponse,
   type RangeRequest,
   type RequestOp,
   type ResponseHeader,
@@ -36,6 +37,7 @@ import {
   keyOf,
   valueBytesOf,
 } from '../../codec/key-value.ts';
+import { type Behavior, SPARED } from '../../config/behavior.ts';
 import type { Event } from '../../mvcc/event.ts';
 import { readOptions } from '../../mvcc/range.ts';
 import type { Watcher } from '../../mvcc/watch-hub.ts';
@@ -51,10 +53,29 @@ import type { Output, Service } from '../calls/rpc.ts';
 import type { Kv } from './kv.ts';
 import type { LeaseService } from './lease.ts';
 
-interface ConcurrencyDeps {
+interface ConcurrencyDeps extends Pick<Behavior, 'leavesLockQueue' | 'rescuesWrites'> {
   readonly kv: Kv;
   readonly lease: LeaseService;
   readonly hub: View['hub'];
+  readonly access: Access;
+}
+
+/**
+ * Removes the key of a call that has failed. If that fails too, the key is deleted when its lease
+ * expires. etcd removes it without credentials, which fails while auth is enabled, and in `Campaign`
+ * only after a cancellation.
+ */
+async function leaveQueue(
+  { access, leavesLockQueue }: ConcurrencyDeps,
+  caller: Caller,
+  isTriedByEtcd: boolean,
+  remove: (caller: Caller) => Promise<unknown>,
+): Promise<void> {
+  if (access.enabled || !isTriedByEtcd) {
+    if (!leavesLockQueue) return;
+    caller.onSpared?.(SPARED.lockKey);
+  }
+  await remove(keepingWrites(caller)).catch(expectEtcdError);
 }
 
 /** Maps error codes other than Canceled to Unknown, as etcd's in-process client does here. */
@@ -87,8 +108,7 @@ export function createLock(deps: ConcurrencyDeps): Service<typeof Lock> {
       const held = await waitDeletes(deps, prefix, revision - 1, caller)
         .then(() => kv.range(rangeRequest(key), caller))
         .catch(async (error: unknown) => {
-          // Remove the waiter's key. If that fails, it is deleted when its lease expires.
-          await unlock(key, keepingWrites(caller)).catch(expectEtcdError);
+          await leaveQueue(deps, caller, true, (late) => unlock(key, late));
           throw error;
         });
       if (held.kvs.length === 0) throw errors.sessionExpired;
@@ -104,8 +124,8 @@ interface ElectionService extends Service<typeof Election> {
   tick(): void;
 }
 
-export function createElection(deps: ConcurrencyDeps, access: Access): ElectionService {
-  const { kv } = deps;
+export function createElection(deps: ConcurrencyDeps): ElectionService {
+  const { kv, access } = deps;
   const observers = new Set<Observer>();
 
   /** Executes `op` only if the leader key still has the create revision `rev`. */
@@ -139,9 +159,8 @@ export function createElection(deps: ConcurrencyDeps, access: Access): ElectionS
         }
         await waitDeletes(deps, prefixOf(name), rev - 1, caller);
       } catch (error) {
-        // Remove the candidate's key, unless it has been recreated since. If that fails, it is
-        // deleted when its lease expires.
-        await resign(leader, keepingWrites(caller)).catch(expectEtcdError);
+        // Resigning keeps a key that has been recreated since.
+        await leaveQueue(deps, caller, caller.cancelled, (late) => resign(leader, late));
         throw error;
       }
       return { header, leader };
@@ -299,9 +318,12 @@ async function enqueue(
   caller: Caller,
 ): Promise<QueueEntry> {
   const { name, value, also } = params;
-  const lease = await session(deps.lease, params.lease, caller);
+  const lease = params.lease === NO_LEASE ? await newSession(deps.lease, caller) : params.lease;
+  const renewal = params.lease === NO_LEASE ? null : renewOnce(deps.lease, lease);
+  // etcd does not wait for it, and so sends the put to a leader that may be gone.
+  if (deps.rescuesWrites) await renewal;
   const key = `${name}/${hexId(lease)}` as Key;
-  const response = await deps.kv.txn(
+  const written = deps.kv.txn(
     {
       compare: [createRevisionIs(key, 0)],
       success: [putOp(key, value, lease), ...also],
@@ -309,7 +331,10 @@ async function enqueue(
     },
     caller,
   );
+  const [response, renewed] = await Promise.all([written, renewal]);
   const header = must(response.header, 'a response has a header');
+  const termBefore = renewed?.header?.raftTerm ?? header.raftTerm;
+  if (deps.rescuesWrites && termBefore < header.raftTerm) caller.onSpared?.(SPARED.write);
   const [pair = null] = response.succeeded ? [] : pairsRead(response, 0);
   const revision = pair === null ? header.revision : createRevisionOf(pair);
   return { header, lease, key, revision, pair, response };
@@ -319,17 +344,18 @@ async function enqueue(
 const SESSION_TTL_SECONDS = 60;
 
 /**
- * Returns the caller's lease, or grants a new one. As in etcd, an existing lease is renewed once
- * without credentials, which fails if auth is enabled. A failed renewal is ignored, because the put
- * that follows reports a missing lease.
+ * As in etcd, the caller's lease is renewed without credentials, which fails if auth is enabled. A
+ * failure is ignored, because the put that follows reports a missing lease.
  */
-async function session(service: LeaseService, id: LeaseId, caller: Caller): Promise<LeaseId> {
-  if (id === NO_LEASE) {
-    const granted = await service.leaseGrant({ id: NO_LEASE, ttl: SESSION_TTL_SECONDS }, caller);
-    return granted.id;
-  }
-  await service.renew({ id }).catch(expectEtcdError);
-  return id;
+function renewOnce(service: LeaseService, id: LeaseId): Promise<LeaseKeepAliveResponse | null> {
+  return service.renew({ id }).catch((error: unknown) => {
+    expectEtcdError(error);
+    return null;
+  });
+}
+
+async function newSession(service: LeaseService, caller: Caller): Promise<LeaseId> {
+  return (await service.leaseGrant({ id: NO_LEASE, ttl: SESSION_TTL_SECONDS }, caller)).id;
 }
 
 /** Waits until no key under `prefix` has a create revision of `maxCreateRevision` or below. */

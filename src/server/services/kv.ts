@@ -52,7 +52,7 @@ export function createKv(context: ServiceContext): Kv {
       };
       const read = () => access.guard(caller, mayRead, () => readRange(context, request, call));
       if (request.serializable) return read();
-      return replica.readBarrier().then(read, (error: unknown) => {
+      return replica.readBarrier(caller).then(read, (error: unknown) => {
         if (error instanceof EtcdError) failed(error);
         throw error;
       });
@@ -190,7 +190,7 @@ async function readOnlyTxn(
   const { replica, access } = context;
   const receivedMs = context.clock.monotonic();
   // As in etcd, a transaction with only comparisons counts as serializable and is served locally.
-  if (!ops.every(isSerializable)) await replica.readBarrier();
+  if (!ops.every(isSerializable)) await replica.readBarrier(caller);
   const startedMs = context.clock.monotonic();
   const outcome = await access.guard(
     caller,
@@ -241,7 +241,7 @@ async function streamRange(
   output: Output<RangeStreamResponse>,
 ): Promise<RangeStreamResponse | null> {
   checkRangeStream(request);
-  if (!request.serializable) await context.replica.readBarrier();
+  if (!request.serializable) await context.replica.readBarrier(caller);
   return context.access.guard(
     caller,
     (who) => context.access.auth.check(who, 'read', request.key, request.rangeEnd),

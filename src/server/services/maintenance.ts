@@ -26,6 +26,7 @@ import {
   type SnapshotResponse,
 } from '../../codec/gen/etcdserverpb.ts';
 import type { Maintenance as Rows } from '../../codec/gen/methods.ts';
+import { behaviorOf } from '../../config/behavior.ts';
 import { gateEnabled } from '../../config/kinds.ts';
 import { shownQuota } from '../../config/start.ts';
 import { openImage } from '../../replica/snapshot-file.ts';
@@ -137,9 +138,8 @@ export function createMaintenance(
       return { header: header(currentRevision), hash, compactRevision, hashRevision };
     },
 
-    /** Reclaims disk space without blocking reads or writes. */
     async defragment() {
-      await compactionsFinished(replica);
+      if (behaviorOf(config).defragmentsOnline) await compactionsFinished(replica);
       log.info('starting defragment');
       if (gateEnabled(config.featureGates, 'StopGRPCServiceOnDefrag')) {
         logServingStatus(log, 'NOT_SERVING', 'defrag is active');

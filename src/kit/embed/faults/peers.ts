@@ -35,6 +35,7 @@ type End = NetworkNode | undefined;
 const PARTS = 1_000_000;
 /** Above this many delayed messages, further ones are dropped, which Raft tolerates. */
 const DELAYED_MAX = 100_000;
+const RETRANSMIT_MS = 50;
 const unreachable = (): Error => new Error('the member is unreachable (injected fault)');
 
 export class PeerNetwork {
@@ -100,19 +101,27 @@ export class PeerNetwork {
     };
   }
 
-  /** Returns a hook that injects these faults into the peer HTTP requests of `self`. */
+  /**
+   * Returns a hook that injects these faults into the peer HTTP requests of `self`. A client's call
+   * that is forwarded to a silent leader hangs, as on a real network. Other requests fail at once.
+   */
   requests(self: NetworkNode): AroundRequest {
-    const travel = async (from: End, to: End): Promise<void> => {
-      const delayMs = this.#delayOf(from, to);
-      if (delayMs === null || to?.pause.isPaused === true) throw unreachable();
+    const travel = async (from: End, to: End, signal?: AbortSignal): Promise<void> => {
+      let delayMs = this.#delayOf(from, to);
+      while (delayMs === null || to?.pause.isPaused === true) {
+        if (signal === undefined) throw unreachable();
+        await pause(this.#clock, RETRANSMIT_MS, signal);
+        if (signal.aborted) throw unreachable();
+        delayMs = this.#delayOf(from, to);
+      }
       const stopping = self.running?.replica.stopping;
       if (delayMs > 0 && stopping !== undefined) await pause(this.#clock, delayMs, stopping);
     };
-    return async (url, send) => {
+    return async (url, send, signal) => {
       const other = this.#nodes.find(({ peerUrls }) => peerUrls.includes(url));
-      await travel(self, other);
+      await travel(self, other, signal);
       const response = await send();
-      await travel(other, self);
+      await travel(other, self, signal);
       return response;
     };
   }

@@ -1,0 +1,60 @@
+/**
+ * The policy behind `--ext-behave-as` and the test kit's `behaveAs`.
+ *
+ * In a few situations this server is kinder to clients than etcd, so a program that passes its
+ * tests here could fail there. Each such difference has a switch below, named after what this
+ * server does, and `3.7` turns all of them off. The IDs are those of `docs/compat.md`.
+ */
+
+/** The values of the setting. */
+export const BEHAVIORS = ['etcd-node', '3.7'] as const;
+
+export type BehaviorName = (typeof BEHAVIORS)[number];
+
+export interface Behavior {
+  /** A41: reads move to a new leader, and so do lease calls that wait for the former one. */
+  readonly followsNewLeader: boolean;
+  /** A42: writes outlast a leader change, or fail as soon as it is over. */
+  readonly rescuesWrites: boolean;
+  /** A44: a stall of the process does not count against leases. */
+  readonly toleratesStalls: boolean;
+  /** A45: Raft keeps running while the WAL syncs. */
+  readonly runsDuringSync: boolean;
+  /** A3: a defragmentation waits for compactions, and blocks no call. */
+  readonly defragmentsOnline: boolean;
+  /** A18: a failed `Lock` or `Campaign` always removes its key. */
+  readonly leavesLockQueue: boolean;
+  /** A31: a watch ends when its user loses read access. */
+  readonly rechecksWatches: boolean;
+  /** A1, A43: the gateway sends the error fields of older releases, and allows more WebSockets. */
+  readonly hasLenientGateway: boolean;
+}
+
+function allSwitches(isOn: boolean): Behavior {
+  return {
+    followsNewLeader: isOn,
+    rescuesWrites: isOn,
+    toleratesStalls: isOn,
+    runsDuringSync: isOn,
+    defragmentsOnline: isOn,
+    leavesLockQueue: isOn,
+    rechecksWatches: isOn,
+    hasLenientGateway: isOn,
+  };
+}
+
+export const OWN_BEHAVIOR: Behavior = allSwitches(true);
+const ETCD_BEHAVIOR = allSwitches(false);
+
+export function behaviorOf({ extBehaveAs }: { readonly extBehaveAs: string }): Behavior {
+  return extBehaveAs === '3.7' ? ETCD_BEHAVIOR : OWN_BEHAVIOR;
+}
+
+/** What a call would have met on etcd. Each is passed to `Cancellable.onSpared`. */
+export const SPARED = {
+  read: 'failed with "leader changed"',
+  write: 'waited for the request timeout, and failed',
+  writeInTransfer: 'failed with "raft proposal dropped"',
+  leaderCall: 'waited for the former leader until the request timeout',
+  lockKey: 'left its key in the queue until the lease expired',
+} as const;
