@@ -40,6 +40,7 @@ export class SimulatedChannel implements Channel {
   connect(): Promise<void> {
     if (this.isConnected) return Promise.resolve();
     if (this.#connecting !== null) return this.#connecting;
+    this.#origin.onCall();
     const unref = this.#origin.proc.ref();
     this.#connecting = new Promise<void>((resolve, reject) => {
       const frontend = this.#find();
@@ -83,6 +84,7 @@ export class SimulatedChannel implements Channel {
     request: Uint8Array | null,
   ): ChannelStream {
     const origin = this.#origin;
+    origin.onCall();
     const unref = origin.proc.ref();
     if (this.#connection?.isOpen !== true) {
       origin.proc.after(REFUSAL_MS, () => {
@@ -117,6 +119,7 @@ export class SimulatedChannel implements Channel {
             isRoutine,
             requestDetail,
           );
+          origin.onProgress('failure', rpc);
         }
         listener.end(error);
       },

@@ -10,6 +10,7 @@ import { Observation } from '../../member/observation.ts';
 import { seededRandom } from '../../platform/random.ts';
 import { Timeline } from '../../platform/timeline.ts';
 import { type Environment, Machine, type Monitor, type Running } from './machine.ts';
+import { MachineFaults } from './machine-faults.ts';
 import type { Frontend } from './member-network.ts';
 import { Network } from './network.ts';
 import type { PeerPort } from './peer-calls.ts';
@@ -46,8 +47,9 @@ export class SimulatedCluster implements Environment {
   readonly machines: readonly Machine[];
   readonly frontends: Map<string, Frontend> = new Map();
   readonly peerPorts: Map<string, PeerPort> = new Map();
-  /** How long a machine stays down after its next crash, in ms. Random if it has no entry. */
+  /** How long a machine stays down after its next exit, if no fault says. Random without an entry. */
   readonly downtimes: Map<Machine, number> = new Map();
+  readonly #faults: ReadonlyMap<Machine, MachineFaults>;
   monitor: Monitor | null = null;
   /** True until the fault injection phase is over. */
   isInjectingFaults = true;
@@ -71,6 +73,7 @@ export class SimulatedCluster implements Environment {
       { length: plan.machines },
       (_, i) => new Machine(i + 1, part(100 + i), plan.flushMs, this),
     );
+    this.#faults = new Map(this.machines.map((one) => [one, new MachineFaults(one, this)]));
     const initialMembers = this.machines.slice(0, plan.initialMembers);
     const initialCluster = initialClusterOf(initialMembers);
     for (const machine of initialMembers)
@@ -91,6 +94,17 @@ export class SimulatedCluster implements Environment {
     return this.machines.map(({ running }) => running).filter((running) => running !== null);
   }
 
+  /** The leader of the latest term. One that is paused or cut off may not know its successor. */
+  get leader(): Machine | undefined {
+    const termOf = ({ running }: Machine): number => running?.replica.term ?? 0;
+    const leaders = this.machines.filter(({ running }) => running?.replica.isLeader);
+    return leaders.sort((a, b) => termOf(b) - termOf(a))[0];
+  }
+
+  faultsOf(machine: Machine): MachineFaults {
+    return must(this.#faults.get(machine), 'the machine is of this cluster');
+  }
+
   machineAt(url: string): Machine | null {
     return this.machines.find(({ peerUrl }) => peerUrl === url) ?? null;
   }
@@ -107,17 +121,17 @@ export class SimulatedCluster implements Environment {
     const isPrompt = isStorm || random.below(2) === 0;
     const given = this.downtimes.get(machine);
     this.downtimes.delete(machine);
-    const ms = this.isInjectingFaults ? (given ?? 10 + random.below(isPrompt ? 300 : 6000)) : 50;
-    this.timeline.after(ms, () => machine.boot());
+    this.faultsOf(machine).wentDown(() =>
+      this.isInjectingFaults ? (given ?? 10 + random.below(isPrompt ? 300 : 6000)) : 50,
+    );
   }
 
   /** Clears network and disk faults, resumes paused members and restarts those that are down. */
   heal(): void {
     this.network.heal();
-    for (const machine of this.machines) {
-      machine.disk.heal();
-      machine.proc?.resume();
-      this.timeline.after(10, () => machine.boot());
+    for (const faults of this.#faults.values()) {
+      faults.heal();
+      this.timeline.after(10, () => faults.restart());
     }
   }
 }

@@ -25,6 +25,9 @@ import type { Detail } from './trace.ts';
 
 const RETRANSMIT_MS = 200;
 
+/** A response is in flight, the worker has received one, or the call has failed. */
+export type Progress = 'response' | 'arrival' | 'failure';
+
 /** The worker's end of a connection. */
 export interface Origin {
   readonly network: Network;
@@ -35,8 +38,10 @@ export interface Origin {
   note(text: string, isRoutine?: boolean, detail?: Detail): void;
   /** Called for each unary request. Returns true if a fault has taken over its delivery. */
   onRequest(rpc: string, request: SentRequest): boolean;
-  /** Called while a response is in flight, so that a fault can be injected at that moment. */
-  onResponse(rpc: string): void;
+  /** Called as a call progresses, so that a fault can be injected at that moment. */
+  onProgress(progress: Progress, rpc: string): void;
+  /** Called when a call starts, or dials in order to start. */
+  onCall(): void;
 }
 
 export interface SentRequest {
@@ -56,7 +61,7 @@ function pipe(network: Network, link: Link, from: SimProcess, to: SimProcess): P
   const queue: (() => void)[] = [];
   // Each arrival delivers the oldest packet, so jitter cannot reorder them.
   const arrive = (): void => {
-    if (link.isCut || network.chance(link.lost)) network.timeline.after(RETRANSMIT_MS, arrive);
+    if (link.stops() || network.chance(link.lost)) network.timeline.after(RETRANSMIT_MS, arrive);
     else to.run(() => queue.shift()?.());
   };
   return (packet) => {
@@ -120,7 +125,9 @@ export class Connection {
     const receiver: StreamListener = {
       message: (response) => {
         if (response.length > answerBytesMax) fail(tooLarge(response.length, answerBytesMax));
-        if (this.#calls.has(fail)) listener.message(response);
+        if (!this.#calls.has(fail)) return;
+        listener.message(response);
+        this.#origin.onProgress('arrival', rpcName(path));
       },
       end: (error) => {
         if (this.#calls.delete(fail)) listener.end(error);
@@ -163,7 +170,7 @@ export class Connection {
         receiver.message(copy);
         if (method.kind === 'unary') receiver.end(null);
       });
-      this.#origin.onResponse(rpcName(method.path));
+      this.#origin.onProgress('response', rpcName(method.path));
     };
     const end = (error: EtcdError | null): void => {
       if (proc.hasExited || caller.cancelled) return;

@@ -1,13 +1,14 @@
 /**
  * Injects faults and records them. Random faults and scheduled ones take the same path, so the
- * record of a run is a schedule that replays it.
+ * record of a run is a schedule that replays it. A fault is counted only once it has had an effect.
  */
 
 import { must } from '../../base/assert.ts';
 import { seededRandom } from '../../platform/random.ts';
 import type { SimulatedCluster } from './cluster.ts';
-import type { SentRequest } from './connection.ts';
+import type { Progress, SentRequest } from './connection.ts';
 import { deliverLate } from './late-delivery.ts';
+import type { OnEffect } from './lifetimes.ts';
 import type { Machine } from './machine.ts';
 import { MemberFaults } from './member-faults.ts';
 import { type Fault, WRITES } from './schedule.ts';
@@ -23,8 +24,8 @@ const OFFSET_MS = 0.000_37;
 /** The fault kinds that have an effect even with a duration of 0. */
 const INSTANT_KINDS = ['member-crash', 'worker-crash', 'connection-reset', 'compaction'];
 
-/** When a fault can trigger: as a worker sends a write, or while any response is in flight. */
-export type Moment = 'request' | 'response';
+/** What happens to a worker's call: a write is sent, or any call progresses. */
+export type Moment = 'request' | Progress;
 
 export class Injector {
   readonly cluster: SimulatedCluster;
@@ -32,6 +33,8 @@ export class Injector {
   readonly durationMs: number;
   /** The faults injected so far, in order. */
   readonly injected: Fault[] = [];
+  /** Those of them that have had an effect. */
+  readonly effective = new Set<Fault>();
   /** Called before waiting faults are matched, so it can add one that triggers immediately. */
   onMoment: (worker: Worker, moment: Moment, rpc: string) => void = () => {};
   /** The number of delayed requests that have not completed yet. */
@@ -47,8 +50,8 @@ export class Injector {
     this.durationMs = durationMs;
     this.#startMs = cluster.timeline.nowMs;
     for (const worker of workers) {
-      worker.onResponse = (rpc) => {
-        for (const fault of this.#due(worker, 'response', rpc)) {
+      worker.onProgress = (progress, rpc) => {
+        for (const fault of this.#due(worker, progress, rpc)) {
           cluster.timeline.after(0, () => this.inject(fault));
         }
       };
@@ -65,10 +68,6 @@ export class Injector {
     return this.cluster.timeline.nowMs - this.#startMs;
   }
 
-  get leader(): Machine | undefined {
-    return this.cluster.machines.find(({ running }) => running?.replica.isLeader);
-  }
-
   /** Calls `fn` at `atMs`, unless the fault injection phase is over by then. */
   at(atMs: number, fn: () => void): void {
     this.cluster.timeline.at(this.#startMs + atMs + OFFSET_MS, () => {
@@ -77,7 +76,7 @@ export class Injector {
   }
 
   add(fault: Fault): void {
-    if (fault.on !== undefined || fault.kind === 'late-delivery') this.#waiting.add(fault);
+    if (momentOf(fault) !== undefined) this.#waiting.add(fault);
     else this.at(fault.at, () => this.inject(fault));
   }
 
@@ -87,17 +86,17 @@ export class Injector {
       const worker = this.workers.find(({ name }) => name === fault.target);
       if (!worker?.isActive) return;
       worker.note(`fault: ${this.#injectIntoWorker(fault, worker)}`);
-      return this.#record(fault);
+      return void this.injected.push(fault);
     }
     const machine = this.#machineOf(fault.target ?? 'leader');
     if (machine === undefined) return this.at(this.nowMs + POLL_MS, () => this.inject(fault));
     if (fault.variant === undefined) return this.#compact(fault, machine);
     // Seed each fault separately, so that its details do not depend on the rest of the schedule.
     const random = seededRandom((BigInt(this.cluster.plan.seed) << 32n) + BigInt(fault.at | 0));
-    const faults = new MemberFaults(this.cluster, random, this.#msOf(fault));
+    const faults = new MemberFaults(this.cluster, random, this.#msOf(fault), this.#counter(fault));
     if (!faults.canAffect(fault.variant, machine)) return;
     faults.inject(fault.variant, machine);
-    this.#record(fault);
+    this.injected.push(fault);
   }
 
   /** Whether a zero latency or duration makes the fault a no-op, which must not be recorded. */
@@ -110,9 +109,9 @@ export class Injector {
     this.onMoment(worker, moment, rpc);
     const due: Fault[] = [];
     for (const fault of this.#waiting) {
-      const { kind, target, at, on = rpc } = fault;
-      if (target !== worker.name || on !== rpc || at > this.nowMs) continue;
-      if (moment !== (kind === 'late-delivery' ? 'request' : 'response')) continue;
+      const { target, at, on, after } = fault;
+      if (target !== worker.name || at > this.nowMs) continue;
+      if (moment !== momentOf(fault) || rpc !== (on ?? after ?? rpc)) continue;
       this.#waiting.delete(fault);
       // A request is delayed only once.
       if (moment === 'request') return [fault];
@@ -121,9 +120,8 @@ export class Injector {
     return due;
   }
 
-  #record(fault: Fault): void {
-    this.injected.push(fault);
-    this.cluster.trace.count(fault.kind);
+  #counter(fault: Fault): OnEffect {
+    return () => void this.effective.add(fault);
   }
 
   /** Returns the fault's duration, capped at the end of the fault injection phase. */
@@ -132,43 +130,45 @@ export class Injector {
   }
 
   #machineOf(target: string): Machine | undefined {
-    const { machines } = this.cluster;
-    if (target === 'leader') return this.leader;
+    const { machines, leader } = this.cluster;
+    if (target === 'leader') return leader;
     if (target !== 'follower') return machines.find(({ name }) => name === target);
     return machines.find(({ running }) => running?.replica.isLeader === false);
   }
 
   /** Injects a fault into a worker, and returns its description for the timeline. */
   #injectIntoWorker(fault: Fault, worker: Worker): string {
-    const { machines, network, timeline } = this.cluster;
+    const { machines, network } = this.cluster;
     const ms = this.#msOf(fault);
-    const { proc } = worker;
+    const onEffect = this.#counter(fault);
     switch (fault.kind) {
       case 'worker-pause':
-        proc.pause();
-        timeline.after(ms, () => proc.resume());
+        worker.pause(ms, onEffect);
         return `paused for ${ms} ms`;
       case 'worker-partition': {
         const cut = machines.filter(({ name }) => name === (fault.from ?? name));
-        for (const { number } of cut) network.change(worker.number, number, { isCut: true }, ms);
+        for (const { number } of cut)
+          network.change(worker.number, number, { isCut: true }, ms, onEffect);
         return `cut off from ${cut.map(({ name }) => name).join(', ')} for ${ms} ms`;
       }
       case 'slow-network': {
         const delayMs = fault.latency ?? LATENCY_MS;
-        for (const { number } of machines) network.change(worker.number, number, { delayMs }, ms);
+        for (const { number } of machines)
+          network.change(worker.number, number, { delayMs }, ms, onEffect);
         return `${delayMs} ms of latency for ${ms} ms`;
       }
       case 'worker-crash':
-        worker.crash(ms);
+        if (worker.crash(ms)) onEffect();
         return `crashed, down for ${ms} ms`;
       default:
-        worker.resetConnections();
+        if (worker.resetConnections()) onEffect();
         return 'connections reset';
     }
   }
 
   #delay(fault: Fault, worker: Worker, request: SentRequest): void {
-    this.#record(fault);
+    this.injected.push(fault);
+    this.effective.add(fault);
     this.lateRequests++;
     deliverLate(this.cluster, worker, request, this.#msOf(fault), () => this.lateRequests--);
   }
@@ -181,9 +181,18 @@ export class Injector {
       this.#compacted = revision;
       // Log it as routine, or compactions would crowd other faults out of the short timeline.
       leader.note(`fault: compaction up to revision ${revision}`, true);
-      this.#record(fault);
+      this.injected.push(fault);
       // The proposal fails without a quorum, which is harmless.
-      replica.propose('compaction', { revision, physical: false }).catch(() => {});
+      replica
+        .propose('compaction', { revision, physical: false })
+        .then(this.#counter(fault), () => {});
     });
   }
+}
+
+/** The moment of a call for which the fault waits, if any. */
+function momentOf({ kind, on, after }: Fault): Moment | undefined {
+  if (kind === 'late-delivery') return 'request';
+  if (on !== undefined) return 'response';
+  return after === undefined ? undefined : 'arrival';
 }

@@ -4,30 +4,28 @@ import { must } from '../../base/assert.ts';
 import type { Random } from '../../base/ports.ts';
 import type { SimulatedCluster } from './cluster.ts';
 import type { SimulationFault } from './fault-kinds.ts';
+import type { OnEffect } from './lifetimes.ts';
 import type { Machine } from './machine.ts';
-import type { Link } from './network.ts';
+import type { LinkFault, Quality } from './network.ts';
 
 type Variant = readonly [kind: SimulationFault, inject: (by: MemberFaults, at: Machine) => void];
 
-/** The chance per 1000 that a snapshot stream breaks at each chunk on a bad network. */
-const STREAM_BREAKS_PER_1000 = 20;
-/** The variants that have no effect unless the target has a process. */
+/** The variants that have no effect unless the target has a process before they end. */
 const PROCESS_VARIANTS = ['power loss', 'kill', 'stop', 'pause', 'blocked event loop'];
 
 export class MemberFaults {
   static readonly #variants: Readonly<Record<string, Variant>> = {
-    'power loss': ['member-crash', (by, at) => by.#down(at).losePower()],
+    'power loss': ['member-crash', (by, at) => by.#crash(at, 'losePower')],
     'kill during disk I/O': ['member-crash', (by, at) => by.#duringIo(at, 'kill')],
     'power loss during disk I/O': ['member-crash', (by, at) => by.#duringIo(at, 'power loss')],
     'kill, then power loss': ['member-crash', (by) => by.#killThenLosePower()],
-    kill: ['member-crash', (by, at) => by.#down(at).kill()],
-    stop: ['member-crash', (by, at) => by.#down(at).stop()],
-    pause: ['member-pause', (by, at) => by.#pause(at)],
-    'pause of all members': ['member-pause', (by) => by.#pauseAll()],
-    'blocked event loop': [
-      'member-pause',
-      (by, at) => at.proc?.block(by.#ms ?? by.#random.below(3000)),
-    ],
+    kill: ['member-crash', (by, at) => by.#crash(at, 'kill')],
+    // A member that is still starting, or already stopping, cannot be stopped gracefully.
+    stop: ['member-crash', (by, at) => by.#crash(at, at.running === null ? 'kill' : 'stop')],
+    pause: ['member-pause', (by, at) => by.#pause([at])],
+    // As if their shared host were suspended.
+    'pause of all members': ['member-pause', (by) => by.#pause(by.#cluster.machines)],
+    'blocked event loop': ['member-pause', (by, at) => by.#block(at)],
     isolation: ['member-partition', (by, at) => by.#isolate(at)],
     'leader cut off': ['member-partition', (by) => by.#cutLeaderOff()],
     'one-way cut': ['member-partition', (by, at) => by.#cut(at)],
@@ -44,12 +42,19 @@ export class MemberFaults {
   readonly #cluster: SimulatedCluster;
   readonly #random: Random;
   readonly #ms: number | undefined;
+  readonly #onEffect: OnEffect;
 
   /** Faults last for `ms`, or for a random time if it is omitted. */
-  constructor(cluster: SimulatedCluster, random: Random, ms?: number) {
+  constructor(
+    cluster: SimulatedCluster,
+    random: Random,
+    ms?: number,
+    onEffect: OnEffect = () => {},
+  ) {
     this.#cluster = cluster;
     this.#random = random;
     this.#ms = ms;
+    this.#onEffect = onEffect;
   }
 
   static variantsOf(kinds: readonly SimulationFault[]): string[] {
@@ -62,25 +67,22 @@ export class MemberFaults {
   }
 
   canAffect(variant: string, machine: Machine): boolean {
-    const { machines } = this.#cluster;
+    const { machines, leader } = this.#cluster;
     const kind = MemberFaults.kindOf(variant);
     if (kind === 'member-partition' || kind === 'slow-network') {
-      const hasLeader = machines.some(({ running }) => running?.replica.isLeader);
-      return machines.length > 1 && (variant !== 'leader cut off' || hasLeader);
+      return machines.length > 1 && (variant !== 'leader cut off' || leader !== undefined);
     }
-    return machine.proc !== null || !PROCESS_VARIANTS.includes(variant);
+    const faults = this.#cluster.faultsOf(machine);
+    return !PROCESS_VARIANTS.includes(variant) || faults.isUpWithin(this.#ms ?? 0);
   }
 
   inject(variant: string, machine: Machine): void {
     const [kind, inject] = must(MemberFaults.#variants[variant], 'the variant exists');
     machine.note(`fault: ${variant}`);
     inject(this, machine);
-    if (kind !== 'slow-network' || this.#ms === undefined) return;
-    const { network, timeline } = this.#cluster;
-    network.streamBreaksPer1000 = STREAM_BREAKS_PER_1000;
-    timeline.after(this.#ms, () => {
-      network.streamBreaksPer1000 = 0;
-    });
+    if (kind === 'slow-network' && this.#ms !== undefined) {
+      this.#cluster.network.breakStreams(this.#ms);
+    }
   }
 
   /** A random duration that suits the kind. */
@@ -123,7 +125,7 @@ export class MemberFaults {
     const how = this.#random.below(6);
     if (how === 0) machine.losePower();
     else if (how === 1) machine.kill();
-    else if (how < 4) this.#pause(machine);
+    else if (how < 4) this.#pause([machine]);
     else this.#isolate(machine, 500 + this.#random.below(3000));
   }
 
@@ -139,35 +141,27 @@ export class MemberFaults {
     return this.#random.below(3) === 0 ? this.#durationMs() : 1500 + this.#random.below(4000);
   }
 
-  /** Sets how long the machine stays down after the crash that follows. */
-  #down(machine: Machine): Machine {
-    const { downtimes } = this.#cluster;
-    if (this.#ms !== undefined && machine.proc !== null) downtimes.set(machine, this.#ms);
-    return machine;
+  #crash(machine: Machine, how: 'kill' | 'losePower' | 'stop'): void {
+    this.#cluster.faultsOf(machine).crash(() => machine[how](), this.#ms, this.#onEffect);
   }
 
   #duringIo(machine: Machine, how: 'kill' | 'power loss'): void {
-    this.#down(machine).interruptAfter(this.#random.below(60), how);
+    const crash = { ms: this.#ms, onEffect: this.#onEffect };
+    this.#cluster.faultsOf(machine).interrupt(this.#random.below(60), how, crash);
   }
 
-  #pause(machine: Machine): void {
-    const { proc } = machine;
-    if (proc === null) return;
-    proc.pause();
-    this.#cluster.timeline.after(this.#partitionMs(), () => proc.resume());
+  #pause(machines: readonly Machine[]): void {
+    const ms = this.#partitionMs();
+    for (const one of machines) this.#cluster.faultsOf(one).pause('pause', ms, this.#onEffect);
   }
 
-  /** Pauses all members and resumes them together, as if their shared host were suspended. */
-  #pauseAll(): void {
-    const procs = this.#cluster.machines.flatMap(({ proc }) => proc ?? []);
-    for (const proc of procs) proc.pause();
-    this.#cluster.timeline.after(this.#partitionMs(), () => {
-      for (const proc of procs) proc.resume();
-    });
+  #block(machine: Machine): void {
+    const ms = this.#ms ?? this.#random.below(3000);
+    this.#cluster.faultsOf(machine).pause('block', ms, this.#onEffect);
   }
 
   #cutLeaderOff(): void {
-    const leader = this.#cluster.machines.find(({ running }) => running?.replica.isLeader);
+    const { leader } = this.#cluster;
     if (leader !== undefined) this.#isolate(leader, this.#ms ?? 2000 + this.#random.below(2000));
   }
 
@@ -226,7 +220,7 @@ export class MemberFaults {
     }
   }
 
-  #badLink(): Partial<Link> {
+  #badLink(): Quality {
     const { below } = this.#random;
     return {
       lost: below(3) === 0 ? 0 : below(300),
@@ -236,61 +230,49 @@ export class MemberFaults {
     };
   }
 
-  #change(from: Machine, to: Machine, how: Partial<Link>, ms: number): void {
-    const link = this.#cluster.network.link(from.number, to.number);
-    Object.assign(link, how);
-    const isCut = how.isCut === true;
-    this.#cluster.timeline.after(ms, () => {
-      if (!this.#cluster.isInjectingFaults) return;
-      if (isCut) link.isCut = false;
-      else Object.assign(link, { lost: 0, repeated: 0, delayMs: 0.3, jitterMs: 0.5 });
-    });
+  #change(from: Machine, to: Machine, how: LinkFault, ms: number): void {
+    this.#cluster.network.link(from.number, to.number).change(how, ms, this.#onEffect);
   }
 
   #stall(machine: Machine): void {
-    machine.disk.stallUntil(this.#cluster.timeline.nowMs + this.#durationMs());
+    this.#cluster.faultsOf(machine).stallDisk(this.#durationMs(), this.#onEffect);
   }
 
   #slow(machine: Machine): void {
-    machine.disk.latencyMs = 20 + this.#random.below(200);
-    this.#cluster.timeline.after(this.#durationMs(), () => machine.disk.heal());
+    const latencyMs = 20 + this.#random.below(200);
+    this.#cluster.faultsOf(machine).slowDisk(latencyMs, this.#durationMs(), this.#onEffect);
   }
 
   #fail(machine: Machine): void {
-    machine.disk.failsOneIn = 2 + this.#random.below(40);
-    this.#cluster.timeline.after(this.#durationMs(), () => {
-      machine.disk.failsOneIn = 0;
-    });
+    const oneIn = 2 + this.#random.below(40);
+    this.#cluster.faultsOf(machine).failDisk(oneIn, this.#durationMs(), this.#onEffect);
   }
 
   /** Fails a single fsync, and later cuts the power to expose any write that it lost. */
   #failOneSync(machine: Machine): void {
-    machine.disk.failNextSync();
+    const faults = this.#cluster.faultsOf(machine);
+    faults.failNextSync(this.#onEffect);
     this.#cluster.timeline.after(100 + this.#random.below(2000), () => {
-      if (this.#cluster.isInjectingFaults) this.#down(machine).losePower();
+      // The power loss alone is not the effect of a failed fsync.
+      if (this.#cluster.isInjectingFaults) faults.crash(() => machine.losePower(), this.#ms);
     });
   }
 
   /** Kills, restarts and then powers off all members, to catch recovery trusting unsynced data. */
   #killThenLosePower(): void {
     const { machines, timeline } = this.#cluster;
-    for (const machine of machines) machine.interruptAfter(this.#random.below(8), 'kill');
-    for (let ms = 400; ms <= 2000; ms += 400) timeline.after(ms, () => this.#bootAll());
+    for (const machine of machines) {
+      const crash = { ms: 10 + this.#random.below(400), onEffect: this.#onEffect };
+      this.#cluster.faultsOf(machine).interrupt(this.#random.below(8), 'kill', crash);
+    }
     timeline.after(2000 + this.#random.below(1500), () => {
       if (this.#cluster.isInjectingFaults)
-        for (const machine of machines) this.#down(machine).losePower();
+        for (const one of machines) this.#crash(one, 'losePower');
     });
   }
 
-  #bootAll(): void {
-    for (const machine of this.#cluster.machines) machine.boot();
-  }
-
   #restartAll(): void {
-    const powerCut = this.#random.below(2) === 0;
-    for (const machine of this.#cluster.machines) {
-      if (powerCut) this.#down(machine).losePower();
-      else this.#down(machine).kill();
-    }
+    const how = this.#random.below(2) === 0 ? 'losePower' : 'kill';
+    for (const machine of this.#cluster.machines) this.#crash(machine, how);
   }
 }

@@ -13,12 +13,12 @@ import { Pacer } from '../../peer/pacer.ts';
 import type { Timeline } from '../../platform/timeline.ts';
 import type { Message } from '../../raft/messages.ts';
 import type { PeerAddress, PeerEvents, Peers, SnapMessage } from '../../raft/peers.ts';
+import { Lifetimes, type OnEffect } from './lifetimes.ts';
 import type { SimProcess } from './process.ts';
 import type { Trace } from './trace.ts';
 
-/** The network conditions in one direction between two machines. */
-export interface Link {
-  isCut: boolean;
+/** How well a link carries messages. In each field, more is worse. */
+export interface Quality {
   /** How many messages per 1000 are lost. The next field is how many are duplicated. */
   lost: number;
   repeated: number;
@@ -27,12 +27,67 @@ export interface Link {
   jitterMs: number;
 }
 
-const HEALTHY: Link = { isCut: false, lost: 0, repeated: 0, delayMs: 0.3, jitterMs: 0.5 };
+const HEALTHY: Quality = { lost: 0, repeated: 0, delayMs: 0.3, jitterMs: 0.5 };
+const QUALITIES = ['lost', 'repeated', 'delayMs', 'jitterMs'] as const;
+/** The chance per 1000 that a snapshot stream breaks at each chunk on a bad network. */
+const STREAM_BREAKS_PER_1000 = 20;
 /** The time until a sender learns that its peer is unreachable. */
 const UNREACHABLE_AFTER_MS = 20;
 /** The interval at which a member dials its peers, even if it has no messages to send. */
 const DIAL_MS = 300;
 const ADDRESSES_MAX = 4096;
+
+/** A cut, or the qualities that a fault changes. */
+export type LinkFault = { readonly isCut: true } | Partial<Quality>;
+
+/** The network conditions in one direction between two machines. */
+export class Link implements Quality {
+  isCut = false;
+  lost = HEALTHY.lost;
+  repeated = HEALTHY.repeated;
+  delayMs = HEALTHY.delayMs;
+  jitterMs = HEALTHY.jitterMs;
+  readonly #cuts: Lifetimes<null>;
+  readonly #slowdowns: Lifetimes<Partial<Quality>>;
+
+  constructor(timeline: Timeline) {
+    this.#cuts = new Lifetimes(timeline, (cuts) => {
+      this.isCut = cuts.length > 0;
+    });
+    this.#slowdowns = new Lifetimes(timeline, (slowdowns) => {
+      for (const name of QUALITIES) {
+        const values = slowdowns.flatMap((slowdown) => slowdown[name] ?? []);
+        this[name] = values.length === 0 ? HEALTHY[name] : Math.max(...values);
+      }
+    });
+  }
+
+  /** Applies a fault for `ms`. While faults overlap, the worst value of each quality holds. */
+  change(how: LinkFault, ms: number, onEffect?: OnEffect): void {
+    if ('isCut' in how) this.#cuts.add(null, ms, onEffect);
+    else this.#slowdowns.add(how, ms, onEffect);
+  }
+
+  /** Whether a cut stops the message at hand, which is then that fault's effect. */
+  stops(): boolean {
+    if (this.isCut) this.#cuts.reportEffect();
+    return this.isCut;
+  }
+
+  /** Notes that a message is under way, which is the effect of the faults that slow it. */
+  carries(): void {
+    if (!this.isCut) this.#slowdowns.reportEffect(this.#isInForce);
+  }
+
+  heal(): void {
+    this.#cuts.endAll();
+    this.#slowdowns.endAll();
+    Object.assign(this, HEALTHY, { isCut: false });
+  }
+
+  readonly #isInForce = (slowdown: Partial<Quality>): boolean =>
+    QUALITIES.some((name) => slowdown[name] === this[name] && this[name] !== HEALTHY[name]);
+}
 
 export class Network {
   readonly timeline: Timeline;
@@ -40,6 +95,7 @@ export class Network {
   readonly trace: Trace;
   readonly #links = new Map<number, Link>();
   readonly #listeners = new Map<MemberId, SimPeers>();
+  readonly #streamFaults: Lifetimes<null>;
   /** Called when the member on `machine` grants a vote. */
   onVote: (machine: number) => void = () => {};
   /** The chance per 1000 that a snapshot stream breaks at each chunk. */
@@ -57,6 +113,9 @@ export class Network {
     this.timeline = timeline;
     this.random = random;
     this.trace = trace;
+    this.#streamFaults = new Lifetimes(timeline, (faults) => {
+      this.streamBreaksPer1000 = faults.length === 0 ? 0 : STREAM_BREAKS_PER_1000;
+    });
   }
 
   /** Returns the one-way link between two network addresses, creating it if needed. */
@@ -64,23 +123,26 @@ export class Network {
     const name = from * ADDRESSES_MAX + to;
     let link = this.#links.get(name);
     if (link === undefined) {
-      link = { ...HEALTHY };
+      link = new Link(this.timeline);
       this.#links.set(name, link);
     }
     return link;
   }
 
   /** Changes both directions between two addresses for `ms`. */
-  change(one: number, other: number, how: Partial<Link>, ms: number): void {
-    const undo = Object.fromEntries(Object.entries(HEALTHY).filter(([name]) => name in how));
-    for (const link of [this.link(one, other), this.link(other, one)]) {
-      Object.assign(link, how);
-      this.timeline.after(ms, () => Object.assign(link, undo));
-    }
+  change(one: number, other: number, how: LinkFault, ms: number, onEffect?: OnEffect): void {
+    this.link(one, other).change(how, ms, onEffect);
+    this.link(other, one).change(how, ms, onEffect);
+  }
+
+  /** Lets snapshot streams break for `ms`. */
+  breakStreams(ms: number): void {
+    this.#streamFaults.add(null, ms);
   }
 
   heal(): void {
-    for (const link of this.#links.values()) Object.assign(link, HEALTHY);
+    for (const link of this.#links.values()) link.heal();
+    this.#streamFaults.endAll();
     this.streamBreaksPer1000 = 0;
   }
 
@@ -94,8 +156,9 @@ export class Network {
     return peers === undefined || peers.proc.hasExited || peers.isClosed ? null : peers;
   }
 
-  travelMs({ delayMs, jitterMs }: Link): number {
-    return delayMs + (jitterMs * this.random.below(1000)) / 1000;
+  travelMs(link: Link): number {
+    link.carries();
+    return link.delayMs + (link.jitterMs * this.random.below(1000)) / 1000;
   }
 
   chance(ofThousand: number): boolean {
@@ -163,7 +226,7 @@ export class SimPeers implements Peers {
     }
     const link = this.#network.link(this.machine, target.machine);
     const back = this.#network.link(target.machine, this.machine);
-    if (link.isCut || back.isCut) {
+    if (link.stops() || back.stops()) {
       this.#activeSince.delete(id);
       return;
     }
@@ -213,7 +276,7 @@ export class SimPeers implements Peers {
       return;
     }
     const link = this.#network.link(this.machine, target.machine);
-    if (link.isCut || this.#network.chance(link.lost)) {
+    if (link.stops() || this.#network.chance(link.lost)) {
       trace.count(link.isCut ? 'messages cut off' : 'messages lost');
       if (link.isCut) this.#lost(message.to);
       return;
@@ -227,7 +290,7 @@ export class SimPeers implements Peers {
     for (let copy = 0; copy < copies; copy++) {
       timeline.after(lagMs + this.#network.travelMs(link), () => {
         const listener = this.#network.listener(message.to);
-        if (listener === null || link.isCut) return;
+        if (listener === null || link.stops()) return;
         trace.count('messages');
         const line = (): string => `${this.machine}>${listener.machine} ${describe(message)}`;
         trace.addBytes(timeline.nowMs, bytes, line);
@@ -297,7 +360,7 @@ export class SimPeers implements Peers {
       target.proc.onExit(() => respond(false));
       const bytes = encodeMessage(message);
       const begin = (): void => {
-        if (target.#refuses(this) || link.isCut) {
+        if (target.#refuses(this) || link.stops()) {
           respond(false);
           return;
         }
@@ -323,7 +386,7 @@ export class SimPeers implements Peers {
     const chunks = image.read()[Symbol.asyncIterator]();
     for (;;) {
       await Promise.race([target.proc.sleep(this.#network.travelMs(link)), broken]);
-      if (link.isCut || this.#network.chance(this.#network.streamBreaksPer1000)) {
+      if (link.stops() || this.#network.chance(this.#network.streamBreaksPer1000)) {
         throw new Error('broken off');
       }
       const next = await Promise.race([chunks.next(), broken]);

@@ -34,11 +34,11 @@ export function peerCalls(routes: Routes, from: number, proc: SimProcess): PeerR
       const abort = (): void => reject(signal.reason);
       signal.addEventListener('abort', abort);
       const target = routes.peerPorts.get(url);
-      if (target === undefined || network.link(from, target.machine).isCut) return lost();
+      if (target === undefined || network.link(from, target.machine).stops()) return lost();
       const forget = target.proc.onExit(lost);
       const respond = (settle: () => void): void => {
         const link = network.link(target.machine, from);
-        if (link.isCut) return lost();
+        if (link.stops()) return lost();
         target.proc.after(network.travelMs(link), () => {
           forget();
           proc.run(settle);

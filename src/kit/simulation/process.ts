@@ -23,6 +23,10 @@ export class SimProcess {
   readonly clock: Clock;
   /** Wraps each event of this process. Workers override it to set their async context. */
   enter: (event: () => void) => void = call;
+  /** Called for each event that has to wait because the process is paused or blocked. */
+  onHeld: () => void = () => {};
+  /** Called when the process's own code sleeps or blocks. */
+  onWait: () => void = () => {};
 
   /** `afterEvent` is called after each event. `lateMs` returns how late the next timer fires. */
   constructor(timeline: Timeline, afterEvent: () => void, lateMs: () => number = () => 0) {
@@ -43,6 +47,11 @@ export class SimProcess {
 
   get isPaused(): boolean {
     return this.#isPaused;
+  }
+
+  /** Whether events wait for the end of a pause. */
+  get hasBacklog(): boolean {
+    return this.#backlog.length > 0;
   }
 
   /** How much longer this process stays blocked, or 0 if it is not blocked. */
@@ -70,8 +79,10 @@ export class SimProcess {
     if (this.#hasExited) return;
     if (this.#isPaused) {
       this.#backlog.push(fn);
+      this.onHeld();
     } else if (this.#blockedUntilMs > this.#timeline.nowMs) {
       this.#timeline.at(this.#blockedUntilMs, () => this.run(fn));
+      this.onHeld();
     } else {
       this.enter(fn);
       this.#afterEvent();
@@ -84,12 +95,18 @@ export class SimProcess {
 
   /** Never resolves if the process exits first. */
   sleep(ms: number): Promise<void> {
+    this.onWait();
     return new Promise((resolve) => this.after(ms, resolve));
   }
 
   /** Blocks the process's event loop for `ms`, like a long computation or system call. */
   block(ms: number): void {
-    this.#blockedUntilMs = this.#localMs() + ms;
+    this.onWait();
+    this.blockUntil(this.#localMs() + ms);
+  }
+
+  blockUntil(atMs: number): void {
+    this.#blockedUntilMs = Math.max(this.#blockedUntilMs, atMs);
   }
 
   pause(): void {

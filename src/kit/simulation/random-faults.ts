@@ -67,7 +67,7 @@ function startMemberFaults(injector: Injector, allowed: readonly string[], rando
   repeat(injector, random, oneOf(random, [4000, 15_000, 30_000, 60_000]), (at) => {
     const variant = oneOf(random, variants);
     const kind = MemberFaults.kindOf(variant);
-    const { leader } = injector;
+    const { leader } = cluster;
     const any = oneOf(random, cluster.machines);
     const isLeader = leader !== undefined && (random.below(2) === 0 || any === leader);
     const duration = new MemberFaults(cluster, random).typicalMs(kind);
@@ -78,7 +78,7 @@ function startMemberFaults(injector: Injector, allowed: readonly string[], rando
 /** Compactions must be frequent, because they only affect a worker that another fault delayed. */
 function startCompactions(injector: Injector, random: Random): void {
   repeat(injector, random, oneOf(random, [1000, 4000, 15_000]), (at) => {
-    if (injector.leader !== undefined) injector.inject({ at, kind: 'compaction' });
+    if (injector.cluster.leader !== undefined) injector.inject({ at, kind: 'compaction' });
   });
 }
 
@@ -126,6 +126,7 @@ function startWorkerFaults(
   };
   arm();
   return (moment, rpc) => {
+    if (moment !== 'request' && moment !== 'response') return;
     const { nowMs } = injector;
     const previousMs = lastMs[moment].get(rpc) ?? -nowMs - 1;
     lastMs[moment].set(rpc, nowMs);

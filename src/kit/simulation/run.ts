@@ -34,6 +34,10 @@ export interface Outcome {
   /** Null if the seed passed. */
   readonly failure: Error | null;
   readonly injected: readonly Fault[];
+  /** The injected faults that had an effect. */
+  readonly effective: ReadonlySet<Fault>;
+  /** Whether any worker made a call while faults could strike. */
+  readonly hasCalls: boolean;
   /** Whether real timers were started during the run. A replay then finds their source. */
   readonly isSuspect: boolean;
 }
@@ -48,7 +52,8 @@ export class Run<State> {
   readonly #cluster: SimulatedCluster;
   readonly #processes: Worker[] = [];
   readonly confinement: Confinement = { report: (found) => this.#cluster.failed(found) };
-  #injected: readonly Fault[] = [];
+  #faults: Pick<Outcome, 'injected' | 'effective'> = { injected: [], effective: new Set() };
+  #hasCalls = false;
   #isSuspect = false;
   /** The worker whose process the latest event ran in. */
   #actor: Worker | null = null;
@@ -77,8 +82,8 @@ export class Run<State> {
       () => null,
       (error: Error) => error,
     );
-    const [injected, isSuspect] = [this.#injected, this.#isSuspect];
-    return { trace, simulatedMs: timeline.nowMs, failure, injected, isSuspect };
+    const [hasCalls, isSuspect] = [this.#hasCalls, this.#isSuspect];
+    return { trace, simulatedMs: timeline.nowMs, failure, ...this.#faults, hasCalls, isSuspect };
   }
 
   async #phases(): Promise<void> {
@@ -111,19 +116,17 @@ export class Run<State> {
       this.#spawn(name, (context) => work({ ...context, state })),
     );
     const injector = new Injector(cluster, workers, plan.durationMs);
-    this.#injected = injector.injected;
+    this.#faults = { injected: injector.injected, effective: injector.effective };
     for (const fault of plan.schedule) injector.add(fault);
     startRandomFaults(injector, plan.faults, this.#fork());
     const isIdle = (): boolean =>
       injector.lateRequests === 0 && !workers.some(({ isActive }) => isActive);
     await this.#until(plan.durationMs, isIdle);
+    this.#hasCalls = workers.some(({ hasCalled }) => hasCalled);
     cluster.isInjectingFaults = false;
     cluster.trace.note(cluster.timeline.nowMs, 'all faults are healed');
     cluster.heal();
-    for (const worker of workers) {
-      worker.proc.resume();
-      worker.stop();
-    }
+    for (const worker of workers) worker.stop();
     // Programs that have returned may still listen to the signal.
     await this.#until(1, () => false);
     await this.#join(workers);

@@ -28,10 +28,14 @@ describe('a schedule written by hand', () => {
     ],
     [{ kind: 'member-crash', target: 'm2', variant: 'power loss' }, /m2 loses power/],
     [{ kind: 'member-partition', target: 'follower', duration: 700 }, /members for 700 ms/],
-    [{ kind: 'worker-partition', target: 'w1', from: 'm3', duration: '1s' }, /from m3 for 1000 ms/],
+    [{ kind: 'worker-partition', target: 'w1', from: 'm1', duration: '1s' }, /from m1 for 1000 ms/],
     [{ kind: 'slow-network', target: 'w1', latency: '40ms' }, /w1 fault: 40 ms of latency/],
     [{ kind: 'slow-network', target: 'm1' }, /m1 fault: bad link/],
     [{ kind: 'connection-reset', target: 'w1', on: 'Put' }, /Put at m\d failed: error reading/],
+    [
+      { kind: 'worker-pause', target: 'w1', after: 'Put' },
+      /Put at m\d finished[^,]*,[^,]*calls Range[^,]*,[^,]*paused/,
+    ],
     [{ kind: 'compaction' }, /compaction up to revision/],
   ])('injects %o', async (fault, effect) => {
     const { timeline, faults } = await simulate({ ...options, faults: [{ at: '1s', ...fault }] });
@@ -98,6 +102,9 @@ describe('a schedule written by hand', () => {
     [{ kind: 'disk', target: 'm1', on: 'Put' }, 'on is not one of its fields'],
     [{ lasts: '1s' }, 'lasts is not one of its fields'],
     [{ on: 'put' }, 'on must be one of Range, '],
+    [{ after: 'put' }, 'after must be one of Range, '],
+    [{ on: 'Put', after: 'Put' }, 'on and after exclude each other'],
+    [{ kind: 'late-delivery', after: 'Put' }, 'after is not one of its fields'],
     [{ kind: 'late-delivery', on: 'Range' }, 'on must be one of Put, '],
     [{ kind: 'worker-partition', from: 'm4' }, 'from must be one of m1, m2, m3'],
     [{ at: undefined }, "a fault's at needs a duration"],

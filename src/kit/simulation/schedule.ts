@@ -26,6 +26,11 @@ export interface ScheduledFault {
    */
   readonly on?: string | undefined;
   /**
+   * For a worker, instead of `on`: the fault triggers just after the worker has received the first
+   * response to that RPC after `at`. By default it does not wait for one.
+   */
+  readonly after?: string | undefined;
+  /**
    * For a member: the form of the fault, such as `power loss`. The default depends on `kind`:
    * `kill`, `pause`, `isolation`, `bad link` or `disk stall`.
    */
@@ -69,11 +74,11 @@ const DEFAULT_VARIANTS: Partial<Record<SimulationFault, string>> = {
 
 /** The fields allowed besides `at` and `kind`, for faults that do not target a member. */
 const FIELDS: Partial<Record<SimulationFault, readonly string[]>> = {
-  'worker-pause': ['target', 'on', 'duration'],
-  'worker-partition': ['target', 'on', 'duration', 'from'],
-  'slow-network': ['target', 'on', 'duration', 'latency'],
-  'connection-reset': ['target', 'on'],
-  'worker-crash': ['target', 'on', 'duration'],
+  'worker-pause': ['target', 'on', 'after', 'duration'],
+  'worker-partition': ['target', 'on', 'after', 'duration', 'from'],
+  'slow-network': ['target', 'on', 'after', 'duration', 'latency'],
+  'connection-reset': ['target', 'on', 'after'],
+  'worker-crash': ['target', 'on', 'after', 'duration'],
   'late-delivery': ['target', 'on', 'duration'],
   compaction: [],
 };
@@ -105,6 +110,10 @@ export function checkedFault(given: ScheduledFault, scope: Scope): Fault {
   if (given.variant !== undefined) choose('variant', MemberFaults.variantsOf([kind]));
   if (given.from !== undefined) choose('from', members);
   if (given.on !== undefined) choose('on', kind === 'late-delivery' ? WRITES : rpcNames());
+  if (given.after !== undefined) {
+    if (given.on !== undefined) refuse('on and after exclude each other');
+    choose('after', rpcNames());
+  }
   const ms = (field: 'at' | 'duration' | 'latency'): number =>
     millisecondsOf(given[field] as string | number, `simulate: a fault's ${field}`);
   if (ms('at') >= scope.durationMs) refuse('at must be less than the option duration');

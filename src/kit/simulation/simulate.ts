@@ -17,6 +17,9 @@ import { type Shrunk, shrink } from './shrink.ts';
 const LINES_SHOWN = 25;
 /** The short timeline shows routine events, such as calls, only in this many final lines. */
 const LAST_LINES = 6;
+/** How many seeds without calls the result lists, and how many of them the warning names. */
+const SEEDS_LISTED_MAX = 1000;
+const SEEDS_NAMED_MAX = 10;
 
 /** The result of a simulation in which every seed passed. */
 export interface SimulationResult {
@@ -24,8 +27,15 @@ export interface SimulationResult {
   readonly seeds: number;
   /** Simulated time, over all seeds. */
   readonly simulatedMs: number;
-  /** How often each enabled fault was injected. Zero means that it was not tested. */
+  /** How many faults of each enabled kind had an effect. Zero means that it was not tested. */
   readonly faults: Readonly<Partial<Record<SimulationFault, number>>>;
+  /** The scheduled faults that were injected, but had no effect in any seed. Each is a warning. */
+  readonly faultsWithoutEffect: readonly ScheduledFault[];
+  /**
+   * The seeds in which no worker made a call before the faults were healed; at most the first
+   * 1 000. They have not tested the workers against the cluster, and cause a warning.
+   */
+  readonly seedsWithoutCalls: readonly number[];
   /** A hash of the events of all seeds. Equal hashes mean identical runs. */
   readonly traceHash: string;
   /** The last seed's faults, elections, calls and `log` lines; at least the last 4 000. */
@@ -113,19 +123,24 @@ export async function simulate<State = undefined>(
 }
 
 async function runSeeds<State>(plan: Plan<State>): Promise<SimulationResult> {
-  const kinds = new Set([...plan.faults, ...plan.schedule.map(({ kind }) => kind)]);
   const faults: Partial<Record<SimulationFault, number>> = {};
-  const unused = new Set(plan.schedule);
+  for (const kind of [...plan.faults, ...plan.schedule.map(({ kind }) => kind)]) faults[kind] = 0;
+  const [unused, ineffective] = [new Set(plan.schedule), new Set(plan.schedule)];
+  const seedsWithoutCalls: number[] = [];
   const hash = createHash('sha256');
   let simulatedMs = 0;
   for (let seed = plan.seed; ; seed++) {
     const outcome = await runSeed(plan, seed);
     simulatedMs += outcome.simulatedMs;
     hash.update(outcome.trace.hash);
-    for (const kind of kinds) {
-      faults[kind] = (faults[kind] ?? 0) + (outcome.trace.counts.get(kind) ?? 0);
-    }
     for (const fault of outcome.injected) unused.delete(fault);
+    for (const fault of outcome.effective) {
+      ineffective.delete(fault);
+      faults[fault.kind] = (faults[fault.kind] ?? 0) + 1;
+    }
+    if (!outcome.hasCalls && seedsWithoutCalls.length < SEEDS_LISTED_MAX) {
+      seedsWithoutCalls.push(seed);
+    }
     if (seed < plan.seed + plan.seeds - 1) continue;
     // A regression test whose fault is never injected would pass without testing anything.
     for (const fault of unused) {
@@ -134,9 +149,37 @@ async function runSeeds<State>(plan: Plan<State>): Promise<SimulationResult> {
           'the workers returned before it, what it waits for did not happen, or it has no effect',
       );
     }
-    const traceHash = hash.digest('hex').slice(0, 16);
-    return { seeds: plan.seeds, simulatedMs, faults, traceHash, timeline: timelineOf(outcome) };
+    const result = {
+      seeds: plan.seeds,
+      simulatedMs,
+      faults,
+      faultsWithoutEffect: [...ineffective],
+      seedsWithoutCalls,
+      traceHash: hash.digest('hex').slice(0, 16),
+      timeline: timelineOf(outcome),
+    };
+    warnOfUntested(result);
+    return result;
   }
+}
+
+function warnOfUntested({ faultsWithoutEffect, seedsWithoutCalls }: SimulationResult): void {
+  for (const fault of faultsWithoutEffect) {
+    process.emitWarning(
+      `simulate: the fault ${faultText(fault)} had no effect in any seed: ` +
+        'its target was idle, or another fault hid it',
+      { code: 'ETCD_NODE_FAULT_WITHOUT_EFFECT' },
+    );
+  }
+  const { length } = seedsWithoutCalls;
+  if (length === 0) return;
+  const named = seedsWithoutCalls.slice(0, SEEDS_NAMED_MAX).join(', ');
+  process.emitWarning(
+    `simulate: no worker made a call in seed${length > 1 ? 's' : ''} ${named}` +
+      `${length > SEEDS_NAMED_MAX ? ' and others' : ''}: look for a missing await, an error ` +
+      'that is caught and ignored, a client from setup, or a wait that outlasts the option duration',
+    { code: 'ETCD_NODE_SEED_WITHOUT_CALLS' },
+  );
 }
 
 async function runSeed<State>(plan: Plan<State>, seed: number): Promise<Outcome> {

@@ -9,6 +9,7 @@ import { SimulatedChannel } from './channel.ts';
 import { oneOf, type SimulatedCluster } from './cluster.ts';
 import type { Connection, Origin } from './connection.ts';
 import { fractionOf, type Globals, withGlobals } from './globals.ts';
+import { type OnEffect, OVERLAP_MS, outlasts, Pauses } from './lifetimes.ts';
 import { countClockRead, guarded } from './loops.ts';
 import type { Frontend } from './member-network.ts';
 import type { SimulationClock, SimulationContext } from './options.ts';
@@ -35,18 +36,23 @@ const LOG_CHARACTERS_MAX = 1000;
 export class Worker {
   readonly #parts: WorkerParts;
   readonly #connections = new Set<Connection>();
+  readonly #pauses: Pauses;
   #stop = new AbortController();
+  /** When the program starts again after a crash. Null while it is up. */
+  #restartsAtMs: number | null = null;
   readonly name: string;
   readonly number: number;
   proc: SimProcess;
   isDone = false;
+  hasCalled = false;
   onRequest: Origin['onRequest'] = () => false;
-  onResponse: Origin['onResponse'] = () => {};
+  onProgress: Origin['onProgress'] = () => {};
 
   constructor(parts: WorkerParts) {
     this.#parts = parts;
     this.name = parts.name;
     this.number = parts.number;
+    this.#pauses = new Pauses(parts.cluster.timeline);
     this.proc = this.#start(0);
   }
 
@@ -66,22 +72,37 @@ export class Worker {
     trace.note(timeline.nowMs, `${this.name} ${text}`, isRoutine, detail);
   }
 
-  /** Aborts the worker's `signal`, which asks its program to return. */
+  /** Ends all pauses, and aborts the worker's `signal`, which asks its program to return. */
   stop(): void {
+    this.#pauses.endAll();
     this.proc.after(0, () => this.#stop.abort());
   }
 
-  resetConnections(): void {
-    for (const connection of this.#connections) connection.reset();
+  pause(ms: number, onEffect: OnEffect): void {
+    this.#pauses.add('pause', ms, onEffect);
   }
 
-  /** Kills the worker, running no `finally` and revoking no lease. It restarts after `downMs`. */
-  crash(downMs: number): void {
+  /** Returns whether the worker had a connection. */
+  resetConnections(): boolean {
+    const hadConnection = this.#connections.size > 0;
+    for (const connection of this.#connections) connection.reset();
+    return hadConnection;
+  }
+
+  /**
+   * Kills the worker, running no `finally` and revoking no lease. It restarts after `downMs`.
+   * Returns false if an earlier crash keeps it down for that long anyway.
+   */
+  crash(downMs: number): boolean {
+    const restartsAtMs = this.#parts.cluster.timeline.nowMs + downMs;
+    if (this.#restartsAtMs !== null && !outlasts(restartsAtMs, this.#restartsAtMs)) return false;
     this.proc.exit();
     this.resetConnections();
     this.#stop = new AbortController();
     this.isDone = false;
-    this.proc = this.#start(downMs);
+    this.#restartsAtMs = restartsAtMs;
+    this.proc = this.#start(downMs + OVERLAP_MS);
+    return true;
   }
 
   #start(delayMs: number): SimProcess {
@@ -93,8 +114,10 @@ export class Worker {
       if (globals === null) event();
       else withGlobals(globals, event);
     };
+    this.#pauses.attach(proc);
     const { signal } = this.#stop;
     const run = async (): Promise<void> => {
+      this.#restartsAtMs = null;
       this.note('starts', delayMs === 0);
       try {
         await program(this.#context(proc, signal));
@@ -178,7 +201,10 @@ export class Worker {
       connections: this.#connections,
       note: (text, isRoutine, detail) => this.note(text, isRoutine, detail),
       onRequest: (rpc, request) => !proc.hasExited && this.onRequest(rpc, request),
-      onResponse: (rpc) => this.onResponse(rpc),
+      onProgress: (progress, rpc) => this.onProgress(progress, rpc),
+      onCall: () => {
+        this.hasCalled = true;
+      },
     };
   }
 
