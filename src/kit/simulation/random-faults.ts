@@ -1,6 +1,7 @@
 /**
  * Chooses a seed's faults. Each seed leaves some kinds out, so that the others occur more often and
- * have time to take effect.
+ * have time to take effect. Recovery code runs rarely and briefly, so some faults aim at the
+ * recovery from the one before.
  */
 
 import type { Random } from '../../base/ports.ts';
@@ -30,6 +31,12 @@ const ARMED_MS_MAX = 8000;
 const WRITES_MAX = 4;
 /** The most by which a recorded fault's `at` precedes the request or response that triggers it. */
 const LEAD_MS_MAX = 100;
+/** A worker's recovery consists of this many messages of each RPC. */
+const RECOVERY_MESSAGES = 2;
+/** A call that fails within this time of the last fault or failure belongs to the same recovery. */
+const RECOVERY_MS = 2000;
+/** A member restarts, catches up and rejoins within these times. */
+const MEMBER_RECOVERY_MS = [20, 300, 2000];
 
 export function startRandomFaults(
   injector: Injector,
@@ -41,10 +48,10 @@ export function startRandomFaults(
   if (kinds.includes('compaction')) startCompactions(injector, fork());
   const ofWorkers = kinds.filter((kind) => WORKER_KINDS.includes(kind));
   if (ofWorkers.length === 0) return;
-  const listeners = new Map(
-    injector.workers.map((one) => [one, startWorkerFaults(injector, one, ofWorkers, fork())]),
+  const faults = new Map(
+    injector.workers.map((one) => [one, new WorkerFaults(injector, one, ofWorkers, fork())]),
   );
-  injector.onMoment = (worker, moment, rpc) => listeners.get(worker)?.(moment, rpc);
+  injector.onMoment = (worker, moment, rpc) => faults.get(worker)?.onMoment(moment, rpc);
 }
 
 function someOf<T>(random: Random, choices: readonly T[]): T[] {
@@ -63,8 +70,8 @@ function startMemberFaults(injector: Injector, allowed: readonly string[], rando
   if (allowed.length === 0) return;
   const { cluster } = injector;
   const variants = someOf(random, allowed);
-  // Keep member faults rare: bugs in workers show only if the cluster is up most of the time.
-  repeat(injector, random, oneOf(random, [4000, 15_000, 30_000, 60_000]), (at) => {
+  let hasStruck = false;
+  const strike = (at: number): void => {
     const variant = oneOf(random, variants);
     const kind = MemberFaults.kindOf(variant);
     const { leader } = cluster;
@@ -72,7 +79,21 @@ function startMemberFaults(injector: Injector, allowed: readonly string[], rando
     const isLeader = leader !== undefined && (random.below(2) === 0 || any === leader);
     const duration = new MemberFaults(cluster, random).typicalMs(kind);
     injector.inject({ at, kind, target: isLeader ? 'leader' : any.name, variant, duration });
-  });
+    hasStruck = true;
+    strikeDuringRecovery(at + duration);
+  };
+  const strikeDuringRecovery = (fromMs: number): void => {
+    if (random.below(4) > 0) return;
+    const at = Math.ceil(fromMs) + random.below(oneOf(random, MEMBER_RECOVERY_MS));
+    injector.at(at, () => strike(at));
+  };
+  // The cluster recovers when a fault ends, and before that when it elects a new leader.
+  cluster.onElected = () => {
+    if (hasStruck) strikeDuringRecovery(injector.nowMs);
+    hasStruck = false;
+  };
+  // Keep member faults rare: bugs in workers show only if the cluster is up most of the time.
+  repeat(injector, random, oneOf(random, [4000, 15_000, 30_000, 60_000]), strike);
 }
 
 /** Compactions must be frequent, because they only affect a worker that another fault delayed. */
@@ -82,57 +103,128 @@ function startCompactions(injector: Injector, random: Random): void {
   });
 }
 
+/** A fault that waits for a moment of a call. */
+interface Aim {
+  readonly kind: SimulationFault;
+  readonly moment: Moment;
+}
+
 /**
  * Injects one fault at a time into a worker. Race windows last about a millisecond, which random
- * times would rarely hit, so most faults trigger while a response is in flight.
+ * times would rarely hit, so most faults trigger at a response.
+ *
+ * A worker starts to recover when its fault ends, or when a call fails for another reason, such as
+ * a member's crash. In half of the recoveries, the next fault aims at the first messages of each
+ * RPC, with which the worker logs in, reads again, or resumes its watches and leases.
  */
-function startWorkerFaults(
-  injector: Injector,
-  worker: Worker,
-  allowed: readonly SimulationFault[],
-  random: Random,
-): (moment: Moment, rpc: string) => void {
-  const kinds = someOf(random, allowed);
-  const lastMs = { request: new Map<string, number>(), response: new Map<string, number>() };
-  let armed: { readonly kind: SimulationFault; readonly moment: Moment; left: number } | undefined;
+class WorkerFaults {
+  readonly #injector: Injector;
+  readonly #worker: Worker;
+  readonly #random: Random;
+  readonly #kinds: readonly SimulationFault[];
+  /** When each moment of each RPC last occurred. */
+  readonly #lastMs = new Map<string, number>();
+  /** The next fault after a quiet time. It lets `left` more moments pass. */
+  #armed: (Aim & { left: number }) | undefined;
+  /** The next fault if the recovery gives it a chance, and the messages of each RPC so far. */
+  #recovery: (Aim & { readonly messages: Map<string, number> }) | undefined;
+  #latest: Fault | undefined;
+  #recoveringUntilMs = 0;
 
-  const choose = (kind: SimulationFault, at: number): Fault => {
+  constructor(
+    injector: Injector,
+    worker: Worker,
+    allowed: readonly SimulationFault[],
+    random: Random,
+  ) {
+    this.#injector = injector;
+    this.#worker = worker;
+    this.#random = random;
+    this.#kinds = someOf(random, allowed);
+    this.#arm();
+  }
+
+  onMoment(moment: Moment, rpc: string): void {
+    if (moment === 'failure') return this.#onFailure(rpc);
+    const { nowMs } = this.#injector;
+    const previousMs = this.#lastMs.get(`${moment} ${rpc}`) ?? -nowMs - 1;
+    this.#lastMs.set(`${moment} ${rpc}`, nowMs);
+    // A schedule cannot name the second of two moments that coincide.
+    const kind = previousMs === nowMs ? undefined : this.#kindDue(moment, rpc);
+    if (kind === undefined) return;
+    // Set `at` between the previous such call and this one, so a shrunk run still hits this one.
+    const earlyMs = Math.floor(Math.max(0, nowMs - LEAD_MS_MAX, (previousMs + nowMs) / 2));
+    const fault = this.#choose(kind, earlyMs > previousMs ? earlyMs : nowMs);
+    this.#injector.add({ ...fault, ...(moment === 'arrival' ? { after: rpc } : { on: rpc }) });
+  }
+
+  #kindDue(moment: Moment, rpc: string): SimulationFault | undefined {
+    const [armed, recovery] = [this.#armed, this.#recovery];
+    if (recovery?.moment === moment) {
+      const count = recovery.messages.get(rpc) ?? 0;
+      recovery.messages.set(rpc, count + 1);
+      if (count < RECOVERY_MESSAGES && this.#random.below(2) === 0) return recovery.kind;
+    }
+    return armed?.moment === moment && armed.left-- === 0 ? armed.kind : undefined;
+  }
+
+  #onFailure(rpc: string): void {
+    const { nowMs } = this.#injector;
+    if (nowMs > this.#recoveringUntilMs) this.#beginRecovery();
+    this.#recoveringUntilMs = Math.max(this.#recoveringUntilMs, nowMs + RECOVERY_MS);
+    this.#recovery?.messages.delete(rpc);
+  }
+
+  #beginRecovery(): void {
+    const random = this.#random;
+    this.#recovery = undefined;
+    if (random.below(2) === 0) return;
+    // Recovery code is most often wrong about a repeat of the fault that it recovers from.
+    const kind = (random.below(2) === 0 && this.#latest?.kind) || oneOf(random, this.#kinds);
+    const atResponse = oneOf(random, ['response', 'arrival', 'arrival'] as const);
+    const moment = kind === 'late-delivery' ? 'request' : atResponse;
+    this.#recovery = { kind, moment, messages: new Map() };
+  }
+
+  #arm(): void {
+    const [injector, random] = [this.#injector, this.#random];
+    const kind = oneOf(random, this.#kinds);
+    const isLate = kind === 'late-delivery';
+    const left = random.below(isLate ? WRITES_MAX : RESPONSES_MAX);
+    const armed = { kind, moment: isLate ? 'request' : 'response', left } as const;
+    this.#armed = armed;
+    const at = Math.ceil(injector.nowMs) + random.below(ARMED_MS_MAX);
+    injector.at(at, () => {
+      if (this.#armed !== armed) return;
+      if (isLate) this.#arm();
+      else injector.inject(this.#choose(kind, at));
+    });
+  }
+
+  /** Chooses the details of a fault that strikes now, and plans what follows it. */
+  #choose(kind: SimulationFault, at: number): Fault {
+    const [injector, random] = [this.#injector, this.#random];
     const longest = random.below(2) === 0 ? SHORT_MS_MAX : Math.floor(injector.durationMs / 2);
     const duration = kind === 'connection-reset' ? 0 : 1 + random.below(longest + 1);
     const isPartial = kind === 'worker-partition' && random.below(2) === 0;
-    armed = undefined;
-    injector.at(injector.nowMs + duration + random.below(QUIET_MS_MAX), arm);
-    return {
+    const fault = {
       at,
       kind,
-      target: worker.name,
+      target: this.#worker.name,
       ...(duration > 0 && { duration }),
       ...(isPartial && { from: oneOf(random, injector.cluster.machines).name }),
       ...(kind === 'slow-network' && { latency: 10 + random.below(500) }),
     };
-  };
-  const arm = (): void => {
-    const kind = oneOf(random, kinds);
-    const isLate = kind === 'late-delivery';
-    const left = random.below(isLate ? WRITES_MAX : RESPONSES_MAX);
-    armed = { kind, moment: isLate ? 'request' : 'response', left };
-    const pending = armed;
-    const at = Math.ceil(injector.nowMs) + random.below(ARMED_MS_MAX);
-    injector.at(at, () => {
-      if (armed !== pending) return;
-      if (isLate) arm();
-      else injector.inject(choose(kind, at));
+    const endMs = injector.nowMs + duration;
+    this.#latest = fault;
+    this.#armed = undefined;
+    this.#recovery = undefined;
+    this.#recoveringUntilMs = endMs + RECOVERY_MS;
+    // Early by a millisecond, because the responses that a pause has held arrive as it ends.
+    injector.at(endMs - 1, () => this.#beginRecovery());
+    injector.at(endMs + random.below(QUIET_MS_MAX), () => {
+      if (this.#latest === fault) this.#arm();
     });
-  };
-  arm();
-  return (moment, rpc) => {
-    if (moment !== 'request' && moment !== 'response') return;
-    const { nowMs } = injector;
-    const previousMs = lastMs[moment].get(rpc) ?? -nowMs - 1;
-    lastMs[moment].set(rpc, nowMs);
-    if (armed?.moment !== moment || armed.left-- > 0) return;
-    // Set `at` between the previous such call and this one, so a shrunk run still hits this one.
-    const earlyMs = Math.floor(Math.max(0, nowMs - LEAD_MS_MAX, (previousMs + nowMs) / 2));
-    injector.add({ ...choose(armed.kind, earlyMs > previousMs ? earlyMs : nowMs), on: rpc });
-  };
+    return fault;
+  }
 }
