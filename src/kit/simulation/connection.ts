@@ -18,12 +18,10 @@ import { type Caller, LOCAL_CALLER } from '../../server/calls/access.ts';
 import { StreamCall, UnaryCall } from '../../server/calls/calls.ts';
 import type { Method } from '../../server/calls/rpc.ts';
 import type { Frontend } from './member-network.ts';
-import type { Link, Network } from './network.ts';
+import { type Link, type Network, RETRANSMIT_MS } from './network.ts';
 import type { SimProcess } from './process.ts';
 import { rpcName } from './schedule.ts';
 import type { Detail } from './trace.ts';
-
-const RETRANSMIT_MS = 200;
 
 /** A response is in flight, the worker has received one, or the call has failed. */
 export type Progress = 'response' | 'arrival' | 'failure';

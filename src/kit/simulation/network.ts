@@ -35,6 +35,8 @@ const STREAM_BREAKS_PER_1000 = 20;
 const UNREACHABLE_AFTER_MS = 20;
 /** The interval at which a member dials its peers, even if it has no messages to send. */
 const DIAL_MS = 300;
+/** The interval at which TCP sends a packet again that was lost, or stopped by a cut. */
+export const RETRANSMIT_MS = 200;
 const ADDRESSES_MAX = 4096;
 
 /** A cut, or the qualities that a fault changes. */

@@ -3,7 +3,7 @@
 import type { PeerRequester } from '../../member/ports.ts';
 import { parseMembers } from '../../peer/client.ts';
 import type { PeerApi } from '../../peer/server.ts';
-import type { Network } from './network.ts';
+import { type Link, type Network, RETRANSMIT_MS } from './network.ts';
 import type { SimProcess } from './process.ts';
 
 /** Time until the sender learns that there will be no response. */
@@ -25,48 +25,67 @@ interface Routes {
 export function peerCalls(routes: Routes, from: number, proc: SimProcess): PeerRequester {
   const { network } = routes;
 
-  function request<T>(url: string, signal: AbortSignal, handle: (api: PeerApi) => Promise<T>) {
+  /** A request that `waits` outlasts a cut link, as on TCP. Any other one fails. */
+  function request<T>(
+    url: string,
+    signal: AbortSignal,
+    waits: boolean,
+    handle: (api: PeerApi) => Promise<T>,
+  ) {
     return new Promise<T>((resolve, reject) => {
       const lost = (): void => {
         if (!network.isSilent)
           proc.after(UNREACHABLE_AFTER_MS, () => reject(new Error('no response')));
       };
+      const cross = (link: Link, send: (travelMs: number) => void): void => {
+        if (!link.stops()) return send(network.travelMs(link));
+        if (!waits || network.isSilent) return lost();
+        network.timeline.after(RETRANSMIT_MS, () => {
+          if (!signal.aborted && !proc.hasExited) cross(link, send);
+        });
+      };
       const abort = (): void => reject(signal.reason);
       signal.addEventListener('abort', abort);
       const target = routes.peerPorts.get(url);
-      if (target === undefined || network.link(from, target.machine).stops()) return lost();
+      if (target === undefined) return lost();
       const forget = target.proc.onExit(lost);
-      const respond = (settle: () => void): void => {
-        const link = network.link(target.machine, from);
-        if (link.stops()) return lost();
-        target.proc.after(network.travelMs(link), () => {
-          forget();
-          proc.run(settle);
-        });
+      signal.addEventListener('abort', forget);
+      const respond = (settle: () => void): void =>
+        cross(network.link(target.machine, from), (ms) =>
+          target.proc.after(ms, () => {
+            forget();
+            proc.run(settle);
+          }),
+        );
+      const serve = (): void => {
+        handle(target.api).then(
+          (value) => respond(() => resolve(value)),
+          (error: unknown) => respond(() => reject(error)),
+        );
       };
-      network.timeline.after(network.travelMs(network.link(from, target.machine)), () =>
-        target.proc.run(() => {
-          handle(target.api).then(
-            (value) => respond(() => resolve(value)),
-            (error: unknown) => respond(() => reject(error)),
-          );
-        }),
+      cross(network.link(from, target.machine), (ms) =>
+        network.timeline.after(ms, () => target.proc.run(serve)),
       );
     });
+  }
+
+  /** A client's call to the leader. It hangs while the leader is silent, until `signal` ends it. */
+  function forward<T>(url: string, signal: AbortSignal, handle: (api: PeerApi) => Promise<T>) {
+    return request(url, signal, true, handle);
   }
 
   function within<T>(url: string, ms: number, handle: (api: PeerApi) => Promise<T>) {
     const timeout = new AbortController();
     proc.after(ms, () => timeout.abort('timeout'));
-    return request(url, timeout.signal, handle);
+    return request(url, timeout.signal, false, handle);
   }
 
   return {
-    leaseKeepAlive: (url, id, signal) => request(url, signal, (api) => api.leaseKeepAlive(id)),
+    leaseKeepAlive: (url, id, signal) => forward(url, signal, (api) => api.leaseKeepAlive(id)),
     leaseTimeToLive: (url, id, keys, signal) =>
-      request(url, signal, (api) => api.leaseTimeToLive(id, keys)),
+      forward(url, signal, (api) => api.leaseTimeToLive(id, keys)),
     promote: (url, id, token, signal) =>
-      request(url, signal, async (api) => parseMembers(await api.promote(id, token))),
+      forward(url, signal, async (api) => parseMembers(await api.promote(id, token))),
     members: (url, ms) =>
       within(url, ms, async (api) => ({
         clusterId: api.clusterId,
