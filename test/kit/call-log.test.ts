@@ -110,6 +110,9 @@ describe('the call log', () => {
     [{ prefix: 1 }, 'string or bytes'],
     [{ prefix: 'a', key: 'a' }, 'not both'],
     [{ method: 'leaseGrant', prefix: 'a' }, 'has no keys'],
+    [{ method: 'get', isWrite: true }, 'range is never a write'],
+    [{ method: 'put', isWrite: false }, 'put is always a write'],
+    [{ isWrite: 'yes' }, 'must be a boolean'],
   ])('refuses %j, as faults do', async (filter, text) => {
     await using etcd = await startEtcd();
     for (const name of ['calls', 'fail', 'hold', 'waitForCall'] as const) {

@@ -126,4 +126,28 @@ describe.each(Object.entries(KITS))('%s', (_, start) => {
     },
     120_000,
   );
+
+  it('matches writes, and explains a fault without a hit', async () => {
+    await using etcd = await start();
+    const txn = async (operation: object) =>
+      (await gateway(etcd, 'kv/txn', { success: [operation] })).status;
+    const [read, write] = [{ request_range: { key: 'YQ==' } }, { request_put: { key: 'YQ==' } }];
+    await etcd.fail({ method: 'put' });
+    await etcd.fail({ isWrite: true });
+    expect([await txn(read), await txn(write), await txn(write)]).toEqual([200, 503, 200]);
+    expect(await etcd.calls({ isWrite: true })).toMatchObject([{ fault: 'fail' }, { fault: null }]);
+    expect(await etcd.waitForCall({ isWrite: false })).toMatchObject({ revision: 1 });
+    const hold = await etcd.hold({ isWrite: true });
+    const held = txn(write);
+    await hold.reached({ timeout });
+    await hold.release();
+    await held;
+    expect((await etcd.callLog({ last: 0 })).unhitFaults).toEqual([
+      {
+        id: expect.any(Number),
+        text: 'default.fail({"method":"put"})',
+        nearMisses: [expect.stringContaining('2 more like it'), expect.stringContaining('txn')],
+      },
+    ]);
+  });
 });

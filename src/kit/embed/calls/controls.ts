@@ -1,5 +1,6 @@
 /** `CallControls` for the calls of one member, cluster or link. */
 
+import { assert } from '../../../base/assert.ts';
 import type { Fault } from '../../../base/fault.ts';
 import { checkFields } from '../../../config/check-fields.ts';
 import { delayOf } from '../../../config/durations.ts';
@@ -16,6 +17,7 @@ import type {
   CallHoldOptions,
   CallLog,
   CallWaitOptions,
+  UnhitFault,
 } from './types.ts';
 
 /** Faults that can block a client indefinitely, before its call reaches the log. */
@@ -33,6 +35,12 @@ export abstract class ScopedCalls implements CallControls {
     this.#calls = calls;
     this.#scope = scope;
     this.#after = scope.link === undefined ? 0 : calls.log.lastId;
+  }
+
+  /** `callLog().unhitFaults`, which the fixtures need even if the log is off. */
+  static unhitFaultsOf(controls: CallControls): UnhitFault[] {
+    assert(#calls in controls, 'the controls are in this thread');
+    return controls.#calls.unhit.list();
   }
 
   /** Throws if this object cannot be used in that way, for example because it is closed. */
@@ -85,19 +93,25 @@ export abstract class ScopedCalls implements CallControls {
     checkFields('callLog()', options, { last: 'a number' });
     checkCount('last', options.last ?? 0, 0);
     this.#calls.log.checkEnabled();
-    return this.#calls.log.read(options.last);
+    return { ...this.#calls.log.read(options.last), unhitFaults: this.#calls.unhit.list() };
   }
 
   /** Logs a fault that the method `name` has injected. */
   protected logged(fault: Fault, name: string, ...args: readonly unknown[]): Fault {
     const text = operationText(this.#scope, name, ...args);
-    return this.#calls.logged(fault, text, BLOCKING.includes(name));
+    this.#calls.logged(fault, text, BLOCKING.includes(name));
+    // The hits of a link's pause include the client's timers, which this fault does not count.
+    if (name === 'pause' && this.#scope.link !== undefined) this.#calls.unhit.forget(fault);
+    return fault;
   }
 
   /** `logged` for a fault that delays traffic. */
   protected loggedDelay(fault: Fault, name: string, given: unknown, delay: string | number): Fault {
     const text = operationText(this.#scope, name, given);
-    return this.#calls.logged(fault, text, delayOf(delay) >= BLOCKING_DELAY_MS);
+    this.#calls.logged(fault, text, delayOf(delay) >= BLOCKING_DELAY_MS);
+    // Without options, `disturbDisk` only clears the previous fault.
+    if (JSON.stringify(given) === '{}') this.#calls.unhit.forget(fault);
+    return fault;
   }
 
   protected clearCallFaults(): void {

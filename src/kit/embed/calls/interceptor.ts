@@ -4,7 +4,7 @@
  */
 
 import { assert } from '../../../base/assert.ts';
-import type { EtcdError } from '../../../base/errors.ts';
+import { type EtcdError, errors } from '../../../base/errors.ts';
 import { type Fault, InjectedFault } from '../../../base/fault.ts';
 import { EMPTY_BYTES } from '../../../base/types.ts';
 import { BACKGROUND_HEADER, SINGLE_REQUEST_HEADER } from '../../../client/background.ts';
@@ -15,10 +15,11 @@ import type { Pause } from '../faults/pause.ts';
 import type { Journal } from './journal.ts';
 import { nameOf, type Scope } from './match.ts';
 import { CallRecord } from './record.ts';
-import { Failure, Holding, Rules } from './rules.ts';
+import { Failure, Holding, type RuleFault, Rules } from './rules.ts';
 import { InterceptedStream } from './stream.ts';
 import { StreamRecords } from './stream-records.ts';
 import type { CallFault, CallHold, CallHoldOptions } from './types.ts';
+import { UnhitFaults } from './unhit.ts';
 
 /** The member behind the interceptor. */
 interface Target {
@@ -31,8 +32,22 @@ interface Target {
 
 type Response = Uint8Array | Promise<Uint8Array>;
 
+/**
+ * The errors that are the result of executing a request. They are lost or held like any other
+ * response. After any other error the request was refused, or its outcome is unknown.
+ */
+const RESULTS: ReadonlySet<unknown> = new Set([
+  ...[errors.keyNotFound, errors.compacted, errors.futureRev],
+  ...[errors.leaseNotFound, errors.leaseExist],
+  ...[errors.sessionExpired, errors.electionNotLeader, errors.electionNoLeader],
+  ...[errors.memberExist, errors.memberNotFound, errors.memberNotLearner, errors.peerUrlExist],
+  ...[errors.userAlreadyExist, errors.userNotFound, errors.roleAlreadyExist, errors.roleNotFound],
+  ...[errors.roleNotGranted, errors.permissionNotGranted],
+]);
+
 export class Interceptor {
   readonly log: Journal;
+  readonly unhit: UnhitFaults;
   readonly rules: Rules = new Rules();
   /** The active faults that stop traffic before it reaches the log, with their descriptions. */
   readonly blocking: Map<Fault, string> = new Map();
@@ -41,6 +56,7 @@ export class Interceptor {
 
   constructor(log: Journal) {
     this.log = log;
+    this.unhit = new UnhitFaults(log);
   }
 
   get hasWatches(): boolean {
@@ -64,6 +80,7 @@ export class Interceptor {
   logged<F extends Fault>(fault: F, text: string, isBlocking = false): F {
     assert(fault instanceof InjectedFault, 'the fault reports its end');
     this.log.note('fault', text);
+    this.unhit.add(fault, text);
     if (isBlocking) this.blocking.set(fault, text);
     fault.onClear(() => {
       this.blocking.delete(fault);
@@ -87,7 +104,7 @@ export class Interceptor {
   }
 
   #unary(target: Target, method: UnaryMethod, request: Uint8Array, caller: Caller): Response {
-    const { gate, pause } = target;
+    const { gate } = target;
     const hasRules = this.rules.active.length > 0;
     if (!hasRules && !this.log.isEnabled) return gate.unary(method, request, caller);
     const call = this.log.begin(recordOf(target, method, caller).readRequest(method, request));
@@ -100,11 +117,8 @@ export class Interceptor {
       finish(null);
     };
     try {
-      // A held request stands for one that is late, so it is executed even if its client has left.
-      const execute = (bytes: Uint8Array, wasHeld: boolean): Response =>
-        gate.unary(method, bytes, wasHeld ? keepingWrites(caller) : caller);
       const response = hasRules
-        ? this.#withFaults(call, request, pause, execute)
+        ? this.#withFaults(call, request, target, method, caller)
         : gate.unary(method, request, caller);
       if (response instanceof Promise) response.then(succeed, finish);
       else succeed(response);
@@ -118,30 +132,58 @@ export class Interceptor {
   async #withFaults(
     call: CallRecord,
     request: Uint8Array,
-    pause: Pause,
-    execute: (request: Uint8Array, wasHeld: boolean) => Response,
+    { gate, pause }: Target,
+    method: UnaryMethod,
+    caller: Caller,
   ): Promise<Uint8Array> {
+    const { rules } = this;
     const released = (hold: Holding, bytes: number): Promise<void> =>
       new Promise((resolve, reject) =>
         hold.keep(call, bytes, (error) => (error === null ? pause.run(resolve) : reject(error))),
       );
-    const fail = ({ error }: Failure): never => {
+    const fail = (failure: Failure): never => {
       call.fault = 'fail';
-      throw error;
+      throw failure.strike();
     };
-    const early = this.rules.hold(call, false);
+    // A fault makes no difference to a read whose client has left.
+    const isMoot = (): boolean =>
+      caller.cancelled && !call.isWrite && (method.repeatable || call.method === 'txn');
+    const early = isMoot() ? undefined : rules.hold(call, false);
     const kept = early === undefined ? request : Buffer.from(request);
     if (early !== undefined) await released(early, kept.length);
-    const failure = this.rules.failure(call);
+    let failure = isMoot() ? undefined : rules.failure(call);
     if (failure?.rule.isCarriedOut === false) fail(failure);
-    const late = this.rules.hold(call, true);
-    const executed = (async () => execute(kept, early !== undefined))();
-    // An error is held or lost like any other response.
-    const response = await executed.catch(() => EMPTY_BYTES);
+
+    // Faults are reserved in order of arrival. Whether they apply is known only after the execution.
+    let hold = rules.hold(call, true);
+    let candidates = rules.active;
+    // A held request stands for one that is late, so it is executed even if its client has left.
+    const executing = early === undefined ? caller : keepingWrites(caller);
+    const executed = (async () => gate.unary(method, kept, executing))();
+    let wasExecuted = true;
+    const response = await executed.catch((error: unknown) => {
+      wasExecuted = RESULTS.has(error);
+      call.wroteNothing = true;
+      return EMPTY_BYTES;
+    });
     call.readResponse(response);
-    if (late !== undefined) await released(late, kept.length + response.length);
-    const loss = failure ?? (late && this.rules.failure(call, true));
-    return loss === undefined ? executed : fail(loss);
+    const confirmed = <F extends RuleFault>(reserved: F | undefined, take: () => F | undefined) => {
+      const canApply = wasExecuted && !caller.cancelled;
+      if (canApply && reserved?.rule.matches(call)) return reserved;
+      reserved?.giveBack();
+      // An earlier call may have given a fault back in the meantime.
+      return canApply ? take() : undefined;
+    };
+    hold = confirmed(hold, () => rules.hold(call, true, candidates));
+    if (hold !== undefined) {
+      await released(hold, kept.length + response.length).catch((error: unknown) => {
+        failure?.giveBack();
+        throw error;
+      });
+      candidates = rules.active;
+    }
+    failure = confirmed(failure, () => rules.failure(call, true, candidates));
+    return failure === undefined ? executed : fail(failure);
   }
 
   #stream(target: Target, method: StreamMethod, caller: Caller, output: Output<Uint8Array>) {
@@ -153,7 +195,7 @@ export class Interceptor {
       const failure = rules.failure(opening, false);
       if (failure !== undefined) {
         opening.fault = 'fail';
-        throw failure.error;
+        throw failure.strike();
       }
       const input = target.gate.stream(method, caller, stream);
       if (caller.metadata(SINGLE_REQUEST_HEADER) === null) this.#streams.add(stream);

@@ -93,7 +93,7 @@ export class Journal {
     );
   }
 
-  read(last = this.#size): CallLog {
+  read(last = this.#size): Omit<CallLog, 'unhitFaults'> {
     const [dropped, lastId] = [this.#dropped, this.#lastId];
     const entries = this.#entriesAfter(lastId - last).map((entry) =>
       entry.type === 'call' ? entry.toCall() : { ...entry },

@@ -7,7 +7,7 @@ import { methodSchemas } from '../../../codec/gen/methods.ts';
 import { checkFields } from '../../../config/check-fields.ts';
 import { ValueError } from '../../../config/go-text.ts';
 import { shapeOf } from '../../../config/options.ts';
-import type { CallRecord, Origin, Span } from './record.ts';
+import { type CallRecord, type Origin, type Span, WRITE_METHODS } from './record.ts';
 import type { CallFilter, KeyFilter } from './types.ts';
 
 /** The calls of one member or link, by its name. Without either, all calls. */
@@ -33,7 +33,12 @@ export const LOGGED_METHODS: readonly string[] = [...FAULT_METHODS, 'watchEnd', 
 export const ERROR_CODES: readonly string[] = [...Object.keys(Code).slice(1), 'CANCELLED'];
 export const OUTCOMES: readonly string[] = ['OK', 'PENDING', 'HELD', ...ERROR_CODES];
 
-export const MATCH_FIELDS = { method: 'a string', key: null, prefix: null } as const;
+export const MATCH_FIELDS = {
+  method: 'a string',
+  key: null,
+  prefix: null,
+  isWrite: 'a boolean',
+} as const;
 export const FILTER_FIELDS = {
   ...MATCH_FIELDS,
   outcome: OUTCOMES,
@@ -59,6 +64,19 @@ export function isInScope({ member, link }: Scope, origin: Origin): boolean {
   return (member ?? origin.member) === origin.member && (link ?? origin.link) === origin.link;
 }
 
+export function hasKeys(method: string): boolean {
+  return WITH_KEYS.test(method);
+}
+
+/** Refuses a combination that no call matches. */
+export function checkIsWrite(isWrite: boolean | undefined, method: string | null): void {
+  if (isWrite === undefined || method === null || method === 'txn') return;
+  if (isWrite === WRITE_METHODS.has(method)) return;
+  throw new ValueError(
+    `${method} is ${isWrite ? 'never' : 'always'} a write, so isWrite: ${isWrite} would never match`,
+  );
+}
+
 export function keyMatcher(
   filter: KeyFilter,
   method: string | null,
@@ -68,7 +86,7 @@ export function keyMatcher(
   if (first === null) return () => true;
   if (key === '') throw new ValueError('option key must not be empty');
   if (key !== null && prefix !== null) throw new ValueError('give key or prefix, not both');
-  if (method !== null && !WITH_KEYS.test(method)) {
+  if (method !== null && !hasKeys(method)) {
     throw new ValueError(`${method} has no keys, so key and prefix would never match`);
   }
   const matches = (span: Span): boolean =>
@@ -85,16 +103,18 @@ function keyOption(name: string, text: Text | undefined): Key | null {
 
 export function callMatcher(filter: CallFilter, scope: Scope): (call: CallRecord) => boolean {
   checkFields('calls()', filter, FILTER_FIELDS);
-  const { after = 0, isBackground } = filter;
+  const { after = 0, isBackground, isWrite } = filter;
   checkCount('after', after, 0);
   const outcome = filter.outcome === 'CANCELLED' ? 'CANCELED' : filter.outcome;
   const method = methodNamed(filter.method, LOGGED_METHODS);
   const hasKey = keyMatcher(filter, method);
+  checkIsWrite(isWrite, method);
   return (call) =>
     call.id > after &&
     (method ?? call.method) === call.method &&
     (outcome ?? call.outcome) === call.outcome &&
     (isBackground ?? call.isBackground) === call.isBackground &&
+    (isWrite ?? call.isWrite) === call.isWrite &&
     isInScope(scope, call.origin) &&
     hasKey(call.spans);
 }

@@ -7,7 +7,7 @@
 
 import { EMPTY_KEY, type Key } from '../../../base/types.ts';
 import { keyTextOf } from '../../../client/pairs.ts';
-import type { TxnRequest } from '../../../codec/gen/etcdserverpb.ts';
+import type { RequestOp, TxnRequest } from '../../../codec/gen/etcdserverpb.ts';
 import type { MethodSchema } from '../../../codec/schema.ts';
 import { DecodeError, decode, Reader } from '../../../codec/wire.ts';
 import type { Call } from './types.ts';
@@ -35,6 +35,10 @@ const SERVICES_READ = new Set([
   'v3lockpb.Lock',
   'v3electionpb.Election',
 ]);
+/** The methods that can change keys. A `txn` can if it contains a put or a delete. */
+export const WRITE_METHODS: ReadonlySet<string> = new Set(
+  'put deleteRange leaseRevoke lock unlock campaign proclaim resign'.split(' '),
+);
 /** Field 1 as a message, and field 2 as a varint. */
 const TAG_HEADER = 10;
 const TAG_SECOND = 16;
@@ -58,11 +62,17 @@ export class CallRecord {
   succeeded: boolean | null = null;
   fault: Call['fault'] = null;
   isAbandoned = false;
+  /** Whether the request can change keys. */
+  isWrite: boolean;
+  /** A write was executed, but failed or took a branch of its transaction that only reads. */
+  wroteNothing = false;
+  #branchWrites: { readonly success: boolean; readonly failure: boolean } | null = null;
 
   constructor(origin: Origin, method: string, isBackground: boolean) {
     this.origin = origin;
     this.method = method;
     this.isBackground = isBackground;
+    this.isWrite = WRITE_METHODS.has(method);
   }
 
   get isFinished(): boolean {
@@ -78,6 +88,11 @@ export class CallRecord {
     this.spans = spansOf(request);
     this.lease = request.lease || request.id || null;
     this.requestedRevision = request.revision || request.startRevision || null;
+    if (this.method === 'txn') {
+      const [success, failure] = [hasWrite(request.success), hasWrite(request.failure)];
+      this.#branchWrites = { success, failure };
+      this.isWrite = success || failure;
+    }
     return this;
   }
 
@@ -95,12 +110,14 @@ export class CallRecord {
     }
     reader.leave(outer);
     const hasSecond = !reader.done && reader.tag() === TAG_SECOND;
-    if (this.method === 'txn') this.succeeded = hasSecond && reader.bool();
-    else if (this.method === 'leaseGrant' && hasSecond) this.lease = reader.int64Exact();
+    if (this.method === 'txn') {
+      this.succeeded = hasSecond && reader.bool();
+      this.wroteNothing = !this.#branchWrites?.[this.succeeded ? 'success' : 'failure'];
+    } else if (this.method === 'leaseGrant' && hasSecond) this.lease = reader.int64Exact();
   }
 
   toCall(): Call {
-    const { origin, spans, lease, ...plain }: CallRecord = this;
+    const { origin, spans, lease, isWrite: _, wroteNothing: __, ...plain }: CallRecord = this;
     const byName = spans.map((span) => [JSON.stringify(span), span] as const);
     const distinct = [...new Map(byName).values()];
     return {
@@ -121,6 +138,19 @@ export function decodeOrNull<T>(decoder: (reader: Reader) => T, bytes: Uint8Arra
     if (error instanceof DecodeError) return null;
     throw error;
   }
+}
+
+function hasWrite(branch: readonly RequestOp[] = []): boolean {
+  // A loop, because the client controls how deeply transactions nest.
+  const branches = [branch];
+  for (const operations of branches) {
+    for (const { request } of operations) {
+      if (request?.case === 'requestPut' || request?.case === 'requestDeleteRange') return true;
+      if (request?.case === 'requestTxn')
+        branches.push(request.value.success, request.value.failure);
+    }
+  }
+  return false;
 }
 
 function spansOf(request: Request): readonly Span[] {

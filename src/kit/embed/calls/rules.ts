@@ -7,6 +7,7 @@ import { ValueError } from '../../../config/go-text.ts';
 import { type Journal, WAIT_FIELDS } from './journal.ts';
 import {
   checkCount,
+  checkIsWrite,
   ERROR_CODES,
   FAULT_METHODS,
   isInScope,
@@ -20,15 +21,19 @@ import type { CallRecord } from './record.ts';
 import type { Call, CallFault, CallHold, CallHoldOptions, CallWaitOptions } from './types.ts';
 
 /** The fields that a rule matches on. Not every message of a stream has a record in the log. */
-export type Message = Pick<CallRecord, 'origin' | 'method' | 'spans' | 'isBackground'>;
+export type Message = Pick<CallRecord, 'origin' | 'method' | 'spans' | 'isBackground'> &
+  Partial<Pick<CallRecord, 'isWrite' | 'wroteNothing'>>;
 
-interface Rule {
+export type Condition = 'method' | 'background' | 'scope' | 'key' | 'isWrite' | 'written';
+
+export interface Rule {
   readonly scope: Scope;
   readonly text: string;
   /** Null matches any method. */
   readonly method: string | null;
   readonly isCarriedOut: boolean;
   readonly times: number;
+  readonly conditions: Readonly<Record<Condition, (message: Message) => boolean>>;
   matches(message: Message): boolean;
 }
 
@@ -53,51 +58,77 @@ function ruleOf(kind: 'fail' | 'hold', given: CallHoldOptions, scope: Scope): Ru
     throw new ValueError(`option times must be a positive integer or Infinity, not ${times}`);
   }
   const hasKey = keyMatcher(given, method);
+  const { isWrite } = given;
+  checkIsWrite(isWrite, method);
+  const isCarriedOut = isForEvents || given.isCarriedOut === true;
   const sparesBackground = times < OUTAGE_TIMES_MIN && FOREGROUND_METHODS.includes(method);
   // For `fail`, events are also responses of `watch`. A hold takes them only as `watchEvent`.
-  const takesEvents = isForEvents || (kind === 'fail' && (method ?? 'watch') === 'watch');
-  const hasMethod = (name: string): boolean =>
-    name === 'watchEvent' ? takesEvents : (method ?? name) === name;
+  const takesEvents =
+    isForEvents || (kind === 'fail' && isCarriedOut && (method ?? 'watch') === 'watch');
+  const conditions: Rule['conditions'] = {
+    method: ({ method: name }) => (name === 'watchEvent' ? takesEvents : (method ?? name) === name),
+    background: ({ isBackground }) => !(isBackground && sparesBackground),
+    scope: ({ origin }) => isInScope(scope, origin),
+    key: ({ spans }) => hasKey(spans),
+    isWrite: (message) => isWrite === undefined || isWrite === (message.isWrite === true),
+    written: (message) => !(isWrite && isCarriedOut && message.isWrite && message.wroteNothing),
+  };
+  const tests = Object.values(conditions);
   return {
     scope,
     text: operationText(scope, kind, given),
     method,
-    isCarriedOut: isForEvents || given.isCarriedOut === true,
+    isCarriedOut,
     times,
-    matches: (message) =>
-      hasMethod(message.method) &&
-      !(message.isBackground && sparesBackground) &&
-      isInScope(scope, message.origin) &&
-      hasKey(message.spans),
+    conditions,
+    matches: (message) => tests.every((test) => test(message)),
   };
 }
 
-export class Failure extends InjectedFault<Rule> {
-  readonly error: EtcdError;
+/**
+ * Invariant: a call that takes the fault either becomes a hit or gives the fault back, so `times`
+ * is spent only on calls that were affected.
+ */
+export class RuleFault extends InjectedFault<Rule> {
+  /** Includes calls that are being executed, and whose response is to be lost or held. */
+  #taken = 0;
+
+  /** Reserves one use of the fault if it matches. */
+  take(message: Message): boolean {
+    if (!this.isActive || this.#taken >= this.rule.times) return false;
+    if (!this.rule.matches(message)) return false;
+    this.#taken++;
+    return true;
+  }
+
+  giveBack(): void {
+    this.#taken--;
+  }
+}
+
+export class Failure extends RuleFault {
+  readonly #error: EtcdError;
 
   constructor(given: CallFault, scope: Scope) {
     super(ruleOf('fail', given, scope));
     const { code = 'UNAVAILABLE', message = 'this call was made to fail by a test' } = given;
-    this.error = new EtcdError(Code[code === 'CANCELLED' ? 'CANCELED' : code], message);
+    this.#error = new EtcdError(Code[code === 'CANCELLED' ? 'CANCELED' : code], message);
   }
 
-  /** Uses the fault once if it matches. */
-  take(message: Message): boolean {
-    if (!this.isActive || !this.rule.matches(message)) return false;
+  /** Counts a hit after `take`, and returns the error for the call. */
+  strike(): EtcdError {
     if (++this.hits >= this.rule.times) this.clear();
-    return true;
+    return this.#error;
   }
 }
 
 /** Continues a held call, or fails it with the error. */
 type Resume = (error: EtcdError | null) => void;
 
-export class Holding extends InjectedFault<Rule> implements CallHold {
+export class Holding extends RuleFault implements CallHold {
   readonly #log: Journal;
   readonly #reached: CallRecord[] = [];
   readonly #held = new Map<CallRecord, Resume>();
-  /** Includes calls whose response is to be held and is not ready yet. */
-  #taken = 0;
   #bytes = 0;
 
   constructor(given: CallHoldOptions, scope: Scope, log: Journal) {
@@ -109,16 +140,13 @@ export class Holding extends InjectedFault<Rule> implements CallHold {
     });
   }
 
-  /** Uses the hold once if it matches. The caller then passes the call to `keep`. */
-  take(message: Message): boolean {
-    if (this.#taken >= this.rule.times || !this.rule.matches(message)) return false;
-    this.#taken++;
-    return true;
-  }
-
+  /** Holds a call after `take`. */
   keep(call: CallRecord, bytes: number, resume: Resume): void {
     if (!this.isActive) return resume(null);
-    if (this.#bytes > HELD_BYTES_MAX) return resume(errors.tooManyRequests);
+    if (this.#bytes > HELD_BYTES_MAX) {
+      this.giveBack();
+      return resume(errors.tooManyRequests);
+    }
     this.#bytes += bytes + MESSAGE_OVERHEAD_BYTES;
     this.hits++;
     call.outcome = 'HELD';
@@ -176,9 +204,13 @@ export class Rules {
     });
   }
 
-  /** Uses the oldest matching `fail` once. Without `isCarriedOut`, either kind matches. */
-  failure(message: Message, isCarriedOut?: boolean): Failure | undefined {
-    return this.#active.find(
+  /** Takes the oldest matching `fail`. Without `isCarriedOut`, either kind matches. */
+  failure(
+    message: Message,
+    isCarriedOut?: boolean,
+    among: Rules['active'] = this.#active,
+  ): Failure | undefined {
+    return among.find(
       (fault): fault is Failure =>
         fault instanceof Failure &&
         fault.rule.isCarriedOut === (isCarriedOut ?? fault.rule.isCarriedOut) &&
@@ -186,9 +218,13 @@ export class Rules {
     );
   }
 
-  /** Uses the oldest matching `hold` once. */
-  hold(message: Message, isCarriedOut: boolean): Holding | undefined {
-    return this.#active.find(
+  /** Takes the oldest matching `hold`. */
+  hold(
+    message: Message,
+    isCarriedOut: boolean,
+    among: Rules['active'] = this.#active,
+  ): Holding | undefined {
+    return among.find(
       (fault): fault is Holding =>
         fault instanceof Holding && fault.rule.isCarriedOut === isCarriedOut && fault.take(message),
     );

@@ -9,7 +9,6 @@ import type { CallRecord } from './record.ts';
 import {
   type Failure,
   HELD_BYTES_MAX,
-  type Holding,
   MESSAGE_OVERHEAD_BYTES,
   type Message,
   type Rules,
@@ -31,6 +30,12 @@ interface Waiting {
   readonly message: Uint8Array;
   readonly deliver: Deliver;
   isHeld: boolean;
+}
+
+/** A message that a hold may take, with its record. */
+interface Holdable {
+  readonly call: CallRecord;
+  readonly message: Message;
 }
 
 /** One direction of the stream: the held messages, and those that wait behind them. */
@@ -77,8 +82,8 @@ export class InterceptedStream implements Output<Uint8Array> {
   offer(failure: Failure): void {
     const { opening, records } = this.#parts;
     const { method, isCarriedOut } = failure.rule;
-    if (isCarriedOut || method !== opening.method) return;
-    if (failure.take({ ...opening, spans: records.spans })) this.#abort(failure.error, true);
+    if (this.#isOver || isCarriedOut || method !== opening.method) return;
+    if (failure.take({ ...opening, spans: records.spans })) this.#abort(failure.strike(), true);
   }
 
   /** Includes held responses, so that the service stops producing as for a slow client. */
@@ -92,15 +97,16 @@ export class InterceptedStream implements Output<Uint8Array> {
     const { call = null, error = null } = records.response(response) ?? {};
     const message = this.#messageOf(call, !this.#isAwaited);
     this.#isAwaited = !opening.isBackground;
+    // A watch that is refused, for example for a stale token, was not executed.
+    const isRefused = call?.method === 'watch' && error !== null;
     const deliver: Deliver = (bytes) => {
-      const failure = rules.failure(message, true);
-      if (failure !== undefined) return this.#abort(failure.error, true);
+      const failure = isRefused ? undefined : rules.failure(message, true);
+      if (failure !== undefined) return this.#abort(failure.strike(), true);
       output.send(bytes);
       if (call !== null) records.finish(call, error);
     };
-    const hold =
-      call === null || call.method === 'watchEnd' ? undefined : rules.hold(message, true);
-    this.#pass(this.#responses, response, deliver, call, hold);
+    const canHold = call !== null && call.method !== 'watchEnd' && !isRefused;
+    this.#pass(this.#responses, response, deliver, canHold ? { call, message } : null);
   }
 
   onDrain(fn: () => void): void {
@@ -120,13 +126,12 @@ export class InterceptedStream implements Output<Uint8Array> {
     const message = this.#messageOf(call, isBackground);
     const deliver: Deliver = (bytes) => {
       const failure = rules.failure(message, false);
-      if (failure !== undefined) return this.#abort(failure.error, true);
+      if (failure !== undefined) return this.#abort(failure.strike(), true);
       this.#isAwaited ||= !isBackground;
       input.message(bytes);
     };
     try {
-      const hold = call === null ? undefined : rules.hold(message, false);
-      this.#pass(this.#requests, request, deliver, call, hold);
+      this.#pass(this.#requests, request, deliver, call && { call, message });
     } catch (error) {
       // The transport ends the stream, and counts a malformed request.
       this.#forget(error, false);
@@ -144,15 +149,17 @@ export class InterceptedStream implements Output<Uint8Array> {
     };
   }
 
-  #pass(lane: Lane, bytes: Uint8Array, deliver: Deliver, call?: CallRecord | null, hold?: Holding) {
+  #pass(lane: Lane, bytes: Uint8Array, deliver: Deliver, holdable: Holdable | null = null): void {
     if (this.#isOver) return;
-    if (hold === undefined && lane.queue.length === 0) return deliver(bytes);
     if (lane.bytes > HELD_BYTES_MAX) return this.#abort(errors.tooManyRequests, false);
+    const isResponse = lane === this.#responses;
+    const hold = holdable ? this.#parts.rules.hold(holdable.message, isResponse) : undefined;
+    if (hold === undefined && lane.queue.length === 0) return deliver(bytes);
     const waiting = { message: Buffer.from(bytes), deliver, isHeld: hold !== undefined };
     lane.queue.push(waiting);
     lane.bytes += bytes.length + MESSAGE_OVERHEAD_BYTES;
-    if (!call) return;
-    hold?.keep(call, bytes.length, (error) => {
+    if (holdable === null) return;
+    hold?.keep(holdable.call, bytes.length, (error) => {
       if (error !== null) return this.#abort(error, false);
       waiting.isHeld = false;
       this.#parts.pause.run(() => this.#flush(lane));

@@ -62,8 +62,8 @@ export interface CallControls {
 }
 
 /**
- * Selects calls by the keys in their request. A transaction matches by the keys of its conditions
- * and both of its branches. Give `key` or `prefix`, not both.
+ * Selects calls by the keys in their request, and by whether they write. A transaction matches by
+ * the keys of its conditions and both of its branches. Give `key` or `prefix`, not both.
  */
 export interface KeyFilter {
   /** Matches calls that name this key, or a range that contains it. Default: any key. */
@@ -73,6 +73,12 @@ export interface KeyFilter {
    * key.
    */
   readonly prefix?: Text;
+  /**
+   * True matches only calls that can change keys: `put`, `deleteRange`, `leaseRevoke`, the RPCs that
+   * write locks and elections, and a `txn` with a put or delete in either branch. False matches all
+   * others. Default: both kinds.
+   */
+  readonly isWrite?: boolean;
 }
 
 /** Which calls fail, and how. */
@@ -93,7 +99,11 @@ export interface CallFault extends KeyFilter {
    * simulates an outage, so the client's background requests fail too. Default: 1.
    */
   readonly times?: number;
-  /** Execute the request, and replace only its response with the error. Default: false. */
+  /**
+   * Execute the request, and replace only its response with the error. A call that the member
+   * refuses, or whose client has left, does not use the fault. With `isWrite: true`, neither does a
+   * write that fails, or a transaction that takes a branch without writes. Default: false.
+   */
   readonly isCarriedOut?: boolean;
 }
 
@@ -106,7 +116,10 @@ export interface CallHoldOptions extends KeyFilter {
   readonly method?: NonNullable<CallFault['method']>;
   /** How many calls are held. Default: 1, and `Infinity` for `watchEvent`. */
   readonly times?: number;
-  /** Execute the request, and hold its response. By default it is held before it is executed. */
+  /**
+   * Execute the request, and hold its response. It skips the same calls as in `CallFault`. By
+   * default the request is held before it is executed.
+   */
   readonly isCarriedOut?: boolean;
 }
 
@@ -216,4 +229,22 @@ export interface CallLog {
   readonly lastId: number;
   /** The entries for printing, one on each line. */
   readonly text: string;
+  /**
+   * The faults and holds that have affected nothing, even if they were cleared or a `reset`
+   * followed. The latest 100 are kept.
+   */
+  readonly unhitFaults: readonly UnhitFault[];
+}
+
+/** A fault that has affected nothing, and so has tested nothing. */
+export interface UnhitFault {
+  /** The `id` of the log entry of its injection. */
+  readonly id: number;
+  /** How it was injected, as in the log. */
+  readonly text: string;
+  /**
+   * For `fail` and `hold`, up to five logged calls that almost matched. Each is a line of the log,
+   * followed by the reason.
+   */
+  readonly nearMisses: readonly string[];
 }

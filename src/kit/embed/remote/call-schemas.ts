@@ -1,7 +1,14 @@
 /** The arguments and results of `CallControls` in JSON Schema. */
 
 import { ERROR_CODES, FAULT_METHODS, LOGGED_METHODS, OUTCOMES } from '../calls/match.ts';
-import type { Call, CallFault, CallFilter, CallHoldOptions, CallLog } from '../calls/types.ts';
+import type {
+  Call,
+  CallFault,
+  CallFilter,
+  CallHoldOptions,
+  CallLog,
+  UnhitFault,
+} from '../calls/types.ts';
 import {
   about,
   allOf,
@@ -20,6 +27,7 @@ const matching = (methods: readonly string[]) => ({
   method: { ...TEXT, description: `one of ${methods.join(', ')}`, examples: methods },
   key: { ...TEXT, description: 'a key that the call names, alone or in a range' },
   prefix: { ...TEXT, description: 'a prefix of a key that the call names, alone or in a range' },
+  isWrite: about(BOOLEAN, 'whether the call can change keys, which a read-only txn cannot'),
 });
 
 const OUTCOME: Schema = { type: 'string', enum: OUTCOMES };
@@ -30,7 +38,10 @@ const HOLD = {
     { type: 'integer', minimum: 1 },
     'how many calls are affected; default 1, but no limit for a hold of watchEvent',
   ),
-  isCarriedOut: { type: 'boolean', description: 'whether only the response is affected' },
+  isCarriedOut: {
+    type: 'boolean',
+    description: 'whether the call is executed, and only its response is affected',
+  },
 } satisfies Record<keyof CallHoldOptions, Schema>;
 
 const FILTER = {
@@ -86,4 +97,13 @@ export const CALL_LOG = allOf({
   dropped: COUNT,
   lastId: COUNT,
   text: TEXT,
+  unhitFaults: {
+    type: 'array',
+    description: 'the faults and holds without a hit',
+    items: allOf({
+      id: about(COUNT, 'the log entry of its injection'),
+      text: about(TEXT, 'how it was injected'),
+      nearMisses: about(TEXTS, 'up to five calls that almost matched, each with the reason'),
+    } satisfies Record<keyof UnhitFault, Schema>),
+  },
 } satisfies Record<keyof CallLog, Schema>);
