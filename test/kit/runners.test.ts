@@ -122,6 +122,86 @@ describe('Jest', () => {
   });
 });
 
+describe('a fault that was never hit', () => {
+  const BODY = `async ({ etcd, client }) => {
+    etcd.fail(fault);
+    await client.rpc.txn({ success: [{ request: { case: 'requestPut', value: { key: 'a' } } }] })
+      .catch(() => {});
+  }`;
+  const SOURCE = `const body = (fault) => ${BODY};
+    check('warns', {}, body({ method: 'put', key: 'a' }));
+    check('fails', { unhitFaults: 'fail' }, body({ method: 'put', key: 'a' }));
+    check('has no log', { unhitFaults: 'fail', callLogSize: 0 }, body({ method: 'put' }));
+    check('ignores', { unhitFaults: 'ignore' }, body({ method: 'put' }));
+    check('hits', { unhitFaults: 'fail' }, body({ isWrite: true }));
+    check('misspells', { unhitFaults: 'error' }, body({ isWrite: true }));
+    check('throws', { unhitFaults: 'fail' }, async ({ etcd }) => {
+      etcd.pause().clear();
+      throw new Error('on purpose');
+    });`;
+  const NEAR = /fail\(.*"put".* was never hit.*came close:.* txn "a": OK.*isWrite: true/s;
+
+  /** Runs the tests in a runner, and prints a line of JSON with the errors of each. */
+  const RUNNERS = {
+    Jest: `import { test } from 'etcd-node/jest';
+      const tests = [];
+      globalThis.test = (name, run) => tests.push([name, run]);
+      const check = test;
+      ${SOURCE}
+      for (const [name, run] of tests) {
+        console.log(JSON.stringify([name, await run().then(() => '', ({ message }) => message)]));
+      }`,
+    Vitest: `import { afterAll } from 'vitest';
+      import { test } from 'etcd-node/vitest';
+      const check = (name, etcdOptions, body) => test.extend({ etcdOptions })(name, body);
+      ${SOURCE}
+      afterAll(({}, { tasks }) => {
+        for (const { name, result: { errors = [] } } of tasks) {
+          process.stdout.write(JSON.stringify([name, errors.map((e) => e.message).join()]) + '\\n');
+        }
+      });`,
+  };
+
+  it.each(['Jest', 'Vitest'] as const)(
+    'is reported in %s',
+    async (runner) => {
+      const path = join(folder, `${runner}.test.mjs`);
+      await writeFile(path, RUNNERS[runner]);
+      await writeFile(join(folder, 'vitest.config.mjs'), 'export default {};');
+      const vitest = [join(process.cwd(), 'node_modules/vitest/vitest.mjs'), 'run', '--no-cache'];
+      const args = runner === 'Jest' ? [path] : [...vitest, '--testTimeout=60000', path];
+      const options = { cwd: folder, timeout: 100_000 };
+      const { stdout, stderr } = await run('node', args, options).catch((error) => error);
+      const lines: string[] = stdout.match(/^\[".*/gm) ?? [];
+      expect(Object.fromEntries(lines.map((line) => JSON.parse(line))), stderr).toEqual({
+        warns: '',
+        fails: expect.stringMatching(NEAR),
+        'has no log': expect.stringMatching(/never hit, so it tested nothing.$/),
+        ignores: '',
+        hits: '',
+        misspells: expect.stringContaining('must be one of warn, fail, ignore'),
+        throws: 'on purpose',
+      });
+      const warnings = stderr.match(/\[ETCD_NODE_UNHIT_FAULT].*?Set the option/gs);
+      expect(warnings).toEqual([expect.stringMatching(NEAR)]);
+      expect(warnings[0]).toContain('"warns"');
+      expect(stderr).toContain('default.pause() was never hit');
+    },
+    120_000,
+  );
+
+  it('is reported in node:test', async () => {
+    const path = join(folder, 'unhit.mjs');
+    await writeFile(path, `import { test as check } from 'etcd-node/node-test';${SOURCE}`);
+    const { NODE_TEST_CONTEXT: _, ...env } = process.env;
+    const args = ['--test-reporter=tap', path];
+    const { stdout, stderr } = await run('node', args, { env }).catch((error) => error);
+    expect(stdout.match(/(?<=^ok \d - ).*/gm)).toEqual(['warns', 'ignores', 'hits']);
+    expect(stdout).toMatch(NEAR);
+    expect(stderr).toContain('[ETCD_NODE_UNHIT_FAULT] Warning: in the test "warns"');
+  });
+});
+
 describe('etcd-node run', () => {
   const etcdNode = (...words: string[]) => run('node', ['dist/etcd.js', 'run', ...words]);
 
