@@ -32,6 +32,11 @@ async function begin(member: Etcd, path: string, body: object, init?: RequestIni
   return call;
 }
 
+/** One heartbeat at a time, because followers that time out in the same leap split their votes. */
+async function advanceInTicks(cluster: EtcdCluster, seconds: number) {
+  for (let ticks = 0; ticks < seconds * 10; ticks++) await cluster.advance('100ms');
+}
+
 it('rejects other values, and a contradicting setting', async () => {
   await expect(startEtcd({ behaveAs: '3.5' as '3.7' })).rejects.toThrow(
     'option behaveAs must be one of etcd-node, 3.7, not 3.5',
@@ -54,11 +59,11 @@ describe("as 3.7, when the leader is paused, a follower's", () => {
     const write = await begin(follower, 'kv/put', { key: KEY });
     const read = await begin(follower, 'kv/range', { key: KEY });
     const renewal = await begin(follower, 'lease/keepalive', { ID: '1' });
-    await cluster.advance('6s');
+    await advanceInTicks(cluster, 6.5);
     expect(await read.response).toEqual({ code: 14, message: 'etcdserver: leader changed' });
     await follower.client.put('other', 'works');
     expect([write.hasEnded, renewal.hasEnded]).toEqual([false, false]);
-    await cluster.advance('1500ms');
+    await advanceInTicks(cluster, 1);
     const timedOut = { code: 14, message: expect.stringContaining('request timed out') };
     expect(await write.response).toEqual(timedOut);
     expect(await renewal.response).toEqual({ error: timedOut });
@@ -100,9 +105,9 @@ describe("while only the leader's disk is slow", () => {
     await post(leader, 'lease/grant', { ID: '1', TTL: 60 });
     leader.disturbDisk({ delay: '60s' });
     const write = await begin(leader, 'kv/put', { key: KEY });
-    await cluster.advance('5s');
+    await advanceInTicks(cluster, 6.5);
     const { leader: successor } = await follower.client.rpc.status();
-    expect([0n, leader.memberId]).not.toContain(successor);
+    expect(['0', leader.memberId]).not.toContain(successor.toString(16));
     const renewal = await begin(leader, 'lease/keepalive', { ID: '1' });
     await cluster.advance('15s');
     expect(await renewal.response).toHaveProperty('error');
