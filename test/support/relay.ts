@@ -25,7 +25,7 @@ export async function startRelay(url: string): Promise<Relay> {
       .on('error', () => undefined);
     from.on('close', () => {
       sockets.delete(from);
-      to.destroy();
+      if (!isFrozen()) to.destroy();
     });
   };
   const server = createServer((near) => {
