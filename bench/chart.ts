@@ -30,9 +30,10 @@ function marksOf(result: Result, y: number): string[] {
 }
 
 export function chartOf(results: Results): string {
-  const loads = ROWS.flatMap(({ name, lines }) => {
+  const loads = ROWS.flatMap(({ name, group, lines }) => {
     const result = results[name];
-    return lines === undefined && result !== undefined ? [{ name, result }] : [];
+    const isLoad = lines === undefined && group !== 'faults';
+    return isLoad && result !== undefined ? [{ name, result }] : [];
   });
   const height = TOP + loads.length * ROW_HEIGHT;
   const grid = TICKS.flatMap((tick) => [
