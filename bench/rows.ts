@@ -1,6 +1,8 @@
 /** All rows, in the order of the report. */
 
-import { fileURLToPath } from 'node:url';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { fileURLToPath, pathToFileURL } from 'node:url';
 import { DCS } from './dcs.ts';
 import { MATRIX } from './faults/rows.ts';
 import { LAB } from './lab.ts';
@@ -9,7 +11,7 @@ import { OPERATIONS } from './operations.ts';
 import { run } from './processes.ts';
 import { PROGRESS } from './progress.ts';
 import { REWIND } from './rewind.ts';
-import { GROUPS, type Row } from './row.ts';
+import { check, type Figures, GROUPS, type Row, type Site } from './row.ts';
 import { rowOf } from './tool.ts';
 import { V2 } from './v2.ts';
 
@@ -17,13 +19,14 @@ const KIT: Row = {
   name: 'kit',
   group: 'other',
   reference: 'none',
-  title: () => 'CPU time in a warm process',
+  title: () => 'CPU time',
   lines: [
-    { figure: 'start', what: '`startEtcd`, a put and `close`, ms' },
-    { figure: 'idle', what: 'a simulated minute of three idle members, ms' },
+    { figure: 'example', what: "the README's example, in a new process, ms", limit: 1000 },
+    { figure: 'start', what: '`startEtcd`, a put and `close`, warm, ms' },
+    { figure: 'idle', what: 'a simulated minute of three idle members, warm, ms' },
     { figure: 'busy', what: 'the same with three puts a second and the default faults, ms' },
   ],
-  measure: inProcess('kit'),
+  measure: async (site) => ({ ...(await readmeExample(site)), ...(await inProcess('kit')(site)) }),
 };
 
 const CALL_LOG: Row = {
@@ -46,6 +49,24 @@ function inProcess(row: string): Row['measure'] {
     const script = fileURLToPath(new URL('in-process.mjs', import.meta.url));
     return JSON.parse((await run([build.node, script, build.dist, String(scale), row])).output);
   };
+}
+
+/** Runs the README's example of the test kit, and counts all threads from after its import. */
+async function readmeExample({ side: { build } }: Site): Promise<Figures> {
+  if (build === null) throw new Error('etcd has no test kit');
+  const readme = readFileSync(join(import.meta.dirname, '../README.md'), 'utf8');
+  const blocks = [...readme.matchAll(/```js\n(.*?)```/gs)];
+  const example = blocks.find(([, code]) => code?.includes('.advance('))?.[1];
+  if (example === undefined) throw new Error('the README has no example that calls advance()');
+  const entry = JSON.stringify(pathToFileURL(join(build.dist, 'index.mjs')));
+  const source = `const cpuBefore = process.cpuUsage();
+    ${example.replace("'etcd-node'", entry)}
+    console.log(JSON.stringify(process.cpuUsage(cpuBefore)));`;
+  const { output } = await run([build.node, '--input-type=module', '--eval', source]);
+  const lines = output.trim().split('\n');
+  const { user, system } = JSON.parse(lines.pop() ?? '');
+  check("the example's output", lines.join(' '), 'null true');
+  return { example: (user + system) / 1000 };
 }
 
 export const ROWS: readonly Row[] = [

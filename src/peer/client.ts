@@ -86,11 +86,11 @@ interface PeerRequestOptions {
  * Wraps a request to the member at `url`, so that a test can delay or drop it. A client's call that
  * is forwarded to the leader has a `signal`, and may be held until that is aborted.
  */
-export type AroundRequest = <T>(
+export type AroundRequest = (
   url: string,
-  send: () => Promise<T>,
-  signal?: AbortSignal,
-) => Promise<T>;
+  send: () => Promise<PeerResponse>,
+  request: { readonly path: string; readonly signal?: AbortSignal | undefined },
+) => Promise<PeerResponse>;
 
 export class PeerClient {
   readonly #around: AroundRequest;
@@ -249,11 +249,11 @@ export class PeerClient {
 
   #forward(url: string, path: string, options: PeerRequestOptions): Promise<PeerResponse> {
     const send = () => this.#send(url, path, { ...options, method: 'POST' });
-    return this.#around(url, send, options.signal);
+    return this.#around(url, send, { path, signal: options.signal });
   }
 
   #request(url: string, path: string, options: PeerRequestOptions): Promise<PeerResponse> {
-    return this.#around(url, () => this.#send(url, path, options));
+    return this.#around(url, () => this.#send(url, path, options), { path });
   }
 
   #send(url: string, path: string, options: PeerRequestOptions): Promise<PeerResponse> {

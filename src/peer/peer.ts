@@ -169,11 +169,14 @@ export class Peer {
     this.flush();
   }
 
-  tick(nowMs: number): void {
-    this.#writers.message.tick(nowMs);
-    this.#writers.msgapp.tick(nowMs);
-    for (const reader of this.#readers) reader.tick(nowMs);
-    this.#prober.tick(nowMs);
+  /** `isLinkSound` is the result of `PeerEvents.isLinkSound`. */
+  tick(nowMs: number, isLinkSound = false): void {
+    if (!isLinkSound) {
+      this.#writers.message.tick(nowMs);
+      this.#writers.msgapp.tick(nowMs);
+    }
+    for (const reader of this.#readers) reader.tick(nowMs, isLinkSound);
+    this.#prober.tick(nowMs, isLinkSound);
   }
 
   /** Stops reading from and probing a removed member. Sending works until `close`. */

@@ -50,8 +50,10 @@ export class Prober {
     this.#reportDueMs = this.#probedMs + REPORT_UNHEALTHY_MS;
   }
 
-  tick(nowMs: number): void {
+  /** A sound link is probed only until a probe succeeds. */
+  tick(nowMs: number, isLinkSound = false): void {
     if (nowMs >= this.#reportDueMs) for (const name of ROUND_TRIPPERS) this.#report(name, nowMs);
+    if (isLinkSound && this.#isHealthy) return;
     if (this.#isProbing || nowMs - this.#probedMs < PROBE_MS) return;
     this.#probedMs = nowMs;
     this.#isProbing = true;

@@ -73,9 +73,11 @@ export class StreamReader {
     return this.#attempt?.isEstablished !== true || this.#attempt.deadlineMs < untilMs;
   }
 
-  tick(nowMs: number): void {
+  /** A sound link carries no link heartbeats, so each tick counts as one. */
+  tick(nowMs: number, isLinkSound: boolean): void {
     const attempt = this.#attempt;
     if (attempt === null) this.#maybeDial(nowMs);
+    else if (isLinkSound && attempt.isEstablished) attempt.deadlineMs = nowMs + SOCKET_TIMEOUT_MS;
     else if (nowMs >= attempt.deadlineMs) this.#fail(attempt, 'i/o timeout');
   }
 

@@ -111,7 +111,7 @@ export class Transport implements Peers {
     const nowMs = clock.monotonic();
     let isIdle = this.#tickListeners.size === 0 && this.#leaving.length === 0;
     for (const peer of this.#peers.values()) {
-      boundary.run('peers', () => peer.tick(nowMs));
+      boundary.run('peers', () => peer.tick(nowMs, this.#events?.isLinkSound?.(peer.id)));
       isIdle &&= !peer.needsTickBefore(nowMs + IDLE_TICK_MS);
     }
     for (const check of this.#tickListeners) boundary.run('peers', () => check(nowMs));

@@ -19,6 +19,11 @@ export interface PeerEvents {
   snapshot(message: SnapMessage, body: AsyncIterable<Uint8Array>): Promise<void>;
   /** A peer reports that this member was permanently removed from the cluster. */
   removed(): void;
+  /**
+   * Whether the connections with peer `id` are known to work, so that they need no link heartbeats
+   * or probes. Only the test kit knows that. Both ends must get the same result. Default: false.
+   */
+  isLinkSound?(id: MemberId): boolean;
 }
 
 export interface PeerAddress {

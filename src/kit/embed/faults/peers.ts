@@ -1,15 +1,22 @@
 /**
  * Fault injection between embedded members. One list of rules applies to all peer traffic: Raft
  * messages, snapshots, and requests such as forwarded lease renewals.
+ *
+ * In manual time, members that run in this process do not ask each other what is already known
+ * here: link heartbeats, probes and version polls would take most of the CPU time of a long advance.
+ * Raft's own heartbeats are always sent.
  */
 
 import { FaultSet } from '../../../base/fault.ts';
-import { type Clock, pause } from '../../../base/ports.ts';
-import type { MemberId } from '../../../base/types.ts';
+import { pause } from '../../../base/ports.ts';
+import type { Index, MemberId } from '../../../base/types.ts';
 import type { AroundRequest } from '../../../peer/client.ts';
+import type { PeerResponse } from '../../../peer/exchange.ts';
 import { after } from '../../../platform/clock.ts';
 import { systemRandom } from '../../../platform/random.ts';
-import type { Peers } from '../../../raft/peers.ts';
+import type { PeerAddress, Peers } from '../../../raft/peers.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import type { DelayClock } from '../time/time.ts';
 import type { Pause } from './pause.ts';
 
 export interface PeerRule {
@@ -27,7 +34,9 @@ interface NetworkNode {
   readonly memberId: MemberId | null;
   readonly peerUrls: readonly string[];
   readonly pause: Pause;
-  readonly running: { readonly replica: { readonly stopping: AbortSignal } } | null;
+  /** Running and not paused. */
+  readonly isActive: boolean;
+  readonly running: { readonly replica: Pick<Replica, 'stopping' | 'applied'> } | null;
 }
 
 type End = NetworkNode | undefined;
@@ -43,11 +52,15 @@ export class PeerNetwork {
   /** Members that must not be contacted: a fork's data still lists those of its origin. */
   readonly strangers: Set<MemberId> = new Set();
   readonly #nodes: readonly NetworkNode[];
-  readonly #clock: Clock;
+  readonly #clock: DelayClock;
+  /** Each replica's last response to `/version`, which depends only on what it has applied. */
+  readonly #versions = new WeakMap<object, { applied: Index; response: PeerResponse }>();
+  /** Set once a member has advertised a URL that is not its listener's, such as a proxy's. */
+  #isRerouted = false;
   #delayed = 0;
 
   /** `nodes` is the cluster's live list. */
-  constructor(nodes: readonly NetworkNode[], clock: Clock, onChange: () => void) {
+  constructor(nodes: readonly NetworkNode[], clock: DelayClock, onChange: () => void) {
     this.#nodes = nodes;
     this.#clock = clock;
     this.faults = new FaultSet(onChange);
@@ -73,6 +86,8 @@ export class PeerNetwork {
             isCut(message.from) || self.pause.isPaused
               ? Promise.reject(unreachable())
               : events.snapshot(message, body),
+          // The rules drop messages, and leave the connections open.
+          isLinkSound: (id) => this.#isDirect(self) && this.#isDirect(this.#node(id)),
         }),
       send: (messages) =>
         self.pause.run(() => {
@@ -90,11 +105,13 @@ export class PeerNetwork {
         await image.close();
         return false;
       },
-      setMembers: (members, removed) =>
+      setMembers: (members, removed) => {
+        this.#isRerouted ||= members.some((member) => this.#hasOtherUrl(member));
         inner.setMembers(
           members.filter(({ id }) => !this.strangers.has(id)),
           removed,
-        ),
+        );
+      },
       checksProposalTerms: (id) => inner.checksProposalTerms(id),
       activeSinceMs: (id) => (this.connects(self, this.#node(id)) ? inner.activeSinceMs(id) : null),
       close: () => inner.close(),
@@ -117,13 +134,34 @@ export class PeerNetwork {
       const stopping = self.running?.replica.stopping;
       if (delayMs > 0 && stopping !== undefined) await pause(this.#clock, delayMs, stopping);
     };
-    return async (url, send, signal) => {
+    return async (url, send, { path, signal }) => {
       const other = this.#nodes.find(({ peerUrls }) => peerUrls.includes(url));
       await travel(self, other, signal);
-      const response = await send();
+      const response = await (path === '/version' ? this.#version(other, send) : send());
       await travel(other, self, signal);
       return response;
     };
+  }
+
+  async #version(node: End, send: () => Promise<PeerResponse>): Promise<PeerResponse> {
+    const replica = node?.running?.replica;
+    if (replica === undefined || !this.#isDirect(node)) return send();
+    const { applied } = replica;
+    const last = this.#versions.get(replica);
+    if (last?.applied === applied) return last.response;
+    const response = await send();
+    if (response.status === 200) this.#versions.set(replica, { applied, response });
+    return response;
+  }
+
+  /** Whether `node` is certain to respond at its peer URLs before any time has passed. */
+  #isDirect(node: End): boolean {
+    return this.#clock.isManual && !this.#isRerouted && node?.isActive === true;
+  }
+
+  #hasOtherUrl({ id, peerUrls }: PeerAddress): boolean {
+    const node = this.#node(id);
+    return node !== undefined && peerUrls.some((url) => !node.peerUrls.includes(url));
   }
 
   #node(id: MemberId): End {

@@ -8,11 +8,16 @@ import { after, keepingAlive, memberClock, systemClock } from '../../../platform
 import { Timeline } from '../../../platform/timeline.ts';
 import { Activity } from './activity.ts';
 
+export interface DelayClock extends Clock {
+  /** Whether the test controls this clock. */
+  readonly isManual: boolean;
+}
+
 export interface Time {
   /** The members' clock. They tolerate late timers, so a long advance fires timers in batches. */
   readonly clock: Clock;
   /** The clock for disk and peer delays. Its timers also fire in real time between advances. */
-  readonly delayClock: Clock;
+  readonly delayClock: DelayClock;
   /** The clock for link delays: `clientClock`, but its timers do not keep the process alive. */
   readonly linkClock: Clock;
   /** Advances with `clock`, and in real time in between, so that retries and timeouts work. */
@@ -31,7 +36,7 @@ export function openTime(time: 'real' | 'manual' = 'real'): Time {
 
 const realTime: Time = {
   clock: memberClock,
-  delayClock: memberClock,
+  delayClock: { ...memberClock, isManual: false },
   linkClock: memberClock,
   clientClock: systemClock,
   activity: new Activity(),
@@ -60,7 +65,7 @@ interface ExactTimer {
 
 class ManualTime implements Time {
   readonly clock: Clock;
-  readonly delayClock: Clock;
+  readonly delayClock: DelayClock;
   readonly linkClock: Clock;
   readonly clientClock: Clock;
   readonly activity = new Activity();
@@ -85,7 +90,11 @@ class ManualTime implements Time {
           fn();
         }),
     };
-    this.delayClock = { ...this.clock, every: (ms, fn) => this.#everyOrIdle(ms, fn) };
+    this.delayClock = {
+      ...this.clock,
+      isManual: true,
+      every: (ms, fn) => this.#everyOrIdle(ms, fn),
+    };
     this.clientClock = {
       ...this.clock,
       monotonic: clientMs,
