@@ -134,12 +134,14 @@ describe('the report', () => {
   it('publishes a chart, and no goals', () => {
     const site = join(directory, 'chart');
     const results = { 'txn-put': resultOf('warm.rate', [[50, 100]]) };
-    writeResults(join(site, 'results/node26.json'), results);
-    writeFileSync(join(site, 'README.md'), '<!-- results node26.json -->\n<!-- /results -->');
+    const faults = { 'give-up': resultOf('put', [[100, 100]]) };
+    writeResults(join(site, 'results/node26.json'), { ...results, ...faults });
+    writeFileSync(join(site, 'README.md'), '<!-- results node26.json one -->\n<!-- /results -->');
     publish(site);
     expect(readFileSync(join(site, 'README.md'), 'utf8')).toContain('| 50 / 100 | 0.50 |');
     const chart = readFileSync(join(site, 'results/ratios.svg'), 'utf8');
     expect(chart).toContain(`<circle cx="${/x="(\d+)".*>0.5×/.exec(chart)?.[1]}"`);
+    expect(chart).not.toContain('give-up');
   });
 
   it('publishes only the first comparison', () => {
