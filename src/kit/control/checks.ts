@@ -41,6 +41,10 @@ export function checkEffect(
   const need = (isMet: boolean, what: string): void => {
     if (!isMet) throw new ValueError(`${name} needs ${what}`);
   };
+  const checkRunning = (): void => {
+    if (body.name === undefined) (object as EmbeddedEtcd).checkRunning();
+    else cluster.member(body.name);
+  };
   switch (name) {
     case 'advance':
     case 'delay': {
@@ -52,7 +56,7 @@ export function checkEffect(
       );
     }
     case 'disturbDisk':
-      (object as EmbeddedEtcd).checkRunning();
+      checkRunning();
       return need(millisecondsOf(delay, 'delay') > 0 || 'error' in body, 'a delay or an error');
     case 'disturb':
       need(body.from !== body.to, 'two different members');
@@ -67,7 +71,7 @@ export function checkEffect(
       return need(cuts, 'groups that separate at least two members');
     }
     case 'stop':
-      return void cluster.member(body.name ?? '');
+      return checkRunning();
     case 'addMember':
       if (cluster.names.length < SIZE.maximum) return;
       throw new ControlError(429, `a cluster has at most ${SIZE.maximum} members`);

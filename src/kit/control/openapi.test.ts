@@ -65,6 +65,8 @@ it('serves every documented route, with the documented request and response', as
   for (const end of ['stop', 'crash']) {
     await on(cluster, end, { name: 'm2' });
     await on(cluster, 'restart', { name: 'm2' });
+    await on(store, end);
+    await on(store, 'restart');
   }
   const member = await on(cluster, 'leader');
   const plain = await call('POST', '/stores', { time: null });
@@ -78,12 +80,17 @@ it('serves every documented route, with the documented request and response', as
     for (const name of ['waitForCall', 'calls', 'callLog']) await on(each, name);
     await on(each, 'fail', { method: 'txn' });
   }
-  for (const each of [store, member]) {
+  for (const each of [store, cluster, member]) {
     await on(each, 'history', { key: 'a' });
     await on(each, 'diff', { from: 1 });
-    for (const name of ['dump', 'fork', 'link', 'fail', 'pause']) await on(each, name);
+    await on(each, 'dump');
+  }
+  for (const each of [store, member]) {
+    for (const name of ['fork', 'link', 'fail', 'pause']) await on(each, name);
     await on(each, 'disturbDisk', { delay: '1ms' });
   }
+  await on(cluster, 'pause', { name: 'm2' });
+  await on(cluster, 'disturbDisk', { name: 'm2', delay: '1ms' });
   await on(cluster, 'partition', { groups: [['m1'], ['m2']] });
   await on(cluster, 'isolate', { name: 'm1', clients: true });
   const fault = await on(cluster, 'disturb', { from: 'm1', to: 'm2', loss: 0.5 });

@@ -26,8 +26,11 @@ export const RESOURCES = {
 
 export type Resource = keyof typeof RESOURCES;
 
-/** Not offered on a cluster's member: they affect the whole cluster, or duplicate its `stop`. */
-const CLUSTER_WIDE = ['advance', 'heal', 'reset', 'checkpoint', 'rewind', 'serverLog', 'close'];
+/** Not offered on a cluster's member: they affect all members, and a stopped one has no path. */
+const CLUSTER_WIDE = [
+  ...['advance', 'heal', 'reset', 'checkpoint', 'rewind', 'serverLog'],
+  ...['stop', 'crash', 'restart', 'close'],
+];
 
 const optional = (description: string): Schema => ({ type: ['string', 'null'], description });
 

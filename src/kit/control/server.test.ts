@@ -202,6 +202,7 @@ describe('refuses', async () => {
   const store = (await post('/stores', { time: 'real' })).path;
   const link = (await post(`${store}/link`)).path;
   const cleared = (await post(`${(await post(`${store}/fail`)).path}/clear`)).path;
+  const stopped = (await post(`${(await post('/stores')).path}/stop`)).path;
   const alone = (await post('/clusters', { size: 1 })).path;
   const cluster = (await post('/clusters', { size: 3 })).path;
   await post(`${cluster}/stop`, { name: 'm3' });
@@ -255,6 +256,10 @@ describe('refuses', async () => {
     [`${cluster}/stop`, { name: 'm3' }, 400, 'm3 is stopped'],
     [`${cluster}/crash`, { name: 'm3' }, 400, 'm3 is stopped'],
     [`${cluster}/members/m3/disturbDisk`, { error: 'EIO' }, 400, 'm3 is stopped'],
+    [`${cluster}/disturbDisk`, { name: 'm3', error: 'EIO' }, 400, 'm3 is stopped'],
+    [`${cluster}/disturbDisk`, { name: 'm1' }, 400, 'a delay or an error'],
+    [`${stopped}/stop`, {}, 400, 'is stopped: restart it first'],
+    [`${stopped}/crash`, {}, 400, 'is stopped: restart it first'],
     [`${store}/heal`, {}, 409, 'no fault is active'],
     [`${link}/heal`, {}, 409, 'no fault is active'],
     [`${cleared}/clear`, {}, 409, 'no fault is active'],

@@ -1,6 +1,6 @@
 /**
  * The clients that the test kit creates. They use the network like any other, but are also notified
- * directly of a reset, and of a lease that expired because time was advanced.
+ * directly of a reset, of the end of a fault, and of a lease that the test made expire.
  */
 
 import type { Stop } from '../../base/ports.ts';
@@ -14,6 +14,8 @@ import { Pause } from './faults/pause.ts';
 import type { Activity } from './time/activity.ts';
 import type { Time } from './time/time.ts';
 
+type OpenChannel = ClientRuntime['openChannel'];
+
 /** What a link adds to its client. */
 export interface Detour {
   readonly pause?: Pause;
@@ -21,9 +23,25 @@ export interface Detour {
   route(url: string): string | undefined;
 }
 
+/** A close takes a few turns of the event loop to reach a client, and as many again through a link. */
+const DISCONNECT_TURNS = 16;
+
+/**
+ * Resolves when the clients in this thread, of any library, have seen the connections end that were
+ * just closed. Members restart so quickly that a write could otherwise be sent on one of them, and
+ * fail with an unknown outcome. A link's fault still keeps its client from noticing.
+ */
+export async function disconnectsNoticed(): Promise<void> {
+  for (let turn = 0; turn < DISCONNECT_TURNS; turn++) {
+    await new Promise<void>((resolve) => systemClock.defer(resolve));
+  }
+}
+
 export class Clients {
   readonly #leases = new Set<{ readonly id: bigint; readonly expire: () => void }>();
   readonly #resets = new Set<(error: ClientError) => void>();
+  /** While this is pending, a channel that seems to be connected may not be. */
+  #doubt: Promise<void> | null = null;
 
   /** With `shared`, the client runs on that time, and advancing it waits for the client's calls. */
   connect(
@@ -33,13 +51,23 @@ export class Clients {
     detour?: Detour,
   ): EtcdClient {
     const pause = detour?.pause ?? new Pause();
-    const open = shared === null ? systemRuntime.openChannel : reportingTo(shared.activity);
+    const direct: OpenChannel = async (url, given) =>
+      doubting(await systemRuntime.openChannel(url, given), () => this.#doubt);
+    const open = shared === null ? direct : reportingTo(shared.activity, direct);
     return connectWith(urls, options, {
       clock: pause.clock(shared?.clientClock ?? systemClock),
       openChannel: (url, given) => open(detour?.route(url) ?? url, given),
       trackLease: (id, expire) => register(this.#leases, { id, expire: () => pause.run(expire) }),
       onReset: (reset) => register(this.#resets, reset),
     });
+  }
+
+  /** Makes new calls wait for `disconnectsNoticed`, where a synchronous method cannot wait itself. */
+  expectDisconnects(): void {
+    const doubt = disconnectsNoticed().then(() => {
+      if (this.#doubt === doubt) this.#doubt = null;
+    });
+    this.#doubt = doubt;
   }
 
   /** The leases that these clients believe they hold. */
@@ -75,9 +103,25 @@ function register<T>(set: Set<T>, item: T): Stop {
   return () => void set.delete(item);
 }
 
-function reportingTo(activity: Activity): ClientRuntime['openChannel'] {
+/** Reports no connection while there is a `doubt`, so that the client sends nothing until it ends. */
+function doubting(inner: Channel, doubt: () => Promise<void> | null): Channel {
+  return {
+    get isConnected() {
+      return doubt() === null && inner.isConnected;
+    },
+    get peer() {
+      return inner.peer ?? null;
+    },
+    connect: () => doubt()?.then(() => inner.connect()) ?? inner.connect(),
+    unary: (...args) => inner.unary(...args),
+    stream: (...args) => inner.stream(...args),
+    close: () => inner.close(),
+  };
+}
+
+function reportingTo(activity: Activity, open: OpenChannel): OpenChannel {
   return async (url, options) => {
-    const opening = Promise.resolve(systemRuntime.openChannel(url, options));
+    const opening = Promise.resolve(open(url, options));
     return reporting(await opening.finally(activity.expect(url)), url, activity);
   };
 }

@@ -5,6 +5,8 @@ import { must } from '../../base/assert.ts';
 import type { Fault } from '../../base/fault.ts';
 import type { EtcdClient } from '../../client/client.ts';
 import type { ConnectOptions } from '../../client/connection.ts';
+import type { Text } from '../../client/pairs.ts';
+import type { WatchEvent } from '../../client/watch.ts';
 import { MemberChanges } from '../../cluster/member-changes.ts';
 import { checkFields } from '../../config/check-fields.ts';
 import type { WithDurations } from '../../config/duration-options.ts';
@@ -13,17 +15,20 @@ import { ValueError } from '../../config/go-text.ts';
 import { silentLog } from '../../log/log.ts';
 import { ScopedCalls } from './calls/controls.ts';
 import type { CallControls } from './calls/types.ts';
+import type { DiskFault } from './faults/disk.ts';
 import type { PeerRule } from './faults/peers.ts';
 import { Group } from './group/group.ts';
 import type { Host } from './group/host.ts';
-import { hasQuorum, leaderOf } from './group/quorum.ts';
+import { hasQuorum, isRejoining, leaderOf } from './group/quorum.ts';
 import { type Roster, readRoster, writeRoster } from './group/roster.ts';
 import type { ServerLog } from './group/server-logs.ts';
 import type { ClientLink, LinkOptions } from './link.ts';
 import { EmbeddedEtcd, type Etcd } from './member.ts';
 import { type EtcdOptions, type Plan, planOf } from './options.ts';
 import type { Checkpoint, Rewindable, Rewound } from './state/checkpoints.ts';
+import { type Difference, differences, dumpOf, type SeedValue } from './state/contents.ts';
 import type { KeyScope } from './state/key-scope.ts';
+import { withLocalClient } from './state/local-client.ts';
 
 /**
  * Options for every member; the cluster chooses names and URLs. In memory and in real time,
@@ -69,15 +74,17 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
    */
   advance(duration: string | number): Promise<void>;
   /**
-   * Waits for a leader that a majority follows, and returns it.
+   * Waits for a leader that a majority follows, and returns it. Members that a fault no longer cuts
+   * off have rejoined by then, so calls to them work too.
    *
    * @throws `Error` if there is none after ten election timeouts.
    */
   leader(): Promise<Etcd>;
-  /** Shuts a member down. A leader transfers its leadership first. */
+  /** Shuts a member down, and closes its own `client`. A leader transfers its leadership first. */
   stop(name: string): Promise<void>;
   /**
-   * Kills a member without warning. In memory it also loses unsynced data, as in a power loss.
+   * Like `stop`, but kills the member without warning. In memory it also loses unsynced data, as in
+   * a power loss.
    *
    * @throws `ValueError` if the member is already stopped.
    */
@@ -121,6 +128,12 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
    */
   pause(name: string): Fault;
   /**
+   * Makes a member's disk slow, full or broken, as `Etcd.disturbDisk` does.
+   *
+   * @throws `ValueError` if the member is stopped.
+   */
+  disturbDisk(name: string, fault?: DiskFault): Fault;
+  /**
    * Opens separate URLs for one client, on which its traffic can be cut, delayed or held.
    *
    * @throws `ValueError` if an open link has the same name.
@@ -130,6 +143,27 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
   heal(): void;
   /** Restarts all current members as voters with the initial data, as `Etcd.reset` describes. */
   reset(): Promise<void>;
+  /**
+   * Returns all keys and values with every acknowledged write, as `Etcd.dump` does.
+   *
+   * @throws `ValueError` without a quorum. `member(name).dump()` then reads a member's own copy.
+   */
+  dump<Value extends SeedValue = string>(): Promise<Record<string, Value>>;
+  /** Returns all keys and values. TypeScript uses this last overload for `ReturnType`. */
+  dump(): Promise<Record<string, string>>;
+  /**
+   * Returns the changes to a key that have not been compacted, oldest first.
+   *
+   * @throws `ValueError` without a quorum.
+   */
+  history(key: Text): Promise<readonly WatchEvent[]>;
+  /**
+   * Returns the keys that changed between two revisions. `to` defaults to the current one.
+   *
+   * @throws `CompactedError` if either revision is compacted.
+   * @throws `ValueError` without a quorum.
+   */
+  diff(from: number, to?: number): Promise<Record<string, Difference>>;
   /**
    * Returns the most recent log lines of all members.
    *
@@ -245,8 +279,19 @@ class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
   }
 
   async leader(): Promise<Etcd> {
-    this.#group.checkOpen();
-    return this.#handle(await this.#group.time.during(this.#leader()));
+    const group = this.#group;
+    group.checkOpen();
+    const haveRejoined = (): boolean => {
+      const leader = leaderOf(group);
+      return leader !== undefined && !group.hosts.some((host) => isRejoining(group, host, leader));
+    };
+    const followed = async (): Promise<Host> => {
+      await this.#leader();
+      // One heartbeat is enough, unless a slow disk holds the member back.
+      await group.poll(haveRejoined, 1);
+      return this.#leader();
+    };
+    return this.#handle(await group.time.during(followed()));
   }
 
   async stop(name: string): Promise<void> {
@@ -264,9 +309,7 @@ class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
   restart(name: string): Promise<Etcd> {
     return this.#group.exclusively(async () => {
       const host = this.#host(name);
-      await this.#handle(host).stop();
-      await host.listen();
-      await this.#start(host);
+      await Promise.all([this.#handle(host).closeClient(), this.#group.restart(host)]);
       return this.#handle(host);
     });
   }
@@ -304,7 +347,7 @@ class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
         return member.peerUrls.map((url) => `${name}=${url}`);
       });
     host.configure({ initialCluster: urls.join(','), initialClusterState: 'existing' });
-    await this.#start(host);
+    await group.startHost(host);
     await group.catchUp(host);
   }
 
@@ -356,6 +399,7 @@ class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
       covers: (from, to) => from === name || to === name,
       clientsOf: options.clients === true ? name : undefined,
     });
+    if (options.clients === true) fault.onClear(() => this.#group.clients.expectDisconnects());
     return this.logged(fault, 'isolate', name, options);
   }
 
@@ -378,6 +422,10 @@ class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
 
   pause(name: string): Fault {
     return this.member(name).pause();
+  }
+
+  disturbDisk(name: string, fault?: DiskFault): Fault {
+    return this.member(name).disturbDisk(fault);
   }
 
   link(options: LinkOptions = {}): Promise<ClientLink> {
@@ -404,6 +452,18 @@ class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
     return this.#group.reset();
   }
 
+  dump<Value extends SeedValue = string>(): Promise<Record<string, Value>> {
+    return this.#read('dump()', dumpOf) as Promise<Record<string, Value>>;
+  }
+
+  history(key: Text): Promise<readonly WatchEvent[]> {
+    return this.#read('history()', (client) => client.history(key));
+  }
+
+  diff(from: number, to?: number): Promise<Record<string, Difference>> {
+    return this.#read('diff()', (client) => differences(client, from, to));
+  }
+
   async close(): Promise<void> {
     const clients = [...this.#handles.values()].map((handle) => handle.closeClient());
     await Promise.all([...clients, this.#client?.close(), this.#group.close()]);
@@ -413,13 +473,8 @@ class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
     return this.close();
   }
 
-  /** Waits for every member that can now become ready, since this one may complete a quorum. */
-  async #start(host: Host): Promise<void> {
-    const group = this.#group;
-    await host.start();
-    await group.poll(() => group.hosts.every((each) => each.isReady || !hasQuorum(group, each)));
-    if (host.running === null) await host.ready;
-    else host.ready.catch((error: unknown) => host.fail(error));
+  #read<T>(what: string, read: (client: EtcdClient) => Promise<T>): Promise<T> {
+    return this.#group.readCurrent(what, (member) => withLocalClient(member, read));
   }
 
   async #leader(): Promise<Host> {

@@ -1,6 +1,7 @@
 /** One client's own path to a member or cluster, with faults that affect no other client. */
 
-import type { Fault } from '../../base/fault.ts';
+import { assert } from '../../base/assert.ts';
+import { type Fault, InjectedFault } from '../../base/fault.ts';
 import type { EtcdClient } from '../../client/client.ts';
 import type { ConnectOptions } from '../../client/connection.ts';
 import { ValueError } from '../../config/go-text.ts';
@@ -74,6 +75,8 @@ interface LinkParts {
   /** Makes the proxy listen, and returns the URL that leads to a member's client URL. */
   forward(target: string): Promise<string>;
   connect(urls: readonly string[], detour: Detour): EtcdClient;
+  /** A fault has ended, which may have closed connections or held back their end. */
+  onFaultEnd(): void;
   onClose(): void;
 }
 
@@ -133,23 +136,29 @@ export class Link extends ScopedCalls implements ClientLink {
   }
 
   cut(): Fault {
-    return this.logged(this.#proxy.cut(), 'cut');
+    return this.logged(this.#tracked(this.#proxy.cut()), 'cut');
   }
 
   delay(duration: string | number): Fault {
-    return this.loggedDelay(this.#proxy.delay(duration), 'delay', duration, duration);
+    return this.loggedDelay(
+      this.#tracked(this.#proxy.delay(duration)),
+      'delay',
+      duration,
+      duration,
+    );
   }
 
   blackHole(): Fault {
-    return this.logged(this.#proxy.blackHole(), 'blackHole');
+    return this.logged(this.#tracked(this.#proxy.blackHole()), 'blackHole');
   }
 
   silenceConnections(): Fault {
-    return this.logged(this.#proxy.silenceConnections(), 'silenceConnections');
+    return this.logged(this.#tracked(this.#proxy.silenceConnections()), 'silenceConnections');
   }
 
   pause(): Fault {
-    const [traffic, timers] = [this.logged(this.#proxy.blackHole(), 'pause'), this.#pause.begin()];
+    const traffic = this.logged(this.#tracked(this.#proxy.blackHole()), 'pause');
+    const timers = this.#pause.begin();
     const clear = (): void => {
       traffic.clear();
       timers.clear();
@@ -164,6 +173,12 @@ export class Link extends ScopedCalls implements ClientLink {
       clear,
       [Symbol.dispose]: clear,
     };
+  }
+
+  #tracked(fault: Fault): InjectedFault<unknown> {
+    assert(fault instanceof InjectedFault, 'the fault reports its end');
+    fault.onClear(this.#parts.onFaultEnd);
+    return fault;
   }
 
   /** Closes the connections first, so that a held request cannot reach the new store. */

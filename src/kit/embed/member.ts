@@ -75,6 +75,30 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
   disturbDisk(fault?: DiskFault): Fault;
   /** Freezes the member like SIGSTOP: connections stay open, and requests wait. */
   pause(): Fault;
+  /** Shuts the member down until `restart`. It keeps its data and ports, and `client` stays open. */
+  stop(): Promise<void>;
+  /**
+   * Like `stop`, but kills the member without warning. In memory it also loses unsynced data, as in
+   * a power loss.
+   *
+   * @throws `ValueError` if the member is already stopped.
+   */
+  crash(): Promise<void>;
+  /**
+   * Starts the member again with its ports and data, stopping it first if it runs. `client` and
+   * the links reconnect, and their watches and leases continue. Without a quorum this resolves at
+   * once, and the member serves clients when there is one.
+   *
+   * @throws `ValueError` if the member was removed from its cluster, or is a closed single member.
+   * @example
+   * ```ts
+   * await etcd.client.put('mode', 'fast');
+   * await etcd.crash();
+   * await etcd.restart();
+   * console.log(await etcd.client.get('mode')); // fast
+   * ```
+   */
+  restart(): Promise<void>;
   /**
    * Opens separate URLs for one client, on which its traffic can be cut, delayed or held.
    *
@@ -305,16 +329,31 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
 
   async close(): Promise<void> {
     const group = this.#group;
-    if (group.isCluster) await group.promptly(() => this.stop());
-    else await Promise.all([this.closeClient(), group.close()]);
+    const closing = async (stop: () => Promise<void>): Promise<void> => {
+      await Promise.all([this.closeClient(), stop()]);
+    };
+    if (group.isCluster) await group.promptly(() => closing(() => this.#host.stop('alone')));
+    else await closing(() => group.close());
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
 
-  async stop(): Promise<void> {
-    await Promise.all([this.closeClient(), this.#host.stop('alone')]);
+  stop(): Promise<void> {
+    return this.#group.promptly(() => this.#host.stop('alone'));
+  }
+
+  async crash(): Promise<void> {
+    this.#group.checkOpen();
+    await this.#group.promptly(async () => {
+      this.checkRunning();
+      await this.#host.crash();
+    });
+  }
+
+  restart(): Promise<void> {
+    return this.#group.exclusively(() => this.#group.restart(this.#host));
   }
 
   expiredLeases(ids: readonly bigint[]): readonly bigint[] {

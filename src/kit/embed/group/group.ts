@@ -6,7 +6,7 @@
  */
 
 import { must } from '../../../base/assert.ts';
-import { Code, EtcdError } from '../../../base/errors.ts';
+import { Code, EtcdError, errors } from '../../../base/errors.ts';
 import { Exclusive } from '../../../base/exclusive.ts';
 import type { LeaseId } from '../../../base/types.ts';
 import type { EtcdClient } from '../../../client/client.ts';
@@ -22,7 +22,7 @@ import { advertised, Ports } from '../addresses.ts';
 import { Interceptor } from '../calls/interceptor.ts';
 import { Journal } from '../calls/journal.ts';
 import { operationText } from '../calls/match.ts';
-import { Clients, type Detour, mergeOptions } from '../clients.ts';
+import { Clients, type Detour, disconnectsNoticed, mergeOptions } from '../clients.ts';
 import { PeerNetwork } from '../faults/peers.ts';
 import { warnOfIgnoredOptions } from '../ignored-options.ts';
 import { type ClientLink, Link, type LinkOptions } from '../link.ts';
@@ -54,7 +54,7 @@ export class Group {
   readonly certificate: Certificate | null = null;
   readonly connectOptions: ConnectOptions;
   readonly checkpoints: Checkpoints = new Checkpoints(this, (work) => this.#enqueue(work));
-  readonly #clients = new Clients();
+  readonly clients: Clients = new Clients();
   /** Open links, each with the current URLs that it should lead to. */
   readonly #links = new Map<Link, () => readonly string[]>();
   readonly #operations = new Exclusive();
@@ -160,12 +160,17 @@ export class Group {
 
   /** Runs `work` after all earlier operations, and lets manual time pass as it needs. */
   exclusively<T>(work: () => Promise<T>): Promise<T> {
-    return this.#enqueue(() => this.time.during(work()));
+    return this.#whenUsable(this.#enqueue(() => this.time.during(work())));
   }
 
   /** Like `exclusively`, but manual time passes only while `host` catches up. */
   read<T>(host: Host, work: (member: Member) => Promise<T>): Promise<T> {
     return this.#enqueue(async () => work(await this.time.during(this.catchUp(host))));
+  }
+
+  /** Like `read`, with the member that `current` returns. */
+  readCurrent<T>(what: string, work: (member: Member) => Promise<T>): Promise<T> {
+    return this.#enqueue(async () => work(await this.current(what)));
   }
 
   async #enqueue<T>(work: () => Promise<T>): Promise<T> {
@@ -177,7 +182,35 @@ export class Group {
   /** Like `exclusively`, but at once if nothing is pending, so that members can fail together. */
   async promptly(work: () => Promise<void>): Promise<void> {
     if (this.#closed !== null) return this.#closed;
-    return this.#pending === 0 ? this.time.during(work()) : this.exclusively(work);
+    return this.#pending === 0
+      ? this.#whenUsable(this.time.during(work()))
+      : this.exclusively(work);
+  }
+
+  /** Keeps the next call off the connections that `operation` closed, if a member could serve it. */
+  async #whenUsable<T>(operation: Promise<T>): Promise<T> {
+    const result = await operation;
+    if (this.hosts.some(({ isReady }) => isReady)) await disconnectsNoticed();
+    return result;
+  }
+
+  /** Stops `host` if it runs, and starts it again. Call it within `exclusively`. */
+  async restart(host: Host): Promise<void> {
+    if (!this.hosts.includes(host)) {
+      throw new ValueError(`${host.name} was removed from the cluster`);
+    }
+    await host.stop('alone');
+    await host.listen();
+    await this.startHost(host);
+  }
+
+  /** Waits for every member that can now become ready, since this one may complete a quorum. */
+  async startHost(host: Host): Promise<void> {
+    // The members that were added since the first start must stay.
+    await host.start({ forceNewCluster: false });
+    await this.poll(() => this.hosts.every((each) => each.isReady || !hasQuorum(this, each)));
+    if (host.running === null) await host.ready;
+    else host.ready.catch((error: unknown) => host.fail(error));
   }
 
   checkOpen(): void {
@@ -188,7 +221,7 @@ export class Group {
   memberOf({ running, name }: Host): Member {
     if (running !== null) return running;
     this.checkOpen();
-    throw new ValueError(`${name} is stopped: ${this.isCluster ? 'restart' : 'reset'} it first`);
+    throw new ValueError(`${name} is stopped: restart it first`);
   }
 
   /** Waits until `host` has every acknowledged write, unless it is cut off from the majority. */
@@ -196,8 +229,17 @@ export class Group {
     const member = this.memberOf(host);
     if (host.pause.isPaused) throw new ValueError(`${host.name} is paused: resume it first`);
     const canAsk = this.isCluster ? hasQuorum(this, host) : member.replica.lead !== null;
-    if (canAsk) await member.replica.readBarrier();
+    if (canAsk) await readBarrier(member);
     return member;
+  }
+
+  /** Returns a member that has every acknowledged write. Throws, naming `what`, without a quorum. */
+  async current(what: string): Promise<Member> {
+    // A single member needs no quorum check: `catchUp` rejects if it is stopped or paused.
+    const host =
+      leaderOf(this) ?? this.hosts.find((each) => !this.isCluster || hasQuorum(this, each));
+    if (host !== undefined) return this.time.during(this.catchUp(host));
+    throw new ValueError(`${what} needs a quorum: heal the cluster or restart its members first`);
   }
 
   /**
@@ -214,10 +256,10 @@ export class Group {
     await this.poll(() => !this.hosts.some(lags));
   }
 
-  /** The first truthy result of `look`, or its last one after ten election timeouts. */
-  async poll<T>(look: () => T): Promise<T> {
+  /** The first truthy result of `look`, or its last one after `elections` election timeouts. */
+  async poll<T>(look: () => T, elections = ELECTIONS_WAITED): Promise<T> {
     const { electionTimeout = 1000 } = this.plan.settings;
-    let triesLeft = (ELECTIONS_WAITED * electionTimeout) / POLL_MS;
+    let triesLeft = (elections * electionTimeout) / POLL_MS;
     return (
       look() ||
       new Promise((resolve) => {
@@ -258,7 +300,7 @@ export class Group {
     this.heal();
     await this.exclusively(async () => {
       const stopped = this.#stopAll();
-      this.#clients.reset();
+      this.clients.reset();
       for (const link of this.#links.keys()) link.reset();
       await stopped;
       await this.#wipe();
@@ -293,7 +335,7 @@ export class Group {
     this.checkOpen();
     this.calls.log.note('state', operationText({}, 'advance', String(duration)));
     await this.time.advance(duration);
-    this.#clients.expire(this.expiredLeases(this.#clients.leaseIds));
+    this.clients.expire(this.expiredLeases(this.clients.leaseIds));
   }
 
   expiredLeases(ids: readonly bigint[]): readonly bigint[] {
@@ -308,7 +350,7 @@ export class Group {
     checkFields('link()', { clientTime }, { clientTime: ['real', 'manual'] });
     checkClientTime(clientTime, this.plan.kit.time);
     const shared = clientTime === 'manual' ? this.time : null;
-    return this.#clients.connect(urls, mergeOptions(this.connectOptions, own), shared, detour);
+    return this.clients.connect(urls, mergeOptions(this.connectOptions, own), shared, detour);
   }
 
   link(targets: () => readonly string[], given: LinkOptions): Promise<ClientLink> {
@@ -334,6 +376,7 @@ export class Group {
           return advertised(url, kit.advertiseHost);
         },
         connect: (urls, detour) => this.connect(urls, options, detour),
+        onFaultEnd: () => this.clients.expectDisconnects(),
         onClose: () => {
           this.#links.delete(link);
           ports.release();
@@ -403,6 +446,17 @@ export class Group {
 
   #wipe(): Promise<void> {
     return allSettled(this.hosts.map((host) => host.wipe()));
+  }
+}
+
+/** An election may fail a client's read, but must not fail an operation of the kit. */
+async function readBarrier({ replica }: Member): Promise<void> {
+  for (let elections = 1; ; elections++) {
+    try {
+      return await replica.readBarrier();
+    } catch (error) {
+      if (error !== errors.leaderChanged || elections === ELECTIONS_WAITED) throw error;
+    }
   }
 }
 

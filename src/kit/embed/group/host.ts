@@ -187,12 +187,12 @@ export class Host {
     this.settings = { ...this.settings, ...settings };
   }
 
-  /** Resolves when the member runs, without waiting for `ready`. */
-  start(): Promise<void> {
+  /** Resolves when the member runs, without waiting for `ready`. `once` applies to this run only. */
+  start(once: Options = {}): Promise<void> {
     const run = must(this.#run, 'the host listens');
     return new Promise((resolve, reject) => {
       run.onRunning = resolve;
-      this.ready = run.opened.start(configFromOptions(this.settings).config).then(
+      this.ready = run.opened.start(configFromOptions({ ...this.settings, ...once }).config).then(
         () => {
           run.isReady = true;
         },

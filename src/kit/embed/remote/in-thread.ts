@@ -13,7 +13,7 @@ import type {
   CallHoldOptions,
   CallLog,
 } from '../calls/types.ts';
-import { Clients, mergeOptions } from '../clients.ts';
+import { Clients, disconnectsNoticed, mergeOptions } from '../clients.ts';
 import type { DiskFault } from '../faults/disk.ts';
 import type { ServerLog } from '../group/server-logs.ts';
 import type { LinkOptions } from '../link.ts';
@@ -47,6 +47,9 @@ type Shared =
   | 'connectOptions'
   | 'caFile'
   | 'advance'
+  | 'stop'
+  | 'crash'
+  | 'restart'
   | 'reset'
   | 'dump'
   | 'history'
@@ -217,6 +220,9 @@ function faultIn(thread: ThreadChannel, fault: Stub<'fault'>): ThreadFault {
   return { ...fault, clear, [Symbol.asyncDispose]: clear };
 }
 
+/** The response to these can overtake the end of a connection on its way to the test's thread. */
+const ENDS_OUTAGE = new Set(['restart', 'reset', 'heal', 'clear']);
+
 type Operations = typeof OPERATIONS;
 type ArgumentsOf<Own> = Own extends (...args: infer Arguments) => unknown ? Arguments : [];
 type ResultOf<Own> = Own extends (...args: never[]) => infer Result ? Result : Own;
@@ -242,6 +248,7 @@ function stubOf<K extends Kind>(thread: ThreadChannel, kind: K, reference: Refer
     const method = async (...args: readonly unknown[]): Promise<unknown> => {
       // A test runner passes its context to a hook such as `etcd.heal`, and that cannot be sent.
       const result = await thread.call(reference.target, name, args.slice(0, count));
+      if (ENDS_OUTAGE.has(name)) await disconnectsNoticed();
       if (creates !== 'fault' && creates !== 'hold') return result;
       return faultIn(thread, stubOf(thread, creates, result as Reference<typeof creates>));
     };

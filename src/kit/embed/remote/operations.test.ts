@@ -11,7 +11,7 @@ const built: typeof import('../../../index.ts') = createRequire(import.meta.url)
 it('executes only the declared operations, and none on a closed member', async () => {
   const dispatcher = new Dispatcher();
   const { target } = (await dispatcher.call(KIT.target, 'startEtcd', [])) as Reference;
-  for (const name of ['stop', 'constructor']) {
+  for (const name of ['closeClient', 'constructor']) {
     await expect(dispatcher.call(target, name, [])).rejects.toThrow(`has no operation ${name}`);
   }
   await dispatcher.call(target, 'close', []);
@@ -22,8 +22,9 @@ it('gives the objects in a thread their documented members and no others', async
   await using etcd = await built.startEtcdInThread();
   const namesOf = (object: object): string => Object.keys(object).sort().join(' ');
   expect([etcd, await etcd.link(), await etcd.fail()].map(namesOf)).toEqual([
-    'advance caFile callLog calls checkpoint client clientUrls close connectOptions diff ' +
-      'disturbDisk dump fail fork heal history hold link pause reset rewind serverLog waitForCall',
+    'advance caFile callLog calls checkpoint client clientUrls close connectOptions crash diff ' +
+      'disturbDisk dump fail fork heal history hold link pause reset restart rewind serverLog ' +
+      'stop waitForCall',
     'blackHole callLog calls client clientUrls close cut delay fail heal hold name ' +
       'silenceConnections waitForCall',
     'clear hits',

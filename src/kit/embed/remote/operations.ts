@@ -93,6 +93,23 @@ const rewind = {
   params: { checkpoint: CHECKPOINT_OR_ID, scope: KEY_SCOPE },
   returns: ['rewound', REWOUND],
 } as const;
+const reads = {
+  dump: { summary: 'Read all keys and values', returns: ['keys', KEYS] },
+  history: {
+    summary: 'List the changes of a key since the last compaction',
+    params: { key: about(TEXT, 'the key') },
+    returns: ['events', EVENTS],
+    toJson: eventsAsJson,
+  },
+  diff: {
+    summary: 'List the keys that changed between two revisions',
+    params: {
+      from: about(COUNT, 'the first revision'),
+      to: about(orNull(COUNT), 'the second revision; default the current one'),
+    },
+    returns: ['changes', CHANGES],
+  },
+} as const;
 const serverLog = {
   summary: "Read the end of the server's log",
   returns: ['log', allOf({ lines: TEXTS, dropped: COUNT })],
@@ -143,6 +160,9 @@ export const OPERATIONS = {
       creates: 'fault',
     },
     pause: { summary: 'Freeze the member, like SIGSTOP', creates: 'fault' },
+    stop: { summary: 'Shut the store down, and keep its data' },
+    crash: { summary: 'Kill the store, as in a power loss' },
+    restart: { summary: 'Start the store again, with its data and URLs' },
     link,
     heal,
     fork: { summary: 'Start an independent copy', creates: 'member' },
@@ -150,21 +170,7 @@ export const OPERATIONS = {
     serverLog,
     checkpoint,
     rewind,
-    dump: { summary: 'Read all keys and values', returns: ['keys', KEYS] },
-    history: {
-      summary: 'List the changes of a key since the last compaction',
-      params: { key: about(TEXT, 'the key') },
-      returns: ['events', EVENTS],
-      toJson: eventsAsJson,
-    },
-    diff: {
-      summary: 'List the keys that changed between two revisions',
-      params: {
-        from: about(COUNT, 'the first revision'),
-        to: about(orNull(COUNT), 'the second revision; default the current one'),
-      },
-      returns: ['changes', CHANGES],
-    },
+    ...reads,
     close,
     // For the kit's clients on the caller's side, which must notice an advance or a reset.
     expiredLeases: { params: { ids: null } },
@@ -213,12 +219,19 @@ export const OPERATIONS = {
       params: { from: about(NAME, 'the sender'), to: about(NAME, 'the receiver'), how: LINK_FAULT },
       creates: 'fault',
     },
+    disturbDisk: {
+      summary: "Make a member's disk slow, full or broken",
+      params: { name: NAME, fault: DISK_FAULT },
+      creates: 'fault',
+    },
+    pause: { summary: 'Freeze a member, like SIGSTOP', params, creates: 'fault' },
     link,
     heal,
     reset,
     serverLog,
     checkpoint,
     rewind,
+    ...reads,
     close,
   },
   link: {

@@ -13,7 +13,7 @@ import type { TxnOutcome } from '../../../replica/entry.ts';
 import type { Replica } from '../../../replica/replica.ts';
 import type { PeerNetwork } from '../faults/peers.ts';
 import type { Host } from '../group/host.ts';
-import { hasQuorum, leaderOf } from '../group/quorum.ts';
+import { hasQuorum } from '../group/quorum.ts';
 import type { Time } from '../time/time.ts';
 import { type KeyScope, type Scope, scopeOf } from './key-scope.ts';
 import { SavedKeys } from './saved-keys.ts';
@@ -77,9 +77,8 @@ interface CheckpointGroup {
   readonly hosts: readonly Host[];
   readonly network: PeerNetwork;
   readonly time: Time;
-  readonly isCluster: boolean;
   readonly calls: { readonly log: { note(kind: 'state', text: string): void } };
-  catchUp(host: Host): Promise<Member>;
+  current(what: string): Promise<Member>;
   poll<T>(look: () => T): Promise<T>;
 }
 
@@ -106,7 +105,7 @@ export class Checkpoints implements Rewindable {
   checkpoint(given: KeyScope = {}): Promise<Checkpoint> {
     return this.#enqueue(async () => {
       const scope = scopeOf('checkpoint()', given);
-      const { store } = (await this.#currentReplica('checkpoint()')).view();
+      const { store } = (await this.#group.current('checkpoint()')).replica.view();
       const { revision } = store;
       const saved = await SavedKeys.of(store, scope);
       const id = systemRandom.u64().toString(16);
@@ -126,7 +125,8 @@ export class Checkpoints implements Rewindable {
         !group.hosts.some((host) => host.writes.isBusy && hasQuorum(group, host));
       try {
         if (!isQuiet()) await group.time.during(group.poll(isQuiet));
-        const rewound = await this.#restore(await this.#currentReplica('rewind()'), saved, scope);
+        const { replica } = await group.current('rewind()');
+        const rewound = await this.#restore(replica, saved, scope);
         const counts = `${rewound.restored} restored, ${rewound.deleted} deleted`;
         group.calls.log.note('state', `rewind at revision ${rewound.revision}: ${counts}`);
         return rewound;
@@ -158,16 +158,6 @@ export class Checkpoints implements Rewindable {
       `rewind() was overtaken by other writes ${ATTEMPTS_MAX} times: ` +
         'stop the clients of members that were started separately, or exclude their keys',
     );
-  }
-
-  /** Returns a replica that has applied every acknowledged write. */
-  async #currentReplica(what: string): Promise<Replica> {
-    const group = this.#group;
-    // A single member needs no quorum check: `catchUp` rejects if it is stopped or paused.
-    const host =
-      leaderOf(group) ?? group.hosts.find((each) => !group.isCluster || hasQuorum(group, each));
-    if (host !== undefined) return (await group.time.during(group.catchUp(host))).replica;
-    throw new ValueError(`${what} needs a quorum: heal the cluster or restart its members first`);
   }
 
   #find(checkpoint: Checkpoint | string): SavedKeys {
