@@ -1,5 +1,10 @@
 import { afterAll, expect, it } from 'vitest';
-import { controlCaller, type Described, gatewayPut } from '../../../test/support/control.ts';
+import {
+  controlCaller,
+  type Described,
+  gateway,
+  gatewayPut,
+} from '../../../test/support/control.ts';
 import { must } from '../../base/assert.ts';
 import { OPERATIONS } from '../embed/remote/operations.ts';
 import type { Schema } from '../embed/remote/schemas.ts';
@@ -80,6 +85,10 @@ it('serves every documented route, with the documented request and response', as
     for (const name of ['waitForCall', 'calls', 'callLog']) await on(each, name);
     await on(each, 'fail', { method: 'txn' });
   }
+  const holder = await on(plain, 'link');
+  await gateway(holder, 'lease/grant', { TTL: 60 });
+  await on(holder, 'cut');
+  await on(holder, 'expireLeases');
   for (const each of [store, cluster, member]) {
     await on(each, 'history', { key: 'a' });
     await on(each, 'diff', { from: 1 });

@@ -11,6 +11,7 @@ import type { Interceptor } from './calls/interceptor.ts';
 import type { CallControls } from './calls/types.ts';
 import type { Detour } from './clients.ts';
 import { Pause } from './faults/pause.ts';
+import type { ExpiredLease } from './leases.ts';
 
 /** Options of a link. Those of its `client` default to the ones of the member or cluster. */
 export interface LinkOptions extends ConnectOptions {
@@ -61,6 +62,24 @@ export interface ClientLink extends AsyncDisposable, CallControls {
   silenceConnections(): Fault;
   /** Freezes `client`: its traffic and timers wait, so it does not notice that it lost a lease. */
   pause(): Fault;
+  /**
+   * Expires the leases of this link's clients now, as if they had stayed cut off for their TTL, and
+   * returns them. These are the leases that were granted or renewed through the link, except those
+   * that a client that is not cut off has renewed within their TTL. All other leases stay. It works
+   * in real time too, and each expired lease is a hit of the link's fault.
+   *
+   * @throws `ValueError` unless `cut`, `blackHole` or `pause` is active, if no lease would expire,
+   * or without a quorum.
+   * @example
+   * ```ts
+   * await using link = await etcd.link();
+   * await link.client.put('service/a', '10.0.0.1', { lease: await link.client.lease(60) });
+   * link.blackHole();
+   * await link.expireLeases();
+   * console.log(await etcd.client.get('service/a')); // null
+   * ```
+   */
+  expireLeases(): Promise<readonly ExpiredLease[]>;
   /** Clears the faults of this link. */
   heal(): void;
   /** Closes the link's ports, its connections and `client`. */
@@ -75,6 +94,7 @@ interface LinkParts {
   /** Makes the proxy listen, and returns the URL that leads to a member's client URL. */
   forward(target: string): Promise<string>;
   connect(urls: readonly string[], detour: Detour): EtcdClient;
+  expireLeases(): Promise<readonly ExpiredLease[]>;
   /** A fault has ended, which may have closed connections or held back their end. */
   onFaultEnd(): void;
   onClose(): void;
@@ -85,6 +105,8 @@ export class Link extends ScopedCalls implements ClientLink {
   readonly #parts: LinkParts;
   readonly #proxy: FaultProxy;
   readonly #pause = new Pause();
+  /** The active faults that let no renewal through, not even on a new connection. */
+  readonly #outages = new Set<InjectedFault<unknown>>();
   /** Proxy URLs by their targets. */
   #routes = new Map<string, string>();
   #client: EtcdClient | null = null;
@@ -136,7 +158,7 @@ export class Link extends ScopedCalls implements ClientLink {
   }
 
   cut(): Fault {
-    return this.logged(this.#tracked(this.#proxy.cut()), 'cut');
+    return this.logged(this.#outage(this.#proxy.cut()), 'cut');
   }
 
   delay(duration: string | number): Fault {
@@ -149,7 +171,7 @@ export class Link extends ScopedCalls implements ClientLink {
   }
 
   blackHole(): Fault {
-    return this.logged(this.#tracked(this.#proxy.blackHole()), 'blackHole');
+    return this.logged(this.#outage(this.#proxy.blackHole()), 'blackHole');
   }
 
   silenceConnections(): Fault {
@@ -157,7 +179,7 @@ export class Link extends ScopedCalls implements ClientLink {
   }
 
   pause(): Fault {
-    const traffic = this.logged(this.#tracked(this.#proxy.blackHole()), 'pause');
+    const traffic = this.logged(this.#outage(this.#proxy.blackHole()), 'pause');
     const timers = this.#pause.begin();
     const clear = (): void => {
       traffic.clear();
@@ -173,6 +195,34 @@ export class Link extends ScopedCalls implements ClientLink {
       clear,
       [Symbol.dispose]: clear,
     };
+  }
+
+  async expireLeases(): Promise<readonly ExpiredLease[]> {
+    this.checkCan('inject');
+    this.checkCutOff();
+    const outages = [...this.#outages];
+    const expired = await this.#parts.expireLeases();
+    for (const fault of outages) fault.hits += expired.length;
+    return expired;
+  }
+
+  get isCutOff(): boolean {
+    return this.#isClosed || this.#outages.size > 0;
+  }
+
+  checkCutOff(): void {
+    if (this.isCutOff) return;
+    throw new ValueError(
+      `expireLeases(): ${this.name} is not cut off, so its clients can renew their leases: ` +
+        'call cut() or blackHole() first',
+    );
+  }
+
+  #outage(given: Fault): Fault {
+    const fault = this.#tracked(given);
+    this.#outages.add(fault);
+    fault.onClear(() => this.#outages.delete(fault));
+    return fault;
   }
 
   #tracked(fault: Fault): InjectedFault<unknown> {

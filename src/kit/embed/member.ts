@@ -58,6 +58,8 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
   /**
    * Advances manual time by a duration such as '30s', or by milliseconds. Resolves when everything
    * that became due has happened. A lease of `client` that expired has its signal aborted by then.
+   * Clients that run in real time renew nothing meanwhile, so healthy ones lose their leases too. To
+   * expire only those of a client that is cut off, use `ClientLink.expireLeases`.
    *
    * @throws `ValueError` unless the member was started with `time: 'manual'`.
    * @example

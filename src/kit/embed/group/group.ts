@@ -25,6 +25,7 @@ import { operationText } from '../calls/match.ts';
 import { Clients, type Detour, disconnectsNoticed, mergeOptions } from '../clients.ts';
 import { PeerNetwork } from '../faults/peers.ts';
 import { warnOfIgnoredOptions } from '../ignored-options.ts';
+import { type ExpiredLease, LeaseHolders } from '../leases.ts';
 import { type ClientLink, Link, type LinkOptions } from '../link.ts';
 import { checkClientTime, forkPlan, isSecure, type Plan } from '../options.ts';
 import { Checkpoints } from '../state/checkpoints.ts';
@@ -50,6 +51,7 @@ export class Group {
   readonly network: PeerNetwork;
   readonly calls: Interceptor;
   readonly logs: ServerLogs;
+  readonly leases: LeaseHolders;
   readonly stalls: Stalls = new Stalls(this);
   readonly certificate: Certificate | null = null;
   readonly connectOptions: ConnectOptions;
@@ -75,6 +77,9 @@ export class Group {
     this.logs = new ServerLogs(plan);
     this.time = openTime(kit.time);
     this.calls = new Interceptor(new Journal(this.time.clock, kit.callLogSize));
+    this.leases = new LeaseHolders(this.time.clock, (id) =>
+      this.hosts.some(({ latest }) => latest?.replica.view().lessor.has(id)),
+    );
     this.network = new PeerNetwork(this.hosts, this.time.delayClock, () => {
       for (const host of this.hosts) host.applyNetwork();
     });
@@ -304,6 +309,7 @@ export class Group {
       for (const link of this.#links.keys()) link.reset();
       await stopped;
       await this.#wipe();
+      this.leases.clear();
       this.calls.log.clear();
       this.calls.log.note('state', 'reset()');
       await this.#boot();
@@ -376,6 +382,7 @@ export class Group {
           return advertised(url, kit.advertiseHost);
         },
         connect: (urls, detour) => this.connect(urls, options, detour),
+        expireLeases: () => this.#expireLeases(link),
         onFaultEnd: () => this.clients.expectDisconnects(),
         onClose: () => {
           this.#links.delete(link);
@@ -390,6 +397,16 @@ export class Group {
         throw error;
       }
       return link;
+    });
+  }
+
+  #expireLeases(link: Link): Promise<ExpiredLease[]> {
+    return this.readCurrent('expireLeases()', async ({ replica }) => {
+      link.checkCutOff();
+      this.calls.log.note('state', operationText({ link: link.name }, 'expireLeases'));
+      const expired = await this.time.during(this.leases.expire(link, replica));
+      this.clients.expire(expired.map(({ id }) => BigInt(id)));
+      return expired;
     });
   }
 

@@ -26,6 +26,7 @@ import { advertisingLinks } from '../faults/discovery.ts';
 import { DiskFaults } from '../faults/disk.ts';
 import { Pause } from '../faults/pause.ts';
 import type { PeerNetwork } from '../faults/peers.ts';
+import type { LeaseHolders } from '../leases.ts';
 import type { Link } from '../link.ts';
 import type { Plan } from '../options.ts';
 import { WriteBarrier } from '../state/write-barrier.ts';
@@ -39,6 +40,7 @@ export interface Surroundings {
   readonly isCluster: boolean;
   readonly calls: Interceptor;
   readonly logs: ServerLogs;
+  readonly leases: LeaseHolders;
   /** The link of the client at `address`, as seen by the member on `listenUrls`. */
   linkOf(address: string, listenUrls: readonly string[]): Link | undefined;
 }
@@ -156,17 +158,20 @@ export class Host {
     const linkOf = (address: string): Link | undefined =>
       this.#around.linkOf(address, this.listenUrls);
     // All clients of a Unix socket have the same address, which has no port.
-    const linkName = ({ address }: Caller): string | null =>
-      address?.includes(':') ? (linkOf(address)?.name ?? null) : null;
+    const callersLink = ({ address }: Caller): Link | null =>
+      address?.includes(':') ? (linkOf(address) ?? null) : null;
     // The connection that identifies a call's link may be closed by the time a pause ends.
-    const linksAtPause = new WeakMap<Caller, string | null>();
+    const linksAtPause = new WeakMap<Caller, Link | null>();
+    const holderOf = (caller: Caller): Link | null =>
+      linksAtPause.get(caller) ?? callersLink(caller);
+    const noted = this.#around.leases.gate(gate, holderOf);
     const intercepted = this.#around.calls.gate({
       name,
       pause,
-      gate: advertisingLinks(gate, (address) => linkOf(address)?.advertisedRoutes),
-      linkOf: (caller) => linksAtPause.get(caller) ?? linkName(caller),
+      gate: advertisingLinks(noted, (address) => linkOf(address)?.advertisedRoutes),
+      linkOf: (caller) => holderOf(caller)?.name ?? null,
     });
-    return pause.gate(intercepted, (caller) => linksAtPause.set(caller, linkName(caller)));
+    return pause.gate(intercepted, (caller) => linksAtPause.set(caller, callersLink(caller)));
   }
 
   /** Records the start in the call log, and from then on each election that the member wins. */

@@ -16,7 +16,7 @@ import type {
 import { Clients, disconnectsNoticed, mergeOptions } from '../clients.ts';
 import type { DiskFault } from '../faults/disk.ts';
 import type { ServerLog } from '../group/server-logs.ts';
-import type { LinkOptions } from '../link.ts';
+import type { ClientLink, LinkOptions } from '../link.ts';
 import type { Etcd } from '../member.ts';
 import type { EtcdOptions } from '../options.ts';
 import { planOf, withDefaultDataDir } from '../options.ts';
@@ -110,7 +110,10 @@ export interface ThreadCallControls extends Pick<CallControls, 'waitForCall'> {
 }
 
 /** A `ClientLink` in another thread. */
-export interface ThreadLink extends AsyncDisposable, ThreadCallControls {
+export interface ThreadLink
+  extends AsyncDisposable,
+    ThreadCallControls,
+    Pick<ClientLink, 'expireLeases'> {
   /** The link's name in the call log. */
   readonly name: string;
   /** One URL for each client URL of the member. */
@@ -207,7 +210,12 @@ function memberIn(thread: ThreadChannel, reference: Reference<'member'>): EtcdIn
       const link = stubOf(thread, 'link', await remote.link(own));
       const client = connect(link.clientUrls, options);
       const close = (): Promise<void> => client.close().then(() => thread.cleanUp(link.close()));
-      return { ...link, client, close, [Symbol.asyncDispose]: close };
+      const expireLeases: ThreadLink['expireLeases'] = async () => {
+        const expired = await link.expireLeases();
+        clients.expire(expired.map(({ id }) => BigInt(id)));
+        return expired;
+      };
+      return { ...link, client, expireLeases, close, [Symbol.asyncDispose]: close };
     },
     fork: () => openMember(thread, remote.fork),
     close,

@@ -25,7 +25,7 @@ it('gives the objects in a thread their documented members and no others', async
     'advance caFile callLog calls checkpoint client clientUrls close connectOptions crash diff ' +
       'disturbDisk dump fail fork heal history hold link pause reset restart rewind serverLog ' +
       'stop waitForCall',
-    'blackHole callLog calls client clientUrls close cut delay fail heal hold name ' +
+    'blackHole callLog calls client clientUrls close cut delay expireLeases fail heal hold name ' +
       'silenceConnections waitForCall',
     'clear hits',
   ]);

@@ -29,6 +29,7 @@ import {
   DISK_FAULT,
   DURATION,
   EVENTS,
+  EXPIRED_LEASES,
   eventsAsJson,
   fields,
   KEY_SCOPE,
@@ -245,6 +246,10 @@ export const OPERATIONS = {
     silenceConnections: {
       summary: 'Let the open connections die unnoticed, while new ones work',
       creates: 'fault',
+    },
+    expireLeases: {
+      summary: "Expire the leases of this link's clients, which cut or blackHole has cut off",
+      returns: ['expired', EXPIRED_LEASES],
     },
     ...callControls,
     heal,

@@ -146,6 +146,14 @@ export const LINK_OPTIONS = fields({
   },
 });
 
+export const EXPIRED_LEASES: Schema = {
+  type: 'array',
+  items: allOf({
+    id: about(TEXT, 'the lease ID in decimal'),
+    keys: about(TEXTS, 'the keys that were deleted with it'),
+  }),
+};
+
 export const DISK_FAULT = fields({
   delay: about(DURATION, 'the time added to each sync of the write-ahead log'),
   error: about(

@@ -1,0 +1,144 @@
+/**
+ * Implements `expireLeases` of a link. etcd does not record who holds a lease, so the kit notes
+ * through which link each one is granted and renewed.
+ */
+
+import { errors } from '../../base/errors.ts';
+import type { Clock } from '../../base/ports.ts';
+import type { LeaseId } from '../../base/types.ts';
+import { keyTextOf } from '../../client/pairs.ts';
+import {
+  decodeLeaseGrantResponse,
+  decodeLeaseKeepAliveResponse,
+} from '../../codec/gen/etcdserverpb.ts';
+import { decode } from '../../codec/wire.ts';
+import { ValueError } from '../../config/go-text.ts';
+import type { Replica } from '../../replica/replica.ts';
+import type { Caller } from '../../server/calls/access.ts';
+import type { RpcGate } from '../../server/calls/rpc-gate.ts';
+
+/** A lease that `ClientLink.expireLeases` has expired. */
+export interface ExpiredLease {
+  /** The lease ID in decimal. */
+  readonly id: string;
+  /** The keys that were deleted with it. */
+  readonly keys: readonly string[];
+}
+
+/** The clients of one link. Null stands for all clients that connect directly. */
+type Holder = { readonly name: string; readonly isCutOff: boolean } | null;
+
+interface Use {
+  readonly grantedTo: Holder;
+  /** The time of each holder's last renewal. */
+  readonly renewedMs: Map<Holder, number>;
+}
+
+/** Revoked leases are forgotten whenever the number of known ones has doubled, plus this many. */
+const STALE_MAX = 1024;
+const REVOKES_AT_ONCE = 100;
+
+export class LeaseHolders {
+  readonly #clock: Pick<Clock, 'monotonic'>;
+  readonly #exists: (id: LeaseId) => boolean;
+  readonly #uses = new Map<LeaseId, Use>();
+  #sweepAt = STALE_MAX;
+
+  constructor(clock: Pick<Clock, 'monotonic'>, exists: (id: LeaseId) => boolean) {
+    this.#clock = clock;
+    this.#exists = exists;
+  }
+
+  /** Notes the grants and renewals that `inner` executes. */
+  gate(inner: RpcGate, holderOf: (caller: Caller) => Holder): RpcGate {
+    return {
+      ...inner,
+      unary: (method, request, caller) => {
+        if (method.name !== 'LeaseGrant') return inner.unary(method, request, caller);
+        const holder = holderOf(caller);
+        return Promise.resolve(inner.unary(method, request, caller)).then((response) => {
+          this.#add(decode(decodeLeaseGrantResponse, response).id, holder);
+          return response;
+        });
+      },
+      stream: (method, caller, output) => {
+        if (method.name !== 'LeaseKeepAlive') return inner.stream(method, caller, output);
+        const holder = holderOf(caller);
+        return inner.stream(method, caller, {
+          get bufferedBytes() {
+            return output.bufferedBytes;
+          },
+          send: (response) => {
+            const { id, ttl } = decode(decodeLeaseKeepAliveResponse, response);
+            if (ttl > 0) this.#noteRenewal(id, holder);
+            output.send(response);
+          },
+          onDrain: (fn) => output.onDrain(fn),
+          end: (error) => output.end(error),
+        });
+      },
+    };
+  }
+
+  /** Forgets all leases, because the store has been replaced. */
+  clear(): void {
+    this.#uses.clear();
+  }
+
+  /** Revokes the leases that only `link` kept alive, as the leader does on expiry. */
+  async expire(link: NonNullable<Holder>, replica: Replica): Promise<ExpiredLease[]> {
+    const revoke = async (id: LeaseId): Promise<ExpiredLease> => {
+      const { lessor, auth } = replica.view();
+      const keys = [...(lessor.get(id)?.keys ?? [])].sort().map(keyTextOf);
+      try {
+        await replica.propose('leaseRevoke', { id }, auth.root);
+      } catch (error) {
+        // It has expired by itself in the meantime.
+        if (error !== errors.leaseNotFound) throw error;
+      }
+      return { id: String(id), keys };
+    };
+    const ids = this.#doomed(link, replica);
+    const expired: ExpiredLease[] = [];
+    for (let from = 0; from < ids.length; from += REVOKES_AT_ONCE) {
+      expired.push(...(await Promise.all(ids.slice(from, from + REVOKES_AT_ONCE).map(revoke))));
+    }
+    return expired;
+  }
+
+  /** The leases that would expire if `link` stayed cut off, shortest TTL first. Throws if none. */
+  #doomed(link: NonNullable<Holder>, replica: Replica): LeaseId[] {
+    const nowMs = this.#clock.monotonic();
+    const doomed: { readonly id: LeaseId; readonly ttlSeconds: number }[] = [];
+    let problem = 'holds no lease: none that exists was granted or renewed through it';
+    for (const [id, { grantedTo, renewedMs }] of this.#uses) {
+      const lease = replica.view().lessor.get(id);
+      if (lease === null || (grantedTo !== link && !renewedMs.has(link))) continue;
+      const keeper = [...renewedMs].find(
+        ([holder, ms]) => holder?.isCutOff !== true && nowMs - ms < lease.ttlSeconds * 1000,
+      );
+      if (keeper === undefined) doomed.push(lease);
+      else {
+        const way = keeper[0] === null ? 'without a link' : `through ${keeper[0].name}`;
+        problem = `has no lease that would expire: ${id} is also renewed ${way}`;
+      }
+    }
+    if (doomed.length === 0) throw new ValueError(`expireLeases(): ${link.name} ${problem}`);
+    return doomed.sort((a, b) => a.ttlSeconds - b.ttlSeconds).map(({ id }) => id);
+  }
+
+  #noteRenewal(id: LeaseId, holder: Holder): void {
+    const { renewedMs } = this.#uses.get(id) ?? this.#add(id, null);
+    renewedMs.set(holder, this.#clock.monotonic());
+  }
+
+  #add(id: LeaseId, grantedTo: Holder): Use {
+    if (this.#uses.size >= this.#sweepAt) {
+      for (const known of this.#uses.keys()) if (!this.#exists(known)) this.#uses.delete(known);
+      this.#sweepAt = 2 * this.#uses.size + STALE_MAX;
+    }
+    const use = { grantedTo, renewedMs: new Map<Holder, number>() };
+    this.#uses.set(id, use);
+    return use;
+  }
+}

@@ -1,0 +1,189 @@
+/** `expireLeases` expires the leases of a client that is cut off, and fails if there is none. */
+
+import { createRequire } from 'node:module';
+import { Etcd3 } from 'etcd3';
+import { describe, expect, it, onTestFinished } from 'vitest';
+import type * as api from '../../src/index.ts';
+import { startCluster, startEtcd } from '../../src/index.ts';
+import { startControl } from '../../src/kit/control/server.ts';
+import { controlCaller, gateway, gatewayPut } from '../support/control.ts';
+
+// A thread needs the build.
+const built: typeof api = createRequire(import.meta.url)('../../dist/index.js');
+const MANUAL = { time: 'manual' } as const;
+
+async function register(client: api.EtcdClient, key: string, ttl = 600) {
+  const lease = await client.lease(ttl);
+  await client.put(key, '', { lease });
+  return lease;
+}
+
+it.each([
+  ['a store', () => startEtcd()],
+  ['a store with TLS and auth', () => startEtcd({ tls: true, auth: true })],
+  ['a store without a call log', () => startEtcd({ callLogSize: 0 })],
+  ['a thread', () => built.startEtcdInThread()],
+  ['a cluster', () => startCluster(3, MANUAL)],
+])('expires only the leases of the link that is cut off, on %s', async (_, start) => {
+  await using etcd = await start();
+  const [frozen, healthy] = [await etcd.link(), await etcd.link()];
+  const lost = [await register(frozen.client, 'long'), await register(frozen.client, 'short', 300)];
+  const kept = [await register(healthy.client, 'linked'), await register(etcd.client, 'direct')];
+  await frozen.blackHole();
+  expect(await frozen.expireLeases()).toEqual([
+    { id: String(lost[1]?.id), keys: ['short'] },
+    { id: String(lost[0]?.id), keys: ['long'] },
+  ]);
+  expect(await etcd.dump()).toEqual({ direct: '', linked: '' });
+  expect([...lost, ...kept].map(({ signal }) => signal.aborted)).toEqual([
+    true,
+    true,
+    false,
+    false,
+  ]);
+});
+
+it('works for another library, whose healthy instance stays', async () => {
+  await using etcd = await startEtcd();
+  const link = await etcd.link();
+  for (const [key, { clientUrls }] of Object.entries({ frozen: link, healthy: etcd })) {
+    const client = new Etcd3({ hosts: [...clientUrls] });
+    const lease = client.lease(600);
+    onTestFinished(() => {
+      lease.release();
+      client.close();
+    });
+    await lease.put(key).value('');
+  }
+  const fault = link.blackHole();
+  const hits = fault.hits;
+  await link.expireLeases();
+  expect(await etcd.dump()).toEqual({ healthy: '' });
+  expect(fault.hits).toBeGreaterThan(hits);
+});
+
+it('tells a paused client only when it resumes, and lets no manual time pass', async () => {
+  await using etcd = await startEtcd(MANUAL);
+  const link = await etcd.link();
+  const [lease, other] = [await register(link.client, 'a'), await register(etcd.client, 'b')];
+  const pause = link.pause();
+  await link.expireLeases();
+  expect(lease.signal.aborted).toBe(false);
+  pause.clear();
+  expect(lease.signal.aborted).toBe(true);
+  expect((await etcd.client.rpc.leaseTimeToLive({ id: other.id })).ttl).toBe(600);
+  expect(etcd.callLog().text).toContain('link1.expireLeases()');
+});
+
+it('follows a lease to the client that renews it, also across a restart', async () => {
+  await using etcd = await startEtcd(MANUAL);
+  const link = await etcd.link();
+  const { id } = await register(etcd.client, 'a');
+  await link.client.rpc.leaseKeepAlive({ id });
+  await etcd.restart();
+  link.cut();
+  expect(await link.expireLeases()).toEqual([{ id: String(id), keys: ['a'] }]);
+});
+
+it('remembers a lease while thousands of others come and go', async () => {
+  await using etcd = await startEtcd(MANUAL);
+  const link = await etcd.link();
+  const grants = (count: number, ttl: number) =>
+    Promise.all(Array.from({ length: count }, () => link.client.rpc.leaseGrant({ ttl })));
+  await grants(150, 600);
+  await grants(800, 2);
+  await etcd.advance('5s');
+  await grants(100, 600);
+  link.cut();
+  expect(await link.expireLeases()).toHaveLength(250);
+  expect((await etcd.client.rpc.leaseLeases({})).leases).toEqual([]);
+});
+
+describe('fails, and expires nothing,', () => {
+  it('unless the client is cut off', async () => {
+    await using etcd = await startEtcd(MANUAL);
+    const [link, other] = [await etcd.link(), await etcd.link()];
+    await register(link.client, 'a');
+    for (const inject of [
+      () => undefined,
+      () => other.cut(),
+      () => link.cut().clear(),
+      () => link.delay('1s'),
+      () => link.silenceConnections(),
+    ]) {
+      inject();
+      await expect(link.expireLeases()).rejects.toThrow('link1 is not cut off');
+    }
+    const fault = link.cut();
+    const overtaken = link.expireLeases();
+    fault.clear();
+    await expect(overtaken).rejects.toThrow('link1 is not cut off');
+    await link.close();
+    await expect(link.expireLeases()).rejects.toThrow('this link is closed');
+    expect(await etcd.dump()).toEqual({ a: '' });
+  });
+
+  it('if the client holds no lease', async () => {
+    await using etcd = await startEtcd(MANUAL);
+    await using earlier = await etcd.link({ name: 'app' });
+    await register(earlier.client, 'earlier');
+    await earlier.close();
+    const link = await etcd.link({ name: 'app' });
+    await (await register(link.client, 'revoked')).revoke();
+    // The same ID, first the link's and then another client's.
+    await link.client.rpc.leaseGrant({ id: 7n, ttl: 60 });
+    await link.client.rpc.leaseRevoke({ id: 7n });
+    await etcd.client.rpc.leaseGrant({ id: 7n, ttl: 60 });
+    await link.client.put('borrowed', '', { lease: 7n });
+    link.cut();
+    await expect(link.expireLeases()).rejects.toThrow('app holds no lease');
+    expect(await etcd.dump()).toEqual({ borrowed: '', earlier: '' });
+  });
+
+  it('while another client renews the lease', async () => {
+    await using etcd = await startEtcd(MANUAL);
+    const [link, other] = [await etcd.link(), await etcd.link()];
+    const { id } = await link.client.rpc.leaseGrant({ ttl: 60 });
+    for (const { client } of [etcd, link]) await client.rpc.leaseKeepAlive({ id });
+    link.cut();
+    await expect(link.expireLeases()).rejects.toThrow(`${id} is also renewed without a link`);
+    await etcd.advance('40s');
+    await other.client.rpc.leaseKeepAlive({ id });
+    await etcd.advance('40s');
+    await expect(link.expireLeases()).rejects.toThrow(`${id} is also renewed through link2`);
+    other.cut();
+    expect(await link.expireLeases()).toEqual([{ id: String(id), keys: [] }]);
+  });
+
+  it('without a quorum', async () => {
+    await using cluster = await startCluster(3, MANUAL);
+    const link = await cluster.link();
+    await register(link.client, 'a');
+    link.cut();
+    cluster.partition();
+    await expect(link.expireLeases()).rejects.toThrow('expireLeases() needs a quorum');
+  });
+});
+
+it('works over the control API, for a client of the JSON gateway', async () => {
+  await using control = await startControl();
+  const { post, send, close } = controlCaller(control);
+  const store = await post('/stores');
+  const link = await post(`${store.path}/link`);
+  for (const id of [7, 8]) {
+    await gateway(store, 'lease/grant', { ID: id, TTL: 600 });
+    await gatewayPut(store, `k${id}`, { lease: id });
+  }
+  await (await gateway(link, 'lease/keepalive', { ID: 7 })).text();
+  const expire = () => send('POST', `${link.path}/expireLeases`);
+  const refusal = (text: string) => ({
+    status: 400,
+    body: { error: expect.stringContaining(text) },
+  });
+  expect(await expire()).toEqual(refusal('is not cut off'));
+  await post(`${link.path}/blackHole`);
+  expect((await expire()).body).toEqual({ expired: [{ id: '7', keys: ['k7'] }] });
+  expect(await expire()).toEqual(refusal('holds no lease'));
+  expect((await post(`${store.path}/dump`)).keys).toEqual({ k8: '1' });
+  expect((await close(store.path)).unhitFaults).toEqual([]);
+});
