@@ -68,7 +68,12 @@ export {
   type ThreadLink,
   type ThreadOptions,
 } from './kit/embed/remote/in-thread.ts';
-export type { Checkpoint, Rewindable, Rewound } from './kit/embed/state/checkpoints.ts';
+export type {
+  Checkpoint,
+  Rewindable,
+  RewindOptions,
+  Rewound,
+} from './kit/embed/state/checkpoints.ts';
 export type { Difference, Seed, SeedValue } from './kit/embed/state/contents.ts';
 export type { AuthOptions, AuthUser } from './kit/embed/state/credentials.ts';
 export type { KeyScope } from './kit/embed/state/key-scope.ts';

@@ -10,9 +10,7 @@ import (
 // From the request for a rewind until an informer has seen 100 objects disappear.
 func BenchmarkRewind(b *testing.B) {
 	const objects = 100
-	env := &envtest.Environment{}
-	env.ControlPlane.GetAPIServer().Configure().Set("watch-cache", "true") // As in plain envtest.
-	kube := StartKube(b, env)
+	kube := StartKube(b, &envtest.Environment{})
 	c := createNamespace(b, kube)
 	events := startInformer(b, kube)
 	rewind := kube.Checkpoint(b)

@@ -61,10 +61,6 @@ func StartKube(t testing.TB, env *envtest.Environment) (k Kube) {
 	server.StartTimeout = 2 * time.Minute
 	server.EtcdURL, err = url.Parse(k.Link.ClientURLs[0])
 	check(t, err)
-	// Without the watch cache, every read after a rewind sees all of it.
-	if server.Configure().Get("watch-cache").Get(nil) == nil {
-		server.Configure().Set("watch-cache", "false")
-	}
 	check(t, server.Start())
 	t.Cleanup(func() { check(t, server.Stop()) })
 
@@ -95,7 +91,8 @@ func (k Kube) Run(t *testing.T, name string, test func(*testing.T, Kube)) {
 // Checkpoint returns a function that brings back the present objects.
 func (k Kube) Checkpoint(t testing.TB) (rewind func()) {
 	id := k.Store.Call(t, "checkpoint", Fields{"exclude": notRewound}).Checkpoint.ID
-	return func() { k.Store.Call(t, "rewind", Fields{"checkpoint": id}) }
+	// The API server's watch cache takes a revision as complete at its first event.
+	return func() { k.Store.Call(t, "rewind", Fields{"checkpoint": id, "revisionPerKey": true}) }
 }
 
 // Compact discards all history. It writes first, because etcd keeps the latest revision.

@@ -31,6 +31,7 @@ func init() { ctrl.SetLogger(logr.Discard()) }
 func TestBackups(t *testing.T) {
 	kube := StartKube(t, &envtest.Environment{})
 	kube.Run(t, "an informer follows a rewind", informerFollows)
+	kube.Run(t, "a list from the watch cache has no removed object", listAfterRewind)
 	kube.Run(t, "a lost response leaves one backup", lostResponse)
 	kube.Run(t, "a deletion is noticed after a compacted watch", compactedWatch)
 }
@@ -48,6 +49,22 @@ func informerFollows(t *testing.T, kube Kube) {
 	rewind()
 	events.await(t, "deleted extra") // Despite its finalizer.
 	events.await(t, "updated settings to blue")
+}
+
+func listAfterRewind(t *testing.T, kube Kube) {
+	c := createNamespace(t, kube)
+	rewind := kube.Checkpoint(t)
+	for round := range 20 {
+		for i := range 60 {
+			createConfigMap(t, c, fmt.Sprint("object-", i))
+		}
+		rewind()
+		var list corev1.ConfigMapList
+		check(t, c.List(t.Context(), &list, client.InNamespace(namespace)))
+		if len(list.Items) > 0 {
+			t.Fatalf("%d objects are left after rewind %d", len(list.Items), round+1)
+		}
+	}
 }
 
 func lostResponse(t *testing.T, kube Kube) {

@@ -66,11 +66,15 @@ it('works over the control API', async () => {
     expect(await post(`${store.path}/rewind`, { ...saved, exclude: ['y'] })).toEqual({
       rewound: { revision: 7, restored: 1, deleted: 1, expired: [] },
     });
+    await gatewayPut(store, 'z');
+    expect(await post(`${store.path}/rewind`, { ...saved, revisionPerKey: true })).toEqual({
+      rewound: { revision: 10, restored: 0, deleted: 2, expired: [] },
+    });
     expect((await send('POST', `${store.path}/rewind`, { checkpoint: 'x' })).status).toBe(400);
   }
 });
 
-it('agrees with a model under random writes, scopes, compactions and resets', async () => {
+it.each([false, true])('agrees with a model (revisionPerKey: %s)', async (revisionPerKey) => {
   await using etcd = await startEtcd();
   const random = seededRandom(1);
   const text = (length: number) => Array.from({ length }, () => 'abc'[random.below(3)]).join('');
@@ -90,7 +94,7 @@ it('agrees with a model under random writes, scopes, compactions and resets', as
     const prefix = text(random.below(2));
     const isCovered = ([key]: [string, unknown]) =>
       key.startsWith(prefix) && !key.startsWith(left) && !key.startsWith(target.left);
-    await etcd.rewind(target.checkpoint, { prefixes: [prefix], exclude: [left] });
+    await etcd.rewind(target.checkpoint, { prefixes: [prefix], exclude: [left], revisionPerKey });
     expect(await etcd.dump(), `round ${round}`).toEqual(
       Object.fromEntries([
         ...Object.entries(before).filter((entry) => !isCovered(entry)),
@@ -118,23 +122,96 @@ it('is one exact revision while clients write through every member', async () =>
   expect((await write(cluster.client)).revision).toBe(checkpoint.revision + writes + rewinds);
 }, 60_000);
 
-it('compares again after a write that bypassed the barrier, but not forever', async () => {
-  await using etcd = await startEtcd(OPTIONS);
-  const checkpoint = await etcd.checkpoint();
-  const { replica } = memberOf(etcd);
-  const propose = replica.proposeEncoded.bind(replica);
-  let intrusions = 1;
-  vi.spyOn(replica, 'proposeEncoded').mockImplementation(async (...args) => {
-    const put = { key: `late${intrusions}`, value: Buffer.alloc(0), lease: 0n };
-    if (intrusions-- > 0) await replica.propose('put', put as never);
-    return propose(...args);
+it.each([false, true])(
+  'compares again after a write past the barrier (%s)',
+  async (revisionPerKey) => {
+    await using etcd = await startEtcd(OPTIONS);
+    const checkpoint = await etcd.checkpoint();
+    const { replica } = memberOf(etcd);
+    const propose = replica.proposeEncoded.bind(replica);
+    let intrusions = 1;
+    vi.spyOn(replica, 'proposeEncoded').mockImplementation(async (...args) => {
+      const put = { key: `late${intrusions}`, value: Buffer.alloc(0), lease: 0n };
+      if (intrusions-- > 0) await replica.propose('put', put as never);
+      return propose(...args);
+    });
+    await etcd.client.delete('a');
+    await etcd.rewind(checkpoint, { revisionPerKey });
+    expect(await etcd.dump()).toEqual(seed);
+    intrusions = 100;
+    await etcd.client.delete('a');
+    await expect(etcd.rewind(checkpoint, { revisionPerKey })).rejects.toThrow(
+      'overtaken by other writes',
+    );
+  },
+);
+
+describe('with a revision for each key', () => {
+  const PER_KEY = { revisionPerKey: true };
+
+  it.each([
+    ['a member with auth', () => startEtcd({ auth: true })],
+    ['a thread', () => built.startEtcdInThread()],
+    ['a cluster', () => startCluster(3, { time: 'manual' })],
+  ])('%s deletes the newest key first, and then puts the oldest first', async (_, start) => {
+    await using etcd = await start();
+    const { client } = etcd;
+    for (const key of ['q/c', 'changed', 'q/a', 'same', 'q/b', 'q/c']) await client.put(key, '1');
+    const checkpoint = await etcd.checkpoint();
+    await client.delete({ prefix: 'q/' });
+    for (const key of ['y', 'x', 'z', 'y', 'changed']) await client.put(key, '2');
+    await using watcher = client.watch({ prefix: '' }, { from: 14 });
+    const rewound = { revision: 20, restored: 4, deleted: 3, expired: [] };
+    expect(await etcd.rewind(checkpoint, PER_KEY)).toEqual(rewound);
+    const events: string[] = [];
+    for await (const { type, key, modRevision } of watcher) {
+      events.push(`${type} ${key} @${modRevision}`);
+      if (modRevision === rewound.revision) break;
+    }
+    expect(events).toEqual([
+      ...['delete z @14', 'delete x @15', 'delete y @16'],
+      ...['put q/c @17', 'put changed @18', 'put q/a @19', 'put q/b @20'],
+    ]);
   });
-  await etcd.client.delete('a');
-  await etcd.rewind(checkpoint);
-  expect(await etcd.dump()).toEqual(seed);
-  intrusions = 100;
-  await etcd.client.delete('a');
-  await expect(etcd.rewind(checkpoint)).rejects.toThrow('overtaken by other writes');
+
+  it('keeps the order of many keys, and makes writes wait until the end', async () => {
+    await using cluster = await startCluster(3, { electionTimeout: 5000 });
+    const { client } = cluster;
+    const keys = Object.keys(manyKeys(150, '')).reverse();
+    for (const key of keys) await client.put(key, '');
+    const checkpoint = await cluster.checkpoint();
+    const { revision } = await client.delete({ prefix: '' });
+    const late = client
+      .watch(keys[0] ?? '', { from: revision + 1 })
+      .next()
+      .then(() => client.put('late', ''));
+    expect((await cluster.rewind(checkpoint, PER_KEY)).revision).toBe(revision + 150);
+    expect((await late).revision).toBe(revision + 151);
+    const created: string[] = [];
+    for await (const pair of client.range({ prefix: 'k' })) {
+      created[pair.createRevision - revision - 1] = pair.key;
+    }
+    expect(created).toEqual(keys);
+  }, 60_000);
+
+  it('leaves out a key whose lease expires on the way', async () => {
+    await using etcd = await startEtcd(OPTIONS);
+    const { id } = await etcd.client.rpc.leaseGrant({ ttl: 60 });
+    await etcd.client.put('b', '2', { lease: id });
+    const checkpoint = await etcd.checkpoint();
+    await etcd.client.delete({ prefix: '' });
+    const { replica } = memberOf(etcd);
+    const propose = replica.proposeEncoded.bind(replica);
+    vi.spyOn(replica, 'proposeEncoded').mockImplementationOnce(async (...args) => {
+      const [, outcome] = await Promise.all([
+        replica.propose('leaseRevoke', { id }),
+        propose(...args),
+      ]);
+      return outcome;
+    });
+    expect(await etcd.rewind(checkpoint, PER_KEY)).toMatchObject({ restored: 2, expired: ['b'] });
+    expect(await etcd.dump()).toEqual({ a: '1', c: '3' });
+  });
 });
 
 describe('size', () => {
@@ -154,6 +231,7 @@ describe('size', () => {
     await etcd.client.delete({ prefix: '' });
     await expect(etcd.rewind(checkpoint)).rejects.toThrow('the limit is 32 MiB');
     expect(await etcd.dump()).toEqual({});
+    expect((await etcd.rewind(checkpoint, { revisionPerKey: true })).restored).toBe(33);
   });
 
   it('of the store does not matter: only keys written since the last rewind are read', async () => {
@@ -272,6 +350,7 @@ it('names the cause of a refusal', async () => {
   for (const [scope, message] of [
     [{ prefix: 'a' }, 'has no option prefix'],
     [{ prefixes: 'a' }, 'must be an array'],
+    [{ revisionPerKey: 1 }, 'must be a boolean'],
     [{ exclude: [1] }, 'must list text or bytes'],
     [{ prefixes: [] }, 'leave no key'],
     [{ exclude: [''] }, 'leave no key'],

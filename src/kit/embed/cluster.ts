@@ -25,7 +25,7 @@ import type { ServerLog } from './group/server-logs.ts';
 import type { ClientLink, LinkOptions } from './link.ts';
 import { EmbeddedEtcd, type Etcd } from './member.ts';
 import { type EtcdOptions, type Plan, planOf } from './options.ts';
-import type { Checkpoint, Rewindable, Rewound } from './state/checkpoints.ts';
+import type { Checkpoint, Rewindable, RewindOptions, Rewound } from './state/checkpoints.ts';
 import { type Difference, differences, dumpOf, type SeedValue } from './state/contents.ts';
 import type { KeyScope } from './state/key-scope.ts';
 import { withLocalClient } from './state/local-client.ts';
@@ -444,8 +444,8 @@ class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
     return this.#group.checkpoints.checkpoint(scope);
   }
 
-  rewind(checkpoint: Checkpoint | string, scope?: KeyScope): Promise<Rewound> {
-    return this.#group.checkpoints.rewind(checkpoint, scope);
+  rewind(checkpoint: Checkpoint | string, options?: RewindOptions): Promise<Rewound> {
+    return this.#group.checkpoints.rewind(checkpoint, options);
   }
 
   reset(): Promise<void> {

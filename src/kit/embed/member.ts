@@ -21,7 +21,7 @@ import type { ServerLog } from './group/server-logs.ts';
 import { type LegacyServices, legacyServices } from './legacy-services.ts';
 import type { ClientLink, LinkOptions } from './link.ts';
 import { type EtcdOptions, planOf, withDefaultDataDir } from './options.ts';
-import type { Checkpoint, Rewindable, Rewound } from './state/checkpoints.ts';
+import type { Checkpoint, Rewindable, RewindOptions, Rewound } from './state/checkpoints.ts';
 import { type Difference, differences, dumpOf, type SeedValue } from './state/contents.ts';
 import type { KeyScope } from './state/key-scope.ts';
 import { withLocalClient } from './state/local-client.ts';
@@ -299,8 +299,8 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
     return this.#group.checkpoints.checkpoint(scope);
   }
 
-  rewind(checkpoint: Checkpoint | string, scope?: KeyScope): Promise<Rewound> {
-    return this.#group.checkpoints.rewind(checkpoint, scope);
+  rewind(checkpoint: Checkpoint | string, options?: RewindOptions): Promise<Rewound> {
+    return this.#group.checkpoints.rewind(checkpoint, options);
   }
 
   reset(): Promise<void> {

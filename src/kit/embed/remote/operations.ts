@@ -39,6 +39,7 @@ import {
   NAME,
   OPTIONS,
   orNull,
+  REWIND_OPTIONS,
   REWOUND,
   type Schema,
   SIZE,
@@ -90,8 +91,8 @@ const checkpoint = {
   returns: ['checkpoint', CHECKPOINT],
 } as const;
 const rewind = {
-  summary: 'Restore the keys of a checkpoint, as a new revision',
-  params: { checkpoint: CHECKPOINT_OR_ID, scope: KEY_SCOPE },
+  summary: 'Restore the keys of a checkpoint, with ordinary events',
+  params: { checkpoint: CHECKPOINT_OR_ID, options: REWIND_OPTIONS },
   returns: ['rewound', REWOUND],
 } as const;
 const reads = {

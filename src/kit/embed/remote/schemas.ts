@@ -70,6 +70,13 @@ export const KEY_SCOPE = fields({
   prefixes: { ...TEXTS, description: 'only keys with one of these prefixes' },
   exclude: { ...TEXTS, description: 'no key with one of these prefixes' },
 });
+export const REWIND_OPTIONS = fields({
+  ...KEY_SCOPE.properties,
+  revisionPerKey: about(
+    BOOLEAN,
+    "whether each key gets its own revision, as Kubernetes' watch cache requires; default false",
+  ),
+});
 export const CHECKPOINT = fields({ id: TEXT, revision: COUNT, keyCount: COUNT }, [
   'id',
   'revision',

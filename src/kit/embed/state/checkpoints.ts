@@ -4,6 +4,7 @@ import { errors } from '../../../base/errors.ts';
 import { keyTextOf } from '../../../client/pairs.ts';
 import { encodeInternalRaftRequest, type RequestOp } from '../../../codec/gen/etcdserverpb.ts';
 import { encode } from '../../../codec/wire.ts';
+import { checkFields } from '../../../config/check-fields.ts';
 import { ValueError } from '../../../config/go-text.ts';
 import { shapeOf } from '../../../config/options.ts';
 import type { Member } from '../../../member/member.ts';
@@ -15,7 +16,7 @@ import type { PeerNetwork } from '../faults/peers.ts';
 import type { Host } from '../group/host.ts';
 import { hasQuorum } from '../group/quorum.ts';
 import type { Time } from '../time/time.ts';
-import { type KeyScope, type Scope, scopeOf } from './key-scope.ts';
+import { type KeyScope, SCOPE_FIELDS, type Scope, scopeOf } from './key-scope.ts';
 import { SavedKeys } from './saved-keys.ts';
 
 /** A serializable handle to saved keys. The keys stay in the store or cluster that saved them. */
@@ -26,6 +27,16 @@ export interface Checkpoint {
   readonly revision: number;
   /** The number of saved keys. */
   readonly keyCount: number;
+}
+
+/** Options of `rewind`. */
+export interface RewindOptions extends KeyScope {
+  /**
+   * Give each key its own revision, as Kubernetes' watch cache requires. The newest key is deleted
+   * first, and then the saved keys are put in the order of their creation. Readers can see the
+   * revisions in between. Default: false, which writes all keys in one revision.
+   */
+  readonly revisionPerKey?: boolean | undefined;
 }
 
 /** The result of `rewind`. */
@@ -61,15 +72,15 @@ export interface Rewindable {
    */
   checkpoint(scope?: KeyScope): Promise<Checkpoint>;
   /**
-   * Restores the keys of a checkpoint, or only those in `scope`, in one new revision with ordinary
-   * events, so that watches and caches stay in sync. Only keys that differ are written. Leases,
-   * users and faults are unchanged, and a key whose lease no longer exists is not restored.
-   * `checkpoint` may also be a checkpoint's `id`.
+   * Restores the keys of a checkpoint, or those that `options` selects, with ordinary events, so
+   * that watches and caches stay in sync. Only keys that differ are written, by default in one new
+   * revision. Leases, users and faults are unchanged, and a key whose lease no longer exists is not
+   * restored. `checkpoint` may also be a checkpoint's `id`.
    *
    * Rejects as `checkpoint()` does, and with a `ValueError` for an unknown checkpoint or more than
-   * 32 MiB of changes. A failed write, as under a NOSPACE alarm, rejects with an `EtcdError`.
+   * 32 MiB in one revision. A failed write, as under a NOSPACE alarm, rejects with an `EtcdError`.
    */
-  rewind(checkpoint: Checkpoint | string, scope?: KeyScope): Promise<Rewound>;
+  rewind(checkpoint: Checkpoint | string, options?: RewindOptions): Promise<Rewound>;
 }
 
 /** The parts of the member group that checkpoints need. */
@@ -87,9 +98,11 @@ type Enqueue = <T>(work: () => Promise<T>) => Promise<T>;
 
 /** Bounds memory use, because each checkpoint holds a copy of its keys. */
 const CHECKPOINTS_MAX = 100;
-/** A rewind is a single Raft entry, which must fit in one peer message. */
+/** A revision is a single Raft entry, which must fit in one peer message. */
 const ENTRY_MIB_MAX = 32;
 const ATTEMPTS_MAX = 10;
+/** Transactions that are proposed together share a WAL write, and are applied in order. */
+const TXNS_AT_ONCE = 64;
 
 export class Checkpoints implements Rewindable {
   readonly #group: CheckpointGroup;
@@ -104,6 +117,7 @@ export class Checkpoints implements Rewindable {
 
   checkpoint(given: KeyScope = {}): Promise<Checkpoint> {
     return this.#enqueue(async () => {
+      checkFields('checkpoint()', given, SCOPE_FIELDS);
       const scope = scopeOf('checkpoint()', given);
       const { store } = (await this.#group.current('checkpoint()')).replica.view();
       const { revision } = store;
@@ -115,10 +129,11 @@ export class Checkpoints implements Rewindable {
     });
   }
 
-  rewind(checkpoint: Checkpoint | string, given: KeyScope = {}): Promise<Rewound> {
+  rewind(checkpoint: Checkpoint | string, given: RewindOptions = {}): Promise<Rewound> {
     return this.#enqueue(async () => {
       const group = this.#group;
       const saved = this.#find(checkpoint);
+      checkFields('rewind()', given, { ...SCOPE_FIELDS, revisionPerKey: 'a boolean' });
       const scope = scopeOf('rewind()', given, saved.scope);
       const reopens = group.hosts.map(({ writes }) => writes.close());
       const isQuiet = (): boolean =>
@@ -126,7 +141,7 @@ export class Checkpoints implements Rewindable {
       try {
         if (!isQuiet()) await group.time.during(group.poll(isQuiet));
         const { replica } = await group.current('rewind()');
-        const rewound = await this.#restore(replica, saved, scope);
+        const rewound = await this.#restore(replica, saved, scope, given.revisionPerKey === true);
         const counts = `${rewound.restored} restored, ${rewound.deleted} deleted`;
         group.calls.log.note('state', `rewind at revision ${rewound.revision}: ${counts}`);
         return rewound;
@@ -138,18 +153,39 @@ export class Checkpoints implements Rewindable {
 
   /**
    * Lease expiry and writes through a separately started member bypass the write barrier. If such a
-   * write commits between the comparison and the transaction, the keys are compared again.
+   * write commits between the comparison and the last transaction, the keys are compared again.
    */
-  async #restore(replica: Replica, saved: SavedKeys, scope: Scope): Promise<Rewound> {
+  async #restore(
+    replica: Replica,
+    saved: SavedKeys,
+    scope: Scope,
+    isPerKey: boolean,
+  ): Promise<Rewound> {
     const counts = { restored: 0, deleted: 0 };
+    const write = async (ops: readonly RequestOp[]): Promise<number> => {
+      const { revision } = await commit(replica, ops);
+      for (const op of ops) counts[op.request?.case === 'requestPut' ? 'restored' : 'deleted']++;
+      return revision;
+    };
+    const writeAll = async (txns: readonly (readonly RequestOp[])[]): Promise<number> => {
+      let last = 0;
+      for (let from = 0; from < txns.length; from += TXNS_AT_ONCE) {
+        const batch = txns.slice(from, from + TXNS_AT_ONCE).map(write);
+        // No write may still be in flight when the keys are compared again.
+        await Promise.allSettled(batch);
+        last = Math.max(...(await Promise.all(batch)));
+      }
+      return last;
+    };
+    const order = isPerKey ? 'creation' : 'key';
     for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
-      const { ops, ...compared } = await saved.changes(replica.view(), scope);
+      const { ops, ...compared } = await saved.changes(replica.view(), scope, order);
       const expired = compared.expired.map(keyTextOf);
       if (ops.length === 0) return { revision: compared.revision, ...counts, expired };
+      const txns = isPerKey ? ops.map((op) => [op]) : [ops];
       try {
-        const { revision } = await this.#group.time.during(commit(replica, ops));
-        for (const op of ops) counts[op.request?.case === 'requestPut' ? 'restored' : 'deleted']++;
-        if (revision === compared.revision + 1) return { revision, ...counts, expired };
+        const revision = await this.#group.time.during(writeAll(txns));
+        if (revision === compared.revision + txns.length) return { revision, ...counts, expired };
       } catch (error) {
         if (error !== errors.leaseNotFound && error !== errors.authOldRevision) throw error;
       }
@@ -197,7 +233,7 @@ function commit(replica: Replica, success: readonly RequestOp[]): Promise<TxnOut
     if (mib <= ENTRY_MIB_MAX) return entry;
     throw new ValueError(
       `rewind() would write ${mib} MiB in one revision, and the limit is ${ENTRY_MIB_MAX} MiB: ` +
-        'rewind in parts, with the option prefixes',
+        'rewind in parts, with the option prefixes or revisionPerKey',
     );
   });
 }

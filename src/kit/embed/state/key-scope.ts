@@ -3,7 +3,6 @@
 import { types } from 'node:util';
 import type { Key } from '../../../base/types.ts';
 import { keyOf, type Text } from '../../../client/pairs.ts';
-import { checkFields } from '../../../config/check-fields.ts';
 import { ValueError } from '../../../config/go-text.ts';
 import { shapeOf } from '../../../config/options.ts';
 
@@ -20,11 +19,12 @@ export interface Scope {
   readonly exclude: readonly Key[];
 }
 
+export const SCOPE_FIELDS = { prefixes: 'an array', exclude: 'an array' } as const;
+
 const EVERYTHING: Scope = { prefixes: [keyOf('')], exclude: [] };
 
 /** Intersects `given` with `outer`. Throws if the result is empty, as it would rewind nothing. */
 export function scopeOf(what: string, given: KeyScope, outer: Scope = EVERYTHING): Scope {
-  checkFields(what, given, { prefixes: 'an array', exclude: 'an array' });
   const exclude = [...outer.exclude, ...keysOf('exclude', given.exclude ?? [])];
   const own = keysOf('prefixes', given.prefixes ?? ['']);
   const prefixes = [

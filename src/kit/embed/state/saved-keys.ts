@@ -9,15 +9,26 @@ import type { Steps } from '../../../base/steps.ts';
 import { EMPTY_KEY, type Key, NO_LEASE, type Revision } from '../../../base/types.ts';
 import { endOfPrefix, NO_END } from '../../../client/pairs.ts';
 import type { RequestOp } from '../../../codec/gen/etcdserverpb.ts';
-import { type EncodedKeyValue, leaseOf, valueBytesOf } from '../../../codec/key-value.ts';
+import {
+  createRevisionOf,
+  type EncodedKeyValue,
+  leaseOf,
+  valueBytesOf,
+} from '../../../codec/key-value.ts';
 import { inTurns, yieldToLoop } from '../../../platform/clock.ts';
 import type { StoreView, View } from '../../../replica/state-machine.ts';
 import { covers, type Scope } from './key-scope.ts';
 
+/**
+ * The order of a rewind's writes. `creation` deletes the newest key first, and then puts the oldest
+ * first, so that keys that come back have their create revisions in the saved order.
+ */
+export type Order = 'key' | 'creation';
+
 interface Changes {
   /** The revision that was compared. */
   readonly revision: Revision;
-  /** The puts and deletes that restore the saved keys, in key order. */
+  /** The puts and deletes that restore the saved keys. */
   readonly ops: readonly RequestOp[];
   /** Saved keys that cannot be restored, because their lease no longer exists. */
   readonly expired: readonly Key[];
@@ -55,7 +66,7 @@ export class SavedKeys {
   }
 
   /** Computes the writes that restore the saved keys in `scope`. Calls must not overlap. */
-  async changes(view: View, scope: Scope): Promise<Changes> {
+  async changes(view: View, scope: Scope, order: Order): Promise<Changes> {
     const { store } = view;
     const { revision } = store;
     const release = store.hold(revision);
@@ -65,7 +76,7 @@ export class SavedKeys {
       }
       this.#store = new WeakRef(store);
       this.#revision = revision;
-      return await inTurns(this.#compare(view, scope, revision));
+      return await inTurns(this.#compare(view, scope, revision, order));
     } finally {
       release();
     }
@@ -90,22 +101,23 @@ export class SavedKeys {
     yield* visitScope(store, this.scope, revision, markDirty);
   }
 
-  *#compare({ store, lessor }: View, scope: Scope, revision: Revision): Steps<Changes> {
-    const wanted = new Map<Key, EncodedKeyValue | null>();
+  *#compare(view: View, scope: Scope, revision: Revision, order: Order): Steps<Changes> {
+    const { store, lessor } = view;
+    const writes: { key: Key; pair: EncodedKeyValue | null; rank: number }[] = [];
     const expired: Key[] = [];
     yield* visitEach(this.#dirtyKeys, (key) => {
       const [saved, present] = [this.#pairs.get(key) ?? null, store.pair(key, revision)];
       if (isSame(saved, present)) return void this.#dirtyKeys.delete(key);
       if (!covers(scope, key)) return;
       const lease = saved === null ? NO_LEASE : leaseOf(saved);
-      if (lease === NO_LEASE || lessor.has(lease)) return void wanted.set(key, saved);
-      expired.push(key);
-      if (present !== null) wanted.set(key, null);
+      const pair = lease === NO_LEASE || lessor.has(lease) ? saved : null;
+      if (pair !== saved) expired.push(key);
+      if (pair !== null) writes.push({ key, pair, rank: createRevisionOf(pair) });
+      else if (present !== null) writes.push({ key, pair, rank: -createRevisionOf(present) });
     });
+    writes.sort((a, b) => (order === 'creation' && a.rank - b.rank) || (a.key < b.key ? -1 : 1));
     const ops: RequestOp[] = [];
-    yield* visitEach([...wanted.keys()].sort(), (key) => {
-      ops.push(operationOf(key, wanted.get(key) ?? null));
-    });
+    yield* visitEach(writes, ({ key, pair }) => void ops.push(operationOf(key, pair)));
     return { revision, ops, expired: expired.sort() };
   }
 }
@@ -122,10 +134,10 @@ function* visitScope(store: StoreView, scope: Scope, at: Revision, visit: Visit)
   }
 }
 
-function* visitEach(keys: Iterable<Key>, visit: Visit): Steps<void> {
+function* visitEach<T>(items: Iterable<T>, visit: (item: T) => void): Steps<void> {
   let count = 0;
-  for (const key of keys) {
-    visit(key);
+  for (const item of items) {
+    visit(item);
     if (++count % limits.stepKeysMax === 0) yield;
   }
 }
