@@ -1,4 +1,5 @@
-// One API server for all tests, rewound after each. Copy this file, and run:
+// One API server for all tests, rewound after each. Add the package etcdtest to your module,
+// copy this file, and run:
 //
 //	etcd-node run --control -- go test ./...
 package example
@@ -7,7 +8,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
-	"io"
 	"net/http"
 	"net/url"
 	"os"
@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"etcd-node.invalid/etcdtest"
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/controller-runtime/pkg/envtest"
 )
@@ -25,34 +26,19 @@ var notRewound = []string{
 	"/registry/namespaces/kube-",
 }
 
-// Fields is the body of a request.
-type Fields map[string]any
-
-// Response has the fields of the control API's responses that the tests use.
-type Response struct {
-	Path       string
-	ClientURLs []string
-	Hits       int
-	IsActive   bool
-	Checkpoint struct{ ID string }
-	Log        struct{ Text string }
-	Header     struct{ Revision string }
-}
+// Fields is the body of a request to the control API.
+type Fields = etcdtest.Fields
 
 // Kube is an API server and its etcd.
 type Kube struct {
 	Config *rest.Config
-	Store  Response
-	Link   Response // The API server's connection to the store.
+	Store  etcdtest.Handle
+	Link   etcdtest.Handle // The API server's connection to the store.
 }
 
 // StartKube replaces env.Start, which would start an etcd of its own. It lasts as long as t.
 func StartKube(t testing.TB, env *envtest.Environment) (k Kube) {
-	if os.Getenv("ETCD_CONTROL_URL") == "" {
-		t.Fatal("run the tests with: etcd-node run --control -- go test ./...")
-	}
-	k.Store = control(t, "POST", "/stores", nil)
-	t.Cleanup(func() { control(t, "DELETE", k.Store.Path, nil) })
+	k.Store = etcdtest.NewStore(t, nil)
 	k.Link = k.Store.Call(t, "link", nil)
 
 	var err error
@@ -79,11 +65,7 @@ func StartKube(t testing.TB, env *envtest.Environment) (k Kube) {
 func (k Kube) Run(t *testing.T, name string, test func(*testing.T, Kube)) {
 	t.Run(name, func(t *testing.T) {
 		t.Cleanup(k.Checkpoint(t))
-		t.Cleanup(func() {
-			if t.Failed() {
-				t.Log(k.Store.Call(t, "callLog", Fields{"last": 30}).Log.Text)
-			}
-		})
+		k.Store.LogOnFailure(t)
 		test(t, k)
 	})
 }
@@ -97,54 +79,27 @@ func (k Kube) Checkpoint(t testing.TB) (rewind func()) {
 
 // Compact discards all history. It writes first, because etcd keeps the latest revision.
 func (k Kube) Compact(t testing.TB) {
-	kv := k.Store.ClientURLs[0] + "/v3/kv/"
-	revision := send(t, "POST", kv+"put", "", Fields{"key": []byte("compacted")}).Header.Revision
-	send(t, "POST", kv+"compaction", "", Fields{"revision": revision})
+	revision := k.postKV(t, "put", Fields{"key": []byte("compacted")})
+	k.postKV(t, "compaction", Fields{"revision": revision})
 }
 
-// Call executes an operation of a store, link or fault.
-func (r Response) Call(t testing.TB, operation string, fields Fields) Response {
-	return control(t, "POST", r.Path+"/"+operation, fields)
-}
-
-// Inject starts a fault. It ends with the test, which fails if nothing met the fault.
-func (r Response) Inject(t testing.TB, operation string, fields Fields) Response {
-	fault := r.Call(t, operation, fields)
-	t.Cleanup(func() {
-		state := control(t, "GET", fault.Path, nil)
-		if state.Hits == 0 {
-			t.Errorf("this fault was never hit, so it tested nothing: %s %v", operation, fields)
-		}
-		if state.IsActive {
-			fault.Call(t, "clear", nil)
-		}
-	})
-	return fault
-}
-
-func control(t testing.TB, method, path string, fields Fields) Response {
-	authorization := "Bearer " + os.Getenv("ETCD_CONTROL_TOKEN")
-	return send(t, method, os.Getenv("ETCD_CONTROL_URL")+path, authorization, fields)
-}
-
-func send(t testing.TB, method, address, authorization string, fields Fields) (result Response) {
-	var body bytes.Buffer
-	if fields != nil {
-		check(t, json.NewEncoder(&body).Encode(fields))
-	}
-	request, err := http.NewRequest(method, address, &body)
+// postKV calls etcd's JSON gateway, and returns the revision of the response.
+func (k Kube) postKV(t testing.TB, method string, fields Fields) string {
+	body, err := json.Marshal(fields)
 	check(t, err)
-	request.Header.Set("Authorization", authorization)
-	response, err := (&http.Client{Timeout: time.Minute}).Do(request)
+	client := http.Client{Timeout: time.Minute}
+	response, err := client.Post(k.Store.ClientURLs[0]+"/v3/kv/"+method, "application/json", bytes.NewReader(body))
 	check(t, err)
 	defer response.Body.Close()
-	text, err := io.ReadAll(response.Body)
-	check(t, err)
-	if response.StatusCode != http.StatusOK {
-		t.Fatalf("%s %s: %s", method, address, text)
+	var result struct {
+		Header  struct{ Revision string }
+		Message string
 	}
-	check(t, json.Unmarshal(text, &result))
-	return result
+	check(t, json.NewDecoder(response.Body).Decode(&result))
+	if response.StatusCode != http.StatusOK {
+		t.Fatalf("%s: %s", method, result.Message)
+	}
+	return result.Header.Revision
 }
 
 func check(t testing.TB, err error) {

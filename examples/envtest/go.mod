@@ -2,7 +2,10 @@ module example
 
 go 1.26.0
 
+replace etcd-node.invalid/etcdtest => ../../fixtures/go
+
 require (
+	etcd-node.invalid/etcdtest v0.0.0
 	github.com/go-logr/logr v1.4.2
 	k8s.io/api v0.34.1
 	k8s.io/apimachinery v0.34.1
