@@ -32,7 +32,8 @@ import { withLocalClient } from './state/local-client.ts';
 
 /**
  * Options for every member; the cluster chooses names and URLs. In memory and in real time,
- * `heartbeatInterval` defaults to 20 and `electionTimeout` to 200, a fifth of etcd's.
+ * `heartbeatInterval` defaults to 20 and `electionTimeout` to 200, a fifth of etcd's. With
+ * `behaveAs: '3.7'` they default to etcd's, which also gives etcd's request timeout of 7 s.
  */
 export type ClusterOptions = Omit<
   EtcdOptions,
@@ -195,9 +196,10 @@ const FAST = { heartbeatInterval: 20, electionTimeout: 200 } as const;
  * ```ts
  * import { startCluster } from 'etcd-node';
  *
- * await using cluster = await startCluster(3);
+ * await using cluster = await startCluster(3, { behaveAs: '3.7' });
  * await cluster.client.put('mode', 'fast');
  * await cluster.crash((await cluster.leader()).name);
+ * await cluster.leader();
  * console.log(await cluster.client.get('mode')); // fast
  * ```
  */

@@ -1,6 +1,7 @@
 /** The arguments of the kit's operations in JSON Schema, as far as JSON may express them. */
 
 import type { WatchEvent } from '../../../client/events.ts';
+import { BEHAVIORS } from '../../../config/behavior.ts';
 import { textOrBase64 } from '../../../config/key-file.ts';
 import type { LinkFault } from '../cluster.ts';
 import type { DiskFault } from '../faults/disk.ts';
@@ -104,6 +105,10 @@ const USER = fields(
 /** Safety: no option here may name a file, a directory or an address. */
 export const OPTIONS = fields({
   seed: about(KEYS, 'the initial keys'),
+  behaveAs: about(
+    { type: 'string', enum: BEHAVIORS },
+    "with 3.7, clients meet etcd's errors and election timing; default etcd-node",
+  ),
   time: about(
     { type: 'string', enum: ['real', 'manual'] },
     'manual stops the clock until advance is called',
