@@ -1,6 +1,9 @@
 /** Runs a program in the foreground, with this process's terminal and signals. */
 
+import type { ChildProcess } from 'node:child_process';
+import { statSync } from 'node:fs';
 import { constants } from 'node:os';
+import { delimiter, join } from 'node:path';
 // Unlike Node's spawn, it starts .cmd and .bat programs such as npm on Windows.
 import spawn from 'cross-spawn';
 import { stdio } from './stdio.ts';
@@ -9,8 +12,8 @@ const NOT_EXECUTABLE = 126;
 const NOT_FOUND = 127;
 const SIGNALED = 128;
 const CAUSES: Readonly<Record<string, string>> = {
-  ENOENT: 'command not found',
   EACCES: 'permission denied',
+  ENOTDIR: 'not a directory',
 };
 
 /** Resolves with the exit code as a shell would report it. `stop` sends it SIGTERM. */
@@ -20,19 +23,44 @@ export function runChild(
   env: NodeJS.ProcessEnv,
   stop?: AbortSignal,
 ): Promise<number> {
-  stop?.addEventListener('abort', () => child.kill('SIGTERM'));
-  process.on('SIGTERM', () => child.kill('SIGTERM'));
-  onPrivateInterrupt(() => child.kill('SIGINT'));
-  const child = spawn(program, args, { stdio: 'inherit', env });
-  return new Promise((resolve) => {
-    child.on('error', (error: NodeJS.ErrnoException) => {
-      stdio.err(`${program}: ${CAUSES[error.code ?? ''] ?? error.message}\n`);
-      resolve(error.code === 'ENOENT' ? NOT_FOUND : NOT_EXECUTABLE);
-    });
-    child.on('exit', (code, signal) => {
+  let child: ChildProcess | undefined;
+  stop?.addEventListener('abort', () => child?.kill('SIGTERM'));
+  process.on('SIGTERM', () => child?.kill('SIGTERM'));
+  onPrivateInterrupt(() => child?.kill('SIGINT'));
+  // Node throws some errors of a spawn, and emits the others.
+  return new Promise<number>((resolve, reject) => {
+    child = spawn(program, args, { stdio: 'inherit', env });
+    child.on('error', reject).on('exit', (code, signal) => {
       resolve(code ?? SIGNALED + (signal === null ? 0 : constants.signals[signal]));
     });
+  }).catch((error: NodeJS.ErrnoException) => {
+    const isMissing = isProgramMissing(program, error, env);
+    const cause = isMissing ? 'command not found' : (CAUSES[error.code ?? ''] ?? error.message);
+    stdio.err(`${program}: ${cause}\n`);
+    return isMissing ? NOT_FOUND : NOT_EXECUTABLE;
   });
+}
+
+/**
+ * Whether `program` failed to start because it does not exist. The search of the PATH also fails
+ * with EACCES if it passed an unreadable directory, and with ENOTDIR if it ended at a file.
+ */
+export function isProgramMissing(
+  program: string,
+  { code }: NodeJS.ErrnoException,
+  env = process.env,
+): boolean {
+  if (code === 'ENOENT') return true;
+  if (program.includes('/') || (code !== 'EACCES' && code !== 'ENOTDIR')) return false;
+  return !(env['PATH'] ?? '').split(delimiter).some((entry) => isFile(join(entry, program)));
+}
+
+function isFile(path: string): boolean {
+  try {
+    return statSync(path).isFile();
+  } catch {
+    return false;
+  }
 }
 
 /**
@@ -57,13 +85,13 @@ function onPrivateInterrupt(forward: () => void): void {
  * The returned function stops it and reports whether SIGINT had killed it first.
  */
 function watchGroup(): () => Promise<boolean> {
-  const detector = spawn('cat', { stdio: ['pipe', 'ignore', 'ignore'] });
-  const interrupted = new Promise<boolean>((resolve) => {
-    detector.on('exit', (_, signal) => resolve(signal === 'SIGINT'));
-    detector.on('error', () => resolve(false));
-  });
+  let detector: ChildProcess | undefined;
+  const interrupted = new Promise<boolean>((resolve, reject) => {
+    detector = spawn('cat', { stdio: ['pipe', 'ignore', 'ignore'] });
+    detector.on('error', reject).on('exit', (_, signal) => resolve(signal === 'SIGINT'));
+  }).catch(() => false);
   return () => {
-    detector.stdin?.destroy();
+    detector?.stdin?.destroy();
     return interrupted;
   };
 }

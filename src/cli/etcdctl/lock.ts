@@ -47,13 +47,13 @@ async function runHolding(lock: Hold, program: readonly string[]): Promise<void>
     ETCD_LOCK_REV: String(lock.revision),
   };
   const { spawn } = process.getBuiltinModule('node:child_process');
-  const child = spawn(name, args, { env, stdio: ['ignore', 'inherit', 'inherit'] });
-  // Unlike etcd's etcdctl: the command must not continue once another client can have the lock.
-  lock.signal.addEventListener('abort', () => child.kill());
-  const ended = await new Promise<Parameters<typeof problemOf>[1]>((resolve) => {
-    child.once('error', (error) => resolve({ error, status: null, signal: null }));
-    child.once('close', (status, signal) => resolve({ status, signal }));
-  });
+  // Node throws some errors of a spawn, and emits the others.
+  const ended = await new Promise<Parameters<typeof problemOf>[1]>((resolve, reject) => {
+    const child = spawn(name, args, { env, stdio: ['ignore', 'inherit', 'inherit'] });
+    // Unlike etcd's etcdctl: the command must not continue once another client can have the lock.
+    lock.signal.addEventListener('abort', () => child.kill());
+    child.once('error', reject).once('close', (status, signal) => resolve({ status, signal }));
+  }).catch((error: Error) => ({ error, status: null, signal: null }));
   if (lock.signal.aborted) throw new CommandError(Exit.ERROR, 'session expired');
   const problem = problemOf(name, ended);
   if (problem === null) return;

@@ -256,7 +256,7 @@ function runFor(
 }
 
 interface ChildExit {
-  readonly error?: Error | undefined;
+  readonly error?: NodeJS.ErrnoException | undefined;
   readonly status: number | null;
   readonly signal: NodeJS.Signals | null;
 }
@@ -264,17 +264,21 @@ interface ChildExit {
 /** Returns Go's error message for a failed child process, or null if it succeeded. */
 export function problemOf(name: string, { error, status, signal }: ChildExit): string | null {
   if (error !== undefined) {
-    const isMissing = 'code' in error && error.code === 'ENOENT' && !name.includes('/');
+    const reason = LOOKUP_REASONS[error.code ?? ''];
+    // Go's search of the PATH skips whatever it cannot read or execute.
+    const isMissing = reason !== undefined && !name.includes('/');
     if (isMissing) return `exec: ${goQuote(name)}: executable file not found in $PATH`;
-    return `fork/exec ${name}: ${'code' in error ? reasonFor(error.code) : error.message}`;
+    return `fork/exec ${name}: ${reason ?? error.message}`;
   }
   if (signal !== null) return `signal: ${SIGNAL_TEXTS[signal] ?? signal}`;
   return status === 0 ? null : `exit status ${status}`;
 }
 
-function reasonFor(code: unknown): string {
-  return code === 'EACCES' ? 'permission denied' : 'no such file or directory';
-}
+const LOOKUP_REASONS: Readonly<Record<string, string>> = {
+  EACCES: 'permission denied',
+  ENOENT: 'no such file or directory',
+  ENOTDIR: 'not a directory',
+};
 
 const SIGNAL_TEXTS: { readonly [signal in NodeJS.Signals]?: string } = {
   SIGHUP: 'hangup',

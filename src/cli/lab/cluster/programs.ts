@@ -1,16 +1,25 @@
 /** Starts and stops a lab's nodes and members, and finds their processes. */
 
-import { execFile } from 'node:child_process';
+import { type ExecFileOptions, execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { isProgramMissing } from '../../../platform/child.ts';
 import { configOf, dataDirOf, fileOf, labError } from '../config/directory.ts';
 import type { Lab } from './lab.ts';
 import { asUser, signalAll } from './processes.ts';
 
 const TOOL_MS_MAX = 60_000;
 
-export const run = promisify(execFile);
+/** Runs a program to its end. If it is missing, the error says so and has the code ENOENT. */
+export async function run(program: string, args: readonly string[], options: ExecFileOptions) {
+  try {
+    return await promisify(execFile)(program, args, { ...options, encoding: 'utf8' });
+  } catch (error) {
+    if (!isProgramMissing(program, error as Error, options.env)) throw error;
+    throw Object.assign(new Error(`${program}: command not found`), { code: 'ENOENT' });
+  }
+}
 
 export async function startProgram(lab: Lab, name: string): Promise<void> {
   lab.end.signal.throwIfAborted();
