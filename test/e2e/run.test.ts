@@ -1,10 +1,12 @@
 // Flags and signals of `etcd-node run`. Expects a fresh build.
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { createServer } from 'node:net';
 import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
 import { expect, it, onTestFinished } from 'vitest';
 import { must } from '../../src/base/assert.ts';
+import { freePort } from '../support/ports.ts';
 
 const RUN = ['dist/etcd.js', 'run'];
 const run = (...words: string[]) => promisify(execFile)(process.execPath, [...RUN, ...words]);
@@ -16,7 +18,77 @@ it('passes server flags to every member', async () => {
   expect((await run(...flags, '--', process.execPath, '-e', script)).stdout).toBe('200 200 ');
 });
 
+it("gives the program etcd's errors with --behave-as 3.7", async () => {
+  const script = `fetch(process.env.ETCD_ENDPOINTS + '/v3/kv/put', { method: 'POST', body: '{}' })
+    .then(async (response) => console.log(await response.text()))`;
+  const { stdout } = await run('--behave-as', '3.7', '--', process.execPath, '-e', script);
+  expect(JSON.parse(stdout)).toEqual({ code: 3, message: 'etcdserver: key is not provided' });
+});
+
+const PRINT_ENV = ['--', process.execPath, '-p', 'JSON.stringify(process.env)'];
+
+it('gives --port to the first member, and other ports to links and stores', async () => {
+  const port = await freePort();
+  const script = `const { ETCD_CONTROL_URL, ETCD_CONTROL_TOKEN, ETCD_CONTROL_CLUSTER } = process.env;
+    const headers = { authorization: 'Bearer ' + ETCD_CONTROL_TOKEN };
+    const urls = process.env.ETCD_ENDPOINTS.split(',');
+    for (const path of [ETCD_CONTROL_CLUSTER + '/link', '/stores']) {
+      const response = await fetch(ETCD_CONTROL_URL + path, { method: 'POST', headers });
+      urls.push(...(await response.json()).clientUrls);
+    }
+    for (const url of urls) console.log(url, (await fetch(url + '/version')).status);`;
+  const program = [process.execPath, '--input-type=module', '-e', script];
+  const { stdout } = await run('--port', `${port}`, '--members=2', '--control', '--', ...program);
+  const lines = [...new Set(stdout.trim().split('\n'))];
+  expect(lines).toEqual([
+    `http://127.0.0.1:${port} 200`,
+    ...Array(4).fill(expect.stringMatching(/ 200$/)),
+  ]);
+});
+
+it('does not run the program if another server has --port', async () => {
+  const port = await freePort();
+  const other = createServer().listen(port, '127.0.0.1');
+  onTestFinished(() => void other.close());
+  await once(other, 'listening');
+  await expect(run('--port', `${port}`, ...PRINT_ENV)).rejects.toMatchObject({
+    code: 1,
+    stdout: '',
+    stderr: expect.stringContaining(`port ${port} is in use`),
+  });
+});
+
+it('adds and omits variables, also inherited ones', async () => {
+  const flags = [
+    ...['--members=2', '--auth', '--omit-env', 'ETCDCTL_*,ETCD_PASSWORD', '--omit-env=*_USERNAME'],
+    ...['--env', 'DSN=etcd3://{ETCD_USERNAME}@{host}:{port}?a=b', '--env=JSON={"url":"{url}"}'],
+    ...['--env', 'ETCDCTL_API=2'],
+  ];
+  const env = { ETCDCTL_ENDPOINTS: 'inherited', ETCDCTL_CACERT: 'inherited', ETCDCTL_DEBUG: '1' };
+  const args = [...RUN, ...flags, ...PRINT_ENV];
+  const given = JSON.parse((await promisify(execFile)(process.execPath, args, { env })).stdout);
+  const [url] = given.ETCD_ENDPOINTS.split(',');
+  expect(given).toMatchObject({
+    DSN: `etcd3://root@${new URL(url).host}?a=b`,
+    JSON: `{"url":"${url}"}`,
+    ETCDCTL_API: '2',
+  });
+  const names = Object.keys(given).filter((name) => name.startsWith('ETCD'));
+  expect(names.sort()).toEqual(['ETCDCTL_API', 'ETCDCTL_DEBUG', 'ETCD_ENDPOINTS']);
+});
+
+it.runIf(process.platform !== 'win32')('can run a suite that passes --endpoints', async () => {
+  const script = '"$0" dist/etcdctl.js --endpoints "$ETCD_ENDPOINTS" put a 1';
+  const program = ['--', 'sh', '-c', script, process.execPath];
+  await expect(run(...program)).rejects.toThrow('conflicting environment variable');
+  expect((await run('--omit-env', 'ETCDCTL_ENDPOINTS', ...program)).stdout).toBe('OK\n');
+});
+
 it.each([
+  ['--port 1 --ports 1-2', '--port and --ports exclude each other'],
+  ['--env URL', '--env takes NAME=VALUE'],
+  ['--env CA={ETCD_CACERT}', '--env has no value for {ETCD_CACERT}, only for {url}, {host}'],
+  ['--omit-env ETCD_ENDPOINT', '--omit-env "ETCD_ENDPOINT" matches none of ETCD_ENDPOINTS, '],
   ['--members 1 --no-such-flag', 'unknown flag --no-such-flag'],
   ['--members 1 extra', 'unexpected argument extra'],
   ['--members=1.5', '--members must be a whole number from 1 to 9'],
@@ -34,6 +106,7 @@ it.each([
 it.runIf(process.platform !== 'win32').each([
   ['no-such-program', 127, 'command not found'],
   ['./LICENSE', 126, 'permission denied'],
+  ['./LICENSE/program', 126, 'not a directory'],
 ])('reports %s as a shell does', async (program, code, cause) => {
   const stderr = `${program}: ${cause}\n`;
   await expect(run('--', program)).rejects.toMatchObject({ code, stderr });

@@ -9,7 +9,7 @@ import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { connect } from '../../src/index.ts';
-import { controlCaller } from '../support/control.ts';
+import { controlCaller, gateway } from '../support/control.ts';
 
 const ETCD = 'dist/etcd.js';
 const PRINT_ENV = [process.execPath, '-p', 'JSON.stringify(process.env)'];
@@ -66,10 +66,34 @@ describe('run and serve', { timeout: 120_000 }, () => {
     ]);
   });
 
+  it.each([
+    [['--behave-as', '3.7'], '3.7'],
+    [[], 'etcd-node'],
+  ])('with %j behave as %s, and so do new stores by default', async (flags, expected) => {
+    const { env, api } = await start(ETCD, 'serve', '--control', ...flags);
+    // Only this server has kept the field `error` of older gateways.
+    const behaviorOf = async (target: { clientUrls: readonly string[] }) => {
+      const refusal = await (await gateway(target, 'kv/put', {})).json();
+      expect(refusal).toMatchObject({ message: 'etcdserver: key is not provided' });
+      return 'error' in Object(refusal) ? 'etcd-node' : '3.7';
+    };
+    expect(await behaviorOf(await api.get(env.ETCD_CONTROL_CLUSTER))).toBe(expected);
+    expect(await behaviorOf(await api.post('/stores'))).toBe(expected);
+    expect(await behaviorOf(await api.post('/clusters', { size: 1 }))).toBe(expected);
+    for (const behaveAs of ['3.7', 'etcd-node']) {
+      expect(await behaviorOf(await api.post('/stores', { behaveAs }))).toBe(behaveAs);
+    }
+  });
+
   it('export only what was asked for', async () => {
     const { stdout } = await etcdNode('run', '--auth', '--', ...PRINT_ENV);
     const names = Object.keys(JSON.parse(stdout)).filter((name) => name.startsWith('ETCD_'));
     expect(names.sort()).toEqual(['ETCD_ENDPOINTS', 'ETCD_PASSWORD', 'ETCD_USERNAME']);
+  });
+
+  it('print the chosen variables', async () => {
+    const { env } = await start(ETCD, 'serve', '--omit-env=ETCDCTL_*', '--env=URL={url}');
+    expect(env).toEqual({ ETCD_ENDPOINTS: expect.any(String), URL: env.ETCD_ENDPOINTS });
   });
 
   // Not with -p, which prints only at exit in current Node. The wait outlasts the test's timeout.
@@ -90,6 +114,7 @@ describe('run and serve', { timeout: 120_000 }, () => {
   it.each([
     ['--time manual', 2, 'need --control'],
     ['--time=fast', 2, '--time must be real or manual, not fast'],
+    ['--behave-as=3.5', 2, '--behave-as must be etcd-node or 3.7, not 3.5'],
     ['--auth=root:root', 2, '--auth takes JSON'],
     ['--host=localhost', 1, 'host must be an IPv4 address'],
   ])('refuse %s', async (flags, code, text) => {

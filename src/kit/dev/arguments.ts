@@ -16,7 +16,8 @@ import type { EtcdOptions } from '../embed/options.ts';
 export interface OwnFlag<Value> {
   /** Whether the flag may be given without a value, which means `true`. */
   readonly isSwitch?: boolean;
-  parse(text: string, name: string): Value;
+  /** `earlier` is the value so far of a flag that is repeated. */
+  parse(text: string, name: string, earlier?: Value): Value;
 }
 
 export interface Syntax<Own> {
@@ -82,7 +83,7 @@ function parseArguments<Own>(words: readonly string[], syntax: Syntax<Own>): Arg
     if (value === null) throw new UsageError(`${token.rawName} needs a value`);
     const ownFlag = ownFlags.get(token.name);
     if (ownFlag !== undefined) {
-      own[token.name] = ownFlag.parse(value, token.name);
+      own[token.name] = ownFlag.parse(value, token.name, own[token.name]);
       continue;
     }
     const name = flagNames.find((flag) => flag === token.name && !specOf(flag).fileOnly);

@@ -1,5 +1,6 @@
 /** What `run` and `serve` share: their flags, a temporary cluster, and the variables for it. */
 
+import { BEHAVIORS, type BehaviorName } from '../../config/behavior.ts';
 import { parsePortRange } from '../../config/port-range.ts';
 import { stdio } from '../../platform/stdio.ts';
 import { STORES_MAX, startControl } from '../control/server.ts';
@@ -12,12 +13,17 @@ import {
   UsageError,
   wholeNumber,
 } from './arguments.ts';
+import { ENV, OMIT_ENV, type Variables, variablesOf } from './variables.ts';
 
 interface ClusterFlags
   extends Required<Pick<ClusterOptions, 'seed' | 'tls' | 'auth' | 'time' | 'host' | 'ports'>> {
   readonly 'advertise-host': string;
+  readonly 'behave-as': BehaviorName;
   readonly 'control-token': string;
   readonly members: number;
+  readonly port: number;
+  readonly env: Readonly<Record<string, string>>;
+  readonly 'omit-env': readonly string[];
   readonly control: boolean;
   readonly 'control-port': number;
   readonly 'max-stores': number;
@@ -25,6 +31,16 @@ interface ClusterFlags
 
 const FLAGS = `
   --members <1-9>          Number of members. Default: 1.
+  --behave-as <name>       With 3.7, clients meet the errors and waits of etcd 3.7 that this server
+                           otherwise spares them. Default: etcd-node, with one warning when a
+                           call is spared; giving that value silences the warning.
+  --port <number>          The client port of the first member, such as 2379. Further members
+                           take the next free ports. Default: any free port.
+  --env <name=value>       Set a variable. In the value, {url}, {host} and {port} stand for those
+                           of the first member, and {ETCD_ENDPOINTS} etc. for the variables
+                           named here. May be repeated.
+  --omit-env <names>       Leave out some of the variables named here, even if they are inherited.
+                           Commas separate names, and * matches any text: 'ETCDCTL_*'.
   --seed <file>            Initial keys, from a .json, .yaml or .db file.
   --tls                    Use a generated certificate. Sets ETCD_CACERT and ETCDCTL_CACERT.
   --auth[=<json>]          Enable authentication, with root:root or {"rootPassword", "users"}.
@@ -82,6 +98,10 @@ export function syntaxOf(usage: string): Syntax<ClusterFlags> {
     usage: usage + FLAGS,
     ownFlags: {
       members: wholeNumber(1, 9),
+      'behave-as': oneOf(...BEHAVIORS),
+      port: wholeNumber(0, 65_535),
+      env: ENV,
+      'omit-env': OMIT_ENV,
       seed: TEXT,
       tls: SWITCH,
       auth: AUTH,
@@ -110,15 +130,19 @@ export function syntaxOf(usage: string): Syntax<ClusterFlags> {
 /** Runs `use` with the variables of a temporary cluster, and closes everything afterwards. */
 export async function withCluster(
   { own, options, positionals }: Arguments<ClusterFlags>,
-  use: (variables: Record<string, string>) => Promise<number>,
+  use: (variables: Variables) => Promise<number>,
 ): Promise<number> {
   const {
     members = 1,
+    port: clientPort = 0,
+    env = {},
+    'omit-env': omitted = [],
     control,
     'control-port': port,
     'max-stores': storesMax,
     'control-token': token,
     'advertise-host': advertiseHost,
+    'behave-as': behaveAs,
     ...kit
   } = withControlPort(own);
   if (positionals.length > 0) {
@@ -132,18 +156,25 @@ export async function withCluster(
     ...options,
     ...kit,
     ...(advertiseHost === undefined ? {} : { advertiseHost }),
+    ...(behaveAs === undefined ? {} : { behaveAs }),
     keepAlive: true,
     ...(control ? { onFatal, keepLog: true } : {}),
   };
-  await using cluster = await startCluster(members, defaults);
-  if (!control) return await use(variablesOf(cluster));
-  await using api = await startControl({ defaults, port, token, storesMax });
-  return await use({
-    ...variablesOf(cluster),
-    ETCD_CONTROL_URL: api.url,
-    ETCD_CONTROL_TOKEN: api.token,
-    ETCD_CONTROL_CLUSTER: api.adopt(cluster),
-  });
+  await using cluster = await startAt(clientPort, members, defaults);
+  await using api = control ? await startControl({ defaults, port, token, storesMax }) : null;
+  const reached = api && { url: api.url, token: api.token, path: api.adopt(cluster) };
+  return await use(variablesOf(cluster, reached, { env, omitted }));
+}
+
+/** A `port` of 0 is any free one. */
+async function startAt(port: number, size: number, options: ClusterOptions): Promise<EtcdCluster> {
+  if (port === 0) return startCluster(size, options);
+  if (options.ports !== undefined) throw new UsageError('--port and --ports exclude each other');
+  // The range leaves room for links and added members. The kit skips the ports that are in use.
+  const cluster = await startCluster(size, { ...options, ports: `${port}-65535` });
+  if (cluster.clientUrls[0]?.endsWith(`:${port}`)) return cluster;
+  await cluster.close();
+  throw new Error(`port ${port} is in use: stop the program that has it, or choose another --port`);
 }
 
 /** The control API takes the first port of a range, unless it has one outside of it. */
@@ -161,20 +192,4 @@ function withControlPort(own: Partial<ClusterFlags>): Partial<ClusterFlags> {
 /** Only reports the error, so that the stores of other tests keep running. */
 function onFatal(error: unknown): void {
   stdio.err(`etcd-node: a member has stopped: ${error}\n`);
-}
-
-function variablesOf({ clientUrls, caFile, connectOptions }: EtcdCluster): Record<string, string> {
-  const endpoints = clientUrls.join(',');
-  const { username, password = '' } = connectOptions;
-  return {
-    ETCD_ENDPOINTS: endpoints,
-    ETCDCTL_ENDPOINTS: endpoints,
-    ETCDCTL_API: '3',
-    ...(caFile !== null && { ETCD_CACERT: caFile, ETCDCTL_CACERT: caFile }),
-    ...(username !== undefined && {
-      ETCD_USERNAME: username,
-      ETCD_PASSWORD: password,
-      ETCDCTL_USER: `${username}:${password}`,
-    }),
-  };
 }

@@ -1,0 +1,89 @@
+/** The environment variables of `run` and `serve`, and the flags that add and omit them. */
+
+import type { EtcdCluster } from '../embed/cluster.ts';
+import { type OwnFlag, UsageError } from './arguments.ts';
+
+/** An undefined value removes an inherited variable. */
+export type Variables = Readonly<Record<string, string | undefined>>;
+
+const NAMES = [
+  'ETCD_ENDPOINTS',
+  'ETCDCTL_ENDPOINTS',
+  'ETCDCTL_API',
+  'ETCD_CACERT',
+  'ETCDCTL_CACERT',
+  'ETCD_USERNAME',
+  'ETCD_PASSWORD',
+  'ETCDCTL_USER',
+  'ETCD_CONTROL_URL',
+  'ETCD_CONTROL_TOKEN',
+  'ETCD_CONTROL_CLUSTER',
+] as const;
+
+/** `--env NAME=VALUE`. The values keep their placeholders until the cluster has started. */
+export const ENV: OwnFlag<Readonly<Record<string, string>>> = {
+  parse(text, flag, earlier) {
+    const [, name, value = ''] = /^([^=]+)=(.*)$/s.exec(text) ?? [];
+    if (name !== undefined) return { ...earlier, [name]: value };
+    throw new UsageError(`--${flag} takes NAME=VALUE, such as 'ETCD_URL={url}', not "${text}"`);
+  },
+};
+
+/** `--omit-env PATTERNS`, whose value is the names that match. */
+export const OMIT_ENV: OwnFlag<readonly string[]> = {
+  parse(text, flag, earlier = []) {
+    const names = text.split(',').flatMap((pattern) => {
+      const form = /^[\w*]+$/.test(pattern) ? RegExp(`^${pattern.replace(/\*+/g, '.*')}$`) : null;
+      const matching = NAMES.filter((name) => form?.test(name));
+      if (matching.length > 0) return matching;
+      throw new UsageError(`--${flag} "${pattern}" matches none of ${NAMES.join(', ')}`);
+    });
+    return [...earlier, ...names];
+  },
+};
+
+/** `control` is the control API, with the cluster's path in it. */
+export function variablesOf(
+  { clientUrls, caFile, connectOptions }: EtcdCluster,
+  control: Readonly<Record<'url' | 'token' | 'path', string>> | null,
+  { env, omitted }: { env: Readonly<Record<string, string>>; omitted: readonly string[] },
+): Variables {
+  const endpoints = clientUrls.join(',');
+  const { username, password = '' } = connectOptions;
+  const standard: { readonly [Name in (typeof NAMES)[number]]?: string } = {
+    ETCD_ENDPOINTS: endpoints,
+    ETCDCTL_ENDPOINTS: endpoints,
+    ETCDCTL_API: '3',
+    ...(caFile !== null && { ETCD_CACERT: caFile, ETCDCTL_CACERT: caFile }),
+    ...(username !== undefined && {
+      ETCD_USERNAME: username,
+      ETCD_PASSWORD: password,
+      ETCDCTL_USER: `${username}:${password}`,
+    }),
+    ...(control !== null && {
+      ETCD_CONTROL_URL: control.url,
+      ETCD_CONTROL_TOKEN: control.token,
+      ETCD_CONTROL_CLUSTER: control.path,
+    }),
+  };
+  // `URL.port` would be empty for 80 and 443.
+  const [url = '', host = '', port = ''] = /^.*\/(.*):(.*)$/.exec(clientUrls[0] ?? '') ?? [];
+  const placeholders = new Map(Object.entries({ url, host, port, ...standard }));
+  return {
+    ...standard,
+    // An inherited value would point the program at some other etcd.
+    ...Object.fromEntries(omitted.map((name) => [name, undefined])),
+    ...Object.fromEntries(
+      Object.entries(env).map(([name, value]) => [name, expand(value, placeholders)]),
+    ),
+  };
+}
+
+function expand(text: string, placeholders: ReadonlyMap<string, string>): string {
+  return text.replace(/\{([a-z]\w*)\}/gi, (placeholder, name: string) => {
+    const value = placeholders.get(name);
+    if (value !== undefined) return value;
+    const known = [...placeholders.keys()].map((each) => `{${each}}`).join(', ');
+    throw new UsageError(`--env has no value for ${placeholder}, only for ${known}`);
+  });
+}
