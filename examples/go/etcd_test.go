@@ -1,9 +1,11 @@
+// Run with: etcd-node run --control -- go test ./...
 package example
 
 import (
 	"errors"
 	"testing"
 
+	"etcd-node.invalid/etcdtest"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
@@ -11,7 +13,16 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-func connect(t *testing.T, to Handle) *clientv3.Client {
+type Fields = etcdtest.Fields
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func connect(t *testing.T, to etcdtest.Handle) *clientv3.Client {
 	client, err := clientv3.New(clientv3.Config{Endpoints: to.ClientURLs, Logger: zap.NewNop()})
 	check(t, err)
 	t.Cleanup(func() { client.Close() })
@@ -42,26 +53,26 @@ func expect(t *testing.T, client *clientv3.Client, key, want string) int64 {
 
 func TestLeaseExpiresWithoutWaiting(t *testing.T) {
 	t.Parallel()
-	store := Start(t, "/stores", Fields{"time": "manual"})
+	store := etcdtest.NewStore(t, Fields{"behaveAs": "3.7", "time": "manual"})
 	client := connect(t, store)
 	lease, err := client.Grant(t.Context(), 60)
 	check(t, err)
 	put(t, client, "service/a", "10.0.0.1", clientv3.WithLease(lease.ID))
-	store.Call("advance", Fields{"duration": "59s"})
+	store.Call(t, "advance", Fields{"duration": "59s"})
 	expect(t, client, "service/a", "10.0.0.1")
-	store.Call("advance", Fields{"duration": "2s"})
+	store.Call(t, "advance", Fields{"duration": "2s"})
 	expect(t, client, "service/a", "")
 }
 
 func TestWriteSurvivesCrashOfLeader(t *testing.T) {
 	t.Parallel()
-	cluster := Start(t, "/clusters", Fields{"size": 3, "time": "manual"})
+	cluster := etcdtest.NewCluster(t, 3, Fields{"behaveAs": "3.7", "time": "manual"})
 	client := connect(t, cluster)
 	put(t, client, "job", "done")
-	old := cluster.Call("leader", nil)
-	cluster.Call("crash", Fields{"name": old.Name})
+	old := cluster.Call(t, "leader", nil)
+	cluster.Call(t, "crash", Fields{"name": old.Name})
 	// This advances time until the election is over.
-	if cluster.Call("leader", nil).Name == old.Name {
+	if cluster.Call(t, "leader", nil).Name == old.Name {
 		t.Fatal("the crashed member still leads")
 	}
 	expect(t, client, "job", "done")
@@ -69,13 +80,13 @@ func TestWriteSurvivesCrashOfLeader(t *testing.T) {
 
 func TestWriteTakesEffectAlthoughResponseIsLost(t *testing.T) {
 	t.Parallel()
-	store := Start(t, "/stores", nil)
+	store := etcdtest.NewStore(t, Fields{"behaveAs": "3.7"})
 	client := connect(t, store)
-	fault := store.Call("fail", Fields{"method": "put", "isCarriedOut": true})
+	fault := store.Call(t, "fail", Fields{"method": "put", "isCarriedOut": true})
 	if _, err := client.Put(t.Context(), "owner", "me"); status.Code(err) != codes.Unavailable {
 		t.Fatalf("got %v, want Unavailable", err)
 	}
-	if hits := fault.Refresh().Hits; hits != 1 {
+	if hits := fault.Refresh(t).Hits; hits != 1 {
 		t.Fatalf("%d hits, want 1", hits)
 	}
 	expect(t, client, "owner", "me")
@@ -83,13 +94,13 @@ func TestWriteTakesEffectAlthoughResponseIsLost(t *testing.T) {
 
 func TestWatchResumesAfterItsLastEvent(t *testing.T) {
 	t.Parallel()
-	store := Start(t, "/stores", nil)
+	store := etcdtest.NewStore(t, Fields{"behaveAs": "3.7"})
 	client := connect(t, store)
 	responses := client.Watch(t.Context(), "config")
 	seen := put(t, client, "config", "1")
 	<-responses
-	store.Call("fail", Fields{"method": "watch", "key": "config"})
-	again := store.Call("waitForCall", Fields{"method": "watch", "count": 2}).Awaited
+	store.Call(t, "fail", Fields{"method": "watch", "key": "config"})
+	again := store.Call(t, "waitForCall", Fields{"method": "watch", "count": 2}).Awaited
 	if again.RequestedRevision != seen+1 {
 		t.Fatalf("resumed at revision %d, want %d", again.RequestedRevision, seen+1)
 	}
@@ -97,19 +108,19 @@ func TestWatchResumesAfterItsLastEvent(t *testing.T) {
 
 func TestWatchResumesAcrossCompaction(t *testing.T) {
 	t.Parallel()
-	store := Start(t, "/stores", nil)
-	link := store.Call("link", nil)
+	store := etcdtest.NewStore(t, Fields{"behaveAs": "3.7"})
+	link := store.Call(t, "link", nil)
 	writer, watcher := connect(t, store), connect(t, link)
 	responses := watcher.Watch(t.Context(), "config", clientv3.WithRev(put(t, writer, "config", "1")))
 	if first := <-responses; len(first.Events) != 1 {
 		t.Fatalf("got %+v, want one event", first)
 	}
 
-	cut := link.Call("cut", nil)
+	cut := link.Call(t, "cut", nil)
 	put(t, writer, "config", "2")
 	_, err := writer.Compact(t.Context(), put(t, writer, "config", "3"))
 	check(t, err)
-	cut.Call("clear", nil)
+	cut.Call(t, "clear", nil)
 
 	// The client reconnects, but the missed events are gone: read the value, and watch from there.
 	if resumed := <-responses; !errors.Is(resumed.Err(), rpctypes.ErrCompacted) {

@@ -2,7 +2,10 @@ module example
 
 go 1.26.0
 
+replace etcd-node.invalid/etcdtest => ../../fixtures/go
+
 require (
+	etcd-node.invalid/etcdtest v0.0.0
 	go.etcd.io/etcd/api/v3 v3.7.5
 	go.etcd.io/etcd/client/v3 v3.7.5
 	go.uber.org/zap v1.27.1

@@ -57,6 +57,8 @@ it('contains the build, source maps, sources and docs, but no tests or code cach
       'SECURITY.md',
       'bench/README.md',
       'examples/embedded/registry.test.js',
+      'fixtures/go/etcdtest.go',
+      'fixtures/python/pytest_etcd_node/py.typed',
       'dist/etcd.js',
       'dist/etcd.cjs.map',
       'src/etcd.ts',
