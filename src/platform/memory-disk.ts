@@ -1,7 +1,7 @@
 /**
  * An in-memory `Disk` for embedded members without a data directory, tests and simulation. It can
- * simulate a power loss: synced data survives, and the caller decides for each unsynced 4 KiB block
- * and each unsynced directory.
+ * simulate a power loss: synced data survives, and the caller decides for each unsynced block and
+ * each unsynced directory.
  *
  * A file keeps the previous content of its unsynced blocks only until the next sync, which is cheap
  * enough to be always on.
@@ -116,16 +116,18 @@ class FileNode {
     for (const block of this.undo.keys()) this.#failedBlocks.add(block);
   }
 
-  crash(survives: (block: number) => boolean): void {
+  crash(survives: (block: number) => boolean, blockBytes: number): void {
     let size = this.durableSize;
     const lost: [number, Buffer][] = [];
     for (const [block, before] of this.undo) {
-      if (!survives(block)) lost.push([block, before]);
-      else size = Math.max(size, Math.min((block + 1) * BLOCK_BYTES, this.size));
+      for (let at = 0; at < BLOCK_BYTES; at += blockBytes) {
+        const start = block * BLOCK_BYTES + at;
+        if (!survives(start / blockBytes)) lost.push([start, before.subarray(at, at + blockBytes)]);
+        else size = Math.max(size, Math.min(start + blockBytes, this.size));
+      }
     }
     this.extend(size);
-    for (const [block, before] of lost) {
-      const start = block * BLOCK_BYTES;
+    for (const [start, before] of lost) {
       if (start < Math.min(size, this.bytes.length)) {
         this.put(start, before.subarray(0, size - start));
       }
@@ -174,10 +176,14 @@ export class MemoryDisk implements Disk {
     this.#fault = fault;
   }
 
-  /** Simulates a power loss. `survives` decides for each unsynced block and directory. */
-  crash(survives: (what: Unsynced) => boolean): void {
+  /**
+   * Simulates a power loss. `survives` decides for each unsynced block and directory. The device
+   * writes `blockBytes` atomically, which must divide `BLOCK_BYTES`.
+   */
+  crash(survives: (what: Unsynced) => boolean, blockBytes: number = BLOCK_BYTES): void {
+    assert(BLOCK_BYTES % blockBytes === 0, 'a page consists of whole blocks');
     this.#epoch++;
-    crashDir(this.#root, '', survives);
+    crashDir(this.#root, '', survives, blockBytes);
   }
 
   /** Simulates a process exit: open handles become invalid, but unsynced writes remain. */
@@ -282,13 +288,18 @@ function failure(code: string, path: string): NodeJS.ErrnoException {
   return Object.assign(new Error(`${code}: '${path}'`), { code, path });
 }
 
-function crashDir(dir: DirNode, path: string, survives: (what: Unsynced) => boolean): void {
+function crashDir(
+  dir: DirNode,
+  path: string,
+  survives: (what: Unsynced) => boolean,
+  blockBytes: number,
+): void {
   if (dir.isDirty() && !survives({ kind: 'directory', path })) dir.entries = new Map(dir.durable);
   dir.durable = new Map(dir.entries);
   for (const [name, node] of dir.entries) {
     const at = `${path}/${name}`;
-    if (node.kind === 'directory') crashDir(node, at, survives);
-    else node.crash((block) => survives({ kind: 'block', path: at, block }));
+    if (node.kind === 'directory') crashDir(node, at, survives, blockBytes);
+    else node.crash((block) => survives({ kind: 'block', path: at, block }), blockBytes);
   }
 }
 

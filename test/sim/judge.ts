@@ -6,7 +6,7 @@
 
 import { assert, must } from '../../src/base/assert.ts';
 import { EtcdError, errors } from '../../src/base/errors.ts';
-import type { Index, LeaseId, MemberId, Revision } from '../../src/base/types.ts';
+import { hexId, type Index, type LeaseId, type MemberId, type Revision } from '../../src/base/types.ts';
 import { AlarmType, decodeInternalRaftRequest } from '../../src/codec/gen/etcdserverpb.ts';
 import { decodeKeyValue } from '../../src/codec/key-value.ts';
 import { decode } from '../../src/codec/wire.ts';
@@ -15,10 +15,10 @@ import type { Machine } from '../../src/kit/simulation/machine.ts';
 import type { Trace } from '../../src/kit/simulation/trace.ts';
 import type { Event as StoreEvent } from '../../src/mvcc/event.ts';
 import type { Timeline } from '../../src/platform/timeline.ts';
-import type { Entry } from '../../src/raft/messages.ts';
+import type { ConfState, Entry } from '../../src/raft/messages.ts';
 import type { Bootstrapped } from '../../src/replica/bootstrap.ts';
 import type { Replica } from '../../src/replica/replica.ts';
-import type { Applied, View } from '../../src/replica/state-machine.ts';
+import type { Applied, StateMachine, View } from '../../src/replica/state-machine.ts';
 import type { Event } from '../support/model.ts';
 import { InvariantChecker } from '../support/raft-invariants.ts';
 
@@ -48,6 +48,9 @@ export class Judge {
   readonly #leaderChanges = new WeakMap<Replica, { count: number }>();
   /** Members that some member knows to be removed for good. */
   readonly removed = new Set<MemberId>();
+  /** For faults that aim at a moment: a member has read its disk, or has applied an entry. */
+  onJoined: (started: Bootstrapped) => void = () => {};
+  onApplied: (entry: Entry, view: View, isFirst: boolean) => void = () => {};
 
   constructor(cluster: SimulatedCluster) {
     this.#cluster = cluster;
@@ -56,8 +59,10 @@ export class Judge {
   }
 
   /** A process has read what its disk holds, and is about to begin. */
-  joined({ state: { hub }, memberId }: Bootstrapped): void {
-    this.#checker.restarted(memberId);
+  joined(started: Bootstrapped): void {
+    const { hub } = started.state;
+    this.#checker.restarted(started.memberId);
+    this.onJoined(started);
     const publish = hub.publish.bind(hub);
     hub.publish = (revision, events) => {
       this.#published(revision, events);
@@ -108,15 +113,18 @@ export class Judge {
     if (lease !== undefined) lease.isRevoked = true;
   }
 
-  applied(entry: Entry, { kind, result }: Applied, { store, members, alarms }: View): void {
+  applied(entry: Entry, { kind, result }: Applied, view: View): void {
+    const { store, members, alarms, confState } = view as StateMachine;
     const isRefused = result instanceof EtcdError;
     assert(isRefused || kind !== 'put' || !alarms.has(AlarmType.NOSPACE), 'NOSPACE stops puts');
     // etcd: the request that crosses a member's own quota is applied, and still gets the error.
     // So is one whose response needs a damaged value.
     const isApplied = !isRefused || result === errors.noSpace || result === errors.storageDamaged;
     const verdict = isApplied ? 'done' : result.message;
-    const effect = `${entry.term} ${kind} ${verdict}, revision ${store.revision}`;
+    const config = entry.type === 'normal' ? '' : `, configuration ${describeConfig(confState)}`;
+    const effect = `${entry.term} ${kind} ${verdict}, revision ${store.revision}${config}`;
     const known = this.#effects.get(entry.index);
+    this.onApplied(entry, view, known === undefined);
     if (known !== undefined) {
       if (known !== effect) {
         throw new Error(`entry ${entry.index} did "${known}" and elsewhere "${effect}"`);
@@ -166,6 +174,10 @@ export class Judge {
       this.log.push(event);
     }
   }
+}
+
+function describeConfig({ voters, votersOutgoing, learners }: ConfState): string {
+  return [voters, votersOutgoing, learners].map((ids) => `[${ids.map(hexId)}]`).join(' ');
 }
 
 function readEvent({ type, key, revision, kv, lease }: StoreEvent): Event {

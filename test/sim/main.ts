@@ -1,11 +1,11 @@
 /**
  * The simulator's command line. `--seed N` runs one seed and prints its trace, `--seeds A-B` runs
- * many and prints statistics, and `--liveness` selects the liveness mode. Exits with 1 if a seed
- * fails.
+ * many and prints statistics, and `--liveness` or `--aimed` selects that mode. Exits with 1 if a
+ * seed fails.
  */
 
 import { parseArgs } from 'node:util';
-import { type RunResult, simulate } from './simulation.ts';
+import { type RunOptions, type RunResult, simulate } from './simulation.ts';
 
 const LINES_SHOWN = 150;
 
@@ -16,16 +16,18 @@ export async function main(args: readonly string[]): Promise<number> {
       seed: { type: 'string' },
       seeds: { type: 'string' },
       liveness: { type: 'boolean', default: false },
+      aimed: { type: 'boolean', default: false },
       verbose: { type: 'boolean', default: false },
     },
   });
-  if (values.seed !== undefined) return one(Number(values.seed), values.verbose, values.liveness);
+  const mode = { isLiveness: values.liveness, isAimed: values.aimed };
+  if (values.seed !== undefined) return one(Number(values.seed), values.verbose, mode);
   const [first = 1, last = 100] = (values.seeds ?? '1-100').split('-').map(Number);
-  return many(first, last, values.liveness);
+  return many(first, last, mode);
 }
 
-async function one(seed: number, isVerbose: boolean, isLiveness: boolean): Promise<number> {
-  const result = await simulate(seed, { isVerbose: true, isLiveness });
+async function one(seed: number, isVerbose: boolean, mode: RunOptions): Promise<number> {
+  const result = await simulate(seed, { ...mode, isVerbose: true });
   const lines = isVerbose ? result.lines : result.lines.slice(-LINES_SHOWN);
   if (isVerbose || result.failure !== null) for (const line of lines) print(line);
   printCounts(result.counts);
@@ -35,13 +37,13 @@ async function one(seed: number, isVerbose: boolean, isLiveness: boolean): Promi
   return 1;
 }
 
-async function many(first: number, last: number, isLiveness: boolean): Promise<number> {
+async function many(first: number, last: number, mode: RunOptions): Promise<number> {
   const counts = new Map<string, number>();
   const sums = { virtualMs: 0, events: 0, revisions: 0, operations: 0, acknowledged: 0 };
   const failed: number[] = [];
   const started = performance.now();
   for (let seed = first; seed <= last; seed++) {
-    const result = await simulate(seed, { isLiveness });
+    const result = await simulate(seed, mode);
     for (const [name, count] of result.counts) counts.set(name, (counts.get(name) ?? 0) + count);
     for (const name of Object.keys(sums) as (keyof typeof sums)[]) sums[name] += result[name];
     if (result.failure === null) continue;

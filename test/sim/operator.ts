@@ -48,8 +48,8 @@ export class Operator {
     if (dice < 2) {
       if (this.#compacts) this.#compact(running);
     } else if (dice < 3) this.#handOver();
-    else if (this.#changesMembers) this.#do(running, () => this.#change(running));
-    this.#do(running, async () => {
+    else if (this.#changesMembers) this.run(running, () => this.#change(running));
+    this.run(running, async () => {
       await running.replica.readBarrier();
       if (this.#cluster.isInjectingFaults) this.startMembers(running);
     });
@@ -88,21 +88,22 @@ export class Operator {
     const raised = alarms.list(AlarmType.NOSPACE);
     if (raised.length === 0) return;
     const { kv, maintenance } = running.served.services;
-    this.#do(running, async () => {
+    this.run(running, async () => {
       await kv.compact({ revision: store.revision, physical: true });
     });
     for (const one of this.#cluster.running) {
-      this.#do(one, async () => {
+      this.run(one, async () => {
         await one.served.services.maintenance.defragment({});
       });
     }
-    this.#do(running, async () => {
+    this.run(running, async () => {
       for (const one of raised) await maintenance.alarm({ ...one, action: AlarmAction.DEACTIVATE });
       this.#cluster.trace.count('quota alarms disarmed');
     });
   }
 
-  #do({ proc }: Running, action: () => Promise<unknown>): void {
+  /** Runs a request in a member's process. It may be refused. */
+  run({ proc }: Running, action: () => Promise<unknown>): void {
     const { trace } = this.#cluster;
     proc.run(() => {
       action().catch((error: unknown) => {
@@ -132,7 +133,7 @@ export class Operator {
       trace.count('promotions asked');
       await cluster.memberPromote({ id: learner.id });
     } else if (members.length < MEMBERS_MAX && this.#random.below(2) === 0) {
-      const [spare] = this.#spares(members);
+      const [spare] = this.spares(members);
       if (spare === undefined) return;
       trace.count('additions asked');
       await cluster.memberAdd({ peerUrls: [spare.peerUrl], isLearner: this.#random.below(4) > 0 });
@@ -159,7 +160,7 @@ export class Operator {
   }
 
   /** Machines without a member, in the table or on them. */
-  #spares(members: readonly Member[]): readonly Machine[] {
+  spares(members: readonly Member[]): readonly Machine[] {
     return this.#cluster.machines.filter(
       ({ bootstrapFlags, proc, peerUrl }) =>
         bootstrapFlags === null &&
@@ -171,7 +172,7 @@ export class Operator {
   /** By joint consensus: one voter goes, one or two come. */
   async #changeSeveral(running: Running, members: readonly Member[]): Promise<void> {
     const voters = members.filter(({ isLearner }) => !isLearner);
-    const spares = this.#spares(members).slice(0, 1 + this.#random.below(2));
+    const spares = this.spares(members).slice(0, 1 + this.#random.below(2));
     if (voters.length <= 2 || members.length + spares.length > MEMBERS_MAX + 1) return;
     const gone = must(voters[this.#random.below(voters.length)], 'one of them');
     if (!this.#mayLeave(gone, members)) return;
@@ -188,13 +189,13 @@ export class Operator {
     const to = voters[this.#random.below(voters.length)];
     if (to === undefined) return;
     this.#cluster.trace.count('transfers asked');
-    this.#do(leader, () => leader.served.services.maintenance.moveLeader({ targetId: to }));
+    this.run(leader, () => leader.served.services.maintenance.moveLeader({ targetId: to }));
   }
 
   #compact(running: Running): void {
     const { revision } = running.replica.view().store;
     this.#cluster.trace.count('compactions asked');
-    this.#do(running, async () => {
+    this.run(running, async () => {
       const target = Math.max(1, revision - this.#random.below(40));
       await running.served.services.kv.compact({ revision: target, physical: false });
     });

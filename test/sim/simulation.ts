@@ -7,8 +7,9 @@ import { assert } from '../../src/base/assert.ts';
 import { EtcdError } from '../../src/base/errors.ts';
 import type { Running } from '../../src/kit/simulation/machine.ts';
 import { seededRandom } from '../../src/platform/random.ts';
-import { memberJson } from '../../src/replica/members.ts';
+import { type Member, memberJson } from '../../src/replica/members.ts';
 import { checkHistory, type Operation } from '../support/history.ts';
+import { type Aim, aimOf } from './aims.ts';
 import { Client } from './clients.ts';
 import { Cluster } from './cluster.ts';
 import { DataLoss } from './data-loss.ts';
@@ -23,6 +24,8 @@ export interface RunOptions {
   readonly isVerbose?: boolean;
   /** Heals only a quorum at first, and requires it to serve: `liveness.ts`. */
   readonly isLiveness?: boolean;
+  /** Aims faults at moments that random ones almost never hit: `aims.ts`. */
+  readonly isAimed?: boolean;
 }
 
 export interface RunResult {
@@ -50,14 +53,15 @@ const LOOK_MS = 250;
 export async function simulate(seed: number, options: RunOptions = {}): Promise<RunResult> {
   const random = seededRandom(BigInt(seed) * 1000n);
   const { isVerbose = false, isLiveness = false } = options;
-  const isStorm = !isLiveness && seed % 2 === 0;
+  const aim = options.isAimed === true ? aimOf(seed) : null;
+  const isStorm = !isLiveness && aim === null && seed % 2 === 0;
   useSmallLimits(random, isStorm);
   const initialMembers = [isStorm || isLiveness ? 5 : 1, 3, 3, 5][random.below(4)] ?? 3;
-  const plan = isLiveness ? LIVENESS_PLAN : {};
+  const plan = isLiveness ? LIVENESS_PLAN : aim?.plan(random);
   const cluster = new Cluster(seed, { initialMembers, isStorm, isVerbose, ...plan });
   cluster.clientsCancel = isLiveness || seed % 5 === 0;
   const liveness = isLiveness ? new Liveness(cluster, seededRandom(random.u64())) : null;
-  const run = new Run(cluster, random, liveness);
+  const run = new Run(cluster, random, liveness, aim);
   let failure: Error | null = null;
   try {
     await run.play();
@@ -68,7 +72,7 @@ export async function simulate(seed: number, options: RunOptions = {}): Promise<
   return {
     seed,
     traceHash: trace.hash,
-    initialMembers,
+    initialMembers: cluster.plan.initialMembers,
     virtualMs: timeline.nowMs,
     events: timeline.step,
     revisions: judge.log.at(-1)?.revision ?? 1,
@@ -94,6 +98,7 @@ class Run {
     cluster: Cluster,
     random: ReturnType<typeof seededRandom>,
     liveness: Liveness | null,
+    aim: Aim | null,
   ) {
     this.#liveness = liveness;
     this.#cluster = cluster;
@@ -102,7 +107,8 @@ class Run {
     this.#faults = new Faults(cluster, own());
     const loss = new DataLoss(cluster, own());
     // Among fewer than three voters, one that abstains would stop the cluster for good.
-    this.#operator = new Operator(cluster, own(), loss.kind === 'WAL' || liveness !== null);
+    const keepsMembers = loss.kind === 'WAL' || liveness !== null || aim !== null;
+    this.#operator = new Operator(cluster, own(), keepsMembers);
     const times = <T>(n: number, make: (i: number) => T): T[] =>
       Array.from({ length: n }, (_, i) => make(i));
     const clients = times(3 + random.below(6), (i) => new Client(`c${i}`, cluster, own()));
@@ -114,9 +120,10 @@ class Run {
     if (!cluster.plan.isStorm) new Client('burst', cluster, own()).burst();
     if (liveness?.hasRandomFaults === false) return;
     this.#operator.start();
-    this.#faults.start();
+    aim?.start({ cluster, operator: this.#operator, random: own() });
+    if (aim === null || random.below(3) === 0) this.#faults.start();
     // A member without its WAL abstains, so a quorum that includes it is none.
-    if (liveness === null) loss.start();
+    if (liveness === null && aim === null) loss.start();
   }
 
   async play(): Promise<void> {
@@ -164,16 +171,17 @@ class Run {
       return `${missing.length} members do not run`;
     }
     if (running.length === members.length) return running;
-    this.#retireUnheard();
+    this.#retireUnheard(members);
     return 'removed members still run';
   }
 
-  /** As in etcd a member that was removed before it ever heard of anybody would wait for ever. */
-  #retireUnheard(): void {
+  /** As in etcd, a removed member waits for ever if it knows no member that could tell it. */
+  #retireUnheard(members: readonly Member[]): void {
     const { machines, judge } = this.#cluster;
     for (const machine of machines) {
       const replica = machine.running?.replica;
-      if (replica?.applied !== 0 || !judge.removed.has(replica.memberId)) continue;
+      if (replica === undefined || !judge.removed.has(replica.memberId)) continue;
+      if (members.some(({ id }) => replica.view().members.get(id) !== null)) continue;
       machine.bootstrapFlags = null;
       machine.kill();
     }

@@ -7,7 +7,7 @@ import type { Disk, DiskFile, Random } from '../../base/ports.ts';
 import type { Settings } from '../../config/flags.ts';
 import { openBackend } from '../../member/directory.ts';
 import type { DataDirectory } from '../../member/ports.ts';
-import { MemoryDisk, type MemoryFile } from '../../platform/memory-disk.ts';
+import { BLOCK_BYTES, MemoryDisk, type MemoryFile } from '../../platform/memory-disk.ts';
 import { makeMemberDirs } from '../../replica/bootstrap.ts';
 import { SimulatedBackends } from './backends.ts';
 import type { SimProcess } from './process.ts';
@@ -32,6 +32,7 @@ export class MachineDisk {
   blockedUntilMs = 0;
   /** How many more operations pass before one is interrupted. Null if none will be. */
   #operationsLeft: number | null = null;
+  #countsOnlySyncs = false;
   #onInterrupted: (() => void) | null = null;
   /** Each operation fails with a probability of 1 in this number. 0 disables failures. */
   failsOneIn = 0;
@@ -40,6 +41,8 @@ export class MachineDisk {
   latencyMs = 2;
   /** The time that every sync of a file takes in addition. */
   syncMs = 0;
+  /** The size of the writes that a power loss cannot tear. */
+  sectorBytes: number = BLOCK_BYTES;
   readonly #flushesInFlight = new Set<() => void>();
 
   constructor(random: Random, flushMs: number, config: Settings) {
@@ -54,8 +57,12 @@ export class MachineDisk {
     this.#stalledUntilMs = ms;
   }
 
-  /** Lets `operations` more operations pass, then calls `onInterrupted` and fails the next. */
-  interruptAfter(operations: number, onInterrupted: () => void): void {
+  /**
+   * Lets `operations` more operations pass, then calls `onInterrupted` and fails the next. With
+   * `onlySyncs`, only the syncs of files count, so that a write is left unsynced.
+   */
+  interruptAfter(operations: number, onInterrupted: () => void, onlySyncs = false): void {
+    this.#countsOnlySyncs = onlySyncs;
     this.#operationsLeft = operations;
     this.#onInterrupted = onInterrupted;
   }
@@ -119,14 +126,15 @@ export class MachineDisk {
     this.#files.abandon();
   }
 
-  /** Simulates a power loss. All, some or none of the unsynced writes survive. */
-  powerLost(): void {
+  /** Simulates a power loss. All, some or none of the unsynced writes survive; some if `tears`. */
+  powerLost(tears = false): void {
     this.#persistSomeFlushes();
     this.#operationsLeft = null;
     const { below } = this.#random;
-    const lossMode = below(3);
+    const lossMode = tears ? 1 : below(3);
     if (lossMode === 2) this.backends.digest = null;
-    this.#files.crash(() => lossMode === 0 || (lossMode === 1 && below(2) === 0));
+    const survives = (): boolean => lossMode === 0 || (lossMode === 1 && below(2) === 0);
+    this.#files.crash(survives, this.sectorBytes);
   }
 
   #persistSomeFlushes(): void {
@@ -148,9 +156,10 @@ export class MachineDisk {
     persist();
   }
 
-  #mayFail(proc: SimProcess): void {
+  #mayFail(proc: SimProcess, isSync = false): void {
     if (proc.hasExited) throw new InjectedFault('the process has exited');
-    if (this.#operationsLeft !== null && --this.#operationsLeft < 0) {
+    const isCounted = isSync || !this.#countsOnlySyncs;
+    if (this.#operationsLeft !== null && isCounted && --this.#operationsLeft < 0) {
       this.#operationsLeft = null;
       this.#onInterrupted?.();
       throw new InjectedFault('an interruption');
@@ -189,12 +198,12 @@ export class MachineDisk {
       return operation();
     };
     let unreportedError: DeviceFault | null = null;
-    const mayLose = (): void => {
+    const mayLose = (isSync = false): void => {
       const pendingError = unreportedError;
       unreportedError = null;
       try {
         if (pendingError !== null) throw pendingError;
-        this.#mayFail(proc);
+        this.#mayFail(proc, isSync);
       } catch (error) {
         if (error instanceof DeviceFault) file.failSync();
         throw error;
@@ -203,7 +212,7 @@ export class MachineDisk {
     const maySyncFail = (): void => {
       if (this.#nextSyncFails) unreportedError = new DeviceFault('EIO');
       this.#nextSyncFails = false;
-      mayLose();
+      mayLose(true);
     };
     return {
       size: () => slowly(0, () => file.size()),

@@ -145,17 +145,22 @@ export class Machine {
     this.#end(() => this.disk.powerLost());
   }
 
-  /** Kills the process or cuts the power during disk I/O, after `operations` more operations. */
-  interruptAfter(operations: number, how: 'kill' | 'power loss'): void {
+  /**
+   * Kills the process or cuts the power during disk I/O, after `operations` more operations. A torn
+   * write is a power loss between a write and its sync, and counts only syncs as operations.
+   */
+  interruptAfter(operations: number, how: 'kill' | 'power loss' | 'torn write'): void {
     const proc = this.#proc;
-    this.disk.interruptAfter(operations, () => {
+    const tears = how === 'torn write';
+    const interrupt = (): void => {
       this.note(`${how === 'kill' ? 'is killed' : 'loses power'} during disk I/O`);
       proc?.exit();
       this.#env.network.timeline.after(0, () => {
         if (this.#proc !== proc) return;
-        this.#end(() => (how === 'kill' ? this.disk.processExited() : this.disk.powerLost()));
+        this.#end(() => (how === 'kill' ? this.disk.processExited() : this.disk.powerLost(tears)));
       });
-    });
+    };
+    this.disk.interruptAfter(operations, interrupt, tears);
   }
 
   /** Shuts the member down gracefully, like SIGTERM. */
