@@ -144,6 +144,78 @@ describe('missing sectors', () => {
   });
 });
 
+describe('a power loss after a repair', () => {
+  const entry = (index: number, bytes: number) =>
+    ({ type: 'normal', term: 1, index, data: Buffer.alloc(bytes, 7) }) as const;
+  const batch = (index: number, bytes: number) => ({
+    entries: [entry(index, bytes)],
+    hardState: { term: 1, vote: null, commit: index - 1 },
+    mustSync: true,
+  });
+
+  /** Runs `write` until its sync number `syncs`, at which the sectors that `keeps` picks survive. */
+  async function tear(
+    disk: MemoryDisk,
+    write: () => Promise<unknown> | null,
+    keeps: (sector: number) => boolean,
+    syncs = 1,
+  ): Promise<void> {
+    let left = syncs;
+    disk.setFault((operation, path) => {
+      if (operation === 'sync' && path.endsWith(FILE) && --left === 0) throw new Error('power cut');
+    });
+    await expect(write()).rejects.toThrow('power cut');
+    disk.setFault(null);
+    disk.crash((what) => what.kind === 'directory' || keeps(what.block), 512);
+  }
+
+  test('leaves a WAL that opens, whichever sectors of the next append are lost', async () => {
+    for (let kept = 0; kept < 2 ** 6; kept++) {
+      const disk = new MemoryDisk();
+      const first = await Wal.create(disk, DIR, metadata, options);
+      await first.append(batch(1, 10));
+      await tear(
+        disk,
+        () => first.append(batch(2, 900)),
+        (sector) => sector === 0,
+      );
+      const { wal, repaired } = await Wal.open(disk, DIR, options);
+      expect(repaired).not.toBeNull();
+      await tear(
+        disk,
+        () => wal.append(batch(2, 2500)),
+        (sector) => (kept >> sector) % 2 === 1,
+      );
+      const { entries } = await Wal.open(disk, DIR, options);
+      expect(entries, `sectors ${kept.toString(2)}`).toHaveLength(kept === 2 ** 6 - 1 ? 2 : 1);
+    }
+  });
+
+  test('leaves a WAL that opens, wherever the repair itself is torn', async () => {
+    let torn = 0;
+    // At some of these sizes, the first tear takes only the hard state, which is shorter than a mark.
+    for (let bytes = 200; bytes < 360; bytes += 8) {
+      for (const keptSector of [-1, 0, 1]) {
+        const disk = new MemoryDisk();
+        const wal = await Wal.create(disk, DIR, metadata, options);
+        await wal.append(batch(1, 10));
+        await wal.append(batch(2, bytes));
+        const end = wal.extents()[0]?.end ?? 0;
+        await wal.close();
+        const file = await disk.open(`${DIR}/${FILE}`, 'write');
+        await file.truncate(end - 1);
+        await file.sync();
+        const open = () => Wal.open(disk, DIR, options);
+        await tear(disk, open, (sector) => sector === keptSector, 2);
+        expect((await open()).entries, `${bytes} bytes, sector ${keptSector}`).toHaveLength(2);
+        expect((await open()).repaired).toBeNull();
+        if (end - 24 < 512 && end + 8 > 512) torn++;
+      }
+    }
+    expect(torn).toBe(9);
+  });
+});
+
 describe('flipped bits', () => {
   test('are corruption in every byte of a frame except its padding', async () => {
     const end = at(sample.starts, -1);
@@ -210,6 +282,18 @@ describe('regions without append marks, as etcd writes them', () => {
     expect(await outcome(Buffer.from(bytes).fill(0, sector, sector + 512))).toBe('4 torn');
     const early = Math.ceil(at(ends, 1) / 512) * 512;
     expect(await outcome(Buffer.from(bytes).fill(0, early, early + 512))).toMatch(/^corrupt at/);
+  });
+
+  test('our first append after them is torn if it lacks its first sector', async () => {
+    const { disk, wal } = await openBytes(foreign(2).bytes);
+    const start = wal.extents()[0]?.end ?? 0;
+    const entries = [3, 4, 5].map(
+      (index) => ({ type: 'normal', term: 1, index, data: Buffer.alloc(600, 1) }) as const,
+    );
+    await wal.append({ entries, hardState: null, mustSync: true });
+    await wal.close();
+    const sectorEnd = (Math.floor(start / 512) + 1) * 512;
+    expect(await outcome((await contents(disk)).fill(0, start, sectorEnd))).toBe('2 torn');
   });
 
   test('a changed byte in the last record is corruption', async () => {

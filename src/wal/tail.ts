@@ -63,10 +63,27 @@ export function classifyTail(bytes: Buffer, stop: Stop, append: AppendMark | nul
     return { kind: 'corrupt', reason };
   }
   const what = reason === 'end' ? 'append incomplete' : reason;
+  if (inside && isTornRepair(bytes, stop, append)) return { kind: 'torn', reason: what };
   const later = laterAppend(bytes, offset, append);
   if (later !== null) return { kind: 'corrupt', reason: `${what}, and ${later} follows` };
   if (isTornWrite(bytes, stop, append)) return { kind: 'torn', reason: what };
   return { kind: 'corrupt', reason: `${what}, although no sector is missing` };
+}
+
+/**
+ * Whether the invalid frame is the empty append that follows a repair (`wal.ts`), torn itself. It
+ * needs this check only if it reaches beyond the end of the append that was cut short.
+ */
+function isTornRepair(bytes: Buffer, stop: Stop, append: AppendMark): boolean {
+  const end = stop.offset + MARK_FRAME_BYTES;
+  if (end <= append.end || stop.reason === 'crc mismatch') return false;
+  return isZero(bytes, end, bytes.length) && isTornMark(bytes, stop);
+}
+
+/** An append mark's size is known, whatever its length word says. */
+function isTornMark(bytes: Buffer, stop: Stop): boolean {
+  const end = stop.offset + MARK_FRAME_BYTES;
+  return end > bytes.length || hasZeroedSector(bytes, { ...stop, frameEnd: end });
 }
 
 /** Describes a later append, which proves that the invalid frame was synced, or returns null. */
@@ -102,11 +119,7 @@ function isTornWrite(bytes: Buffer, stop: Stop, append: AppendMark | null): bool
       reason === 'end' || reason === 'frame longer than the file' || hasZeroedSector(bytes, stop)
     );
   }
-  if (offset === append.end) {
-    // The frame must be an append mark, so its size is known whatever its length word says.
-    const end = offset + MARK_FRAME_BYTES;
-    return end > bytes.length || hasZeroedSector(bytes, { ...stop, frameEnd: end });
-  }
+  if (offset === append.end) return isTornMark(bytes, stop);
   if (append.end > bytes.length) return true;
   const frameEnd = reason === 'end' ? offset + WORD_BYTES : Math.min(stop.frameEnd, append.end);
   return hasZeroedSector(bytes, { ...stop, frameEnd });

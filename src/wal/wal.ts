@@ -251,6 +251,7 @@ export class Wal {
       file.write(start, await file.read(start, end - start));
     }
     await file.sync();
+    const head = last.appendEnd === last.end ? last.end : await appendEmpty(file, last);
     await disk.syncDir(dir);
     await disk.syncDir(dirname(dir));
     const wal = new Wal({
@@ -261,7 +262,7 @@ export class Wal {
       segments,
       file,
       fileBytes: await file.size(),
-      head: last.end,
+      head,
       crc: last.crc,
       written: log.written,
       hardState,
@@ -628,6 +629,20 @@ async function cutTornTail(file: DiskFile, last: Segment): Promise<Repair | null
   const bytes = (await file.size()) - last.end;
   await file.truncate(last.end);
   return { file: last.name.file, offset: last.end, bytes, reason: last.torn };
+}
+
+/**
+ * Appends only a mark, and returns where it ends. Recovery tells a torn append from corruption by
+ * where the one before it ends (`tail.ts`). After a repair the last mark has an outdated end, and
+ * after etcd's records there is none.
+ */
+async function appendEmpty(file: DiskFile, { end, crc }: Segment): Promise<number> {
+  const frames = new FrameEncoder(crc);
+  frames.begin(end);
+  const mark = frames.finish();
+  file.write(end, mark);
+  await file.sync();
+  return end + mark.length;
 }
 
 /** Returns where the part starting at `from` ends. Parts bound how long the event loop blocks. */
