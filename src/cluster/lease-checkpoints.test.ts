@@ -13,6 +13,9 @@ let services: Services;
 let told: { readonly id: LeaseId; readonly remainingTtl: number }[][];
 let fatal: unknown[];
 let refuse: Error | null;
+/** Called once the next checkpoint has been proposed, before it is applied. */
+let afterProposal: (() => void) | null;
+let conditionsSeen: unknown[];
 
 beforeEach(async () => {
   const set = new Map([['LeaseCheckpoint', true]] as const);
@@ -21,14 +24,19 @@ beforeEach(async () => {
   told = [];
   fatal = [];
   refuse = null;
+  afterProposal = null;
+  conditionsSeen = [];
   const { replica, clock } = services;
   const { propose } = replica;
-  replica.propose = ((kind: never, value: never) => {
+  replica.propose = ((kind: never, value: never, who: never, conditions: never) => {
     if (kind === 'leaseCheckpoint') {
       told.push([...(value as { checkpoints: (typeof told)[number] }).checkpoints]);
+      conditionsSeen.push(conditions);
       if (refuse !== null) return Promise.reject(refuse);
+      if (afterProposal !== null) queueMicrotask(afterProposal);
+      afterProposal = null;
     }
-    return propose.call(replica, kind, value);
+    return propose.call(replica, kind, value, who, conditions);
   }) as typeof propose;
   const checkpoints = new LeaseCheckpoints({ replica });
   clock.every(TICK_MS, () => {
@@ -80,6 +88,47 @@ describe('a lease checkpoint', () => {
     await services.run(services.lease.renew({ id: id(1) }));
     expect(told).toHaveLength(1);
     expect(remaining(1)).toBe(0);
+  });
+
+  it('is cleared by a renewal that arrives before it is applied', async () => {
+    await grant(1, 1000);
+    const renewals: unknown[] = [];
+    afterProposal = () => renewals.push(services.lease.renew({ id: id(1) }));
+    await services.clock.advance(INTERVAL_MS + 2 * TICK_MS);
+    expect(await renewals[0]).toMatchObject({ ttl: 1000 });
+    expect(told.flat().map(({ remainingTtl }) => remainingTtl)).toEqual([700, 0]);
+    expect(remaining(1)).toBe(0);
+  });
+
+  it('holds up every renewal until it is cleared', async () => {
+    await grant(1, 1000);
+    await services.clock.advance(INTERVAL_MS + TICK_MS);
+    refuse = errors.tooManyRequests;
+    const ttls: number[] = [];
+    const renew = async () => ttls.push((await services.lease.renew({ id: id(1) })).ttl);
+    const renewed = Promise.all([renew(), renew()]);
+    await services.clock.advance(5 * TICK_MS);
+    expect(ttls).toEqual([]);
+    [refuse, told] = [null, []];
+    await services.clock.advance(5 * TICK_MS);
+    await renewed;
+    expect(ttls).toEqual([1000, 1000]);
+    expect(told[0]).toEqual([{ id: 1n, remainingTtl: 0 }]);
+  });
+
+  it('leaves out a lease that is renewed while an earlier entry is proposed', async () => {
+    const many = limits.leaseCheckpointsPerEntryMax + 2;
+    const { lessor } = services.member.state;
+    for (let i = 1; i <= many; i++) lessor.grant(id(i), 1000);
+    afterProposal = () => lessor.renew(id(many), services.clock.monotonic());
+    await services.clock.advance(INTERVAL_MS + 2 * TICK_MS);
+    expect([many - 1, many].map(remaining)).toEqual([700, 0]);
+  });
+
+  it('is not forwarded to a later leader, which may have renewed the lease', async () => {
+    await grant(1, 1000);
+    await services.clock.advance(INTERVAL_MS + TICK_MS);
+    expect(conditionsSeen).toEqual([{ onlyInTerm: services.replica.term }]);
   });
 
   it('skips a lease that has just been renewed', async () => {

@@ -4,6 +4,7 @@ import { EtcdError, errors, expectEtcdError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import type { Clock } from '../base/ports.ts';
 import type { Key, LeaseId } from '../base/types.ts';
+import type { LeaseView } from '../lease/lessor.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { View } from '../replica/state-machine.ts';
 
@@ -11,10 +12,10 @@ import type { View } from '../replica/state-machine.ts';
 // reported missing only after `caughtUp`. `timeToLive` waits for that, but `renew` leaves the wait
 // to its caller.
 
+type Checkpointer = Pick<Replica, 'propose' | 'term'> & { view(): Pick<View, 'lessor'> };
+
 interface PrimaryLeasesDeps {
-  readonly replica: Pick<Replica, 'commit' | 'isQuorumOverdue' | 'whenApplied' | 'propose'> & {
-    view(): Pick<View, 'lessor'>;
-  };
+  readonly replica: Checkpointer & Pick<Replica, 'commit' | 'isQuorumOverdue' | 'whenApplied'>;
   /** The replica's `leaseClock`. */
   readonly clock: Pick<Clock, 'monotonic'>;
   /** Whether remaining TTLs are replicated (feature gate `LeaseCheckpoint`). */
@@ -59,19 +60,20 @@ export function createPrimaryLeases({
       // Safety: a successor would not know of this renewal.
       if (replica.isQuorumOverdue) throw errors.notPrimaryLessor;
       const { lessor } = replica.view();
-      const lease = lessor.get(id);
       // Check before renewing: the renewal clears the checkpoint, though only on this member.
-      const isCheckpointed = checkpoints && lease !== null && lease.remainingTtl > 0;
-      const ttl = await lessor.renewed(id, clock.monotonic());
-      if (isCheckpointed && ttl > 0) await clearCheckpoint(replica, id);
-      return ttl;
+      const isCheckpointed = checkpoints && mayHaveCheckpoint(lessor.get(id));
+      const nowMs = clock.monotonic();
+      const renewal = lessor.renew(id, nowMs);
+      if (renewal.case !== 'renewed') return lessor.renewed(id, nowMs);
+      if (isCheckpointed) await clearCheckpoint(replica, id);
+      return renewal.ttlSeconds;
     },
 
     renewNow(id) {
       if (replica.isQuorumOverdue) return null;
       const { lessor } = replica.view();
       // Clearing a checkpoint on the other members takes a proposal, so `renew` is needed.
-      if ((lessor.get(id)?.remainingTtl ?? 0) > 0) return null;
+      if (mayHaveCheckpoint(lessor.get(id))) return null;
       const renewal = lessor.renew(id, clock.monotonic());
       return renewal.case === 'renewed' ? renewal.ttlSeconds : null;
     },
@@ -96,16 +98,32 @@ export function createPrimaryLeases({
   };
 }
 
+/** Whether a successor might start from a checkpoint instead of the full TTL. */
+function mayHaveCheckpoint(lease: LeaseView | null): boolean {
+  return lease !== null && (lease.remainingTtl > 0 || lease.proposedTtl !== null);
+}
+
 /**
- * Clears the lease's checkpoint on all members. As in etcd, a failed proposal is ignored. The next
- * leader would then start from the old checkpoint instead of the full TTL.
+ * Clears the lease's checkpoint on all members. etcd ignores a failure, and acknowledges a renewal
+ * that the next leader would cut short. Here it is `notPrimaryLessor`, so the renewal is retried.
  */
-async function clearCheckpoint(replica: Pick<Replica, 'propose'>, id: LeaseId): Promise<void> {
+async function clearCheckpoint(replica: Checkpointer, id: LeaseId): Promise<void> {
   try {
-    await replica.propose('leaseCheckpoint', { checkpoints: [{ id, remainingTtl: 0 }] });
+    await proposeCheckpoints(replica, [{ id, remainingTtl: 0 }]);
   } catch (error) {
-    if (!(error instanceof EtcdError)) throw error;
+    throw error instanceof EtcdError ? errors.notPrimaryLessor : error;
   }
+}
+
+async function proposeCheckpoints(
+  replica: Checkpointer,
+  checkpoints: readonly Checkpoint[],
+): Promise<void> {
+  const { lessor } = replica.view();
+  for (const { id, remainingTtl } of checkpoints) lessor.checkpointProposed(id, remainingTtl);
+  // Propose only in this term, because a later leader may have renewed the leases.
+  const conditions = { onlyInTerm: replica.term };
+  await replica.propose('leaseCheckpoint', { checkpoints }, undefined, conditions);
 }
 
 // Replicates the remaining TTL of long leases every five minutes, so that a leader change does not
@@ -113,9 +131,7 @@ async function clearCheckpoint(replica: Pick<Replica, 'propose'>, id: LeaseId): 
 // pass, whereas etcd schedules each separately. `renew` clears the checkpoint of a renewed lease.
 
 interface LeaseCheckpointsDeps {
-  readonly replica: Pick<Replica, 'propose'> & {
-    view(): Pick<View, 'lessor'>;
-  };
+  readonly replica: Checkpointer;
 }
 
 interface Checkpoint {
@@ -150,24 +166,17 @@ export class LeaseCheckpoints {
     this.#isProposing = true;
     try {
       // A proposal can fail, for example on a leader change. The next checkpoint makes up for it.
-      await this.#proposeCheckpoints(nowMs).catch(expectEtcdError);
+      await this.#proposeAll(nowMs).catch(expectEtcdError);
     } finally {
       this.#isProposing = false;
     }
   }
 
-  async #proposeCheckpoints(nowMs: number): Promise<void> {
-    const due = this.#due(nowMs);
-    const batchSize = limits.leaseCheckpointsPerEntryMax;
-    for (let from = 0; from < due.length; from += batchSize) {
-      const checkpoints = due.slice(from, from + batchSize);
-      await this.#deps.replica.propose('leaseCheckpoint', { checkpoints });
-    }
-  }
-
-  #due(nowMs: number): readonly Checkpoint[] {
-    const { lessor } = this.#deps.replica.view();
-    const due: Checkpoint[] = [];
+  /** Each entry's TTLs are read right before it is proposed, so that it misses no renewal. */
+  async #proposeAll(nowMs: number): Promise<void> {
+    const { replica } = this.#deps;
+    const { lessor } = replica.view();
+    let due: Checkpoint[] = [];
     for (const id of lessor.leases()) {
       const lease = lessor.get(id);
       const left = lessor.timeToLive(id, nowMs);
@@ -176,7 +185,10 @@ export class LeaseCheckpoints {
       // Round up, so that a checkpoint never shortens a lease.
       const remainingTtl = Math.ceil(left.remainingMs / 1000);
       if (remainingTtl < lease.ttlSeconds) due.push({ id, remainingTtl });
+      if (due.length < limits.leaseCheckpointsPerEntryMax) continue;
+      await proposeCheckpoints(replica, due);
+      due = [];
     }
-    return due;
+    if (due.length > 0) await proposeCheckpoints(replica, due);
   }
 }

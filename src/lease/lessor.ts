@@ -36,6 +36,8 @@ export interface LeaseView {
   readonly ttlSeconds: number;
   /** The remaining TTL in seconds at the last checkpoint; 0 if none, or if renewed here since. */
   readonly remainingTtl: number;
+  /** The last checkpoint that this member proposed (0 clears), until it is applied; else null. */
+  readonly proposedTtl: number | null;
   readonly keys: ReadonlySet<Key>;
 }
 
@@ -62,6 +64,7 @@ interface Lease extends LeaseView {
   /** The TTL as requested. The row stores it so as not to depend on this member's minimum TTL. */
   readonly storedTtl: number;
   remainingTtl: number;
+  proposedTtl: number | null;
   /** Infinite unless this lessor is primary. */
   expiryMs: number;
   readonly keys: Set<Key>;
@@ -155,7 +158,14 @@ export class Lessor {
     const lease = this.#leases.get(id);
     if (lease === undefined) return;
     lease.remainingTtl = remainingTtl;
+    if (lease.proposedTtl === remainingTtl) lease.proposedTtl = null;
     this.#store(lease);
+  }
+
+  /** Notes a checkpoint that is being proposed, and may take effect even if the proposal fails. */
+  checkpointProposed(id: LeaseId, remainingTtl: number): void {
+    const lease = this.#leases.get(id);
+    if (lease !== undefined) lease.proposedTtl = remainingTtl;
   }
 
   has(id: LeaseId): boolean {
@@ -325,6 +335,7 @@ function newLease(id: LeaseId, storedTtl: number, ttlSeconds: number, remainingT
     storedTtl,
     ttlSeconds,
     remainingTtl,
+    proposedTtl: null,
     expiryMs: FOREVER,
     keys: new Set(),
     waiters: null,

@@ -108,7 +108,7 @@ export type StoreView = Pick<
   | 'copyIndex'
   | 'isIndexed'
 >;
-/** Includes `renew`, which needs no log entry because it changes only the leader's local state. */
+/** Includes the methods that need no log entry, as they change only the leader's local state. */
 type LessorView = Pick<
   Lessor,
   | 'isPrimary'
@@ -122,6 +122,7 @@ type LessorView = Pick<
   | 'renew'
   | 'extend'
   | 'renewed'
+  | 'checkpointProposed'
   | 'timeToLive'
 >;
 export type AuthView = Pick<
