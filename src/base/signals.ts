@@ -1,4 +1,4 @@
-/** Combines abort signals that live much longer than the work they cancel. */
+/** Uses abort signals that live much longer than the work they cancel. */
 
 import { allowManyListeners } from './host.ts';
 
@@ -22,4 +22,14 @@ export async function withAnySignal<T>(
   } finally {
     for (const source of sources) source.removeEventListener('abort', abort);
   }
+}
+
+/** Settles as `promise` does, or rejects with the signal's reason. The work itself continues. */
+export function orAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const abort = (): void => reject(signal.reason);
+    if (signal.aborted) abort();
+    signal.addEventListener('abort', abort, { once: true });
+    promise.then(resolve, reject).finally(() => signal.removeEventListener('abort', abort));
+  });
 }

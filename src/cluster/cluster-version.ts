@@ -10,6 +10,7 @@
 
 import { must } from '../base/assert.ts';
 import { EtcdError } from '../base/errors.ts';
+import { orAborted } from '../base/signals.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import {
   clusterVersionText,
@@ -377,17 +378,22 @@ interface MemberVersion {
 
 /**
  * Finishes a downgrade once `versions` shows that all members run the target version. Does nothing
- * unless this member is the leader and a downgrade is enabled.
+ * unless this member is the leader and a downgrade is enabled. Rejects as soon as `signal` aborts.
  */
 export async function finishDowngrade(
   replica: Pick<Replica, 'isLeader' | 'propose' | 'view'>,
   versions: () => Promise<readonly MemberVersion[]>,
   log: Log,
+  signal: AbortSignal = new AbortController().signal,
 ): Promise<void> {
-  const { enabled, targetVersion } = replica.view().downgradeInfo;
+  const { downgradeInfo } = replica.view();
+  const { enabled, targetVersion } = downgradeInfo;
   if (!replica.isLeader || !enabled) return;
   const target = parseVersion(targetVersion);
-  for (const { id, server } of await versions()) {
+  const reported = await orAborted(versions(), signal);
+  // The downgrade may have been cancelled meanwhile, and another one enabled.
+  if (!replica.isLeader || replica.view().downgradeInfo !== downgradeInfo) return;
+  for (const { id, server } of reported) {
     const version = server === null ? null : parseVersion(server);
     if (target === null || version === null) return;
     if (compareMinor(version, target) === 0) continue;
@@ -400,7 +406,7 @@ export async function finishDowngrade(
   }
   log.info('the cluster has been downgraded', { 'cluster-version': targetVersion });
   try {
-    await replica.propose('downgradeInfoSet', { enabled: false, ver: '' });
+    await orAborted(replica.propose('downgradeInfoSet', { enabled: false, ver: '' }), signal);
   } catch (error) {
     if (!(error instanceof EtcdError)) throw error;
     log.warn('failed to cancel downgrade', { error: error.message });

@@ -12,6 +12,8 @@ let proposed: unknown[];
 let verdict: Error | null;
 let bugs: unknown[];
 let looks: number;
+/** What the poll of the versions and the proposal wait for. */
+let waits: { poll?: Promise<void>; proposal?: Promise<void> };
 const replica = {
   isLeader: true,
   state: { downgradeInfo: { enabled: true, targetVersion: '3.7.0' } },
@@ -20,6 +22,7 @@ const replica = {
   },
   async propose(kind: string, value: unknown) {
     proposed.push({ kind, value });
+    await waits.proposal;
     if (verdict !== null) throw verdict;
     return null;
   },
@@ -27,6 +30,7 @@ const replica = {
 
 beforeEach(() => {
   [answers, proposed, verdict, bugs, looks] = [['3.7.1'], [], null, [], 0];
+  waits = {};
   Object.assign(replica, {
     isLeader: true,
     state: { downgradeInfo: { enabled: true, targetVersion: '3.7.0' } },
@@ -37,9 +41,10 @@ function start(intervalMs = 5000) {
   const { log, lines } = recordedLog();
   const versions = async () => {
     looks++;
+    await waits.poll;
     return answers.map((server, i) => ({ id: BigInt(i + 10) as MemberId, server }));
   };
-  const run = () => finishDowngrade(replica as never, versions, log);
+  const run = (signal: AbortSignal) => finishDowngrade(replica as never, versions, log, signal);
   const periodic = new Periodic({ intervalMs, run });
   let now = 0;
   const pass = async (ms: number): Promise<void> => {
@@ -49,7 +54,7 @@ function start(intervalMs = 5000) {
       await settle();
     }
   };
-  return { lines, pass };
+  return { lines, pass, periodic };
 }
 
 const cancelled = { kind: 'downgradeInfoSet', value: { enabled: false, ver: '' } };
@@ -105,4 +110,26 @@ it('tolerates a failed proposal, but propagates other errors', async () => {
   verdict = new Error('bug');
   await pass(5100);
   expect(bugs).toEqual([verdict]);
+});
+
+it.each(['poll', 'proposal'] as const)('does not delay a shutdown during its %s', async (step) => {
+  waits[step] = new Promise(() => {});
+  const { pass, periodic } = start();
+  await pass(5100);
+  expect([looks, proposed.length]).toEqual([1, step === 'poll' ? 0 : 1]);
+  expect(await Promise.race([periodic.close().then(() => 'closed'), settle()])).toBe('closed');
+  expect(bugs).toEqual([]);
+});
+
+it('does not finish a downgrade that replaced the one it polled for', async () => {
+  let respond = (): void => {};
+  waits.poll = new Promise((resolve) => {
+    respond = resolve;
+  });
+  const { lines, pass } = start();
+  await pass(5100);
+  replica.state.downgradeInfo = { enabled: true, targetVersion: '3.6.0' };
+  respond();
+  await pass(100);
+  expect([looks, proposed, lines]).toEqual([1, [], []]);
 });

@@ -10,6 +10,7 @@ import { assert } from '../base/assert.ts';
 import { metaRows } from '../base/buckets.ts';
 import { limits } from '../base/limits.ts';
 import { type Disk, isDamage, type Replacement, type Row, type StagedRows } from '../base/ports.ts';
+import { orAborted } from '../base/signals.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import { isInOrder, peekHead, readInOrder } from '../bbolt/in-order.ts';
 import { openBboltFile } from '../bbolt/source.ts';
@@ -294,15 +295,6 @@ async function* untilAborted(
     if (chunk.done === true) return;
     yield chunk.value;
   }
-}
-
-function orAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
-  return new Promise((resolve, reject) => {
-    const abort = (): void => reject(signal.reason);
-    if (signal.aborted) abort();
-    signal.addEventListener('abort', abort, { once: true });
-    promise.then(resolve, reject).finally(() => signal.removeEventListener('abort', abort));
-  });
 }
 
 function snapDirOf({ config }: ReceiveOptions): string {
