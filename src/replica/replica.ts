@@ -766,6 +766,8 @@ export class Replica {
   /** Finishes a partly applied entry at shutdown, because a flush cannot start mid-entry. */
   async #finishEntry(): Promise<void> {
     const { clock } = this.#options;
+    // Safety: a pending snapshot may cover the later entries, as in `#drainReady`.
+    this.#committed = this.#committed.slice(0, 1);
     while (this.#steps !== null && this.#phase !== 'failed') {
       await new Promise<void>((resolve) => clock.defer(resolve));
       this.#guard(() => this.#apply(clock.monotonic() + limits.turnMsMax));

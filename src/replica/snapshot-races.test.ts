@@ -9,9 +9,9 @@ import type { Entry } from '../raft/messages.ts';
 import { memberJson } from './members.ts';
 
 async function startPair() {
-  const leader = await startLeader({ settings: { maxLearners: 2 } });
+  const leader = await startLeader({ settings: { maxLearners: 3 } });
   const follower = new Follower(leader);
-  follower.settings = { maxLearners: 2 };
+  follower.settings = { maxLearners: 3 };
   await follower.open();
   await follower.receive(await stateOf(leader));
   await follower.settle();
@@ -34,17 +34,16 @@ async function startPair() {
   return { leader, follower, lone: follower.lone, index, term, append, holdAppend };
 }
 
+function learner(number: number) {
+  const id = BigInt(number) as MemberId;
+  const peerUrls = [`http://127.0.0.1:${number}`];
+  const member = { id, name: '', peerUrls, clientUrls: [], isLearner: true };
+  return { nodeId: id, context: Buffer.from(memberJson(member)) };
+}
+
 it("does not apply an older conf change on top of the snapshot's configuration", async () => {
   const { leader, follower, lone, index, append, holdAppend } = await startPair();
-  const id = 7n as MemberId;
-  const member = {
-    id,
-    name: '',
-    peerUrls: ['http://127.0.0.1:1'],
-    clientUrls: [],
-    isLearner: true,
-  };
-  const change = { nodeId: id, context: Buffer.from(memberJson(member)) };
+  const change = learner(7);
   await leader.whileRunning(leader.put('slow'));
   for (const type of ['add-learner-node', 'remove-node'] as const) {
     await leader.whileRunning(leader.replica.changeMembership({ ...change, type }));
@@ -74,6 +73,44 @@ it("does not apply an older conf change on top of the snapshot's configuration",
   expect(slow).toHaveBeenCalled();
   expect([lone.fatal, lone.replica.applied]).toEqual([[], leader.replica.applied]);
   expect(lone.started.raft.applyConfChange(null).learners).toEqual([FOLLOWER]);
+});
+
+it('does not apply an older conf change when it finishes an entry at shutdown', async () => {
+  const { leader, follower, lone, index, append } = await startPair();
+  await leader.whileRunning(leader.put('slow'));
+  for (const number of [7, 8]) {
+    const change = { ...learner(number), type: 'add-learner-node' } as const;
+    await leader.whileRunning(leader.replica.changeMembership(change));
+  }
+  const at = (offset: number) => must(leader.started.raft.entryAt(index + offset), 'it is logged');
+  const snapshot = await stateOf(leader);
+
+  // The put takes turn after turn. The member is closed between the snapshot and the next turn.
+  const { turnMsMax } = limits;
+  const restore = (): void => void Object.assign(limits, { turnMsMax });
+  Object.assign(limits, { turnMsMax: 0 });
+  onTestFinished(restore);
+  const { replica, state, started } = lone;
+  const apply = state.apply.bind(state);
+  vi.spyOn(state, 'apply').mockImplementationOnce(function* (entry) {
+    while (!started.raft.snapshotPending) yield;
+    return yield* apply(entry);
+  });
+  const step = started.raft.step.bind(started.raft);
+  const closings: Promise<void>[] = [];
+  vi.spyOn(started.raft, 'step').mockImplementation((message) => {
+    if (message.type === 'snap') {
+      restore();
+      queueMicrotask(() => closings.push(replica.close()));
+    }
+    return step(message);
+  });
+  append(index, [at(1), at(2)], index + 2);
+  await follower.receive(snapshot);
+  await lone.whileRunning(must(closings[0], 'the snapshot was stepped'));
+
+  expect([lone.fatal, state.appliedIndex]).toEqual([[], index + 1]);
+  expect(state.confState.learners).toEqual([FOLLOWER]);
 });
 
 it('restarts after a crash between a snapshot and the committed entries that follow it', async () => {
