@@ -1,4 +1,4 @@
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { LoneReplica } from '../../test/support/lone-replica.ts';
 import { putRequest } from '../../test/support/put-request.ts';
 import { errors } from '../base/errors.ts';
@@ -80,6 +80,22 @@ async function withDeafPeer(): Promise<{ lone: LoneReplica; peers: SilentPeers }
 }
 
 describe('proposals', () => {
+  it('share one deferred turn, however often the timer fires before it runs', async () => {
+    const lone = await LoneReplica.start();
+    const deferred: (() => void)[] = [];
+    const defer = vi.spyOn(lone.clock, 'defer').mockImplementation((fn) => void deferred.push(fn));
+    const puts: Promise<unknown>[] = [];
+    for (let i = 0; i < 5; i++) {
+      puts.push(lone.put('k'));
+      await lone.clock.advance(100);
+    }
+    defer.mockRestore();
+    expect(deferred).toHaveLength(1);
+    deferred[0]?.();
+    await lone.whileRunning(Promise.all(puts));
+    await lone.close();
+  });
+
   it('are batched into one WAL write and fsync per turn', async () => {
     const lone = await LoneReplica.start();
     const before = lone.syncs;

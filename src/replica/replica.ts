@@ -474,7 +474,11 @@ export class Replica {
   #schedule(): void {
     if (this.#turnDue || this.#phase !== 'running') return;
     this.#turnDue = true;
-    this.#options.clock.defer(() => this.#guard(() => this.#turn()));
+    this.#options.clock.defer(() => {
+      // Only here, or each turn of the timer during a long entry would add a chain of turns.
+      this.#turnDue = false;
+      this.#guard(() => this.#turn());
+    });
   }
 
   /** Runs `step`. Any exception is a bug or a storage failure, and is fatal to the replica. */
@@ -501,7 +505,6 @@ export class Replica {
   }
 
   #turn(): void {
-    this.#turnDue = false;
     if (this.#phase !== 'running') return;
     const { clock, config, toleratesStalls } = this.#options;
     const previousMs = this.#nowMs;
