@@ -97,6 +97,19 @@ describe('joint membership changes', () => {
     await expect(joint()(all)).rejects.toBe(errors.memberNotEnoughStarted);
   });
 
+  it('replace most voters only by running members, even without the strict check', async () => {
+    const steps = [add(5000), remove(1), remove(2)];
+    await expect(joint(false)(steps)).rejects.toBe(errors.memberNotEnoughStarted);
+    expect(cluster.joint).toEqual([]);
+    expect(await joint(false)([...steps, promote(4)])).toHaveLength(3);
+  });
+
+  it('fail unless they complete, if the running members can complete them', async () => {
+    cluster.whenMembersSettled = () => Promise.reject(errors.timeout);
+    await expect(joint()([remove(3), promote(4)])).rejects.toBe(errors.timeout);
+    expect(await joint(false)([remove(2), add(5000), add(5001)])).toHaveLength(4);
+  });
+
   it('validate each step before proposing', async () => {
     await expect(joint()([remove(3), { add: [] }])).rejects.toBe(errors.memberBadUrls);
     await expect(joint()([remove(3), promote(9)])).rejects.toBe(errors.memberNotFound);

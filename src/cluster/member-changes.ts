@@ -18,6 +18,7 @@ import type { ConfChange } from '../raft/messages.ts';
 import { encodeJointChange, type MemberChange } from '../replica/entry.ts';
 import { type Member, memberIdOf, memberJson } from '../replica/members.ts';
 import type { Replica } from '../replica/replica.ts';
+import { isQuorum } from './quorum.ts';
 
 type ChangingReplica = Pick<
   Replica,
@@ -323,7 +324,8 @@ export type MemberStep =
   | { readonly promote: MemberId };
 
 interface JointChangesDeps {
-  readonly replica: Pick<Replica, 'memberId' | 'proposeEncoded'> & Pick<ChangingReplica, 'view'>;
+  readonly replica: Pick<Replica, 'memberId' | 'proposeEncoded' | 'whenMembersSettled'> &
+    Pick<ChangingReplica, 'view'>;
   readonly changes: Pick<MemberChanges, 'newMember' | 'checkPromote' | 'checkVoters'>;
   readonly peers: Pick<PeerRequests, 'version'>;
   readonly requestTimeoutMs: number;
@@ -331,11 +333,23 @@ interface JointChangesDeps {
 }
 
 /**
- * Resolves with the member list once the change is applied locally. The change is atomic. It
- * rejects as single changes do, except that the checks consider the resulting voter set. It also
- * rejects with `notCapable` unless every member supports joint consensus.
+ * Resolves with the member list once the change is complete, so that the removed members may be
+ * switched off. If it cannot complete before the members that it adds are started, it resolves once
+ * it has begun. The change is atomic. It rejects as single changes do, except that the checks
+ * consider the resulting voter set. It also rejects with `notCapable` unless every member supports
+ * joint consensus.
  */
 export type ChangeMembers = (steps: readonly MemberStep[]) => Promise<readonly Member[]>;
+
+/** Returns the members that `changes` remove, and the resulting member list. */
+function outcomeOf(before: readonly Member[], changes: readonly MemberChange[]) {
+  const kept = before.filter(({ id }) => !changes.some(({ nodeId }) => nodeId === id));
+  const changed = changes.flatMap(({ type, member }) =>
+    member === null ? [] : { ...member, isLearner: type === 'add-learner-node' },
+  );
+  const after = [...kept, ...changed];
+  return { after, removed: before.filter(({ id }) => !after.some((member) => member.id === id)) };
+}
 
 export function createJointChanges(deps: JointChangesDeps): ChangeMembers {
   const { replica, changes, peers, log } = deps;
@@ -374,9 +388,17 @@ export function createJointChanges(deps: JointChangesDeps): ChangeMembers {
     for (const step of steps) proposed.push(await changeOf(step));
     if (proposed.length === 0) return replica.view().members.list();
     changes.checkVoters(proposed);
-    const responses = await Promise.all(replica.view().members.list().map(supportsJointChanges));
+    const before = replica.view().members.list();
+    const { removed, after } = outcomeOf(before, proposed);
+    const running = after.filter(({ id }) => before.some((member) => member.id === id));
+    const needsNewMembers = !isQuorum(running, after);
+    // A new member joins through one that stays, which must know of the change. If the removed
+    // voters can commit it alone, none may, and no leader can be elected to tell them.
+    if (needsNewMembers && isQuorum(removed, before)) throw errors.memberNotEnoughStarted;
+    const responses = await Promise.all(before.map(supportsJointChanges));
     if (responses.includes(false)) throw errors.notCapable;
     await replica.proposeEncoded('conf-change-v2', (id) => encodeJointChange(id, proposed));
+    if (!needsNewMembers) await replica.whenMembersSettled();
     log.info('applied a joint configuration change through raft', {
       'local-member-id': hexId(replica.memberId),
       'raft-conf-change-node-ids': proposed.map(({ nodeId }) => hexId(nodeId)),

@@ -154,11 +154,14 @@ describe('messages', () => {
     learnersNext: [],
     autoLeave: false,
   };
+  const committed = { index: 5, term: 2 };
   const all: Message[] = [
     { ...envelope, type: 'prop', entries },
     { ...envelope, type: 'app', term: 3, index: 7, logTerm: 2, entries, commit: 6 },
     { ...envelope, type: 'app-resp', term: 3, index: 7, reject: true, rejectHint: 5, logTerm: 1 },
     { ...envelope, type: 'vote', term: 3, index: 7, logTerm: 2, context },
+    { ...envelope, type: 'vote', term: 3, index: 7, logTerm: 2, context, committed },
+    { ...envelope, type: 'vote-resp', term: 3, reject: true, committed },
     { ...envelope, type: 'pre-vote', term: 3, index: 7, logTerm: 2, context },
     { ...envelope, type: 'vote-resp', term: 3, reject: true },
     { ...envelope, type: 'pre-vote-resp', term: 3, reject: false },

@@ -11,6 +11,7 @@ import { must, unreachable } from '../base/assert.ts';
 import { EMPTY_BYTES, type MemberId } from '../base/types.ts';
 import { EMPTY_CONF_STATE } from '../raft/membership.ts';
 import type {
+  CommitHint,
   ConfChange,
   ConfChangeTransition,
   ConfChangeType,
@@ -415,6 +416,7 @@ function writeMessage(w: Writer, message: Message): void {
       : 'entries' in message
         ? message.entries
         : undefined;
+  const hint = 'committed' in message ? message.committed : undefined;
   writeNumber(w, 0x08, MESSAGE_NUMBERS[message.type]);
   writeId(w, 0x10, message.to);
   writeId(w, 0x18, message.from);
@@ -422,10 +424,10 @@ function writeMessage(w: Writer, message: Message): void {
   writeNumber(w, 0x28, 'logTerm' in message ? message.logTerm : 0);
   writeNumber(w, 0x30, 'index' in message ? message.index : 0);
   if (entries !== undefined) for (const entry of entries) writeNested(w, 0x3a, writeEntry, entry);
-  writeNumber(w, 0x40, 'commit' in message ? message.commit : 0);
+  writeNumber(w, 0x40, 'commit' in message ? message.commit : (hint?.index ?? 0));
   if (message.type === 'snap') writeNested(w, 0x4a, writeSnapshot, message.snapshot);
   writeNumber(w, 0x50, 'reject' in message && message.reject ? 1 : 0);
-  writeNumber(w, 0x58, 'rejectHint' in message ? message.rejectHint : 0);
+  writeNumber(w, 0x58, 'rejectHint' in message ? message.rejectHint : (hint?.term ?? 0));
   if (readContext === null && 'context' in message && message.context.length > 0) {
     writeBytes(w, 0x62, message.context);
   }
@@ -462,6 +464,11 @@ function readMessageField(r: Reader, fields: Fields, entries: Entry[]): void {
   else r.discard(tag);
 }
 
+/** The hint is in two fields that etcd neither sets nor reads in votes. */
+function commitHintOf({ commit: index, rejectHint: term }: Fields): CommitHint {
+  return index === 0 || term === 0 ? {} : { committed: { index, term } };
+}
+
 function messageOf(type: MessageType, fields: Fields): Message {
   const { from, to, term, index, logTerm, entries, commit, reject, context } = fields;
   switch (type) {
@@ -473,10 +480,10 @@ function messageOf(type: MessageType, fields: Fields): Message {
       return { type, from, to, term, index, reject, rejectHint: fields.rejectHint, logTerm };
     case 'vote':
     case 'pre-vote':
-      return { type, from, to, term, index, logTerm, context };
+      return { type, from, to, term, index, logTerm, context, ...commitHintOf(fields) };
     case 'vote-resp':
     case 'pre-vote-resp':
-      return { type, from, to, term, reject };
+      return { type, from, to, term, reject, ...commitHintOf(fields) };
     case 'snap':
       if (fields.snapshot === null) throw new DecodeError('raftpb: MsgSnap without a snapshot');
       return { type, from, to, term, snapshot: fields.snapshot };

@@ -141,6 +141,11 @@ export function unpromotableReason(core: Core): string | null {
   return diskStalled(core) ? 'a WAL write has stalled' : null;
 }
 
+/** Whether a leader was heard within the election timeout. */
+export function hasHeardFromLeader(core: Core): boolean {
+  return core.lead !== null && core.electionElapsed < core.settings.electionTicks;
+}
+
 /** Whether the `Persist` in flight has taken longer than an election timeout. */
 export function diskStalled(core: Core): boolean {
   return core.durability.inFlightTicks > core.settings.electionTicks;

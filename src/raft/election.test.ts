@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest';
 import type { Random } from '../base/ports.ts';
 import { EMPTY_BYTES, type MemberId } from '../base/types.ts';
 import { EMPTY_CONF_STATE } from './membership.ts';
-import type { Message } from './messages.ts';
+import type { ConfState, Entry, EntryType, Message } from './messages.ts';
 import { Raft, type RaftOptions, type StateName } from './raft.ts';
 
 const [ONE, TWO, THREE] = [1n as MemberId, 2n as MemberId, 3n as MemberId];
@@ -281,5 +281,73 @@ describe('a member that has lost its log', () => {
     const raft = memberOne(3, { abstains: true });
     raft.resumeVoting();
     expect([grants(raft, 'vote', 1), grants(raft, 'vote', 2)]).toEqual([false, true]);
+  });
+});
+
+describe('around a joint configuration', () => {
+  const entry = (index: number, type: EntryType = 'conf-change-v2', term = 1): Entry => {
+    return { type, term, index, data: EMPTY_BYTES };
+  };
+  const JOINT = { ...EMPTY_CONF_STATE, voters: [ONE], votersOutgoing: [TWO], autoLeave: true };
+  const LEAVE = { transition: 'auto', changes: [], context: EMPTY_BYTES } as const;
+  const request = { from: TWO, to: ONE, index: 1, logTerm: 1, context: EMPTY_BYTES } as const;
+
+  function restored(confState: ConfState, entries: readonly Entry[], applied: number): Raft {
+    const snapshot = { index: 0, term: 0, confState: EMPTY_CONF_STATE };
+    const hardState = { term: 1, vote: null, commit: applied };
+    return memberOne(0, {
+      preVote: true,
+      checkQuorum: true,
+      decodeConfChange: () => LEAVE,
+      restored: { hardState, snapshot, confState, entries, applied },
+    });
+  }
+
+  test('a candidate learns from a rejection that the configuration was left', () => {
+    const raft = restored(JOINT, [entry(1), entry(2)], 1);
+    raft.campaign();
+    expect(settle(raft)).toMatchObject([{ type: 'pre-vote', committed: { index: 1, term: 1 } }]);
+    const committed = { index: 2, term: 1 };
+    raft.step({ type: 'pre-vote-resp', from: TWO, to: ONE, term: 1, reject: true, committed });
+    expect([raft.state, raft.commit]).toEqual(['follower', 2]);
+  });
+
+  test('a learner with a longer log learns from a request that it was promoted', () => {
+    const before = { ...EMPTY_CONF_STATE, voters: [TWO], learners: [ONE] };
+    const raft = restored(before, [entry(1), entry(2, 'normal')], 0);
+    raft.step({ ...request, type: 'pre-vote', term: 4, committed: { index: 1, term: 1 } });
+    expect([raft.term, raft.commit]).toEqual([4, 1]);
+    expect(settle(raft)).toMatchObject([{ reject: true, committed: { index: 1, term: 1 } }]);
+  });
+
+  test('a commit index counts only if the log has that entry, and no leader is heard', () => {
+    const raft = restored(JOINT, [entry(1), entry(2)], 1);
+    const hint = (index: number, term: number) =>
+      raft.step({ ...request, type: 'pre-vote', term: 3, committed: { index, term } });
+    hint(2, 2);
+    hint(3, 1);
+    raft.step({ type: 'heartbeat', from: TWO, to: ONE, term: 1, commit: 1, context: EMPTY_BYTES });
+    hint(2, 1);
+    expect([raft.term, raft.commit]).toEqual([1, 1]);
+  });
+
+  test('a restart concludes from a later conf change that the one before is committed', () => {
+    const before = { ...EMPTY_CONF_STATE, voters: [ONE, TWO] };
+    const raft = restored(before, [entry(1, 'normal'), entry(2), entry(3)], 1);
+    expect([raft.commit, raft.campaign()]).toEqual([2, false]);
+  });
+
+  test('a leader leaves it after a failed transfer, without waiting for a write', () => {
+    const raft = restored({ ...JOINT, voters: [ONE, THREE], votersOutgoing: [ONE] }, [entry(1)], 1);
+    raft.campaign();
+    raft.step({ type: 'pre-vote-resp', from: THREE, to: ONE, term: 2, reject: false });
+    settle(raft);
+    raft.step(voteOf(THREE, 2));
+    raft.transferLeadership(THREE);
+    raft.applied(1);
+    expect(raft.lastIndex).toBe(2);
+    raft.transferLeadership(ONE);
+    raft.tick();
+    expect(raft.entryAt(3)?.type).toBe('conf-change-v2');
   });
 });

@@ -8,17 +8,20 @@
 
 import { assert } from '../base/assert.ts';
 import { EMPTY_BYTES, type MemberId } from '../base/types.ts';
+import { commitHint, hintInReturn } from './commit-hints.ts';
 import {
   becomeCandidate,
   becomeFollower,
   becomePreCandidate,
   type Core,
+  hasHeardFromLeader,
   ownProgress,
   resetElectionTimer,
   resetForTerm,
   sendAfterPersist,
   unpromotableReason,
 } from './core.ts';
+import { isJoint } from './membership.ts';
 import type { Message } from './messages.ts';
 import { becomeReplicate } from './progress.ts';
 import { jointVote } from './quorum.ts';
@@ -69,6 +72,7 @@ function campaign(core: Core, kind: CampaignKind): void {
       index: core.log.last,
       logTerm: core.log.lastTerm,
       context: kind === 'transfer' ? TRANSFER_CONTEXT : EMPTY_BYTES,
+      ...(isJoint(core.config) ? commitHint(core) : {}),
     });
   }
   if (pre) recordPreVote(core, core.id, true);
@@ -149,6 +153,7 @@ export function handleVoteRequest(core: Core, message: VoteRequest): void {
     // A granted pre-vote echoes the future term, or the candidate could drop it as stale.
     term: granted ? message.term : core.term,
     reject: !granted,
+    ...hintInReturn(core, message),
   });
   if (granted && !pre) {
     resetElectionTimer(core);
@@ -158,10 +163,5 @@ export function handleVoteRequest(core: Core, message: VoteRequest): void {
 
 /** Whether to ignore a vote request because a leader was heard within the election timeout. */
 export function inLeaderLease(core: Core, message: VoteRequest): boolean {
-  return (
-    core.settings.checkQuorum &&
-    core.lead !== null &&
-    core.electionElapsed < core.settings.electionTicks &&
-    !isTransfer(message.context)
-  );
+  return core.settings.checkQuorum && hasHeardFromLeader(core) && !isTransfer(message.context);
 }

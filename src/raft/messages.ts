@@ -67,6 +67,11 @@ interface Envelope {
   readonly to: MemberId;
 }
 
+/** The sender's last committed entry. etcd ignores it (`commit-hints.ts`). */
+export interface CommitHint {
+  readonly committed?: { readonly index: Index; readonly term: Term };
+}
+
 /** A message between members. Field names follow raftpb. */
 export type Message = Envelope &
   (
@@ -89,19 +94,19 @@ export type Message = Envelope &
         readonly rejectHint: Index;
         readonly logTerm: Term;
       }
-    | {
+    | (CommitHint & {
         readonly type: 'vote' | 'pre-vote';
         readonly term: Term;
         readonly index: Index;
         readonly logTerm: Term;
         /** `CampaignTransfer` on a leader transfer, else empty. */
         readonly context: Uint8Array;
-      }
-    | {
+      })
+    | (CommitHint & {
         readonly type: 'vote-resp' | 'pre-vote-resp';
         readonly term: Term;
         readonly reject: boolean;
-      }
+      })
     | { readonly type: 'snap'; readonly term: Term; readonly snapshot: Snapshot }
     | {
         readonly type: 'heartbeat';

@@ -107,10 +107,18 @@ export function flushForwarded(core: Core): void {
 
 /**
  * Once an `autoLeave` joint configuration is applied, proposes the empty change that leaves it.
- * Called after every apply, because a leadership transfer may have dropped the last attempt.
+ * Called after every apply and tick, because a leadership transfer may have dropped an attempt.
  */
 export function maybeLeaveJoint(core: Core): void {
   if (core.state !== 'leader' || !core.config.autoLeave) return;
   if (core.log.applied < core.pendingConfIndex) return;
   propose(core, 'conf-change-v2', EMPTY_BYTES);
+}
+
+/** Implements `Raft.confirmMembership`. A leader that was removed does this too. */
+export function confirmMembership(core: Core): void {
+  if (core.state !== 'leader' || core.transferee !== null || isJoint(core.config)) return;
+  if (core.log.applied < core.pendingConfIndex) return;
+  core.pendingConfIndex = core.log.last + 1;
+  appendAsLeader(core, 'conf-change-v2', EMPTY_BYTES);
 }

@@ -36,7 +36,7 @@ import type {
   SnapshotMetadata,
 } from './messages.ts';
 import { becomeProbe, snapshotReported } from './progress.ts';
-import { maybeLeaveJoint, propose } from './proposals.ts';
+import { confirmMembership, maybeLeaveJoint, propose } from './proposals.ts';
 import { RaftLog } from './raft-log.ts';
 import { requestRead, respondToConfirmedReads } from './read-index.ts';
 import { ReadQueue } from './reads.ts';
@@ -222,6 +222,7 @@ export class Raft {
   tick(ticks = 1): void {
     const core = this.#core;
     tick(core, Math.min(ticks, Math.max(1, core.settings.electionTicks >> 1)));
+    maybeLeaveJoint(core);
   }
 
   /** Processes a message from a peer. Returns the reason if it is invalid, otherwise `null`. */
@@ -250,6 +251,14 @@ export class Raft {
     isBound = false,
   ): boolean {
     return propose(this.#core, type, data, isBound);
+  }
+
+  /**
+   * Appends a conf change without effect, if this member leads and no other change is under way.
+   * Once it is committed, a quorum durably knows that the current configuration is committed.
+   */
+  confirmMembership(): void {
+    confirmMembership(this.#core);
   }
 
   /** Requests a read index for `ready.reads`. The request can be lost, so callers must retry. */
@@ -370,7 +379,7 @@ function createCore(options: RaftOptions): Core {
     log: new RaftLog({
       base: { index: restored.snapshot.index, term: restored.snapshot.term },
       entries: restored.entries,
-      commit,
+      commit: Math.max(commit, impliedCommit(restored.entries)),
       applied: restored.applied,
     }),
     outbox: {
@@ -404,4 +413,15 @@ function createCore(options: RaftOptions): Core {
     uncommittedBytes: 0,
     refusedCampaign: null,
   };
+}
+
+/**
+ * Returns the index of the last conf change but one, or 0. It is committed, because a leader appends
+ * a change only after applying the one before.
+ *
+ * Safety: a torn write may keep a change and lose the commit index that came with it. The member
+ * would then campaign two configurations behind, whose quorums need not overlap the current ones.
+ */
+function impliedCommit(entries: readonly Entry[]): Index {
+  return entries.filter(({ type }) => type !== 'normal').at(-2)?.index ?? 0;
 }

@@ -7,6 +7,7 @@
  */
 
 import type { Term } from '../base/types.ts';
+import { hintInReturn, takeCommitHint } from './commit-hints.ts';
 import { becomeFollower, type Core, sendAfterPersist } from './core.ts';
 import {
   handleVoteRequest,
@@ -30,6 +31,7 @@ import { transferLeadership } from './transfer.ts';
 
 export function step(core: Core, message: Message): void {
   if (message.to !== core.id || isResponseFromNonMember(core, message)) return;
+  takeCommitHint(core, message);
   if (!checkTerm(core, message)) return;
   if (message.type === 'vote' || message.type === 'pre-vote') {
     handleVoteRequest(core, message);
@@ -110,6 +112,7 @@ function handleLowerTerm(core: Core, message: Message): false {
       to: message.from,
       term: core.term,
       reject: true,
+      ...hintInReturn(core, message),
     });
   }
   return false;

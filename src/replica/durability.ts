@@ -217,12 +217,13 @@ export class Durability {
   async #checkpoint(): Promise<void> {
     const { clock, raft, wal, observer } = this.#options;
     this.#stage = 'flush';
-    const { position, rows, store } = this.#state;
+    const { position, rows, store, leaving } = this.#state;
     assert(position.index <= raft.durableIndex, 'what is applied is durable in the log');
     const waiterCount = this.#flushWaiters.length;
     this.#flushedMs = clock.monotonic();
     const digest = digestRow(this.#state);
-    await rows.flush(positionRows(position), store.checkpointRows().concat(digest ?? []));
+    const local = store.checkpointRows().concat(digest ?? [], leaving.takeRows());
+    await rows.flush(positionRows(position), local);
     if (digest !== null) this.#options.recordDigest?.(digest.value);
     this.#flushedIndex = position.index;
     observer.rowsFlushed((clock.monotonic() - this.#flushedMs) / 1000);

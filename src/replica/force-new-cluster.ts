@@ -86,6 +86,8 @@ export async function forceSingleMember(
     await replay(target, added);
     entries = [...entries, ...added];
   }
+  // The other members are lost, so none of them is waited for.
+  state.leaving.set([]);
   const needsReset = !isReplayable || !isAlone(state, id);
   if (needsReset) {
     const member = self ?? before ?? { id, name: '', peerUrls, clientUrls: [] };

@@ -63,9 +63,6 @@ export async function replay(target: Replaying, entries: readonly Entry[]): Prom
 
 /** `local` are member-local rows to write in the same batch. */
 export function flushState(state: StateMachine, local: readonly RowWrite[] = []): Promise<void> {
-  const digest = digestRow(state);
-  return state.rows.flush(
-    positionRows(state.position),
-    digest === null ? local : [...local, digest],
-  );
+  const rows = local.concat(digestRow(state) ?? [], state.leaving.takeRows());
+  return state.rows.flush(positionRows(state.position), rows);
 }

@@ -54,6 +54,7 @@ import { clearLostWal, lostWalError, markLostWal } from './lost-wal.ts';
 import type { ReplicaOptions } from './options.ts';
 import { type Conditions, lostProposalError, Proposals, type QueuedProposal } from './proposals.ts';
 import { ReadBarriers } from './read-barriers.ts';
+import { Roster } from './roster.ts';
 import { removeReceived, Snapshots } from './snapshot.ts';
 import { REQUEST_TERM, requestedIndex } from './snapshot-request.ts';
 import type { Applied, StateMachine, View } from './state-machine.ts';
@@ -61,8 +62,6 @@ import { RequestIds, Waiters } from './waiting.ts';
 
 /** The timeout of `whenApplied`. It equals etcd's `applyTimeout`, which lease requests use. */
 const WAIT_APPLIED_MS = 1000;
-/** As in etcd, a removed member keeps running this long, so that its peers learn of the commit. */
-const REMOVED_GRACE_MS = 1000;
 /** After a stall this long, peers may have closed their streams, which time out after 5 s. */
 const LONG_STALL_MS = 4000;
 
@@ -87,6 +86,7 @@ export class Replica {
   readonly #leases: LeaseKeeper;
   readonly #compaction: CompactionRunner;
   readonly #snapshots: Snapshots;
+  readonly #roster: Roster;
   readonly #firstElection: FirstElection | null;
   #raisingNoSpace: Promise<void> | null = null;
   #messages: Message[] = [];
@@ -103,8 +103,6 @@ export class Replica {
   #nowMs: number;
   /** The monotonic time up to which Raft has been ticked. */
   #tickedMs: number;
-  /** When to call `onRemoved`, or `null` if this member has not been removed. */
-  #shutdownAtMs: number | null = null;
   #lead: MemberId | null = null;
   #leadElectedMs = Number.NEGATIVE_INFINITY;
   /** When the leader became unreachable. Cleared if it is heard from at least a tick later. */
@@ -186,6 +184,7 @@ export class Replica {
       failed,
     });
     this.#snapshots = new Snapshots(options, peers, this.#durability, this.stopping);
+    this.#roster = new Roster(this.memberId, peers, options);
     this.#firstElection = config.initialElectionTickAdvance
       ? new FirstElection(this.#times.electionTicks)
       : null;
@@ -328,6 +327,11 @@ export class Replica {
     await this.proposeEncoded('conf-change', (id) => encodeConfChange({ ...change, id }), caller);
   }
 
+  /** Resolves once no joint change is under way. Rejects with `timeout` or `stopped`. */
+  whenMembersSettled(): Promise<void> {
+    return this.#roster.whenSettled(this.#times.requestTimeoutMs);
+  }
+
   #addProposal<T>(id: bigint, offer: QueuedProposal): Promise<T> {
     this.#schedule();
     const nowMs = this.#options.clock.monotonic();
@@ -455,6 +459,7 @@ export class Replica {
     this.#reads.rejectAll(errors.stopped);
     this.#appliedWaiters.rejectAll(errors.stopped);
     this.#transfers.rejectAll(errors.stopped);
+    this.#roster.stop();
     this.#leases.demote();
   }
 
@@ -556,9 +561,7 @@ export class Replica {
     this.#reads.expire(nowMs);
     this.#appliedWaiters.expire(nowMs, () => errors.timeoutWaitAppliedIndex);
     this.#transfers.expire(nowMs, () => errors.timeoutLeaderTransfer);
-    if (this.#shutdownAtMs === null || nowMs < this.#shutdownAtMs) return;
-    this.#shutdownAtMs = Number.POSITIVE_INFINITY;
-    this.#options.onRemoved();
+    this.#roster.expire(nowMs);
   }
 
   #step(message: Message): void {
@@ -615,6 +618,7 @@ export class Replica {
     for (;;) {
       // Try in every iteration, because the previous one may have completed an election.
       if (this.#proposals.unaccepted > 0) this.#submitProposals();
+      if (this.#durability.state.leaving.list.length > 0) this.#raft.confirmMembership();
       // Safety: drop the unapplied entries, which the pending snapshot covers. Raft already uses
       // the snapshot's configuration, and an older conf change would alter it. A partly applied
       // entry must still finish.
@@ -698,7 +702,7 @@ export class Replica {
     this.#snapshots.installed();
     this.#proposals.snapshotInstalled();
     this.#options.observer.snapshotInstalled(this.applied);
-    this.#updatePeers();
+    this.#roster.update(this.#durability.state);
     this.#reads.release(this.applied);
     this.#releaseApplied();
     this.#compaction.start(this.#durability.state.store);
@@ -800,8 +804,7 @@ export class Replica {
 
   #reconfigure(change: ConfChange | ConfChangeV2): void {
     this.#durability.state.confState = this.#raft.applyConfChange(change);
-    this.#updatePeers();
-    if (this.view().members.isRemoved(this.memberId)) this.#removed();
+    this.#roster.update(this.#durability.state);
   }
 
   #startPeers(): void {
@@ -810,20 +813,10 @@ export class Replica {
       unreachable: (id) => this.#guard(() => this.#unreachable(id)),
       snapshot: (message, body) =>
         this.#snapshots.receive(message, body, () => this.#stepSnapshot(message)),
-      removed: () => this.#removed(),
+      removed: () => this.#roster.removed(),
     });
     this.peers.setMembers(this.remotes, new Set());
-    this.#updatePeers();
-    if (this.view().members.isRemoved(this.memberId)) this.#removed();
-  }
-
-  #updatePeers(): void {
-    const { members } = this.view();
-    this.peers.setMembers(members.list(), members.removed());
-  }
-
-  #removed(): void {
-    this.#shutdownAtMs ??= this.#options.clock.monotonic() + REMOVED_GRACE_MS;
+    this.#roster.update(this.#durability.state);
   }
 
   #onRole(role: NonNullable<Ready['role']>): void {

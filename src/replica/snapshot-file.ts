@@ -34,6 +34,7 @@ import {
   rootPagesMax,
 } from '../bbolt/writer.ts';
 import type { SnapshotMetadata } from '../raft/messages.ts';
+import { withLeavingVoters } from './leaving-voters.ts';
 import { Members, membershipStoreJson } from './members.ts';
 import { type GetRow, storedPosition, storedText } from './position.ts';
 import { hashView, withHash } from './state-hash.ts';
@@ -86,7 +87,8 @@ export async function openPeerSnapshot(
       removed: members.removed(),
       clusterVersion: await clusterVersionOf(view),
     };
-    const json = (await v2?.save(view, cluster, pace)) ?? membershipStoreJson(cluster);
+    const store = (await v2?.save(view, cluster, pace)) ?? membershipStoreJson(cluster);
+    const json = await withLeavingVoters(store, view);
     const membership = isHashed ? withHash(json, await hashView(view, pace)) : json;
     return { metadata, membership, image: await imageOf(view, PEER_CHUNK_BYTES, pace) };
   });

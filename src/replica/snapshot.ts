@@ -21,6 +21,7 @@ import type { Snapshot, SnapshotMetadata } from '../raft/messages.ts';
 import type { Peers, SnapMessage } from '../raft/peers.ts';
 import type { BootstrapOptions } from './bootstrap.ts';
 import type { Durability, ReceivedSnapshot } from './durability.ts';
+import { leavingVoterRows } from './leaving-voters.ts';
 import { type Member, Members, parseMembershipStore } from './members.ts';
 import { openState } from './open-state.ts';
 import { type GetRow, positionRows, receivedRow, storedNumber } from './position.ts';
@@ -240,7 +241,10 @@ export async function loadPeerSnapshot(
     await reconcileMembers(rows, message.snapshot);
     await options.v2?.restore(rows, message.snapshot, yieldToLoop);
     await rows.flush(positionRows(metadata));
-    await replacement.write([receivedRow(metadata.index)]);
+    await replacement.write([
+      receivedRow(metadata.index),
+      ...leavingVoterRows(message.snapshot.data),
+    ]);
     const state = await openState({ ...options, yieldToLoop }, rows, index, former);
     await removeReceived(options);
     isReceived = true;

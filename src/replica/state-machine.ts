@@ -25,6 +25,7 @@ import { decode } from '../codec/wire.ts';
 import type { Lessor } from '../lease/lessor.ts';
 import type { KvStore } from '../mvcc/store.ts';
 import type { WatchHub } from '../mvcc/watch-hub.ts';
+import { changeMembership, isJoint } from '../raft/membership.ts';
 import type {
   ConfChange,
   ConfChangeV2,
@@ -46,6 +47,7 @@ import {
   txnCost,
 } from './entry.ts';
 import { CHANGES } from './footprint.ts';
+import { LeavingVoters } from './leaving-voters.ts';
 import type { Members } from './members.ts';
 import { type DowngradeInfo, downgradeJson, downgradeRow, NO_DOWNGRADE } from './position.ts';
 import { applyDeleteRange, applyPut, applyTxn, deleteKeys, type MvccCounts } from './txn.ts';
@@ -159,6 +161,7 @@ export class StateMachine implements View {
   readonly alarms: Alarms;
   readonly auth: AuthStore;
   readonly members: Members;
+  readonly leaving: LeavingVoters;
   readonly counts: MvccCounts;
   readonly v2: V2State | undefined;
   /** Raft's configuration at the applied index. The caller of `apply` keeps it up to date. */
@@ -182,6 +185,7 @@ export class StateMachine implements View {
     this.members = parts.members;
     this.v2 = parts.v2;
     this.confState = parts.position.confState;
+    this.leaving = new LeavingVoters((key) => this.rows.get(key), this.members, this.confState);
     this.#appliedIndex = parts.position.index;
     this.#appliedTerm = parts.position.term;
     this.#clusterVersion = parts.clusterVersion;
@@ -375,7 +379,7 @@ export class StateMachine implements View {
   #applyMembership(entry: Entry): Applied {
     const change = decodeConfChange(entry.data);
     const refused = this.members.validate(change);
-    if (refused === null) this.#changeMember(change);
+    if (refused === null) this.#changeMembers(change, [change]);
     return {
       requestId: change.id,
       kind: 'confChange',
@@ -384,9 +388,18 @@ export class StateMachine implements View {
     };
   }
 
-  #changeMember(change: ConfChange): void {
-    this.members.apply(change);
-    if (change.nodeId !== null) this.v2?.clusterChanged(change.type);
+  #changeMembers(whole: ConfChange | ConfChangeV2, parts: readonly ConfChange[]): void {
+    const before = this.members.list();
+    for (const change of parts) {
+      this.members.apply(change);
+      if (change.nodeId !== null) this.v2?.clusterChanged(change.type);
+    }
+    if (isJoint(this.confState)) return;
+    const result = changeMembership(this.confState, whole);
+    const outgoing = result.ok ? result.config.votersOutgoing : [];
+    this.leaving.set(
+      before.filter(({ id }) => outgoing.includes(id) && this.members.isRemoved(id)),
+    );
   }
 
   /** Applies a joint change atomically: one invalid part rejects all of it. */
@@ -394,7 +407,7 @@ export class StateMachine implements View {
     const confChange = decodeConfChangeV2(entry.data);
     const { requestId, changes } = jointChangeOf(confChange);
     const refused = this.members.validateAll(changes);
-    if (refused === null) for (const change of changes) this.#changeMember(change);
+    if (refused === null) this.#changeMembers(confChange, changes);
     return {
       requestId,
       kind: 'confChange',

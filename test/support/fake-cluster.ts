@@ -110,6 +110,8 @@ export class FakeCluster {
     return null as never;
   }
 
+  whenMembersSettled = (): Promise<void> => Promise.resolve();
+
   async transferLeadership(to: MemberId): Promise<void> {
     this.transferred.push(to);
     await this.transfer();
