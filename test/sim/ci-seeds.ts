@@ -5,54 +5,83 @@ export const CI_SEEDS = { first: 1, last: 220 } as const;
 /** The same for the liveness mode. */
 export const LIVENESS_SEEDS = { first: 1, last: 60 } as const;
 
+/** The same for the aimed mode. */
+export const AIMED_SEEDS = { first: 1, last: 40 } as const;
+
+export const MODES = {
+  random: { ...CI_SEEDS, options: {} },
+  liveness: { ...LIVENESS_SEEDS, options: { isLiveness: true } },
+  aimed: { ...AIMED_SEEDS, options: { isAimed: true } },
+} as const;
+
 interface Expected {
-  readonly isLiveness: boolean;
+  readonly mode: keyof typeof MODES;
   /** It is tried first, to save time. If a change has shifted it, the other seeds follow. */
   readonly seed: number;
   readonly failure: RegExp;
 }
 
+const STUCK = /^the healed cluster does not come to rest: there is no leader/;
+
 /** The planted bugs that are looked for at every change, and how a seed has to fail with each. */
 export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
   'a silent founder outlasts each attempt to publish': {
-    isLiveness: true,
+    mode: 'liveness',
     seed: 5,
     failure: /^no quorum serves after first start/,
   },
   'a failed snapshot leaves its receiver inactive': {
-    isLiveness: true,
+    mode: 'liveness',
     seed: 7,
     failure: /^no quorum serves after damaged leader/,
   },
   'a member replaces damaged values only once it serves': {
-    isLiveness: true,
+    mode: 'liveness',
     seed: 7,
     failure: /^no quorum serves after damaged leader/,
   },
   'a leader steps down after any slow sync': {
-    isLiveness: true,
+    mode: 'liveness',
     seed: 18,
     failure:
       /^(no quorum serves after slow disks|syncs of \d+ ms on all members cause an election)/,
   },
   'a candidate gives up while votes are being synced': {
-    isLiveness: true,
+    mode: 'liveness',
     seed: 18,
     failure: /^no quorum serves after slow disks/,
   },
   'a cancelled write is proposed once there is a leader': {
-    isLiveness: true,
+    mode: 'liveness',
     seed: 1,
     failure: /^a cancelled write was proposed later/,
   },
   'a proposal that its leader may pass on is proposed again': {
-    isLiveness: false,
+    mode: 'random',
     seed: 45,
     failure: /^once:/m,
   },
   'a leader appends a proposal of an earlier term': {
-    isLiveness: false,
+    mode: 'random',
     seed: 161,
     failure: /^once:/m,
+  },
+  'a joint change cuts off the voters that it removes': { mode: 'aimed', seed: 2, failure: STUCK },
+  'outgoing voters stop before the new ones know that they may': {
+    mode: 'aimed',
+    seed: 2,
+    failure: STUCK,
+  },
+  'a restart forgets the addresses of outgoing voters': { mode: 'aimed', seed: 8, failure: STUCK },
+  'votes do not tell that a joint change is committed': { mode: 'aimed', seed: 4, failure: STUCK },
+  'a repair leaves the mark of the torn append in force': {
+    mode: 'aimed',
+    seed: 1,
+    failure: /^wal: .* is corrupt .* data after the append's end/m,
+  },
+  'a shutdown applies a membership change over a snapshot': {
+    mode: 'aimed',
+    seed: 3,
+    failure: /^entry \d+ did "\d+ confChange .* and elsewhere/m,
   },
 };

@@ -6,7 +6,13 @@
 
 import { assert, must } from '../../src/base/assert.ts';
 import { EtcdError, errors } from '../../src/base/errors.ts';
-import { hexId, type Index, type LeaseId, type MemberId, type Revision } from '../../src/base/types.ts';
+import {
+  hexId,
+  type Index,
+  type LeaseId,
+  type MemberId,
+  type Revision,
+} from '../../src/base/types.ts';
 import { AlarmType, decodeInternalRaftRequest } from '../../src/codec/gen/etcdserverpb.ts';
 import { decodeKeyValue } from '../../src/codec/key-value.ts';
 import { decode } from '../../src/codec/wire.ts';

@@ -68,6 +68,32 @@ export const mutations = {
   'a cancelled write is proposed once there is a leader': [
     { file: 'src/replica/proposals.ts', from: 'if (isAbandoned(offer)) {', to: 'if (false) {' },
   ],
+  'a joint change cuts off the voters that it removes': [
+    { file: 'src/replica/state-machine.ts', from: 'outgoing.includes(id) &&', to: 'false &&' },
+  ],
+  'outgoing voters stop before the new ones know that they may': [
+    {
+      file: 'src/replica/state-machine.ts',
+      from: 'if (isJoint(this.confState)) return;',
+      to: '',
+    },
+  ],
+  'a restart forgets the addresses of outgoing voters': [
+    { file: 'src/replica/leaving-voters.ts', from: 'if (this.#isStored) return', to: 'return' },
+  ],
+  'votes do not tell that a joint change is committed': [
+    { file: 'src/raft/step.ts', from: 'takeCommitHint(core, message);', to: '' },
+  ],
+  'a repair leaves the mark of the torn append in force': [
+    { file: 'src/wal/wal.ts', from: 'await appendEmpty(file, last)', to: 'last.end' },
+  ],
+  'a shutdown applies a membership change over a snapshot': [
+    {
+      file: 'src/replica/replica.ts',
+      from: 'this.#committed = this.#committed.slice(0, 1);',
+      to: '',
+    },
+  ],
   'a vote is not persisted': [
     {
       file: 'src/wal/wal.ts',

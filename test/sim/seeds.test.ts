@@ -1,7 +1,7 @@
 /** Whole clusters under seeded faults; `npm run sim -- --seed N` repeats one seed. */
 
 import { describe, expect, it } from 'vitest';
-import { CI_SEEDS, LIVENESS_SEEDS } from './ci-seeds.ts';
+import { AIMED_SEEDS, CI_SEEDS, LIVENESS_SEEDS } from './ci-seeds.ts';
 import { simulate } from './simulation.ts';
 
 const SEEDS_PER_TEST = 20;
@@ -95,4 +95,23 @@ it('a quorum serves while all other members keep their faults', {
     'records from peers',
   ];
   expect(expected.filter((name) => !seen.has(name))).toEqual([]);
+});
+
+it('clusters survive faults that are aimed at rare moments', { timeout: TIMEOUT_MS }, async () => {
+  const seen = new Map<string, number>();
+  for (let seed: number = AIMED_SEEDS.first; seed <= AIMED_SEEDS.last; seed++) {
+    const { failure, counts } = await simulate(seed, { isAimed: true });
+    if (failure !== null) throw new Error(`aimed seed ${seed}`, { cause: failure });
+    for (const [name, count] of counts) seen.set(name, (seen.get(name) ?? 0) + count);
+  }
+  for (const name of [
+    'joint changes made',
+    'joint changes that replace all voters',
+    'fault: during a joint change',
+    'torn logs repaired',
+    'snapshots inside an entry',
+    'shutdowns inside an entry',
+  ]) {
+    expect(seen.get(name) ?? 0, name).toBeGreaterThan(5);
+  }
 });
