@@ -736,7 +736,7 @@ export class Replica {
     if (done === 0) return;
     this.#committed = entries.slice(done);
     this.#raft.applied(this.applied);
-    this.#trimLog();
+    this.#snapshots.trimLog(this.#raft);
     this.#campaignIfSingleVoter();
     this.#compaction.start(this.#durability.state.store);
     this.#releaseApplied();
@@ -877,25 +877,5 @@ export class Replica {
     this.#guard(() => this.#step(message));
     this.#schedule();
     return this.#raft.snapshotPending;
-  }
-
-  /**
-   * Compacts the in-memory log in batches, keeping recent entries for slow followers, as etcd does.
-   * While a peer needs the entries after a snapshot, the only limit is `raftLogBytesAwaitedMax`.
-   */
-  #trimLog(): void {
-    const { snapshotCatchupEntries: catchUpEntries, snapshotCount } = this.#options.config;
-    const { raftLogBytesAwaitedMax, raftLogStepEntries } = limits;
-    const bytesMax = this.#raft.isSingleMember
-      ? limits.raftLogBytesAloneMax
-      : limits.raftLogBytesMax;
-    const kept = this.applied - this.#raft.firstIndex;
-    // A small --snapshot-count shrinks the batch, because etcd compacts its log at every snapshot.
-    const step = Math.min(raftLogStepEntries, snapshotCount || raftLogStepEntries);
-    const isLong = kept >= catchUpEntries + step;
-    if (!isLong && this.#raft.logBytes <= bytesMax) return;
-    if (this.#snapshots.needsLog)
-      this.#raft.trimLog(Number.POSITIVE_INFINITY, raftLogBytesAwaitedMax);
-    else this.#raft.trimLog(catchUpEntries, bytesMax);
   }
 }

@@ -19,6 +19,7 @@ import { effective } from '../config/start.ts';
 import { IndexBuilder } from '../mvcc/build-index.ts';
 import type { Snapshot, SnapshotMetadata } from '../raft/messages.ts';
 import type { Peers, SnapMessage } from '../raft/peers.ts';
+import type { Raft } from '../raft/raft.ts';
 import type { BootstrapOptions } from './bootstrap.ts';
 import type { Durability, ReceivedSnapshot } from './durability.ts';
 import { leavingVoterRows } from './leaving-voters.ts';
@@ -61,8 +62,25 @@ export class Snapshots {
     this.#stopping = stopping;
   }
 
+  /**
+   * Compacts the in-memory log in batches, keeping recent entries for slow followers, as etcd does.
+   * While a peer needs the entries after a snapshot, the only limit is `raftLogBytesAwaitedMax`.
+   */
+  trimLog(raft: Raft): void {
+    const { snapshotCatchupEntries: catchUpEntries, snapshotCount } = this.#options.config;
+    const { raftLogBytesAwaitedMax, raftLogStepEntries } = limits;
+    const bytesMax = raft.isSingleMember ? limits.raftLogBytesAloneMax : limits.raftLogBytesMax;
+    const kept = this.#durability.state.appliedIndex - raft.firstIndex;
+    // A small --snapshot-count shrinks the batch, because etcd compacts its log at every snapshot.
+    const step = Math.min(raftLogStepEntries, snapshotCount || raftLogStepEntries);
+    const isLong = kept >= catchUpEntries + step;
+    if (!isLong && raft.logBytes <= bytesMax) return;
+    if (this.#needsLog) raft.trimLog(Number.POSITIVE_INFINITY, raftLogBytesAwaitedMax);
+    else raft.trimLog(catchUpEntries, bytesMax);
+  }
+
   /** Whether a snapshot is being sent or was just sent, so its receiver needs later entries. */
-  get needsLog(): boolean {
+  get #needsLog(): boolean {
     return this.#sending.size > 0 || this.#options.clock.monotonic() < this.#keepLogUntilMs;
   }
 
