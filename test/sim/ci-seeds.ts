@@ -58,7 +58,7 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
   },
   'a proposal that its leader may pass on is proposed again': {
     mode: 'random',
-    seed: 45,
+    seed: 99,
     failure: /^once:/m,
   },
   'a leader appends a proposal of an earlier term': {
@@ -72,7 +72,7 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
     seed: 2,
     failure: STUCK,
   },
-  'a restart forgets the addresses of outgoing voters': { mode: 'aimed', seed: 8, failure: STUCK },
+  'a restart forgets the addresses of outgoing voters': { mode: 'aimed', seed: 16, failure: STUCK },
   'votes do not tell that a joint change is committed': { mode: 'aimed', seed: 4, failure: STUCK },
   'a repair leaves the mark of the torn append in force': {
     mode: 'aimed',
