@@ -21,7 +21,9 @@ async function candidate({ name, clock, signal, state, log, fail }) {
 }
 
 await simulate({
+  behaveAs: '3.7',
   etcd3,
+  duration: '1m',
   faults: ['worker-partition'],
   setup: () => new Set(),
   workers: [candidate, candidate],

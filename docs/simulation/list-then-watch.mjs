@@ -26,6 +26,7 @@ async function router({ client, clock, state: routes }) {
 }
 
 await simulate({
+  behaveAs: '3.7',
   seeds: 200,
   duration: '15s',
   setup: () => ({}),

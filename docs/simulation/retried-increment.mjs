@@ -26,6 +26,7 @@ async function shop({ client, clock, name }) {
 }
 
 await simulate({
+  behaveAs: '3.7',
   seeds: 200,
   setup: ({ client }) => client.put('orders', '0'),
   workers: [shop, shop],

@@ -130,6 +130,8 @@ function mayImport(from: string, { path, typeOnly }: Source['imports'][number]):
   if (path.endsWith('.test.ts')) return false;
   if (moduleOf(from) === 'kit/dev/' && layerOf(path) === layerOf('kit/embed/'))
     return KIT.includes(path);
+  // The test kit and the simulator share a warning that appears only once.
+  if (moduleOf(from) === 'kit/simulation/' && path === 'kit/embed/warnings.ts') return true;
   if (moduleOf(path) === moduleOf(from) || layerOf(path) < layerOf(from)) return true;
   return typeOnly && within(from, PURE) && within(path, PURE);
 }
@@ -165,6 +167,7 @@ it.each([
   ['raft/raft.ts', `import 'node:os';`],
   ['base/types.ts', 'Date.now();'],
   ['server/a.ts', 'let store: KvStore;'],
+  ['kit/simulation/a.ts', `import '../embed/member.ts';`],
   ['h2/a.ts', 'setTimeout(f);'],
 ])('reports a violation in %s: %s', (path, text) => {
   expect(violations(parse(path, text))).toHaveLength(1);

@@ -40,6 +40,8 @@ export interface Origin {
   onProgress(progress: Progress, rpc: string): void;
   /** Called when a call starts, or dials in order to start. */
   onCall(): void;
+  /** Called in the member's process, with what the call would have met on etcd. */
+  onSpared(rpc: string, outcome: string): void;
 }
 
 export interface SentRequest {
@@ -114,6 +116,7 @@ export class Connection {
     const { answerBytesMax = Number.POSITIVE_INFINITY } = this.#options;
     const method = must(this.#frontend.methods.get(path), 'members serve every client method');
     const caller = remoteCaller(metadata);
+    caller.onSpared = (outcome) => this.#origin.onSpared(rpcName(path), outcome);
     const fail = (error: ClientError): void => {
       if (!this.#calls.delete(fail)) return;
       this.#toMember(caller.cancel);

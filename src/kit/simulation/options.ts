@@ -3,6 +3,7 @@
 import { inspect, types } from 'node:util';
 import type { EtcdClient } from '../../client/client.ts';
 import type { ConnectOptions } from '../../client/connection.ts';
+import { BEHAVIORS } from '../../config/behavior.ts';
 import { millisecondsOf } from '../../config/durations.ts';
 import { ValueError } from '../../config/go-text.ts';
 import { ALL_FAULTS, DEFAULT_FAULTS, FAULT_KINDS, type SimulationFault } from './fault-kinds.ts';
@@ -54,6 +55,12 @@ export interface SimulationOptions<State = undefined> {
   readonly seeds?: number | undefined;
   /** The number of cluster members, from 1 to 9; 3 by default. */
   readonly members?: number | undefined;
+  /**
+   * With `'3.7'`, workers meet the errors and waits of etcd 3.7 that this server otherwise spares
+   * them, such as `leader changed`. Use it for code that will run against etcd. The default is
+   * `'etcd-node'`, with one warning when a call is spared; giving that value silences the warning.
+   */
+  readonly behaveAs?: '3.7' | 'etcd-node' | undefined;
   /** Simulated time during which faults are injected; `'30s'` by default. */
   readonly duration?: string | number | undefined;
   /** Simulated time limit of `setup`, `check` and workers after `duration`; `'2m'` by default. */
@@ -89,7 +96,7 @@ export interface SimulationOptions<State = undefined> {
 }
 
 export interface Plan<State>
-  extends Pick<SimulationOptions<State>, 'setup' | 'check' | 'signal' | 'etcd3'> {
+  extends Pick<SimulationOptions<State>, 'setup' | 'check' | 'signal' | 'etcd3' | 'behaveAs'> {
   readonly seed: number;
   readonly seeds: number;
   readonly members: number;
@@ -113,6 +120,7 @@ export function planOf<State>(options: SimulationOptions<State>): Plan<State> {
     seed = 1,
     seeds = options.seed === undefined ? 100 : 1,
     members = 3,
+    behaveAs,
     duration = '30s',
     timeout = '2m',
     faults = DEFAULT_FAULTS,
@@ -133,12 +141,16 @@ export function planOf<State>(options: SimulationOptions<State>): Plan<State> {
   for (const [name, flag] of Object.entries({ simulateGlobals, shrink })) {
     if (typeof flag !== 'boolean') refuse(name, 'true or false', flag);
   }
+  if (behaveAs !== undefined && !BEHAVIORS.includes(behaveAs)) {
+    refuse('behaveAs', BEHAVIORS.map((name) => `'${name}'`).join(' or '), behaveAs);
+  }
   if (etcd3 !== undefined) {
     const expected = "the module, as from import * as etcd3 from 'etcd3'";
     if (typeof etcd3?.Etcd3 !== 'function') refuse('etcd3', expected, etcd3);
     if (!simulateGlobals) refuse('simulateGlobals', 'true with the option etcd3', false);
   }
   const plan = {
+    behaveAs,
     etcd3,
     seed: integer('seed', seed, 0, SEED_MAX),
     seeds: integer('seeds', seeds, 1, SEED_MAX),

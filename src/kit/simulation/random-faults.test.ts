@@ -37,6 +37,7 @@ const withOwnClient: SimulationWorker<State> = ({ client, state }) => {
 
 function optionsOf(watcher: SimulationWorker<State>): SimulationOptions<State> {
   return {
+    behaveAs: '3.7',
     etcd3,
     shrink: false,
     setup: () => ({ isWatching: false, seen: new Set() }),

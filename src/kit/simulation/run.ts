@@ -20,7 +20,7 @@ import { startRandomFaults } from './random-faults.ts';
 import type { Fault } from './schedule.ts';
 import { runSlice, trapErrors } from './slice.ts';
 import type { Trace } from './trace.ts';
-import { type Program, Worker } from './worker.ts';
+import { type Program, type SparedCall, Worker } from './worker.ts';
 
 const RECOVERY_MS_MAX = 120_000;
 
@@ -38,6 +38,8 @@ export interface Outcome {
   readonly effective: ReadonlySet<Fault>;
   /** Whether any worker made a call while faults could strike. */
   readonly hasCalls: boolean;
+  /** A call that fared better than it would have on etcd, if there was one. */
+  readonly spared: SparedCall | undefined;
   /** Whether real timers were started during the run. A replay then finds their source. */
   readonly isSuspect: boolean;
 }
@@ -67,8 +69,11 @@ export class Run<State> {
       random: this.#fork(),
       initialMembers: plan.members,
       machines: plan.members,
-      // In some seeds a lagging member soon needs a snapshot.
-      settings: oneOf(this.#random, [{}, { snapshotCount: 100, snapshotCatchupEntries: 20 }]),
+      settings: {
+        // In some seeds a lagging member soon needs a snapshot.
+        ...oneOf(this.#random, [{}, { snapshotCount: 100, snapshotCatchupEntries: 20 }]),
+        extBehaveAs: plan.behaveAs ?? 'etcd-node',
+      },
       flushMs: 0,
       lateMsMax: 0,
       isStorm: false,
@@ -82,8 +87,15 @@ export class Run<State> {
       () => null,
       (error: Error) => error,
     );
-    const [hasCalls, isSuspect] = [this.#hasCalls, this.#isSuspect];
-    return { trace, simulatedMs: timeline.nowMs, failure, ...this.#faults, hasCalls, isSuspect };
+    return {
+      trace,
+      simulatedMs: timeline.nowMs,
+      failure,
+      ...this.#faults,
+      hasCalls: this.#hasCalls,
+      spared: this.#processes.find(({ spared }) => spared !== undefined)?.spared,
+      isSuspect: this.#isSuspect,
+    };
   }
 
   async #phases(): Promise<void> {

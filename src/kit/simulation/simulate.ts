@@ -3,6 +3,7 @@
 import { createHash } from 'node:crypto';
 import { inspect, types } from 'node:util';
 import { ValueError } from '../../config/go-text.ts';
+import { warn, warnOfSparedCall } from '../embed/warnings.ts';
 import { keepConfined, trapNetwork } from './confinement.ts';
 import { Escape } from './escapes.ts';
 import { simulateEtcd3 } from './etcd3.ts';
@@ -95,6 +96,7 @@ export class SimulationError extends Error {
  * import { simulate } from 'etcd-node';
  *
  * await simulate({
+ *   behaveAs: '3.7',
  *   seeds: 10,
  *   workers: {
  *     async writer({ client, clock, signal }) {
@@ -129,9 +131,11 @@ async function runSeeds<State>(plan: Plan<State>): Promise<SimulationResult> {
   const seedsWithoutCalls: number[] = [];
   const hash = createHash('sha256');
   let simulatedMs = 0;
+  let spared: Outcome['spared'];
   for (let seed = plan.seed; ; seed++) {
     const outcome = await runSeed(plan, seed);
     simulatedMs += outcome.simulatedMs;
+    spared ??= outcome.spared;
     hash.update(outcome.trace.hash);
     for (const fault of outcome.injected) unused.delete(fault);
     for (const fault of outcome.effective) {
@@ -159,26 +163,27 @@ async function runSeeds<State>(plan: Plan<State>): Promise<SimulationResult> {
       timeline: timelineOf(outcome),
     };
     warnOfUntested(result);
+    if (spared && plan.behaveAs === undefined) warnOfSparedCall(spared.rpc, spared.outcome);
     return result;
   }
 }
 
 function warnOfUntested({ faultsWithoutEffect, seedsWithoutCalls }: SimulationResult): void {
   for (const fault of faultsWithoutEffect) {
-    process.emitWarning(
+    warn(
+      'ETCD_NODE_FAULT_WITHOUT_EFFECT',
       `simulate: the fault ${faultText(fault)} had no effect in any seed: ` +
         'its target was idle, or another fault hid it',
-      { code: 'ETCD_NODE_FAULT_WITHOUT_EFFECT' },
     );
   }
   const { length } = seedsWithoutCalls;
   if (length === 0) return;
   const named = seedsWithoutCalls.slice(0, SEEDS_NAMED_MAX).join(', ');
-  process.emitWarning(
+  warn(
+    'ETCD_NODE_SEED_WITHOUT_CALLS',
     `simulate: no worker made a call in seed${length > 1 ? 's' : ''} ${named}` +
       `${length > SEEDS_NAMED_MAX ? ' and others' : ''}: look for a missing await, an error ` +
       'that is caught and ignored, a client from setup, or a wait that outlasts the option duration',
-    { code: 'ETCD_NODE_SEED_WITHOUT_CALLS' },
   );
 }
 

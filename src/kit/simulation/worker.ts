@@ -19,6 +19,11 @@ import type { Detail } from './trace.ts';
 
 export type Program = (context: Omit<SimulationContext, 'state'>) => unknown;
 
+export interface SparedCall {
+  readonly rpc: string;
+  readonly outcome: string;
+}
+
 interface WorkerParts {
   readonly name: string;
   /** The worker's address in the simulated network. */
@@ -45,6 +50,8 @@ export class Worker {
   proc: SimProcess;
   isDone = false;
   hasCalled = false;
+  /** The first call that fared better than it would have on etcd. */
+  spared: SparedCall | undefined;
   onRequest: Origin['onRequest'] = () => false;
   onProgress: Origin['onProgress'] = () => {};
 
@@ -204,6 +211,9 @@ export class Worker {
       onProgress: (progress, rpc) => this.onProgress(progress, rpc),
       onCall: () => {
         this.hasCalled = true;
+      },
+      onSpared: (rpc, outcome) => {
+        this.spared ??= { rpc, outcome };
       },
     };
   }
