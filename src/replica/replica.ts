@@ -28,6 +28,7 @@ import {
   type ClusterId,
   EMPTY_BYTES,
   type Index,
+  type LeaseId,
   type MemberId,
   type Revision,
   type Term,
@@ -72,6 +73,8 @@ export class Replica {
   readonly peers: Peers;
   /** The clock for every time that is passed to the lessor. */
   readonly leaseClock: Pick<Clock, 'monotonic'>;
+  /** Set by the test kit. Called when the revocation of an expired lease has been proposed. */
+  onLeaseExpiry?: (id: LeaseId, revoked: Promise<Outcomes['leaseRevoke']>) => void;
   readonly #options: ReplicaOptions;
   readonly #started: Bootstrapped;
   readonly #raft: Raft;
@@ -164,7 +167,10 @@ export class Replica {
     this.leaseClock = new LeaseClock(clock, stepMsMax, () => this.#raft.isQuorumOverdue);
     this.#leases = new LeaseKeeper(this.leaseClock, this.#times.electionTimeoutMs, async (id) => {
       // Propose only in this term, because a later leader may have renewed the lease.
-      await this.propose('leaseRevoke', { id }, this.view().auth.root, { onlyInTerm: this.term });
+      const inTerm = { onlyInTerm: this.term };
+      const revoked = this.propose('leaseRevoke', { id }, this.view().auth.root, inTerm);
+      this.onLeaseExpiry?.(id, revoked);
+      await revoked;
       observer.leaseExpired();
     });
     this.#compaction = new CompactionRunner({

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { key, op, startCluster, startEtcd, ValueError } from '../../src/index.ts';
+import { type Etcd, key, op, startCluster, startEtcd, ValueError } from '../../src/index.ts';
 import { gateway, gatewayPut } from '../support/control.ts';
 
 const MANUAL = { time: 'manual' } as const;
@@ -152,5 +152,63 @@ describe('waitForCall', () => {
     const waits = [etcd.waitForCall(), etcd.hold().reached()].map((wait) => wait.catch(String));
     await etcd[name]();
     for (const wait of waits) expect(await wait).toContain(`etcd was ${name}`);
+  });
+});
+
+describe('the expiry of a lease', () => {
+  const grant = (etcd: Pick<Etcd, 'clientUrls'>, ID: number, TTL = 5) =>
+    gateway(etcd, 'lease/grant', { ID, TTL });
+  const expiries = (etcd: Pick<Etcd, 'callLog'>) =>
+    etcd.callLog().entries.filter(({ type }) => type === 'lease');
+
+  it('is logged with its keys, unlike a revocation, and is not a call', async () => {
+    await using etcd = await startEtcd({ time: 'manual' });
+    for (const id of [7, 8]) await grant(etcd, id);
+    await grant(etcd, 9, 6);
+    for (const key of 'abcdef') await gatewayPut(etcd, key, { lease: 7 });
+    await gateway(etcd, 'lease/revoke', { ID: 8 });
+    await etcd.advance('4s');
+    expect(expiries(etcd)).toEqual([]);
+    const after = etcd.callLog().lastId;
+    await etcd.advance('3s');
+    const deleted = 'deleted "a" "b" "c" "d" and 2 more at revision 8';
+    expect(expiries(etcd)).toMatchObject([
+      { lease: '7', text: `lease 7 (TTL 5s) expired on default and ${deleted}` },
+      { lease: '9', text: 'lease 9 (TTL 6s) expired on default' },
+    ]);
+    expect(etcd.callLog().text).toMatch(/ 5\.\d+s -- lease 7 /);
+    expect(etcd.calls({ after })).toEqual([]);
+  });
+
+  it('is logged once in a cluster, by the leader that could commit it', async () => {
+    await using cluster = await startCluster(3, { time: 'manual' });
+    const former = await cluster.leader();
+    await grant(former, 7);
+    await cluster.advance('5s');
+    cluster.isolate(former.name);
+    await cluster.advance('12s');
+    cluster.heal();
+    const { name } = await cluster.leader();
+    expect(name).not.toBe(former.name);
+    expect(expiries(cluster)).toMatchObject([{ text: `lease 7 (TTL 5s) expired on ${name}` }]);
+  });
+
+  it('is logged after a restart', async () => {
+    await using cluster = await startCluster(1, { time: 'manual' });
+    await grant(cluster, 7);
+    await cluster.restart('m1');
+    await cluster.advance('8s');
+    expect(expiries(cluster)).toMatchObject([{ lease: '7' }]);
+  });
+
+  it('pushes out no call, and is bounded too', async () => {
+    await using etcd = await startEtcd({ time: 'manual', callLogSize: 10 });
+    for (let id = 1; id <= 30; id++) await grant(etcd, id, id <= 8 ? 5 : 60);
+    const after = etcd.callLog().lastId - 9;
+    await etcd.advance('6s');
+    expect([expiries(etcd).length, etcd.calls({ after }).length]).toEqual([8, 9]);
+    await etcd.advance('60s');
+    expect(etcd.callLog().entries).toHaveLength(20);
+    expect(() => etcd.calls({ after })).toThrow('calls may be missing');
   });
 });

@@ -1,6 +1,7 @@
 /** The call log as text. */
 
-import { endOfPrefix, keyOf, NO_END } from '../../../client/pairs.ts';
+import { endOfPrefix, keyOf, keyTextOf, NO_END } from '../../../client/pairs.ts';
+import type { LeaseView } from '../../../lease/lessor.ts';
 import type { Call, CallLogEvent } from './types.ts';
 
 const KEYS_SHOWN_MAX = 4;
@@ -25,6 +26,16 @@ export function requestText(call: Call): string {
     requestedRevision !== null && `at revision ${requestedRevision}`,
     lease !== null && `lease ${lease}`,
     call.isBackground && '(background)',
+  );
+}
+
+export function expiryText(member: string, { id, ttlSeconds, keys }: LeaseView): string {
+  const shown: string[] = [];
+  for (const key of keys) if (shown.push(quoted(keyTextOf(key))) === KEYS_SHOWN_MAX) break;
+  return words(
+    `lease ${id} (TTL ${ttlSeconds}s) expired on ${member}`,
+    keys.size > 0 && `and deleted ${shown.join(' ')}`,
+    keys.size > shown.length && `and ${keys.size - shown.length} more`,
   );
 }
 

@@ -6,8 +6,9 @@ import type { Clock } from '../../../base/ports.ts';
 import { codeName } from '../../../client/errors.ts';
 import { millisecondsOf } from '../../../config/durations.ts';
 import { ValueError } from '../../../config/go-text.ts';
+import type { LeaseView } from '../../../lease/lessor.ts';
 import { after, systemClock } from '../../../platform/clock.ts';
-import { lineOf } from './format.ts';
+import { expiryText, lineOf } from './format.ts';
 import type { CallRecord } from './record.ts';
 import type { Call, CallLog, CallLogEvent, CallWaitOptions } from './types.ts';
 
@@ -28,20 +29,25 @@ const ENTRIES_IN_ERROR = 20;
 
 export class Journal {
   readonly isEnabled: boolean;
+  /** Expiries do not count towards it, so that they do not push out calls. */
   readonly #size: number;
+  /** The limit for all entries. */
+  readonly #capacity: number;
   readonly #clock: Clock;
   readonly #startMs: number;
   readonly #waiters = new Set<Waiter>();
-  /** Invariant: the entries from `#firstId` to `#lastId` are each at their ID modulo the size. */
+  /** Invariant: the entries from `#firstId` to `#lastId` are each at their ID modulo the capacity. */
   readonly #ring: (Entry | undefined)[] = [];
   #firstId = 1;
   #lastId = 0;
   #dropped = 0;
   #bytes = 0;
+  #expiries = 0;
 
   constructor(clock: Clock, size = 10_000) {
     this.isEnabled = size > 0;
     this.#size = size;
+    this.#capacity = 2 * size;
     this.#clock = clock;
     this.#startMs = clock.monotonic();
   }
@@ -71,6 +77,21 @@ export class Journal {
     this.#append({ type, id: this.#lastId + 1, timeMs: this.#timeMs(), text });
   }
 
+  /** Logs the expiry of a lease, once `member` has revoked it. */
+  noteExpiry(member: string, lease: LeaseView | null, revoked: Promise<{ revision: number }>): void {
+    if (!this.isEnabled || lease === null) return;
+    // The revocation removes the lease's keys.
+    const start = expiryText(member, lease);
+    const hasKeys = lease.keys.size > 0;
+    const append = ({ revision }: { revision: number }): void => {
+      const text = hasKeys ? `${start} at revision ${revision}` : start;
+      const id = this.#lastId + 1;
+      this.#append({ type: 'lease', id, timeMs: this.#timeMs(), text, lease: String(lease.id) });
+    };
+    // The leader retries a failed revocation.
+    revoked.then(append, () => undefined);
+  }
+
   /** Makes each pending wait check its condition again. */
   changed(call: CallRecord | null): void {
     if (this.#waiters.size > 0) for (const waiter of this.#waiters) waiter.look(call);
@@ -93,7 +114,7 @@ export class Journal {
     );
   }
 
-  read(last = this.#size): Omit<CallLog, 'unhitFaults'> {
+  read(last = this.#capacity): Omit<CallLog, 'unhitFaults'> {
     const [dropped, lastId] = [this.#dropped, this.#lastId];
     const entries = this.#entriesAfter(lastId - last).map((entry) =>
       entry.type === 'call' ? entry.toCall() : { ...entry },
@@ -154,14 +175,18 @@ export class Journal {
   #append(entry: Entry): void {
     if (!this.isEnabled) return;
     this.#bytes += bytesOf(entry);
-    if (entry.id - this.#firstId === this.#size) this.#dropOldest();
+    if (entry.type === 'lease') this.#expiries++;
+    if (entry.id - this.#firstId === this.#capacity) this.#dropOldest();
+    while (entry.id - this.#firstId - this.#expiries >= this.#size) this.#dropOldest();
     while (this.#bytes > BYTES_MAX && this.#firstId < entry.id) this.#dropOldest();
-    this.#ring[++this.#lastId % this.#size] = entry;
+    this.#ring[++this.#lastId % this.#capacity] = entry;
   }
 
   #dropOldest(): void {
-    this.#bytes -= bytesOf(this.#entry(this.#firstId));
-    this.#ring[this.#firstId++ % this.#size] = undefined;
+    const oldest = this.#entry(this.#firstId);
+    this.#bytes -= bytesOf(oldest);
+    if (oldest.type === 'lease') this.#expiries--;
+    this.#ring[this.#firstId++ % this.#capacity] = undefined;
     this.#dropped++;
   }
 
@@ -171,7 +196,7 @@ export class Journal {
   }
 
   #entry(id: number): Entry {
-    return must(this.#ring[id % this.#size], 'the entry is kept');
+    return must(this.#ring[id % this.#capacity], 'the entry is kept');
   }
 
   #timeMs(): number {

@@ -209,14 +209,19 @@ export interface Call {
 
 /** An entry of the call log that is not a call, such as an injected fault or a leader change. */
 export interface CallLogEvent {
-  /** The kind of event. `state` is a change to the store or its time, such as `advance`. */
-  readonly type: 'fault' | 'leader' | 'member' | 'state' | 'warning';
+  /**
+   * The kind of event. `lease` is the expiry of a lease. `state` is a change that the test made to
+   * the store or its time, such as `advance`.
+   */
+  readonly type: 'fault' | 'leader' | 'lease' | 'member' | 'state' | 'warning';
   /** The number of this log entry, in the same sequence as `Call.id`. */
   readonly id: number;
   /** When the event happened, on the same clock as `Call.timeMs`. */
   readonly timeMs: number;
   /** A description of the event. */
   readonly text: string;
+  /** The lease that expired, in decimal as in `Call.lease`. Other events do not have it. */
+  readonly lease?: string;
 }
 
 /** The most recent entries of the call log. */

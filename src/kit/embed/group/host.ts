@@ -174,10 +174,12 @@ export class Host {
     return pause.gate(intercepted, (caller) => linksAtPause.set(caller, callersLink(caller)));
   }
 
-  /** Records the start in the call log, and from then on each election that the member wins. */
+  /** Records the start in the call log, and from then on each election won and lease expired. */
   #logStart({ replica }: Member): void {
     const { log } = this.#around.calls;
     log.note('member', `${this.name} started`);
+    replica.onLeaseExpiry = (id, revoked) =>
+      log.noteExpiry(this.name, replica.view().lessor.get(id), revoked);
     let loggedTerm = 0;
     const look = (): void => {
       if (!replica.isLeader || replica.term === loggedTerm) return;

@@ -91,7 +91,7 @@ export const CALL = allOf({
 export const CALL_LOG = allOf({
   entries: {
     type: 'array',
-    description: 'calls, and events with a text: fault, leader, member, state or warning',
+    description: 'calls, and events with a text: fault, leader, lease, member, state or warning',
     items: fields({ ...CALL.properties, text: TEXT }, ['type', 'id', 'timeMs']),
   },
   dropped: COUNT,
