@@ -181,14 +181,16 @@ describe('the expiry of a lease', () => {
   });
 
   it('is logged once in a cluster, by the leader that could commit it', async () => {
-    await using cluster = await startCluster(3, { time: 'manual' });
+    await using cluster = await startCluster(3, MANUAL);
     const former = await cluster.leader();
     await grant(former, 7);
     await cluster.advance('5s');
     cluster.isolate(former.name);
-    await cluster.advance('12s');
-    cluster.heal();
+    await cluster.advance('3s');
     const { name } = await cluster.leader();
+    await cluster.advance('7s');
+    cluster.heal();
+    await cluster.advance('1s');
     expect(name).not.toBe(former.name);
     expect(expiries(cluster)).toMatchObject([{ text: `lease 7 (TTL 5s) expired on ${name}` }]);
   });

@@ -13,7 +13,7 @@ const MANUAL = { time: 'manual' } as const;
 const timeout = '1m';
 
 /** A store whose methods are requests to the control API. */
-async function overHttp(): Promise<EtcdInThread> {
+async function overHttp(options = {}): Promise<EtcdInThread> {
   const control = await startControl();
   const { post } = controlCaller(control);
   const handle = (described: Described): object =>
@@ -22,18 +22,18 @@ async function overHttp(): Promise<EtcdInThread> {
         if (typeof name === 'symbol') return () => control[Symbol.asyncDispose]();
         if (name === 'then' || name in described) return Reflect.get(described, name);
         return async (given?: object) => {
-          const fields = name === 'delay' ? { duration: given } : given;
+          const fields = name === 'delay' || name === 'advance' ? { duration: given } : given;
           const body = await post(`${described.path}/${name}`, fields);
           return body.path === undefined ? Object.values(body)[0] : handle(body);
         };
       },
     });
-  return handle(await post('/stores', MANUAL)) as EtcdInThread;
+  return handle(await post('/stores', { ...MANUAL, ...options })) as EtcdInThread;
 }
 
-const KITS: Record<string, () => Promise<Etcd | EtcdInThread>> = {
-  'in process': () => startEtcd(MANUAL),
-  'in a thread': () => built.startEtcdInThread(MANUAL),
+const KITS: Record<string, (options?: object) => Promise<Etcd | EtcdInThread>> = {
+  'in process': (options) => startEtcd({ ...MANUAL, ...options }),
+  'in a thread': (options) => built.startEtcdInThread({ ...MANUAL, ...options }),
   'over the control API': overHttp,
 };
 
@@ -149,5 +149,32 @@ describe.each(Object.entries(KITS))('%s', (_, start) => {
         nearMisses: [expect.stringContaining('2 more like it'), expect.stringContaining('txn')],
       },
     ]);
+  });
+
+  it('marks a cancelled lock whose key etcd would leave behind, and logs an expiry', async () => {
+    await using etcd = await start({ auth: { rootPassword: 'secret' } });
+    const login = await gateway(etcd, 'auth/authenticate', { name: 'root', password: 'secret' });
+    const { token } = (await login.json()) as { token: string };
+    const abort = new AbortController();
+    const post = (path: string, body: object) =>
+      fetch(`${etcd.clientUrls[0]}/v3/${path}`, {
+        method: 'POST',
+        headers: { Authorization: token },
+        body: JSON.stringify(body),
+        signal: abort.signal,
+      });
+    for (const ID of [7, 8]) await post('lease/grant', { ID, TTL: ID });
+    await post('lock/lock', { name: 'YQ==', lease: 7 });
+    const waiting = post('lock/lock', { name: 'YQ==', lease: 8 }).catch(String);
+    await expect.poll(async () => Object.keys(await etcd.dump())).toHaveLength(2);
+    abort.abort();
+    await waiting;
+    const spared = 'left its key in the queue until the lease expired';
+    expect(await etcd.waitForCall({ method: 'lock', count: 2 })).toMatchObject({ spared });
+    expect((await etcd.calls({ method: 'lock' }))[0]).not.toHaveProperty('spared');
+    await etcd.advance('7500ms');
+    const { entries, text } = await etcd.callLog();
+    expect(text).toContain(`(spared: on etcd it would have ${spared})`);
+    expect(entries.at(-1)).toMatchObject({ type: 'lease', lease: '7' });
   });
 });

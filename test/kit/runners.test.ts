@@ -122,7 +122,7 @@ describe('Jest', () => {
   });
 });
 
-describe('a fault that was never hit', () => {
+describe('the handling of unhitFaults and behaveAs', () => {
   const BODY = `async ({ etcd, client }) => {
     etcd.fail(fault);
     await client.rpc.txn({ success: [{ request: { case: 'requestPut', value: { key: 'a' } } }] })
@@ -134,6 +134,12 @@ describe('a fault that was never hit', () => {
     check('has no log', { unhitFaults: 'fail', callLogSize: 0 }, body({ method: 'put' }));
     check('ignores', { unhitFaults: 'ignore' }, body({ method: 'put' }));
     check('hits', { unhitFaults: 'fail' }, body({ isWrite: true }));
+    const hasOldErrors = (expected) => async ({ etcd }) => {
+      const response = await fetch(etcd.clientUrls[0] + '/v3/kv/put', { method: 'POST' });
+      if ('error' in await response.json() !== expected) throw new Error('other behaviour');
+    };
+    check('is as etcd', { behaveAs: '3.7' }, hasOldErrors(false));
+    check('is itself', {}, hasOldErrors(true));
     check('misspells', { unhitFaults: 'error' }, body({ isWrite: true }));
     check('throws', { unhitFaults: 'fail' }, async ({ etcd }) => {
       etcd.pause().clear();
@@ -163,7 +169,7 @@ describe('a fault that was never hit', () => {
   };
 
   it.each(['Jest', 'Vitest'] as const)(
-    'is reported in %s',
+    'works in %s',
     async (runner) => {
       const path = join(folder, `${runner}.test.mjs`);
       await writeFile(path, RUNNERS[runner]);
@@ -179,6 +185,8 @@ describe('a fault that was never hit', () => {
         'has no log': expect.stringMatching(/never hit, so it tested nothing.$/),
         ignores: '',
         hits: '',
+        'is as etcd': '',
+        'is itself': '',
         misspells: expect.stringContaining('must be one of warn, fail, ignore'),
         throws: 'on purpose',
       });
@@ -190,13 +198,19 @@ describe('a fault that was never hit', () => {
     120_000,
   );
 
-  it('is reported in node:test', async () => {
+  it('works in node:test', async () => {
     const path = join(folder, 'unhit.mjs');
     await writeFile(path, `import { test as check } from 'etcd-node/node-test';${SOURCE}`);
     const { NODE_TEST_CONTEXT: _, ...env } = process.env;
     const args = ['--test-reporter=tap', path];
     const { stdout, stderr } = await run('node', args, { env }).catch((error) => error);
-    expect(stdout.match(/(?<=^ok \d - ).*/gm)).toEqual(['warns', 'ignores', 'hits']);
+    expect(stdout.match(/(?<=^ok \d - ).*/gm)).toEqual([
+      'warns',
+      'ignores',
+      'hits',
+      'is as etcd',
+      'is itself',
+    ]);
     expect(stdout).toMatch(NEAR);
     expect(stderr).toContain('[ETCD_NODE_UNHIT_FAULT] Warning: in the test "warns"');
   });

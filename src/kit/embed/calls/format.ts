@@ -39,7 +39,8 @@ export function expiryText(member: string, { id, ttlSeconds, keys }: LeaseView):
   );
 }
 
-function outcomeText({ outcome, error, revision, succeeded, fault, isAbandoned }: Call): string {
+function outcomeText(call: Call): string {
+  const { outcome, error, revision, succeeded, fault, isAbandoned, spared } = call;
   return words(
     outcome,
     error !== null && JSON.stringify(error),
@@ -48,6 +49,7 @@ function outcomeText({ outcome, error, revision, succeeded, fault, isAbandoned }
     fault === 'fail' && (revision === null ? '(injected)' : '(executed, response lost)'),
     fault === 'hold' && outcome !== 'HELD' && '(was held)',
     isAbandoned && '(client had gone)',
+    spared !== undefined && `(spared: on etcd it would have ${spared})`,
   );
 }
 

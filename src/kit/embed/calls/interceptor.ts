@@ -16,6 +16,7 @@ import type { Journal } from './journal.ts';
 import { nameOf, type Scope } from './match.ts';
 import { CallRecord } from './record.ts';
 import { Failure, Holding, type RuleFault, Rules } from './rules.ts';
+import { noticingSpared } from './spared.ts';
 import { InterceptedStream } from './stream.ts';
 import { StreamRecords } from './stream-records.ts';
 import type { CallFault, CallHold, CallHoldOptions } from './types.ts';
@@ -26,6 +27,8 @@ interface Target {
   readonly name: string;
   readonly gate: RpcGate;
   readonly pause: Pause;
+  /** Whether to mark and warn of calls that would have fared worse on etcd. */
+  readonly reportsSpared: boolean;
   /** The name of the link that the call came through. */
   linkOf(caller: Caller): string | null;
 }
@@ -106,10 +109,21 @@ export class Interceptor {
   #unary(target: Target, method: UnaryMethod, request: Uint8Array, caller: Caller): Response {
     const { gate } = target;
     const hasRules = this.rules.active.length > 0;
-    if (!hasRules && !this.log.isEnabled) return gate.unary(method, request, caller);
+    const noteOutcome = target.reportsSpared ? noticingSpared(caller, nameOf(method)) : null;
+    if (!hasRules && !this.log.isEnabled) {
+      const response = gate.unary(method, request, caller);
+      if (noteOutcome !== null && response instanceof Promise) {
+        response.then(
+          () => noteOutcome(null, null),
+          (error: unknown) => noteOutcome(null, error),
+        );
+      }
+      return response;
+    }
     const call = this.log.begin(recordOf(target, method, caller).readRequest(method, request));
     const finish = (error: unknown): void => {
       call.isAbandoned = caller.cancelled;
+      noteOutcome?.(call, error);
       this.log.finish(call, error);
     };
     const succeed = (bytes: Uint8Array): void => {
@@ -190,7 +204,9 @@ export class Interceptor {
     const { log, rules } = this;
     const opening = recordOf(target, method, caller);
     const records = new StreamRecords(method, opening.origin, log);
-    const stream = new InterceptedStream({ opening, records, rules, pause: target.pause, output });
+    const { pause, reportsSpared } = target;
+    const noteOutcome = reportsSpared ? noticingSpared(caller, opening.method) : null;
+    const stream = new InterceptedStream({ opening, records, rules, pause, output, noteOutcome });
     try {
       const failure = rules.failure(opening, false);
       if (failure !== undefined) {

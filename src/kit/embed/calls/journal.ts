@@ -78,7 +78,11 @@ export class Journal {
   }
 
   /** Logs the expiry of a lease, once `member` has revoked it. */
-  noteExpiry(member: string, lease: LeaseView | null, revoked: Promise<{ revision: number }>): void {
+  noteExpiry(
+    member: string,
+    lease: LeaseView | null,
+    revoked: Promise<{ revision: number }>,
+  ): void {
     if (!this.isEnabled || lease === null) return;
     // The revocation removes the lease's keys.
     const start = expiryText(member, lease);

@@ -62,6 +62,7 @@ export class CallRecord {
   succeeded: boolean | null = null;
   fault: Call['fault'] = null;
   isAbandoned = false;
+  spared: string | null = null;
   /** Whether the request can change keys. */
   isWrite: boolean;
   /** A write was executed, but failed or took a branch of its transaction that only reads. */
@@ -117,7 +118,15 @@ export class CallRecord {
   }
 
   toCall(): Call {
-    const { origin, spans, lease, isWrite: _, wroteNothing: __, ...plain }: CallRecord = this;
+    const {
+      origin,
+      spans,
+      lease,
+      spared,
+      isWrite: _,
+      wroteNothing: __,
+      ...plain
+    }: CallRecord = this;
     const byName = spans.map((span) => [JSON.stringify(span), span] as const);
     const distinct = [...new Map(byName).values()];
     return {
@@ -126,6 +135,7 @@ export class CallRecord {
       keys: distinct.map(({ key }) => keyTextOf(key)),
       rangeEnds: distinct.map(({ rangeEnd }) => keyTextOf(rangeEnd)),
       lease: lease === null ? null : String(lease),
+      ...(spared !== null && { spared }),
     };
   }
 }

@@ -44,6 +44,12 @@ export class StreamRecords {
     return [...this.#open.values(), ...this.#requests].flatMap(({ spans }) => spans);
   }
 
+  /** The request that the server is working on. */
+  get oldestRequest(): CallRecord | null {
+    const [call = null] = this.#requests;
+    return call;
+  }
+
   /** Logs a request. Returns its record, or null if no response is paired with it. */
   request(bytes: Uint8Array, isBackground: boolean): CallRecord | null {
     const call = new CallRecord(this.#origin, nameOf(this.#method), isBackground);
@@ -105,8 +111,8 @@ export class StreamRecords {
   }
 
   #respond(bytes: Uint8Array, error: EtcdError | null): Completion | null {
-    const [call] = this.#requests;
-    if (call === undefined) return null;
+    const call = this.oldestRequest;
+    if (call === null) return null;
     this.#requests.delete(call);
     call.readResponse(bytes);
     return { call, error };

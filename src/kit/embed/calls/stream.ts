@@ -13,6 +13,7 @@ import {
   type Message,
   type Rules,
 } from './rules.ts';
+import type { NoteOutcome } from './spared.ts';
 import type { StreamRecords } from './stream-records.ts';
 
 interface StreamParts {
@@ -22,6 +23,7 @@ interface StreamParts {
   readonly rules: Rules;
   readonly pause: Pause;
   readonly output: Output<Uint8Array>;
+  readonly noteOutcome: NoteOutcome | null;
 }
 
 type Deliver = (message: Uint8Array) => void;
@@ -93,7 +95,8 @@ export class InterceptedStream implements Output<Uint8Array> {
 
   send(response: Uint8Array): void {
     if (this.#isOver) return;
-    const { opening, records, rules, output } = this.#parts;
+    const { opening, records, rules, output, noteOutcome } = this.#parts;
+    noteOutcome?.(records.oldestRequest, null);
     const { call = null, error = null } = records.response(response) ?? {};
     const message = this.#messageOf(call, !this.#isAwaited);
     this.#isAwaited = !opening.isBackground;
@@ -115,6 +118,8 @@ export class InterceptedStream implements Output<Uint8Array> {
   }
 
   end(error: unknown): void {
+    const { records, noteOutcome } = this.#parts;
+    if (!this.#isOver) noteOutcome?.(records.oldestRequest, error);
     if (error !== null) this.#abort(error, false);
     else this.#pass(this.#responses, EMPTY_BYTES, () => this.#abort(null, false));
   }

@@ -205,6 +205,11 @@ export interface Call {
   readonly isAbandoned: boolean;
   /** This package's client sent it by itself, for example to renew a lease. */
   readonly isBackground: boolean;
+  /**
+   * What the call would have done on etcd, such as `failed with "leader changed"`. It is present
+   * only if this server spared the client that, and the option `behaveAs` was not given.
+   */
+  readonly spared?: string;
 }
 
 /** An entry of the call log that is not a call, such as an injected fault or a leader change. */

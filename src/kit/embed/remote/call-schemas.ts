@@ -66,7 +66,7 @@ export const CALL_FILTER = fields(FILTER);
 export const HOLD_WAIT = fields(WAIT);
 export const CALL_WAIT = fields({ ...FILTER, ...WAIT });
 
-export const CALL = allOf({
+const ALWAYS_IN_CALL = {
   type: TEXT,
   id: COUNT,
   timeMs: COUNT,
@@ -86,7 +86,15 @@ export const CALL = allOf({
   fault: orNull({ type: 'string', enum: ['fail', 'hold'] }),
   isAbandoned: BOOLEAN,
   isBackground: BOOLEAN,
-} satisfies Record<keyof Call, Schema>);
+} satisfies Record<Exclude<keyof Call, 'spared'>, Schema>;
+
+export const CALL = fields(
+  {
+    ...ALWAYS_IN_CALL,
+    spared: about(TEXT, 'without behaveAs: what it would have done on etcd, if that is worse'),
+  },
+  Object.keys(ALWAYS_IN_CALL),
+);
 
 export const CALL_LOG = allOf({
   entries: {
