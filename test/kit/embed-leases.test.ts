@@ -72,7 +72,11 @@ it('tells a paused client only when it resumes, and lets no manual time pass', a
   pause.clear();
   expect(lease.signal.aborted).toBe(true);
   expect((await etcd.client.rpc.leaseTimeToLive({ id: other.id })).ttl).toBe(600);
-  expect(etcd.callLog().text).toContain('link1.expireLeases()');
+  const { text, entries } = etcd.callLog();
+  expect(text).toContain('link1.expireLeases()');
+  expect(entries.filter(({ type }) => type === 'lease')).toMatchObject([
+    { lease: String(lease.id), text: expect.stringContaining('deleted "a"') },
+  ]);
 });
 
 it('follows a lease to the client that renews it, also across a restart', async () => {

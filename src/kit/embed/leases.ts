@@ -91,7 +91,9 @@ export class LeaseHolders {
       const { lessor, auth } = replica.view();
       const keys = [...(lessor.get(id)?.keys ?? [])].sort().map(keyTextOf);
       try {
-        await replica.propose('leaseRevoke', { id }, auth.root);
+        const revoked = replica.propose('leaseRevoke', { id }, auth.root);
+        replica.onLeaseExpiry?.(id, revoked);
+        await revoked;
       } catch (error) {
         // It has expired by itself in the meantime.
         if (error !== errors.leaseNotFound) throw error;
