@@ -151,6 +151,17 @@ describe('the next write works', () => {
     },
   );
 
+  it.each(['stop', 'restart', 'removeMember'] as const)(
+    "on a follower after %s of the leader, even with etcd's errors",
+    async (operation) => {
+      await using cluster = await startCluster(3, { ...MANUAL, behaveAs: '3.7' });
+      const { name } = await cluster.leader();
+      const followers = cluster.names.filter((other) => other !== name);
+      const clients = followers.map((follower) => cluster.member(follower).client);
+      await expectWritesAfter([cluster.client, ...clients], () => cluster[operation](name));
+    },
+  );
+
   it.each(['cut', 'silenceConnections'] as const)('after %s has ended', async (name) => {
     await using etcd = await startEtcd({ tls: true });
     const link = await etcd.link();
