@@ -206,8 +206,8 @@ export interface Call {
   /** This package's client sent it by itself, for example to renew a lease. */
   readonly isBackground: boolean;
   /**
-   * What the call would have done on etcd, such as `failed with "leader changed"`. It is present
-   * only if this server spared the client that, and the option `behaveAs` was not given.
+   * What the call would have done on etcd, such as `failed with "leader changed"`, if this
+   * server spared the client that and the option `behaveAs` was not given. Default: absent.
    */
   readonly spared?: string;
 }
@@ -225,7 +225,7 @@ export interface CallLogEvent {
   readonly timeMs: number;
   /** A description of the event. */
   readonly text: string;
-  /** The lease that expired, in decimal as in `Call.lease`. Other events do not have it. */
+  /** For a `lease` event, the lease that expired, in decimal as in `Call.lease`. Default: absent. */
   readonly lease?: string;
 }
 
