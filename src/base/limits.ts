@@ -113,6 +113,8 @@ export const limits = {
   watchBatchBytesMax: 64 * KIB,
   /** Bytes of recent events kept for watchers that lag a little. */
   watchRecentBytesMax: withinMemory(8 * MIB, 1 / 64),
+  /** From this size on, the gateway converts a response once for all streams that send it. */
+  jsonSharedBytesMin: 4 * KIB,
   /** Bytes of responses buffered for one stream before its producer waits. */
   streamBufferedBytesMax: 4 * MIB,
   /** Maximum number of keep-alive requests queued on one stream. */
@@ -239,6 +241,8 @@ export const limits = {
   httpHeadersTimeoutMs: 300_000,
   /** etcd: idle time before a rejected connection is closed, so the client can read the error. */
   httpLingerMs: 500,
+  /** A connection whose client has stopped sending is closed once nothing is sent for this long. */
+  halfClosedIdleMsMax: 10_000,
   /** Maximum number of pipelined HTTP/1.1 requests waiting on one connection. */
   httpPipelinedMax: 100,
   /** Bounds on the adaptive size of the chunks in which HTTP/1.1 input is parsed. */

@@ -1,10 +1,11 @@
+import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { createServer as createHttpServer, type Server } from 'node:http';
 import { connect, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { TLSSocket } from 'node:tls';
-import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { limits } from '../../base/limits.ts';
 import { ConnectionLimit, clientConnectionsMax } from './connection-limit.ts';
 import {
@@ -284,5 +285,30 @@ describe('the connection limit', () => {
     expect(clientConnectionsMax(10_000)).toBe(10_000 - limits.descriptorsReserved);
     expect(clientConnectionsMax(1_000_000)).toBe(limits.connectionsMax);
     expect(clientConnectionsMax(null)).toBe(limits.connectionsMax);
+  });
+});
+
+describe('a client that has closed its side of the connection', () => {
+  const BODY = Buffer.alloc(32 * 1024 * 1024);
+
+  async function halfClosed(): Promise<Socket> {
+    http = createHttpServer((_, response) => response.end(BODY));
+    listener.serve(handlers());
+    const socket = await client();
+    socket.end('GET / HTTP/1.1\r\nHost: a\r\n\r\n');
+    return socket;
+  }
+
+  it('still gets its response', async () => {
+    const chunks = await (await halfClosed()).toArray();
+    expect(Buffer.concat(chunks).length).toBeGreaterThan(BODY.length);
+  });
+
+  it('is disconnected if it does not read the response', async () => {
+    const { halfClosedIdleMsMax } = limits;
+    onTestFinished(() => void Object.assign(limits, { halfClosedIdleMsMax }));
+    Object.assign(limits, { halfClosedIdleMsMax: 50 });
+    await once(await halfClosed(), 'readable');
+    await expect.poll(() => listener.connectionCount()).toBe(0);
   });
 });

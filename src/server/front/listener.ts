@@ -178,6 +178,15 @@ function protocolsOf({ onHttp1, onHttp2 }: ListenerHandlers): Protocols {
   return onHttp1 === null ? ['h2'] : ['h2', 'http/1.1'];
 }
 
+/**
+ * After the client's end, a socket closes when its pending writes are done. They never are if the
+ * client does not read, or if a reset reached Node's TLS layer during the handshake: that looks
+ * like an ordinary end.
+ */
+function closeWhenAbandoned(socket: Socket): void {
+  socket.once('end', () => socket.setTimeout(limits.halfClosedIdleMsMax, () => socket.destroy()));
+}
+
 /** Detects the protocol from the first bytes, and passes the connection to the matching handler. */
 function dispatch(
   socket: Socket,
@@ -185,6 +194,7 @@ function dispatch(
   commonName: string,
   onDispatched: () => void,
 ): void {
+  closeWhenAbandoned(socket);
   if (onHttp2 === null) {
     onDispatched();
     onHttp1?.(socket, NO_HEAD, commonName);

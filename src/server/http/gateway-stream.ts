@@ -4,6 +4,7 @@
  */
 
 import { Code, EtcdError, errors } from '../../base/errors.ts';
+import { limits } from '../../base/limits.ts';
 import { ReassemblyBuffer, requestMemory } from '../../base/memory-budget.ts';
 import { jsonFromWire } from '../../codec/json.ts';
 import { JsonSplitter } from '../../codec/json-splitter.ts';
@@ -16,7 +17,14 @@ import type { Deadlines } from '../front/http-deadlines.ts';
 import { httpStatus, streamErrorBody } from './gateway-errors.ts';
 import { MalformedText, requestFromJson, textBytesMax } from './gateway-request.ts';
 import { HttpCaller } from './http-caller.ts';
-import { closeWithClient, type Exchange, JSON_TYPE, readBody, sendError } from './http-exchange.ts';
+import {
+  closeWithClient,
+  type Exchange,
+  JSON_TYPE,
+  readBody,
+  sendError,
+  trackUnsent,
+} from './http-exchange.ts';
 
 export interface StreamDeps {
   /** As in etcd, gateway calls are run and counted as gRPC calls. */
@@ -27,7 +35,8 @@ export interface StreamDeps {
 
 /** The destination of a stream's response lines: an HTTP response or a WebSocket. */
 export interface LineSink {
-  send(line: string): void;
+  /** `line` ends with a line break. */
+  send(line: string | Buffer): void;
   /** Bytes queued and not yet sent. */
   readonly bufferedBytes: number;
   onDrain(fn: () => void): void;
@@ -141,10 +150,20 @@ export function openStream(
     get bufferedBytes() {
       return sink.bufferedBytes;
     },
-    send: (message) => sink.send(resultLine(method.response.type, message)),
+    send: (message) => sink.send(sharedLine(method.response.type, message)),
     onDrain: (fn) => sink.onDrain(fn),
     end: (error) => sink.end(error),
   });
+}
+
+/** The lines of large messages. Watchers of the same events share a message, and so its line. */
+const sharedLines = new WeakMap<Uint8Array, Buffer>();
+
+function sharedLine(type: string, message: Uint8Array): string | Buffer {
+  if (message.length < limits.jsonSharedBytesMin) return resultLine(type, message);
+  const line = sharedLines.get(message) ?? Buffer.from(resultLine(type, message));
+  sharedLines.set(message, line);
+  return line;
 }
 
 /** Formats one response line. It must fit in one string, which V8 limits to 512 MiB. */
@@ -162,6 +181,7 @@ function resultLine(type: string, message: Uint8Array): string {
 
 /** As in etcd, headers are sent with the first line, and an empty response has no Content-Type. */
 function httpLines({ response, common, isStrict }: Exchange): LineSink {
+  const charge = trackUnsent(response);
   const start = (): void => {
     if (response.headersSent) return;
     const headers = ['Content-Type', JSON_TYPE, 'Grpc-Metadata-Content-Type', 'application/grpc'];
@@ -171,7 +191,8 @@ function httpLines({ response, common, isStrict }: Exchange): LineSink {
     send(line) {
       if (response.destroyed) return;
       start();
-      response.write(line);
+      response.write(line, charge);
+      charge();
     },
     get bufferedBytes() {
       return response.writableLength;

@@ -6,7 +6,7 @@ import { Code, type EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { ReassemblyBuffer, requestMemory, responseMemory } from '../../base/memory-budget.ts';
 import { jsonChunks, jsonFromWire } from '../../codec/json.ts';
-import { yieldToLoop } from '../../platform/clock.ts';
+import { memberClock, yieldToLoop } from '../../platform/clock.ts';
 import { errorBody, httpStatus, oversized } from './gateway-errors.ts';
 import { textBytesMax } from './gateway-request.ts';
 
@@ -107,6 +107,32 @@ function chargeUntilClosed(response: HttpResponse, bytes: number): (bytes: numbe
   hold(bytes);
   response.once('close', () => hold(0));
   return hold;
+}
+
+/**
+ * Charges the unsent bytes of `stream` to `responseMemory`. Call the result after each write, and
+ * when a write has completed. Eviction destroys the stream.
+ *
+ * The bytes are counted one turn later, when the kernel has taken what it can. A client that keeps
+ * up is therefore never charged, and cannot be evicted because others have filled the budget.
+ */
+export function trackUnsent(stream: Writable): () => void {
+  const hold = responseMemory.share(() => stream.destroy());
+  let [heldBytes, isDue, isClosed] = [0, false, false];
+  const count = (): void => {
+    isDue = false;
+    heldBytes = isClosed || stream.destroyed ? 0 : stream.writableLength;
+    hold(heldBytes);
+  };
+  stream.once('close', () => {
+    isClosed = true;
+    count();
+  });
+  return () => {
+    if (isDue || (heldBytes === 0 && stream.writableLength < limits.memoryStepBytes)) return;
+    isDue = true;
+    memberClock.defer(count);
+  };
 }
 
 export function sendError({ response, common, isStrict }: Exchange, error: EtcdError): void {

@@ -15,6 +15,7 @@ import { requestMemory } from '../../base/memory-budget.ts';
 import { unsandboxed } from '../../base/unsandboxed.ts';
 import { streamErrorBody } from './gateway-errors.ts';
 import type { LineSink } from './gateway-stream.ts';
+import { trackUnsent } from './http-exchange.ts';
 
 const CLOSE_NORMAL = 1000;
 /** The header size of a client's ping or pong frame, including the masking key. */
@@ -120,8 +121,12 @@ export function acceptWebSocket(
 }
 
 function linesOf(client: WebSocket, socket: Duplex, isStrict: boolean): LineSink {
-  const send = (line: string): void => {
-    if (client.readyState === client.OPEN) client.send(line.trimEnd());
+  const charge = trackUnsent(socket);
+  const send = (line: string | Buffer): void => {
+    if (client.readyState !== client.OPEN) return;
+    const text = typeof line === 'string' ? line.trimEnd() : line.subarray(0, -1);
+    client.send(text, { binary: false }, charge);
+    charge();
   };
   return {
     send,

@@ -1,7 +1,6 @@
 /** One v2 HTTP request, and the ways to respond to it. */
 
-import { responseMemory } from '../../base/memory-budget.ts';
-import { type Exchange, JSON_TYPE } from '../../server/http/http-exchange.ts';
+import { type Exchange, JSON_TYPE, trackUnsent } from '../../server/http/http-exchange.ts';
 import { v2Limits } from '../limits.ts';
 
 export const TEXT_TYPE = 'text/plain; charset=utf-8';
@@ -65,13 +64,6 @@ export function respondText(
     [...headers, 'Content-Type', TEXT_TYPE, 'X-Content-Type-Options', 'nosniff'],
     `${text}\n`,
   );
-}
-
-/** Call the result after each write: it charges unsent bytes to the budget for slow clients. */
-export function trackUnsent(response: Exchange['response']): () => void {
-  const hold = responseMemory.share(() => response.destroy());
-  response.once('close', () => hold(0));
-  return () => hold(response.destroyed ? 0 : response.writableLength);
 }
 
 export function isRead({ method }: Call): boolean {

@@ -1,12 +1,13 @@
 /** `/v2/keys`: reads and writes. Long polls are in `long-polls.ts`. */
 
 import { errors } from '../../base/errors.ts';
+import { trackUnsent } from '../../server/http/http-exchange.ts';
 import type { Accounts } from '../accounts.ts';
 import { v2Limits } from '../limits.ts';
 import { KeyError } from '../store/errors.ts';
 import { childrenOf } from '../store/tree.ts';
 import { mayAccessKey } from './auth.ts';
-import { type Call, isRead, respond, trackUnsent } from './call.ts';
+import { type Call, isRead, respond } from './call.ts';
 import { type Context, indexHeaders } from './context.ts';
 import { eventJson, isLongerThan, listingJson } from './key-json.ts';
 import { type KeyRequest, parseKeyRequest } from './key-request.ts';

@@ -5,11 +5,12 @@
 
 import { ServerResponse } from 'node:http';
 import { errors } from '../../base/errors.ts';
+import { trackUnsent } from '../../server/http/http-exchange.ts';
 import { v2Limits } from '../limits.ts';
 import { KeyError } from '../store/errors.ts';
 import type { KeyEvent } from '../store/node.ts';
 import { matchesHistory, matchesLive, type Watched } from '../store/waits.ts';
-import { type Call, trackUnsent } from './call.ts';
+import type { Call } from './call.ts';
 import { type Context, indexHeaders } from './context.ts';
 import { eventJson } from './key-json.ts';
 import { checkKey, type KeyRequest } from './key-request.ts';
