@@ -46,6 +46,7 @@ export type {
   CallLog,
   CallLogEvent,
   CallWaitOptions,
+  UnhitFault,
 } from './kit/embed/calls/types.ts';
 export {
   type ClusterOptions,

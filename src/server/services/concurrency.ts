@@ -230,6 +230,10 @@ class Observer implements Caller {
     return this.#caller.overGateway;
   }
 
+  get onSpared(): Caller['onSpared'] {
+    return this.#caller.onSpared;
+  }
+
   metadata(name: string): string | null {
     return this.#caller.metadata(name);
   }
