@@ -99,6 +99,8 @@ export const limits = {
   leaseRevokesInflightMax: 16,
   /** etcd: maximum number of lease checkpoints (remaining TTLs) in one Raft entry. */
   leaseCheckpointsPerEntryMax: 1000,
+  /** etcd: the interval of lease checkpoints. A lease with no more time than this gets none. */
+  leaseCheckpointSeconds: 300,
   /** Bytes buffered for one watch stream before its watchers pause and must catch up later. */
   watchBytesBufferedMax: 4 * MIB,
   /** Distinct revisions in one catch-up response. */

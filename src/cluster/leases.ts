@@ -139,10 +139,6 @@ interface Checkpoint {
   readonly remainingTtl: number;
 }
 
-/** As in etcd. Leases whose TTL or checkpointed TTL is at most this are not checkpointed. */
-const INTERVAL_SECONDS = 300;
-const INTERVAL_MS = INTERVAL_SECONDS * 1000;
-
 export class LeaseCheckpoints {
   readonly #deps: LeaseCheckpointsDeps;
   /** When the next checkpoint is due; `null` while this member is not the primary lessor. */
@@ -160,9 +156,10 @@ export class LeaseCheckpoints {
       this.#nextMs = null;
       return;
     }
-    this.#nextMs ??= nowMs + INTERVAL_MS;
+    const intervalMs = limits.leaseCheckpointSeconds * 1000;
+    this.#nextMs ??= nowMs + intervalMs;
     if (this.#isProposing || nowMs < this.#nextMs) return;
-    this.#nextMs = nowMs + INTERVAL_MS;
+    this.#nextMs = nowMs + intervalMs;
     this.#isProposing = true;
     try {
       // A proposal can fail, for example on a leader change. The next checkpoint makes up for it.
@@ -181,7 +178,7 @@ export class LeaseCheckpoints {
       const lease = lessor.get(id);
       const left = lessor.timeToLive(id, nowMs);
       if (lease === null || left === null || left.remainingMs < 0) continue;
-      if ((lease.remainingTtl || lease.ttlSeconds) <= INTERVAL_SECONDS) continue;
+      if ((lease.remainingTtl || lease.ttlSeconds) <= limits.leaseCheckpointSeconds) continue;
       // Round up, so that a checkpoint never shortens a lease.
       const remainingTtl = Math.ceil(left.remainingMs / 1000);
       if (remainingTtl < lease.ttlSeconds) due.push({ id, remainingTtl });

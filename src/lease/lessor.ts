@@ -19,6 +19,7 @@ import { type EtcdError, errors } from '../base/errors.ts';
 import { Heap } from '../base/heap.ts';
 import { limits } from '../base/limits.ts';
 import type { Row, Rows } from '../base/ports.ts';
+import { reached } from '../base/rare-states.ts';
 import { type Steps, sorted } from '../base/steps.ts';
 import { type Key, type LeaseId, NO_LEASE, type RowKey } from '../base/types.ts';
 import { decodeLease, encodeLease } from '../codec/gen/leasepb.ts';
@@ -204,6 +205,7 @@ export class Lessor {
     if (lease === undefined) return { case: 'missing' };
     if (nowMs >= lease.expiryMs) return { case: 'expired' };
     this.#renewals++;
+    if (lease.proposedTtl) reached('a renewal overtakes a checkpoint');
     // Other members keep their checkpoint until they apply one with a remaining TTL of 0.
     lease.remainingTtl = 0;
     extend(lease, nowMs);
@@ -280,6 +282,7 @@ export class Lessor {
     const groups = new Map<number, Lease[]>();
     for (const lease of this.#leases.values()) {
       const seconds = lease.remainingTtl > 0 ? lease.remainingTtl : lease.ttlSeconds;
+      if (lease.remainingTtl > 0) reached('a new leader starts a lease from its checkpoint');
       const group = groups.get(seconds);
       if (group === undefined) groups.set(seconds, [lease]);
       else group.push(lease);
@@ -314,7 +317,11 @@ export class Lessor {
   /** Makes `nextExpired` return the lease again from `retryMs` on, if it still exists. */
   revokeFailed(id: LeaseId, retryMs: number): void {
     const lease = this.#leases.get(id);
-    if (this.#primary && lease !== undefined) this.#heap.push({ atMs: retryMs, lease });
+    if (lease === undefined) return;
+    reached(
+      this.#primary ? 'a revocation is retried' : 'a revocation fails after its leader is deposed',
+    );
+    if (this.#primary) this.#heap.push({ atMs: retryMs, lease });
   }
 
   #rebuildHeap(): void {

@@ -10,6 +10,7 @@
  */
 
 import { must } from '../base/assert.ts';
+import { reached } from '../base/rare-states.ts';
 import { becomeFollower, type Core, hasHeardFromLeader } from './core.ts';
 import type { CommitHint, Message } from './messages.ts';
 
@@ -28,6 +29,7 @@ export function takeCommitHint(core: Core, message: Message): void {
   if (core.state === 'leader' || hasHeardFromLeader(core)) return;
   const { index, term } = message.committed;
   if (index <= core.log.commit || !core.log.matches(index, term)) return;
+  reached('a vote tells of a commit');
   // A campaign ends, because its voters may change. The sender's term is adopted, so that no
   // earlier leader gets an acknowledgement of this commit index.
   becomeFollower(core, Math.max(core.term, message.term), null);

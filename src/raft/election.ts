@@ -7,6 +7,7 @@
  */
 
 import { assert } from '../base/assert.ts';
+import { reached } from '../base/rare-states.ts';
 import { EMPTY_BYTES, type MemberId } from '../base/types.ts';
 import { commitHint, hintInReturn } from './commit-hints.ts';
 import {
@@ -44,8 +45,10 @@ export function maybeCampaign(core: Core, kind: CampaignKind): boolean {
   if (core.state === 'leader') return false;
   let reason = unpromotableReason(core);
   // The configuration is about to change; counting votes by the old one would not be safe.
-  if (core.log.hasUnappliedConfChange)
-    reason ??= 'there are still pending configuration changes to apply';
+  if (reason === null && core.log.hasUnappliedConfChange) {
+    reached('an unapplied membership change prevents a campaign');
+    reason = 'there are still pending configuration changes to apply';
+  }
   if (reason === null) campaign(core, kind);
   else if (core.refusedCampaign?.reason !== reason || core.refusedCampaign.term !== core.term) {
     core.refusedCampaign = { reason, term: core.term };
@@ -125,6 +128,7 @@ function becomeLeader(core: Core): void {
   resetForTerm(core, core.term);
   core.lead = core.id;
   core.state = 'leader';
+  if (isJoint(core.config)) reached('a leader is elected in a joint configuration');
   const own = ownProgress(core);
   if (own !== null) {
     becomeReplicate(own, core.settings.window);

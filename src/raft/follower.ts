@@ -4,6 +4,7 @@
  * log, so it is sent immediately.
  */
 
+import { reached } from '../base/rare-states.ts';
 import type { Index, MemberId } from '../base/types.ts';
 import {
   becomeFollower,
@@ -99,9 +100,11 @@ function maybeRestore(core: Core, snapshot: Snapshot): boolean {
   if (![...voters, ...learners, ...votersOutgoing].includes(core.id)) return false;
   if (core.log.matches(index, term)) {
     // The log already has the snapshot's entries, so only the commit index advances.
+    reached('a snapshot matches the log');
     core.log.commitTo(index);
     return false;
   }
+  if (core.log.applied < core.log.commit) reached('a snapshot overtakes unapplied entries');
   core.log.restore(snapshot);
   core.config = normalize(confState);
   core.progress.clear();

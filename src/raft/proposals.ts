@@ -9,6 +9,7 @@
  * dropped. It is never forwarded again, so its proposer can detect a loss (`replica/proposals.ts`).
  */
 
+import { reached } from '../base/rare-states.ts';
 import { EMPTY_BYTES, type MemberId } from '../base/types.ts';
 import { type Core, ownProgress, sendNow } from './core.ts';
 import { changeMembership, isJoint, wantsLeaveJoint } from './membership.ts';
@@ -58,7 +59,10 @@ function appendConfChange(core: Core, type: EntryType, data: Uint8Array): void {
  * in the log, so a change that is valid now is still valid when it is applied.
  */
 function canAppendConfChange(core: Core, entry: Entry): boolean {
-  if (core.pendingConfIndex > core.log.applied) return false;
+  if (core.pendingConfIndex > core.log.applied) {
+    reached('a membership change is dropped because another is pending');
+    return false;
+  }
   const change = core.settings.decodeConfChange(entry);
   if (change === null || isJoint(core.config) !== wantsLeaveJoint(change)) return false;
   return changeMembership(core.config, change).ok;
@@ -119,6 +123,7 @@ export function maybeLeaveJoint(core: Core): void {
 export function confirmMembership(core: Core): void {
   if (core.state !== 'leader' || core.transferee !== null || isJoint(core.config)) return;
   if (core.log.applied < core.pendingConfIndex) return;
+  if (ownProgress(core) === null) reached('a removed leader releases the outgoing voters');
   core.pendingConfIndex = core.log.last + 1;
   appendAsLeader(core, 'conf-change-v2', EMPTY_BYTES);
 }

@@ -4,6 +4,7 @@
  * after an election timeout, or if the transferee stops being a voter.
  */
 
+import { reached } from '../base/rare-states.ts';
 import type { MemberId } from '../base/types.ts';
 import { type Core, resetElectionTimer, sendNow } from './core.ts';
 import { isVoter } from './membership.ts';
@@ -13,6 +14,7 @@ export function transferLeadership(core: Core, to: MemberId): void {
   if (core.state === 'leader') {
     startTransfer(core, to);
   } else if (core.state === 'follower' && core.lead !== null) {
+    reached('a leadership transfer is forwarded');
     // As in etcd, `from` holds the transferee rather than the sender.
     sendNow(core, { type: 'transfer-leader', from: to, to: core.lead, term: core.term });
   }

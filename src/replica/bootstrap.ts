@@ -11,6 +11,7 @@
 import { must } from '../base/assert.ts';
 import { limits } from '../base/limits.ts';
 import type { Disk, Engine, StagedRows } from '../base/ports.ts';
+import { reached } from '../base/rare-states.ts';
 import type { ClusterId, Index, MemberId } from '../base/types.ts';
 import { clusterVersionProblem } from '../base/version.ts';
 import { decodeConfChange, decodeConfChangeV2 } from '../codec/raftpb.ts';
@@ -224,6 +225,7 @@ async function recover(
   const log = await Wal.open(disk, walDir, walOptions(options), read);
   const received = receivedIndex((key) => options.rows.get(key));
   if (received !== position.index || received <= log.snapshot.index) return log;
+  reached('a start completes the install of a snapshot');
   await writeSnapshotRecord(log, position);
   return { ...(await Wal.open(disk, walDir, walOptions(options))), repaired: log.repaired };
 }

@@ -12,6 +12,7 @@ import { bucketRange, buckets, keyInBucket, rowKey } from '../base/buckets.ts';
 import { type EtcdError, errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import type { Rows } from '../base/ports.ts';
+import { reached } from '../base/rare-states.ts';
 import { type ClusterId, hexId, type MemberId } from '../base/types.ts';
 import { goJson } from '../go-forms/json-text.ts';
 import type { ConfChange } from '../raft/messages.ts';
@@ -233,6 +234,7 @@ export class Members {
     const context = parseMember(Buffer.from(change.context).toString('utf8'), id);
     const existing = this.get(id);
     if (change.type === 'update-node' && existing !== null) {
+      reached('a member is updated');
       this.#store({ ...existing, peerUrls: context.peerUrls });
     } else if (context.isPromote && existing !== null) {
       this.#store({ ...existing, isLearner: false });

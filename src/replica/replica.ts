@@ -22,6 +22,7 @@ import { EtcdError, errors } from '../base/errors.ts';
 import { allowManyListeners } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
 import type { Cancellable, Clock, Stop } from '../base/ports.ts';
+import { reached } from '../base/rare-states.ts';
 import { withAnySignal } from '../base/signals.ts';
 import type { Steps } from '../base/steps.ts';
 import {
@@ -781,6 +782,7 @@ export class Replica {
     const { clock } = this.#options;
     // Safety: a pending snapshot may cover the later entries, as in `#drainReady`.
     this.#committed = this.#committed.slice(0, 1);
+    if (this.#steps !== null) reached('a shutdown begins inside an entry');
     while (this.#steps !== null && this.#phase !== 'failed') {
       await new Promise<void>((resolve) => clock.defer(resolve));
       this.#guard(() => this.#apply(clock.monotonic() + limits.turnMsMax));

@@ -10,6 +10,7 @@ import { assert } from '../base/assert.ts';
 import { metaRows } from '../base/buckets.ts';
 import { limits } from '../base/limits.ts';
 import { type Disk, isDamage, type Replacement, type Row, type StagedRows } from '../base/ports.ts';
+import { reached } from '../base/rare-states.ts';
 import { orAborted } from '../base/signals.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import { isInOrder, peekHead, readInOrder } from '../bbolt/in-order.ts';
@@ -191,6 +192,7 @@ export class Snapshots {
     // Give up if the backend is behind the requested index, or if it contains entries of a later
     // term, which means that this leader was deposed during the flush.
     const isDeposed = message.term !== REQUEST_TERM && metadata.term > message.term;
+    if (isDeposed) reached('the sender of a snapshot is deposed during its flush');
     if (metadata.index < message.snapshot.metadata.index || isDeposed) {
       await image.close();
       return false;

@@ -15,6 +15,7 @@ import { assert } from '../base/assert.ts';
 import { clusterVersionRow, metaRows } from '../base/buckets.ts';
 import { EtcdError, errors } from '../base/errors.ts';
 import type { StagedRows } from '../base/ports.ts';
+import { reached } from '../base/rare-states.ts';
 import { type Steps, sorted } from '../base/steps.ts';
 import type { Index, LeaseId, Term } from '../base/types.ts';
 import { clusterVersionProblem } from '../base/version.ts';
@@ -380,6 +381,7 @@ export class StateMachine implements View {
     const change = decodeConfChange(entry.data);
     const refused = this.members.validate(change);
     if (refused === null) this.#changeMembers(change, [change]);
+    else reached('a membership change is rejected when it is applied');
     return {
       requestId: change.id,
       kind: 'confChange',

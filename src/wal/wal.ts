@@ -14,6 +14,7 @@ import { dirname } from 'node:path';
 import { assert, must } from '../base/assert.ts';
 import { limits } from '../base/limits.ts';
 import type { Clock, Disk, DiskFile } from '../base/ports.ts';
+import { reached } from '../base/rare-states.ts';
 import type { Index } from '../base/types.ts';
 import { encodeWalMetadata, type WalMetadata } from '../codec/walpb.ts';
 import { EMPTY_CONF_STATE } from '../raft/membership.ts';
@@ -626,6 +627,7 @@ export class Wal {
 
 async function cutTornTail(file: DiskFile, last: Segment): Promise<Repair | null> {
   if (last.torn === null) return null;
+  reached('a start repairs a torn append');
   const bytes = (await file.size()) - last.end;
   await file.truncate(last.end);
   return { file: last.name.file, offset: last.end, bytes, reason: last.torn };

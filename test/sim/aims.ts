@@ -6,7 +6,7 @@
 import { must } from '../../src/base/assert.ts';
 import { limits } from '../../src/base/limits.ts';
 import type { Random } from '../../src/base/ports.ts';
-import type { MemberId } from '../../src/base/types.ts';
+import type { LeaseId, MemberId } from '../../src/base/types.ts';
 import type { MemberStep } from '../../src/cluster/member-changes.ts';
 import { type ClusterPlan, oneOf } from '../../src/kit/simulation/cluster.ts';
 import type { Machine, Running } from '../../src/kit/simulation/machine.ts';
@@ -143,7 +143,8 @@ const TORN_APPENDS: Aim = {
 
 /**
  * A follower takes seconds to apply an entry, behind which a membership change waits. Meanwhile the
- * membership changes again and a snapshot arrives, at which moment the follower may be shut down.
+ * membership changes again and a snapshot arrives, at which moment the follower is shut down, or
+ * loses power while it installs the snapshot.
  */
 const LONG_ENTRIES: Aim = {
   plan() {
@@ -192,7 +193,7 @@ function prolongNextEntry(
   { proc, replica, started: { raft } }: Running,
   onBegun: () => void,
 ): void {
-  const { timeline, trace } = cluster;
+  const { timeline } = cluster;
   const state = replica.view() as StateMachine;
   if (Object.hasOwn(state, 'apply')) return;
   const apply = state.apply.bind(state);
@@ -209,8 +210,8 @@ function prolongNextEntry(
     raft.step = (message) => {
       const refusal = step(message);
       if (message.type !== 'snap' || !raft.snapshotPending) return refusal;
-      trace.count('snapshots inside an entry');
-      if (random.below(4) > 0) machine.stop();
+      if (random.below(2) === 0) machine.stop();
+      else machine.interruptAfter(1 + random.below(2), 'power loss');
       return refusal;
     };
     const untilMs = timeline.nowMs + LONG_ENTRY_MS_MAX;
@@ -218,14 +219,150 @@ function prolongNextEntry(
       proc.block(limits.turnMsMax + 1);
       yield;
     }
-    if (replica.stopping.aborted) trace.count('shutdowns inside an entry');
     Reflect.deleteProperty(raft, 'step');
     Object.assign(proc.clock, { defer });
     return yield* steps;
   };
 }
 
-const AIMS = [REPLACED_VOTERS, TORN_APPENDS, REPLACED_VOTERS, LONG_ENTRIES];
+/** The leader changes or stalls just as a lease expires, or as its checkpoint is proposed. */
+const EXPIRING_LEASES: Aim = {
+  plan() {
+    Object.assign(limits, { leaseRevokesInflightMax: 1, leaseCheckpointSeconds: 1 });
+    const set = new Map([['LeaseCheckpoint', true]] as const);
+    const featureGates = { set, text: 'LeaseCheckpoint=true' };
+    const settings = { featureGates, quotaBackendBytes: 0, preVote: true };
+    return { initialMembers: 3, lateMsMax: 0, flushMs: 0, settings };
+  },
+
+  start(stage) {
+    const { cluster, operator, random } = stage;
+    const { judge, timeline, network } = cluster;
+    const renew = (at: Running, id: LeaseId): void =>
+      operator.run(at, async () => {
+        const began = timeline.nowMs;
+        const { ttl } = await at.served.services.lease.renew({ id });
+        if (ttl > 0 && !at.proc.hasExited) judge.promised(id, ttl, began);
+      });
+    let leases = 0n;
+    repeat(stage, 6000, (leader) => {
+      const id = (1_000_000n + ++leases) as LeaseId;
+      const [from] = machinesOf(cluster, [leader.replica.memberId]);
+      const next = cluster.running.find((one) => one !== leader);
+      if (from === undefined || next === undefined) return;
+      const handOver = (): void =>
+        operator.run(leader, () => leader.replica.transferLeadership(next.replica.memberId));
+      const atExpiry = [
+        // The revocation waits at a leader that does not hear of its successor, who renews the lease.
+        () => {
+          handOver();
+          later(cluster, 20, () => renew(next, id));
+          for (const other of cluster.machines) {
+            network.link(other.number, from.number).change({ isCut: true }, 600);
+          }
+        },
+        // The revocation times out.
+        () => {
+          for (const { disk } of cluster.machines.filter((one) => one !== from)) {
+            disk.stallUntil(timeline.nowMs + 8000);
+          }
+        },
+      ];
+      const how = random.below(8);
+      const ttl = how < 5 ? 2 : 6;
+      operator.run(leader, async () => {
+        await leader.served.services.lease.leaseGrant({ id, ttl });
+        if (how < 5) return later(cluster, ttl * 1000, must(atExpiry[how < 3 ? 0 : 1], 'a fault'));
+        const { lessor } = leader.replica.view();
+        // The renewal arrives between the proposal of a late checkpoint and its commit.
+        const overtake = (): void => {
+          const proposed = lessor.get(id)?.proposedTtl;
+          if (proposed === undefined || leader.proc.hasExited) return;
+          if (!proposed || proposed > 3) return later(cluster, 1, overtake);
+          renew(leader, id);
+          later(cluster, 50, handOver);
+        };
+        later(cluster, 3000, overtake);
+      });
+    });
+  },
+};
+
+/** A follower needs a snapshot while its leader is being replaced, or although it has the entries. */
+const NEEDLESS_SNAPSHOTS: Aim = {
+  plan(random) {
+    Object.assign(limits, {
+      raftLogStepEntries: 1,
+      appendsInflightMax: 100,
+      appendBytesMax: 64 * KIB,
+    });
+    const settings = { snapshotCatchupEntries: 5, quotaBackendBytes: 0, preVote: true };
+    return { initialMembers: 3, lateMsMax: 0, flushMs: oneOf(random, [100, 2000]), settings };
+  },
+
+  start(stage) {
+    const { cluster, operator, random } = stage;
+    const { judge, network, plan } = cluster;
+    const client = new Client('filler', cluster, random);
+    // The pacer would withhold the last entry from a follower that does not respond.
+    network.isPaced = false;
+    const { raftLogBytesAwaitedMax } = limits;
+    repeat(stage, plan.flushMs > 100 ? 8000 : 4000, (leader) => {
+      const { memberId, confState } = leader.replica;
+      const [from] = machinesOf(cluster, [memberId]);
+      const [victim, other] = machinesOf(cluster, confState.voters).filter((one) => one !== from);
+      const successor = other?.memberId ?? null;
+      if (!from || !victim || !other || successor === null) return;
+      // For a moment, the leader does not keep its log for the receiver of the last snapshot.
+      Object.assign(limits, { raftLogBytesAwaitedMax: 256 });
+      cluster.timeline.after(300, () => Object.assign(limits, { raftLogBytesAwaitedMax }));
+      for (let left = 12; left > 0; left--) {
+        client.ask(leader, { kind: 'put', key: 'k2', value: client.value() }, false, () => {});
+      }
+      if (plan.flushMs > 100) {
+        cutOff(cluster, [victim], 500);
+        later(cluster, 750, () =>
+          operator.run(leader, () => leader.replica.transferLeadership(successor)),
+        );
+        return;
+      }
+      // The victim gets the entries, but neither acknowledges them nor hears of the last commit.
+      network.link(victim.number, from.number).change({ isCut: true }, 300);
+      const lastIndex = leader.replica.commit + 12;
+      judge.onApplied = (entry, _view, isFirst) => {
+        if (!isFirst || entry.index !== lastIndex || !cluster.isInjectingFaults) return;
+        network.link(from.number, victim.number).change({ isCut: true }, 300);
+        cutOff(cluster, [other], 900);
+      };
+    });
+  },
+};
+
+/** Requests that collide, change nothing, or go to a follower. */
+function meddle(stage: Stage): void {
+  const { cluster, operator, random } = stage;
+  repeat(stage, 3000, (leader) => {
+    const at = cluster.anyRunning(random) ?? leader;
+    const { id, peerUrls } = oneOf(random, leader.replica.view().members.list());
+    const { cluster: service } = at.served.services;
+    const requests = [
+      () => service.memberUpdate({ id, peerUrls: [...peerUrls] }),
+      () => service.memberUpdate({ id: 1n as MemberId, peerUrls: [...peerUrls] }),
+      () => at.replica.transferLeadership(at.replica.memberId),
+    ];
+    for (let left = 1 + random.below(2); left > 0; left--)
+      operator.run(at, oneOf(random, requests));
+  });
+}
+
+const AIMS = [
+  REPLACED_VOTERS,
+  TORN_APPENDS,
+  REPLACED_VOTERS,
+  LONG_ENTRIES,
+  EXPIRING_LEASES,
+  NEEDLESS_SNAPSHOTS,
+];
 
 export function aimOf(seed: number): Aim {
   const aim = must(AIMS[seed % AIMS.length], 'a seed has an aim');
@@ -234,6 +371,7 @@ export function aimOf(seed: number): Aim {
     start(stage) {
       for (const { disk } of stage.cluster.machines) disk.sectorBytes = SECTOR_BYTES;
       aim.start(stage);
+      if (stage.random.below(3) === 0) meddle(stage);
     },
   };
 }

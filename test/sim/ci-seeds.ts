@@ -6,7 +6,7 @@ export const CI_SEEDS = { first: 1, last: 220 } as const;
 export const LIVENESS_SEEDS = { first: 1, last: 60 } as const;
 
 /** The same for the aimed mode. */
-export const AIMED_SEEDS = { first: 1, last: 40 } as const;
+export const AIMED_SEEDS = { first: 1, last: 54 } as const;
 
 export const MODES = {
   random: { ...CI_SEEDS, options: {} },
@@ -22,6 +22,7 @@ interface Expected {
 }
 
 const STUCK = /^the healed cluster does not come to rest: there is no leader/;
+const EARLY = /^lease \d+ ended after/m;
 
 /** The planted bugs that are looked for at every change, and how a seed has to fail with each. */
 export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
@@ -72,8 +73,8 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
     seed: 2,
     failure: STUCK,
   },
-  'a restart forgets the addresses of outgoing voters': { mode: 'aimed', seed: 16, failure: STUCK },
-  'votes do not tell that a joint change is committed': { mode: 'aimed', seed: 4, failure: STUCK },
+  'a restart forgets the addresses of outgoing voters': { mode: 'aimed', seed: 38, failure: STUCK },
+  'votes do not tell that a joint change is committed': { mode: 'aimed', seed: 2, failure: STUCK },
   'a repair leaves the mark of the torn append in force': {
     mode: 'aimed',
     seed: 1,
@@ -83,5 +84,21 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
     mode: 'aimed',
     seed: 3,
     failure: /^entry \d+ did "\d+ confChange .* and elsewhere/m,
+  },
+  'the record of an installed snapshot forgets the vote': {
+    mode: 'aimed',
+    seed: 3,
+    failure: /forgot its vote/,
+  },
+  'the revocation of an expired lease is not bound to its term': {
+    mode: 'aimed',
+    seed: 4,
+    failure: EARLY,
+  },
+  'a renewal leaves the checkpoint in place': { mode: 'aimed', seed: 4, failure: EARLY },
+  'a failed revocation keeps its slot': {
+    mode: 'aimed',
+    seed: 10,
+    failure: /abandoned lease \d+ has not expired/,
   },
 };

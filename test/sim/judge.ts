@@ -1,7 +1,8 @@
 /**
  * The invariant checker. It observes all members and checks Raft's invariants, that equal entries
- * give equal states, that no lease expires early, and that a write is dropped if its client gave
- * up before it could leave its member. It also records the cluster's events by revision.
+ * give equal states, that no vote is forgotten, that no lease expires early, and that a write is
+ * dropped if its client gave up before it could leave its member. It also records the cluster's
+ * events by revision.
  */
 
 import { assert, must } from '../../src/base/assert.ts';
@@ -21,7 +22,7 @@ import type { Machine } from '../../src/kit/simulation/machine.ts';
 import type { Trace } from '../../src/kit/simulation/trace.ts';
 import type { Event as StoreEvent } from '../../src/mvcc/event.ts';
 import type { Timeline } from '../../src/platform/timeline.ts';
-import type { ConfState, Entry } from '../../src/raft/messages.ts';
+import type { ConfState, Entry, HardState } from '../../src/raft/messages.ts';
 import type { Bootstrapped } from '../../src/replica/bootstrap.ts';
 import type { Replica } from '../../src/replica/replica.ts';
 import type { Applied, StateMachine, View } from '../../src/replica/state-machine.ts';
@@ -49,6 +50,8 @@ export class Judge {
   readonly #effects = new Map<Index, string>();
   readonly #revisions = new Map<Revision, string>();
   readonly log: Event[] = [];
+  /** The last term and vote that each member has synced. */
+  readonly #votes = new Map<MemberId, HardState>();
   readonly #leases = new Map<LeaseId, Promised>();
   readonly #abandoned = new Set<string>();
   readonly #leaderChanges = new WeakMap<Replica, { count: number }>();
@@ -68,11 +71,32 @@ export class Judge {
   joined(started: Bootstrapped): void {
     const { hub } = started.state;
     this.#checker.restarted(started.memberId);
+    this.#checkVote(started);
     this.onJoined(started);
     const publish = hub.publish.bind(hub);
     hub.publish = (revision, events) => {
       this.#published(revision, events);
       publish(revision, events);
+    };
+  }
+
+  /** A member that has kept its WAL must remember its term and vote. */
+  #checkVote({ memberId, raft, restarted }: Bootstrapped): void {
+    if (!restarted) this.#votes.delete(memberId);
+    const { term = 0, vote = null } = this.#votes.get(memberId) ?? {};
+    if (raft.term < term || (raft.term === term && vote !== null && raft.vote !== vote)) {
+      this.#cluster.failed(new Error(`member ${hexId(memberId)} forgot its vote of term ${term}`));
+    }
+    const [takeReady, persisted] = [raft.takeReady.bind(raft), raft.persisted.bind(raft)];
+    let writing: HardState | null = null;
+    raft.takeReady = () => {
+      const ready = takeReady();
+      writing = ready.persist?.hardState ?? writing;
+      return ready;
+    };
+    raft.persisted = () => {
+      if (writing !== null) this.#votes.set(memberId, writing);
+      persisted();
     };
   }
 

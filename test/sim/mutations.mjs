@@ -94,6 +94,26 @@ export const mutations = {
       to: '',
     },
   ],
+  'the revocation of an expired lease is not bound to its term': [
+    { file: 'src/replica/replica.ts', from: '{ onlyInTerm: this.term }', to: '{}' },
+  ],
+  'a failed revocation keeps its slot': [
+    {
+      file: 'src/replica/lease-keeper.ts',
+      from: 'this.#revokes--;\n          lessor.revokeFailed',
+      to: 'lessor.revokeFailed',
+    },
+  ],
+  'a renewal leaves the checkpoint in place': [
+    { file: 'src/cluster/leases.ts', from: 'if (isCheckpointed) await', to: 'if (false) await' },
+  ],
+  'the record of an installed snapshot forgets the vote': [
+    {
+      file: 'src/replica/bootstrap.ts',
+      from: 'term === hardState.term ? hardState.vote : null',
+      to: 'null',
+    },
+  ],
   'a vote is not persisted': [
     {
       file: 'src/wal/wal.ts',

@@ -1,6 +1,7 @@
 /** Whole clusters under seeded faults; `npm run sim -- --seed N` repeats one seed. */
 
 import { describe, expect, it } from 'vitest';
+import { RARE_STATES } from '../../src/base/rare-states.ts';
 import { AIMED_SEEDS, CI_SEEDS, LIVENESS_SEEDS } from './ci-seeds.ts';
 import { simulate } from './simulation.ts';
 
@@ -97,21 +98,20 @@ it('a quorum serves while all other members keep their faults', {
   expect(expected.filter((name) => !seen.has(name))).toEqual([]);
 });
 
-it('clusters survive faults that are aimed at rare moments', { timeout: TIMEOUT_MS }, async () => {
-  const seen = new Map<string, number>();
+it('aimed faults reach every rare state, and clusters survive', {
+  timeout: TIMEOUT_MS,
+}, async () => {
+  const seen = new Set<string>();
   for (let seed: number = AIMED_SEEDS.first; seed <= AIMED_SEEDS.last; seed++) {
     const { failure, counts } = await simulate(seed, { isAimed: true });
     if (failure !== null) throw new Error(`aimed seed ${seed}`, { cause: failure });
-    for (const [name, count] of counts) seen.set(name, (seen.get(name) ?? 0) + count);
+    for (const name of counts.keys()) seen.add(name);
   }
-  for (const name of [
+  const expected = [
     'joint changes made',
     'joint changes that replace all voters',
     'fault: during a joint change',
-    'torn logs repaired',
-    'snapshots inside an entry',
-    'shutdowns inside an entry',
-  ]) {
-    expect(seen.get(name) ?? 0, name).toBeGreaterThan(5);
-  }
+    ...RARE_STATES.map((state) => `reached: ${state}`),
+  ];
+  expect(expected.filter((name) => !seen.has(name))).toEqual([]);
 });

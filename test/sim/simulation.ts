@@ -5,6 +5,7 @@
 
 import { assert } from '../../src/base/assert.ts';
 import { EtcdError } from '../../src/base/errors.ts';
+import { onRareState } from '../../src/base/rare-states.ts';
 import type { Running } from '../../src/kit/simulation/machine.ts';
 import { seededRandom } from '../../src/platform/random.ts';
 import { type Member, memberJson } from '../../src/replica/members.ts';
@@ -63,11 +64,13 @@ export async function simulate(seed: number, options: RunOptions = {}): Promise<
   const liveness = isLiveness ? new Liveness(cluster, seededRandom(random.u64())) : null;
   const run = new Run(cluster, random, liveness, aim);
   let failure: Error | null = null;
+  onRareState((state) => cluster.trace.count(`reached: ${state}`));
   try {
     await run.play();
   } catch (error) {
     failure = error instanceof Error ? error : new Error(String(error));
   }
+  onRareState(null);
   const { trace, timeline, history, judge } = cluster;
   return {
     seed,
@@ -204,6 +207,12 @@ class Run {
         return 'the last writes did not succeed';
       }
     }
+    // The clients have stopped renewing. Only the liveness probes take leases that outlast the run.
+    const leases = members.flatMap(({ replica }) => {
+      const { lessor } = replica.view();
+      return lessor.leases().filter((id) => (lessor.get(id)?.ttlSeconds ?? 0) < REST_MS_MAX / 2000);
+    });
+    if (leases.length > 0) return `abandoned lease ${leases[0]} has not expired`;
     const applied = members.map(({ replica }) => replica.applied);
     if (members.some(({ replica }) => replica.applied < replica.commit))
       return 'not all is applied';

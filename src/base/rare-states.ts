@@ -1,0 +1,38 @@
+/**
+ * Names the rare states that the simulation of the server must reach (`test/sim`). Outside it,
+ * reporting one is a test for `null`.
+ */
+
+export const RARE_STATES = [
+  'a start repairs a torn append',
+  'a start completes the install of a snapshot',
+  'a snapshot matches the log',
+  'a snapshot overtakes unapplied entries',
+  'the sender of a snapshot is deposed during its flush',
+  'a shutdown begins inside an entry',
+  'a membership change is rejected when it is applied',
+  'a membership change is dropped because another is pending',
+  'an unapplied membership change prevents a campaign',
+  'a member is updated',
+  'a leader is elected in a joint configuration',
+  'a vote tells of a commit',
+  'a removed leader releases the outgoing voters',
+  'a leadership transfer is forwarded',
+  'a revocation fails after its leader is deposed',
+  'a revocation is retried',
+  'a new leader starts a lease from its checkpoint',
+  'a renewal overtakes a checkpoint',
+] as const;
+
+type RareState = (typeof RARE_STATES)[number];
+
+let listener: ((state: RareState) => void) | null = null;
+
+export function reached(state: RareState): void {
+  listener?.(state);
+}
+
+/** Sets the one listener, or removes it. */
+export function onRareState(next: typeof listener): void {
+  listener = next;
+}
