@@ -9,6 +9,7 @@ import type { Stop } from '../base/ports.ts';
 import { systemClock, timerMs } from '../platform/clock.ts';
 import { tunnelOn } from '../platform/http-tunnel.ts';
 import { isolatedRequire } from '../platform/isolated-require.ts';
+import { type Mistake, mistakeIn } from '../tls/option-mistakes.ts';
 import {
   type Address,
   addressOf,
@@ -17,7 +18,7 @@ import {
   lookupErrorText,
   peerOf,
 } from './address.ts';
-import { ClientError, codeName, type Peer } from './errors.ts';
+import { ClientError, codeName, type Peer, tlsOptionError } from './errors.ts';
 import { tlsHandshake } from './handshake.ts';
 import type {
   Channel,
@@ -25,7 +26,6 @@ import type {
   ChannelStream,
   Metadata,
   StreamListener,
-  TlsOptions,
 } from './runtime.ts';
 import { unaryOver } from './unary.ts';
 
@@ -44,13 +44,20 @@ export async function openGrpcChannel(url: string, options: ChannelOptions): Pro
 class GrpcChannel implements Channel {
   readonly #address: Address;
   readonly #channel: Grpc.Channel;
+  readonly #mistake: Mistake | null;
+  #wasRefused = false;
   #socket: Socket | null = null;
   peer: Peer | null = null;
 
   constructor(url: string, { tls, keepAlive, answerBytesMax = -1, proxyEnv = {} }: ChannelOptions) {
     this.#address = addressOf(url, tls !== undefined, proxyEnv);
     const { authority, host, isSecure, proxy } = this.#address;
-    const credentials = credentialsOf(host, isSecure ? (tls ?? {}) : null, async (socket) => {
+    this.#mistake = isSecure && tls ? mistakeIn(tls) : null;
+    const secure = (socket: Socket): Promise<Socket> =>
+      tlsHandshake(socket, host, tls ?? {}, () => {
+        this.#wasRefused = true;
+      });
+    const credentials = credentialsOf(isSecure ? secure : null, async (socket) => {
       this.#socket = socket;
       this.peer = peerOf(socket, isSecure);
       if (proxy !== null) await tunnelOn(socket, proxy, authority);
@@ -81,6 +88,7 @@ class GrpcChannel implements Channel {
   }
 
   async connect(): Promise<void> {
+    if (this.#mistake?.isFatal) throw tlsOptionError(this.#mistake.text);
     const channel = this.#channel;
     const { READY, SHUTDOWN, TRANSIENT_FAILURE } = grpc.connectivityState;
     for (;;) {
@@ -95,6 +103,7 @@ class GrpcChannel implements Channel {
         channel.watchConnectivityState(state, Number.POSITIVE_INFINITY, resolve);
       });
     }
+    if (this.#mistake !== null && this.#wasRefused) throw tlsOptionError(this.#mistake.text);
     // grpc-js reports why it could not connect only by failing a call.
     await new Promise((resolve, reject) => {
       this.unary('grpc.health.v1.Health/Check', Buffer.alloc(0), {}, resolve, reject);
@@ -242,13 +251,12 @@ class GrpcStream implements ChannelStream {
  * only hook that can report exact certificate errors and the peer's address.
  */
 function credentialsOf(
-  host: string,
-  tls: TlsOptions | null,
+  secure: ((socket: Socket) => Promise<Socket>) | null,
   prepare: (socket: Socket) => Promise<void>,
 ): Grpc.ChannelCredentials {
   return new (class extends grpc.ChannelCredentials {
     override _isSecure(): boolean {
-      return tls !== null;
+      return secure !== null;
     }
 
     override _equals(other: Grpc.ChannelCredentials): boolean {
@@ -259,8 +267,8 @@ function credentialsOf(
       return {
         async connect(socket) {
           await prepare(socket);
-          if (tls === null) return { socket, secure: false };
-          return { socket: await tlsHandshake(socket, host, tls), secure: true };
+          if (secure === null) return { socket, secure: false };
+          return { socket: await secure(socket), secure: true };
         },
         waitForReady: async () => undefined,
         getCallCredentials: () => grpc.CallCredentials.createEmpty(),

@@ -8,7 +8,7 @@ import type { Stop } from '../base/ports.ts';
 import type { WatchCreateRequest } from '../codec/gen/etcdserverpb.ts';
 import { BACKGROUND_HEADER, markedAsBackground } from './background.ts';
 import { Endpoints } from './endpoints.ts';
-import { amended, ClientError, deadlineError } from './errors.ts';
+import { amended, ClientError, deadlineError, isTlsOptionError } from './errors.ts';
 import type { Link } from './link.ts';
 import { LOGINS_PER_CALL, Login } from './login.ts';
 import { type CallOptions, type ConnectOptions, checkTimeout, usesTls } from './options.ts';
@@ -231,7 +231,7 @@ export class Connection implements Streamer {
         this.#noteFailure(link, metadata, thrown);
         if (this.login.isStale(thrown) && loginsLeft-- > 0) continue;
         const mayRetry =
-          isUnsent ||
+          (isUnsent && !(isTlsOptionError(thrown) && this.#needsTls(attempt))) ||
           (isRepeatable && isTransient(thrown)) ||
           (thrown.is(errors.notSupportedForLearner) && this.#canFailOver(attempt));
         const waitMs = mayRetry ? backoffMs(failures, this.runtime.random) : 0;
@@ -242,6 +242,11 @@ export class Connection implements Streamer {
         await this.waits.pause(waitMs, signal);
       }
     }
+  }
+
+  #needsTls({ endpoint }: Attempt): boolean {
+    const urls = endpoint === undefined ? this.endpoints.urls : [endpoint];
+    return urls.every((url) => this.isSecure(url));
   }
 
   #encode<Req>(method: Method<Req, unknown>, request: Partial<Req>): Uint8Array {

@@ -176,6 +176,15 @@ export function closedError(): ClientError {
   return new ClientError({ code: 'CANCELED', text: 'the client is closed' });
 }
 
+/** A mistake in the `tls` option, which no retry corrects. */
+export function tlsOptionError(text: string): ClientError {
+  return new ClientError({ code: 'INVALID_ARGUMENT', text, isUnsent: true });
+}
+
+export function isTlsOptionError({ code, isUnsent }: ClientError): boolean {
+  return code === 'INVALID_ARGUMENT' && isUnsent;
+}
+
 export function deadlineError(): ClientError {
   return new ClientError({ code: 'DEADLINE_EXCEEDED', text: errors.deadlineExceeded.message });
 }

@@ -7,7 +7,16 @@ import { handshakeError } from '../tls/go-errors.ts';
 import { HANDSHAKE } from './address.ts';
 import type { TlsOptions } from './runtime.ts';
 
-export function tlsHandshake(plain: Socket, host: string, tls: TlsOptions): Promise<TLSSocket> {
+/** How OpenSSL and Go refuse a client without a certificate, in TLS 1.3 and 1.2. */
+const REFUSAL = /^remote error: tls: (certificate required|handshake failure|bad certificate)$/;
+
+/** In TLS 1.3, `onRefused` runs after the promise has resolved, and gRPC sees only an EOF. */
+export function tlsHandshake(
+  plain: Socket,
+  host: string,
+  tls: TlsOptions,
+  onRefused?: () => void,
+): Promise<TLSSocket> {
   return new Promise((resolve, reject) => {
     const fail = (problem: string): void => {
       socket.destroy();
@@ -23,7 +32,9 @@ export function tlsHandshake(plain: Socket, host: string, tls: TlsOptions): Prom
     const socket = connectVerified(options, host);
     socket.once('close', () => fail('EOF'));
     socket.on('error', (error: NodeJS.ErrnoException) => {
-      fail(error.code === 'ECONNRESET' ? 'EOF' : handshakeError(error));
+      const problem = error.code === 'ECONNRESET' ? 'EOF' : handshakeError(error);
+      if (REFUSAL.test(problem)) onRefused?.();
+      fail(problem);
     });
     socket.once('secureConnect', () => {
       if (!socket.destroyed) resolve(socket);

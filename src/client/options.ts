@@ -20,7 +20,8 @@ export interface ConnectOptions {
   readonly token?: string;
   /**
    * The CA and client certificate. With this option, `unix:` URLs and endpoints without a scheme
-   * use TLS too. By default Node's bundled CAs are trusted.
+   * use TLS too. By default Node's bundled CAs are trusted. If `ca`, `cert` or `key` cannot be used,
+   * calls fail at once with the code `INVALID_ARGUMENT` and a message that names the option.
    */
   readonly tls?: TlsOptions | undefined;
   /** How dead connections are detected. Default: a ping every 10 s, with a timeout of 5 s. */

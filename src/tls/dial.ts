@@ -101,7 +101,7 @@ function openSslProblem(socket: TLSSocket, cert: X509Certificate, nowMs: number)
 }
 
 /** Replaces the caller's PEM with the blocks that `readPem` finds in it. */
-function withNormalPem(options: ConnectionOptions): ConnectionOptions {
+export function withNormalPem(options: ConnectionOptions): ConnectionOptions {
   const normal = (value: unknown): unknown => {
     if (Array.isArray(value)) return value.map(normal);
     if (typeof value === 'string') return normalizePem(value);

@@ -227,7 +227,8 @@ function keyPair(
   return { cert: certPem, key: keyPem };
 }
 
-function openSslProblem(options: SecureContextOptions): string | null {
+/** Why OpenSSL does not load these options, or null if it does. */
+export function openSslProblem(options: SecureContextOptions): string | null {
   try {
     createSecureContext(options);
     return null;
