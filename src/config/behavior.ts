@@ -26,6 +26,8 @@ export interface Behavior {
   readonly leavesLockQueue: boolean;
   /** A31: a watch ends when its user loses read access. */
   readonly rechecksWatches: boolean;
+  /** A46, A37: a watch event precedes the response to its write, unless the load is high. */
+  readonly sendsEventsFirst: boolean;
   /** A1, A43: the gateway sends the error fields of older releases, and allows more WebSockets. */
   readonly hasLenientGateway: boolean;
 }
@@ -39,6 +41,7 @@ function allSwitches(isOn: boolean): Behavior {
     defragmentsOnline: isOn,
     leavesLockQueue: isOn,
     rechecksWatches: isOn,
+    sendsEventsFirst: isOn,
     hasLenientGateway: isOn,
   };
 }

@@ -33,8 +33,7 @@ export function checkFields(what: string, given: object, fields: Fields): void {
       throw new ValueError(`option ${name} must be ${wanted}, not ${shapeOf(value)}`);
     }
     if (wanted.includes(value)) continue;
-    throw new ValueError(
-      `option ${name} must be one of ${wanted.join(', ')}, not ${String(value)}`,
-    );
+    const given = typeof value === 'number' ? `the number ${value}` : String(value);
+    throw new ValueError(`option ${name} must be one of ${wanted.join(', ')}, not ${given}`);
   }
 }

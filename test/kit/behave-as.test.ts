@@ -41,6 +41,7 @@ it('rejects other values, and a contradicting setting', async () => {
   await expect(startEtcd({ behaveAs: '3.5' as '3.7' })).rejects.toThrow(
     'option behaveAs must be one of etcd-node, 3.7, not 3.5',
   );
+  await expect(startEtcd({ behaveAs: 3.7 as never })).rejects.toThrow('not the number 3.7');
   await expect(startEtcd({ extBehaveAs: '3.5' })).rejects.toThrow(
     '--ext-behave-as must be etcd-node or 3.7 (set to "3.5")',
   );
@@ -162,6 +163,27 @@ it.each(BOTH)(
     expect(Object.keys(await post(etcd, 'kv/put', {}))).toEqual(fields);
   },
 );
+
+describe.each(['real', 'manual'] as const)('in %s time', (time) => {
+  it.each(BOTH)(
+    'as %s, an event can follow the response to its write only in etcd',
+    async (behaveAs) => {
+      await using etcd = await startEtcd({ behaveAs, time });
+      const watch = etcd.client.watch('k');
+      await watch.ready();
+      const events = watch[Symbol.asyncIterator]();
+      const firsts = new Set<string>();
+      for (let i = 0; i < 8; i++) {
+        const event = events.next();
+        const write = etcd.client.put('k', String(i));
+        firsts.add(await Promise.race([event.then(() => 'event'), write.then(() => 'response')]));
+        await write;
+        expect((await event).value).toMatchObject({ value: String(i) });
+      }
+      expect([...firsts]).toEqual(behaveAs === '3.7' ? ['response', 'event'] : ['event']);
+    },
+  );
+});
 
 it('a fork and a restarted member keep the behavior', async () => {
   await using cluster = await startCluster(1, { behaveAs: '3.7' });

@@ -32,6 +32,10 @@ describe('state', () => {
     const fault = etcd.fail();
     expect(await etcd.dump()).toEqual({ a: { base64: '/w==' } });
     expect(await etcd.diff(1)).toEqual({ a: { from: null, to: 'base64:/w==' } });
+    expect(await etcd.diff(0)).toEqual(await etcd.diff(1));
+    for (const from of [-1, undefined as never]) {
+      await expect(etcd.diff(from)).rejects.toThrow('diff needs the revision to compare with');
+    }
     expect(await etcd.history('a')).toHaveLength(1);
     expect(fault.hits).toBe(0);
   });

@@ -130,7 +130,8 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
   /** Returns the changes to a key that have not been compacted, oldest first. */
   history(key: Text): Promise<readonly WatchEvent[]>;
   /**
-   * Returns the keys that changed between two revisions. `to` defaults to the current one.
+   * Returns the keys that changed between two revisions. A `from` of 0 or 1 is the empty store,
+   * and `to` defaults to the current revision.
    *
    * @throws `CompactedError` if either revision is compacted.
    */

@@ -20,6 +20,7 @@ import {
 } from '../../codec/gen/etcdserverpb.ts';
 import { Watch as watchRows } from '../../codec/gen/methods.ts';
 import type { Writer } from '../../codec/wire.ts';
+import { behaviorOf } from '../../config/behavior.ts';
 import { effective } from '../../config/start.ts';
 import type { Event } from '../../mvcc/event.ts';
 import { FROM_KEY } from '../../mvcc/key-range.ts';
@@ -87,7 +88,7 @@ export function createWatch(context: ServiceContext, isPaced: boolean): WatchSer
   const shared: Shared = {
     budget: new RequestBudget(),
     encoder: new EventEncoder(context),
-    pacer: new WatchPacer(context.clock, isPaced),
+    pacer: new WatchPacer(context.clock, isPaced, behaviorOf(context.config).sendsEventsFirst),
   };
   return {
     watch(caller, output) {

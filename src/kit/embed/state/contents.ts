@@ -83,8 +83,12 @@ export async function differences(
   from: number,
   to?: number,
 ): Promise<Record<string, Difference>> {
+  if (typeof from !== 'number' || from < 0) {
+    throw new ValueError(`diff needs the revision to compare with, not ${String(from)}`);
+  }
   const found: [Uint8Array, Difference][] = [];
-  for await (const [old, now] of changesOf(client, '', from, to)) {
+  // A range reads revision 0 as the current one, which would show no difference.
+  for await (const [old, now] of changesOf(client, '', Math.max(from, 1), to)) {
     const { keyBytes } = must(now ?? old, 'a change has a side');
     found.push([keyBytes, { from: old && shown(old.bytes), to: now && shown(now.bytes) }]);
   }
