@@ -384,7 +384,7 @@ export async function finishDowngrade(
   replica: Pick<Replica, 'isLeader' | 'propose' | 'view'>,
   versions: () => Promise<readonly MemberVersion[]>,
   log: Log,
-  signal: AbortSignal = new AbortController().signal,
+  signal: AbortSignal,
 ): Promise<void> {
   const { downgradeInfo } = replica.view();
   const { enabled, targetVersion } = downgradeInfo;

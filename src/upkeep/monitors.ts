@@ -61,7 +61,7 @@ export function createMonitors(deps: MonitorsDeps): Monitors {
     }),
     downgrade: new Periodic({
       intervalMs: config.downgradeCheckTime,
-      run: () => finishDowngrade(replica, () => clusterVersion.memberVersions(), log),
+      run: (signal) => finishDowngrade(replica, () => clusterVersion.memberVersions(), log, signal),
     }),
     'corruption check': new Periodic({
       intervalMs: config.corruptCheckTime,

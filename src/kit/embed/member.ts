@@ -138,7 +138,9 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
   diff(from: number, to?: number): Promise<Record<string, Difference>>;
   /**
    * Changes several members in one step (joint consensus), which requires that all members run
-   * etcd-node. Resolves with the IDs of all members once this member has applied the change.
+   * etcd-node. Resolves with the IDs of all members once the change is complete, so that removed
+   * members may be switched off. If it needs members that have not started, it resolves once it
+   * has begun.
    *
    * @throws `ValueError` if a member ID is not hexadecimal.
    * @throws `EtcdError` if the cluster refuses the change.
