@@ -1,6 +1,13 @@
-/** The parts of X.509 that Node lacks: CRL parsing and self-signed certificate generation. */
+/** The parts of X.509 that Node lacks: CRL parsing and the generation of certificates. */
 
-import { createHash, generateKeyPairSync, randomBytes, sign, X509Certificate } from 'node:crypto';
+import {
+  createHash,
+  generateKeyPairSync,
+  type KeyObject,
+  randomBytes,
+  sign,
+  X509Certificate,
+} from 'node:crypto';
 import { isIP } from 'node:net';
 import { must } from '../base/assert.ts';
 import { readPem, writePem } from '../config/pem.ts';
@@ -161,64 +168,134 @@ export function sequenceOf(item: DerItem | undefined): readonly DerItem[] {
   return readDer(item.content);
 }
 
-// The self-signed certificate for --auto-tls and --peer-auto-tls. It has the same fields as etcd's,
-// but a key on a different curve.
+// Certificate generation. Keys are on P-256; etcd's auto TLS uses P-521, which browsers reject.
 
 const DAY_MS = 86_400_000;
+const YEAR_MS = 365 * DAY_MS;
+const ECDSA_WITH_SHA256 = '1.2.840.10045.4.3.2';
 const ECDSA_WITH_SHA512 = '1.2.840.10045.4.3.4';
+const SERVER_AUTH = '1.3.6.1.5.5.7.3.1';
+const CLIENT_AUTH = '1.3.6.1.5.5.7.3.2';
+const TRUE = Buffer.from([Tag.BOOLEAN, 1, 0xff]);
 
-interface SelfSigned {
-  /** The certificate and key in PEM. */
+/** A certificate and its key in PEM. */
+export interface PemPair {
   readonly cert: string;
   readonly key: string;
+}
+
+interface SelfSigned extends PemPair {
   readonly notAfterMs: number;
 }
 
-/** `hosts` are names and addresses without ports. */
+/**
+ * The certificate for --auto-tls and --peer-auto-tls, with the same fields as etcd's. `hosts` are
+ * names and addresses without ports.
+ */
 export function makeSelfSigned(hosts: readonly string[], years: number, nowMs: number): SelfSigned {
-  // etcd uses P-521, which browsers reject.
+  const own = newSubject(name('2.5.4.10', 'etcd'));
+  const notAfterMs = nowMs + years * YEAR_MS;
+  const cert = signCertificate(own, own, { hash: 'sha512', notBeforeMs: nowMs, notAfterMs }, [
+    // digitalSignature, keyEncipherment, cRLSign.
+    keyUsage(1, 0b1010_0010),
+    extension('2.5.29.37', der(Tag.SEQUENCE, derOid(SERVER_AUTH))),
+    extension('2.5.29.19', der(Tag.SEQUENCE, TRUE), TRUE),
+    subjectKeyId(own),
+    ...altNames(hosts),
+  ]);
+  const key = own.privateKey.export({ type: 'sec1', format: 'pem' }).toString();
+  return { cert, key, notAfterMs };
+}
+
+export interface Authority extends PemPair {
+  /** A certificate for both a server and a client. It expires with the CA. */
+  issue(commonName: string, hosts: readonly string[]): PemPair;
+}
+
+/**
+ * A CA for the test kit and the lab. It and its leaves have the key usages and key identifiers that
+ * OpenSSL's strict mode demands, which Python turns on from 3.13.
+ */
+export function makeAuthority(commonName: string, years: number, nowMs: number): Authority {
+  // The clock of a client in a container or virtual machine may be behind.
+  const notBeforeMs = nowMs - DAY_MS;
+  const terms = { hash: 'sha256', notBeforeMs, notAfterMs: nowMs + years * YEAR_MS } as const;
+  const ca = newSubject(name('2.5.4.3', commonName));
+  const pairOf = (own: Subject, extensions: readonly Buffer[]): PemPair => ({
+    cert: signCertificate(own, ca, terms, [...extensions, subjectKeyId(own)]),
+    key: own.privateKey.export({ type: 'pkcs8', format: 'pem' }).toString(),
+  });
+  return {
+    // keyCertSign, cRLSign.
+    ...pairOf(ca, [
+      keyUsage(1, 0b0000_0110),
+      extension('2.5.29.19', der(Tag.SEQUENCE, TRUE), TRUE),
+    ]),
+    issue: (leafName, hosts) =>
+      pairOf(newSubject(name('2.5.4.3', leafName)), [
+        // digitalSignature.
+        keyUsage(7, 0b1000_0000),
+        extension('2.5.29.37', der(Tag.SEQUENCE, derOid(SERVER_AUTH), derOid(CLIENT_AUTH))),
+        extension('2.5.29.19', der(Tag.SEQUENCE), TRUE),
+        extension('2.5.29.35', der(Tag.SEQUENCE, der(0x80, keyId(ca.spki)))),
+        ...altNames(hosts),
+      ]),
+  };
+}
+
+interface Subject {
+  readonly name: Buffer;
+  readonly spki: Buffer;
+  readonly privateKey: KeyObject;
+}
+
+function newSubject(name: Buffer): Subject {
   const { publicKey, privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
-  const notAfterMs = nowMs + years * 365 * DAY_MS;
-  const spki = publicKey.export({ type: 'spki', format: 'der' });
-  const algorithm = der(Tag.SEQUENCE, derOid(ECDSA_WITH_SHA512));
-  const etcd = name('2.5.4.10', 'etcd');
+  return { name, spki: publicKey.export({ type: 'spki', format: 'der' }), privateKey };
+}
+
+interface Terms {
+  readonly hash: 'sha256' | 'sha512';
+  readonly notBeforeMs: number;
+  readonly notAfterMs: number;
+}
+
+function signCertificate(
+  subject: Subject,
+  issuer: Subject,
+  { hash, notBeforeMs, notAfterMs }: Terms,
+  extensions: readonly Buffer[],
+): string {
+  const oid = hash === 'sha256' ? ECDSA_WITH_SHA256 : ECDSA_WITH_SHA512;
+  const algorithm = der(Tag.SEQUENCE, derOid(oid));
   const signed = der(
     Tag.SEQUENCE,
     der(0xa0, derInteger(Buffer.from([2]))),
     derInteger(randomBytes(16)),
     algorithm,
-    etcd,
-    der(Tag.SEQUENCE, time(nowMs), time(notAfterMs)),
-    etcd,
-    spki,
-    der(0xa3, der(Tag.SEQUENCE, ...extensions(hosts, spki))),
+    issuer.name,
+    der(Tag.SEQUENCE, time(notBeforeMs), time(notAfterMs)),
+    subject.name,
+    subject.spki,
+    der(0xa3, der(Tag.SEQUENCE, ...extensions)),
   );
-  const signature = der(Tag.BIT_STRING, Buffer.from([0]), sign('sha512', signed, privateKey));
-  return {
-    cert: writePem({
-      label: 'CERTIFICATE',
-      bytes: der(Tag.SEQUENCE, signed, algorithm, signature),
-    }),
-    key: privateKey.export({ type: 'sec1', format: 'pem' }).toString(),
-    notAfterMs,
-  };
+  const signature = der(Tag.BIT_STRING, Buffer.from([0]), sign(hash, signed, issuer.privateKey));
+  return writePem({ label: 'CERTIFICATE', bytes: der(Tag.SEQUENCE, signed, algorithm, signature) });
 }
 
-function extensions(hosts: readonly string[], spki: Buffer): readonly Buffer[] {
-  const yes = der(Tag.BOOLEAN, Buffer.from([0xff]));
-  // digitalSignature, keyEncipherment, cRLSign.
-  const keyUsage = der(Tag.BIT_STRING, Buffer.from([1, 0b1010_0010]));
-  const serverAuth = der(Tag.SEQUENCE, derOid('1.3.6.1.5.5.7.3.1'));
+function keyUsage(unusedBits: number, bits: number): Buffer {
+  return extension('2.5.29.15', der(Tag.BIT_STRING, Buffer.from([unusedBits, bits])), TRUE);
+}
+
+function subjectKeyId({ spki }: Subject): Buffer {
+  return extension('2.5.29.14', der(Tag.OCTET_STRING, keyId(spki)));
+}
+
+function altNames(hosts: readonly string[]): readonly Buffer[] {
   const names = hosts.map((host) =>
     isIP(host) === 0 ? der(0x82, Buffer.from(host, 'latin1')) : der(0x87, addressBytes(host)),
   );
-  return [
-    extension('2.5.29.15', keyUsage, yes),
-    extension('2.5.29.37', serverAuth),
-    extension('2.5.29.19', der(Tag.SEQUENCE, yes), yes),
-    extension('2.5.29.14', der(Tag.OCTET_STRING, keyId(spki))),
-    ...(names.length === 0 ? [] : [extension('2.5.29.17', der(Tag.SEQUENCE, ...names))]),
-  ];
+  return names.length === 0 ? [] : [extension('2.5.29.17', der(Tag.SEQUENCE, ...names))];
 }
 
 /** The subject key ID as Go computes it: the first 20 bytes of the SHA-256 of the key's bits. */

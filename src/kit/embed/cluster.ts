@@ -60,7 +60,7 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
   readonly client: EtcdClient;
   /** The TLS settings and credentials to pass to `connect`. */
   readonly connectOptions: ConnectOptions;
-  /** The path of the certificate that `tls: true` generated, for `--cacert`; otherwise null. */
+  /** The path of the CA certificate that `tls: true` generated, for `--cacert`; otherwise null. */
   readonly caFile: string | null;
   /**
    * Returns a running member.
@@ -267,7 +267,7 @@ class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
   }
 
   get caFile(): string | null {
-    return this.#group.certificate?.files.certFile ?? null;
+    return this.#group.certificate?.caFile ?? null;
   }
 
   member(name: string): Etcd {

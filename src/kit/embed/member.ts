@@ -47,7 +47,7 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
   readonly client: EtcdClient;
   /** The TLS settings and credentials to pass to `connect`. */
   readonly connectOptions: ConnectOptions;
-  /** The path of the certificate that `tls: true` generated, for `--cacert`; otherwise null. */
+  /** The path of the CA certificate that `tls: true` generated, for `--cacert`; otherwise null. */
   readonly caFile: string | null;
   /**
    * Calls the server's services directly.
@@ -256,7 +256,7 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
   }
 
   get caFile(): string | null {
-    return this.#group.certificate?.files.certFile ?? null;
+    return this.#group.certificate?.caFile ?? null;
   }
 
   get services(): LegacyServices {

@@ -24,7 +24,7 @@ import {
   labError,
   readDirectory,
 } from '../config/directory.ts';
-import { CERTIFICATES, type Plan, portsOf, writeFiles } from '../config/files.ts';
+import { type Plan, portsOf, writeFiles } from '../config/files.ts';
 import { inspectMachine } from '../config/machine.ts';
 import { checkOptions, type LabOptions, namesOf } from '../config/options.ts';
 import { parseSites, type Sites } from '../config/sites.ts';
@@ -181,7 +181,6 @@ async function makeFolder(plan: Plan, user: User | null, config: UserConfig, dig
     writeFiles(plan, unfinished, (text, node) => config.mergeOver(text, node));
     if (!config.isEmpty) writeFileSync(join(unfinished, DIGEST), digest);
     const options = { timeout: TOOL_MS_MAX };
-    if (plan.isTls) await run('sh', [join(unfinished, CERTIFICATES)], options);
     if (user !== null) await run('chown', ['-R', `${user.uid}:${user.gid}`, unfinished], options);
     renameSync(unfinished, plan.folder);
   } catch (error) {

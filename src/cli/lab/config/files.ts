@@ -2,6 +2,8 @@
 
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { systemClock } from '../../../platform/clock.ts';
+import { makeAuthority, type PemPair } from '../../../tls/x509.ts';
 
 const SCOPE = 'lab';
 /** In seconds. Patroni allows no shorter `ttl`. */
@@ -51,19 +53,30 @@ export function writeFiles(
   edit: (text: string, node: string) => string = (text) => text,
 ): void {
   // They hold passwords.
-  const write = (name: string, text: string, mode = 0o600): void =>
-    writeFileSync(join(into, name), text, { mode });
+  const write = (name: string, text: string): void =>
+    writeFileSync(join(into, name), text, { mode: 0o600 });
   for (const n of numbers(plan.members)) write(`etcd${n}.yml`, memberFile(plan, `etcd${n}`, n));
   for (const n of numbers(plan.nodes)) {
     mkdirSync(join(into, `pg${n}`), 0o700);
     write(`pg${n}.yml`, edit(nodeFile(plan, `pg${n}`, n), `pg${n}`));
   }
   write('pg_service.conf', serviceFile(plan));
-  if (plan.isTls) write(CERTIFICATES, certificatesFile(plan), 0o700);
+  if (plan.isTls) writeCertificates(plan, join(into, 'tls'));
 }
 
-/** A script that runs once and creates `tls/`. */
-export const CERTIFICATES = 'certificates.sh';
+/** A CA, and certificates for each member and for Patroni, valid for a year. */
+function writeCertificates(plan: Plan, into: string): void {
+  mkdirSync(into, 0o700);
+  const write = (name: string, { cert, key }: PemPair): void => {
+    writeFileSync(join(into, `${name}.crt`), cert, { mode: 0o600 });
+    writeFileSync(join(into, `${name}.key`), key, { mode: 0o600 });
+  };
+  const ca = makeAuthority(`${SCOPE}-ca`, 1, systemClock.now());
+  write('ca', ca);
+  for (const name of [...numbers(plan.members).map((n) => `etcd${n}`), 'patroni']) {
+    write(name, ca.issue(name, ['127.0.0.1', 'localhost']));
+  }
+}
 
 function memberFile(plan: Plan, name: string, i: number): string {
   const { folder, members, firstPort, isTls, dcs } = plan;
@@ -206,28 +219,5 @@ target_session_attrs=read-write
 dbname=postgres
 user=postgres
 password=${password}
-`;
-}
-
-function certificatesFile(plan: Plan): string {
-  const members = numbers(plan.members).map((n) => `etcd${n}`);
-  return `#!/bin/sh
-# Creates a CA and certificates for each member and for Patroni, valid for a year. Members and
-# Patroni pick up new files without a restart.
-set -eu
-umask 077
-mkdir -p "$(dirname "$0")/tls"
-cd "$(dirname "$0")/tls"
-
-openssl req -x509 -newkey rsa:2048 -nodes -days 365 -subj /CN=${SCOPE}-ca -keyout ca.key -out ca.crt
-
-# The addresses at which members are reached.
-echo 'subjectAltName=IP:127.0.0.1,DNS:localhost' > names
-for name in ${members.join(' ')} patroni; do
-  openssl req -newkey rsa:2048 -nodes -subj "/CN=$name" -keyout "$name.key" -out "$name.csr"
-  openssl x509 -req -in "$name.csr" -CA ca.crt -CAkey ca.key -CAcreateserial -days 365 \\
-    -extfile names -out "$name.crt"
-done
-rm -- *.csr names
 `;
 }

@@ -6,7 +6,7 @@ import type { EtcdClient } from '../../../client/client.ts';
 import { checkFields } from '../../../config/check-fields.ts';
 import { ValueError } from '../../../config/go-text.ts';
 import { systemClock } from '../../../platform/clock.ts';
-import { makeSelfSigned } from '../../../tls/x509.ts';
+import { makeAuthority, type PemPair } from '../../../tls/x509.ts';
 
 /** The users that the option `auth` creates before it enables authentication. */
 export interface AuthOptions {
@@ -60,20 +60,28 @@ export async function enableAuth({ auth }: EtcdClient, given: true | AuthOptions
 }
 
 export interface Certificate {
-  /** The certificate in PEM format. It is self-signed, so it is its own CA. */
+  /** The certificate of the CA in PEM format. */
   readonly ca: string;
+  readonly caFile: string;
   readonly files: { readonly certFile: string; readonly keyFile: string };
 }
 
 /** Caches one certificate per host, so that a client that trusts a member also trusts its forks. */
-const pairs = new Map<string, ReturnType<typeof makeSelfSigned>>();
+const pairs = new Map<string, PemPair & { readonly ca: string }>();
 
 export function writeCertificate(dir: string, host = '127.0.0.1'): Certificate {
-  const names = [...new Set(['localhost', '127.0.0.1', '::1', host])];
-  const pair = pairs.get(host) ?? makeSelfSigned(names, 10, systemClock.now());
-  pairs.set(host, pair);
+  let pair = pairs.get(host);
+  if (pair === undefined) {
+    const authority = makeAuthority('etcd-node-ca', 10, systemClock.now());
+    const names = [...new Set(['localhost', '127.0.0.1', '::1', host])];
+    pair = { ...authority.issue('etcd-node', names), ca: authority.cert };
+    pairs.set(host, pair);
+  }
+  const caFile = join(dir, 'ca.pem');
   const files = { certFile: join(dir, 'cert.pem'), keyFile: join(dir, 'key.pem') };
-  writeFileSync(files.certFile, pair.cert);
+  writeFileSync(caFile, pair.ca);
+  // To complete a lone leaf, the member would load the system's CAs, which is slow.
+  writeFileSync(files.certFile, pair.cert + pair.ca);
   writeFileSync(files.keyFile, pair.key, { mode: 0o600 });
-  return { ca: pair.cert, files };
+  return { ca: pair.ca, caFile, files };
 }
