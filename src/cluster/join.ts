@@ -252,7 +252,7 @@ async function assignedId(
  * As in etcd, at least one peer must report a cluster version, and all reported versions must be
  * supported. During a downgrade, only the minor version just above this server's is supported.
  */
-async function isCompatible(
+export async function isCompatible(
   deps: JoinDeps,
   members: readonly Member[],
   self: MemberId,

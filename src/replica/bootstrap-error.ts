@@ -7,3 +7,6 @@ export class BootstrapError extends Error {
 
 /** The backend is missing, or is older than the WAL's last snapshot record or the state digest. */
 export class StaleBackendError extends BootstrapError {}
+
+/** The member's data is lost or damaged beyond repair. Only a replacement brings the member back. */
+export class LostDataError extends BootstrapError {}

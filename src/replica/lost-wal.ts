@@ -7,7 +7,7 @@
 import type { Disk } from '../base/ports.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
-import { BootstrapError } from './bootstrap-error.ts';
+import { LostDataError } from './bootstrap-error.ts';
 
 const MARKER = 'wal-lost';
 
@@ -41,8 +41,8 @@ export const LOST_WAL_REMEDY: string =
   'empty data directory); if it is the only one, run etcdutl snapshot restore on a backup or ' +
   'on member/snap/db';
 
-export function lostWalError(walDir: string, evidence: string): BootstrapError {
-  return new BootstrapError(
+export function lostWalError(walDir: string, evidence: string): LostDataError {
+  return new LostDataError(
     `the WAL in ${walDir} is truncated or lost: ${evidence}. ${LOST_WAL_REMEDY}`,
   );
 }
