@@ -6,6 +6,11 @@ function parse(...flags: string[]) {
   return parseCommandLine(flags, {}, () => '');
 }
 
+function refused(...flags: string[]): string {
+  const parsed = parse(...flags);
+  return parsed.kind === 'fail' ? JSON.stringify(parsed.notes) : '';
+}
+
 describe('settings that etcd does not have', () => {
   it('are off by default', () => {
     const parsed = parse();
@@ -19,6 +24,7 @@ describe('settings that etcd does not have', () => {
         extAuditLogPath: '',
         extUserRequestsPerSecond: 0,
         extOpenMemberList: false,
+        extGatewayCertAuth: false,
         extUi: false,
       },
     });
@@ -41,10 +47,6 @@ describe('settings that etcd does not have', () => {
   });
 
   it('reject out-of-range values', () => {
-    const refused = (...flags: string[]) => {
-      const parsed = parse(...flags);
-      return parsed.kind === 'fail' ? JSON.stringify(parsed.notes) : '';
-    };
     const warning = '--ext-space-warning-percent must be <=100 (set to 101)';
     expect(refused('--ext-space-warning-percent=101')).toContain(warning);
     const clear = '--ext-space-alarm-clear-percent must be <=95 (set to 96)';
@@ -58,5 +60,24 @@ describe('settings that etcd does not have', () => {
     const gateway = '--ext-ui needs --enable-grpc-gateway';
     expect(refused('--ext-ui', '--enable-grpc-gateway=false')).toContain(gateway);
     expect(refused('--ext-ui')).toBe('');
+  });
+
+  it('reject --ext-gateway-cert-auth if the gateway would never see a certificate', () => {
+    const url = 'https://127.0.0.1:2379';
+    const working = ['--ext-gateway-cert-auth', '--client-cert-auth'];
+    working.push(`--listen-client-urls=${url}`, `--advertise-client-urls=${url}`);
+    const plain = '--listen-client-urls=http://127.0.0.1:2379';
+    for (const [flag, needed] of [
+      ['--enable-grpc-gateway=false', '--enable-grpc-gateway'],
+      ['--client-cert-auth=false', '--client-cert-auth'],
+      ['--auto-tls', '--cert-file and --key-file'],
+      [plain, 'an https URL in --listen-client-urls'],
+      ['--listen-client-http-urls=http://[::1]:2378', 'an https URL in --listen-client-http-urls'],
+    ] as const) {
+      expect(refused(...working, flag)).toContain(`--ext-gateway-cert-auth needs ${needed}`);
+    }
+    expect(refused(...working)).toBe('');
+    expect(refused(...working, '--auto-tls', '--cert-file=a.crt', '--key-file=a.key')).toBe('');
+    expect(refused(...working, plain, '--listen-client-http-urls=https://[::1]:2378')).toBe('');
   });
 });

@@ -503,6 +503,11 @@ export const extensionFlags = {
     'Allow listing members through the JSON API without a token, as etcd did before 3.6.10. ' +
       'Patroni before 4.0.10 needs this when authentication is enabled.',
   ),
+  'ext-gateway-cert-auth': bool(
+    false,
+    "With --client-cert-auth, a certificate's common name is the user in the JSON API too, as in " +
+      'gRPC. Requests from web pages of other origins are then refused, whatever --cors allows.',
+  ),
   'ext-auto-promote-learners': bool(
     false,
     'As leader, promote learners that have caught up and been connected for 5s. ' +

@@ -66,7 +66,8 @@ export function validate(config: Settings): ValidationResult {
     featureError(config, notes) ??
     defaultName(config, notes) ??
     tlsError(config) ??
-    extensionError(config);
+    extensionError(config) ??
+    gatewayCertAuthError(config);
   return { error, logReady: true, panic: null, notes };
 }
 
@@ -223,6 +224,22 @@ function tlsError(config: Settings): string | null {
     return 'cipher suites cannot be configured when only TLS1.3 is enabled';
   }
   return null;
+}
+
+/** Refuses settings under which no request to the gateway could have a verified certificate. */
+function gatewayCertAuthError(config: Settings): string | null {
+  if (!config.extGatewayCertAuth) return null;
+  const needs = '--ext-gateway-cert-auth needs';
+  if (!config.enableGrpcGateway) return `${needs} --enable-grpc-gateway`;
+  if (!config.clientCertAuth) return `${needs} --client-cert-auth`;
+  if (config.autoTls && config.certFile === '') {
+    return `${needs} --cert-file and --key-file: --auto-tls does not verify clients`;
+  }
+  const [flag, urls] =
+    config.listenClientHttpUrls.length > 0
+      ? ['--listen-client-http-urls', config.listenClientHttpUrls]
+      : ['--listen-client-urls', config.listenClientUrls];
+  return urls.some((url) => splitUrl(url).secure) ? null : `${needs} an https URL in ${flag}`;
 }
 
 // Parses --log-rotation-config-json, with the error messages of Go's JSON decoder.

@@ -33,6 +33,7 @@ import {
   type OnConnection,
   servedBy,
 } from '../server/front/listener.ts';
+import { certAuthOf, refusingPages } from '../server/http/cert-auth.ts';
 import { createGateway, type Gateway } from '../server/http/gateway.ts';
 import { createHealth } from '../server/http/health.ts';
 import { createHttp, type HttpDeps, plainHandler, type V2Api } from '../server/http/http.ts';
@@ -389,7 +390,8 @@ function http2Handler(config: Settings, { served, calls, connections, onPlain }:
       timeoutMs: config.grpcKeepaliveTimeout,
     },
   };
-  const secure = onPlain === undefined ? options : { ...options, onPlain };
+  const onCall = config.extGatewayCertAuth ? refusingPages(options.onCall) : options.onCall;
+  const secure = { ...options, onCall, ...(onPlain && { onPlain }) };
   return (socket: Socket, head: Buffer, commonName: string): void => {
     const chosen = 'encrypted' in socket ? secure : options;
     connections.add(serveHttp2(socket, chosen, head, commonName));
@@ -406,6 +408,7 @@ function httpDeps(config: Settings, served: Served, calls: Calls): HttpDeps {
   return {
     gateway: config.enableGrpcGateway ? gateway : null,
     isStrict: !behaviorOf(config).hasLenientGateway,
+    certAuth: certAuthOf(config),
     health: createHealth(replica, served.kv, observation.health, served.isDamaged),
     page: config.extUi ? readWebUi(WEB_UI_DIRECTORY) : new Map(),
     cors: config.cors,

@@ -81,6 +81,8 @@ class GatewayError extends Error {
 export class Gateway {
   user: string | null = null;
   #token: string | null = null;
+  /** The user of the browser's certificate, if the member has --ext-gateway-cert-auth. */
+  #certificateUser: string | null = null;
   /** Called on logout, and when the member rejects a request as unauthenticated. */
   onLoggedOut: () => void = () => undefined;
 
@@ -89,11 +91,12 @@ export class Gateway {
     if (kept !== null) ({ user: this.user, token: this.#token } = JSON.parse(kept));
   }
 
-  /** Whether authentication is enabled and there is no token yet. */
+  /** Whether authentication is enabled, and neither a token nor a certificate names the user. */
   async needsLogin(): Promise<boolean> {
     const { enabled = false } = await this.#call('auth/status');
     if (!enabled) this.#storeLogin(null, null);
-    return enabled && this.#token === null;
+    else if (this.#token === null) this.user = this.#certificateUser;
+    return enabled && this.user === null;
   }
 
   async login(user: string, password: string): Promise<void> {
@@ -294,6 +297,8 @@ export class Gateway {
       headers: this.#token === null ? {} : { authorization: this.#token },
       ...this.#timeoutOptions(),
     });
+    const user = response.headers.get('Etcd-Certificate-User');
+    this.#certificateUser = user === null ? null : decodeURIComponent(user);
     const answer = await response.json();
     if (response.ok) return answer;
     const gatewayError = new GatewayError(answer.message ?? response.statusText, answer.code ?? 0);

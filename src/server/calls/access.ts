@@ -23,7 +23,8 @@ export interface Caller extends Cancellable {
   metadata(name: string): string | null;
   /**
    * The user to assume if there is no token, or ''. For gRPC with `--client-cert-auth`, it is the
-   * certificate's common name. In-process callers and the v2 API may set it. The gateway does not.
+   * certificate's common name, and for the gateway if `--ext-gateway-cert-auth` is set too.
+   * In-process callers and the v2 API may set it.
    */
   readonly commonName: string;
   /** Whether the call came through the JSON gateway. */

@@ -51,7 +51,7 @@ export function serveServerStream(
   exchange: Exchange,
   timeoutMs: number | null,
 ): void {
-  const caller = new HttpCaller(exchange.request, exchange.client);
+  const caller = new HttpCaller(exchange.request, exchange.client, exchange.certificateUser);
   const invoke = (body: Buffer | EtcdError): void => {
     const request = requestFromJson(deps, method, body);
     const stream = openStream(deps, method, caller, httpLines(exchange));
@@ -72,7 +72,7 @@ export function serveBidi(
   timeoutMs: number | null,
 ): void {
   const { request } = exchange;
-  const caller = new HttpCaller(request, exchange.client);
+  const caller = new HttpCaller(request, exchange.client, exchange.certificateUser);
   const stream = openStream(deps, method, caller, httpLines(exchange));
   deps.deadlines.add(timeoutMs, exchange.response, () => stream.end(errors.deadlineExceeded));
   const requests = new JsonRequests(deps, method, stream);

@@ -85,7 +85,7 @@ function serveUnary(
   exchange: Exchange,
   timeoutMs: number | null,
 ): void {
-  const caller = new HttpCaller(exchange.request, exchange.client);
+  const caller = new HttpCaller(exchange.request, exchange.client, exchange.certificateUser);
   const refuse = (error: EtcdError): void => sendError(exchange, error);
   deps.deadlines.add(timeoutMs, exchange.response, () => {
     closeWithClient(exchange);

@@ -17,14 +17,16 @@ type RequestHead = Pick<HttpRequest, 'headers' | 'headersDistinct'>;
  * has no socket yet, so it would get no 'close' event.
  */
 export class HttpCaller implements Caller {
-  readonly commonName = '';
+  readonly commonName: string;
   readonly overGateway = true;
   readonly #request: RequestHead;
   readonly #client: HttpClient;
   #cancelled = false;
   #onCancel: Set<() => void> | null = null;
 
-  constructor(request: RequestHead, client: HttpClient) {
+  /** `certificateUser` is given only with --ext-gateway-cert-auth. */
+  constructor(request: RequestHead, client: HttpClient, certificateUser = '') {
+    this.commonName = certificateUser;
     this.#request = request;
     this.#client = client;
   }

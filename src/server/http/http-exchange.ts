@@ -40,6 +40,8 @@ export interface Exchange {
   readonly common: readonly string[];
   /** Errors have only the fields of etcd 3.7. */
   readonly isStrict?: boolean | undefined;
+  /** The gateway's user if there is no token. It is '' without --ext-gateway-cert-auth. */
+  readonly certificateUser?: string | undefined;
 }
 
 /**

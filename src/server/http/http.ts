@@ -14,6 +14,7 @@ import { SERVER_VERSION } from '../../base/version.ts';
 import type { PlainExchange } from '../../h2/plain-exchange.ts';
 import { HttpConnections } from '../front/http-connection.ts';
 import { connectionOf, type HttpSocket } from '../front/http-socket.ts';
+import { type CertAuth, pageRefusal, userHeader } from './cert-auth.ts';
 import type { Gateway } from './gateway.ts';
 import type { Health } from './health.ts';
 import { HttpCaller } from './http-caller.ts';
@@ -36,6 +37,8 @@ export interface HttpDeps {
   readonly gateway: Gateway | null;
   /** Set unless the behavior `hasLenientGateway`. */
   readonly isStrict?: boolean;
+  /** `null` or absent without --ext-gateway-cert-auth. */
+  readonly certAuth?: CertAuth | null;
   readonly health: Health;
   /** The files of the web UI. Empty if it is disabled. */
   readonly page: WebUiFiles;
@@ -100,12 +103,19 @@ function serveGuarded(deps: HttpDeps, scope: HttpScope, bare: Exchange): void {
 
 function serve(deps: HttpDeps, scope: HttpScope, bare: Exchange): void | Promise<void> {
   const { request, client } = bare;
+  const refusal = certAuthRefusal(deps, request, client);
+  if (refusal !== null) return respondText(bare, 403, `${refusal}\n`);
   if (scope === 'metrics') return route(deps, scope, bare);
   if (!hostAllowed(deps.hostWhitelist, request, client))
     return respondText(bare, 421, HOST_REFUSED);
   if (hasCommonNameOnGateway(deps, bare)) return respondText(bare, 400, COMMON_NAME_REFUSED);
   if (!originAllowed(deps, request)) return respondText(bare, 403, ORIGIN_REFUSED);
-  const exchange = { ...bare, common: corsHeaders(deps.cors, request), isStrict: deps.isStrict };
+  const certificateUser = certificateUserOf(deps, client);
+  const common =
+    deps.certAuth && client.isSecure
+      ? userHeader(request, certificateUser)
+      : corsHeaders(deps.cors, request);
+  const exchange = { ...bare, common, isStrict: deps.isStrict, certificateUser };
   if (request.method === 'OPTIONS') return respond(exchange, 200, [], '');
   return route(deps, scope, exchange);
 }
@@ -129,6 +139,7 @@ function webSocketPath(deps: HttpDeps, request: IncomingMessage): string | null 
   if (gateway === null || found.kind !== 'path' || !gateway.canOpen(found.path)) return null;
   const client = connectionOf(request);
   if (deps.isStrict === true && hasCommonNameOnGateway(deps, { request, client })) return null;
+  if (certAuthRefusal(deps, request, client) !== null) return null;
   const isAllowed = hostAllowed(deps.hostWhitelist, request, client);
   return isWebSocket(request) && isAllowed && originAllowed(deps, request) ? found.path : null;
 }
@@ -143,7 +154,9 @@ function openWebSocket(
   const gateway = must(deps.gateway, 'a path of the gateway');
   const token = webSocketToken(request);
   const headers = token === null ? {} : { authorization: token };
-  const caller = new HttpCaller({ headers, headersDistinct: {} }, connectionOf(request));
+  const client = connectionOf(request);
+  const user = certificateUserOf(deps, client);
+  const caller = new HttpCaller({ headers, headersDistinct: {} }, client, user);
   const { boundary, isStrict = false } = deps;
   const options = { messageBytesMax: gateway.textBytesMax, boundary, isStrict };
   acceptWebSocket(request, socket, head, options, (sink) => {
@@ -187,14 +200,28 @@ const COMMON_NAME_REFUSED =
 
 /**
  * As in etcd, while auth is enabled the gateway refuses a client whose certificate has a common
- * name. Unlike in etcd, WebSocket upgrades skip this check, unless `isStrict` is set.
+ * name, unless `certAuth` is set. Unlike in etcd, WebSocket upgrades skip this check, unless
+ * `isStrict` is set.
  */
 function hasCommonNameOnGateway(
-  { gateway, isAuthEnabled }: HttpDeps,
+  { gateway, certAuth, isAuthEnabled }: HttpDeps,
   exchange: Pick<Exchange, 'request' | 'client'>,
 ): boolean {
   if (gateway === null || !/^\/v3(beta)?\//.test(exchange.request.url ?? '')) return false;
-  return isAuthEnabled() && exchange.client.commonName !== '';
+  return !certAuth && isAuthEnabled() && exchange.client.commonName !== '';
+}
+
+function certificateUserOf({ certAuth }: HttpDeps, client: HttpClient): string {
+  return certAuth ? client.commonName : '';
+}
+
+/** Connections without TLS have no certificate, so only --cors and --host-whitelist apply. */
+function certAuthRefusal(
+  { certAuth }: HttpDeps,
+  request: HttpRequest,
+  client: HttpClient,
+): string | null {
+  return certAuth && client.isSecure ? pageRefusal(certAuth, request) : null;
 }
 
 function isAny(list: readonly string[]): boolean {
