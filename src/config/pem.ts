@@ -25,31 +25,37 @@ const BEGIN = '-----BEGIN ';
 const END = '-----END ';
 const DASHES = '-----';
 /** Whole blocks at the start of a line, as `echo $CERT` prints them. */
-const FOLDED = /(-----BEGIN [^-]+-----)([A-Za-z\d+/= ]*)(-----END [^-]+-----) */gy;
+const FOLDED = /(-----BEGIN [^-]+-----)([A-Za-z\d+/= \t]*)(-----END [^-]+-----)[ \t]*/gy;
 /** What `cat` makes of two files if the first has no final newline. */
-const JOINED = /^(-----END [^-]+-----) *(?=-----BEGIN )/;
+const JOINED = /^(-----END [^-]+-----)[ \t]*(?=-----BEGIN )/;
+/** The last one is the BOM, which `cat` leaves in the middle of a file. */
+const NO_BREAK_SPACES = /[\u00a0\u2007\u202f\ufeff]/g;
 const BASE64 = /^[A-Za-z\d+/]*={0,2}$/;
 
 export function readPem(input: Buffer | string): Pem {
   const blocks: PemBlock[] = [];
   const damaged: string[] = [];
   let open: { label: string; lines: string[] } | null = null;
+  let isAbandoned = false;
   for (const line of linesOf(input)) {
     if (open !== null && line.startsWith(END)) {
-      const block = line === END + open.label + DASHES ? blockOf(open.label, open.lines) : null;
+      // Go ignores the rest of the file once it has taken an END line for a header.
+      isAbandoned ||= isHeader(line) && open.lines.every(isHeader);
+      const isComplete = !isAbandoned && line === END + open.label + DASHES;
+      const block = isComplete ? blockOf(open.label, open.lines) : null;
       if (block !== null) {
         blocks.push(block);
         damaged.pop();
       }
       open = null;
     }
-    const begin = line.lastIndexOf(BEGIN);
+    const begin = line.lastIndexOf(BEGIN.trimEnd());
     if (begin < 0) {
       open?.lines.push(line);
       continue;
     }
     const rest = line.slice(begin + BEGIN.length);
-    const isMarker = begin === 0 && rest.endsWith(DASHES);
+    const isMarker = begin === 0 && line.startsWith(BEGIN) && rest.endsWith(DASHES);
     open = isMarker ? { label: rest.slice(0, -DASHES.length), lines: [] } : null;
     // A block counts as damaged until its END line.
     if (!line.startsWith('#')) damaged.push(rest.replace(/-.*/, ''));
@@ -60,9 +66,22 @@ export function readPem(input: Buffer | string): Pem {
 function linesOf(input: Buffer | string): readonly string[] {
   return textOf(input)
     .split(/\r\n?|\n/)
-    .map((line) => line.replace(/\s/g, ' ').trim())
+    .map((line) => trimmed(line.replace(NO_BREAK_SPACES, ' ')))
     .flatMap((line) => line.replace(JOINED, '$1\n').split('\n'))
     .flatMap((line) => line.replace(FOLDED, '$1\n$2\n$3\n').split('\n'));
+}
+
+/** `String.trim` would also remove characters that disable a block in Go, such as a form feed. */
+function trimmed(line: string): string {
+  const start = line.search(/[^ \t]/);
+  if (start < 0) return '';
+  let end = line.length;
+  while (line[end - 1] === ' ' || line[end - 1] === '\t') end--;
+  return line.slice(start, end);
+}
+
+function isHeader(line: string): boolean {
+  return line.includes(':');
 }
 
 function textOf(input: Buffer | string): string {
@@ -73,9 +92,9 @@ function textOf(input: Buffer | string): string {
 }
 
 function blockOf(label: string, lines: readonly string[]): PemBlock | null {
-  const start = lines.findIndex((line) => !line.includes(':'));
+  const start = lines.findIndex((line) => !isHeader(line));
   if (start < 0) return lines.length === 0 ? { label, bytes: Buffer.alloc(0) } : null;
-  const body = lines.slice(start).join('').replaceAll(' ', '');
+  const body = lines.slice(start).join('').replace(/[ \t]/g, '');
   // Node's decoder would skip other characters, such as the `#` of a comment.
   if (body.length % 4 !== 0 || !BASE64.test(body)) return null;
   const bytes = Buffer.from(body, 'base64');

@@ -6,10 +6,10 @@
  * in use.
  */
 
-import { constants, createPrivateKey, X509Certificate } from 'node:crypto';
+import { constants, createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto';
 import { readFileSync, statSync } from 'node:fs';
 import { createSecureContext, type SecureContext, type SecureContextOptions } from 'node:tls';
-import { normalizePem, readPem } from '../config/pem.ts';
+import { type PemBlock, readPem } from '../config/pem.ts';
 import type { Log } from '../log/log.ts';
 import { openSslCiphers } from './cipher-suites.ts';
 import { fileError, weakness } from './go-errors.ts';
@@ -192,31 +192,36 @@ function keyPair(
   [cert, key]: readonly Buffer[],
   log: MaterialLog,
 ): KeyPair {
-  const [certPem, keyPem] = [normalizePem(cert ?? ''), normalizePem(key ?? '')];
-  if (certPem.length === 0) {
+  const [certBlocks, keyBlocks] = [readPem(cert ?? '').blocks, readPem(key ?? '').blocks];
+  if (certBlocks.length === 0) {
     throw new TlsError('tls: failed to find any PEM data in certificate input');
   }
-  if (keyPem.length === 0) {
+  if (keyBlocks.length === 0) {
     throw new TlsError('tls: failed to find any PEM data in key input');
   }
-  const certProblem = openSslProblem({ cert: certPem });
+  // The blocks are chosen here by Go's rules. OpenSSL would take other labels, and a later key.
+  const chain = certificatesIn(certBlocks);
+  const certPem = chain.map((pem) => `${pem}\n`).join('');
+  const certProblem = chainFileProblem(certPem, certBlocks);
   if (certProblem !== null) {
     const reason = weakness(certProblem) ?? `${certProblem}; it must be a PEM certificate chain`;
     throw new RejectedFileError(`cannot use the certificate file ${certFile}: ${reason}`);
   }
+  const privateKey = privateKeyIn(keyBlocks);
+  if (typeof privateKey === 'string') {
+    throw new RejectedFileError(`cannot use the key file ${keyFile}: ${privateKey}`);
+  }
+  const keyPem = privateKey.export({ type: 'pkcs8', format: 'pem' });
   const keyProblem = openSslProblem({ key: keyPem });
   if (keyProblem !== null) {
-    const reason = keyPem.includes('ENCRYPTED')
-      ? 'it is encrypted; decrypt it with `openssl pkey`'
-      : `${keyProblem}; it must be an RSA, ECDSA or Ed25519 private key in PEM`;
-    throw new RejectedFileError(`cannot use the key file ${keyFile}: ${reason}`);
+    throw new RejectedFileError(`cannot use the key file ${keyFile}: ${keyProblem}; ${KEY_KINDS}`);
   }
   // A context would take a key of another type, and then fail every handshake.
-  if (!new X509Certificate(certPem).checkPrivateKey(createPrivateKey(keyPem))) {
+  if (!new X509Certificate(certPem).checkPrivateKey(privateKey)) {
     throw new TlsError('tls: private key does not match public key');
   }
   // As in etcd, such a certificate still loads. Warn, as peers will not say why they reject it.
-  const { certificates, malformed } = new Trust(certificatesIn(readPem(certPem).blocks));
+  const { certificates, malformed } = new Trust(chain);
   const errors = [
     ...malformed.map(({ error }) => error),
     ...certificates.map((each) => (each.subject === each.issuer ? null : each.signatureProblem)),
@@ -225,6 +230,37 @@ function keyPair(
     log.warn('etcd and its clients may reject this certificate', { 'cert-file': certFile, error });
   }
   return { cert: certPem, key: keyPem };
+}
+
+function chainFileProblem(chain: string, blocks: readonly PemBlock[]): string | null {
+  const leaf = blocks.find(({ label }) => label === 'CERTIFICATE');
+  if (leaf === undefined) return lacks('CERTIFICATE', blocks);
+  const problem = openSslProblem({ cert: chain });
+  if (problem !== null) return problem;
+  const isExact = new X509Certificate(chain).raw.length === leaf.bytes.length;
+  return isExact ? null : 'the first certificate is followed by other data in its block';
+}
+
+const KEY_KINDS = 'it must be an RSA, ECDSA or Ed25519 private key in PEM';
+
+/** As in Go, only the first key counts, whatever form its label names. Returns it or an error. */
+function privateKeyIn(blocks: readonly PemBlock[]): KeyObject | string {
+  const block = blocks.find(({ label }) => /(^| )PRIVATE KEY$/.test(label));
+  if (block === undefined) return `${lacks('PRIVATE KEY', blocks)}; ${KEY_KINDS}`;
+  for (const type of ['pkcs8', 'pkcs1', 'sec1'] as const) {
+    try {
+      return createPrivateKey({ key: block.bytes, format: 'der', type });
+    } catch {
+      // Try the next form.
+    }
+  }
+  return [block.label, ...(block.headers ?? [])].some((text) => text.includes('ENCRYPTED'))
+    ? 'it is encrypted; decrypt it with `openssl pkey`'
+    : `its first key cannot be parsed; ${KEY_KINDS}`;
+}
+
+function lacks(label: string, [first]: readonly PemBlock[]): string {
+  return `it has no block of the type ${label}, but one of the type ${first?.label}`;
 }
 
 /** Why OpenSSL does not load these options, or null if it does. */

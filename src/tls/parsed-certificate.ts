@@ -29,7 +29,9 @@ const COMMON_NAME = oid('2.5.4.3');
 
 /** Throws `DerError` if Go cannot parse it. Signatures are left to OpenSSL. */
 export function parseCertificate(raw: Buffer): ParsedCertificate {
-  const [body, outerAlgorithm] = sequenceOf(readDer(raw)[0]);
+  const [certificate, trailing] = readDer(raw);
+  if (trailing !== undefined) throw new DerError('trailing data');
+  const [body, outerAlgorithm] = sequenceOf(certificate);
   const fields = [...sequenceOf(body)];
   const version = fields[0]?.tag === 0xa0 ? numberOf(inside(fields.shift())[0]) + 1 : 1;
   const [serial, algorithm, issuer, validity, subject, publicKey, ...rest] = fields;

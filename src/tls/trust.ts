@@ -103,17 +103,19 @@ export function systemTrust(role: 'server' | 'client'): Trust {
 
 function systemCertificates(role: 'server' | 'client'): readonly string[] {
   const { SSL_CERT_FILE: file, SSL_CERT_DIR: directory, NODE_EXTRA_CA_CERTS: extra } = process.env;
-  const bundle = (file ? [file] : SYSTEM_FILES).find((path) => readable(path).length > 0);
+  const bundle = (file ? [file] : SYSTEM_FILES).find(
+    (path) => bundledCertificates(path).length > 0,
+  );
   const directories = directory ? directory.split(delimiter) : SYSTEM_DIRECTORIES;
   const paths = new Set([...(bundle ? [bundle] : []), ...directories.flatMap(filesOf)]);
-  const found = [...paths].flatMap(readable);
+  const found = [...paths].flatMap(bundledCertificates);
   // Safety: Node's CAs vouch for servers only, never for the clients of a member.
   if (role === 'server') return found;
   const hasNoStore = found.length === 0 && !file && !directory;
   return [
     ...(hasNoStore ? tls.rootCertificates : found),
     ...(file || directory ? [] : keychain()),
-    ...(extra ? readable(extra) : []),
+    ...(extra ? bundledCertificates(extra) : []),
   ];
 }
 
@@ -134,7 +136,7 @@ function filesOf(directory: string): readonly string[] {
 }
 
 /** A file's certificates. As in Go, unreadable files and blocks with headers are skipped. */
-function readable(path: string): readonly string[] {
+export function bundledCertificates(path: string): readonly string[] {
   try {
     return certificatesIn(readPem(readFileSync(path)).blocks.filter(({ headers }) => !headers));
   } catch {

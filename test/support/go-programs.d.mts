@@ -6,6 +6,7 @@ export const BENCHMARK_VERSION: string;
 /** The path of etcd's load generator, `benchmark`. */
 export function benchmarkTool(): Promise<string>;
 /** The path of the HTTP/2 conformance tester. */
+export function pemFilesProgram(): Promise<string>;
 export function h2spec(): Promise<string>;
 /** The path of a Go main package at a version such as 1.2.3, built and cached under `name`. */
 export function goProgram(name: string, goPackage: string, version: string): Promise<string>;

@@ -1,7 +1,9 @@
 // Go programs that tests and benchmarks compare with, built from the Go module proxy and cached.
 import { execFile } from 'node:child_process';
-import { writeFile } from 'node:fs/promises';
+import { createHash } from 'node:crypto';
+import { readFile, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
+import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { cached } from './cache.mjs';
 
@@ -25,6 +27,14 @@ export function benchmarkTool() {
   const modules = ['go.etcd.io/etcd/v3', 'go.etcd.io/etcd/tests/v3'];
   const name = `etcd-benchmark-${BENCHMARK_VERSION}`;
   return goProgram(name, 'go.etcd.io/etcd/v3/tools/benchmark', BENCHMARK_VERSION, modules);
+}
+
+/** `test/compat/pem-files.go`, built with the reference version of etcd's TLS code. */
+export async function pemFilesProgram() {
+  const source = fileURLToPath(new URL('../compat/pem-files.go', import.meta.url));
+  const hash = createHash('sha256').update(await readFile(source));
+  const name = `etcd-${REFERENCE_VERSION}-build/pem-files-${hash.digest('hex').slice(0, 12)}`;
+  return goProgram(name, source, REFERENCE_VERSION, ['go.etcd.io/etcd/client/pkg/v3/tlsutil']);
 }
 
 export function h2spec() {
