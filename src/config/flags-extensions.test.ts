@@ -28,14 +28,14 @@ describe('settings that etcd does not have', () => {
         extUi: false,
       },
     });
-    const off = [0, '', false];
+    const off = [0, '', false, []];
     const {
       'ext-behave-as': _behavior,
       'ext-backup-interval': _interval,
       'ext-backup-retention': _retention,
       ...switches
     } = extensionFlags;
-    for (const flag of Object.values(switches)) expect(off).toContain(flag.default);
+    for (const flag of Object.values(switches)) expect(off).toContainEqual(flag.default);
   });
 
   it('have their own section in --help', () => {
@@ -60,6 +60,27 @@ describe('settings that etcd does not have', () => {
     const gateway = '--ext-ui needs --enable-grpc-gateway';
     expect(refused('--ext-ui', '--enable-grpc-gateway=false')).toContain(gateway);
     expect(refused('--ext-ui')).toBe('');
+  });
+
+  it('read --ext-join as a list of client URLs, which may be empty', () => {
+    const urls = ['https://a.example:2379/', '10.0.0.1:2379', 'http://[::1]:2379', 'unix://a:1'];
+    expect(parse(`--ext-join=${urls.join(', ')}`)).toMatchObject({ config: { extJoin: urls } });
+    expect(parse('--ext-join=')).toMatchObject({ config: { extJoin: [] } });
+    for (const text of [`ext-join: ${urls.join()}`, `ext-join: ${JSON.stringify(urls)}`]) {
+      const parsed = parseCommandLine(['--config-file=etcd.yml'], {}, () => text);
+      expect(parsed).toMatchObject({ config: { extJoin: urls } });
+    }
+    for (const url of [
+      'a',
+      'a:2379,',
+      's1=http://a:2380',
+      'ftp://a:1',
+      'a:70000',
+      'http://a:1/v3',
+    ]) {
+      expect(refused(`--ext-join=${url}`)).toContain('--ext-join must list client URLs');
+    }
+    expect(refused('--ext-join-cert=a.crt')).toContain('must be set together');
   });
 
   it('reject --ext-gateway-cert-auth if the gateway would never see a certificate', () => {

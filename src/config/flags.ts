@@ -11,6 +11,7 @@ import {
   choiceKind,
   choicesKind,
   durationKind,
+  endpointsKind,
   featureGatesKind,
   int64Kind,
   intKind,
@@ -466,6 +467,25 @@ export const extensionFlags = {
     'With "3.7", clients meet the errors and waits of etcd 3.7 that this server otherwise spares ' +
       'them, for example during an election. Use it to test programs that will run against etcd.',
   ),
+  'ext-join': flag(
+    endpointsKind,
+    [],
+    'Client URLs of a running cluster. A member without data adds itself to it, and one whose ' +
+      'data is lost or beyond repair replaces itself. It never founds a cluster.',
+  ),
+  'ext-join-cacert': text(
+    '',
+    'Path to the CA certificates that verify the --ext-join endpoints; --trusted-ca-file if empty.',
+  ),
+  'ext-join-cert': text(
+    '',
+    'Path to the client certificate for --ext-join; --client-cert-file or --cert-file if empty.',
+  ),
+  'ext-join-key': text('', 'Path to the key of --ext-join-cert.'),
+  'ext-join-user-file': text(
+    '',
+    'Path to a file with USER:PASSWORD of a user with the root role, for --ext-join.',
+  ),
   'ext-backup-dir': text(
     '',
     'Path to an existing directory for scheduled backups; empty disables them.',
@@ -521,6 +541,30 @@ export const extensionFlags = {
 
 /** Leaves headroom below the quota, so that the next writes do not raise the alarm again. */
 const CLEAR_PERCENT_MAX = 95;
+
+interface JoinSettings {
+  readonly extJoin: readonly string[];
+  readonly extJoinCert: string;
+  readonly extJoinKey: string;
+}
+
+const ENDPOINT = /^(unixs?:\S+|(https?:\/\/)?([^\s/:=@[\]]+|\[[^\s\]]+\]):(?<port>\d+)\/?)$/;
+
+/** Validates the settings of `--ext-join`. Returns an error message, or `null` if they are valid. */
+export function joinError(config: JoinSettings): string | null {
+  const { extJoin, extJoinCert, extJoinKey } = config;
+  const invalid = extJoin.find((url) => {
+    const match = ENDPOINT.exec(url);
+    return match === null || Number(match.groups?.['port']) > 65_535;
+  });
+  if (invalid !== undefined) {
+    return `--ext-join must list client URLs such as https://10.0.0.1:2379 (has ${goQuote(invalid)})`;
+  }
+  if ((extJoinCert === '') !== (extJoinKey === '')) {
+    return '--ext-join-cert and --ext-join-key must be set together';
+  }
+  return null;
+}
 
 /** Validates the extension settings. Returns an error message, or `null` if they are valid. */
 export function extensionError(config: {

@@ -199,6 +199,17 @@ export const textListOrOneKind: ValueKind<readonly string[]> = {
   fromYaml: (value) => (typeof value === 'string' ? value.split(',') : yamlList(value)),
 };
 
+/** Comma-separated, or a YAML list in a file. An empty text is an empty list. */
+export const endpointsKind: ValueKind<readonly string[]> = {
+  ...textListKind,
+  parse: endpointsIn,
+  fromYaml: (value) => (typeof value === 'string' ? endpointsIn(value) : yamlList(value)),
+};
+
+function endpointsIn(text: string): readonly string[] {
+  return text.trim() === '' ? [] : text.split(',').map((url) => url.trim());
+}
+
 /** One of a fixed set of words. As in etcd, a value from a file is not checked at this stage. */
 export function choiceKind(words: readonly string[]): ValueKind<string> {
   return {

@@ -6,7 +6,7 @@
 import { goDuration } from '../go-forms/duration.ts';
 import { jsonSyntaxError } from '../go-forms/json-syntax.ts';
 import type { LogRotation } from '../log/rotation.ts';
-import { defaultDraft, extensionError, type Settings } from './flags.ts';
+import { defaultDraft, extensionError, joinError, type Settings } from './flags.ts';
 import { goQuote, ValueError } from './go-text.ts';
 import { gateEnabled } from './kinds.ts';
 import { type LogNote, note } from './note.ts';
@@ -66,6 +66,7 @@ export function validate(config: Settings): ValidationResult {
     featureError(config, notes) ??
     defaultName(config, notes) ??
     tlsError(config) ??
+    joinError(config) ??
     extensionError(config) ??
     gatewayCertAuthError(config);
   return { error, logReady: true, panic: null, notes };

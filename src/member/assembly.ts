@@ -36,6 +36,7 @@ interface AssemblyOptions extends MemberPorts {
 }
 
 export interface AssembledMember {
+  /** With `--ext-join`, it changes if the member is replaced. */
   readonly memberId: MemberId;
   readonly clusterId: ClusterId;
   /** A repair replaces `replica`, `engine` and `served`, so do not cache them. */
@@ -59,6 +60,8 @@ export async function assembleMember(options: AssemblyOptions): Promise<Assemble
   let member: AssembledMember | null = null;
   let closed: Promise<void> | null = null;
   let { config } = options;
+  const { signal } = stopping;
+  const joiner = options.openJoiner?.({ ...options, signal });
   const supervisor = new Supervisor({
     ...options,
     disk,
@@ -66,7 +69,7 @@ export async function assembleMember(options: AssemblyOptions): Promise<Assemble
     async open(hooks) {
       const auth = firstAuth ?? openAuth();
       firstAuth = null;
-      const run = await openRun({ ...options, ...hooks, config, auth, signal: stopping.signal });
+      const run = await openRun({ ...options, ...hooks, config, auth, joiner, signal });
       // Safety: the run after a repair must not remove the members that have been added since.
       if (config.forceNewCluster) config = { ...config, forceNewCluster: false };
       return run;
@@ -74,12 +77,14 @@ export async function assembleMember(options: AssemblyOptions): Promise<Assemble
     rebuild:
       backends &&
       ((damage, keyIndex) => rebuild({ ...options, config }, backends, damage, keyIndex)),
+    replace: joiner && ((loss) => joiner.replace(loss)),
   });
   const close = (stopMode: StopMode = 'alone'): Promise<void> => {
     closed ??= closeWithLog(options, async () => {
       try {
         await supervisor.close(stopMode);
       } finally {
+        joiner?.close();
         await observation.close();
         await network.close();
         await unlock?.();
@@ -91,6 +96,7 @@ export async function assembleMember(options: AssemblyOptions): Promise<Assemble
     // An invalid --auth-token must fail before anything is created on disk.
     firstAuth = openAuth();
     unlock = await directory.lock();
+    if (joiner !== undefined) await joiner.resume();
     await supervisor.start(() => {
       member = memberOf(() => supervisor.run.parts, observation, close);
       options.onRunning(member);
@@ -109,10 +115,11 @@ function memberOf(
   observation: MemberPorts['observation'],
   close: AssembledMember['close'],
 ): AssembledMember {
-  const { memberId, clusterId } = parts().storage.replica;
   return {
-    memberId,
-    clusterId,
+    get memberId() {
+      return parts().storage.replica.memberId;
+    },
+    clusterId: parts().storage.replica.clusterId,
     get replica() {
       return parts().storage.replica;
     },

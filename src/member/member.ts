@@ -92,6 +92,8 @@ export async function openMember(options: MemberOptions): Promise<OpenedMember> 
       const { clientUrls, peerUrls, unref, severClients } = frontend;
       const listening = (member: AssembledMember): Member =>
         Object.assign(member, { clientUrls, peerUrls, unref, severClients });
+      // Imported lazily, because the client that it needs is slow to load.
+      const join = resolved.extJoin.length > 0 ? await import('./join-ports.ts') : undefined;
       const member = await assembleMember({
         config: resolved,
         clock,
@@ -107,6 +109,7 @@ export async function openMember(options: MemberOptions): Promise<OpenedMember> 
         bootstrapsTogether: options.bootstrapsTogether ?? false,
         pacesWatches: options.pacesWatches ?? false,
         toleratesStalls: options.toleratesStalls,
+        openJoiner: join && ((parts) => join.systemJoiner(parts, frontend, security)),
         stopping,
         onRunning: (running) => options.onRunning?.(listening(running)),
         onFatal: options.onFatal,
@@ -168,9 +171,10 @@ async function resolveSettings(
   { signal }: AbortController,
 ): Promise<Settings> {
   const memberInitialized = await Wal.exists(memory?.disk ?? systemDisk, effective(given).walDir);
-  const config = memberInitialized
-    ? given
-    : await withInitialCluster(given, serviceResolver(signal), log);
+  const config =
+    memberInitialized || given.extJoin.length > 0
+      ? given
+      : await withInitialCluster(given, serviceResolver(signal), log);
   logLocalAddress(config, log);
   const fields = startFields(config, {
     memberInitialized,

@@ -91,8 +91,8 @@ export function systemNetwork(options: NetworkOptions, listening: Listening): Me
       }),
     resolve: resolveHost,
     serve: (served) => frontend.serve({ ...served, monotonic, before, onClient }),
-    suspendClients: () =>
-      frontend.suspendClients(createRepairStatus(() => observation.renderMetrics())),
+    suspendClients: (reason) =>
+      frontend.suspendClients(createRepairStatus(() => observation.renderMetrics(), reason)),
     tick: () => frontend.tick(monotonic()),
   };
 }

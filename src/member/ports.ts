@@ -4,11 +4,12 @@ import type { Boundary } from '../base/boundary.ts';
 import type { Disk, Engine, RuntimePorts } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
 import type { WalMetadata } from '../codec/walpb.ts';
+import type { Settings } from '../config/flags.ts';
 import type { Log } from '../log/log.ts';
 import type { PeerClient } from '../peer/client.ts';
 import type { PeerApi } from '../peer/server.ts';
 import type { Peers } from '../raft/peers.ts';
-import type { PreloadedState } from '../replica/bootstrap.ts';
+import type { PreloadedState, Start } from '../replica/bootstrap.ts';
 import type { ReplicaObserver, ReplicaOptions } from '../replica/options.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { StateDigest } from '../replica/state-digest.ts';
@@ -32,6 +33,28 @@ export interface MemberPorts extends RuntimePorts {
   readonly pacesWatches?: boolean;
   readonly toleratesStalls?: boolean | undefined;
   readonly probe?: Probe;
+  /** Set for `--ext-join`. It is passed in, so that other members do not load the client. */
+  readonly openJoiner?: ((parts: JoinerParts) => SelfJoin) | undefined;
+}
+
+export interface JoinerParts
+  extends Pick<MemberPorts, 'clock' | 'random' | 'log' | 'directory' | 'network'> {
+  readonly config: Settings;
+  /** Aborted when the member stops. */
+  readonly signal: AbortSignal;
+}
+
+/** The steps of `--ext-join`. Each waits for the cluster, or rejects with a `BootstrapError`. */
+export interface SelfJoin {
+  /** Called before the data is opened. Completes a `replace` that was interrupted. */
+  resume(): Promise<void>;
+  /** Removes the member from its cluster and empties its directory. The data must be closed. */
+  replace(loss: Error): Promise<void>;
+  /** Adds a member without data to the cluster, as a learner. */
+  start(): Promise<Start>;
+  /** Called when the member has caught up. Promotes it, if it is in the middle of a join. */
+  finish(replica: Replica): Promise<void>;
+  close(): void;
 }
 
 export interface DataDirectory {
@@ -73,7 +96,7 @@ export interface MemberNetwork
   resolve(host: string): Promise<string>;
   serve(served: Omit<ForClients, 'monotonic' | 'before' | 'onClient'>): void;
   /** Disconnects all clients, and rejects their requests until the next `serve`. */
-  suspendClients(): void;
+  suspendClients(reason?: 'joining'): void;
   /** Called once per heartbeat interval. */
   tick(): void;
 }

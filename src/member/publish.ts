@@ -2,9 +2,12 @@
 
 import { EtcdError, errors } from '../base/errors.ts';
 import { type Clock, pause } from '../base/ports.ts';
+import { hexId } from '../base/types.ts';
 import type { ClusterVersion } from '../cluster/cluster-version.ts';
+import { PeerUrls } from '../cluster/join.ts';
 import type { Settings } from '../config/flags.ts';
 import { ValueError } from '../config/go-text.ts';
+import type { Log } from '../log/log.ts';
 import type { Replica } from '../replica/replica.ts';
 
 const RETRY_MS = 100;
@@ -79,6 +82,33 @@ export function whenPeersKnown(replica: Replica, clock: Clock): Promise<void> {
   return retryUntilDone({ replica, clock }, async () => {
     await replica.whenApplied(commit);
     return replica.remotes.length > 0 || replica.view().members.list().length > 0;
+  });
+}
+
+/**
+ * Warns if the cluster has other peer URLs for this member than its settings give it, as after a
+ * change of address. The settings count only at the first start, so peers still dial the old ones.
+ */
+export async function checkPeerUrls(
+  { replica, clock }: Publisher & { readonly replica: Pick<Replica, 'memberId'> },
+  config: Pick<Settings, 'initialAdvertisePeerUrls' | 'listenPeerUrls'>,
+  resolve: (host: string) => Promise<string>,
+  log: Pick<Log, 'warn'>,
+): Promise<void> {
+  const known = replica.view().members.get(replica.memberId)?.peerUrls ?? [];
+  if (known.every((url) => config.listenPeerUrls.includes(url))) return;
+  // A name that does not resolve is compared as text, without retries.
+  const urls = new PeerUrls((host) => resolve(host).catch(() => host), clock);
+  if ((await urls.difference(known, config.initialAdvertisePeerUrls)) === null) return;
+  const id = hexId(replica.memberId);
+  log.warn("the cluster has other peer URLs for this member than the member's settings", {
+    'local-member-id': id,
+    'peer-urls-in-cluster': known,
+    'initial-advertise-peer-urls': config.initialAdvertisePeerUrls,
+    advice:
+      `if the member has moved, run: etcdctl member update ${id} --peer-urls ` +
+      `${config.initialAdvertisePeerUrls.join()}; if all members have moved, first start one ` +
+      'with --force-new-cluster',
   });
 }
 

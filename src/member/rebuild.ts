@@ -10,7 +10,7 @@ import { effective } from '../config/start.ts';
 import { checkWalReaches } from '../repair/digest-file.ts';
 import { type Proof, positionOf } from '../repair/evidence.ts';
 import { Merge } from '../repair/merge.ts';
-import { BootstrapError } from '../replica/bootstrap-error.ts';
+import { type BootstrapError, LostDataError } from '../replica/bootstrap-error.ts';
 import { Wal } from '../wal/wal.ts';
 import { fromPeers, type PeerOptions } from './rebuild-from-peers.ts';
 import { Staging } from './rebuild-site.ts';
@@ -25,7 +25,7 @@ export interface Rebuilt extends Proof {
 }
 
 export function unrepairable(damage: Error, reason: string): BootstrapError {
-  return new BootstrapError(
+  return new LostDataError(
     `${damage.message}. It cannot be repaired: ${reason}. Nothing was deleted. Restore a backup ` +
       'with etcdutl snapshot restore, save what is readable with etcdutl salvage, or replace the ' +
       'member if its cluster has a quorum',

@@ -1,4 +1,4 @@
-/** What the client ports serve during a repair: failing health checks, liveness and metrics. */
+/** What the client ports serve during a repair or a join: failing health, liveness and metrics. */
 
 import { createServer, type Server } from 'node:http';
 import { Code } from '../base/errors.ts';
@@ -6,9 +6,11 @@ import { limits } from '../base/limits.ts';
 import { CONTENT_TYPE } from '../metrics/exposition.ts';
 import { STORAGE_DAMAGED } from '../server/http/health.ts';
 
-const REASON = 'etcdserver: member is repairing its storage';
+const REPAIRING = { error: 'etcdserver: member is repairing its storage', reason: STORAGE_DAMAGED };
+const JOINING = { error: 'etcdserver: member is joining its cluster', reason: 'JOINING' };
 
-export function createRepairStatus(renderMetrics: () => Promise<string>): Server {
+export function createRepairStatus(renderMetrics: () => Promise<string>, why?: 'joining'): Server {
+  const { error, reason } = why === 'joining' ? JOINING : REPAIRING;
   const options = { headersTimeout: limits.httpHeadersTimeoutMs };
   return createServer(options, (request, response) => {
     const send = (status: number, type: string, body: string): void => {
@@ -24,7 +26,7 @@ export function createRepairStatus(renderMetrics: () => Promise<string>): Server
     } else if (path === '/livez') {
       // A liveness probe that restarted the process would only make the repair begin again.
       send(200, 'text/plain; charset=utf-8', 'ok\n');
-    } else if (path === '/health') fail({ health: 'false', reason: STORAGE_DAMAGED });
-    else fail({ error: REASON, code: Code.UNAVAILABLE, message: REASON });
+    } else if (path === '/health') fail({ health: 'false', reason });
+    else fail({ error, code: Code.UNAVAILABLE, message: error });
   });
 }

@@ -25,8 +25,8 @@ import { v2Backend } from '../v2/backend.ts';
 import { Traffic } from '../v2/traffic.ts';
 import { AvailabilityLog } from './availability-log.ts';
 import { debugVars } from './observation.ts';
-import type { MemberPorts, PeerRequester, PeerTransport } from './ports.ts';
-import { publish, whenPeersKnown } from './publish.ts';
+import type { MemberPorts, PeerRequester, PeerTransport, SelfJoin } from './ports.ts';
+import { checkPeerUrls, publish, whenPeersKnown } from './publish.ts';
 import { createServices, type Served } from './services.ts';
 import { type AuthParts, openStorage, type Storage } from './storage.ts';
 import type { Run, RunHooks, StopMode } from './supervisor.ts';
@@ -36,6 +36,7 @@ interface RunOptions extends MemberPorts, RunHooks {
   readonly config: Settings;
   readonly auth: AuthParts;
   readonly bootstrapsTogether: boolean;
+  readonly joiner: SelfJoin | undefined;
   /** Aborted when the member stops. */
   readonly signal: AbortSignal;
   readonly onRemoved: () => void;
@@ -60,6 +61,9 @@ interface MemberRun extends Run {
   readonly parts: Parts;
 }
 
+/** How many election timeouts a member without a quorum waits before it checks its peer URLs. */
+const URL_CHECK_ELECTIONS = 3;
+
 export async function openRun(options: RunOptions): Promise<MemberRun> {
   const { config, clock, yieldToLoop, log, boundary, network, observation } = options;
   const parts = await openParts(options);
@@ -69,8 +73,20 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
   replica.start();
   options.probe?.started({ replica, served });
   const availability = new AvailabilityLog(replica, log, effective(config).electionTimeoutMs);
+  // A member that has just moved first gets time to learn of an update that it has missed.
+  let urlCheckMs = clock.monotonic() + URL_CHECK_ELECTIONS * effective(config).electionTimeoutMs;
   const upkeep: Upkeep = {
     availability: (nowMs) => availability.tick(nowMs),
+    'peer URLs'(nowMs) {
+      if (
+        urlCheckMs === Number.POSITIVE_INFINITY ||
+        (nowMs < urlCheckMs && !availability.isPublished)
+      )
+        return;
+      urlCheckMs = Number.POSITIVE_INFINITY;
+      if (options.directory.backends === null) return;
+      return checkPeerUrls({ replica, clock }, config, network.resolve, log);
+    },
     ...served.upkeep,
     connections: () => network.tick(),
     traces: (nowMs) => observation.tracer?.tick(nowMs),
@@ -119,6 +135,11 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
     if (stopped !== null) throw errors.stopped;
     availability.isPublished = true;
     logPublished(options, replica);
+    if (options.joiner !== undefined) {
+      // A learner would refuse most requests, so clients are served only after the promotion.
+      await options.joiner.finish(replica);
+      if (stopped !== null) throw errors.stopped;
+    }
     network.serve({
       methods: served.methods,
       nameOf: served.nameOf,
@@ -170,7 +191,7 @@ async function openParts(options: RunOptions): Promise<Parts> {
     toleratesStalls: options.toleratesStalls && behaviorOf(options.config).toleratesStalls,
     auth,
     v2: v2Backend,
-    start: () => startOf(options, peerClient),
+    start: () => options.joiner?.start() ?? startOf(options, peerClient),
     connect(ids) {
       transport = network.connect(ids);
       const exchange = new RowExchange(transport.peers, {

@@ -2,6 +2,7 @@
  * Decides what happens when a member fails. Damaged values are replaced while it runs. For other
  * damage to its backend, the current run is stopped, the backend is rebuilt, and a new run begins
  * with the same listeners and directory lock.
+ * With `--ext-join`, data that is beyond repair is replaced in the same way.
  * Any other failure rejects the start or, later, goes to the member's owner.
  */
 
@@ -16,7 +17,7 @@ import type { RepairMetrics } from '../metrics/repair-families.ts';
 import type { KeyIndex } from '../repair/lost-rows.ts';
 import { isInValues, type OnlineRepair } from '../repair/online-repair.ts';
 import { walReach } from '../repair/wal-reach.ts';
-import { BootstrapError, StaleBackendError } from '../replica/bootstrap-error.ts';
+import { BootstrapError, LostDataError, StaleBackendError } from '../replica/bootstrap-error.ts';
 import { LOST_WAL_REMEDY } from '../replica/lost-wal.ts';
 import type { Replica } from '../replica/replica.ts';
 import { EngineError, isCorrupt } from '../storage/errors.ts';
@@ -57,6 +58,8 @@ interface SupervisorOptions<R> {
   readonly open: (hooks: RunHooks) => Promise<R>;
   /** `null` for a member in memory. */
   readonly rebuild: ((damage: Error, index: KeyIndex) => Promise<Rebuilt>) | null;
+  /** Empties the data directory, so that the next run joins anew. Only with `--ext-join`. */
+  readonly replace?: ((loss: Error) => Promise<void>) | undefined;
   readonly onFatal: (error: unknown) => void;
 }
 
@@ -153,14 +156,26 @@ export class Supervisor<R extends Run> {
 
   async #bringUp(onRunning?: () => void): Promise<void> {
     const { stopping } = this.#options;
-    try {
-      do {
+    for (;;) {
+      try {
         stopping.signal.throwIfAborted();
         if (this.#damage !== null) await this.#repair(this.#damage);
-      } while (!(await this.#tryRun(this.#run === null ? onRunning : undefined)));
-    } catch (error) {
-      throw this.#withRemedy(error);
+        if (await this.#tryRun(this.#run === null ? onRunning : undefined)) return;
+      } catch (error) {
+        if (!this.#callsForReplacement(error)) throw this.#withRemedy(error);
+        await this.#options.replace?.(error);
+        this.#forgetDamage();
+      }
     }
+  }
+
+  /** A disk that needed too many repairs is not given a new member to damage. */
+  #callsForReplacement(error: unknown): error is Error {
+    const { replace, config } = this.#options;
+    if (replace === undefined || config.forceNewCluster || this.#exceedsRepairLimit) return false;
+    // The conversion of a directory of Go's etcd reports a corrupt WAL as its cause.
+    const cause = error instanceof BootstrapError ? error.cause : error;
+    return error instanceof LostDataError || cause instanceof WalCorruptError;
   }
 
   #withRemedy(error: unknown): unknown {
@@ -186,7 +201,8 @@ export class Supervisor<R extends Run> {
     } catch (thrown) {
       const error = this.#failure === null ? thrown : this.#failure.error;
       this.#noteDamage(error);
-      await this.#run?.stop(this.#mayBeDamage(error) ? 'repair' : 'alone');
+      const continues = this.#mayBeDamage(error) || this.#callsForReplacement(error);
+      await this.#run?.stop(continues ? 'repair' : 'alone');
       if (this.#startupRepair !== null) await this.#startupRepair;
       this.#startupRepair = null;
       if (this.#damage === null) throw error;
@@ -359,10 +375,14 @@ export class Supervisor<R extends Run> {
       );
       metrics.unverified.inc();
     }
+    this.#forgetDamage();
+    metrics.repairs.with({ source }).inc();
+  }
+
+  #forgetDamage(): void {
     this.#rebuildError = null;
     this.#damage = null;
     this.#failure = null;
-    metrics.damaged.set(0);
-    metrics.repairs.with({ source }).inc();
+    this.#options.metrics.damaged.set(0);
   }
 }
