@@ -107,6 +107,12 @@ export const limits = {
   watchCatchUpRevisionsMax: 1000,
   /** Bytes of history after which one catch-up read stops at the next revision. */
   watchCatchUpBytesMax: 4 * MIB,
+  /**
+   * While the budget for unread responses is tight, the size of a watch stream's buffer and of a
+   * catch-up response. Events of over twice this size need room in the budget. Smaller ones stay
+   * within `socketBufferBytes`, even as JSON.
+   */
+  watchTightBytesMax: 4 * KIB,
   /** Milliseconds for which watchers are served before other work runs. */
   watchTurnMs: 10,
   /** A revision with more events is not delivered inline. Watchers get it by catching up. */
@@ -223,9 +229,11 @@ export const limits = {
   /** A holder of a `MemoryBudget` counts as making progress each time it moves this many bytes. */
   memoryStepBytes: 16 * KIB,
   /** Total bytes of responses that clients have not read yet. */
-  unreadResponseBytesMax: withinMemory(1024 * MIB, 1 / 4),
+  unreadResponseBytesMax: withinMemory(1024 * MIB, 1 / 8),
   /** A buffered response must stall for this long before it can be evicted for another one. */
   responseGraceMs: 5000,
+  /** A socket reports backpressure from this size on. Less is charged to no budget. */
+  socketBufferBytes: 16 * KIB,
   /** etcd: idle time before TCP keepalive probes start. */
   tcpKeepaliveMs: 30_000,
   /** Maximum number of connections per listener that wait for the member to become ready. */

@@ -4,9 +4,19 @@
  * A holder is one such transfer. When a holder needs room, holders that have stalled for at least
  * `graceMs` are evicted, starting with the one that has stalled longest. If that does not free
  * enough, the holder that needs the room is evicted itself.
+ *
+ * A producer that can wait, such as a watch, avoids that. It buffers little while the budget
+ * `isTight`, and produces nothing large unless `makeRoom` succeeds.
  */
 
 import { limits } from './limits.ts';
+
+/** The share of a budget from which it is tight. */
+const TIGHT_SHARE = 1 / 4;
+/** The share of a budget that producers who can wait may fill. The rest is for those who cannot. */
+const ROOM_SHARE = 3 / 4;
+/** Replaces `graceMs` for them, because a healthy reader may wait behind many rounds of others. */
+const ROOM_GRACE_MS = 1000;
 
 interface BudgetOptions {
   readonly bytesMax: number;
@@ -18,12 +28,19 @@ interface BudgetOptions {
   readonly idleMsMax?: number;
 }
 
+/**
+ * Reports the bytes now held, or 0 to release them. `moved` is the progress since the last call, for
+ * a holder that keeps a whole message until its last byte has been sent.
+ */
+export type Hold = (bytes: number, moved?: number) => void;
+
 interface Holder {
   bytes: number;
   /** Bytes of progress since `lastProgressMs`. */
   progress: number;
   lastProgressMs: number;
   readonly onEvicted: () => void;
+  readonly mayExceed: boolean;
 }
 
 export class MemoryBudget {
@@ -31,6 +48,8 @@ export class MemoryBudget {
   #bytes = 0;
   /** Ordered by last progress, oldest first. */
   readonly #holders = new Set<Holder>();
+  /** Each is called once, by the first tick that can make room. */
+  readonly waitingForRoom = new Set<() => void>();
 
   constructor(options: BudgetOptions) {
     this.#options = options;
@@ -40,17 +59,33 @@ export class MemoryBudget {
     return this.#bytes;
   }
 
-  /**
-   * Adds a holder. Call the returned function with the number of bytes now held, or 0 to release
-   * them. `onEvicted` is called on eviction, possibly from within that function.
-   */
-  share(onEvicted: () => void): (bytes: number) => void {
-    const holder = { bytes: 0, progress: 0, lastProgressMs: 0, onEvicted };
-    return (bytes) => this.#hold(holder, bytes);
+  get isTight(): boolean {
+    return this.#bytes > TIGHT_SHARE * this.#options.bytesMax;
   }
 
-  /** Evicts the holders that have stalled for `idleMsMax`. Call it periodically. */
+  /** Evicts stalled holders as needed. Returns whether a producer that can wait may add more. */
+  makeRoom(): boolean {
+    const bytesMax = ROOM_SHARE * this.#options.bytesMax;
+    return this.#evictStalled(ROOM_GRACE_MS, () => this.#bytes <= bytesMax);
+  }
+
+  /**
+   * Adds a holder. `onEvicted` is called on eviction, possibly from within the returned function.
+   *
+   * A holder that `mayExceed` the budget is evicted only once it has stalled. It must limit itself.
+   */
+  share(onEvicted: () => void, mayExceed = false): Hold {
+    const holder = { bytes: 0, progress: 0, lastProgressMs: 0, onEvicted, mayExceed };
+    return (bytes, moved) => this.#hold(holder, bytes, moved);
+  }
+
+  /** Wakes those who wait, and evicts holders that have stalled for `idleMsMax`. Call it often. */
   tick(): void {
+    if (this.waitingForRoom.size > 0 && this.makeRoom()) {
+      const waiting = [...this.waitingForRoom];
+      this.waitingForRoom.clear();
+      for (const wake of waiting) wake();
+    }
     const { idleMsMax = Number.POSITIVE_INFINITY } = this.#options;
     const nowMs = performance.now();
     for (const holder of this.#holders) {
@@ -59,7 +94,7 @@ export class MemoryBudget {
     }
   }
 
-  #hold(holder: Holder, bytes: number): void {
+  #hold(holder: Holder, bytes: number, moved?: number): void {
     const more = bytes - holder.bytes;
     this.#bytes += more;
     holder.bytes = bytes;
@@ -67,7 +102,7 @@ export class MemoryBudget {
       this.#holders.delete(holder);
       return;
     }
-    holder.progress += Math.max(0, this.#options.progress === 'more' ? more : -more);
+    holder.progress += moved ?? Math.max(0, this.#options.progress === 'more' ? more : -more);
     if (holder.progress >= limits.memoryStepBytes || !this.#holders.has(holder)) {
       holder.progress = 0;
       holder.lastProgressMs = performance.now();
@@ -80,13 +115,17 @@ export class MemoryBudget {
 
   #evictFor(requester: Holder): void {
     const { bytesMax, graceMs = 0 } = this.#options;
-    const nowMs = performance.now();
+    const isDone = (): boolean =>
+      requester.bytes === 0 || this.#bytes - requester.bytes <= bytesMax;
+    if (!this.#evictStalled(graceMs, isDone) && !requester.mayExceed) this.#evict(requester);
+  }
+
+  #evictStalled(graceMs: number, isDone: () => boolean): boolean {
     for (const holder of this.#holders) {
-      if (nowMs - holder.lastProgressMs < graceMs) break;
+      if (isDone() || performance.now() - holder.lastProgressMs < graceMs) break;
       this.#evict(holder);
-      if (holder === requester || this.#bytes - requester.bytes <= bytesMax) return;
     }
-    this.#evict(requester);
+    return isDone();
   }
 
   #evict(holder: Holder): void {

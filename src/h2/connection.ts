@@ -12,6 +12,7 @@
 import type { Flow } from '../base/fair-queue.ts';
 import { afterPromises } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
+import { responseMemory } from '../base/memory-budget.ts';
 import { BandwidthPings } from './bandwidth-pings.ts';
 import { FrameReader, type FrameSink } from './frame-reader.ts';
 import {
@@ -119,6 +120,8 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   /** True while received data waits for a time slice. */
   #hasQueuedInput = false;
   #awaitsTurn = false;
+  /** Charges the socket's backlog to `responseMemory`. Created on first use. */
+  #chargeBacklog: ((bytes: number) => void) | null = null;
 
   constructor(socket: Http2Socket, options: Http2Options, head: Uint8Array, commonName: string) {
     const nowMs = options.monotonic();
@@ -187,6 +190,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   // --- StreamHost ---
 
   get congested(): boolean {
+    if (responseMemory.isTight && this.#socket.writableNeedDrain) return true;
     return this.output.pendingBytes > limits.h2SendBufferBytesMax;
   }
 
@@ -630,6 +634,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
 
   #onDrain(): void {
     this.output.drained();
+    this.#chargeBacklog?.(0);
     if (this.#readingPaused) {
       this.#readingPaused = false;
       if (!this.#hasQueuedInput) this.#socket.resume();
@@ -641,6 +646,10 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     if (this.#finishedEarly.length > 0) this.#resetFinished();
     this.#bandwidthPings.releaseIfBusy();
     this.output.flush();
+    if (!this.#socket.writableNeedDrain || this.#phase === 'closed') return;
+    // A full budget resets single streams first. `congested` keeps the backlog small meanwhile.
+    this.#chargeBacklog ??= responseMemory.share(() => this.destroy(), true);
+    this.#chargeBacklog(this.#socket.writableLength);
   };
 
   /** As in etcd, sends RST_STREAM(NO_ERROR) on finished calls whose client is still sending. */
@@ -695,6 +704,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   #onClosed(): void {
     if (this.#phase === 'closed') return;
     this.#phase = 'closed';
+    this.#chargeBacklog?.(0);
     this.#abandonAll();
     this.#options.onClose(this);
   }

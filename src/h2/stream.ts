@@ -10,7 +10,7 @@
 import { assert, must } from '../base/assert.ts';
 import { Code, errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { responseMemory } from '../base/memory-budget.ts';
+import { type Hold, responseMemory } from '../base/memory-budget.ts';
 import { ErrorCode } from './frames.ts';
 import type { GrpcCall, Metadata } from './grpc-call.ts';
 import type { ResponseEncoder } from './hpack-encoder.ts';
@@ -94,7 +94,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
   #sent: number;
   #bufferedBytes = 0;
   /** Reports the queued bytes to `responseMemory`. Created on first use. */
-  #chargeMemory: ((bytes: number) => void) | null = null;
+  #chargeMemory: Hold | null = null;
 
   constructor(host: StreamHost, id: number, head: CallHead | PlainHead, remoteClosed: boolean) {
     this.#host = host;
@@ -274,6 +274,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     if (this.#finished) return;
     this.#finished = true;
     this.#queue = [];
+    this.#sent = this.#startOffset;
     this.#buffered(-this.#bufferedBytes);
     this.#reader.clear();
     if (this.#status !== null || this.#cancelled) return;
@@ -283,8 +284,10 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
 
   #fits(bytes: number): boolean {
     const host = this.#host;
-    const window = Math.min(this.sendWindow, host.sendWindow, limits.h2SendBufferBytesMax);
-    return bytes <= window && !host.congested;
+    const bytesMax = responseMemory.isTight
+      ? limits.socketBufferBytes
+      : limits.h2SendBufferBytesMax;
+    return bytes <= Math.min(this.sendWindow, host.sendWindow, bytesMax) && !host.congested;
   }
 
   #sendWhole(message: Uint8Array): void {
@@ -319,12 +322,12 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
       this.credit -= bytes;
       host.sendWindow -= bytes;
       host.turnBytes -= Math.max(bytes, FRAME_COST_BYTES);
-      this.#buffered(-bytes);
       this.#sent += bytes;
       if (bytes === left) {
         this.#sent = this.#startOffset;
         done++;
       }
+      this.#buffered(-bytes);
     }
     if (done > 0) this.#queue.splice(0, done);
   }
@@ -334,7 +337,8 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     this.#chargeMemory ??= responseMemory.share(() =>
       this.#host.onReset(this, ErrorCode.ENHANCE_YOUR_CALM),
     );
-    this.#chargeMemory(this.#bufferedBytes);
+    // A message stays in memory until its last byte has been sent.
+    this.#chargeMemory(this.#bufferedBytes + this.#sent - this.#startOffset, Math.max(0, -bytes));
   }
 
   #sendHeaders(): void {

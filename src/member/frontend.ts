@@ -4,13 +4,14 @@ import { createServer, type Server as HttpServer } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Boundary } from '../base/boundary.ts';
 import { limits } from '../base/limits.ts';
-import { requestMemory } from '../base/memory-budget.ts';
+import { requestMemory, responseMemory } from '../base/memory-budget.ts';
 import { behaviorOf } from '../config/behavior.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective, listenerProblem } from '../config/start.ts';
 import { splitUrl } from '../config/url.ts';
 import { serveHttp2 } from '../h2/connection.ts';
 import type { Http2Connection, Http2Options } from '../h2/options.ts';
+import { peerName } from '../h2/peer-name.ts';
 import type { Log } from '../log/log.ts';
 import { openFilesLimit } from '../metrics/process-families.ts';
 import { fairQueue, systemClock } from '../platform/clock.ts';
@@ -97,8 +98,12 @@ export async function openFrontend(
   const opened: Listener[] = [];
   const audit = openAuditFile(config.extAuditLogPath, config.name, log);
   let peers: readonly Listener[] | null = null;
-  const clientLimit = new ConnectionLimit(clientConnectionsMax(openFilesLimit()));
-  const peerLimit = new ConnectionLimit(limits.peerConnectionsMax);
+  const limitOf = (side: string, max: number): ConnectionLimit =>
+    new ConnectionLimit(max, (socket, error) =>
+      log.warn(`refused a ${side} connection`, { 'remote-addr': peerName(socket), error }),
+    );
+  const clientLimit = limitOf('client', clientConnectionsMax(openFilesLimit()));
+  const peerLimit = limitOf('peer', limits.peerConnectionsMax);
   const open = async (
     urls: readonly string[],
     tlsOf: () => ServerTls,
@@ -257,6 +262,7 @@ function frontendOf(given: Opened): Frontend {
       gate?.tick(nowMs);
       gateway?.tick(nowMs);
       requestMemory.tick();
+      boundary.run('watch', () => responseMemory.tick());
       if (end === null) return;
       // While draining, close the connections whose requests have finished.
       for (const http of https) http.closeIdleConnections();

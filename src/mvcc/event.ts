@@ -18,6 +18,14 @@ export interface Event {
   readonly kv: EncodedKeyValue;
 }
 
+/** Estimated memory of an event's objects, in addition to its key and value. */
+const EVENT_OVERHEAD_BYTES = 250;
+
+/** Estimates the memory that an event uses. */
+export function eventBytes({ kv, key }: Event): number {
+  return kv.length + key.length + EVENT_OVERHEAD_BYTES;
+}
+
 export function deleteEvent(key: Key, revision: Revision): Event {
   return {
     type: 'delete',

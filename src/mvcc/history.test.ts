@@ -4,7 +4,7 @@ import { EtcdError, errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { finish } from '../base/steps.ts';
 import { keyFromText, NO_LEASE } from '../base/types.ts';
-import type { Event } from './event.ts';
+import { deleteEvent, type Event } from './event.ts';
 import { EventsByKey } from './history.ts';
 import { FROM_KEY } from './key-range.ts';
 import { KvStore } from './store.ts';
@@ -103,7 +103,7 @@ describe('history', () => {
 
 it('EventsByKey finds a range without scanning all events', () => {
   const key = (i: number) => k(`${String(i).padStart(5, '0')}/a`);
-  const all = Array.from({ length: 10_000 }, (_, i) => ({ key: key(i), revision: i }) as Event);
+  const all = Array.from({ length: 10_000 }, (_, i) => deleteEvent(key(i), i));
   let looks = 0;
   const events = new Proxy(all, {
     get(target, name) {
@@ -113,7 +113,16 @@ it('EventsByKey finds a range without scanning all events', () => {
   });
   const byKey = new EventsByKey({ events, next: all.length });
   looks = 0;
-  const found = byKey.within({ from: k('00500/'), to: k('005020') }, 501);
+  const found = byKey.within({ from: k('00500/'), to: k('005020') }, 501).events;
   expect(found.map(({ revision }) => revision)).toEqual([501, 502]);
   expect(looks).toBeLessThan(50);
+});
+
+it('EventsByKey ends a batch with the revision that reaches its size', () => {
+  const events = [2, 2, 2, 5, 7].map((revision, i) => deleteEvent(k(`${i}`), revision));
+  const byKey = new EventsByKey({ events, next: 9 });
+  const all = { from: k(''), to: k('') };
+  expect(byKey.within(all, 1, 1)).toEqual({ events: events.slice(0, 3), next: 5 });
+  expect(byKey.within(all, 1)).toEqual({ events, next: 9 });
+  expect(byKey.within(all, 6, 1)).toEqual({ events: events.slice(4), next: 9 });
 });

@@ -4,7 +4,7 @@ import type { Interval } from '../base/interval-tree.ts';
 import { limits } from '../base/limits.ts';
 import type { Rows } from '../base/ports.ts';
 import type { Revision, RowKey } from '../base/types.ts';
-import { type Event, eventFromRow } from './event.ts';
+import { type Event, eventBytes, eventFromRow } from './event.ts';
 import { firstRowOf } from './record.ts';
 
 export interface History {
@@ -62,8 +62,12 @@ export class EventsByKey {
   /** Indexes into `#events`, sorted by key and then by position. */
   readonly #sorted: readonly number[];
   /** Caches the last lookup, because many watchers have the same range. */
-  #last: { readonly range: Interval; readonly from: Revision; readonly found: Event[] } | null =
-    null;
+  #last: {
+    readonly range: Interval;
+    readonly from: Revision;
+    readonly bytesMax: number;
+    readonly found: History;
+  } | null = null;
 
   constructor({ events, next }: History) {
     this.next = next;
@@ -76,21 +80,30 @@ export class EventsByKey {
     this.#sorted = events.map((_, i) => i).sort(compare);
   }
 
-  /** Returns the events in `range` at or after revision `from`, in revision order. */
-  within(range: Interval, from: Revision): readonly Event[] {
+  /**
+   * Returns the events in `range` at or after revision `from`, in revision order. They end with the
+   * revision that reaches `bytesMax`.
+   */
+  within(range: Interval, from: Revision, bytesMax = Number.POSITIVE_INFINITY): History {
     const last = this.#last;
-    if (last?.from === from && last.range.from === range.from && last.range.to === range.to) {
-      return last.found;
-    }
+    const isSameRange = last?.range.from === range.from && last.range.to === range.to;
+    if (isSameRange && last.from === from && last.bytesMax === bytesMax) return last.found;
     const end = range.to === '' ? this.#sorted.length : this.#firstAt(range.to);
     const positions = this.#sorted.slice(this.#firstAt(range.from), end).sort((a, b) => a - b);
-    const found: Event[] = [];
+    const events: Event[] = [];
+    let [bytes, next] = [0, this.next];
     for (const position of positions) {
       const event = this.#events[position];
-      if (event !== undefined && event.revision >= from) found.push(event);
+      if (event === undefined || event.revision < from) continue;
+      if (bytes >= bytesMax && event.revision !== events.at(-1)?.revision) {
+        next = event.revision;
+        break;
+      }
+      events.push(event);
+      bytes += eventBytes(event);
     }
-    this.#last = { range, from, found };
-    return found;
+    this.#last = { range, from, bytesMax, found: { events, next } };
+    return this.#last.found;
   }
 
   /** The first position in `#sorted` whose key is at least `key`. */

@@ -8,14 +8,12 @@
 import { assert } from '../base/assert.ts';
 import { limits } from '../base/limits.ts';
 import type { Revision } from '../base/types.ts';
-import type { Event } from './event.ts';
+import { type Event, eventBytes } from './event.ts';
 import type { History } from './history.ts';
 
 /** The events of one revision. A single event, the usual case, has no array, to save memory. */
 type Change = Event | readonly Event[];
 
-/** Estimated memory of an event's objects, in addition to its key and value. */
-const EVENT_OVERHEAD_BYTES = 250;
 /**
  * The first `add` after a period ends evicts the events from before that period. A byte limit alone
  * would let a quiet member grow for hours, since there each event pins a slab of the buffer pool.
@@ -100,6 +98,6 @@ function isOne(change: Change): change is Event {
 
 /** Estimates the memory that the events use. */
 export function bytesOf(change: Change): number {
-  if (isOne(change)) return change.kv.length + change.key.length + EVENT_OVERHEAD_BYTES;
-  return change.reduce((bytes, event) => bytes + bytesOf(event), 0);
+  if (isOne(change)) return eventBytes(change);
+  return change.reduce((bytes, event) => bytes + eventBytes(event), 0);
 }

@@ -26,6 +26,8 @@ import { bytesOf, RecentEvents } from './recent-events.ts';
 import type { KvStore } from './store.ts';
 
 export interface WatchSink {
+  /** Asks for catch-up batches of about this size, instead of whatever one read has found. */
+  readonly catchUpBytesMax?: number | undefined;
   /**
    * Takes the events of whole revisions, in order; the array may be shared among watchers.
    * `revision` goes into the response header. It is that of the last event for a live watcher, and
@@ -395,7 +397,8 @@ export class WatchHub {
 
   /** Returns false if the watcher is now blocked or cancelled. */
   #deliverHistory(watcher: Watcher, events: EventsByKey): boolean {
-    const own = events.within(watcher.range, watcher.nextRevision);
+    const { range, nextRevision, sink } = watcher;
+    const { events: own, next } = events.within(range, nextRevision, sink.catchUpBytesMax);
     const [first] = own;
     if (first !== undefined) {
       const isTaken = this.#tryDeliver(watcher, own, this.#store.revision);
@@ -408,7 +411,7 @@ export class WatchHub {
       }
       this.#eventsSent += own.length;
     }
-    watcher.nextRevision = Math.max(watcher.nextRevision, events.next);
+    watcher.nextRevision = Math.max(watcher.nextRevision, next);
     return true;
   }
 }

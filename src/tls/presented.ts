@@ -10,7 +10,8 @@
 import type { X509Certificate } from 'node:crypto';
 import { connect as connectPlain, type NetConnectOpts, type Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
-import { type ConnectionOptions, connect, TLSSocket, type TLSSocketOptions } from 'node:tls';
+import { type ConnectionOptions, connect, type TLSSocket, type TLSSocketOptions } from 'node:tls';
+import { AcceptedSocket } from './accepted-socket.ts';
 import { HandshakeRecording } from './handshake-recording.ts';
 import { tapped } from './tapped-socket.ts';
 import { loadCertificate } from './x509.ts';
@@ -26,8 +27,8 @@ const recordings = new WeakMap<TLSSocket, () => HandshakeRecording>();
 
 /** The server's end of a connection. With `requestCert`, `takePresented` must follow. */
 export function acceptTls(raw: Socket, options: TLSSocketOptions): TLSSocket {
-  const secure = (transport: Duplex): TLSSocket =>
-    new TLSSocket(transport as Socket, { ...options, isServer: true });
+  const own = { ...options, isServer: true, highWaterMark: raw.writableHighWaterMark };
+  const secure = (transport: Duplex): TLSSocket => new AcceptedSocket(transport as Socket, own);
   return options.requestCert && thisNode.leaksChains
     ? recorded(raw, 'CLIENT', secure)
     : secure(raw);

@@ -1,5 +1,7 @@
 /** Limits of the v2 API. `docs/v2.md` lists them for users. */
 
+import { withinMemory } from '../base/memory-limit.ts';
+
 const MIB = 1024 * 1024;
 
 export const v2Limits = {
@@ -17,7 +19,7 @@ export const v2Limits = {
   waitsMax: 10_000,
   /** Writes that one member has proposed and not yet applied. */
   pendingWritesMax: 5000,
-  pendingBytesMax: 64 * MIB,
+  pendingBytesMax: withinMemory(64 * MIB, 1 / 8),
   /** Bytes of writes that may queue behind the row deletions of a large directory. */
   backlogBytesMax: 16 * MIB,
   /** Listings above this size are rendered one at a time, in chunks of this size. */

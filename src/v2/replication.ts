@@ -5,6 +5,7 @@
 
 import { assert } from '../base/assert.ts';
 import { EtcdError, errors } from '../base/errors.ts';
+import { limits } from '../base/limits.ts';
 import type { Clock } from '../base/ports.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import { MIN_CLUSTER_VERSION } from '../base/version.ts';
@@ -83,7 +84,11 @@ export class Replication {
     const pending = this.#pending;
     const bytes = request.path.length + request.value.length + request.prevValue.length;
     const growth = this.#growth(request);
-    if (pending.writes >= v2Limits.pendingWritesMax || pending.bytes > v2Limits.pendingBytesMax) {
+    if (
+      pending.writes >= v2Limits.pendingWritesMax ||
+      pending.bytes > v2Limits.pendingBytesMax ||
+      this.#replica.commit - this.#replica.applied > limits.applyBacklogEntriesMax
+    ) {
       throw errors.tooManyRequests;
     }
     if (growth > 0 && this.store.tree.bytes + pending.growth + growth > v2Limits.storeBytesMax) {

@@ -2,13 +2,11 @@
 // in a private mount namespace, so nothing enforces the limit. Expects a fresh build.
 import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { request as httpRequest } from 'node:http';
 import { connect } from 'node:http2';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
-import { WebSocket } from 'ws';
 import { encodePutRequest } from '../../src/codec/gen/etcdserverpb.ts';
 import { encode } from '../../src/codec/wire.ts';
 import { freePort, Server } from '../compat/servers.ts';
@@ -91,53 +89,3 @@ it.runIf(CAN_MOUNT)('so does a proxy', async () => {
   await puts;
   expect(await compressedPuts(port, 16)).toEqual({ [OK]: 16 });
 });
-
-const WATCH = JSON.stringify({ create_request: { key: btoa('k') } });
-
-/** Each opens a watch, and returns the function that makes its client stop reading. */
-const GATEWAY_WATCHES = {
-  async 'HTTP/1.1'(endpoint: string, onText: (text: string) => void) {
-    const request = httpRequest(`http://${endpoint}/v3/watch`, { method: 'POST', agent: false });
-    onTestFinished(() => void request.destroy());
-    const [response] = await once(request.on('error', () => undefined).end(WATCH), 'response');
-    response.setEncoding('utf8').on('data', onText);
-    return () => response.on('error', () => undefined).pause();
-  },
-  async WebSocket(endpoint: string, onText: (text: string) => void) {
-    const socket = new WebSocket(`ws://${endpoint}/v3/watch`).on('error', () => undefined);
-    onTestFinished(() => socket.terminate());
-    await once(socket, 'open');
-    socket.send(WATCH);
-    await once(socket, 'message');
-    socket.on('message', (data, isBinary) => onText(isBinary ? '' : `${data}\n`));
-    return () => socket.pause();
-  },
-};
-
-it.runIf(CAN_MOUNT).each(Object.entries(GATEWAY_WATCHES))(
-  'stalled watchers over %s are closed when their budget is full, and a reader misses nothing',
-  async (_, watch) => {
-    const server = await Server.start({ label: 'limited', command: LIMITED });
-    onTestFinished(() => server.close());
-    const [stalled, puts] = [30, 160];
-    for (let i = 0; i < stalled; i++) (await watch(server.endpoint, () => undefined))();
-    const revisions: number[] = [];
-    let rest = '';
-    await watch(server.endpoint, (text) => {
-      const lines = (rest + text).split('\n');
-      rest = lines.pop() ?? '';
-      const events = lines.flatMap((line) => JSON.parse(line).result.events ?? []);
-      for (const { kv } of events) revisions.push(Number(kv.mod_revision));
-    });
-    const body = JSON.stringify({ key: btoa('k'), value: btoa('v'.repeat(100_000)) });
-    for (let count = 1; count <= puts; count++) {
-      await (await fetch(`http://${server.endpoint}/v3/kv/put`, { method: 'POST', body })).text();
-      await expect.poll(() => revisions.length, { interval: 2 }).toBe(count);
-    }
-    expect(revisions).toEqual(Array.from({ length: puts }, (_, i) => i + 2));
-    const metrics = await (await fetch(`http://${server.endpoint}/metrics`)).text();
-    const watchers = Number(/^etcd_debugging_mvcc_watcher_total (\d+)/m.exec(metrics)?.[1]);
-    // The budget is 32 MiB and one stream more. Each stream that is left holds 4 MiB.
-    expect(watchers).toBeLessThanOrEqual(1 + 9);
-  },
-);

@@ -3,14 +3,18 @@
  * too, and a member that had spent them all on clients would exit when it next opened a file.
  */
 
+import type { Socket } from 'node:net';
 import { limits } from '../../base/limits.ts';
 
 export class ConnectionLimit {
   readonly max: number;
+  /** Called before a connection is closed because of a limit. */
+  readonly onRefused: (socket: Socket, reason: string) => void;
   #open = 0;
 
-  constructor(max: number) {
+  constructor(max: number, onRefused: ConnectionLimit['onRefused'] = () => {}) {
     this.max = max;
+    this.onRefused = onRefused;
   }
 
   get isExceeded(): boolean {

@@ -18,7 +18,9 @@ export class HttpConnections {
     const socket = connectionOf(request);
     const pipeline = this.#pipelines.get(socket);
     if (pipeline === undefined) {
-      this.#pipelines.set(socket, { last: response, waiting: 0 });
+      const first = { last: response, waiting: 0 };
+      this.#pipelines.set(socket, first);
+      socket.onInputEnd = () => closeAfter(first.last, socket);
       return begin();
     }
     const { last } = pipeline;
@@ -58,6 +60,14 @@ export class HttpConnections {
     socket.end(`HTTP/1.1 ${status}\r\n${head}\r\n\r\n${status}`);
     socket.setTimeout(limits.httpLingerMs, () => socket.destroy());
   }
+}
+
+/** As in Go, a client that has closed its side of the connection still gets its responses. */
+function closeAfter(last: ServerResponse, socket: HttpSocket): void {
+  // The parser reports a truncated request.
+  if (!last.req.complete && !last.headersSent) socket.push(null);
+  else if (last.writableFinished) socket.destroySoon();
+  else last.once('finish', () => socket.destroySoon());
 }
 
 interface Pipeline {

@@ -30,6 +30,14 @@ export class HttpSocket extends Duplex {
   readonly #flow = fairQueue.createFlow();
   #chunkBytes: number = limits.httpChunkBytesMin;
   #isWaiting = false;
+  /** After the client's end, the input is 'ending' until the parser has taken all of it. */
+  #input: 'open' | 'ending' | 'ended' = 'open';
+  #onHalfClose: (() => void) | null = null;
+  /**
+   * Called once the parser has taken all input. By default it is told of the end, upon which
+   * `node:http` closes the connection, even if a response is still due.
+   */
+  onInputEnd = (): void => void this.push(null);
 
   /** `head` holds the bytes already read from the socket. */
   constructor(socket: Socket, head: Buffer, commonName: string) {
@@ -45,13 +53,19 @@ export class HttpSocket extends Duplex {
       this.#isWaiting = true;
       if (!fairQueue.take(this.#flow, this.#pushChunk)) socket.pause();
     });
-    socket.on('end', () => this.push(null));
+    socket.allowHalfOpen = true;
+    socket.on('end', () => this.#onEnd());
     socket.on('close', () => this.destroy());
   }
 
   /** `node:http` expects its sockets to have this `net.Socket` method. */
   setTimeout(ms: number, onTimeout: () => void): void {
     this.#socket.setTimeout(ms, onTimeout);
+  }
+
+  whenHalfClosed(fn: () => void): void {
+    if (this.#input === 'open') this.#onHalfClose = fn;
+    else fn();
   }
 
   /** Runs `work` in this connection's next time slice. */
@@ -90,6 +104,20 @@ export class HttpSocket extends Duplex {
   override _destroy(error: Error | null, done: (error: Error | null) => void): void {
     this.#socket.destroy();
     done(error);
+  }
+
+  #onEnd(): void {
+    this.#input = 'ending';
+    this.#onHalfClose?.();
+    const check = (): void => {
+      const isTaken = this.#rest.length === 0 && this.readableLength === 0 && !this.isPaused();
+      if (this.#input === 'ended' || !isTaken || this.destroyed) return;
+      this.#input = 'ended';
+      this.onInputEnd();
+    };
+    // A 'data' listener that is added now runs after the parser's.
+    this.on('data', check).on('resume', check);
+    check();
   }
 
   #written(canWrite: boolean, done: () => void): void {

@@ -105,6 +105,7 @@ export async function listen(
   const options = {
     noDelay: true,
     pauseOnConnect: true,
+    highWaterMark: limits.socketBufferBytes,
     // TCP keepalive detects clients that lost power or network without closing the connection.
     keepAlive: true,
     keepAliveInitialDelay: limits.tcpKeepaliveMs,
@@ -124,11 +125,14 @@ export async function listen(
     });
     // A socket error is not worth reporting. The protocol handler sees the 'close' event.
     socket.on('error', () => socket.destroy());
-    if (limit?.isExceeded === true) evictOldest(undispatched);
+    if (limit?.isExceeded === true) evictOldest(undispatched, limit);
     if (isDown) socket.destroy();
     if (socket.destroyed) return;
     if (handlers !== null) serve(socket, handlers);
-    else if (undispatched.size > limits.connectionsWaitingMax) socket.destroy();
+    else if (undispatched.size > limits.connectionsWaitingMax) {
+      limit?.onRefused(socket, 'too many connections wait for the member to become ready');
+      socket.destroy();
+    }
   });
   const bound = await bind(server, url);
   // Ignore accept errors. They affect only one client, which can retry.
@@ -165,10 +169,11 @@ export async function listen(
 }
 
 /** Closes the oldest connection without a protocol handler, which may be the one just accepted. */
-function evictOldest(undispatched: Set<Socket>): void {
+function evictOldest(undispatched: Set<Socket>, limit: ConnectionLimit): void {
   const [oldest] = undispatched;
   if (oldest === undefined) return;
   undispatched.delete(oldest);
+  limit.onRefused(oldest, `the limit of ${limit.max} connections is reached`);
   oldest.destroy();
 }
 

@@ -23,7 +23,7 @@ import {
   JSON_TYPE,
   readBody,
   sendError,
-  trackUnsent,
+  UnsentBytes,
 } from './http-exchange.ts';
 
 export interface StreamDeps {
@@ -58,6 +58,7 @@ export function serveServerStream(
     deps.deadlines.add(timeoutMs, exchange.response, () => stream.end(errors.deadlineExceeded));
     stream.message(request);
     stream.halfClose();
+    exchange.client.whenHalfClosed(() => stream.end(errors.contextCanceled));
   };
   const refuse = (error: EtcdError): void => sendError(exchange, error);
   readBody(deps.requestBytesMax, exchange.request, (body) => {
@@ -80,6 +81,7 @@ export function serveBidi(
   request.on('end', () => requests.end());
   request.once('close', () => requests.close());
   exchange.response.once('finish', () => closeWithClient(exchange));
+  exchange.client.whenHalfClosed(() => stream.end(errors.contextCanceled));
 }
 
 /**
@@ -181,7 +183,7 @@ function resultLine(type: string, message: Uint8Array): string {
 
 /** As in etcd, headers are sent with the first line, and an empty response has no Content-Type. */
 function httpLines({ response, common, isStrict }: Exchange): LineSink {
-  const charge = trackUnsent(response);
+  const unsent = new UnsentBytes(response);
   const start = (): void => {
     if (response.headersSent) return;
     const headers = ['Content-Type', JSON_TYPE, 'Grpc-Metadata-Content-Type', 'application/grpc'];
@@ -191,15 +193,13 @@ function httpLines({ response, common, isStrict }: Exchange): LineSink {
     send(line) {
       if (response.destroyed) return;
       start();
-      response.write(line, charge);
-      charge();
+      response.write(line, unsent.count);
+      unsent.count();
     },
     get bufferedBytes() {
       return response.writableLength;
     },
-    onDrain(fn) {
-      response.once('drain', fn);
-    },
+    onDrain: (fn) => unsent.onDrain(fn),
     end(error) {
       if (response.destroyed) return;
       if (error === null) {

@@ -87,11 +87,15 @@ function serveUnary(
 ): void {
   const caller = new HttpCaller(exchange.request, exchange.client, exchange.certificateUser);
   const refuse = (error: EtcdError): void => sendError(exchange, error);
+  const cancel = (error: EtcdError): void => {
+    refuse(error);
+    caller.cancel();
+  };
   deps.deadlines.add(timeoutMs, exchange.response, () => {
     closeWithClient(exchange);
-    refuse(errors.deadlineExceeded);
-    caller.cancel();
+    cancel(errors.deadlineExceeded);
   });
+  const onHalfClose = (): void => cancel(errors.contextCanceled);
   const invoke = (body: Buffer | EtcdError): void => {
     // Parse first, so that a malformed body is not counted as a call in the metrics.
     const request = requestFromJson(deps, method, body);
@@ -103,6 +107,7 @@ function serveUnary(
       deps.calls.boundary.call(method.path, () => rest, abort);
     });
     call.message(request);
+    exchange.client.whenHalfClosed(onHalfClose);
   };
   readBody(deps.requestBytesMax, exchange.request, (body) => {
     if (!caller.cancelled) deps.calls.boundary.call(method.path, () => invoke(body), refuse);

@@ -4,9 +4,14 @@ import type { IncomingMessage } from 'node:http';
 import type { Readable, Writable } from 'node:stream';
 import { Code, type EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
-import { ReassemblyBuffer, requestMemory, responseMemory } from '../../base/memory-budget.ts';
+import {
+  type Hold,
+  ReassemblyBuffer,
+  requestMemory,
+  responseMemory,
+} from '../../base/memory-budget.ts';
 import { jsonChunks, jsonFromWire } from '../../codec/json.ts';
-import { memberClock, yieldToLoop } from '../../platform/clock.ts';
+import { yieldToLoop } from '../../platform/clock.ts';
 import { errorBody, httpStatus, oversized } from './gateway-errors.ts';
 import { textBytesMax } from './gateway-request.ts';
 
@@ -30,6 +35,11 @@ export interface HttpClient extends Pick<Writable, 'destroyed' | 'once' | 'off'>
   readonly isSecure: boolean;
   /** The common name of the client's certificate if it identifies a user, otherwise ''. */
   readonly commonName: string;
+  /**
+   * Calls `fn` when the client has closed its side of an HTTP/1.1 connection, which Go takes for a
+   * cancellation. The client may still read the response. A later call replaces `fn`.
+   */
+  whenHalfClosed(fn: () => void): void;
 }
 
 export interface Exchange {
@@ -69,8 +79,7 @@ export function sendMessage(
   const bytes = Buffer.byteLength(text);
   response.writeHead(200, [...headers, 'Content-Length', String(bytes)]);
   // ASCII text can be written as latin1, which skips UTF-8 encoding.
-  response.end(text, bytes === text.length ? 'latin1' : 'utf8');
-  if (response.writableLength > 0) chargeUntilClosed(response, bytes);
+  endResponse(response, text, bytes === text.length ? 'latin1' : 'utf8');
   return null;
 }
 
@@ -79,16 +88,13 @@ async function writeChunks(
   type: string,
   message: Uint8Array,
 ): Promise<void> {
-  let left = message.length;
-  const hold = chargeUntilClosed(response, left);
+  const hold = chargeUntilClosed(response, message.length);
   for (const chunk of jsonChunks(type, message)) {
     if (!response.write(chunk)) await drainedOrClosed(response);
     // Always yield, because a fast client may never cause backpressure.
     await yieldToLoop();
     if (response.destroyed) return;
-    // Estimate the message bytes left: four base64 characters encode three bytes.
-    left = Math.max(1, left - (3 * chunk.length) / 4);
-    hold(left);
+    hold(message.length, chunk.length);
   }
   response.end();
 }
@@ -104,37 +110,52 @@ function drainedOrClosed(response: HttpResponse): Promise<void> {
 }
 
 /** Charges the response to `responseMemory` until it closes. Eviction destroys the response. */
-function chargeUntilClosed(response: HttpResponse, bytes: number): (bytes: number) => void {
+function chargeUntilClosed(response: HttpResponse, bytes: number): Hold {
   const hold = responseMemory.share(() => response.destroy());
   hold(bytes);
   response.once('close', () => hold(0));
   return hold;
 }
 
-/**
- * Charges the unsent bytes of `stream` to `responseMemory`. Call the result after each write, and
- * when a write has completed. Eviction destroys the stream.
- *
- * The bytes are counted one turn later, when the kernel has taken what it can. A client that keeps
- * up is therefore never charged, and cannot be evicted because others have filled the budget.
- */
-export function trackUnsent(stream: Writable): () => void {
-  const hold = responseMemory.share(() => stream.destroy());
-  let [heldBytes, isDue, isClosed] = [0, false, false];
-  const count = (): void => {
-    isDue = false;
-    heldBytes = isClosed || stream.destroyed ? 0 : stream.writableLength;
-    hold(heldBytes);
+/** Ends the response with `body`, and charges what the client has not read to `responseMemory`. */
+export function endResponse(
+  response: HttpResponse,
+  body: string | Uint8Array,
+  encoding: BufferEncoding = 'utf8',
+): void {
+  response.end(body, encoding);
+  if (response.writableLength > 0) chargeUntilClosed(response, response.writableLength);
+}
+
+/** Charges the unsent bytes of a stream to `responseMemory`. Eviction destroys the stream. */
+export class UnsentBytes {
+  readonly #stream: Writable;
+  readonly #hold: Hold;
+  #waiting: (() => void)[] = [];
+  #isClosed = false;
+
+  constructor(stream: Writable) {
+    this.#stream = stream;
+    this.#hold = responseMemory.share(() => stream.destroy());
+    stream.on('drain', this.count).once('close', () => {
+      this.#isClosed = true;
+      this.#hold(0);
+    });
+  }
+
+  /** Call it after each write, and when a write has completed. */
+  readonly count = (): void => {
+    if (this.#isClosed || this.#stream.destroyed) return;
+    const bytes = this.#stream.writableLength;
+    const isDrained = bytes < limits.socketBufferBytes;
+    this.#hold(isDrained ? 0 : bytes);
+    if (isDrained && this.#waiting.length > 0) for (const fn of this.#waiting.splice(0)) fn();
   };
-  stream.once('close', () => {
-    isClosed = true;
-    count();
-  });
-  return () => {
-    if (isDue || (heldBytes === 0 && stream.writableLength < limits.memoryStepBytes)) return;
-    isDue = true;
-    memberClock.defer(count);
-  };
+
+  /** Unlike the 'drain' event, this does not depend on the stream's high-water mark. */
+  onDrain(fn: () => void): void {
+    this.#waiting.push(fn);
+  }
 }
 
 export function sendError({ response, common, isStrict }: Exchange, error: EtcdError): void {
@@ -144,7 +165,7 @@ export function sendError({ response, common, isStrict }: Exchange, error: EtcdE
   if (error.code === Code.UNAUTHENTICATED) headers.push('WWW-Authenticate', error.message);
   headers.push('Content-Length', String(Buffer.byteLength(text)));
   response.writeHead(httpStatus(error.code), headers);
-  response.end(text);
+  endResponse(response, text);
 }
 
 /**

@@ -18,7 +18,13 @@ import { type CertAuth, pageRefusal, userHeader } from './cert-auth.ts';
 import type { Gateway } from './gateway.ts';
 import type { Health } from './health.ts';
 import { HttpCaller } from './http-caller.ts';
-import { type Exchange, type HttpClient, type HttpRequest, JSON_TYPE } from './http-exchange.ts';
+import {
+  type Exchange,
+  endResponse,
+  type HttpClient,
+  type HttpRequest,
+  JSON_TYPE,
+} from './http-exchange.ts';
 import { requestPath } from './http-path.ts';
 import { adaptExchange } from './plain-http2.ts';
 import { WEB_UI_OFF, WEB_UI_PATH, type WebUiFiles } from './web-ui.ts';
@@ -445,5 +451,5 @@ function respond(
   if (response.destroyed || response.headersSent) return;
   const length = ['Content-Length', String(Buffer.byteLength(body))];
   response.writeHead(status, [...common, ...headers, ...length]);
-  response.end(body);
+  endResponse(response, body);
 }

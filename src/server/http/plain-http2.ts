@@ -79,6 +79,9 @@ class Http2Response extends Writable implements HttpClient {
     return this.#stream.commonName;
   }
 
+  /** The end of an HTTP/2 connection cancels its streams instead. */
+  whenHalfClosed(): void {}
+
   writeHead(status: number, headers: readonly string[]): void {
     const fields: [string, string][] = [];
     for (let i = 0; i < headers.length; i += 2) {

@@ -15,7 +15,7 @@ import { requestMemory } from '../../base/memory-budget.ts';
 import { unsandboxed } from '../../base/unsandboxed.ts';
 import { streamErrorBody } from './gateway-errors.ts';
 import type { LineSink } from './gateway-stream.ts';
-import { trackUnsent } from './http-exchange.ts';
+import { UnsentBytes } from './http-exchange.ts';
 
 const CLOSE_NORMAL = 1000;
 /** The header size of a client's ping or pong frame, including the masking key. */
@@ -121,21 +121,19 @@ export function acceptWebSocket(
 }
 
 function linesOf(client: WebSocket, socket: Duplex, isStrict: boolean): LineSink {
-  const charge = trackUnsent(socket);
+  const unsent = new UnsentBytes(socket);
   const send = (line: string | Buffer): void => {
     if (client.readyState !== client.OPEN) return;
     const text = typeof line === 'string' ? line.trimEnd() : line.subarray(0, -1);
-    client.send(text, { binary: false }, charge);
-    charge();
+    client.send(text, { binary: false }, unsent.count);
+    unsent.count();
   };
   return {
     send,
     get bufferedBytes() {
       return client.bufferedAmount;
     },
-    onDrain(fn) {
-      socket.once('drain', fn);
-    },
+    onDrain: (fn) => unsent.onDrain(fn),
     end(error: EtcdError | null) {
       if (error !== null) send(JSON.stringify({ error: streamErrorBody(error, isStrict) }));
       client.close(CLOSE_NORMAL);

@@ -8,7 +8,7 @@
 import { ANONYMOUS_IDENTITY, type Identity } from '../../auth/identity.ts';
 import { Code, EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
-import { RequestBudget } from '../../base/memory-budget.ts';
+import { RequestBudget, responseMemory } from '../../base/memory-budget.ts';
 import type { Stop } from '../../base/ports.ts';
 import type { Key, Revision } from '../../base/types.ts';
 import {
@@ -24,6 +24,7 @@ import { behaviorOf } from '../../config/behavior.ts';
 import { effective } from '../../config/start.ts';
 import type { Event } from '../../mvcc/event.ts';
 import { FROM_KEY } from '../../mvcc/key-range.ts';
+import { bytesOf } from '../../mvcc/recent-events.ts';
 import type { Watcher, WatchSink } from '../../mvcc/watch-hub.ts';
 import { after } from '../../platform/clock.ts';
 import { type Caller, effectiveAuthRevision, ReadPermission } from '../calls/access.ts';
@@ -182,18 +183,24 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   close(): void {
     this.#closed = true;
     this.#stopProgressTimer?.();
+    responseMemory.waitingForRoom.delete(this.#resume);
     for (const watch of this.#watches.values()) this.#remove(watch);
     this.#onClose();
+  }
+
+  get catchUpBytesMax(): number | undefined {
+    return responseMemory.isTight ? limits.watchTightBytesMax : undefined;
   }
 
   deliver(watcher: Watcher, events: readonly Event[], revision: Revision): boolean {
     const watch = this.#byWatcher.get(watcher);
     if (watch === undefined || !this.#checkPermission(watch)) return true;
-    if (this.#isFull) {
+    if (!this.#admit(events)) {
       this.#blocked.add(watcher);
-      this.#resumeOnDrain();
       return false;
     }
+    // Making room may have evicted this stream.
+    if (this.#closed) return true;
     const wantsAll = watch.wantsPut && watch.wantsDelete;
     const wanted = wantsAll
       ? events
@@ -418,7 +425,24 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   }
 
   get #isFull(): boolean {
-    return this.#output.bufferedBytes > limits.watchBytesBufferedMax;
+    const { watchTightBytesMax, watchBytesBufferedMax } = limits;
+    const bytesMax = responseMemory.isTight ? watchTightBytesMax : watchBytesBufferedMax;
+    return this.#output.bufferedBytes > bytesMax;
+  }
+
+  /**
+   * Returns false if the events must wait, and then arranges for `#resume` to be called. A watcher
+   * that waits costs only its cursor, whereas a response beyond the budget would end the stream.
+   */
+  #admit(events: readonly Event[]): boolean {
+    if (this.#isFull) {
+      this.#resumeOnDrain();
+      return false;
+    }
+    const needsRoom = responseMemory.isTight && bytesOf(events) > 2 * limits.watchTightBytesMax;
+    if (!needsRoom || responseMemory.makeRoom() || this.#closed) return true;
+    responseMemory.waitingForRoom.add(this.#resume);
+    return false;
   }
 
   /** As in etcd, a watch that starts at a future revision does not count as synced. */
@@ -459,11 +483,15 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     this.#waitsForDrain = true;
     this.#output.onDrain(() => {
       this.#waitsForDrain = false;
-      const blocked = [...this.#blocked];
-      this.#blocked.clear();
-      for (const watcher of blocked) this.#context.replica.view().hub.resume(watcher);
+      this.#resume();
     });
   }
+
+  readonly #resume = (): void => {
+    const blocked = [...this.#blocked];
+    this.#blocked.clear();
+    for (const watcher of blocked) this.#context.replica.view().hub.resume(watcher);
+  };
 }
 
 /** Auth errors that etcd reports as a watch's cancel reason. Others become `permissionDenied`. */

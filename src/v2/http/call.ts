@@ -1,6 +1,6 @@
 /** One v2 HTTP request, and the ways to respond to it. */
 
-import { type Exchange, JSON_TYPE, trackUnsent } from '../../server/http/http-exchange.ts';
+import { type Exchange, endResponse, JSON_TYPE } from '../../server/http/http-exchange.ts';
 import { v2Limits } from '../limits.ts';
 
 export const TEXT_TYPE = 'text/plain; charset=utf-8';
@@ -43,8 +43,7 @@ export function respond(
   if (response.destroyed || response.headersSent) return;
   const length = status === 204 ? [] : ['Content-Length', String(Buffer.byteLength(body))];
   response.writeHead(status, [...common, ...headers, ...length]);
-  response.end(body);
-  if (response.writableLength > 0) trackUnsent(response)();
+  endResponse(response, body);
 }
 
 export function respondJson(call: Exchange, status: number, value: unknown): void {

@@ -1,7 +1,7 @@
 /** `/v2/keys`: reads and writes. Long polls are in `long-polls.ts`. */
 
 import { errors } from '../../base/errors.ts';
-import { trackUnsent } from '../../server/http/http-exchange.ts';
+import { UnsentBytes } from '../../server/http/http-exchange.ts';
 import type { Accounts } from '../accounts.ts';
 import { v2Limits } from '../limits.ts';
 import { KeyError } from '../store/errors.ts';
@@ -95,17 +95,17 @@ export class Keys {
   /** Does not wait for the client, which would hold up the queue. Unsent bytes have a budget. */
   async #writeParts(response: Call['response'], parts: Iterable<string>): Promise<void> {
     const { yieldToLoop } = this.#context;
-    const charge = trackUnsent(response);
+    const unsent = new UnsentBytes(response);
     let text = '';
     for (const part of parts) {
       text += part;
       if (text.length >= v2Limits.chunkBytes) {
-        response.write(Buffer.from(text), charge);
-        charge();
+        response.write(Buffer.from(text), unsent.count);
         text = '';
       }
       if (text === '' || part === '') await yieldToLoop();
       if (response.destroyed) return;
+      unsent.count();
     }
     response.end(text);
   }

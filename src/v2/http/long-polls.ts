@@ -5,7 +5,7 @@
 
 import { ServerResponse } from 'node:http';
 import { errors } from '../../base/errors.ts';
-import { trackUnsent } from '../../server/http/http-exchange.ts';
+import { UnsentBytes } from '../../server/http/http-exchange.ts';
 import { v2Limits } from '../limits.ts';
 import { KeyError } from '../store/errors.ts';
 import type { KeyEvent } from '../store/node.ts';
@@ -26,6 +26,8 @@ export class LongPolls {
   readonly #open = new Set<Poll>();
   #turn: Promise<void> = Promise.resolve();
   #isClosed = false;
+  /** Polls that get the same event share its text. The history keeps events, but not their text. */
+  readonly #texts = new WeakMap<KeyEvent, WeakRef<Buffer>>();
 
   constructor(context: Context) {
     this.#context = context;
@@ -60,23 +62,24 @@ export class LongPolls {
     if (response instanceof ServerResponse) response.flushHeaders();
     const poll: Poll = { isOver: false, interrupt() {} };
     const onClose = (): void => cancel(poll);
-    const charge = trackUnsent(response);
+    const unsent = new UnsentBytes(response);
     this.#open.add(poll);
     client.once('close', onClose);
     try {
-      let event =
-        history.find(watched.since, (old) => matchesHistory(watched, old)) ??
-        (await this.#next(poll, watched));
+      let event = history.find(watched.since, (old) => matchesHistory(watched, old)) ?? null;
+      if (event === null || stream) client.whenHalfClosed(onClose);
+      event ??= await this.#next(poll, watched);
       while (event !== null && !poll.isOver) {
-        const text = Buffer.from(eventJson(event));
+        const text = this.#textOf(event);
         await new Promise<void>((resolve) => {
           poll.interrupt = resolve;
           response.write(text, () => resolve());
-          charge();
+          // Count once the kernel has taken what it can, so that a reader is never evicted.
+          this.#context.clock.defer(unsent.count);
           if (!stream) resolve();
         });
         if (!stream) break;
-        charge();
+        unsent.count();
         event = await this.#next(poll, { ...watched, since: event.node.modifiedIndex + 1 });
       }
       response.end();
@@ -84,6 +87,14 @@ export class LongPolls {
       this.#open.delete(poll);
       client.off('close', onClose);
     }
+  }
+
+  #textOf(event: KeyEvent): Buffer {
+    const known = this.#texts.get(event)?.deref();
+    if (known !== undefined) return known;
+    const text = Buffer.from(eventJson(event));
+    this.#texts.set(event, new WeakRef(text));
+    return text;
   }
 
   /** Resolves with `null` if the poll is cancelled or may have missed an event. */
