@@ -27,6 +27,8 @@ const SHARED_WORKERS: Options = {
   globalSetup: 'test/support/temporary-folder.ts',
   setupFiles: ['test/support/fresh-modules.ts', 'test/support/unexpected.ts'],
   sequence: { setupFiles: 'list' },
+  // Transforming a bundle of test/sim/bundle.mjs again would take longer than running it.
+  server: { deps: { external: [/\/sim\.mjs$/] } },
   testTimeout: 30_000,
   hookTimeout: 30_000,
 };
