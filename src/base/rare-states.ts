@@ -8,6 +8,7 @@ export const RARE_STATES = [
   'a start completes the install of a snapshot',
   'a snapshot matches the log',
   'a snapshot overtakes unapplied entries',
+  'a snapshot is installed with later committed entries',
   'the sender of a snapshot is deposed during its flush',
   'a shutdown begins inside an entry',
   'a membership change is rejected when it is applied',
@@ -22,6 +23,15 @@ export const RARE_STATES = [
   'a revocation is retried',
   'a new leader starts a lease from its checkpoint',
   'a renewal overtakes a checkpoint',
+  'a repair transfers the leadership',
+  'a repair deposes the leader',
+  'a forced start applies entries beyond its commit index',
+  'a forced start finds a joint configuration',
+  'a forced start resets the members',
+  'an auth entry overtakes a write',
+  'a snapshot covers auth entries',
+  'a v2 entry expires keys',
+  'a snapshot brings v2 keys',
 ] as const;
 
 type RareState = (typeof RARE_STATES)[number];

@@ -18,6 +18,7 @@ import { assert } from '../base/assert.ts';
 import { errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import type { Clock, Replacement } from '../base/ports.ts';
+import { reached } from '../base/rare-states.ts';
 import type { Index } from '../base/types.ts';
 import type { Persist, Raft } from '../raft/raft.ts';
 import type { Wal } from '../wal/wal.ts';
@@ -261,6 +262,9 @@ export class Durability {
       this.#isReplaced.abort();
       this.#isReplaced = new AbortController();
     });
+    if ((persist.hardState?.commit ?? 0) > position.index) {
+      reached('a snapshot is installed with later committed entries');
+    }
     // The snapshot replaces the log, so recovery must start from this record. Its commit index is
     // capped at the snapshot, because the later entries are not in the WAL yet.
     const hardState = persist.hardState && { ...persist.hardState, commit: position.index };

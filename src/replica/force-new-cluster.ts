@@ -9,6 +9,7 @@
  * that would lose the later ones. After a crash at any point, another forced start completes it.
  */
 
+import { reached } from '../base/rare-states.ts';
 import { finish } from '../base/steps.ts';
 import { EMPTY_BYTES, type Index, type MemberId } from '../base/types.ts';
 import { encodeConfChange } from '../codec/raftpb.ts';
@@ -74,6 +75,8 @@ export async function forceSingleMember(
     removed: state.members.list().flatMap((member) => (member.id === id ? [] : member.id)),
     wasMissing: self === null,
   };
+  if (forced.uncertain > 0) reached('a forced start applies entries beyond its commit index');
+  if (isJoint(state.confState)) reached('a forced start finds a joint configuration');
 
   let { entries } = log;
   const isReplayable = self !== null && entries.every((entry) => entryProblem(entry) === null);
@@ -90,6 +93,7 @@ export async function forceSingleMember(
   state.leaving.set([]);
   const needsReset = !isReplayable || !isAlone(state, id);
   if (needsReset) {
+    reached('a forced start resets the members');
     const member = self ?? before ?? { id, name: '', peerUrls, clientUrls: [] };
     await resetMembers(state, { ...member, isLearner: false }, term);
   } else {

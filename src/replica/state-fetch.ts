@@ -15,6 +15,7 @@
 import { must } from '../base/assert.ts';
 import { limits } from '../base/limits.ts';
 import { pause } from '../base/ports.ts';
+import { reached } from '../base/rare-states.ts';
 import { EMPTY_BYTES, type Index, type MemberId } from '../base/types.ts';
 import { effective } from '../config/start.ts';
 import { EMPTY_CONF_STATE } from '../raft/membership.ts';
@@ -212,6 +213,9 @@ class StateFetch {
     const { id, lead: to, term } = this.#raft;
     if (to === null || term !== this.#stuckTerm) return;
     const successor = active.filter((other) => other !== to)[this.#leaderChanges++];
+    reached(
+      successor === undefined ? 'a repair deposes the leader' : 'a repair transfers the leadership',
+    );
     this.#options.peers.send([
       successor === undefined
         ? { type: 'heartbeat-resp', from: id, to, term: term + 1, context: EMPTY_BYTES }

@@ -251,6 +251,7 @@ export class StateMachine implements View {
       user === '' && authRevision === 0 ? ANONYMOUS_IDENTITY : { user, revision: authRevision };
     const cost = costOf(request);
     const refused = this.refusal(request, who, cost);
+    if (refused === errors.authOldRevision) reached('an auth entry overtakes a write');
     let result: Result = refused;
     if (refused === null) {
       const fits = cost === 0 || this.#space(cost);
@@ -270,6 +271,8 @@ export class StateMachine implements View {
   inherit(former: StateMachine): void {
     assert(!former.#isApplying, 'a state is replaced between two entries');
     assert(!former.lessor.isPrimary, 'leases are replaced only on a non-primary');
+    if (this.auth.revision > former.auth.revision) reached('a snapshot covers auth entries');
+    if (this.v2?.hasData === true) reached('a snapshot brings v2 keys');
     this.auth.inherit(former.auth);
     this.hub.follow(this.store);
     if (former.v2 !== undefined) this.v2?.inherit(former.v2);
@@ -370,6 +373,7 @@ export class StateMachine implements View {
   /** Applies a v2 request. etcd up to 3.5 also uses these for attributes and cluster versions. */
   *#applyV2(entry: Entry): Steps<Applied> {
     const request = decodeV2Request(entry.data);
+    if (request.method === 'SYNC') reached('a v2 entry expires keys');
     const command = commandOf(request);
     let result: Result = null;
     if (command !== null) result = this.#run(command);

@@ -8,11 +8,15 @@ import { limits } from '../../src/base/limits.ts';
 import type { Random } from '../../src/base/ports.ts';
 import type { LeaseId, MemberId } from '../../src/base/types.ts';
 import type { MemberStep } from '../../src/cluster/member-changes.ts';
+import { effective } from '../../src/config/start.ts';
 import { type ClusterPlan, oneOf } from '../../src/kit/simulation/cluster.ts';
 import type { Machine, Running } from '../../src/kit/simulation/machine.ts';
+import { requestedIndex } from '../../src/replica/snapshot-request.ts';
 import type { StateMachine } from '../../src/replica/state-machine.ts';
+import { changeAuth, changeV2 } from './auth-and-v2.ts';
 import { Client } from './clients.ts';
 import type { Cluster } from './cluster.ts';
+import { REPAIRING } from './data-loss.ts';
 import type { Operator } from './operator.ts';
 
 interface Stage {
@@ -35,36 +39,41 @@ const LONG_ENTRY_MS_MAX = 8000;
 /** Joint changes replace any subset of the voters, and members fail at each of their entries. */
 const REPLACED_VOTERS: Aim = {
   plan: (random) => ({
-    initialMembers: oneOf(random, [1, 2, 3, 3, 3, 3, 4]),
+    initialMembers: oneOf(random, [1, 2, 3, 3, 3, 3, 3, 4]),
     lateMsMax: oneOf(random, [0, 10, 150]),
     flushMs: oneOf(random, [0, 100]),
     settings: { maxLearners: 3, strictReconfigCheck: random.below(5) === 0, quotaBackendBytes: 0 },
   }),
 
   start(stage) {
-    const { cluster, operator, random } = stage;
+    const { cluster, random } = stage;
     cluster.judge.onApplied = (entry, view, isFirst) => {
       if (entry.type !== 'conf-change-v2' || random.below(isFirst ? 2 : 12) > 0) return;
       const applier = cluster.machines.find(({ running }) => running?.replica.view() === view);
       if (applier !== undefined) strikeJointChange(stage, applier, view as StateMachine);
     };
-    let learnersWanted = 1 + random.below(3);
-    repeat(stage, 400, (leader) => {
-      const members = leader.replica.view().members.list();
-      const learners = members.filter(({ isLearner }) => isLearner);
-      const [spare] = operator.spares(members);
-      operator.startMembers(leader);
-      if (members.some(({ name }) => name === '')) return;
-      if (learners.length < learnersWanted && spare !== undefined) {
-        const request = { peerUrls: [spare.peerUrl], isLearner: true };
-        operator.run(leader, () => leader.served.services.cluster.memberAdd(request));
-      } else if (learners.length > 0) {
-        learnersWanted = 1 + random.below(3);
-        replaceVoters(stage, leader, random.below(4) === 0 ? spare : undefined);
-      }
-    });
+    keepReplacingVoters(stage);
   },
 };
+
+function keepReplacingVoters(stage: Stage): void {
+  const { operator, random } = stage;
+  let learnersWanted = 1 + random.below(3);
+  repeat(stage, 400, (leader) => {
+    const members = leader.replica.view().members.list();
+    const learners = members.filter(({ isLearner }) => isLearner);
+    const [spare] = operator.spares(members);
+    operator.startMembers(leader);
+    if (members.some(({ name }) => name === '')) return;
+    if (learners.length < learnersWanted && spare !== undefined) {
+      const request = { peerUrls: [spare.peerUrl], isLearner: true };
+      operator.run(leader, () => leader.served.services.cluster.memberAdd(request));
+    } else if (learners.length > 0) {
+      learnersWanted = 1 + random.below(3);
+      replaceVoters(stage, leader, random.below(4) === 0 ? spare : undefined);
+    }
+  });
+}
 
 /** Promotes all learners, adds a voter on `spare`, and removes some or all of the voters. */
 function replaceVoters({ cluster, operator, random }: Stage, leader: Running, spare?: Machine) {
@@ -100,6 +109,17 @@ function strikeJointChange(stage: Stage, applier: Machine, { confState }: StateM
   if (!cluster.isInjectingFaults) return;
   cluster.trace.count('fault: during a joint change');
   const incoming = machinesOf(cluster, confState.voters).filter((one) => one !== applier);
+  if (confState.votersOutgoing.length > 1 && random.below(2) === 0) {
+    // All members restart from a joint configuration that they have flushed.
+    cutOff(cluster, incoming, 2000);
+    later(cluster, 1500, () => {
+      for (const machine of cluster.machines.filter(({ proc }) => proc !== null)) {
+        cluster.downtimes.set(machine, 10 + random.below(400));
+        machine.losePower();
+      }
+    });
+    return;
+  }
   // The new voters do not hear that the entry is committed.
   if (random.below(3) > 0) cutOff(cluster, incoming, 200 + random.below(3000));
   const victims = oneOf(random, [[], [applier], incoming, cluster.machines]);
@@ -143,14 +163,14 @@ const TORN_APPENDS: Aim = {
 
 /**
  * A follower takes seconds to apply an entry, behind which a membership change waits. Meanwhile the
- * membership changes again and a snapshot arrives, at which moment the follower is shut down, or
- * loses power while it installs the snapshot.
+ * membership changes again and a snapshot arrives. At that moment the follower is shut down, or is
+ * still writing to its WAL, or goes on to lose power while it installs the snapshot.
  */
 const LONG_ENTRIES: Aim = {
   plan() {
     Object.assign(limits, {
       ...{ turnMsMax: 10, stepKeysMax: 1, raftLogStepEntries: 1 },
-      ...{ applyBytesMax: 2 * KIB, appendBytesMax: 64 * KIB, raftLogBytesAwaitedMax: 4 * KIB },
+      ...{ applyBytesMax: 2 * KIB, appendBytesMax: 64 * KIB, raftLogBytesAwaitedMax: 256 },
     });
     const settings = { snapshotCatchupEntries: 5, strictReconfigCheck: false, preVote: true };
     return { initialMembers: 3, lateMsMax: 10, flushMs: 0, settings };
@@ -171,14 +191,22 @@ const LONG_ENTRIES: Aim = {
         else if (spare) await service.memberAdd({ peerUrls: [spare.peerUrl], isLearner: true });
       });
     };
-    repeat(stage, 8000, (leader) => {
+    repeat(stage, 5000, (leader) => {
       const others = leader.replica.confState.voters.filter((id) => id !== leader.replica.memberId);
       const [victim] = machinesOf(cluster, others.length > 0 ? [oneOf(random, others)] : []);
       if (victim?.running == null) return;
-      prolongNextEntry(stage, victim, victim.running, () => {
+      const { running } = victim;
+      const leaveBehind = (): void => {
         cutOff(cluster, [victim], 1500);
         later(cluster, 200, () => changeLearners(leader));
-      });
+        later(cluster, 400, () => fill(client, leader, 8));
+      };
+      const [onBegun, onSnapshot] = oneOf(random, [
+        [leaveBehind, () => victim.stop()],
+        [leaveBehind, () => victim.interruptAfter(1 + random.below(2), 'power loss')],
+        [() => holdNextAppend(cluster, running, leaveBehind), () => {}],
+      ] as const);
+      prolongNextEntry(cluster, running, onBegun, onSnapshot);
       client.ask(leader, { kind: 'put', key: 'k1', value: client.value() }, false, () => {});
       client.ask(leader, { kind: 'delete', key: 'k1', rangeEnd: 'k4' }, false, () => {});
       changeLearners(leader);
@@ -186,14 +214,13 @@ const LONG_ENTRIES: Aim = {
   },
 };
 
-/** Makes the next entry that takes several steps take time as well, and calls `onBegun`. */
+/** Makes the next entry that takes several steps last until a snapshot arrives. */
 function prolongNextEntry(
-  { cluster, random }: Stage,
-  machine: Machine,
+  { timeline }: Cluster,
   { proc, replica, started: { raft } }: Running,
   onBegun: () => void,
+  onSnapshot: () => void,
 ): void {
-  const { timeline } = cluster;
   const state = replica.view() as StateMachine;
   if (Object.hasOwn(state, 'apply')) return;
   const apply = state.apply.bind(state);
@@ -209,9 +236,7 @@ function prolongNextEntry(
     Object.assign(proc.clock, { defer: (fn: () => void) => proc.after(0.1, fn) });
     raft.step = (message) => {
       const refusal = step(message);
-      if (message.type !== 'snap' || !raft.snapshotPending) return refusal;
-      if (random.below(2) === 0) machine.stop();
-      else machine.interruptAfter(1 + random.below(2), 'power loss');
+      if (message.type === 'snap' && raft.snapshotPending) onSnapshot();
       return refusal;
     };
     const untilMs = timeline.nowMs + LONG_ENTRY_MS_MAX;
@@ -224,6 +249,174 @@ function prolongNextEntry(
     return yield* steps;
   };
 }
+
+/** Makes the next WAL append last until a snapshot has arrived, and the entries that follow it. */
+function holdNextAppend(
+  { timeline }: Cluster,
+  { proc, started: { raft, wal } }: Running,
+  onBegun: () => void,
+): void {
+  if (Object.hasOwn(wal, 'append')) return;
+  wal.append = async (batch) => {
+    Reflect.deleteProperty(wal, 'append');
+    onBegun();
+    const untilMs = timeline.nowMs + LONG_ENTRY_MS_MAX;
+    while (!raft.snapshotPending && timeline.nowMs < untilMs) await proc.sleep(20);
+    await proc.sleep(300);
+    await wal.append(batch);
+  };
+}
+
+/**
+ * A member falls behind again and again, and loses power around the WAL record of its snapshot:
+ * the record is torn, or the committed entries that came with it are not written yet.
+ */
+const TORN_INSTALLS: Aim = {
+  plan() {
+    Object.assign(limits, { raftLogStepEntries: 1, raftLogBytesAwaitedMax: 256 });
+    const settings = { snapshotCatchupEntries: 5, quotaBackendBytes: 0, preVote: true };
+    return { initialMembers: 3, lateMsMax: 0, flushMs: 0, settings };
+  },
+
+  start(stage) {
+    const { cluster, operator, random } = stage;
+    const client = new Client('filler', cluster, random);
+    let isDeposed = false;
+    const victim = must(cluster.machines[random.below(3)], 'there are three members');
+    victim.disk.tearsLastSector = true;
+    cluster.judge.onJoined = ({ memberId, wal }) => {
+      if (memberId !== victim.memberId) return;
+      const save = wal.saveSnapshot.bind(wal);
+      wal.saveSnapshot = async (metadata, hardState = null) => {
+        if (hardState === null || !cluster.isInjectingFaults) return save(metadata, hardState);
+        cluster.downtimes.set(victim, 10 + random.below(100));
+        const isTorn = !isDeposed;
+        isDeposed = false;
+        if (isTorn) victim.interruptAfter(0, 'torn write');
+        await save(metadata, hardState);
+        if (!isTorn) victim.interruptAfter(0, 'power loss');
+      };
+    };
+    repeat(stage, 700, (leader) => {
+      const { running } = victim;
+      if (running === null) return;
+      if (isDeposed) return running === leader ? undefined : fill(client, leader, 6);
+      if (running === leader) {
+        // Its log is then longer than the snapshot, which waits for the write of the new term.
+        isDeposed = true;
+        cutOff(cluster, [victim], 3000);
+        fill(client, running, 80);
+        later(cluster, 2500, () => holdNextAppend(cluster, running, () => {}));
+      } else if (random.below(4) === 0) {
+        operator.run(leader, () => leader.replica.transferLeadership(running.replica.memberId));
+      } else {
+        cutOff(cluster, [victim], 200);
+        fill(client, leader, 8);
+      }
+    });
+  },
+};
+
+/**
+ * A follower loses its backend after its WAL was purged. Its peers ignore its requests for a snapshot,
+ * as Go's etcd does, so it has to force a leader change.
+ */
+const IGNORED_REPAIRS: Aim = {
+  plan() {
+    Object.assign(limits, { walSegmentBytes: 6 * KIB, walBytesPerSnapshotMax: 6 * KIB });
+    const settings = { quotaBackendBytes: 0, preVote: true };
+    return { initialMembers: 3, lateMsMax: 10, flushMs: 0, settings };
+  },
+
+  start(stage) {
+    const { cluster, random } = stage;
+    const { snapDir } = effective(cluster.config);
+    const victim = must(cluster.machines[random.below(3)], 'there are three members');
+    cluster.network.isIgnored = (message) => requestedIndex(message) !== null;
+    let replacements: number | null = null;
+    cluster.explains = (machine, problem) =>
+      machine === victim &&
+      (/it is unverified/.test(problem) ||
+        (REPAIRING.test(problem) && machine.disk.backends.replacements === replacements));
+    repeat(stage, 2000, (leader) => {
+      if (victim.running === null || victim.running.replica.wal.snapshotIndex === 0) return;
+      // It reaches only the leader, so there is nobody to transfer the leadership to.
+      const others = random.below(2) === 0 ? [] : cluster.machines;
+      for (const other of others.filter(({ running }) => running !== leader)) {
+        cluster.network.change(victim.number, other.number, { isCut: true }, 4000);
+      }
+      cluster.trace.count('fault: missing backend');
+      cluster.downtimes.set(victim, 10);
+      replacements = victim.disk.backends.replacements;
+      victim.kill();
+      void victim.disk.lose(`${snapDir}/db`);
+    });
+  },
+};
+
+/**
+ * All members but one are lost, often in the middle of a joint change. The survivor, which may be a
+ * learner or a leaving voter, starts with `--force-new-cluster`, and the cluster grows again.
+ */
+const FORCED_CLUSTERS: Aim = {
+  plan: () => ({
+    ...{ initialMembers: 3, lateMsMax: 10, flushMs: 0 },
+    settings: { maxLearners: 3, strictReconfigCheck: false, quotaBackendBytes: 0 },
+  }),
+
+  start(stage) {
+    const { cluster, random } = stage;
+    const { judge, machines } = cluster;
+    const loseAllButOne = (): void => {
+      // No acknowledged write may be lost if the survivor has it, even if it does not know that.
+      const fit = machines.filter(({ running }) => running && judge.hasAllApplied(running.started));
+      if (fit.length === 0) return;
+      const survivor = oneOf(random, fit);
+      cluster.trace.count('fault: all members but one are lost');
+      for (const machine of machines) if (machine !== survivor) machine.bootstrapFlags = null;
+      survivor.forcesNewCluster = true;
+      cluster.downtimes.set(survivor, 100);
+      for (const machine of machines) machine.losePower();
+      for (let crashes = random.below(2); crashes > 0; crashes--) {
+        const crash = { ms: 100, onEffect: () => {} };
+        cluster.faultsOf(survivor).interrupt(10 + random.below(15), 'power loss', crash);
+      }
+    };
+    judge.onApplied = (entry, view, isFirst) => {
+      const isJoint = entry.type === 'conf-change-v2';
+      const isShared = (view as StateMachine).confState.voters.length > 1;
+      if (isFirst && isShared && random.below(isJoint ? 4 : 200) === 0) {
+        later(cluster, 0, loseAllButOne);
+      }
+    };
+    keepReplacingVoters(stage);
+  },
+};
+
+/** Users, roles and v2 keys change while members restart, and catch up by snapshot. */
+const AUTH_AND_V2: Aim = {
+  plan() {
+    Object.assign(limits, { raftLogStepEntries: 1, raftLogBytesAwaitedMax: 4 * KIB });
+    const settings = { snapshotCatchupEntries: 5, quotaBackendBytes: 0 };
+    return { initialMembers: 3, lateMsMax: 10, settings };
+  },
+
+  start(stage) {
+    const { cluster, operator, random } = stage;
+    cluster.usesAuth = true;
+    for (const change of [changeAuth, changeV2]) {
+      repeat(stage, 300, (leader) => {
+        const at = cluster.anyRunning(random) ?? leader;
+        operator.run(at, () => change(at, random));
+      });
+    }
+    repeat(stage, 5000, () => {
+      const victim = must(cluster.machines[random.below(3)], 'there are three members');
+      cluster.downtimes.set(victim, oneOf(random, [10, 1500]));
+      victim.losePower();
+    });
+  },
+};
 
 /** The leader changes or stalls just as a lease expires, or as its checkpoint is proposed. */
 const EXPIRING_LEASES: Aim = {
@@ -245,7 +438,10 @@ const EXPIRING_LEASES: Aim = {
         if (ttl > 0 && !at.proc.hasExited) judge.promised(id, ttl, began);
       });
     let leases = 0n;
-    repeat(stage, 6000, (leader) => {
+    const firstFault = BigInt(random.below(3));
+    let busyUntilMs = 0;
+    repeat(stage, 1000, (leader) => {
+      if (timeline.nowMs < busyUntilMs) return;
       const id = (1_000_000n + ++leases) as LeaseId;
       const [from] = machinesOf(cluster, [leader.replica.memberId]);
       const next = cluster.running.find((one) => one !== leader);
@@ -268,11 +464,13 @@ const EXPIRING_LEASES: Aim = {
           }
         },
       ];
-      const how = random.below(8);
-      const ttl = how < 5 ? 2 : 6;
+      // The three faults take turns, because each would spoil the others.
+      const fault = atExpiry[Number(leases + firstFault) % 3];
+      const ttl = fault === undefined ? 6 : 2;
+      busyUntilMs = timeline.nowMs + (fault === atExpiry[0] ? 4000 : 9000);
       operator.run(leader, async () => {
         await leader.served.services.lease.leaseGrant({ id, ttl });
-        if (how < 5) return later(cluster, ttl * 1000, must(atExpiry[how < 3 ? 0 : 1], 'a fault'));
+        if (fault !== undefined) return later(cluster, ttl * 1000, fault);
         const { lessor } = leader.replica.view();
         // The renewal arrives between the proposal of a late checkpoint and its commit.
         const overtake = (): void => {
@@ -290,24 +488,24 @@ const EXPIRING_LEASES: Aim = {
 
 /** A follower needs a snapshot while its leader is being replaced, or although it has the entries. */
 const NEEDLESS_SNAPSHOTS: Aim = {
-  plan(random) {
+  plan() {
     Object.assign(limits, {
       raftLogStepEntries: 1,
       appendsInflightMax: 100,
       appendBytesMax: 64 * KIB,
     });
     const settings = { snapshotCatchupEntries: 5, quotaBackendBytes: 0, preVote: true };
-    return { initialMembers: 3, lateMsMax: 0, flushMs: oneOf(random, [100, 2000]), settings };
+    return { initialMembers: 3, lateMsMax: 0, flushMs: 100, settings };
   },
 
   start(stage) {
     const { cluster, operator, random } = stage;
-    const { judge, network, plan } = cluster;
+    const { judge, network } = cluster;
     const client = new Client('filler', cluster, random);
     // The pacer would withhold the last entry from a follower that does not respond.
     network.isPaced = false;
     const { raftLogBytesAwaitedMax } = limits;
-    repeat(stage, plan.flushMs > 100 ? 8000 : 4000, (leader) => {
+    repeat(stage, 4000, (leader) => {
       const { memberId, confState } = leader.replica;
       const [from] = machinesOf(cluster, [memberId]);
       const [victim, other] = machinesOf(cluster, confState.voters).filter((one) => one !== from);
@@ -316,14 +514,22 @@ const NEEDLESS_SNAPSHOTS: Aim = {
       // For a moment, the leader does not keep its log for the receiver of the last snapshot.
       Object.assign(limits, { raftLogBytesAwaitedMax: 256 });
       cluster.timeline.after(300, () => Object.assign(limits, { raftLogBytesAwaitedMax }));
-      for (let left = 12; left > 0; left--) {
-        client.ask(leader, { kind: 'put', key: 'k2', value: client.value() }, false, () => {});
-      }
-      if (plan.flushMs > 100) {
-        cutOff(cluster, [victim], 500);
-        later(cluster, 750, () =>
-          operator.run(leader, () => leader.replica.transferLeadership(successor)),
-        );
+      fill(client, leader, 12);
+      if (random.below(3) === 0) {
+        cutOff(cluster, [victim], 200);
+        const { raft } = leader.started;
+        const { takeReady } = raft;
+        raft.takeReady = () => {
+          const ready = takeReady();
+          if (!ready.send.some(({ type }) => type === 'snap')) return ready;
+          raft.takeReady = takeReady;
+          // The snapshot's flush has to wait for this one, and then includes the next term's entry.
+          leader.replica.flush().catch(() => {});
+          later(cluster, 0, () =>
+            operator.run(leader, () => leader.replica.transferLeadership(successor)),
+          );
+          return ready;
+        };
         return;
       }
       // The victim gets the entries, but neither acknowledges them nor hears of the last commit.
@@ -362,7 +568,15 @@ const AIMS = [
   LONG_ENTRIES,
   EXPIRING_LEASES,
   NEEDLESS_SNAPSHOTS,
+  TORN_INSTALLS,
+  IGNORED_REPAIRS,
+  FORCED_CLUSTERS,
+  AUTH_AND_V2,
 ];
+
+export function haveSameAim(seed: number, other: number): boolean {
+  return AIMS[seed % AIMS.length] === AIMS[other % AIMS.length];
+}
 
 export function aimOf(seed: number): Aim {
   const aim = must(AIMS[seed % AIMS.length], 'a seed has an aim');
@@ -386,10 +600,16 @@ function later(cluster: Cluster, ms: number, fn: () => void): void {
 function repeat(stage: Stage, msMax: number, act: (leader: Running) => void): void {
   const { cluster, random } = stage;
   later(cluster, msMax / 4 + random.below((msMax * 3) / 4), () => {
-    const leader = cluster.running.find(({ replica }) => replica.isLeader);
-    if (leader !== undefined && leader.replica.view().clusterVersion !== '') act(leader);
+    const leader = cluster.leader?.running ?? null;
+    if (leader !== null && leader.replica.view().clusterVersion !== '') act(leader);
     repeat(stage, msMax, act);
   });
+}
+
+function fill(client: Client, at: Running, puts: number): void {
+  for (let left = puts; left > 0; left--) {
+    client.ask(at, { kind: 'put', key: 'k2', value: client.value() }, false, () => {});
+  }
 }
 
 function machinesOf({ machines }: Cluster, ids: readonly MemberId[]): readonly Machine[] {

@@ -5,8 +5,11 @@ export const CI_SEEDS = { first: 1, last: 220 } as const;
 /** The same for the liveness mode. */
 export const LIVENESS_SEEDS = { first: 1, last: 60 } as const;
 
-/** The same for the aimed mode. */
-export const AIMED_SEEDS = { first: 1, last: 54 } as const;
+/**
+ * The same for the aimed mode. Any change of the server's timing changes what a seed does, so CI goes
+ * on beyond `last`, up to `limit`, while it still misses a rare state or a planted bug.
+ */
+export const AIMED_SEEDS = { first: 1, last: 40, limit: 200 } as const;
 
 export const MODES = {
   random: { ...CI_SEEDS, options: {} },
@@ -14,14 +17,16 @@ export const MODES = {
   aimed: { ...AIMED_SEEDS, options: { isAimed: true } },
 } as const;
 
-interface Expected {
+export interface Expected {
   readonly mode: keyof typeof MODES;
-  /** It is tried first, to save time. If a change has shifted it, the other seeds follow. */
+  /** It is tried first, to save time. If a change has shifted it, the other seeds of its aim follow. */
   readonly seed: number;
   readonly failure: RegExp;
 }
 
 const STUCK = /^the healed cluster does not come to rest: there is no leader/;
+const DIFFERENT_MEMBERS = /^entry \d+ did "\d+ confChange .* and elsewhere/m;
+const COMMIT_BEYOND_LOG = /^wal: .* is corrupt .* commit \d+ is beyond the last entry/m;
 const EARLY = /^lease \d+ ended after/m;
 
 /** The planted bugs that are looked for at every change, and how a seed has to fail with each. */
@@ -73,17 +78,32 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
     seed: 2,
     failure: STUCK,
   },
-  'a restart forgets the addresses of outgoing voters': { mode: 'aimed', seed: 38, failure: STUCK },
+  'a restart forgets the addresses of outgoing voters': { mode: 'aimed', seed: 2, failure: STUCK },
   'votes do not tell that a joint change is committed': { mode: 'aimed', seed: 2, failure: STUCK },
   'a repair leaves the mark of the torn append in force': {
     mode: 'aimed',
-    seed: 1,
+    seed: 11,
     failure: /^wal: .* is corrupt .* data after the append's end/m,
   },
   'a shutdown applies a membership change over a snapshot': {
     mode: 'aimed',
     seed: 3,
-    failure: /^entry \d+ did "\d+ confChange .* and elsewhere/m,
+    failure: DIFFERENT_MEMBERS,
+  },
+  'an old membership change is applied over a snapshot': {
+    mode: 'aimed',
+    seed: 3,
+    failure: DIFFERENT_MEMBERS,
+  },
+  'the record of a snapshot has the commit index of later entries': {
+    mode: 'aimed',
+    seed: 6,
+    failure: COMMIT_BEYOND_LOG,
+  },
+  'the commit index of a snapshot precedes its record': {
+    mode: 'aimed',
+    seed: 6,
+    failure: COMMIT_BEYOND_LOG,
   },
   'the record of an installed snapshot forgets the vote': {
     mode: 'aimed',
@@ -92,13 +112,37 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
   },
   'the revocation of an expired lease is not bound to its term': {
     mode: 'aimed',
-    seed: 4,
+    seed: 24,
     failure: EARLY,
   },
-  'a renewal leaves the checkpoint in place': { mode: 'aimed', seed: 4, failure: EARLY },
+  'a renewal leaves the checkpoint in place': { mode: 'aimed', seed: 24, failure: EARLY },
   'a failed revocation keeps its slot': {
     mode: 'aimed',
-    seed: 10,
+    seed: 24,
     failure: /abandoned lease \d+ has not expired/,
+  },
+};
+
+/** The same for the long suite. It looks for all remaining planted bugs with the random seeds. */
+export const LONG_MUTATIONS: Readonly<Record<string, Expected>> = {
+  'a repair never forces a leader change': {
+    mode: 'aimed',
+    seed: 7,
+    failure: /does not come to rest: 1 members do not run/,
+  },
+  'a forced start discards the entries beyond its commit index': {
+    mode: 'aimed',
+    seed: 38,
+    failure: /^(revision \d+ is|entry \d+ did) .* and elsewhere/m,
+  },
+  'the row of a deleted user or role stays': {
+    mode: 'aimed',
+    seed: 9,
+    failure: /^(entry \d+ did "\d+ auth|members differ)/m,
+  },
+  'the row of a v2 key is not written': {
+    mode: 'aimed',
+    seed: 9,
+    failure: /^(entry \d+ did "\d+ v2|members differ)/m,
   },
 };

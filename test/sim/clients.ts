@@ -4,6 +4,7 @@
  * that gives up may cancel its call.
  */
 
+import { ROOT } from '../../src/auth/auth-store.ts';
 import { must } from '../../src/base/assert.ts';
 import { EtcdError, errors } from '../../src/base/errors.ts';
 import { isDamage, type Random } from '../../src/base/ports.ts';
@@ -41,6 +42,8 @@ const REFUSALS: readonly EtcdError[] = [
   errors.deadlineExceeded,
   errors.contextCanceled,
   errors.leaseNotFound,
+  errors.authOldRevision,
+  errors.userEmpty,
 ];
 
 export class Client {
@@ -127,7 +130,7 @@ export class Client {
       done();
     };
     const forget = running.proc.onExit(() => timeline.after(0, once));
-    const caller = remoteCaller({});
+    const caller = Object.assign(remoteCaller({}), { commonName: ROOT });
     let hadNoLeader = (): boolean => false;
     const cancel = (): void => {
       if (operation.end !== null) return;

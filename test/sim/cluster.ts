@@ -7,6 +7,7 @@ import { type ClusterPlan, oneOf, SimulatedCluster } from '../../src/kit/simulat
 import type { Running } from '../../src/kit/simulation/machine.ts';
 import { seededRandom } from '../../src/platform/random.ts';
 import type { Operation } from '../support/history.ts';
+import { ROOT_CALLER } from './auth-and-v2.ts';
 import { Judge } from './judge.ts';
 
 const MACHINES = 7;
@@ -16,6 +17,8 @@ export class Cluster extends SimulatedCluster {
   readonly history: Operation[] = [];
   /** Whether a client that gives up cancels its call. If not, more writes are proposed again. */
   clientsCancel = false;
+  /** Whether authentication may be enabled. */
+  usesAuth = false;
 
   constructor(
     seed: number,
@@ -67,7 +70,9 @@ export class Cluster extends SimulatedCluster {
     return new Promise((resolve, reject) => {
       running.proc.onExit(() => reject(new Error('the member is gone')));
       running.proc.run(() => {
-        running.served.services.lease.renew({ id }).then(({ ttl }) => resolve(ttl), reject);
+        running.served.services.lease
+          .renew({ id }, ROOT_CALLER)
+          .then(({ ttl }) => resolve(ttl), reject);
       });
     });
   }

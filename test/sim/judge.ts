@@ -28,6 +28,7 @@ import type { Replica } from '../../src/replica/replica.ts';
 import type { Applied, StateMachine, View } from '../../src/replica/state-machine.ts';
 import type { Event } from '../support/model.ts';
 import { InvariantChecker } from '../support/raft-invariants.ts';
+import { authAndV2Counters } from './auth-and-v2.ts';
 
 /** What a client was promised of a lease. */
 interface Promised {
@@ -45,9 +46,10 @@ export class Judge {
   readonly #cluster: SimulatedCluster;
   readonly #timeline: Timeline;
   readonly #trace: Trace;
-  readonly #checker = new InvariantChecker();
+  #checker = new InvariantChecker();
   /** What applying each entry did, told by the first member that did it. */
   readonly #effects = new Map<Index, string>();
+  #lastApplied: Pick<Entry, 'index' | 'term'> = { index: 0, term: 0 };
   readonly #revisions = new Map<Revision, string>();
   readonly log: Event[] = [];
   /** The last term and vote that each member has synced. */
@@ -72,12 +74,43 @@ export class Judge {
     const { hub } = started.state;
     this.#checker.restarted(started.memberId);
     this.#checkVote(started);
+    if (started.forced !== null) this.#forced(started.state);
     this.onJoined(started);
     const publish = hub.publish.bind(hub);
     hub.publish = (revision, events) => {
       this.#published(revision, events);
       publish(revision, events);
     };
+  }
+
+  /** Whether the member's WAL has every entry that any member has applied. */
+  hasAllApplied({ raft }: Bootstrapped): boolean {
+    const { index, term } = this.#lastApplied;
+    return !raft.snapshotPending && raft.durableIndex >= index && raft.termAt(index) === term;
+  }
+
+  /**
+   * A forced start has applied the rest of its log unobserved, and has appended entries where lost
+   * members had others. The member had all that was applied, so the history must go on from there.
+   */
+  #forced({ store, members }: StateMachine): void {
+    this.#checker = new InvariantChecker();
+    this.removed.clear();
+    for (const id of members.removed()) this.removed.add(id);
+    const next = (this.log.at(-1)?.revision ?? 1) + 1;
+    if (next > store.revision) return;
+    store
+      .eventsBetween(next, store.revision, store.revision)
+      .then((history) => {
+        if (history instanceof EtcdError) throw history;
+        for (const revision of new Set(history.events.map((one) => one.revision))) {
+          this.#published(
+            revision,
+            history.events.filter((one) => one.revision === revision),
+          );
+        }
+      })
+      .catch((error: unknown) => this.#cluster.failed(error));
   }
 
   /** A member that has kept its WAL must remember its term and vote. */
@@ -152,7 +185,7 @@ export class Judge {
     const isApplied = !isRefused || result === errors.noSpace || result === errors.storageDamaged;
     const verdict = isApplied ? 'done' : result.message;
     const config = entry.type === 'normal' ? '' : `, configuration ${describeConfig(confState)}`;
-    const effect = `${entry.term} ${kind} ${verdict}, revision ${store.revision}${config}`;
+    const effect = `${entry.term} ${kind} ${verdict}, revision ${store.revision}${config}, ${authAndV2Counters(view)}`;
     const known = this.#effects.get(entry.index);
     this.onApplied(entry, view, known === undefined);
     if (known !== undefined) {
@@ -162,6 +195,7 @@ export class Judge {
       return;
     }
     this.#effects.set(entry.index, effect);
+    if (entry.index > this.#lastApplied.index) this.#lastApplied = entry;
     this.#trace.count(`applied ${kind}`);
     this.#trace.add(this.#timeline.nowMs, `entry ${entry.index}: ${effect}`);
     if (entry.type !== 'normal') for (const id of members.removed()) this.removed.add(id);

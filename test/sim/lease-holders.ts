@@ -3,6 +3,7 @@
 import type { EtcdError } from '../../src/base/errors.ts';
 import type { Random } from '../../src/base/ports.ts';
 import type { LeaseId } from '../../src/base/types.ts';
+import { ROOT_CALLER } from './auth-and-v2.ts';
 import { Client } from './clients.ts';
 import type { Cluster } from './cluster.ts';
 
@@ -42,7 +43,7 @@ export class LeaseHolder {
     const ttl = 2 + this.#random.below(4);
     const began = timeline.nowMs;
     running.proc.run(() => {
-      running.served.services.lease.leaseGrant({ id, ttl }).then(
+      running.served.services.lease.leaseGrant({ id, ttl }, ROOT_CALLER).then(
         ({ ttl: ttlSeconds }) => {
           if (running.proc.hasExited) return;
           judge.promised(id, ttlSeconds, began);
@@ -96,7 +97,7 @@ export class LeaseHolder {
     if (running === null) return;
     this.#cluster.judge.revoking(id);
     running.proc.run(() => {
-      running.served.services.lease.leaseRevoke({ id }).catch(() => {});
+      running.served.services.lease.leaseRevoke({ id }, ROOT_CALLER).catch(() => {});
     });
   }
 }

@@ -1,7 +1,7 @@
 /**
  * The simulator's command line. `--seed N` runs one seed and prints its trace, `--seeds A-B` runs
- * many and prints statistics, and `--liveness` or `--aimed` selects that mode. Exits with 1 if a
- * seed fails.
+ * many (every Nth with `--step N`) and prints statistics, and `--liveness` or `--aimed` selects that
+ * mode. Exits with 1 if a seed fails.
  */
 
 import { parseArgs } from 'node:util';
@@ -15,6 +15,7 @@ export async function main(args: readonly string[]): Promise<number> {
     options: {
       seed: { type: 'string' },
       seeds: { type: 'string' },
+      step: { type: 'string', default: '1' },
       liveness: { type: 'boolean', default: false },
       aimed: { type: 'boolean', default: false },
       verbose: { type: 'boolean', default: false },
@@ -23,7 +24,9 @@ export async function main(args: readonly string[]): Promise<number> {
   const mode = { isLiveness: values.liveness, isAimed: values.aimed };
   if (values.seed !== undefined) return one(Number(values.seed), values.verbose, mode);
   const [first = 1, last = 100] = (values.seeds ?? '1-100').split('-').map(Number);
-  return many(first, last, mode);
+  const step = Number(values.step);
+  if (!Number.isInteger(step) || step < 1) throw new Error('--step must be a positive integer');
+  return many(first, last, step, mode);
 }
 
 async function one(seed: number, isVerbose: boolean, mode: RunOptions): Promise<number> {
@@ -37,12 +40,12 @@ async function one(seed: number, isVerbose: boolean, mode: RunOptions): Promise<
   return 1;
 }
 
-async function many(first: number, last: number, mode: RunOptions): Promise<number> {
+async function many(first: number, last: number, step: number, mode: RunOptions): Promise<number> {
   const counts = new Map<string, number>();
   const sums = { virtualMs: 0, events: 0, revisions: 0, operations: 0, acknowledged: 0 };
   const failed: number[] = [];
   const started = performance.now();
-  for (let seed = first; seed <= last; seed++) {
+  for (let seed = first; seed <= last; seed += step) {
     const result = await simulate(seed, mode);
     for (const [name, count] of result.counts) counts.set(name, (counts.get(name) ?? 0) + count);
     for (const name of Object.keys(sums) as (keyof typeof sums)[]) sums[name] += result[name];
@@ -55,7 +58,7 @@ async function many(first: number, last: number, mode: RunOptions): Promise<numb
   printCounts(counts);
   const { virtualMs, ...rest } = sums;
   const virtualHours = Math.round(virtualMs / 36_000) / 100;
-  const figures = { seeds: `${first}-${last}`, failed, seconds, virtualHours, ...rest };
+  const figures = { seeds: `${first}-${last}`, step, failed, seconds, virtualHours, ...rest };
   print(JSON.stringify(figures));
   print(failed.length === 0 ? 'no seed failed' : `failed: ${failed.join(' ')}`);
   return failed.length === 0 ? 0 : 1;

@@ -114,6 +114,57 @@ export const mutations = {
       to: 'null',
     },
   ],
+  'an old membership change is applied over a snapshot': [
+    {
+      file: 'src/replica/replica.ts',
+      from: 'if (this.#raft.snapshotPending) {',
+      to: 'if (false) {',
+    },
+    {
+      file: 'src/replica/replica.ts',
+      from: 'const { snapshot } = persist;',
+      to: `const { snapshot } = persist;
+        if (snapshot !== null) this.#committed = this.#committed.slice(0, this.#steps ? 1 : 0);`,
+    },
+  ],
+  'the record of a snapshot has the commit index of later entries': [
+    {
+      file: 'src/replica/durability.ts',
+      from: '{ ...persist.hardState, commit: position.index }',
+      to: 'persist.hardState',
+    },
+  ],
+  'the commit index of a snapshot precedes its record': [
+    {
+      file: 'src/wal/wal.ts',
+      from: 'if (hardState !== null) this.#frames.snapshot(metadata);',
+      to: '',
+    },
+  ],
+  'a repair never forces a leader change': [
+    { file: 'src/replica/state-fetch.ts', from: 'this.#changeLeader(active);', to: ';' },
+  ],
+  'a forced start discards the entries beyond its commit index': [
+    {
+      file: 'src/replica/force-new-cluster.ts',
+      from: "(entry.type !== 'normal' || entry.index > committed) && entryProblem(entry) !== null",
+      to: "entry.type === 'normal' && entry.index > committed",
+    },
+  ],
+  'the row of a deleted user or role stays': [
+    {
+      file: 'src/auth/auth-tables.ts',
+      from: 'this.#rows.delete(rowKey(this.#bucket, key))',
+      to: '',
+    },
+  ],
+  'the row of a v2 key is not written': [
+    {
+      file: 'src/v2/store/node-rows.ts',
+      from: 'return putNode(this.#rows, node);',
+      to: 'return node.children === null ? undefined : putNode(this.#rows, node);',
+    },
+  ],
   'a vote is not persisted': [
     {
       file: 'src/wal/wal.ts',

@@ -1,20 +1,17 @@
-/** Mutation tests: the simulation must detect each planted bug within the CI seeds. */
+/** Mutation tests: the simulation must detect each planted bug that CI does not look for. */
 
-import { expect, it } from 'vitest';
-import { load } from './bundle.mjs';
-import { CI_MUTATIONS, CI_SEEDS } from './ci-seeds.ts';
+import { it } from 'vitest';
+import { CI_MUTATIONS, LONG_MUTATIONS } from './ci-seeds.ts';
+import { findBug } from './find-bug.ts';
 import { mutations } from './mutations.mjs';
 
 const TIMEOUT_MS = 600_000;
+const ANY_FAILURE = { mode: 'random', seed: 1, failure: /./ } as const;
 
 it.each(Object.keys(mutations).filter((rule) => !(rule in CI_MUTATIONS)))(
   'when %s',
   async (rule) => {
-    const { simulate } = await load('simulation.ts', mutations[rule] ?? []);
-    for (let seed: number = CI_SEEDS.first; seed <= CI_SEEDS.last; seed++) {
-      if ((await simulate(seed)).failure !== null) return;
-    }
-    expect.fail('no seed has noticed');
+    console.info(`${rule}: seed ${await findBug(rule, LONG_MUTATIONS[rule] ?? ANY_FAILURE)}`);
   },
   TIMEOUT_MS,
 );

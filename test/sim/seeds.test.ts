@@ -101,17 +101,17 @@ it('a quorum serves while all other members keep their faults', {
 it('aimed faults reach every rare state, and clusters survive', {
   timeout: TIMEOUT_MS,
 }, async () => {
-  const seen = new Set<string>();
-  for (let seed: number = AIMED_SEEDS.first; seed <= AIMED_SEEDS.last; seed++) {
-    const { failure, counts } = await simulate(seed, { isAimed: true });
-    if (failure !== null) throw new Error(`aimed seed ${seed}`, { cause: failure });
-    for (const name of counts.keys()) seen.add(name);
-  }
-  const expected = [
+  const missing = new Set([
     'joint changes made',
     'joint changes that replace all voters',
     'fault: during a joint change',
     ...RARE_STATES.map((state) => `reached: ${state}`),
-  ];
-  expect(expected.filter((name) => !seen.has(name))).toEqual([]);
+  ]);
+  const { first, last, limit } = AIMED_SEEDS;
+  for (let seed: number = first; seed <= (missing.size > 0 ? limit : last); seed++) {
+    const { failure, counts } = await simulate(seed, { isAimed: true });
+    if (failure !== null) throw new Error(`aimed seed ${seed}`, { cause: failure });
+    for (const name of counts.keys()) missing.delete(name);
+  }
+  expect([...missing]).toEqual([]);
 });

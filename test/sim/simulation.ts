@@ -11,6 +11,7 @@ import { seededRandom } from '../../src/platform/random.ts';
 import { type Member, memberJson } from '../../src/replica/members.ts';
 import { checkHistory, type Operation } from '../support/history.ts';
 import { type Aim, aimOf } from './aims.ts';
+import { describeAuthAndV2, expiringV2Key } from './auth-and-v2.ts';
 import { Client } from './clients.ts';
 import { Cluster } from './cluster.ts';
 import { DataLoss } from './data-loss.ts';
@@ -114,7 +115,10 @@ class Run {
     this.#operator = new Operator(cluster, own(), keepsMembers);
     const times = <T>(n: number, make: (i: number) => T): T[] =>
       Array.from({ length: n }, (_, i) => make(i));
-    const clients = times(3 + random.below(6), (i) => new Client(`c${i}`, cluster, own()));
+    const clients = times(
+      aim === null ? 3 + random.below(6) : 2 + random.below(3),
+      (i) => new Client(`c${i}`, cluster, own()),
+    );
     const holders = times(random.below(4), (i) => new LeaseHolder(i + 1, cluster, own()));
     this.#watchers = times(1 + random.below(4), (i) => new WatchClient(`w${i}`, cluster, own()));
     this.#last = new Client('last', cluster, own());
@@ -213,6 +217,8 @@ class Run {
       return lessor.leases().filter((id) => (lessor.get(id)?.ttlSeconds ?? 0) < REST_MS_MAX / 2000);
     });
     if (leases.length > 0) return `abandoned lease ${leases[0]} has not expired`;
+    const [v2Key] = members.flatMap(({ replica }) => expiringV2Key(replica.view()) ?? []);
+    if (v2Key !== undefined) return `v2 key ${v2Key} has not expired`;
     const applied = members.map(({ replica }) => replica.applied);
     if (members.some(({ replica }) => replica.applied < replica.commit))
       return 'not all is applied';
@@ -292,5 +298,6 @@ async function describeState({ replica }: Running): Promise<string> {
       .join(' ')}`,
     `removed ${[...members.removed()].sort().join()}, version ${clusterVersion}`,
     `voters ${voters.join()}, learners ${learners.join()}, leaving ${votersOutgoing.join()}`,
+    describeAuthAndV2(replica.view()),
   ].join(', ');
 }

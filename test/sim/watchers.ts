@@ -8,10 +8,10 @@ import { streamMethods } from '../../src/client/rpc.ts';
 import type { WatchCreateRequest, WatchResponse } from '../../src/codec/gen/etcdserverpb.ts';
 import { InjectedFault } from '../../src/kit/simulation/disks.ts';
 import type { Running } from '../../src/kit/simulation/machine.ts';
-import { LOCAL_CALLER } from '../../src/server/calls/access.ts';
 import type { Input, Output } from '../../src/server/calls/rpc.ts';
 import type { WatchRecord } from '../support/history.ts';
 import type { Event } from '../support/model.ts';
+import { ROOT_CALLER } from './auth-and-v2.ts';
 import type { Cluster } from './cluster.ts';
 
 interface Seen {
@@ -131,12 +131,14 @@ export class WatchClient {
     };
     proc.run(() => {
       if (!isOn) return;
-      input = method.open(LOCAL_CALLER, output);
+      input = method.open(ROOT_CALLER, output);
       input.message(streamMethods.watch.encode({ requestUnion: { case: 'createRequest', value } }));
     });
   }
 
   #receive({ header, created, canceled, compactRevision, events }: WatchResponse): void {
+    // Enabling authentication cancels the watches that began without a user.
+    if (canceled && compactRevision === 0 && this.#cluster.usesAuth) return this.#detach();
     assert(!canceled || compactRevision > 0, 'only a compaction cancels a watch');
     if (created && this.#next() === null) this.#begin(must(header, 'a header').revision + 1);
     for (const event of events) this.#current.events.push(readEvent(event));

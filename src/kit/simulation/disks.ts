@@ -43,6 +43,9 @@ export class MachineDisk {
   syncMs = 0;
   /** The size of the writes that a power loss cannot tear. */
   sectorBytes: number = BLOCK_BYTES;
+  /** Whether a torn write loses only its last sector, instead of random ones. */
+  tearsLastSector = false;
+  #lastWriteEnd = 0;
   readonly #flushesInFlight = new Set<() => void>();
 
   constructor(random: Random, flushMs: number, config: Settings) {
@@ -134,7 +137,13 @@ export class MachineDisk {
     const lossMode = tears ? 1 : below(3);
     if (lossMode === 2) this.backends.digest = null;
     const survives = (): boolean => lossMode === 0 || (lossMode === 1 && below(2) === 0);
-    this.#files.crash(survives, this.sectorBytes);
+    const lastSector = Math.floor((this.#lastWriteEnd - 1) / this.sectorBytes);
+    this.#files.crash(
+      tears && this.tearsLastSector
+        ? (what) => what.kind !== 'block' || what.block !== lastSector
+        : survives,
+      this.sectorBytes,
+    );
   }
 
   #persistSomeFlushes(): void {
@@ -220,6 +229,7 @@ export class MachineDisk {
       write: (offset, bytes) => {
         this.#mayFail(proc);
         file.write(offset, bytes);
+        this.#lastWriteEnd = offset + bytes.length;
       },
       writeLarge: (offset, bytes) => slowly(0.5, () => file.writeLarge(offset, bytes)),
       sync: async () => {

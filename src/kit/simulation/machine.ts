@@ -75,6 +75,8 @@ export class Machine {
   #isStopping = false;
   /** The bootstrap flags, used on an empty disk. Null for a spare or removed machine. */
   bootstrapFlags: Pick<Settings, 'initialCluster' | 'initialClusterState'> | null = null;
+  /** Whether to start with `--force-new-cluster`, until one such start has completed. */
+  forcesNewCluster = false;
   /** The ID of this machine's member. Null until it has started once. */
   memberId: MemberId | null = null;
 
@@ -230,6 +232,7 @@ export class Machine {
       config: {
         ...config,
         ...this.bootstrapFlags,
+        forceNewCluster: this.forcesNewCluster,
         name: this.name,
         initialAdvertisePeerUrls: [this.peerUrl],
       },
@@ -270,6 +273,7 @@ export class Machine {
 
   #onBootstrapped(started: Bootstrapped): void {
     this.memberId = started.memberId;
+    this.forcesNewCluster = false;
     this.traceLine(`has read its disk: ${started.raft.appliedIndex} of ${started.raft.lastIndex}`);
     if (started.repaired !== null) this.#env.trace.count('torn logs repaired');
     this.#env.monitor?.joined(started);

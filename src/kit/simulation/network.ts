@@ -106,6 +106,8 @@ export class Network {
   checksProposalTerms: (id: MemberId) => boolean = () => true;
   /** The extra delay of the next forwarded proposal, as when its stream is stuck. */
   proposalDelayMs: () => number = () => 0;
+  /** Whether the receiver ignores the message, as Go's etcd does with our extensions. */
+  isIgnored: (message: Message) => boolean = () => false;
   /** If set, a peer request that cannot get a response times out instead of failing early. */
   isSilent = false;
   /** Whether members send through the `Pacer`, as they do in production. */
@@ -310,6 +312,7 @@ export class SimPeers implements Peers {
   #receive(bytes: Uint8Array, from: SimPeers): void {
     if (this.#refuses(from)) return;
     const message = must(decodeMessage(bytes), 'a message that was encoded can be decoded');
+    if (this.#network.isIgnored(message)) return;
     this.#pacer.received(message);
     this.events.message(message);
   }
