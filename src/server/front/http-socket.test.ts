@@ -1,6 +1,7 @@
 // Fair scheduling and backpressure for HTTP/1.1 connections.
 import { createServer, type Server } from 'node:http';
 import { connect, type Socket } from 'node:net';
+import { text } from 'node:stream/consumers';
 import { afterEach, beforeEach, expect, it } from 'vitest';
 import { pacedBy } from './http-socket.ts';
 import { type Listener, listen } from './listener.ts';
@@ -84,4 +85,13 @@ it('applies backpressure without data loss when a body is read slowly', async ()
   socket.write(body);
   expect(await answer).toContain('5000000 bytes');
   expect(kept).toBeLessThan(500_000);
+});
+
+it('sends the responses of one turn, even if their connections are then closed as idle', async () => {
+  const sockets = await Promise.all(Array.from({ length: 20 }, client));
+  await expect.poll(listener.connectionCount).toBe(20);
+  http.on('request', (request, response) => response.on('finish', () => request.socket.destroy()));
+  const responses = sockets.map((socket) => text(socket));
+  for (const socket of sockets) socket.write('GET / HTTP/1.1\r\nHost: a\r\n\r\n');
+  for (const response of await Promise.all(responses)) expect(response).toContain('0 bytes');
 });

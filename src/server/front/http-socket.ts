@@ -12,11 +12,34 @@ import { Duplex } from 'node:stream';
 import { assert } from '../../base/assert.ts';
 import { limits } from '../../base/limits.ts';
 import { peerName } from '../../h2/peer-name.ts';
-import { fairQueue } from '../../platform/clock.ts';
+import { fairQueue, systemClock } from '../../platform/clock.ts';
 import type { OnConnection } from './listener.ts';
 
 /** If a chunk takes longer than this to process, the chunk size is halved. */
 const CHUNK_MS_MAX = 0.25;
+
+/**
+ * The sockets whose responses leave together at the end of this turn, or `null` before its first
+ * response. Waking the clients once instead of after each request saves a third of a small read.
+ */
+let gathered: Socket[] | null = null;
+
+function gather(socket: Socket): void {
+  if (gathered === null) {
+    // The first response leaves at once, so a lone client waits for nothing.
+    gathered = [];
+    systemClock.defer(sendGathered);
+  } else {
+    socket.cork();
+    gathered.push(socket);
+  }
+}
+
+function sendGathered(): void {
+  const sockets = gathered ?? [];
+  gathered = null;
+  for (const socket of sockets) socket.uncork();
+}
 
 export class HttpSocket extends Duplex {
   /** The client's `host:port`. */
@@ -83,6 +106,7 @@ export class HttpSocket extends Duplex {
   }
 
   override _write(chunk: string | Uint8Array, encoding: BufferEncoding, done: () => void): void {
+    this.#gather();
     this.#written(this.#socket.write(chunk, encoding), done);
   }
 
@@ -91,6 +115,7 @@ export class HttpSocket extends Duplex {
     done: () => void,
   ): void {
     let canWrite = true;
+    this.#gather();
     this.#socket.cork();
     for (const { chunk, encoding } of chunks) canWrite = this.#socket.write(chunk, encoding);
     this.#socket.uncork();
@@ -102,6 +127,8 @@ export class HttpSocket extends Duplex {
   }
 
   override _destroy(error: Error | null, done: (error: Error | null) => void): void {
+    // `node:http` takes a gathered response for sent, and may close the connection as idle.
+    while (this.#socket.writableCorked > 0) this.#socket.uncork();
     this.#socket.destroy();
     done(error);
   }
@@ -118,6 +145,11 @@ export class HttpSocket extends Duplex {
     // A 'data' listener that is added now runs after the parser's.
     this.on('data', check).on('resume', check);
     check();
+  }
+
+  /** Gathers only what is written as a request is parsed. Responses that wait come in batches. */
+  #gather(): void {
+    if (this.#flow.asked !== null) gather(this.#socket);
   }
 
   #written(canWrite: boolean, done: () => void): void {
