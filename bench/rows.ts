@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import { DCS } from './dcs.ts';
 import { MATRIX } from './faults/rows.ts';
+import { GATEWAY } from './gateway.ts';
 import { LAB } from './lab.ts';
 import { LOADS } from './loads.ts';
 import { OPERATIONS } from './operations.ts';
@@ -75,6 +76,7 @@ export const ROWS: readonly Row[] = [
   ...MATRIX,
   ...DCS,
   PROGRESS,
+  GATEWAY,
   ...V2,
   KIT,
   ...REWIND,
