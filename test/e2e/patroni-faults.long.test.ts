@@ -73,8 +73,8 @@ describe.runIf(isInstalled)('the Patroni lab', { timeout: LAB_MS_MAX }, () => {
     expect(await ask('heal')).toMatch(/LOST WRITES: pg2 lacks [1-9].*All replicas follow pg2/s);
   });
 
-  it('restores and wipes the DCS', async () => {
-    await start('--nodes', '2');
+  it.each(['etcd3', 'etcd'])('restores and wipes the DCS %s', async (dcs) => {
+    await start('--nodes', '2', '--dcs', dcs);
     await expect(ask('restore-dcs')).rejects.toThrow('there is no backup');
     await ask('backup-dcs');
     await ask('set', 'maximum_lag_on_failover=7654321');

@@ -19,7 +19,6 @@ import { run, startIfDown, stopProgram } from '../cluster/programs.ts';
 import { forgetQuota } from '../cluster/quota.ts';
 import {
   type Directory,
-  dcsOf,
   endpointOf,
   fileOf,
   labError,
@@ -32,7 +31,6 @@ const RESTORE_MS_MAX = 120_000;
 const backupOf = ({ folder }: Directory): string => join(folder, 'dcs-backup.db');
 
 export async function backUp({ lab, print }: Context): Promise<void> {
-  if (dcsOf(lab, 'pg1') === 'etcd') throw labError('a snapshot does not contain the v2 keys');
   const member = lab.members.find((name) => lab.processes.has(name));
   if (member === undefined) throw labError('no etcd member is running');
   await using client = openClient(lab);
