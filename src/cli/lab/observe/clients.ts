@@ -1,5 +1,6 @@
 /** Clients that write as applications do, in addition to the probes' persistent connections. */
 
+import { LibpqClient } from './libpq.ts';
 import type { Probes } from './probes.ts';
 import type { ClientKind, Write } from './record.ts';
 import { Connection, isRejection, type Login } from './sql.ts';
@@ -13,11 +14,11 @@ export const CANCELLED_BY_MS = EVERY_MS + CANCEL_AFTER_MS;
 
 interface Writer {
   readonly kind: ClientKind;
-  /** Null behind HAProxy, which chooses the node. */
+  /** Null if HAProxy or the client chooses the node. */
   readonly node: string | null;
-  readonly connection: Connection;
-  /** A second connection, from which a slow commit is cancelled. */
-  readonly canceller: Connection;
+  /** Fills in the outcome, and the node that it reached. */
+  readonly send: (write: Write) => Promise<unknown>;
+  readonly stop: () => void;
   isBusy: boolean;
   /** A tick came during the write, so the next one follows at once and leaves no false gap. */
   isDue: boolean;
@@ -38,16 +39,17 @@ export class Clients {
   }
 
   start(haproxy: Login | null): void {
-    const add = (kind: ClientKind, node: string | null, login: Login): void => {
-      const [connection, canceller] = [new Connection(login), new Connection(login)];
-      this.#writers.push({ kind, node, connection, canceller, isBusy: false, isDue: false });
+    const add = (kind: ClientKind, node: string | null, own: Pick<Writer, 'send' | 'stop'>) => {
+      this.#writers.push({ kind, node, ...own, isBusy: false, isDue: false });
       this.#timeline.record.clients[kind] = [];
     };
     for (const [node, login] of this.#logins) {
-      add('reconnecting', node, login);
-      add('cancelling', node, login);
+      add('reconnecting', node, this.#clientOf(login, false));
+      add('cancelling', node, this.#clientOf(login, true));
     }
-    if (haproxy !== null) add('haproxy', null, haproxy);
+    if (haproxy !== null) add('haproxy', null, this.#clientOf(haproxy, false));
+    const libpq = new LibpqClient(this.#logins, this.#probes, this.#timeline);
+    add('libpq', null, { send: (write) => libpq.send(write), stop: () => libpq.stop() });
     this.#timer = setInterval(() => this.#tick(), EVERY_MS);
     this.#tick();
   }
@@ -56,8 +58,7 @@ export class Clients {
     clearInterval(this.#timer);
     for (const writer of this.#writers) {
       writer.isDue = false;
-      writer.connection.close();
-      writer.canceller.close();
+      writer.stop();
     }
   }
 
@@ -73,37 +74,52 @@ export class Clients {
   }
 
   async #write(writer: Writer): Promise<void> {
-    const { kind, node, connection, canceller } = writer;
+    const { kind, node } = writer;
     const [id, startMs] = [this.#nextId++, this.#timeline.now()];
     const write: Write = { id, node: node ?? kind, startMs, endMs: null, outcome: 'unknown' };
     this.#timeline.record.clients[kind]?.push(write);
     writer.isBusy = true;
-    let timer = setTimeout(() => connection.close(), CONNECT_MS_MAX);
-    let cancelled: Promise<unknown> | undefined;
-    let isSent = false;
-    try {
-      const [backend] = await connection.query<{ pid: number; port: number }>(
-        'select pg_backend_pid() as pid, inet_server_port() as port',
-      );
-      clearTimeout(timer);
-      for (const [name, { port }] of this.#logins) if (port === backend?.port) write.node = name;
-      const cancel = (): void => {
-        // If the server is down, the write fails too.
-        cancelled = canceller.query(`select pg_cancel_backend(${backend?.pid})`).catch(() => null);
-      };
-      if (kind === 'cancelling') timer = setTimeout(cancel, CANCEL_AFTER_MS);
-      isSent = true;
-      await connection.query(this.#probes.insertOf('client_writes', id));
-      write.outcome = 'acknowledged';
-    } catch (error) {
-      if (!isSent || isRejection(error)) write.outcome = 'failed';
-      write.error = (error as Error).message;
-    }
-    clearTimeout(timer);
-    write.endMs = this.#timeline.now();
-    if (kind !== 'cancelling') connection.close();
-    await cancelled;
+    await writer.send(write);
+    write.endMs ??= this.#timeline.now();
     writer.isBusy = false;
     if (writer.isDue) this.#writeIfFree(writer);
+  }
+
+  /** A client with one address. Unless it cancels, it opens a connection for each write. */
+  #clientOf(login: Login, cancels: boolean): Pick<Writer, 'send' | 'stop'> {
+    const [connection, canceller] = [new Connection(login), new Connection(login)];
+    const send = async (write: Write): Promise<void> => {
+      let timer = setTimeout(() => connection.close(), CONNECT_MS_MAX);
+      let cancelled: Promise<unknown> | undefined;
+      let isSent = false;
+      try {
+        const [backend] = await connection.query<{ pid: number; port: number }>(
+          'select pg_backend_pid() as pid, inet_server_port() as port',
+        );
+        clearTimeout(timer);
+        for (const [name, { port }] of this.#logins) if (port === backend?.port) write.node = name;
+        const cancel = (): void => {
+          const text = `select pg_cancel_backend(${backend?.pid})`;
+          // If the server is down, the write fails too.
+          cancelled = canceller.query(text).catch(() => null);
+        };
+        if (cancels) timer = setTimeout(cancel, CANCEL_AFTER_MS);
+        isSent = true;
+        await connection.query(this.#probes.insertOf('client_writes', write.id));
+        write.outcome = 'acknowledged';
+      } catch (error) {
+        if (!isSent || isRejection(error)) write.outcome = 'failed';
+        write.error = (error as Error).message;
+      }
+      clearTimeout(timer);
+      write.endMs = this.#timeline.now();
+      if (!cancels) connection.close();
+      await cancelled;
+    };
+    const stop = (): void => {
+      connection.close();
+      canceller.close();
+    };
+    return { send, stop };
   }
 }

@@ -16,7 +16,7 @@ interface RoleChange {
 export interface Write {
   /** Unique across nodes. */
   readonly id: number;
-  /** `haproxy` until a connection through HAProxy has reached a node. */
+  /** `haproxy` or `libpq` until that client has reached a node. */
   node: string;
   readonly startMs: number;
   /** Null while it is in flight. */
@@ -26,7 +26,7 @@ export interface Write {
   error?: string;
 }
 
-export const CLIENT_KINDS = ['reconnecting', 'cancelling', 'haproxy'] as const;
+export const CLIENT_KINDS = ['reconnecting', 'cancelling', 'haproxy', 'libpq'] as const;
 export type ClientKind = (typeof CLIENT_KINDS)[number];
 
 export interface FaultSpan {

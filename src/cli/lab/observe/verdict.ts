@@ -53,6 +53,7 @@ export const CLIENT_NAMES: Readonly<Record<ClientKind, string>> = {
   reconnecting: 'that opens new connections',
   cancelling: 'that cancels slow commits',
   haproxy: 'behind HAProxy',
+  libpq: 'that chooses its host as libpq does',
 };
 
 export const clientsOf = ({ clients }: Verdict): [ClientKind, Verdict][] =>
