@@ -8,7 +8,7 @@ import { availableParallelism, tmpdir } from 'node:os';
 import { join } from 'node:path';
 
 const MINUTES_MAX = 12;
-const FAILURES = 8;
+const FAILURES = 10;
 
 const dir = mkdtempSync(join(tmpdir(), 'etcd-bench-check-'));
 const file = join(dir, 'patroni.yml');

@@ -1,6 +1,8 @@
 // One short `lab patroni check`, and its refusals. Nothing here depends on the machine's speed.
 import { expect, it } from 'vitest';
+import { treatmentOf } from '../../src/cli/lab/check/settings-table.ts';
 import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
+import { schemaOf } from '../support/patroni-rules.ts';
 import { patroniFile, startCheck } from '../support/patroni-scenario.ts';
 
 it.runIf(isInstalled)(
@@ -28,9 +30,30 @@ it.runIf(isInstalled)(
   LAB_MS_MAX,
 );
 
+it.runIf(isInstalled)('has each setting of the installed Patroni in its table', () => {
+  const paths = schemaOf('patroni');
+  expect(paths).toContain('postgresql.authentication.replication.username');
+  expect(paths.filter((path) => treatmentOf(path) === undefined)).toEqual([]);
+});
+
+it.each([
+  [{ connect_address: '127.0.0.1:5432' }, [], 1, 'no other machine can replicate'],
+  [{ pre_promote: '/fence' }, [], 2, 'Only if pre_promote succeeds'],
+  [{ pre_promote: '/fence' }, ['--fail-conditional'], 1, 'Only if pre_promote succeeds'],
+])('reads %j with %j and without PostgreSQL', async (postgresql, flags, code, text) => {
+  const all = [...flags, '--run=false', '--postgres-bin', '/absent'];
+  const run = startCheck(patroniFile({}, { postgresql }), all);
+  await run.expectExit(code);
+  for (const result of [run.program.output, run.file('html')]) expect(result).toContain(text);
+  expect(run.result.readings).toHaveLength(1);
+  expect(run.file('xml')).toContain(`failures="${code === 1 ? 1 : 0}" errors="1"`);
+});
+
 it.each([
   [['--only', 'crash'], {}, /unknown failure "crash"; expected one of switchover/],
   [['--sites', 'a=pg1,etcd1/b=pg1'], {}, /pg1 must be in exactly one site/],
+  [['--wal', '1TB'], {}, /--wal must be 0 or a size/],
+  [['--max-downtime', 'long'], {}, /--max-downtime must be a duration/],
   [['--dir', 'lab'], {}, /takes no --dir/],
   [['--patroni', './none'], {}, /none|not installed/],
   [[], { tags: { nofailover: true } }, /forbid a promotion/],

@@ -22,7 +22,8 @@ const cases = Array.from({ length: Number(RUNS) }, (_, i) => i + 1).flatMap((rou
 describe.runIf(isInstalled)('check agrees with the manuals', { timeout: CHECK_MS_MAX }, () => {
   it.concurrent.for(cases)('on %s', async ([title, configuration], { expect, onTestFinished }) => {
     const { dcs, local, flags = [], expected } = configuration;
-    const all = [...flags, '--patroni', PATRONI, '--advice=false', '--parallel', '1'];
+    // The manuals do not say how much WAL a rejoin survives. patroni-matrix-application tests that.
+    const all = [...flags, '--patroni', PATRONI, '--advice=false', '--parallel', '1', '--wal', '0'];
     const run = startCheck(patroniFile(dcs, local), all, onTestFinished);
     const { code } = await run.program.end(CHECK_MS_MAX);
     if (RESULTS)

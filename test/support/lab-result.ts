@@ -1,9 +1,10 @@
 // Made-up records of a Patroni lab, and the results that scenarios would compute from them.
 import { must } from '../../src/base/assert.ts';
+import { ClusterFiles } from '../../src/cli/lab/check/cluster-files.ts';
 import { failuresOf } from '../../src/cli/lab/check/failures.ts';
 import { checksOf, type Observation } from '../../src/cli/lab/check/findings.ts';
-import { type Trial, unfinished } from '../../src/cli/lab/check/trial.ts';
-import { namesOf } from '../../src/cli/lab/config/options.ts';
+import { judged, type Trial, unfinished } from '../../src/cli/lab/check/trial.ts';
+import { namesOf, type Settings } from '../../src/cli/lab/config/options.ts';
 import { emptyRecord, type LabRecord, type Role } from '../../src/cli/lab/observe/record.ts';
 import type { Effective } from '../../src/cli/lab/observe/settings.ts';
 import { type Final, type Unknown, verdictOf } from '../../src/cli/lab/observe/verdict.ts';
@@ -71,8 +72,19 @@ export const SETTINGS: Effective = {
   ...{ ttl: 30, loop_wait: 10, retry_timeout: 10, maximum_lag_on_failover: 1_048_576 },
   ...{ synchronous_mode: false, synchronous_mode_strict: false, failsafe_mode: false },
   ...{ use_pg_rewind: true, watchdog: 'off', fsync: 'on', full_page_writes: 'on' },
-  ...{ synchronous_commit: 'on', synchronous_standby_names: '' },
+  ...{ synchronous_commit: 'on', synchronous_standby_names: '', wal_keep_size: '128' },
 };
+
+export const DEMANDS = { readings: [], walBytes: 0, maxDowntimeMs: null, failsConditional: false };
+
+/** The files of a cluster, named 1.yml, 2.yml and so on. */
+export const clusterOf = (...files: Settings[]): ClusterFiles =>
+  new ClusterFiles(
+    files.map((settings, i) => ({
+      ...{ path: `${i + 1}.yml`, isDynamic: 'ttl' in settings },
+      ...{ settings, text: JSON.stringify(settings) },
+    })),
+  );
 
 /** The result that `check` would compute for this failure. */
 export function trialOf(
@@ -85,14 +97,23 @@ export function trialOf(
     failures.find((one) => one.name === name),
     'a known failure',
   );
-  const record = recordOf(phases);
+  const { record = recordOf(phases) } = given;
   const final = finalOf(record, record.writes.at(-1)?.node ?? '');
   const { verdict = verdictOf(record, [0, END_MS], final) } = given;
   const { settings = SETTINGS, changes = [], resumes = true, strain = null } = given;
   const seen = { record, verdict, resumes };
   const times = { struckMs: 10_000, repairedMs: 30_000 };
-  const checks = checksOf({ ...seen, ...times, failure, settings, changes, strain });
-  const lab = { versions: { patroni: '4', postgres: '15' }, settings, changes: [...changes] };
-  const status = statusOf(checks, null);
-  return { ...unfinished(failure, '', ''), ...seen, status, error: null, checks, lab };
+  const { demands = DEMANDS } = given;
+  const all = { ...times, ...given, ...seen, failure, demands, settings, changes, strain };
+  const versions = { patroni: '4', postgres: '15', etcd: 'etcd-node' };
+  const lab = { versions, settings, changes: [...changes] };
+  const { walBytes } = demands;
+  return {
+    ...unfinished(failure, '', ''),
+    ...seen,
+    ...judged(checksOf(all)),
+    error: null,
+    lab,
+    walBytes,
+  };
 }

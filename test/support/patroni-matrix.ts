@@ -41,19 +41,28 @@ const ASYNCHRONOUS = {
   partition: LOSES,
   // A leader that cannot renew its key is demoted.
   'dcs-outage': STOPS,
+  // Even in failsafe mode, a leader without etcd must reach every other node.
+  'standby-and-dcs': STOPS,
+  // The remaining standby is promoted, with what it has.
+  'standby-then-primary': LOSES,
 } satisfies Configuration['expected'];
 
 /** Only a standby with every acknowledged commit is promoted, and the old primary needs it. */
 const SYNCHRONOUS = {
   ...ASYNCHRONOUS,
   'node-crash': SURVIVES,
-  'patroni-hang': SURVIVES,
+  // The old primary stays read-write, so libpq keeps choosing it, and its commits wait.
+  'patroni-hang': STOPS,
+  // The remaining standby may lack commits.
+  'standby-then-primary': STOPS,
   'postgres-hang': SURVIVES,
   partition: SURVIVES,
 };
 
-/** What varies in the output of a check: durations, numbers of lost rows, and references to notes. */
-export const CHECK_FIGURES = /(?<= )[\d.]+(?= [s!])|\[[\d,]+\]/g;
+const { 'standby-then-primary': _, ...OF_TWO_NODES } = SYNCHRONOUS;
+
+/** What varies in the output of a check: durations and numbers of lost rows. */
+export const CHECK_FIGURES = /(?<= )[\d.]+(?= (s\b|!|acknowledged))/g;
 
 const SYNC = { synchronous_mode: true };
 
@@ -64,7 +73,7 @@ export const MATRIX: Readonly<Record<string, Configuration>> = {
   'local-commit': {
     dcs: SYNC,
     local: { postgresql: { parameters: { synchronous_commit: 'local' } } },
-    expected: ASYNCHRONOUS,
+    expected: { ...ASYNCHRONOUS, 'standby-then-primary': { ...LOSES, resumes: false } },
   },
   // Writes block without a standby. Of three nodes, one may fail.
   strict: {
@@ -89,7 +98,7 @@ export const MATRIX: Readonly<Record<string, Configuration>> = {
     dcs: SYNC,
     flags: ['--sites', '2', '--nodes', '2'],
     expected: {
-      ...SYNCHRONOUS,
+      ...OF_TWO_NODES,
       'site-loss-dc1': STOPS,
       'site-loss-dc2': SURVIVES,
       'site-cut-dc1': SURVIVES,

@@ -7,6 +7,7 @@ import { pageOf as checkPageOf } from '../../src/cli/lab/check/page.ts';
 import { pageOf } from '../../src/cli/lab/scenario/page.ts';
 import { junitOf, type Result } from '../../src/cli/lab/scenario/result.ts';
 import {
+  DEMANDS,
   END_MS,
   FAILOVER,
   finalOf,
@@ -90,7 +91,7 @@ it('shows text from logs, scenarios and configurations as text', async () => {
     ...{ name: text, description: text, error: text, steps: [{ line: 1, text, atMs: 0 }] },
     checks: [{ line: 1, text: HOSTILE, status: 'unknown', observed: text }],
     lab: {
-      versions: { patroni: text, postgres: text },
+      versions: { patroni: text, postgres: text, etcd: text },
       settings: { ttl: text },
       changes: [{ path: HOSTILE, kind: 'left out', reason: text }],
     },
@@ -137,33 +138,51 @@ it('JUnit is well-formed, and what did not run or was not observed is an error',
   ]);
 });
 
-it('shows the table, advice and timelines of a check, also on a phone', async () => {
+it('shows the findings, tables, change and timelines of a check, also on a phone', async () => {
   const changes = [{ path: 'watchdog', kind: 'added', reason: HOSTILE }] as const;
+  const affects = { hang: ['one-primary'] };
+  const readings = [{ rule: 'watchdog', status: 'conditional', text: HOSTILE, affects }] as const;
   const [bad, good] = [
     trialOf('patroni-hang', SPLIT, { changes }),
-    trialOf('patroni-hang', FAILOVER),
+    trialOf('patroni-hang', FAILOVER, { demands: { ...DEMANDS, readings } }),
   ];
+  const terms = { price: HOSTILE, precondition: HOSTILE, verify: HOSTILE, otherwise: HOSTILE };
   const advice = {
-    diff: HOSTILE,
-    prices: [HOSTILE],
-    reruns: [good],
-    priceRuns: [],
-    unsafeBefore: [],
+    ...{
+      diff: HOSTILE,
+      command: HOSTILE,
+      prices: [HOSTILE],
+      parts: [{ change: HOSTILE, ...terms }],
+    },
+    ...{ files: [{ original: HOSTILE, changed: HOSTILE }], recommendedFor: [bad.name] },
+    ...{ reruns: [good], priceRuns: [], unsafeBefore: [] },
   };
   const report = {
     ...{ ...bad, name: 'mine.yml', failures: [bad], notTested: [HOSTILE] },
-    advice: [{ ...advice, recommendedFor: [bad.name] }],
+    ...{ readings: [], nodes: { pg1: HOSTILE }, advice: [advice] },
   };
   const page = await browser.newPage({ bypassCSP: true, offline: true, ...PHONE });
   await page.setContent(checkPageOf(report));
   const textsOf = (selector: string) => page.locator(selector).allTextContents();
   expect(await textsOf('h1')).toEqual(['FAIL mine.yml']);
+  expect((await textsOf('h2')).slice(0, 3)).toEqual(['Findings', 'As it is', 'With the change']);
+  expect((await textsOf('#findings li')).join()).toContain('50 acknowledged rows were lost.');
   expect(await textsOf('#failures span')).toEqual(['50', 'for 9.8 s', 'none', 'yes']);
-  expect(await textsOf('.advice h2')).toEqual(['Change 1 is recommended for patroni-hang']);
-  expect(await textsOf('pre, #not-tested li, script, img')).toEqual([HOSTILE, HOSTILE]);
-  const target = await page.getByText('patroni-hang, changed').getAttribute('href');
-  expect(await textsOf(`${target}:has(.chart) h2`)).toEqual(['patroni-hang with change 1']);
+  expect(await textsOf('#changed .badge')).toEqual(['CONDITIONAL']);
+  expect(await textsOf('.advice p')).toContain('The change is recommended for patroni-hang.');
+  expect(await textsOf('pre, #not-tested li, script, img, sup')).toEqual([
+    HOSTILE,
+    HOSTILE,
+    HOSTILE,
+  ]);
+  await page.locator('#changed').getByText('(a)').click();
+  expect(await textsOf(':target')).toEqual([expect.stringContaining(`(a) Only if ${HOSTILE}.`)]);
+  const target = await page.locator('#changed').getByText('patroni-hang').getAttribute('href');
+  expect(await textsOf(`${target}:has(.chart) h2`)).toEqual(['patroni-hang with the change']);
   expect(await page.locator('.bar.split').count()).toBe(1);
   const width = await page.evaluate('document.documentElement.scrollWidth');
   expect(width).toBe(page.viewportSize()?.width);
+
+  await page.setContent(checkPageOf({ ...report, ...good, failures: [good], advice: [] }));
+  expect(await textsOf('.is-conditional h1')).toEqual(['CONDITIONAL patroni-hang']);
 });

@@ -1,87 +1,134 @@
-/** Groups the bad results by the change that may cure them, and plans the runs that test it. */
+/** Combines the remedies for all bad results into one change, and plans the runs that test it. */
 
 import { valueAt } from '../config/directory.ts';
 import { namesOf, type Settings } from '../config/options.ts';
 import { formatSites } from '../config/sites.ts';
-import type { Options } from '../scenario/scenario.ts';
-import { failuresOf } from './failures.ts';
-import { type Remedy, remediesFor } from './remedies.ts';
+import { nested } from '../config/user-config.ts';
+import type { Check } from '../scenario/result.ts';
+import { type ClusterFiles, DCS, patched } from './cluster-files.ts';
+import { failuresFor, jobsFor, type Subject } from './plan.ts';
+import { type Remedy, remediesFor, type Terms } from './remedies.ts';
 import type { Job } from './runner.ts';
-import { type Trial, unfinished } from './trial.ts';
+import type { Trial } from './trial.ts';
 
 export interface Advice {
   readonly diff: string;
   readonly prices: readonly string[];
+  /** What each part of the change needs and costs. */
+  readonly parts: readonly (Terms & { readonly change: string })[];
+  /** It makes the dynamic part of the change in a running cluster. Null if there is none. */
+  readonly command: string | null;
+  /** The changed copies of the user's files. */
+  readonly files: { readonly original: string; readonly changed: string }[];
   /** The failures that had a bad result, run with the change. */
   readonly reruns: Trial[];
-  /** Other failures, run with the change to measure its price. */
+  /** The other failures, run with the change to measure its price. */
   readonly priceRuns: Trial[];
   /** Where the unchanged file already loses writes or has two primaries. */
   readonly unsafeBefore: readonly string[];
 }
 
+/** A change answers for what the lab ran, and not for the findings by reading. */
+const inLab = ({ status, labStatus }: Check): Check['status'] => labStatus ?? status;
+
 const unsafeIn = ({ name, checks }: Trial): string[] =>
   checks
-    .filter(({ text, status }) => status === 'failed' && /no-lost-writes|one-primary/.test(text))
+    .filter((check) => inLab(check) === 'failed' && /no-lost-writes|one-primary/.test(check.text))
     .map(({ text }) => `${name}: ${text}`);
 
 /** The failures that passed with the change, if its price was measured and is not a new risk. */
 export function curedBy({ reruns, priceRuns, unsafeBefore }: Advice): string[] {
-  const isOpen = ({ status, wasTooBusy, checks }: Trial): boolean =>
-    status === 'error' || wasTooBusy || checks.some((check) => check.status === 'unknown');
+  const isOpen = ({ error, wasTooBusy, checks }: Trial): boolean =>
+    error !== null || wasTooBusy || checks.some((check) => inLab(check) === 'unknown');
   if (priceRuns.some(isOpen)) return [];
-  if (priceRuns.flatMap(unsafeIn).some((risk) => !unsafeBefore.includes(risk))) return [];
-  return reruns.filter(({ status }) => status === 'passed').map(({ name }) => name);
+  const risks = [...reruns, ...priceRuns].flatMap(unsafeIn);
+  if (risks.some((risk) => !unsafeBefore.includes(risk))) return [];
+  return reruns
+    .filter((trial) => !isOpen(trial) && trial.checks.every((check) => inLab(check) === 'passed'))
+    .map(({ name }) => name);
 }
 
-/** The jobs fill in the runs of the advice. */
-export function planAdvice(trials: readonly Trial[], file: Settings, base: Options) {
-  const groups = new Map<string, { remedies: Remedy[]; bad: string[] }>();
-  for (const trial of trials) {
-    const remedies = [...remediesFor(trial, file, namesOf(base))];
-    if (remedies.length === 0) continue;
-    const key = JSON.stringify(remedies);
-    groups.set(key, { remedies, bad: [...(groups.get(key)?.bad ?? []), trial.name] });
-  }
-  const jobs: Job[] = [];
-  const advice = [...groups.values()].map(({ remedies, bad }, i): Advice => {
-    const overrides = treeOf(remedies.flatMap(({ set }) => Object.entries(set)));
-    const sites = remedies.find((remedy) => remedy.sites)?.sites;
-    const options = { ...base, overrides, ...(sites && { sites, members: 3 }) };
-    const [reruns, priceRuns]: [Trial[], Trial[]] = [[], []];
-    for (const failure of failuresOf(namesOf(options), true)) {
-      const isBad = bad.includes(failure.name);
-      if (!isBad && !remedies.some(({ shownBy }) => shownBy === failure.name)) continue;
-      const label = `${failure.name} with change ${i + 1}`;
-      jobs.push(jobFor(isBad ? reruns : priceRuns, { options, failure, label }));
-    }
-    const layout = sites
-      ? [`- --sites ${formatSites(namesOf(base).sites)}`, `+ --sites ${sites}`]
-      : [];
-    const diff = [...diffOf(file, overrides), ...layout].join('\n');
-    const prices = [...new Set(remedies.map(({ price }) => price))];
-    return { diff, prices, reruns, priceRuns, unsafeBefore: trials.flatMap(unsafeIn) };
-  });
-  return { advice, jobs };
+interface Planned {
+  readonly advice: Advice;
+  readonly changed: ClusterFiles;
+  /** They fill in the runs of the advice. */
+  readonly jobs: readonly Job[];
 }
 
-/** Appends an error to `results`, which the job replaces with its result. */
-export function jobFor(results: Trial[], job: Omit<Job, 'onResult'>): Job {
-  const index = results.push(unfinished(job.failure, 'it has not run', '')) - 1;
-  return { ...job, onResult: (trial) => void results.splice(index, 1, trial) };
+/** Null if there is nothing to propose. Without `isPartial`, the change meets every failure. */
+export function planAdvice(
+  trials: readonly Trial[],
+  subject: Subject,
+  isPartial = false,
+): Planned | null {
+  const { cluster, options: base } = subject;
+  const [file, names] = [cluster.merged, namesOf(base)];
+  const all = trials.flatMap((trial) => [...remediesFor(trial, file, names)]);
+  const remedies = [...new Map(all.map((remedy) => [describe(remedy), remedy])).values()];
+  if (remedies.length === 0) return null;
+  const set: Settings = Object.assign({}, ...remedies.map((remedy) => remedy.set));
+  const addsNode = remedies.some((remedy) => remedy.addsNode);
+  const moved = remedies.find((remedy) => remedy.sites)?.sites;
+  const layout = moved ?? formatSites(names.sites);
+  const sites = addsNode && layout !== '' ? `${layout},pg3` : moved;
+  const options = {
+    ...base,
+    ...(sites && { sites }),
+    ...(moved && { members: 3 }),
+    ...(addsNode && { nodes: 3 }),
+  };
+  const changed = { ...subject, cluster: cluster.changed(set), options };
+
+  const wasBad = (name: string): boolean =>
+    trials.some(
+      (trial) =>
+        trial.name === name &&
+        (trial.checks.some((check) => inLab(check) === 'failed') ||
+          [...remediesFor(trial, file, names)].length > 0),
+    );
+  const isWanted = (name: string): boolean =>
+    trials.some((trial) => trial.name === name) || remedies.some(({ shownBy }) => shownBy === name);
+  const failures = failuresFor(changed).filter(({ name }) => !isPartial || isWanted(name));
+  const [reruns, priceRuns]: [Trial[], Trial[]] = [[], []];
+  const into = (name: string): Trial[] => (wasBad(name) ? reruns : priceRuns);
+  const tree = Object.entries(set).map(([path, value]) => nested(path.split('.'), value));
+  const diff = [
+    ...diffOf(file, tree.reduce(patched, {})),
+    ...(addsNode ? ['- --nodes 2', '+ --nodes 3'] : []),
+    ...(sites ? [`- --sites ${formatSites(names.sites)}`, `+ --sites ${sites}`] : []),
+  ];
+  const advice: Advice = {
+    diff: diff.join('\n'),
+    prices: [...new Set(remedies.map(({ price }) => price))],
+    parts: [...new Set(remedies.map(({ price }) => price))].map((one) => partOf(one, remedies)),
+    command: commandFor(set),
+    ...{ files: [], reruns, priceRuns, unsafeBefore: trials.flatMap(unsafeIn) },
+  };
+  const jobs = jobsFor(changed, failures, into, ' with the change');
+  return { advice, changed: changed.cluster, jobs };
 }
 
-function treeOf(values: readonly [path: string, value: unknown][]): Settings {
-  const tree: Record<string, unknown> = {};
-  for (const [path, value] of values) {
-    const keys = path.split('.');
-    let section = tree;
-    for (const [i, key] of keys.entries()) {
-      section[key] ??= i === keys.length - 1 ? value : {};
-      section = Object(section[key]);
-    }
-  }
-  return tree;
+function describe({ set, sites, addsNode }: Remedy): string {
+  if (addsNode) return 'a third node';
+  if (sites) return 'three sites';
+  const short = (path: string): string => path.replace(/.*(dcs|postgresql|parameters)\./, '');
+  return Object.entries(set)
+    .map(([path, value]) => `${short(path)}: ${value}`)
+    .join(', ');
+}
+
+/** The remedies that have the same terms form one part. */
+function partOf(price: string, remedies: readonly Remedy[]): Advice['parts'][number] {
+  const own = remedies.filter((remedy) => remedy.price === price);
+  const { precondition = '', verify = '', otherwise = '' } = own[0] ?? {};
+  return { change: own.map(describe).join(', '), price, precondition, verify, otherwise };
+}
+
+function commandFor(set: Settings): string | null {
+  const flags = Object.entries(set)
+    .filter(([path]) => path.startsWith(`${DCS}.`))
+    .map(([path, value]) => `--set ${path.slice(DCS.length + 1)}=${value}`);
+  return flags.length === 0 ? null : `patronictl edit-config ${flags.join(' ')}`;
 }
 
 /** The only context is the enclosing keys, since other lines of the file may hold passwords. */

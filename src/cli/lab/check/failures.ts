@@ -6,7 +6,7 @@ import { isQuorum } from '../config/sites.ts';
 export interface Failure {
   readonly name: string;
   readonly description: string;
-  /** Gets the nodes that are not the primary. */
+  /** Gets the nodes that are not the primary, with the synchronous standbys first. */
   readonly steps: (standbys: readonly string[]) => readonly string[];
   /**
    * What ends the observation early: any successful writes (`brief`), those on a new primary
@@ -17,6 +17,12 @@ export interface Failure {
   readonly needsFirstLeader?: boolean;
   /** Patroni remembers it for a while, which would affect another failure in the same lab. */
   readonly spoilsLab?: boolean;
+  /** The rejoin follows as much WAL as `--wal` says. */
+  readonly writesWal?: boolean;
+  /** Why writes may stop until the repair without any fault of the settings. */
+  readonly mayStop?: string;
+  /** If writes have stopped, this standby returns first. Otherwise chance would choose the primary. */
+  readonly returnsFirst?: (standbys: readonly string[]) => string | undefined;
 }
 
 /** Several writes long, and too short to count as downtime or to have a commit cancelled. */
@@ -64,6 +70,7 @@ const COMMON: readonly Failure[] = [
     description: 'The primary is cut off from etcd and the standbys, but not from its clients.',
     steps: () => ['isolate leader'],
     course: 'failover',
+    writesWal: true,
   },
   {
     name: 'dcs-outage',
@@ -72,7 +79,27 @@ const COMMON: readonly Failure[] = [
     course: 'lasting',
     spoilsLab: true,
   },
+  {
+    name: 'standby-and-dcs',
+    description: 'The machine of a standby dies, and etcd loses its quorum with it.',
+    steps: (standbys) => [`crash ${standbys.at(-1)}`, 'lose-quorum'],
+    course: 'lasting',
+    spoilsLab: true,
+    mayStop:
+      'No setting prevents that: even in failsafe mode, a primary without etcd must reach every other node',
+  },
 ];
+
+const STANDBY_THEN_PRIMARY: Failure = {
+  name: 'standby-then-primary',
+  description:
+    "The machine of a standby dies, the synchronous one if there is one, and then the primary's.",
+  steps: ([first]) => [`crash ${first}`, 'crash leader'],
+  course: 'lasting',
+  returnsFirst: ([first]) => first,
+  mayStop:
+    'That is as intended: Patroni promotes no node that may lack commits, and only a second synchronous standby would have them',
+};
 
 /** Outside strict mode, a cluster that survives `standby-loss` survives this too. */
 const STANDBY_CRASH: Failure = {
@@ -104,6 +131,7 @@ export function failuresOf(
     };
     return names.includes('pg1') ? [cut, loss] : [loss];
   });
-  // With one standby, its crash is `standby-loss`.
-  return [...ofSites, ...(isStrict && nodes.length > 2 ? [STANDBY_CRASH] : []), ...COMMON];
+  // With one standby, its crash is `standby-loss`, and no node outlives it and the primary.
+  if (nodes.length === 2) return [...ofSites, ...COMMON];
+  return [...ofSites, ...(isStrict ? [STANDBY_CRASH] : []), ...COMMON, STANDBY_THEN_PRIMARY];
 }

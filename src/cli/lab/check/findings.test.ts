@@ -1,5 +1,6 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
 import {
+  DEMANDS,
   FAILOVER,
   finalOf,
   recordOf,
@@ -11,7 +12,9 @@ import {
 import { must } from '../../../base/assert.ts';
 import { namesOf } from '../config/options.ts';
 import { UserConfig } from '../config/user-config.ts';
+import { worstOrder } from '../observe/libpq.ts';
 import { verdictOf } from '../observe/verdict.ts';
+import { labelOf } from '../scenario/result.ts';
 import { failuresOf } from './failures.ts';
 import { tablesOf } from './report.ts';
 import { hasRecovered, hidesFailure } from './runner.ts';
@@ -88,7 +91,7 @@ it.each([
   [35_000, /^for \d/],
 ])('gives the length of a split only if a repair at %i ms did not end it', (atMs, figure) => {
   const trial = { ...trialOf('patroni-hang', SPLIT), steps: [{ line: 0, text: 'heal', atMs }] };
-  expect(tablesOf({ failures: [trial], advice: [] }).rows[0]?.cells[1]?.text).toMatch(figure);
+  expect(tablesOf({ failures: [trial], advice: [] }).before[0]?.cells[1]?.text).toMatch(figure);
 });
 
 it('names another DCS, the emulated watchdog and replaced access rules beside their results', () => {
@@ -119,4 +122,54 @@ it.each([
   });
   const final = isKept ? finalOf(record, 'pg2') : without;
   expect(verdictOf(record, [0, 40_000], final).splitBrain).toMatchObject({ nodes });
+});
+
+it('says so if only the libpq client could not write', () => {
+  const record = recordOf(FAILOVER);
+  record.clients.libpq = record.writes.filter(({ node }) => node === 'pg1');
+  const { checks } = trialOf('patroni-hang', FAILOVER, { record, resumes: false });
+  expect(checks[2]).toMatchObject({
+    status: 'failed',
+    observed: expect.stringMatching(/stayed read-write.*libpq/),
+  });
+});
+
+it('puts a former primary before its successor, also after a hang', () => {
+  const hang = [
+    ['pg1', 'unresponsive', 10],
+    ['pg2', 'primary', 20],
+    ['pg1', 'primary', 30],
+  ] as const;
+  expect(worstOrder(recordOf([...STEADY, ...hang]))).toEqual(['pg1', 'pg2']);
+  const back = [...FAILOVER, ['pg1', 'primary', 35]] as const;
+  expect(worstOrder(recordOf(back))).toEqual(['pg2', 'pg1']);
+});
+
+it.each(['standby-then-primary', 'standby-and-dcs'])(
+  'lets writes stop in %s, but no more',
+  (name) => {
+    const stopped = trialOf(name, FAILOVER, { resumes: false });
+    expect(stopped.status).toBe('passed');
+    expect(stopped.checks[2]?.observed).toMatch(/^there were no writes until the repair/);
+    expect(trialOf(name, SPLIT, { resumes: false }).status).toBe('failed');
+    const verdict = { ...must(stopped.verdict, 'it has a verdict'), isWritable: false };
+    expect(trialOf(name, FAILOVER, { resumes: false, verdict }).status).toBe('failed');
+  },
+);
+
+it.each([
+  ['partition', 9, 'FAIL'],
+  ['partition', 15, 'CONDITIONAL'],
+  ['partition', 25, 'PASS'],
+  ['node-crash', 25, 'FAIL'],
+  ['node-crash', 30, 'PASS'],
+])('gives a downtime of 10 s in %s and a budget of %i s the label %s', (name, budget, label) => {
+  const demands = { ...DEMANDS, maxDowntimeMs: budget * 1000 };
+  expect(labelOf(trialOf(name, FAILOVER, { demands }))).toBe(label);
+});
+
+it('marks no cell for a note', () => {
+  const { before, notes } = tablesOf({ failures: [trialOf('partition', SPLIT)], advice: [] });
+  expect(before[0]?.cells.flatMap(({ marks }) => marks)).toEqual([]);
+  expect(notes.join()).toContain('replication is asynchronous');
 });

@@ -1,16 +1,37 @@
 /** Turns what the lab observed during one failure into the checks of its result. */
 
 import type { ConfigChange } from '../config/user-config.ts';
-import { type LabRecord, seconds } from '../observe/record.ts';
+import { type LabRecord, seconds, type Write } from '../observe/record.ts';
 import type { Effective } from '../observe/settings.ts';
-import type { Verdict } from '../observe/verdict.ts';
-import { EXPECTATIONS, type Finding, forClient } from '../scenario/expectations.ts';
+import {
+  CLIENT_NAMES,
+  clientsOf,
+  isUnknown,
+  STALL_MS,
+  type Unknown,
+  type Verdict,
+} from '../observe/verdict.ts';
+import { EXPECTATIONS, type Finding } from '../scenario/expectations.ts';
 import { notesOn, type Topic } from '../scenario/notes.ts';
 import type { Check } from '../scenario/result.ts';
 import type { Failure } from './failures.ts';
+import { bearsOn, type Reading } from './reading.ts';
+import { MB } from './wal.ts';
+
+/** What the user and the files ask of a run, beyond surviving its failure. */
+export interface Demands {
+  readonly readings: readonly Reading[];
+  /** The names of the logical slots. */
+  readonly slots: readonly string[];
+  readonly walBytes: number;
+  readonly maxDowntimeMs: number | null;
+  readonly failsConditional: boolean;
+}
 
 export interface Observation {
-  readonly failure: Pick<Failure, 'name' | 'course'>;
+  readonly failure: Pick<Failure, 'name' | 'course' | 'mayStop'>;
+  /** `walBytes` is what this run wrote. */
+  readonly demands: Omit<Demands, 'slots'>;
   readonly settings: Effective;
   readonly changes: readonly ConfigChange[];
   readonly record: LabRecord;
@@ -22,44 +43,117 @@ export interface Observation {
   readonly resumes: boolean;
   /** Why the machine was too busy, if it was. */
   readonly strain: string | null;
+  /** A node's error about WAL that no longer exists. */
+  readonly missingWal?: string | undefined;
+  /** What the consumer of the logical slots found, if there are any. */
+  readonly consumed?: Finding | undefined;
 }
 
+/** No setting protects a cancelled commit, so that client is reported and fails nothing. */
+export const countedIn = (verdict: Verdict): Verdict[] => [
+  verdict,
+  ...clientsOf(verdict).flatMap(([kind, own]) => (kind === 'cancelling' ? [] : own)),
+];
+
+/** That of the client that waited longest. */
+export function downtimeOf(verdict: Verdict): number | Unknown {
+  const all = countedIn(verdict).map(({ unavailableMs }) => unavailableMs);
+  return all.find(isUnknown) ?? Math.max(...all.map(Number));
+}
+
+/** Whether the run itself failed this check, whatever the reading of the files says. */
+export const failedInLab = ({ checks }: { checks: readonly Check[] }, wanted: string): boolean =>
+  checks.some(({ text, status, labStatus = status }) => text === wanted && labStatus === 'failed');
+
+/** Whether a second node has been a primary. */
+export const wasReplaced = (record: LabRecord | null): boolean =>
+  new Set(record?.roles.filter(({ role }) => role === 'primary').map(({ node }) => node)).size > 1;
+
 export function checksOf(observation: Observation): Check[] {
-  const { settings, changes, record, verdict, strain, resumes, failure } = observation;
+  const { settings, changes, record, verdict, strain, failure, demands, consumed } = observation;
   const doubt = strain ?? whyTooGentle(observation);
-  const checkOf = (text: string, topic: Topic, finding: Finding): Check => {
+  const checkOf = (text: string, topic: Topic | null, finding: Finding): Check => {
     // A lost row or a second primary is a fact. Everything else depends on timing.
-    const isFact = finding.status === 'failed' && /durability|primaries/.test(topic);
+    const isFact = finding.status === 'failed' && /durability|primaries/.test(topic ?? '');
     const result: Finding = doubt && !isFact ? { status: 'unknown', observed: doubt } : finding;
     // The table shows the longest downtime of the clients, so that needs no note.
-    const notes = notesOn(topic, settings, changes, topic === 'availability' ? null : verdict);
-    if (topic === 'durability' && failure.course === 'failover' && !resumes) {
-      notes.push('the rows were counted after the old primary had come back with its disk');
-    }
-    return { line: 0, text, ...result, notes };
+    const clients = topic === 'availability' ? null : verdict;
+    const notes = topic === null ? [] : notesOn(topic, settings, changes, clients);
+    notes.push(...notesOnRun(topic, observation));
+    return withReadings({ line: 0, text, ...result, notes }, observation);
   };
-  // No setting protects a cancelled commit, so that client is reported and fails nothing.
-  const clients = (['reconnecting', 'haproxy'] as const).filter((kind) => verdict.clients?.[kind]);
-  const expected = (name: string): Check[] =>
-    EXPECTATIONS.filter(({ use }) => use === name).map((expectation) => {
-      const own = expectation.check(verdict, record, 0);
-      const all = [own, ...clients.map((k) => forClient(expectation, k).check(verdict, record, 0))];
-      return checkOf(name, expectation.topic, worstOf(all));
-    });
-  const verdicts = [verdict, ...clients.flatMap((kind) => verdict.clients?.[kind] ?? [])];
+  const verdicts = countedIn(verdict);
+  const expected = (name: string, explain = (finding: Finding) => finding): Check[] =>
+    EXPECTATIONS.filter(({ use }) => use === name).map(({ check, topic }) =>
+      checkOf(name, topic, explain(worstOf(verdicts.map((own) => check(own, record, 0))))),
+    );
   const mustStop = settings.synchronous_mode_strict && failure.name === 'standby-loss';
+  const resumption = failure.mayStop ? 'writes-resume-after-repair' : 'writes-resume';
+  const hasBudget = demands.maxDowntimeMs !== null && !mustStop && !failure.mayStop;
   return [
     ...expected('no-lost-writes'),
     ...expected('one-primary'),
     mustStop
       ? checkOf('writes-stop', 'availability', writesStop(observation))
       : checkOf(
-          'writes-resume',
+          resumption,
           'availability',
           worstOf(verdicts.map((own) => writesResume(observation, own))),
         ),
-    ...expected('replicas-rejoin'),
+    ...expected('replicas-rejoin', (finding) => explainRejoin(finding, observation)),
+    ...(consumed === undefined ? [] : [checkOf('no-missed-changes', null, consumed)]),
+    ...(hasBudget ? [checkOf('max-downtime', null, withinBudget(observation))] : []),
   ];
+}
+
+/** What the lab did not run is not passed. */
+function withReadings(check: Check, { failure, demands, changes }: Observation): Check {
+  const own = demands.readings.filter((reading) => bearsOn(reading, failure, check.text));
+  const textsOf = (wanted: Reading['status']): string[] =>
+    own.filter(({ status }) => status === wanted).map(({ text }) => text);
+  const defects = textsOf('failed');
+  // A result that has failed anyway has no condition.
+  const isOpen = check.status === 'passed' && defects.length === 0;
+  const tooNew = changes
+    .filter(({ kind, reason }) => kind === 'ignored' && reason.includes('needs Patroni'))
+    .map(({ path, reason }) => `your Patroni also ignores ${path}: ${reason} (use --patroni)`);
+  const conditions = isOpen
+    ? [...(check.conditions ?? []), ...textsOf('conditional'), ...tooNew]
+    : [];
+  const result = { ...check, conditions, defects };
+  const unmet = demands.failsConditional ? conditions.map((text) => `Only if ${text}.`) : [];
+  if (defects.length + unmet.length === 0) return result;
+  const observed = [...defects, ...unmet, `In the lab: ${check.observed}`].join(' ');
+  return {
+    ...result,
+    status: 'failed',
+    observed,
+    labStatus: check.status,
+    labObserved: check.observed,
+  };
+}
+
+function* notesOnRun(topic: Topic | null, observation: Observation): Generator<string> {
+  const { failure, record, resumes, demands, settings, repairedMs } = observation;
+  const hasLostPrimary = failure.course === 'failover';
+  const roles = record.roles.filter(({ atMs }) => atMs < repairedMs);
+  if (topic === 'durability' && hasLostPrimary && !resumes && !wasReplaced({ ...record, roles })) {
+    yield `in ${failure.name}, the rows were counted after the old primary had come back with its disk`;
+  }
+  if (topic === 'rejoin' && demands.walBytes > 0) {
+    const kept =
+      settings.wal_keep_size === '' ? '' : `, with wal_keep_size ${settings.wal_keep_size} MB`;
+    yield `in ${failure.name}, the rejoin followed ${demands.walBytes / MB} MB of WAL before the failure and as much during it${kept}`;
+  }
+}
+
+function explainRejoin(finding: Finding, { missingWal, demands, verdict }: Observation): Finding {
+  if (finding.status !== 'failed') return finding;
+  const nodes = [verdict.notRejoined].flat().join(' and ');
+  const cause = missingWal
+    ? `: after ${demands.walBytes / MB} MB of WAL, what it needed had been removed ("${missingWal}")`
+    : '';
+  return { ...finding, observed: `${nodes} did not rejoin${cause}; ${finding.observed}` };
 }
 
 function worstOf(findings: readonly Finding[]): Finding {
@@ -69,22 +163,54 @@ function worstOf(findings: readonly Finding[]): Finding {
 
 /** An old primary that kept writing and was never replaced has not been put to the test. */
 function whyTooGentle({ failure, record, resumes }: Observation): string | null {
-  const primaries = new Set(
-    record.roles.filter((one) => one.role === 'primary').map((r) => r.node),
-  );
-  if (failure.course !== 'failover' || !resumes || primaries.size > 1) return null;
+  if (failure.course !== 'failover' || !resumes || wasReplaced(record)) return null;
   return 'no standby was promoted while the lab watched, so a failover was not tested';
 }
 
-function writesResume({ resumes, struckMs, repairedMs }: Observation, verdict: Verdict): Finding {
-  if (!resumes) {
-    const observed = `no writes until the repair, ${seconds(repairedMs - struckMs)} later`;
-    return { status: 'failed', observed };
+function writesResume(observation: Observation, verdict: Verdict): Finding {
+  const { resumes, struckMs, repairedMs, failure, record } = observation;
+  const stop = `no writes until the repair, ${seconds(repairedMs - struckMs)} later`;
+  if (!resumes && failure.mayStop === undefined) {
+    const isLast = ({ outcome, startMs }: Write): boolean =>
+      outcome === 'acknowledged' &&
+      startMs > repairedMs - 2 * STALL_MS &&
+      startMs < repairedMs - STALL_MS;
+    const isOnlyLibpq = record.writes.some(isLast) && record.clients.libpq?.some(isLast) === false;
+    const stuck = `the old primary stayed read-write, so a client ${CLIENT_NAMES.libpq} had ${stop}`;
+    return { status: 'failed', observed: isOnlyLibpq ? stuck : `there were ${stop}` };
   }
-  if (verdict.isWritable === true) return { status: 'passed', observed: 'writes needed no repair' };
+  if (verdict.isWritable === true) {
+    const observed = resumes ? 'writes needed no repair' : `there were ${stop}. ${failure.mayStop}`;
+    return { status: 'passed', observed };
+  }
   if (verdict.isWritable !== false)
     return { status: 'unknown', observed: verdict.isWritable.unknown };
   return { status: 'failed', observed: 'writes stopped after the repair' };
+}
+
+/**
+ * A run measures one moment in Patroni's cycle. So that the moment does not decide, the crash of
+ * the primary counts as at least `ttl`, and a downtime near the budget is only conditional.
+ */
+function withinBudget(observation: Observation): Finding & Pick<Check, 'conditions'> {
+  const { verdict, resumes, settings, failure } = observation;
+  const budgetMs = observation.demands.maxDowntimeMs ?? Infinity;
+  const budget = `the budget of ${seconds(budgetMs)}`;
+  if (!resumes) return { status: 'failed', observed: `that exceeds ${budget}` };
+  const ms = downtimeOf(verdict);
+  if (isUnknown(ms)) return { status: 'unknown', observed: ms.unknown };
+  const [ttlMs, loopMs] = [settings.ttl * 1000, settings.loop_wait * 1000];
+  const downtime = `the downtime of ${seconds(ms)}`;
+  if (ms > budgetMs) return { status: 'failed', observed: `${downtime} exceeds ${budget}` };
+  if (failure.name === 'node-crash' && ttlMs > budgetMs) {
+    return {
+      status: 'failed',
+      observed: `the leader key can last ${seconds(ttlMs)}, which exceeds ${budget}`,
+    };
+  }
+  const lucky = `the failure strikes at a good moment: at another, the downtime is up to loop_wait longer and exceeds ${budget}`;
+  const conditions = ms > 0 && ms + loopMs > budgetMs ? [lucky] : [];
+  return { status: 'passed', observed: `${downtime} is within ${budget}`, conditions };
 }
 
 /** Strict mode promises that no commit is acknowledged while it is on one node only. */

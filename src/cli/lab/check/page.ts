@@ -4,40 +4,68 @@ import { basename } from 'node:path';
 import { chartOf } from '../scenario/chart.ts';
 import { html, type Markup } from '../scenario/markup.ts';
 import { badgeOf, checksOf, documentOf, logOf } from '../scenario/page.ts';
-import { type Cell, COLUMNS, type Report, type Row, summaryOf, tablesOf } from './report.ts';
+import type { Advice } from './advice.ts';
+import {
+  type Cell,
+  describeFile,
+  findingsOf,
+  HOW_TO_APPLY,
+  namesIn,
+  type Report,
+  type Row,
+  recommendationOf,
+  sentenceOf,
+  summaryOf,
+  tablesOf,
+  termsOf,
+} from './report.ts';
 import type { Trial } from './trial.ts';
 
+const listOf = (id: string, title: string, items: readonly string[]): Markup | string =>
+  items.length === 0
+    ? ''
+    : html`<h2>${title}</h2><ul id="${id}">${items.map((text) => html`<li>${text}`)}</ul>`;
+
 export function pageOf(report: Report): string {
-  const { rows, changes, notes, rest } = tablesOf(report);
-  const titles = new Map(report.failures.map((trial) => [trial, trial.name]));
-  for (const [i, { reruns, priceRuns }] of report.advice.entries()) {
-    for (const one of [...reruns, ...priceRuns])
-      titles.set(one, `${one.name} with change ${i + 1}`);
-  }
-  const idOf = (trial: Trial): string => `t${[...titles.keys()].indexOf(trial)}`;
-  const cellOf = ({ text, isBad, marks }: Cell): Markup => {
-    const links = marks.map((n) => html` <a href="#n${n}" title="${notes[n - 1] ?? ''}">${n}</a>`);
-    return html`<td><span class="${isBad ? 'bad' : ''}">${text}</span><sup>${links}</sup>`;
+  const { head, before, after, marks, notes } = tablesOf(report);
+  const trials = [...before, ...after].map(({ trial }) => trial);
+  const idOf = (trial: Trial): string => `t${trials.indexOf(trial)}`;
+  const cellOf = ({ text, isBad, marks: own }: Cell): Markup => {
+    const links = own.map((mark) => html` <a href="#m${mark}">(${mark})</a>`);
+    return html`<td><span class="${isBad ? 'bad' : ''}">${text}</span>${links}`;
   };
-  const tableOf = (own: readonly Row[]): Markup | string => {
-    if (own.length === 0) return '';
-    const lines = own.map(
-      ({ label, trial, cells }) => html`<tr><td>${badgeOf(trial.status)}
-<td><a href="#${idOf(trial)}" title="${trial.description}">${label}</a>${cells.map(cellOf)}</tr>\n`,
+  const tableOf = (id: string, title: string, rows: readonly Row[]): Markup | string => {
+    if (rows.length === 0) return '';
+    const lines = rows.map(
+      ({ trial, cells }) => html`<tr><td>${badgeOf(trial)}
+<td><a href="#${idOf(trial)}" title="${trial.description}">${trial.name}</a>${cells.map(cellOf)}</tr>\n`,
     );
-    const head = COLUMNS.map((column) => html`<th>${column}`);
-    return html`<div class="wide"><table class="grid"><tr><td>${head}</tr>${lines}</table></div>`;
+    return html`<section id="${id}"><h2>${title}</h2><div class="wide"><table class="grid">
+<tr><td>${head.map((column) => html`<th>${column}`)}</tr>${lines}</table></div></section>`;
   };
-  const advice = changes.map(
-    ({ title, diff, reruns, price, priceRuns }) => html`<section class="advice"><h2>${title}</h2>
-<pre>${diff}</pre>${tableOf(reruns)}<p><b>Price:</b> ${price}</p>${tableOf(priceRuns)}</section>\n`,
-  );
-  const body = html`<section id="failures">${tableOf(rows)}</section>
-<ol class="note">${notes.map((note, i) => html`<li id="n${i + 1}">${note}`)}</ol>
-${advice}<p>${rest}
-<h2>Not tested</h2><ul id="not-tested">${report.notTested.map((text) => html`<li>${text}`)}</ul>
-${[...titles].map(([trial, title]) => sectionOf(trial, title, idOf(trial)))}`;
+  // Without a table, no cell refers to the conditions.
+  const conditions = report.readings.filter(({ status }) => status === 'conditional');
+  const body = html`${listOf('findings', 'Findings', findingsOf(report))}
+${tableOf('failures', 'As it is', before)}${tableOf('changed', 'With the change', after)}
+${[...marks].map(([text, mark]) => html`<p class="mark" id="m${mark}">(${mark}) ${text}`)}
+${marks.size === 0 ? listOf('conditions', 'Conditions', conditions.map(sentenceOf)) : ''}
+<section class="advice">${report.advice.length > 0 ? html`<h2>The change</h2>` : ''}
+${recommendationOf(report).map((text) => html`<p>${text}</p>`)}${report.advice.map(changeOf)}</section>
+${listOf('notes', 'Notes', [...notes, ...(namesIn(report) ? [namesIn(report)] : [])])}
+${listOf('not-tested', 'Not tested', report.notTested)}
+${before.map(({ trial }) => sectionOf(trial, trial.name, idOf(trial)))}
+${after.map(({ trial }) => sectionOf(trial, `${trial.name} with the change`, idOf(trial)))}`;
   return documentOf(report, summaryOf(report), body);
+}
+
+function changeOf({ diff, parts, files, command }: Advice): Markup {
+  const terms = parts.map(
+    (part) => html`<h3>${part.change}</h3>
+<ul>${termsOf(part).map(([label, text]) => html`<li><b>${label}:</b> ${text}`)}</ul>`,
+  );
+  return html`<pre>${diff}</pre>${terms}
+${files.length > 0 ? html`<h3>Changed files</h3><ul>${files.map((file) => html`<li>${describeFile(file)}`)}</ul>` : ''}
+${command === null ? '' : html`<p>${HOW_TO_APPLY}</p><pre>${command}</pre>`}`;
 }
 
 function sectionOf(trial: Trial, title: string, id: string): Markup {

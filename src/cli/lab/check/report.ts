@@ -1,57 +1,117 @@
-/** The result of `check`, which is also its JSON file, and its table and text. */
+/** The result of `check`, which is also its JSON file, and its sentences, tables and text. */
 
 import { describeChanges } from '../config/user-config.ts';
 import { seconds } from '../observe/record.ts';
-import { clientsOf, isUnknown, type Verdict, WRITE_EVERY_MS } from '../observe/verdict.ts';
-import { type Check, LABELS, type Result } from '../scenario/result.ts';
+import { isUnknown, type Verdict, WRITE_EVERY_MS } from '../observe/verdict.ts';
+import { type Check, labelOf, type Result, versionsOf } from '../scenario/result.ts';
 import { type Advice, curedBy } from './advice.ts';
+import { countedIn, downtimeOf } from './findings.ts';
+import type { Reading } from './reading.ts';
 import type { Trial } from './trial.ts';
 
-/** `name` is that of the checked file. The status is about the file as it is, without advice. */
+/** `name` is that of the checked files. The status is about them as they are, without advice. */
 export interface Report
   extends Pick<Result, 'name' | 'status' | 'error' | 'startedAt' | 'durationMs' | 'lab'> {
+  /** It passed, and a result has a condition. */
+  readonly isConditional: boolean;
+  /** The findings by reading that bear on the chosen failures. */
+  readonly readings: readonly Reading[];
+  /** The real name of each node of the lab, if each has a file. */
+  readonly nodes: Readonly<Record<string, string>>;
   readonly failures: readonly Trial[];
+  /** At most one: the combined change. */
   readonly advice: readonly (Advice & { readonly recommendedFor: readonly string[] })[];
   readonly notTested: readonly string[];
 }
 
-export function overallStatusOf(trials: readonly Trial[], error: string | null): Result['status'] {
-  if (error !== null || trials.length === 0) return 'error';
-  if (trials.some(({ status }) => status === 'failed')) return 'failed';
-  return trials.every(({ status }) => status === 'passed') ? 'passed' : 'error';
+/** `defects` are the findings by reading that fail a result, whether it could be run or not. */
+export function overallStatusOf(
+  trials: readonly Trial[],
+  defects: readonly unknown[],
+  error: string | null,
+): Result['status'] {
+  if (error !== null) return 'error';
+  if (defects.length > 0 || trials.some(({ status }) => status === 'failed')) return 'failed';
+  return trials.length > 0 && trials.every(({ status }) => status === 'passed')
+    ? 'passed'
+    : 'error';
 }
 
-export function summaryOf({ error, failures }: Report): string {
+export function summaryOf({ error, failures, status }: Report): string {
+  if (error !== null) return error;
+  if (failures.length === 0) {
+    return `reading found ${status === 'failed' ? 'a' : 'no'} defect, and no failure was run`;
+  }
   const count = (wanted: Trial['status']) => failures.filter((one) => one.status === wanted).length;
-  const open = count('error') === 0 ? '' : `; ${count('error')} could not be judged`;
-  return error ?? `it survived ${count('passed')} of ${failures.length} failures${open}`;
+  const { length } = failures.filter(({ isConditional }) => isConditional);
+  return [
+    `it survived ${count('passed')} of ${failures.length} failures`,
+    length === 0 ? '' : `, ${length} of them on conditions`,
+    count('error') === 0 ? '' : `; ${count('error')} could not be judged`,
+  ].join('');
 }
 
-export const COLUMNS = ['failure', 'lost writes', 'two primaries', 'downtime', 'replicas rejoin'];
+export const sentenceOf = ({ status, text }: Pick<Reading, 'status' | 'text'>): string =>
+  status === 'failed' ? text : `Only if ${text}.`;
 
-const HOW_TO_APPLY =
-  'Patroni reads bootstrap.dcs only when it creates a cluster. ' +
-  'In a running one, make those changes with "patronictl edit-config".';
+/** What the run of one failure showed, if there is anything to say. */
+function outcomeOf(trial: Trial): string | null {
+  const { verdict, checks, error } = trial;
+  if (verdict === null) return `It could not be run: ${error}`;
+  const unknown = checks.find(({ status }) => status === 'unknown');
+  const parts = checks.flatMap((check) => {
+    const { text, status, labStatus = status, labObserved = check.observed } = check;
+    const isStop =
+      text === 'writes-resume-after-repair' && !trial.resumes && labStatus === 'passed';
+    if (labStatus !== 'failed' && !isStop) return [];
+    const figure = figureOf({ ...check, status: labStatus }, verdict, trial);
+    if (text === 'no-lost-writes') return `${figure} acknowledged rows were lost`;
+    if (text === 'one-primary') return `two nodes took writes ${figure}`;
+    // The further parts quote the nodes' logs, which the page and the JSON file show.
+    return text === 'replicas-rejoin' ? labObserved.replace(/;.*/s, '') : labObserved;
+  });
+  if (unknown !== undefined) parts.push(`not everything could be judged: ${unknown.observed}`);
+  const sentences = parts.map((part) => `${part.replace(/^(?!pg\d)./, (c) => c.toUpperCase())}.`);
+  return sentences.join(' ') || null;
+}
+
+/** The findings of the runs, and of the reading where it fails a result. */
+export function findingsOf({ readings, failures }: Report): string[] {
+  const defects = readings.filter(({ status }) => status === 'failed').map(sentenceOf);
+  const outcomes = failures.flatMap((trial) => {
+    const outcome = outcomeOf(trial);
+    return outcome === null ? [] : `${trial.name}: ${trial.description} ${outcome}`;
+  });
+  return [...defects, ...outcomes];
+}
+
+/** The checks that each column shows. */
+const COLUMNS: Readonly<Record<string, RegExp>> = {
+  'lost writes': /^no-lost-writes/,
+  'two primaries': /^one-primary/,
+  downtime: /^(writes-|max-downtime)/,
+  'replicas rejoin': /^replicas-rejoin/,
+  'slots deliver': /^no-missed-changes/,
+};
 
 export interface Cell {
   readonly text: string;
   readonly isBad: boolean;
-  /** Numbers of footnotes. */
-  readonly marks: readonly number[];
+  /** The letters of its conditions, and of the findings by reading that fail it. */
+  readonly marks: readonly string[];
 }
 
 export interface Row {
-  readonly label: string;
   readonly trial: Trial;
   readonly cells: readonly Cell[];
 }
 
 /** The figure for one check, over all clients but the cancelling one. */
-function figureOf({ text, status }: Check, verdict: Verdict, { resumes, steps }: Trial): string {
+function figureOf(check: Check, verdict: Verdict, { resumes, steps }: Trial): string {
+  const { text, labStatus: status = check.status } = check;
   if (status === 'unknown') return 'unknown';
-  if (text === 'replicas-rejoin') return status === 'passed' ? 'yes' : 'no';
-  const others = clientsOf(verdict).filter(([kind]) => kind !== 'cancelling');
-  const all = [verdict, ...others.map(([, own]) => own)];
+  if (/^(replicas-rejoin|no-missed-changes)$/.test(text)) return status === 'passed' ? 'yes' : 'no';
+  const all = countedIn(verdict);
   if (text === 'no-lost-writes') {
     return String(all.flatMap(({ lost }) => (isUnknown(lost) ? [] : lost)).length || 'none');
   }
@@ -69,92 +129,134 @@ function figureOf({ text, status }: Check, verdict: Verdict, { resumes, steps }:
     return status === 'passed' ? 'no' : `for ${seconds(Math.max(...times))}`;
   }
   if (!resumes) return 'until repaired';
-  const ms = Math.max(...all.map(({ unavailableMs: own }) => (isUnknown(own) ? Number.NaN : own)));
-  if (Number.isNaN(ms)) return 'unknown';
+  const ms = downtimeOf(verdict);
+  if (isUnknown(ms)) return 'unknown';
   return ms === 0 ? 'none' : seconds(ms);
 }
 
-/** The table of the file and those of the changes, with one list of footnotes. */
-export function tablesOf({ failures, advice }: Pick<Report, 'failures' | 'advice'>) {
-  const notes: string[] = [];
-  const markOf = (note: string): number => notes.indexOf(note) + 1 || notes.push(note);
-  const rowOf = (trial: Trial, suffix = ''): Row => {
-    const { name, verdict, checks, resumes, error } = trial;
-    const label = name + suffix;
-    if (verdict === null) {
-      const cell = { text: 'unknown', isBad: false, marks: [markOf(error ?? '')] };
-      return { label, trial, cells: COLUMNS.slice(1).map(() => cell) };
+/** a to z, then aa and so on. Numbers would read as part of a figure. */
+const letterOf = (i: number): string => String.fromCharCode(97 + (i % 26)).repeat(i / 26 + 1);
+
+/** The tables before and after the change, with one list of marks and one of notes. */
+export function tablesOf({ failures, advice: [advice] }: Pick<Report, 'failures' | 'advice'>) {
+  const place = ({ name }: Trial): number =>
+    failures.findIndex((one) => one.name === name) + 1 || Number.MAX_SAFE_INTEGER;
+  const changed = [...(advice?.reruns ?? []), ...(advice?.priceRuns ?? [])];
+  const checks = [...failures, ...changed].flatMap((trial) => trial.checks);
+  const hasSlots = checks.some(({ text }) => text === 'no-missed-changes');
+  const columns = Object.entries(COLUMNS).slice(0, hasSlots ? undefined : -1);
+  const marks = new Map<string, string>();
+  const markOf = (text: string): string =>
+    marks.get(text) ?? marks.set(text, letterOf(marks.size)).get(text) ?? '';
+  const cellOf = (trial: Trial, pattern: RegExp): Cell => {
+    const own = trial.checks.filter(({ text }) => pattern.test(text));
+    const [first] = own;
+    if (first === undefined || trial.verdict === null) {
+      return { text: 'unknown', isBad: false, marks: [] };
     }
-    const cells = checks.map((check): Cell => {
-      const { text, status, observed, notes = [] } = check;
-      const isBad = status === 'failed';
-      const isPlain = /no-lost|one-primary/.test(text) || (text === 'writes-resume' && !resumes);
-      const reasons = status === 'unknown' || (isBad && !isPlain) ? [observed] : [];
-      const marks = [...reasons, ...notes].map(markOf).sort((a, b) => a - b);
-      return { text: figureOf(check, verdict, trial), isBad, marks };
-    });
-    return { label, trial, cells };
-  };
-  const compared = (trials: readonly Trial[]): Row[] =>
-    trials.flatMap((trial) => [
-      ...failures.filter(({ name }) => name === trial.name).map((old) => rowOf(old, ', as it is')),
-      rowOf(trial, ', changed'),
+    const texts = own.flatMap(({ defects = [], conditions = [] }) => [
+      ...defects,
+      ...conditions.map((text) => sentenceOf({ status: 'conditional', text })),
     ]);
-  const rows = failures.map((trial) => rowOf(trial));
-  const changes = advice.map((one, i) => ({
-    title: `Change ${i + 1} ${recommendationOf(one)}`,
-    diff: one.diff,
-    reruns: compared(one.reruns),
-    price: one.prices.join(' '),
-    priceRuns: compared(one.priceRuns),
-  }));
-  const cured = advice.flatMap(curedBy);
-  const uncured = failures.filter(
-    ({ name, status }) => status === 'failed' && !cured.includes(name),
-  );
-  const names = uncured.map(({ name }) => name).join(', ');
-  const rest = [
-    names && `There is no tested advice for ${names}.`,
-    advice.some(({ diff }) => diff.includes(' bootstrap:')) && HOW_TO_APPLY,
+    return {
+      text: figureOf(first, trial.verdict, trial),
+      isBad: own.some(({ status }) => status === 'failed'),
+      marks: [...new Set(texts)].map(markOf).sort(),
+    };
+  };
+  const rowOf = (trial: Trial): Row => ({
+    trial,
+    cells: columns.map(([, pattern]) => cellOf(trial, pattern)),
+  });
+  const before = failures.map(rowOf);
+  const after = changed.sort((a, b) => place(a) - place(b)).map(rowOf);
+  const notesIn = (trials: readonly Trial[]): string[] => [
+    ...new Set(trials.flatMap((trial) => trial.checks.flatMap(({ notes = [] }) => notes))),
   ];
-  return { rows, changes, notes, rest: rest.filter(Boolean).join(' ') };
+  const head = ['failure', ...columns.map(([name]) => name)];
+  return { head, before, after, marks, notes: notesIn(failures) };
 }
 
-function recommendationOf(advice: Advice): string {
-  const cured = curedBy(advice);
-  if (cured.length > 0) return `is recommended for ${cured.join(', ')}`;
-  return 'is not recommended: its runs did not confirm it';
+/** Whether to make the change, and what remains with it. */
+export function recommendationOf({ failures, advice: [advice] }: Report): string[] {
+  const cured = advice === undefined ? [] : curedBy(advice);
+  const isBad = ({ checks }: Trial) => checks.some((c) => (c.labStatus ?? c.status) === 'failed');
+  const uncured = failures.filter((trial) => isBad(trial) && !cured.includes(trial.name));
+  const remaining = [...(advice?.reruns ?? []), ...(advice?.priceRuns ?? [])].flatMap((trial) => {
+    const isOpen = isBad(trial) || trial.status === 'error';
+    return isOpen ? `With the change, ${trial.name}: ${outcomeOf(trial)}` : [];
+  });
+  return [
+    ...(cured.length > 0 ? [`The change is recommended for ${cured.join(', ')}.`] : []),
+    ...(advice && cured.length === 0
+      ? ['The change is not recommended: its runs did not confirm it.']
+      : []),
+    ...remaining,
+    ...(uncured.length > 0
+      ? [`There is no tested advice for ${uncured.map(({ name }) => name).join(', ')}.`]
+      : []),
+  ];
 }
 
-function textTable(rows: readonly Row[]): string {
-  if (rows.length === 0) return '';
+export const termsOf = (part: Advice['parts'][number]): [label: string, text: string][] => [
+  ['Precondition', part.precondition],
+  ['Verify', part.verify],
+  ['Without it', part.otherwise],
+  ['Price', part.price],
+];
+
+export const describeFile = ({ original, changed }: Advice['files'][number]): string =>
+  `${changed}, for ${original}`;
+
+export const HOW_TO_APPLY =
+  'Patroni reads bootstrap.dcs only when it creates a cluster. For a running one:';
+
+export const namesIn = ({ nodes }: Report): string =>
+  Object.entries(nodes)
+    .map(([node, name]) => `${node} is ${name}`)
+    .join(', ');
+
+function textTable(head: readonly string[], rows: readonly Row[]): string {
   const cellOf = ({ text, isBad, marks }: Cell): string =>
-    `${text}${isBad ? ' !' : ''}${marks.length > 0 ? ` [${marks.join()}]` : ''}`;
+    `${text}${isBad ? ' !' : ''}${marks.length > 0 ? ` (${marks.join()})` : ''}`;
   const lines = [
-    ['', ...COLUMNS],
-    ...rows.map(({ label, trial, cells }) => [LABELS[trial.status], label, ...cells.map(cellOf)]),
+    ['', ...head],
+    ...rows.map(({ trial, cells }) => [labelOf(trial), trial.name, ...cells.map(cellOf)]),
   ];
   const widthOf = (i: number): number => Math.max(...lines.map((line) => line[i]?.length ?? 0));
   const padded = lines.map((line) => line.map((cell, i) => cell.padEnd(widthOf(i))).join('  '));
   return padded.map((line) => line.trimEnd()).join('\n');
 }
 
+export const listOf = (title: string, items: readonly string[]): string =>
+  items.length === 0 ? '' : [`${title}:`, ...items].join('\n- ');
+
 export function textOf(report: Report): string {
-  const { rows, changes, notes, rest } = tablesOf(report);
-  const { lab } = report;
+  const { head, before, after, marks, notes } = tablesOf(report);
+  const { lab, advice } = report;
+  const last = `${labelOf(report)} ${report.name}: ${summaryOf(report)}`;
+  if (before.length === 0) return `${last}\n`;
   const parts = [
-    lab && `Patroni ${lab.versions.patroni}, PostgreSQL ${lab.versions.postgres}`,
-    describeChanges(lab?.changes ?? []).trimEnd(),
-    textTable(rows),
-    ...changes.flatMap(({ title, diff, reruns, price, priceRuns }) => [
-      `${title}\n${diff}`,
-      textTable(reruns),
-      `Price: ${price}\n${textTable(priceRuns)}`.trimEnd(),
+    listOf('Findings', findingsOf(report)),
+    `${after.length > 0 ? 'As it is:\n' : ''}${textTable(head, before)}`,
+    after.length > 0 && `With the change below:\n${textTable(head, after)}`,
+    [...marks].map(([text, mark]) => `(${mark}) ${text}`).join('\n'),
+    listOf('Notes', notes),
+    listOf('Not tested', report.notTested),
+    lab &&
+      [versionsOf(lab), namesIn(report), describeChanges(lab.changes).trimEnd()]
+        .filter(Boolean)
+        .join('\n'),
+    recommendationOf(report).join('\n'),
+    ...advice.flatMap(({ diff, parts, files, command }) => [
+      diff,
+      ...parts.map((part) =>
+        [part.change, ...termsOf(part).map(([label, text]) => `${label}: ${text}`)].join('\n  '),
+      ),
+      listOf('Changed files', files.map(describeFile)),
+      command && `${HOW_TO_APPLY}\n  ${command}`,
     ]),
-    rest,
-    notes.map((note, i) => `[${i + 1}] ${note}`).join('\n'),
-    ['Not tested:', ...report.notTested].join('\n- '),
-    `${LABELS[report.status]} ${report.name}: ${summaryOf(report)}`,
+    last,
   ];
   return `${parts.filter(Boolean).join('\n\n')}\n`;
 }

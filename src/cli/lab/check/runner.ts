@@ -3,17 +3,19 @@
 import { isDeepStrictEqual } from 'node:util';
 import { errorMessage } from '../../../base/errors.ts';
 import type { Print } from '../cluster/lab.ts';
-import { LABELS } from '../scenario/result.ts';
+import { labelOf } from '../scenario/result.ts';
 import type { Options } from '../scenario/scenario.ts';
 import { withLab } from '../scenario/temporary.ts';
 import type { Session } from '../session.ts';
 import type { Failure } from './failures.ts';
+import { type Demands, failedInLab } from './findings.ts';
 import { hasRoom } from './strain.ts';
 import { runTrial, type Trial, unfinished } from './trial.ts';
 
 export interface Job {
   /** Jobs with the same object can share a lab. */
   readonly options: Options;
+  readonly demands: Demands;
   readonly failure: Failure;
   readonly label: string;
   readonly onResult: (trial: Trial) => void;
@@ -33,7 +35,7 @@ const PROGRESS_MS = 30_000;
 
 /** Safety: a second run must not hide the lost rows or the second primary of the first. */
 export const hidesFailure = (second: Trial, first: Trial): boolean =>
-  first.checks.some(({ status }, i) => status === 'failed' && second.checks[i]?.status !== status);
+  first.checks.some(({ text }) => failedInLab(first, text) && !failedInLab(second, text));
 
 /** A deposed primary that has taken the leader key back may leave Patroni's other keys wrong. */
 export function hasRecovered({ verdict, record }: Trial): boolean {
@@ -97,7 +99,7 @@ export class Runner {
         next.options === options &&
         (!next.failure.needsFirstLeader || session.lab.probes.roleOf('pg1') === 'primary');
       while (job !== undefined) {
-        const trial = await runTrial(session, job.failure, logs);
+        const trial = await runTrial(session, job.failure, job.demands, logs);
         this.#finish(job, trial);
         const isUsable =
           hasRecovered(trial) && !job.failure.spoilsLab && this.#labs.size <= this.#labsMax;
@@ -134,7 +136,7 @@ export class Runner {
       this.#retried.set(job, trial);
       this.#queue.push(job);
       this.#say(`the machine was too busy for ${job.label}, which runs once more`);
-    } else this.#say(`${LABELS[result.status]} ${job.label}`);
+    } else this.#say(`${labelOf(result)} ${job.label}`);
   }
 
   #say(text: string): void {

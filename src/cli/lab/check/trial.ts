@@ -1,26 +1,34 @@
 /** Runs one failure in a healthy lab: injects it, watches, repairs it and reads the outcome. */
 
 import { errorMessage } from '../../../base/errors.ts';
-import { poll, sleep, until } from '../cluster/lab.ts';
+import { type Lab, poll, sleep, until } from '../cluster/lab.ts';
 import { DIVERGED } from '../cluster/logs.ts';
-import { leaderOf, untilModesApply } from '../cluster/nodes.ts';
+import { dynamicConfigOf, failoverMsOf, leaderOf, untilModesApply } from '../cluster/nodes.ts';
+import { configOf, valueAt } from '../config/directory.ts';
+import { isOn } from '../config/features.ts';
 import { parseStep } from '../faults/actions.ts';
 import { readFinal, settle } from '../observe/final.ts';
-import { excerptOf, type Write } from '../observe/record.ts';
+import { excerptOf, type LabRecord, type Write } from '../observe/record.ts';
 import { type Effective, readEffective } from '../observe/settings.ts';
-import { STALL_MS, verdictOf } from '../observe/verdict.ts';
+import { isUnknown, STALL_MS, type Verdict, verdictOf } from '../observe/verdict.ts';
 import { type Result, statusOf } from '../scenario/result.ts';
 import type { Session } from '../session.ts';
+import { Consumer } from './consumer.ts';
 import type { Failure } from './failures.ts';
-import { checksOf } from './findings.ts';
+import { checksOf, type Demands, wasReplaced } from './findings.ts';
 import { preferLocalStandbys } from './standbys.ts';
 import { Strain } from './strain.ts';
+import { watchMissingWal, writeWalBefore, writeWalDuring } from './wal.ts';
 
 export interface Trial extends Result {
   readonly lab: (Result['lab'] & { readonly settings: Effective }) | null;
   /** Whether writes succeeded before the repair. Null if the run broke off. */
   readonly resumes: boolean | null;
   readonly wasTooBusy: boolean;
+  /** It passed, and one of its checks has a condition. */
+  readonly isConditional: boolean;
+  /** The WAL that the lab wrote before the failure, and again during it. */
+  readonly walBytes: number;
   /** The paths of its lab's logs, as a pattern. */
   readonly logs: string;
 }
@@ -36,10 +44,27 @@ export function unfinished({ name, description }: Failure, error: string, logs: 
     ...{ name, description, status: 'error', error, logs },
     ...{ startedAt: new Date().toISOString(), durationMs: 0, checks: [], steps: [] },
     ...{ lab: null, verdict: null, record: null, resumes: null, wasTooBusy: false },
+    ...{ isConditional: false, walBytes: 0 },
   };
 }
 
-export async function runTrial(session: Session, failure: Failure, logs: string): Promise<Trial> {
+/** The fields that follow from the checks. */
+export function judged(
+  checks: Trial['checks'],
+): Pick<Trial, 'checks' | 'status' | 'isConditional'> {
+  const status = statusOf(checks, null);
+  const hasCondition = checks.some(({ conditions = [] }) => conditions.length > 0);
+  return { checks, status, isConditional: status === 'passed' && hasCondition };
+}
+
+export async function runTrial(
+  session: Session,
+  failure: Failure,
+  given: Demands,
+  logs: string,
+): Promise<Trial> {
+  const demands = { ...given, walBytes: failure.writesWal ? given.walBytes : 0 };
+  const { walBytes, slots } = demands;
   const { lab, versions, changes } = session;
   const base = unfinished(failure, '', logs);
   const steps: Result['steps'][number][] = [];
@@ -50,7 +75,11 @@ export async function runTrial(session: Session, failure: Failure, logs: string)
     return session.perform(parseStep(text, lab), quiet);
   };
   using monitor = new Strain();
+  using consumer = slots.length > 0 ? new Consumer(lab, slots) : null;
   try {
+    await consumer?.start();
+    if (walBytes > 0) await writeWalBefore(lab, walBytes);
+    await until(lab, quiet, 'the standbys to stream', () => whoIsDetached(lab));
     await untilModesApply(lab, quiet);
     if (failure.needsFirstLeader && failure.course === 'failover') {
       await preferLocalStandbys(session, quiet);
@@ -60,20 +89,39 @@ export async function runTrial(session: Session, failure: Failure, logs: string)
     originMs = session.now();
     // Every client needs rows to lose.
     await Promise.all([sleep(lab, STALL_MS), monitor.time(lab.probes.query(leader, 'select'))]);
-    for (const text of failure.steps(lab.nodes.filter((n) => n !== leader))) await perform(text);
+    const missingWal = walBytes > 0 ? watchMissingWal(lab) : () => undefined;
+    const isSync = (node: string) => Number(settings.synchronous_standby_names.includes(node));
+    const standbys = lab.nodes
+      .filter((node) => node !== leader)
+      .sort((a, b) => isSync(b) - isSync(a));
+    for (const text of failure.steps(standbys)) await perform(text);
     const struckMs = now();
     const resumes = await watch(session, failure, leader, settings);
+    if (walBytes > 0 && resumes) await writeWalDuring(lab, walBytes);
     const repairedMs = now();
+    if (!resumes && failure.returnsFirst !== undefined) {
+      await perform(`start ${failure.returnsFirst(standbys)}`);
+      const obstacle = () => whoCannotWrite(session, 0, standbys);
+      await poll(lab, quiet, 'writes', obstacle, failoverMsOf(lab) + MARGIN_MS);
+    }
     await perform('heal');
-    await recover(session, settings);
+    if ((await recover(session, settings, missingWal)) && consumer !== null) {
+      await consumer.untilCopied();
+      await recover(session, settings, missingWal);
+    }
     const { toMs, final } = await readFinal(lab);
     const record = excerptOf(session.record, originMs);
     const verdict = verdictOf(record, [0, toMs - originMs], final);
+    const isFailover = failure.course === 'failover' || wasReplaced(record);
+    const consumed = await consumer?.finding(keptIn(record, verdict), isFailover);
     const strain = monitor.problem();
     const seen = { record, verdict, resumes };
-    const checks = checksOf({ ...seen, failure, settings, changes, struckMs, repairedMs, strain });
+    const checks = checksOf({
+      ...{ ...seen, failure, demands, settings, changes, struckMs, repairedMs, strain },
+      ...{ consumed, missingWal: missingWal() },
+    });
     return {
-      ...{ ...base, ...seen, status: statusOf(checks, null), error: null, checks, steps },
+      ...{ ...base, ...seen, ...judged(checks), error: null, steps, walBytes },
       ...{ durationMs: now(), lab: { versions, settings, changes }, wasTooBusy: strain !== null },
     };
   } catch (cause) {
@@ -84,14 +132,33 @@ export async function runTrial(session: Session, failure: Failure, logs: string)
   }
 }
 
-/** Null if each client has had two recent commits on one of `nodes`, both begun after `fromMs`. */
+function whoIsDetached({ nodes, probes }: Lab): string | null {
+  const node = nodes.find((name) => !['primary', 'replica'].includes(probes.roleOf(name)));
+  return node === undefined ? null : probes.stateOf(node);
+}
+
+/** The acknowledged rows that the final primary has. */
+function keptIn({ writes }: LabRecord, { lost, toMs }: Verdict): number[] {
+  if (isUnknown(lost)) return [];
+  return writes
+    .filter(
+      ({ id, outcome, endMs }) =>
+        outcome === 'acknowledged' && Number(endMs) <= toMs && !lost.includes(id),
+    )
+    .map(({ id }) => id);
+}
+
+/**
+ * Null if each client has had two recent commits on one of `nodes`, both begun after `fromMs`.
+ * The libpq client may write anywhere, since it stays with an old primary that still commits.
+ */
 function whoCannotWrite(session: Session, fromMs: number, nodes: readonly string[]): string | null {
   const { writes, clients } = session.record;
   const sinceMs = Math.max(fromMs, session.now() - 2 * STALL_MS);
-  const isRecent = ({ node, outcome, startMs }: Write): boolean =>
-    startMs > sinceMs && outcome === 'acknowledged' && nodes.includes(node);
-  const all = Object.entries({ persistent: writes, ...clients });
-  const [kind] = all.find(([, own]) => own.filter(isRecent).length < 2) ?? [];
+  const isRecent = ({ outcome, startMs }: Write) => startMs > sinceMs && outcome === 'acknowledged';
+  const isStalled = ([kind, own]: [string, Write[]]): boolean =>
+    own.filter(isRecent).filter(({ node }) => kind === 'libpq' || nodes.includes(node)).length < 2;
+  const [kind] = Object.entries({ persistent: writes, ...clients }).find(isStalled) ?? [];
   return kind === undefined ? null : `the ${kind} client cannot write`;
 }
 
@@ -115,13 +182,25 @@ async function watch(session: Session, { course }: Failure, leader: string, sett
   return whoCannotWrite(session, fromMs, lab.nodes) === null;
 }
 
-/** Waits for all nodes to follow one primary, but not for a node that cannot. */
-async function recover(session: Session, settings: Effective): Promise<void> {
+/** Waits for all nodes to follow one primary, but not for one that cannot. Returns if they do. */
+async function recover(
+  session: Session,
+  settings: Effective,
+  missingWal: () => string | undefined,
+) {
   const { lab, faults } = session;
-  const reason = await settle(lab, faults, quiet, 2000 * settings.loop_wait + MARGIN_MS);
-  if (reason !== null && (settings.use_pg_rewind || !DIVERGED.test(reason))) {
-    await settle(lab, faults, quiet, settings.ttl * 1000 + REJOIN_MS_MAX);
-  }
+  const configs = [dynamicConfigOf(lab), ...lab.nodes.map((node) => configOf(lab, node))];
+  const rebuilds = ['rewind_failure', 'diverged_timelines'].some((when) =>
+    configs.some((config) => isOn(valueAt(config, `postgresql.remove_data_directory_on_${when}`))),
+  );
+  const isHopeless = (reason: string): boolean =>
+    !rebuilds && (missingWal() !== undefined || (!settings.use_pg_rewind && DIVERGED.test(reason)));
+  const roundMs = 2000 * settings.loop_wait + MARGIN_MS;
+  const deadlineMs = session.now() + roundMs + settings.ttl * 1000 + REJOIN_MS_MAX;
+  let reason: string | null;
+  do reason = await settle(lab, faults, quiet, roundMs);
+  while (reason !== null && !isHopeless(reason) && session.now() < deadlineMs);
   // HAProxy finds the primary later than the other clients.
   await poll(lab, quiet, 'writes', () => whoCannotWrite(session, 0, lab.nodes), MARGIN_MS);
+  return reason === null;
 }

@@ -15,6 +15,8 @@ export type Print = (text: string) => void;
 export interface Programs {
   readonly patroni: string;
   readonly patronictl: string;
+  /** The command that starts a member, without its flags. */
+  readonly etcd: readonly [string, ...string[]];
   /** The directory of PostgreSQL's programs. */
   readonly binDir: string;
   readonly user: User | null;
@@ -28,7 +30,8 @@ export interface Lab extends Directory, Programs {
   readonly clients: Clients;
   readonly watchdogs: Watchdogs;
   readonly sites: Sites;
-  readonly versions: { readonly patroni: string; readonly postgres: string };
+  /** `etcd` says which server the members are. */
+  readonly versions: { readonly patroni: string; readonly postgres: string; readonly etcd: string };
   /** Aborted to stop the lab, with a `CommandError` if it has failed. */
   readonly end: AbortController;
 }

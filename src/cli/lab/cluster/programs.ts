@@ -29,9 +29,8 @@ export async function startProgram(lab: Lab, name: string): Promise<void> {
     const command = [lab.patroni, fileOf(lab, name)] as const;
     return lab.processes.start(name, command, lab.user, lab.links.envOf(name));
   }
-  const [node = '', program = ''] = process.argv;
   const file = lab.links.memberFile(name);
-  return lab.processes.start(name, [node, '--no-warnings', program, '--config-file', file], null);
+  return lab.processes.start(name, [...lab.etcd, '--config-file', file], null);
 }
 
 export async function startIfDown(lab: Lab, names: readonly string[]): Promise<void> {

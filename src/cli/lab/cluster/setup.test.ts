@@ -3,7 +3,7 @@ import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { configOf, endpointOf } from '../config/directory.ts';
+import { configOf, endpointOf, memberConfigOf } from '../config/directory.ts';
 import type { LabOptions } from '../config/options.ts';
 import { prepare } from './setup.ts';
 
@@ -13,7 +13,11 @@ let bin: string;
 beforeEach(() => {
   bin = mkdtempSync(join(tmpdir(), 'etcd-lab-setup-'));
   chmodSync(bin, 0o755);
-  for (const [name, version] of Object.entries({ patroni: '9.8.7', postgres: '99.1' })) {
+  for (const [name, version] of Object.entries({
+    patroni: '9.8.7',
+    postgres: '99.1',
+    etcd: '3.6.1',
+  })) {
     writeFileSync(join(bin, name), `#!/bin/sh\necho ${name} ${version}\n`, { mode: 0o755 });
   }
 });
@@ -37,13 +41,26 @@ describe.runIf(hasUser)('a new lab', () => {
 
   it('uses the given programs, and keeps its PostgreSQL', async () => {
     const { versions, programs, directory } = await prepared();
-    expect(versions).toEqual({ patroni: '9.8.7', postgres: '99.1' });
+    expect(versions).toEqual({ patroni: '9.8.7', postgres: '99.1', etcd: 'etcd-node' });
     expect(programs.patronictl).toBe(join(bin, 'patronictl'));
     expect(configOf(directory, 'pg3').postgresql.bin_dir).toBe(bin);
     await expect(prepared({ postgresBin: '/other' })).rejects.toThrow(`uses --postgres-bin ${bin}`);
   });
 
+  it('says which etcd it runs', async () => {
+    await expect(prepared({ etcd: join(bin, 'etcd'), dcs: 'etcd' })).rejects.toThrow('no v2 API');
+    const { versions, programs } = await prepared({ etcd: join(bin, 'etcd') });
+    expect([versions.etcd, programs.etcd]).toEqual([`etcd 3.6.1 (${bin}/etcd)`, [`${bin}/etcd`]]);
+  });
+
+  it('can have members that behave as etcd', async () => {
+    const { versions, directory } = await prepared({ behavesAsEtcd: true });
+    expect(versions.etcd).toBe('etcd-node behaving as etcd 3.7');
+    expect(memberConfigOf(directory, 'etcd1')).toMatchObject({ 'ext-behave-as': '3.7' });
+  });
+
   it.each([
+    [{ etcd: '/absent/etcd' }, 'cannot run /absent/etcd'],
     [{ postgresBin: '/absent' }, 'cannot run /absent/postgres'],
     [{ patroni: '/absent/patroni' }, 'cannot run /absent/patroni'],
     [{ postgresBin: '' }, '--postgres-bin is empty'],

@@ -24,6 +24,7 @@ import {
   labError,
   readDirectory,
 } from '../config/directory.ts';
+import { isOlder } from '../config/features.ts';
 import { type Plan, portsOf, writeFiles } from '../config/files.ts';
 import { inspectMachine } from '../config/machine.ts';
 import { checkOptions, type LabOptions, namesOf } from '../config/options.ts';
@@ -66,11 +67,12 @@ export async function prepare(options: LabOptions, print: Print): Promise<Prepar
   if (options.haproxy) findHaproxy();
   const own = existing === null ? undefined : configOf(existing, 'pg1').postgresql.bin_dir;
   const programs = findPrograms(options, own);
-  const [patroni, postgres] = await Promise.all([
+  const [patroni, postgres, etcd] = await Promise.all([
     versionOf('Patroni', programs.patroni, programs.user),
     versionOf('PostgreSQL', join(programs.binDir, 'postgres'), programs.user),
+    describeEtcd(options, programs.etcd[0]),
   ]);
-  const common = { programs, sites, isNew, versions: { patroni, postgres } };
+  const common = { programs, sites, isNew, versions: { patroni, postgres, etcd } };
   if (existing !== null) {
     print(`Using the existing lab in ${folder}\n`);
     return { ...common, directory: existing, changes: [], releasePorts: () => undefined };
@@ -85,7 +87,8 @@ export async function prepare(options: LabOptions, print: Print): Promise<Prepar
   const dcs = options.dcs === 'etcd' ? 'etcd' : 'etcd3';
   const password = randomBytes(12).toString('hex');
   const { binDir, user } = programs;
-  const plan: Plan = { folder, nodes, members, dcs, isTls, firstPort, binDir, password };
+  const server = options.etcd ? 'etcd' : options.behavesAsEtcd ? 'as-etcd' : 'etcd-node';
+  const plan: Plan = { folder, nodes, members, dcs, isTls, firstPort, binDir, password, server };
   await makeFolder(plan, user, config, digest).catch((error: unknown) => {
     releasePorts();
     throw error;
@@ -120,9 +123,11 @@ function postgresUser(): User | null {
   return { uid: Number(uid), gid: Number(gid), home };
 }
 
-function findPrograms({ patroni, postgresBin }: LabOptions, binDir?: string): Programs {
+function findPrograms({ patroni, postgresBin, etcd }: LabOptions, binDir?: string): Programs {
   const path = patroni?.includes('/') ? resolve(patroni) : undefined;
+  const [node = '', self = ''] = process.argv;
   return {
+    etcd: etcd ? [etcd.includes('/') ? resolve(etcd) : etcd] : [node, '--no-warnings', self],
     user: postgresUser(),
     binDir: binDir ?? (postgresBin ? resolve(postgresBin) : postgresPrograms()),
     patroni: path ?? (patroni || 'patroni'),
@@ -131,7 +136,7 @@ function findPrograms({ patroni, postgresBin }: LabOptions, binDir?: string): Pr
 }
 
 /** The directory on the PATH, or else that of Debian's newest version. */
-function postgresPrograms(): string {
+export function postgresPrograms(): string {
   const onPath = (process.env['PATH'] ?? '').split(delimiter);
   const debian = '/usr/lib/postgresql';
   const versions = existsSync(debian) ? readdirSync(debian) : [];
@@ -150,6 +155,17 @@ async function versionOf(what: string, program: string, user: User | null): Prom
     throw labError(`cannot run ${program}${as}: ${error.message.trim().split('\n').at(-1)}`);
   });
   return /\d[\w.]*/.exec(stdout)?.[0] ?? 'unknown';
+}
+
+async function describeEtcd(options: LabOptions, program: string): Promise<string> {
+  if (!options.etcd) return options.behavesAsEtcd ? 'etcd-node behaving as etcd 3.7' : 'etcd-node';
+  const version = await versionOf('etcd', program, null);
+  if (options.dcs === 'etcd' && !isOlder(version, '3.6')) {
+    throw labError(
+      `etcd ${version} has no v2 API, which Patroni's "etcd" section uses: use "etcd3"`,
+    );
+  }
+  return `etcd ${version} (${program})`;
 }
 
 function notInstalled(what: string): CommandError {

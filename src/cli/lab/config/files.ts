@@ -27,6 +27,8 @@ export interface Plan {
   /** Where PostgreSQL's programs are. */
   readonly binDir: string;
   readonly password: string;
+  /** What reads the members' files. The default is `etcd-node`. */
+  readonly server?: keyof typeof MEMBER_SERVERS;
 }
 
 /** The last digit of a port is the number of its member or node. */
@@ -79,7 +81,7 @@ function writeCertificates(plan: Plan, into: string): void {
 }
 
 function memberFile(plan: Plan, name: string, i: number): string {
-  const { folder, members, firstPort, isTls, dcs } = plan;
+  const { folder, members, firstPort, isTls, dcs, server = 'etcd-node' } = plan;
   const scheme = isTls ? 'https' : 'http';
   const { client, peer } = portsFrom(firstPort);
   const founders = numbers(members).map((n) => `etcd${n}=${scheme}://127.0.0.1:${peer(n)}`);
@@ -109,8 +111,20 @@ auto-compaction-retention: 1h
 
 # 32 MiB, so that the lab's fill-quota is quick. In production, remove this: the default is 2 GiB.
 quota-backend-bytes: 33554432
-${dcs === 'etcd' ? MEMBER_V2 : ''}${isTls ? memberTls(folder, name) : ''}`;
+${MEMBER_SERVERS[server]}${dcs === 'etcd' ? MEMBER_V2 : ''}${isTls ? memberTls(folder, name) : ''}`;
 }
+
+const MEMBER_SERVERS = {
+  'etcd-node': '',
+  'as-etcd': `
+# Spare Patroni none of the errors that etcd returns.
+ext-behave-as: '3.7'
+`,
+  etcd: `
+# Patroni's "etcd3" section uses the gateway, which older releases turn off if they read a file.
+enable-grpc-gateway: true
+`,
+};
 
 const MEMBER_V2 = `
 # Patroni's "etcd" section uses the v2 API.

@@ -17,6 +17,8 @@ export interface LabOptions {
   readonly sync?: boolean;
   /** The path of a patroni.yml to merge over the lab's. */
   readonly config?: string;
+  /** The content of such a file, instead of `config`. */
+  readonly settings?: Settings;
   /** Like the content of `config`, and merged over it. */
   readonly overrides?: Settings;
   /** The same for single nodes, by name. */
@@ -25,6 +27,10 @@ export interface LabOptions {
   readonly allowCommands?: boolean;
   /** The program. `patronictl` must be in the same directory. */
   readonly patroni?: string;
+  /** An etcd program for the members of a new lab. The default is this program. */
+  readonly etcd?: string;
+  /** Start this program's members with `--ext-behave-as 3.7`. The default is false. */
+  readonly behavesAsEtcd?: boolean;
   /** The directory of PostgreSQL's programs. */
   readonly postgresBin?: string;
   /** Choose the ports by a hash of `dir`, instead of the first free ones from 12300. */
@@ -86,8 +92,9 @@ export function checkOptions(options: Omit<LabOptions, 'dir'>): void {
   checkRange('--nodes', nodes, 2, 9);
   checkRange('--members', members, 1, 7);
   if (dcs !== 'etcd' && dcs !== 'etcd3') throw labError('--dcs must be etcd or etcd3');
-  const { config, patroni, postgresBin } = options;
-  for (const [name, value] of Object.entries({ config, patroni, 'postgres-bin': postgresBin })) {
+  const { config, patroni, etcd, postgresBin } = options;
+  const paths = { config, patroni, etcd, 'postgres-bin': postgresBin };
+  for (const [name, value] of Object.entries(paths)) {
     // An unset shell variable must not make the lab test its default instead.
     if (value === '') throw labError(`--${name} is empty`);
   }

@@ -21,7 +21,7 @@ export interface ConfigChange {
 
 const FILE_BYTES_MAX = 1024 * 1024;
 /** As Patroni reads it: `on` and `off` are booleans. */
-const YAML = { version: '1.1', merge: true, uniqueKeys: false } as const;
+export const YAML = { version: '1.1', merge: true, uniqueKeys: false } as const;
 
 /** Patroni's defaults where the lab's file differs. A production file without them has these. */
 const DEFAULTS = { ttl: 30, loop_wait: 10, retry_timeout: 10, 'postgresql.use_pg_rewind': false };
@@ -38,10 +38,10 @@ const ADDED = {
 };
 
 /** Wraps `value` in one mapping for each key, with the first key outermost. */
-const nested = (keys: readonly string[], value: unknown): Settings =>
+export const nested = (keys: readonly string[], value: unknown): Settings =>
   keys.reduceRight((inner, key) => ({ [key]: inner }), value) as Settings;
 
-const isMapping = (value: unknown): value is Settings =>
+export const isMapping = (value: unknown): value is Settings =>
   typeof value === 'object' && value !== null && !Array.isArray(value);
 
 export class UserConfig {
@@ -55,19 +55,22 @@ export class UserConfig {
   /** With `machine`, it also leaves out what PostgreSQL could not start with. */
   constructor(options: Omit<LabOptions, 'dir'>, machine?: Machine) {
     const { config, overrides, nodeOverrides = {} } = options;
+    const file = options.settings ?? (config ? readConfig(config) : undefined);
     this.#options = options;
     this.#machine = machine;
-    const given = [...(config ? [readConfig(config)] : []), ...(overrides ? [overrides] : [])];
+    const given = [file, overrides].filter((settings) => settings !== undefined);
     const layers = given.map((settings) => this.#filter(settings, []));
     this.#nodeLayers = new Map(
       Object.entries(nodeOverrides).map(([node, settings]) => [node, this.#filter(settings, [])]),
     );
-    for (const [key, value] of Object.entries(config ? DEFAULTS : {})) {
+    for (const [key, value] of Object.entries(file ? DEFAULTS : {})) {
       const path = `bootstrap.dcs.${key}`;
       // A node's own `postgresql` section overrides the dynamic one.
       if (layers.some((layer) => (valueAt(layer, path) ?? valueAt(layer, key)) !== undefined))
         continue;
       layers.unshift(nested(path.split('.'), value));
+      const own = [...this.#nodeLayers.values()].filter((one) => valueAt(one, key) !== undefined);
+      if (own.length === (options.nodes ?? 3)) continue;
       this.#note([path], 'default', "not in your file, so Patroni's default applies");
     }
     this.#layers = layers;
@@ -75,12 +78,13 @@ export class UserConfig {
   }
 
   #noteAdded(): void {
+    const layers = [...this.#layers, ...this.#nodeLayers.values()];
     for (const [path, reason] of Object.entries(ADDED)) {
       const paths = [path, path.replace('bootstrap.dcs.', '')];
       const isIn = (layer: Settings) => paths.some((one) => valueAt(layer, one) !== undefined);
-      if (!this.#layers.some(isIn) && !this.#changes.has(path)) this.#note([path], 'added', reason);
+      if (!layers.some(isIn) && !this.#changes.has(path)) this.#note([path], 'added', reason);
     }
-    const own = this.#layers.filter((layer) => 'watchdog' in layer);
+    const own = layers.filter((layer) => 'watchdog' in layer);
     if (own.length > 0 && watchdogModeOf(valueAt(own.at(-1), 'watchdog.mode')) !== 'off') {
       this.#note(['watchdog'], 'added', 'an emulated device, which always works');
     }
@@ -192,14 +196,22 @@ export function checkSetting(setting: string, allowCommands = false): void {
 }
 
 export function readConfig(path: string): Settings {
+  const { settings } = readYaml(path);
+  if (['bootstrap', 'postgresql', 'tags'].some((key) => key in settings) && !('ttl' in settings)) {
+    return settings;
+  }
+  throw labError(
+    `cannot read ${path}: expected a patroni.yml; dynamic settings go under bootstrap.dcs`,
+  );
+}
+
+export function readYaml(path: string): { text: string; settings: Settings } {
   try {
     if (statSync(path).size > FILE_BYTES_MAX) throw new Error('it is larger than 1 MiB');
-    const settings: unknown = yaml().parse(readFileSync(path, 'utf8'), YAML);
+    const text = readFileSync(path, 'utf8');
+    const settings: unknown = yaml().parse(text, YAML);
     if (!isMapping(settings)) throw new Error('expected a mapping of settings');
-    if (!['bootstrap', 'postgresql', 'tags'].some((key) => key in settings) || 'ttl' in settings) {
-      throw new Error('expected a patroni.yml; dynamic settings go under bootstrap.dcs');
-    }
-    return settings;
+    return { text, settings };
   } catch (error) {
     // The further lines quote the file, which holds passwords.
     throw labError(`cannot read ${path}: ${(error as Error).message.replace(/:?\n.*/s, '')}`);

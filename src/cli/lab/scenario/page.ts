@@ -4,7 +4,7 @@ import { seconds } from '../observe/record.ts';
 import { briefOf, CLIENT_NAMES, clientsOf } from '../observe/verdict.ts';
 import { chartOf, eventsOf } from './chart.ts';
 import { html, type Markup } from './markup.ts';
-import { LABELS, type Result, summaryOf } from './result.ts';
+import { type Labelled, labelOf, type Result, summaryOf, versionsOf } from './result.ts';
 import { STYLE } from './style.ts';
 
 const POLICY = "default-src 'none'; style-src 'unsafe-inline'";
@@ -19,35 +19,40 @@ ${log && html`<h2>Messages</h2>${log}`}`;
   return documentOf(result, summaryOf(result), body);
 }
 
-export const badgeOf = (status: keyof typeof LABELS): Markup =>
-  html`<b class="badge is-${status}">${LABELS[status]}</b>`;
+const classOf = (result: Labelled): string =>
+  labelOf(result) === 'CONDITIONAL' ? 'is-conditional' : `is-${result.status}`;
+
+export const badgeOf = (result: Labelled): Markup =>
+  html`<b class="badge ${classOf(result)}">${labelOf(result)}</b>`;
 
 /** The expectations with their notes, and what each kind of client saw. */
 export function checksOf({ checks, verdict }: Result, prefix: string): Markup {
   const list = (items: readonly string[]) =>
     items.length === 0 ? '' : html`<ul class="note">${items.map((one) => html`<li>${one}`)}</ul>`;
-  const rows = checks.map(
-    ({ status, text, observed, notes = [] }) => html`<tr><td>${badgeOf(status)}
-<td><code>${text}</code><td>${observed}${list(notes)}</tr>\n`,
-  );
+  const rows = checks.map((check) => {
+    const { text, observed, conditions = [], notes = [] } = check;
+    const remarks = list([...conditions.map((one) => `only if ${one}`), ...notes]);
+    return html`<tr><td>${badgeOf(check)}
+<td><code>${text}</code><td>${observed}${remarks}</tr>\n`;
+  });
   const clients = (verdict === null ? [] : clientsOf(verdict)).map(
     ([kind, own]) => `A client ${CLIENT_NAMES[kind]}: ${briefOf(own)}`,
   );
   return html`<table id="${prefix}checks">${rows}</table>${list(clients)}`;
 }
 
-type Head = Pick<Result, 'name' | 'status' | 'lab' | 'startedAt' | 'durationMs'>;
+type Head = Pick<Result, 'name' | 'status' | 'lab' | 'startedAt' | 'durationMs'> & Labelled;
 
 export function documentOf(result: Head, summary: string, body: Markup): string {
-  const { name, status } = result;
+  const title = `${labelOf(result)} ${result.name}`;
   return html`<!doctype html>
 <html lang="en">
 <meta charset="utf-8">
 <meta http-equiv="Content-Security-Policy" content="${POLICY}">
 <meta name="viewport" content="width=device-width, initial-scale=1">
-<title>${LABELS[status]} ${name}</title>
+<title>${title}</title>
 <style>${{ markup: STYLE }}</style>
-<header class="is-${status}"><h1>${LABELS[status]} ${name}</h1><p>${summary}</header>
+<header class="${classOf(result)}"><h1>${title}</h1><p>${summary}</header>
 <p class="note">${aboutOf(result)}
 ${body}
 ${configurationOf(result)}
@@ -61,8 +66,7 @@ function aboutOf({ lab, startedAt, durationMs }: Head): string {
   const settings = Object.entries(lab.settings).map(
     ([key, value]) => `${key} ${value === '' ? 'empty' : value}`,
   );
-  const { patroni, postgres } = lab.versions;
-  return `Patroni ${patroni}, PostgreSQL ${postgres}; ${settings.join(', ')}. ${time}`;
+  return `${versionsOf(lab)}; ${settings.join(', ')}. ${time}`;
 }
 
 export function logOf(result: Result, prefix: string): Markup | string {

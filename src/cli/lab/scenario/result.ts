@@ -10,10 +10,23 @@ import { escaped } from './markup.ts';
 import type { Line } from './source.ts';
 
 /** An expectation, or an `until` step that timed out. */
-export type Check = Line & Finding & { readonly notes?: readonly string[] };
+export interface Check extends Line, Finding {
+  readonly notes?: readonly string[];
+  /** In a check: what must hold for this result, but could be neither run nor read. */
+  readonly conditions?: readonly string[];
+  /** In a check: the findings by reading that fail it. */
+  readonly defects?: readonly string[];
+  /** What the run itself showed, if `defects` or `conditions` have replaced it with a failure. */
+  readonly labStatus?: Finding['status'];
+  readonly labObserved?: string;
+}
 
-const withNotes = ({ observed, notes = [] }: Omit<Check, 'line'>): string =>
-  [observed, ...notes].join('\n        note: ');
+const withNotes = ({ observed, conditions = [], notes = [] }: Omit<Check, 'line'>): string =>
+  [
+    observed,
+    ...conditions.map((text) => `conditional: only if ${text}`),
+    ...notes.map((text) => `note: ${text}`),
+  ].join('\n        ');
 
 export interface Result {
   readonly name: string;
@@ -41,6 +54,18 @@ export function statusOf(checks: readonly Check[], error: string | null): Result
 }
 
 export const LABELS = { passed: 'PASS', failed: 'FAIL', unknown: 'UNKNOWN', error: 'ERROR' };
+
+export interface Labelled extends Pick<Check, 'conditions'> {
+  readonly status: keyof typeof LABELS;
+  readonly isConditional?: boolean;
+}
+
+/** A pass with a condition keeps its status, but never its label. */
+export const labelOf = ({ status, conditions = [], isConditional }: Labelled): string =>
+  status === 'passed' && (isConditional || conditions.length > 0) ? 'CONDITIONAL' : LABELS[status];
+
+export const versionsOf = ({ versions }: Pick<Session, 'versions'>): string =>
+  `Patroni ${versions.patroni}, PostgreSQL ${versions.postgres}, ${versions.etcd}`;
 
 export function summaryOf({ status, checks, error }: Result): string {
   const count = (wanted: Check['status']): string =>
@@ -78,8 +103,13 @@ function suiteOf(suite: Suite): string {
   const cases = casesOf(suite).map((one) => {
     const tag = { passed: 'system-out', failed: 'failure', unknown: 'error' }[one.status];
     const message = one.status === 'passed' ? '' : ` message="${escaped(one.observed)}"`;
+    const conditions = (one.conditions ?? []).map(
+      (text) => `<property name="condition" value="${escaped(text)}"/>`,
+    );
+    const properties =
+      conditions.length === 0 ? '' : `      <properties>${conditions.join('')}</properties>\n`;
     return `    <testcase classname="${escaped(name)}" name="${escaped(one.text)}">
-      <${tag}${message}>${escaped(withNotes(one))}</${tag}>
+${properties}      <${tag}${message}>${escaped(withNotes(one))}</${tag}>
     </testcase>\n`;
   });
   const changes = escaped(describeChanges(lab?.changes ?? []));

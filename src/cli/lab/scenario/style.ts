@@ -21,11 +21,13 @@ li { overflow-wrap: anywhere; }
 .grid td:last-child { overflow-wrap: normal; }
 .bad { color: #c0212f; font-weight: 600; }
 pre { background: #f3f5f8; padding: 8px 12px; overflow-x: auto; }
-sup { line-height: 0; }
+.advice pre { white-space: pre-wrap; overflow-wrap: anywhere; }
+h3 { margin: 12px 0 2px; font-size: 15px; }
 summary { cursor: pointer; }
 .trial { border-top: 2px solid #566070; margin-top: 24px; }
 .is-passed { background: #1a7441; color: #fff; }
 .is-failed, .lost, .split { background: #c0212f; color: #fff; }
+.is-conditional { background: #c9dcf7; }
 .is-error, .is-unknown { background: #f4c24b; }
 
 .chart { margin-top: 16px; border-bottom: 1px solid #d5dae1; }

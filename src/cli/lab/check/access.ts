@@ -1,0 +1,135 @@
+/** Reads addresses, pg_hba rules and allowlists. It resolves no names and opens no connection. */
+
+import { BlockList, isIP } from 'node:net';
+
+/** `maybe` depends on something that the files do not say. */
+type Answer = 'yes' | 'maybe' | 'no';
+
+export interface Caller {
+  /** Null for physical replication. */
+  readonly database: string | null;
+  readonly user: string | undefined;
+  /** An IP address or a name. Undefined stands for any other machine. */
+  readonly host: string | undefined;
+  /** Whether the server offers TLS. */
+  readonly tls: Answer;
+  readonly sslmode?: string | undefined;
+}
+
+export interface Admission {
+  readonly answer: Answer;
+  /** The rule that admits the caller asks for a password. */
+  readonly needsPassword: boolean;
+}
+
+const ANSWERS: readonly Answer[] = ['no', 'maybe', 'yes'];
+const answerIf = (isTrue: boolean): Answer => (isTrue ? 'yes' : 'no');
+const best = (all: readonly Answer[]): Answer => ANSWERS.findLast((a) => all.includes(a)) ?? 'no';
+const worst = (all: readonly Answer[]): Answer =>
+  ANSWERS.find((answer) => all.includes(answer)) ?? 'yes';
+
+/** The hosts of `a,b:5432` or `[::1]:5432`. */
+export function hostsOf(address: unknown): string[] {
+  if (typeof address !== 'string') return [];
+  const hosts = address.replace(/^\w+:\/\/([^@/]*@)?|(?<!:):\d+\/?$/g, '').split(',');
+  return hosts.map((host) => host.trim().replace(/^\[|\]$/g, ''));
+}
+
+export const isLoopback = (host: string): boolean =>
+  /^(localhost|127\.[\d./]+|::1(\/128)?)$/i.test(host);
+export const isWildcard = (host: string): boolean => /^(\*|0\.0\.0\.0|::)$/.test(host);
+
+/** Whether a network, an address or a host name covers `host`. */
+function covers(network: string, host: string | undefined): Answer {
+  if (network === 'all' || network.toLowerCase() === host?.toLowerCase()) return 'yes';
+  if (network === 'localhost' || network === 'samehost') return answerIf(isLoopback(host ?? ''));
+  const [base = '', bits] = network.split('/');
+  const [family, ownFamily] = [isIP(base), isIP(host ?? '')];
+  if (family === 0) return 'maybe';
+  if (host === undefined || ownFamily === 0) {
+    if (network === '0.0.0.0/0') return 'yes';
+    return isLoopback(network) ? 'no' : 'maybe';
+  }
+  const [type, bitsMax] = family === 4 ? (['ipv4', 32] as const) : (['ipv6', 128] as const);
+  const prefix = Number(bits ?? bitsMax);
+  if (!Number.isInteger(prefix) || prefix < 0 || prefix > bitsMax) return 'maybe';
+  const list = new BlockList();
+  list.addSubnet(base, prefix, type);
+  return answerIf(family === ownFamily && list.check(host, type));
+}
+
+export const isListed = (networks: readonly unknown[], host: string | undefined): Answer =>
+  best(networks.map((network) => covers(String(network), host)));
+
+/** As libpq with `sslmode=prefer`, a caller tries again without TLS. */
+export function admits(rules: readonly unknown[], caller: Caller): Admission {
+  const { tls, sslmode = 'prefer' } = caller;
+  const secure = firstMatch(rules, caller, true);
+  const attempts = [
+    ...(sslmode === 'disable' ? [] : [{ ...secure, answer: worst([secure.answer, tls]) }]),
+    ...(/^(require|verify)/.test(sslmode) ? [] : [firstMatch(rules, caller, false)]),
+  ];
+  const answer = best(attempts.map((attempt) => attempt.answer));
+  const open = attempts.filter((attempt) => attempt.answer !== 'no');
+  return { answer, needsPassword: answer === 'yes' && open.every((one) => one.needsPassword) };
+}
+
+/** PostgreSQL uses the first rule that matches, so each possible match is a possible outcome. */
+function firstMatch(rules: readonly unknown[], caller: Caller, isTls: boolean): Admission {
+  const methods: string[] = [];
+  let isCertain = false;
+  for (const rule of rules) {
+    const { match, method } = matchOf(String(rule), caller, isTls);
+    if (match !== 'no') methods.push(method);
+    isCertain = match === 'yes';
+    if (isCertain) break;
+  }
+  if (!isCertain) methods.push('reject');
+  const needsPassword = methods.every((one) => /^(md5|scram-sha-256|password)$/.test(one));
+  if (methods.every((method) => method === 'reject')) return { answer: 'no', needsPassword };
+  // Certificates and directories decide by themselves. They are an alternative to a later rule.
+  const isPlain = /^(trust|md5|scram-sha-256|password)$/.test(methods.at(-1) ?? '');
+  return { answer: isPlain && !methods.includes('reject') ? 'yes' : 'maybe', needsPassword };
+}
+
+function matchOf(rule: string, caller: Caller, isTls: boolean): { match: Answer; method: string } {
+  const fields =
+    rule
+      .replace(/#.*/, '')
+      .replace(/,\s+/g, ',')
+      .match(/(?:"[^"]*"|\S)+/g) ?? [];
+  const [type = '', databases = '', users = '', address = '', ...rest] = fields;
+  if (type.startsWith('include')) return { match: 'maybe', method: 'include' };
+  const transports: Readonly<Record<string, Answer>> = {
+    ...{ host: 'yes', hostnogssenc: 'yes', hostgssenc: 'maybe' },
+    ...{ hostssl: answerIf(isTls), hostnossl: answerIf(!isTls) },
+  };
+  const hasMask = isIP(address) !== 0 && isIP(rest[0] ?? '') !== 0;
+  const network = hasMask ? `${address}/${prefixOf(rest[0] ?? '')}` : address;
+  const isName = (word: string, name: string | undefined): Answer => {
+    if (word === 'all') return 'yes';
+    if (name === undefined || /^("?\/|[+@]|same(role|group)$)/.test(word)) return 'maybe';
+    return answerIf(word.replaceAll('"', '') === name);
+  };
+  const isDatabase = (word: string): Answer => {
+    // Not even `all` matches a physical replication connection.
+    if (caller.database === null)
+      return word[0] === '@' ? 'maybe' : answerIf(word === 'replication');
+    return word === 'sameuser'
+      ? isName(caller.database, caller.user)
+      : isName(word, caller.database);
+  };
+  const match = worst([
+    transports[type] ?? 'no',
+    best(databases.split(',').map(isDatabase)),
+    best(users.split(',').map((word) => isName(word, caller.user))),
+    covers(network, caller.host),
+  ]);
+  return { match, method: rest[hasMask ? 1 : 0] ?? 'reject' };
+}
+
+/** The number of bits in an IPv4 mask. Any other mask gives NaN. */
+function prefixOf(mask: string): number {
+  const bits = mask.split('.').map((byte) => Number(byte).toString(2).padStart(8, '0'));
+  return /^1*0*$/.test(bits.join('')) ? bits.join('').replaceAll('0', '').length : Number.NaN;
+}

@@ -1,0 +1,258 @@
+/**
+ * The files of a user's cluster: one for all nodes or one for each, and the output of
+ * `patronictl show-config`. They become the options of a lab, and can be changed.
+ */
+
+import { readdirSync, statSync } from 'node:fs';
+import { join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
+import { yaml } from '../../../config/yaml.ts';
+import { labError, valueAt } from '../config/directory.ts';
+import { isOn } from '../config/features.ts';
+import type { LabOptions, Settings } from '../config/options.ts';
+import { isMapping, nested, readYaml, YAML } from '../config/user-config.ts';
+import { isDynamicKey } from './settings-table.ts';
+
+export interface Source {
+  readonly path: string;
+  /** It is the output of `patronictl show-config`. */
+  readonly isDynamic: boolean;
+  readonly text: string;
+  readonly settings: Settings;
+}
+
+export interface NodeFile {
+  readonly path: string;
+  /** Its name in the lab. */
+  readonly node: string;
+  /** With the cluster's dynamic configuration under `bootstrap.dcs`. */
+  readonly settings: Settings;
+}
+
+export const DCS = 'bootstrap.dcs';
+/** Patroni uses the first of these that is not empty. */
+const SLOT_KEYS = ['permanent_replication_slots', 'permanent_slots', 'slots'];
+/** Patroni ignores a node's own value of these parameters. */
+const DYNAMIC_ONLY = /^(wal_level|wal_log_hints|wal_keep_(size|segments))$/;
+/** The slot as the lab creates it. Any PostgreSQL has this database and this plugin. */
+const LAB_SLOT = { database: 'postgres', plugin: 'test_decoding' };
+
+export const sectionOf = (settings: unknown, path: string): Settings => {
+  const section = valueAt(settings, path);
+  return isMapping(section) ? section : {};
+};
+
+/** As Patroni merges files: mappings are merged, null deletes, and anything else replaces. */
+export function patched(settings: Settings, patch: Settings): Settings {
+  const result = new Map(Object.entries(settings));
+  for (const [key, value] of Object.entries(patch)) {
+    const old = result.get(key);
+    if (value === null) result.delete(key);
+    else result.set(key, isMapping(value) && isMapping(old) ? patched(old, value) : value);
+  }
+  return Object.fromEntries(result);
+}
+
+function readSource(path: string, isAlone: boolean): Source {
+  const isDirectory = statSync(path, { throwIfNoEntry: false })?.isDirectory() === true;
+  const { text, settings } = isDirectory ? readFolder(path) : readYaml(path);
+  const keys = Object.keys(settings);
+  const isOfNode = keys.some((key) => /^(name|scope|restapi|bootstrap|tags|watchdog)$/.test(key));
+  const dynamicKey = keys.find((key) => key !== 'postgresql' && isDynamicKey(key));
+  if (isOfNode && dynamicKey === 'ttl') {
+    throw labError(`cannot read ${path}: in a patroni.yml, dynamic settings go under ${DCS}`);
+  }
+  if (!isOfNode && dynamicKey === undefined && !keys.includes('postgresql')) {
+    throw labError(`cannot read ${path}: expected a patroni.yml, or the output of show-config`);
+  }
+  return { path, text, settings, isDynamic: !isOfNode && (dynamicKey !== undefined || !isAlone) };
+}
+
+function readFolder(path: string): Pick<Source, 'text' | 'settings'> {
+  const files = readdirSync(path)
+    .filter((name) => /\.ya?ml$/.test(name))
+    .sort()
+    .map((name) => join(path, name))
+    .filter((file) => statSync(file, { throwIfNoEntry: false })?.isFile());
+  if (files.length === 0) throw labError(`cannot read ${path}: it has no .yml or .yaml file`);
+  const parts = files.map((file) => readYaml(file).settings);
+  if (new Set(parts.flatMap((part) => part['name'] ?? [])).size > 1) {
+    throw labError(
+      `${path} has the files of several nodes, which Patroni would merge into one: name each file`,
+    );
+  }
+  const settings = parts.reduce(patched, {});
+  return { text: yaml().stringify(settings, YAML), settings };
+}
+
+export function readCluster(paths: readonly string[]): ClusterFiles {
+  const sources = paths.map((path) => readSource(path, paths.length === 1));
+  const dynamic = sources.filter(({ isDynamic }) => isDynamic).map(({ path }) => path);
+  if (dynamic.length > 1) {
+    throw labError(`${dynamic.join(' and ')} both look like the output of show-config`);
+  }
+  return new ClusterFiles(sources);
+}
+
+export function canBePromoted(settings: unknown): boolean {
+  const { nofailover, failover_priority: priority = 1 } = sectionOf(settings, 'tags');
+  return nofailover === undefined ? Number(priority) > 0 : !isOn(nofailover);
+}
+
+/** As Patroni names the slot of a member. */
+const slotNameOf = (name: string): string => name.toLowerCase().replace(/[-.]/g, '_');
+
+export class ClusterFiles {
+  readonly sources: readonly Source[];
+  readonly dynamic: Settings;
+  /** If there is only one, all nodes of the lab use it. */
+  readonly nodes: readonly [NodeFile, ...NodeFile[]];
+
+  constructor(sources: readonly Source[]) {
+    const own = sources.filter(({ isDynamic }) => !isDynamic);
+    // The lab's first primary is pg1.
+    const first =
+      own.length === 0
+        ? { path: 'patroni.yml', settings: {} }
+        : own.find(({ settings }) => canBePromoted(settings));
+    if (first === undefined) {
+      const paths = own.map(({ path }) => path).join(', ');
+      throw labError(`the tags in ${paths} forbid a promotion: check the file of another node`);
+    }
+    const others = own.filter((source) => source !== first);
+    const initial = [first, ...others].map(({ settings }) => valueAt(settings, DCS));
+    this.sources = sources;
+    this.dynamic =
+      sources.find(({ isDynamic }) => isDynamic)?.settings ?? initial.find(isMapping) ?? {};
+    const fileOf = ({ path, settings }: typeof first, i: number): NodeFile => {
+      const bootstrap = { ...sectionOf(settings, 'bootstrap'), dcs: this.dynamic };
+      return { path, node: `pg${i + 1}`, settings: { ...settings, bootstrap } };
+    };
+    this.nodes = [fileOf(first, 0), ...others.map((source, i) => fileOf(source, i + 1))];
+  }
+
+  get isPerNode(): boolean {
+    return this.nodes.length > 1;
+  }
+
+  /** The settings of all nodes in one. Those of pg1 win. */
+  get merged(): Settings {
+    return this.nodes.map(({ settings }) => settings).reduceRight(patched);
+  }
+
+  /** The lab's name for each real one. It is empty unless each node has a file. */
+  get names(): ReadonlyMap<string, string> {
+    const named = this.isPerNode ? this.nodes.filter(({ settings }) => 'name' in settings) : [];
+    return new Map(named.map(({ settings, node }) => [String(settings['name']), node]));
+  }
+
+  /** Everything that was meant as a logical slot, by name. */
+  get logicalSlots(): ReadonlyMap<string, Settings> {
+    const all = SLOT_KEYS.map((key) => Object.entries(sectionOf(this.dynamic, key)));
+    const slots = (all.find(({ length }) => length > 0) ?? []).map(
+      ([name, slot]): [string, Settings] => [name, Object(slot)],
+    );
+    return new Map(
+      slots.filter(([, { type, database, plugin }]) =>
+        type === undefined ? database || plugin : type === 'logical',
+      ),
+    );
+  }
+
+  /** The settings for a lab with this many nodes. */
+  optionsFor(count: number): Pick<LabOptions, 'settings' | 'nodeOverrides'> {
+    const dcs = this.#inLab(this.dynamic);
+    const [first] = this.nodes;
+    const bootstrap = { ...sectionOf(first.settings, 'bootstrap'), dcs };
+    if (!this.isPerNode) return { settings: { ...first.settings, bootstrap } };
+    const own = Array.from({ length: count }, (_, i) => {
+      // An added node is like the first.
+      const { bootstrap: _bootstrap, ...settings } = (this.nodes[i] ?? first).settings;
+      return [`pg${i + 1}`, this.#inLab(settings)];
+    });
+    return { settings: { bootstrap }, nodeOverrides: Object.fromEntries(own) };
+  }
+
+  /** Replaces the real names of nodes in a list, a layout of sites or a parameter. */
+  withLabNames(text: string): string {
+    const { names } = this;
+    return text.replace(/[\w.-]+(?![\w.-]*=)/g, (word) => names.get(word) ?? word);
+  }
+
+  /** `set` has new values by their paths in a patroni.yml. */
+  changed(set: Settings): ClusterFiles {
+    const all = Object.entries(set);
+    const isDynamicPath = ([path]: [string, unknown]): boolean => path.startsWith(`${DCS}.`);
+    const hasDynamic = this.sources.some(({ isDynamic }) => isDynamic);
+    const ofNodes = hasDynamic ? all.filter((entry) => !isDynamicPath(entry)) : all;
+    const ofDynamic = all
+      .filter(isDynamicPath)
+      .map(([path, value]): [string, unknown] => [path.slice(DCS.length + 1), value]);
+    const needsFile = ofNodes.length > 0 && this.sources.every(({ isDynamic }) => isDynamic);
+    const added = { path: 'patroni.yml', isDynamic: false, text: '', settings: {} };
+    return new ClusterFiles(
+      [...this.sources, ...(needsFile ? [added] : [])].map((source) => {
+        if (source.isDynamic) return edited(source, ofDynamic);
+        // A file without that section must not get one that has only the change.
+        const lacksDcs = this.isPerNode && valueAt(source.settings, DCS) === undefined;
+        const isElsewhere = lacksDcs && Object.keys(this.dynamic).length > 0;
+        return edited(source, isElsewhere ? all.filter((one) => !isDynamicPath(one)) : ofNodes);
+      }),
+    );
+  }
+
+  #inLab(settings: Settings): Settings {
+    let result = settings;
+    for (const path of ['tags.replicatefrom', 'postgresql.parameters.synchronous_standby_names']) {
+      const value = valueAt(settings, path);
+      if (typeof value !== 'string') continue;
+      result = patched(result, nested(path.split('.'), this.withLabNames(value)));
+    }
+    const { logicalSlots } = this;
+    const slotNames = new Map([...this.names].map(([name, node]) => [slotNameOf(name), node]));
+    for (const key of SLOT_KEYS.filter((one) => isMapping(settings[one]))) {
+      const slots = Object.entries(sectionOf(settings, key)).map(([name, slot]) => {
+        const { database, plugin } = logicalSlots.get(name) ?? {};
+        const isComplete = Boolean(database && plugin);
+        return [slotNames.get(name) ?? name, isComplete ? { ...Object(slot), ...LAB_SLOT } : slot];
+      });
+      result = { ...result, [key]: Object.fromEntries(slots) };
+    }
+    return result;
+  }
+}
+
+/** Keeps the comments, unless an alias is in the way. */
+function edited(source: Source, values: readonly [path: string, value: unknown][]): Source {
+  if (values.length === 0) return source;
+  const settings = values.reduce(
+    (all, [path, value]) => patched(all, nested(path.split('.'), value)),
+    source.settings,
+  );
+  if (source.text === '') return { ...source, settings, text: yaml().stringify(settings, YAML) };
+  const document = yaml().parseDocument(source.text, YAML);
+  for (const [path, value] of values) {
+    const keys = path.split('.');
+    // The first key that is not a section yet gets the rest.
+    const end = keys.findIndex((_, i) => !yaml().isMap(document.getIn(keys.slice(0, i + 1)))) + 1;
+    const rest = nested(keys.slice(end), value);
+    document.setIn(keys.slice(0, end), end < keys.length ? document.createNode(rest) : value);
+  }
+  const kept = document.toString({ lineWidth: 0, flowCollectionPadding: false });
+  const isRight = isDeepStrictEqual(yaml().parse(kept, YAML), settings);
+  return { ...source, settings, text: isRight ? kept : yaml().stringify(settings, YAML) };
+}
+
+/** A key of the `postgresql` section. A node's own value overrides the dynamic one. */
+export function postgresqlOf({ settings }: NodeFile, key: string): unknown {
+  return valueAt(settings, `postgresql.${key}`) ?? valueAt(settings, `${DCS}.postgresql.${key}`);
+}
+
+/** A parameter of PostgreSQL or of its recovery, as Patroni sets it on this node. */
+export function parameterOf({ settings }: NodeFile, name: string): unknown {
+  const places = [...(DYNAMIC_ONLY.test(name) ? [] : ['postgresql']), `${DCS}.postgresql`];
+  return places
+    .flatMap((place) => [`${place}.parameters`, `${place}.recovery_conf`])
+    .flatMap((path) => Object.entries(sectionOf(settings, path)))
+    .find(([key, value]) => key.toLowerCase() === name && value !== null)?.[1];
+}
