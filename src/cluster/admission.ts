@@ -262,15 +262,16 @@ export class Admission {
   /** The member that has this member's name or one of its peer URLs. */
   #predecessor({ members }: MemberList): Member | undefined {
     const { name } = this.#deps.config;
-    const found = members.filter(
-      (member) =>
-        member.name === name || member.peerUrls.some((url) => this.#peerUrls.includes(url)),
-    );
+    const found = members.filter((member) => member.name === name || this.#sharesUrl(member));
     if (found.length <= 1) return found[0];
     throw refusal(
       `several members have this member's name or peer URL: ${found.map(describe).join(' and ')}. ` +
         'Choose another --name, or remove those that are gone',
     );
+  }
+
+  #sharesUrl({ peerUrls }: Member): boolean {
+    return peerUrls.some((url) => this.#peerUrls.includes(url));
   }
 
   /** Throws unless this member can take the place of `old`, so that no change is made in vain. */
@@ -302,7 +303,8 @@ export class Admission {
     }
     // A learner without a name has never caught up. It is what an interrupted join leaves behind.
     if (found.includes('self') || (old.isLearner && old.name === '')) return;
-    if (found.includes('unknown')) {
+    // If this member's own URL does not lead to it, it may be the copy of a machine that restarts.
+    if (found.includes('unknown') || this.#sharesUrl(old)) {
       throw new NotYet(`member ${describe(old)} does not respond, and may only be cut off`, {
         advice: `if it is gone for good, run: etcdctl member remove ${hexId(old.id)}`,
       });

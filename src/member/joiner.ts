@@ -68,6 +68,7 @@ export class Joiner implements SelfJoin {
   async resume(): Promise<void> {
     this.#record = await this.#files.readRecord();
     const replacing = this.#record?.replacing ?? null;
+    if (this.#record !== null) this.#parts.network.suspendClients('joining');
     if (replacing === null || this.#parts.config.forceNewCluster) return;
     // The record is outdated if the member was replaced by hand since.
     const { memberId } = (await this.#files.walIdentity()) ?? replacing;
