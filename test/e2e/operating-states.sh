@@ -3,7 +3,7 @@
 QUOTA=2097152
 server=dist/etcd.js
 check=:
-pending=6
+pending=8
 
 function etcd-node { exec node "$server" "$@"; }
 crash() { kill -KILL $(cat $1.pid); wait $(cat $1.pid) || true; }
@@ -18,10 +18,12 @@ section() {
     'Three members with TLS') server=$RELEASE/dist/etcd.js ;;
     'Rolling upgrade') before_upgrade; check=after_upgrade ;;
     'Replacing a failed member') crash s3; check=after_replacement ;;
+    'Replacing a member by hand') crash s1; check=after_replacement ;;
     'Recovering from a NOSPACE alarm') before_nospace; check=after_nospace ;;
     'Backup and restore') check=after_restore ;;
     'Scheduled backups') check=after_scheduled_backup ;;
     'Recovering from lost quorum') crash s2; crash s3; check=after_lost_quorum ;;
+    'Changing the addresses of all members') check=after_move ;;
   esac
 }
 
@@ -51,8 +53,8 @@ after_upgrade() {
 }
 
 after_replacement() {
-  [ "$(etcdctl member list | grep -c ', started,')" = 3 ]
-  ETCDCTL_ENDPOINTS=https://127.0.0.3:2379 expect_value /app/greeting hello
+  [ "$(etcdctl member list | grep -c ', started,.*, false$')" = 3 ]
+  for n in 1 3; do ETCDCTL_ENDPOINTS=https://127.0.0.$n:2379 expect_value /app/greeting hello; done
 }
 
 before_nospace() {
@@ -103,4 +105,10 @@ after_lost_quorum() {
   grep -q 'permanently removed' s3.log
   [ "$(etcdctl member list | wc -l)" = 2 ]
   ETCDCTL_ENDPOINTS=https://127.0.0.2:2379 expect_value /app/state recovered
+}
+
+after_move() {
+  grep -q 'the cluster has other peer URLs for this member' s1.log
+  [ "$(etcdctl member list | grep -c 'https://127.0.0.1[123]:2380, .*, false$')" = 3 ]
+  ETCDCTL_ENDPOINTS=https://127.0.0.13:2379 expect_value /app/state recovered
 }
