@@ -34,7 +34,7 @@ import {
   type OnConnection,
   servedBy,
 } from '../server/front/listener.ts';
-import { certAuthOf, refusingPages } from '../server/http/cert-auth.ts';
+import { certAuthOf, outlastingAuthChanges, refusingPages } from '../server/http/cert-auth.ts';
 import { createGateway, type Gateway } from '../server/http/gateway.ts';
 import { createHealth } from '../server/http/health.ts';
 import { createHttp, type HttpDeps, plainHandler, type V2Api } from '../server/http/http.ts';
@@ -363,7 +363,8 @@ function gateOf({ config, boundary, audit }: Opened, served: Served): RpcGate {
   const { nameOf, monotonic } = served;
   const { tracer } = served.observation;
   const perSecond = config.extUserRequestsPerSecond;
-  let gate = served.before(createRpcGate(served.replica, effective(config).electionTimeoutMs));
+  const checked = createRpcGate(served.replica, effective(config).electionTimeoutMs);
+  let gate = served.before(config.extGatewayCertAuth ? outlastingAuthChanges(checked) : checked);
   if (tracer !== null) gate = traced(gate, tracer);
   if (perSecond > 0) gate = limitedPerUser(gate, { perSecond, nameOf, monotonic });
   if (audit === null) return gate;

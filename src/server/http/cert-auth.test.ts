@@ -7,13 +7,17 @@ import { request } from 'node:https';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
 import { WebSocket } from 'ws';
 import { Authority } from '../../../test/support/certificates.ts';
+import { errors } from '../../base/errors.ts';
 import { connect, type EtcdClient } from '../../client/client.ts';
 import { type Etcd, startEtcd } from '../../kit/embed/member.ts';
 import type { EtcdOptions } from '../../kit/embed/options.ts';
-import { certAuthOf, pageRefusal } from './cert-auth.ts';
+import { type Caller, LOCAL_CALLER } from '../calls/access.ts';
+import type { UnaryMethod } from '../calls/rpc.ts';
+import type { RpcGate } from '../calls/rpc-gate.ts';
+import { certAuthOf, outlastingAuthChanges, pageRefusal } from './cert-auth.ts';
 
 type Headers = Record<string, string>;
 
@@ -220,6 +224,52 @@ describe('the common name', () => {
       ];
     expect(await userFor({ origin: member.url })).toBe(encodeURIComponent('jürgen 陳'));
     expect(await userFor({})).toBeUndefined();
+  });
+});
+
+describe('a call that a change of users or roles overtakes', () => {
+  /** Sends both calls at once, so that the second is proposed before the first is applied. */
+  async function afterChange(path: string, change: object, key: string): Promise<string> {
+    const authorization = await member.login('root');
+    const session = connectHttp2(member.url, tlsOf('app'));
+    const send = (head: Headers, body: object): Promise<string> =>
+      text(session.request({ ':method': 'POST', ...head }).end(JSON.stringify(body)));
+    try {
+      await once(session, 'connect');
+      const [changed, response] = await Promise.all([
+        send({ ':path': `/v3/auth/${path}`, authorization }, change),
+        send({ ':path': '/v3/kv/put' }, put(key)),
+      ]);
+      expect(changed).not.toContain('error');
+      return response;
+    } finally {
+      session.destroy();
+    }
+  }
+
+  it('is executed once, if the user still has the permission', async () => {
+    expect(await afterChange('role/add', { name: 'new' }, '/app/overtaken')).not.toContain('error');
+    const stored = await member.http1('/v3/kv/range', { body: { key: base64('/app/overtaken') } });
+    expect(stored.body).toContain('"version":"1"');
+    const refused = await afterChange('user/revoke', { name: 'app', role: 'app' }, '/app/revoked');
+    await member.http1('/v3/auth/user/grant', { user: 'root', body: { user: 'app', role: 'app' } });
+    expect(refused).toContain('permission denied');
+    expect(await member.root.get('/app/revoked')).toBeNull();
+  });
+
+  it('is repeated a limited number of times, and only for a certificate on the gateway', async () => {
+    const attemptsOf = async (differs: Partial<Caller>, error = errors.authOldRevision) => {
+      const unary = vi.fn(() => Promise.reject(error));
+      const gate = outlastingAuthChanges({ unary } as unknown as RpcGate);
+      const caller = { ...LOCAL_CALLER, overGateway: true, commonName: 'app', ...differs };
+      await expect(gate.unary({} as UnaryMethod, Buffer.alloc(0), caller)).rejects.toBe(error);
+      return unary.mock.calls.length;
+    };
+    expect(await attemptsOf({})).toBe(32);
+    expect(await attemptsOf({}, errors.timeout)).toBe(1);
+    expect(await attemptsOf({ cancelled: true })).toBe(1);
+    expect(await attemptsOf({ overGateway: false })).toBe(1);
+    expect(await attemptsOf({ metadata: () => 'token' })).toBe(1);
   });
 });
 

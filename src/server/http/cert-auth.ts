@@ -1,17 +1,21 @@
 /**
- * The protection of `--ext-gateway-cert-auth` against web pages. A browser presents its certificate
- * for whichever page makes the request, and sends simple POSTs and WebSocket upgrades without
- * asking for CORS permission. So requests from pages other than the member's own are refused.
+ * What `--ext-gateway-cert-auth` needs besides naming the user, chiefly protection from web pages.
+ * A browser presents its certificate for whichever page makes the request, and sends simple POSTs
+ * and WebSocket upgrades without asking for CORS permission. So requests from pages other than the
+ * member's own are refused.
  *
  * Safety: this covers every request over TLS, also with a token or with auth disabled, because the
  * certificate is what admits the connection. `--cors` makes no exception.
  */
 
 import { isIP } from 'node:net';
-import { Code } from '../../base/errors.ts';
+import { Code, errors } from '../../base/errors.ts';
 import type { Settings } from '../../config/flags.ts';
 import { splitUrl } from '../../config/url.ts';
 import type { GrpcCall } from '../../h2/grpc-call.ts';
+import { type Caller, tokenOf } from '../calls/access.ts';
+import type { UnaryMethod } from '../calls/rpc.ts';
+import type { RpcGate } from '../calls/rpc-gate.ts';
 import type { HttpRequest } from './http-exchange.ts';
 import { WEB_UI_PATH } from './web-ui.ts';
 
@@ -91,4 +95,34 @@ export function userHeader({ headers }: Pick<HttpRequest, 'headers'>, user: stri
   if (user === '' || headers.origin === undefined) return [];
   // The conversion replaces lone surrogates, which a BMPString may hold and a URI may not.
   return ['Etcd-Certificate-User', encodeURIComponent(Buffer.from(user).toString())];
+}
+
+/** Each failed attempt means that another change of users or roles was applied meanwhile. */
+const ATTEMPTS_MAX = 32;
+
+/**
+ * Repeats a certificate user's gateway call if a change of users or roles overtook it. gRPC leaves
+ * that to the client, but JSON clients react by logging in again, and Patroni 4.1 without a
+ * password then fails until it is restarted.
+ *
+ * Safety: a call that fails with `authOldRevision` had no effect, and each attempt is authorized.
+ */
+export function outlastingAuthChanges(gate: RpcGate): RpcGate {
+  const repeat = async (method: UnaryMethod, request: Uint8Array, caller: Caller) => {
+    for (let attempt = 1; ; attempt++) {
+      try {
+        return await gate.unary(method, request, caller);
+      } catch (error) {
+        const isLast = attempt === ATTEMPTS_MAX || caller.cancelled;
+        if (error !== errors.authOldRevision || isLast) throw error;
+      }
+    }
+  };
+  return {
+    ...gate,
+    unary: (method, request, caller) =>
+      caller.overGateway && caller.commonName !== '' && tokenOf(caller) === null
+        ? repeat(method, request, caller)
+        : gate.unary(method, request, caller),
+  };
 }
