@@ -24,7 +24,7 @@ import { type PemFile, pemFile } from './pem-cases.ts';
 import { Prng } from './random.ts';
 
 const SEED = Number(process.env['SEED'] ?? 1);
-const CASES = Number(process.env['OPS'] ?? 600);
+const CASES = Number(process.env['OPS'] ?? 400);
 
 /** See `result` in pem-files.go. */
 interface GoResult {

@@ -67,6 +67,13 @@ describe.runIf(process.platform === 'linux')('strict verification', () => {
     }
   });
 
+  it.each(['ctl.sh', 'vip-manager.sh'])('accepts the certificates of test/lab/%s', (name) => {
+    const script = readFileSync(join(import.meta.dirname, '../lab', name), 'utf8');
+    const [recipe = ''] = /openssl req -x509.*?\bdone$/ms.exec(script) ?? [];
+    expect(run('bash', '-ec', recipe)).toBe('ok');
+    expectStrict('ca.crt', leaves());
+  });
+
   it('rejects a CA without a key usage', () => {
     const [recipe = ''] = recipesOf('security.md');
     expect(run('bash', '-ec', recipe.replace(/-addext keyUsage=\S+/, ''))).toBe('ok');

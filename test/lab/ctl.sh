@@ -1,5 +1,5 @@
 #!/bin/bash
-# ctl.sh up | down | etcd-start | etcd-stop [SIGNAL] | patroni-start N | patroni-stop N | ctl ARGS...
+# ctl.sh up | down | certificates [USER...] | etcd-start | etcd-stop [SIGNAL] | patroni-start N | patroni-stop N | ctl ARGS...
 # Starts and stops the processes of a Patroni lab whose work directory is LAB.
 . "$(dirname "$0")/env.sh"
 : "${LAB:?must name a directory that the user postgres owns}"
@@ -7,12 +7,15 @@ AS_POSTGRES=(setpriv --reuid=postgres --regid=postgres --init-groups env -C "$LA
   "PATH=$PG_BIN:/usr/sbin:/usr/bin:/sbin:/bin" LANG=C.UTF-8 PYTHONUNBUFFERED=1)
 
 # The client certificate has no CN: with authentication on, etcd's gateway refuses those that do.
+# Each argument is a user, who gets a certificate with that CN.
 make_certificates() (
   mkdir "$LAB/tls" && cd "$LAB/tls" || exit
-  openssl req -x509 -newkey rsa:2048 -nodes -days 30 -subj /CN=lab-ca -keyout ca.key -out ca.crt
+  openssl req -x509 -newkey rsa:2048 -nodes -days 30 -subj /CN=lab-ca -keyout ca.key -out ca.crt \
+    -addext keyUsage=critical,keyCertSign,cRLSign
   printf 'subjectAltName=IP:127.0.0.1,DNS:localhost\nextendedKeyUsage=serverAuth,clientAuth\n' >ext
-  for name in server client; do
-    openssl req -newkey rsa:2048 -nodes -subj /O=lab-$name -keyout $name.key -out $name.csr
+  for name in server client "$@"; do
+    case $name in server | client) subject=/O=lab-$name ;; *) subject=/CN=$name ;; esac
+    openssl req -newkey rsa:2048 -nodes -subj "$subject" -keyout $name.key -out $name.csr
     openssl x509 -req -in $name.csr -CA ca.crt -CAkey ca.key -CAcreateserial -days 30 \
       -extfile ext -out $name.crt
   done
@@ -56,7 +59,7 @@ log: {level: INFO, format: '%(asctime)s %(levelname)s: %(message)s'}
 restapi: {listen: "127.0.0.1:$((REST_PORT0+n))", connect_address: "127.0.0.1:$((REST_PORT0+n))"}
 $DCS_SECTION:
   hosts: [${LAB_HOSTS:-"127.0.0.1:$ETCD_PORT"}]
-$( [ -n "$ETCD_TLS" ] && printf '  protocol: https\n  cacert: %s\n  cert: %s\n  key: %s\n' $LAB/tls/ca.crt $LAB/tls/client.crt $LAB/tls/client.key )
+$( [ -n "$ETCD_TLS" ] && printf '  protocol: https\n  cacert: %s\n  cert: %s\n  key: %s\n' $LAB/tls/ca.crt $LAB/tls/$CLIENT_CERT.crt $LAB/tls/$CLIENT_CERT.key )
 $( [ -n "$ETCD_AUTH" ] && printf '  username: %s\n  password: %s\n' "$u" "$p" )
 bootstrap:
   dcs: {ttl: $TTL, loop_wait: $LOOP_WAIT, retry_timeout: $RETRY_TIMEOUT, maximum_lag_on_failover: 1048576, failsafe_mode: $FAILSAFE,
@@ -88,12 +91,11 @@ case "$1" in
     for n in $NODES; do patroni_start "$n"; done
     ;;
   down)
-    for n in $NODES; do
-      stop_pid "$LAB/patroni$n.pid"
-      stop_pid "$LAB/pg$n/postmaster.pid" INT
-    done
+    for file in "$LAB"/patroni*.pid; do stop_pid "$file"; done
+    for file in "$LAB"/pg*/postmaster.pid; do stop_pid "$file" INT; done
     for file in "$LAB"/etcd*.pid; do stop_pid "$file"; done
     ;;
+  certificates) make_certificates "${@:2}" 2>"$LAB/openssl.log" ;;
   etcd-start) etcd_start ;;
   etcd-stop) stop_pid "$LAB/etcd.pid" "$2" ;;
   patroni-start) patroni_start "$2" ;;

@@ -4,6 +4,7 @@ LAB_HOME=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 : "${ETCD_EXTRA:=}" # more server flags
 : "${ETCD_AUTH:=}"  # USER:PASSWORD turns on authentication
 : "${ETCD_TLS:=}"   # any value turns on mutual TLS
+: "${CLIENT_CERT:=client}" # the name of Patroni's certificate and key
 : "${ETCD_PORT:=42379}" "${ETCD_PEER_PORT:=42380}" "${ETCDCTL:=etcdctl}"
 : "${PG_BIN:=$(find /usr/lib/postgresql -maxdepth 2 -name bin | sort -V | tail -n 1)}"
 : "${PATRONI_CMD:=/usr/bin/patroni}" "${PATRONICTL_CMD:=/usr/bin/patronictl}"

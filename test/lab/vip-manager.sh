@@ -12,7 +12,8 @@ FAILS=0
 ip link add vth0 type veth peer name vth1
 ip addr add 10.9.9.1/24 dev vth0; ip link set vth0 up; ip link set vth1 up
 cd "$WORK" || exit 1
-openssl req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=lab-ca -keyout ca.key -out ca.crt 2>/dev/null
+openssl req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=lab-ca -keyout ca.key -out ca.crt \
+  -addext keyUsage=critical,keyCertSign,cRLSign 2>/dev/null
 echo 'subjectAltName=IP:127.0.0.1,DNS:localhost' >names
 for name in server client; do
   openssl req -newkey rsa:2048 -nodes -subj "/CN=$name" -keyout $name.key -out $name.csr 2>/dev/null
