@@ -1,3 +1,4 @@
+import { X509Certificate } from 'node:crypto';
 import { createSecureContext } from 'node:tls';
 import { beforeEach, expect, it, vi } from 'vitest';
 import { Authority, ecKeys, extension, pem, rsaKeys } from '../../test/support/certificates.ts';
@@ -84,6 +85,21 @@ it('skips a certificate, key and CA that are commented out, without a warning', 
   expect(load({ ...good, keyFile: ca.file('none.key', `#${good.key}`) })).toThrow(
     'tls: failed to find any PEM data in key input',
   );
+});
+
+it('refuses, as Go does, a certificate under another label and data after the DER', () => {
+  const certFile = ca.file('trusted', good.cert.replaceAll(' CERT', ' TRUSTED CERT'));
+  expect(load({ ...good, certFile })).toThrow('but one of the type TRUSTED CERTIFICATE');
+  const padded = (label: string, der: Buffer): string =>
+    ca.file('padded', pem(label, Buffer.concat([der, Buffer.from([0x30, 0])])));
+  const { raw } = new X509Certificate(good.cert);
+  expect(load({ ...good, certFile: padded('CERTIFICATE', raw) })).toThrow('followed by other data');
+  const keys = rsaKeys(2048);
+  const rsa = ca.issue({ keys });
+  const keyFileOf = (type: 'pkcs1' | 'pkcs8'): string =>
+    padded('RSA PRIVATE KEY', keys.privateKey.export({ type, format: 'der' }));
+  expect(load({ ...rsa, keyFile: keyFileOf('pkcs1') })).toThrow('followed by other data');
+  expect(load({ ...rsa, keyFile: keyFileOf('pkcs8') })).not.toThrow();
 });
 
 it('refuses a key of another type than the certificate', () => {

@@ -15,7 +15,7 @@ import { openSslCiphers } from './cipher-suites.ts';
 import { fileError, weakness } from './go-errors.ts';
 import { hasCertificate, type TlsInfo } from './tls-info.ts';
 import { certificatesIn, systemTrust, Trust } from './trust.ts';
-import { loadCertificate } from './x509.ts';
+import { loadCertificate, readItem, sequenceOf, Tag } from './x509.ts';
 
 /** A certificate, key or TLS setting is invalid. The message matches etcd's. */
 export class TlsError extends Error {
@@ -249,7 +249,8 @@ function privateKeyIn(blocks: readonly PemBlock[]): KeyObject | string {
   if (block === undefined) return `${lacks('PRIVATE KEY', blocks)}; ${KEY_KINDS}`;
   for (const type of ['pkcs8', 'pkcs1', 'sec1'] as const) {
     try {
-      return createPrivateKey({ key: block.bytes, format: 'der', type });
+      const key = createPrivateKey({ key: block.bytes, format: 'der', type });
+      return isPaddedPkcs1(block.bytes) ? 'the key is followed by other data in its block' : key;
     } catch {
       // Try the next form.
     }
@@ -257,6 +258,12 @@ function privateKeyIn(blocks: readonly PemBlock[]): KeyObject | string {
   return [block.label, ...(block.headers ?? [])].some((text) => text.includes('ENCRYPTED'))
     ? 'it is encrypted; decrypt it with `openssl pkey`'
     : `its first key cannot be parsed; ${KEY_KINDS}`;
+}
+
+/** Go allows data after a key in the other forms. Only PKCS #1 has an integer after its version. */
+function isPaddedPkcs1(der: Buffer): boolean {
+  const key = readItem(der, 0);
+  return key.encoded.length < der.length && sequenceOf(key)[1]?.tag === Tag.INTEGER;
 }
 
 function lacks(label: string, [first]: readonly PemBlock[]): string {

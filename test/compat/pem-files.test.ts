@@ -11,6 +11,7 @@ import { join } from 'node:path';
 import { connect, createServer, type SecureContext, type TLSSocket } from 'node:tls';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
+import { type PemBlock, readPem } from '../../src/config/pem.ts';
 import { silentLog } from '../../src/log/log.ts';
 import { connectVerified } from '../../src/tls/dial.ts';
 import { Material, TlsError, trustOf } from '../../src/tls/material.ts';
@@ -184,13 +185,21 @@ it('presents the chain that etcd presents, and refuses the pairs that it refuses
   const address = await serving(() => context ?? expect.fail('no context'));
   const trustedCaFile = join(folder, 'unrelated');
   writeFileSync(trustedCaFile, cas[0]?.cert ?? '');
-  const intact = [issuer, ...leaves].map(({ cert }) =>
-    Buffer.from(cert.replace(/-.*-/g, ''), 'base64').toString('hex'),
-  );
+  const hexOf = (pem: string): string =>
+    Buffer.from(pem.replace(/-.*-/g, ''), 'base64').toString('hex');
+  const intact = [issuer, ...leaves].map(({ cert }) => hexOf(cert));
+  const originals = [...intact, ...leaves.flatMap(({ keys }) => keys.map(hexOf))];
+  const hasOtherNumbers = ({ label, bytes }: PemBlock): boolean => {
+    const hex = bytes.toString('hex');
+    const isOriginal = originals.some((each) => each.startsWith(hex) || hex.startsWith(each));
+    return label.endsWith('KEY') && !isOriginal;
+  };
   const outcomes: Outcome[] = [];
   for (const { cert, key, go } of compared) {
     // Row T11: Go sends the blocks after the first without parsing them, and OpenSSL does not.
     if (go.chain?.some((raw) => !intact.includes(raw))) continue;
+    // Row T11: Go and OpenSSL make different checks of the numbers within a key.
+    if (readPem(key.bytes).blocks.some(hasOtherNumbers)) continue;
     context = contextOf({ certFile: cert.ours, keyFile: key.ours, trustedCaFile });
     const ours = context && (await presentedTo(connect({ ...address, rejectUnauthorized: false })));
     outcomes.push({ story: `${cert.story} with ${key.story}`, go: go.chain, ours });
