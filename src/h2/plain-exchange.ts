@@ -10,7 +10,8 @@ import type { PlainHead } from './request-head.ts';
 
 type Shared = 'peer' | 'commonName' | 'cancelled' | 'onHalfClose' | 'onCancel' | 'onDrain';
 
-export interface PlainExchange extends Pick<GrpcCall, Shared | 'send' | 'pause' | 'resume'> {
+export interface PlainExchange
+  extends Pick<GrpcCall, Shared | 'bufferedBytes' | 'send' | 'pause' | 'resume'> {
   readonly head: PlainHead;
   /** Called with each chunk of the request body. */
   onMessage: (data: Uint8Array) => void;

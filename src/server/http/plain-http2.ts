@@ -94,8 +94,9 @@ class Http2Response extends Writable implements HttpClient {
   }
 
   override _write(chunk: Buffer, _encoding: string, done: () => void): void {
-    const isWanted = this.#stream.head.method !== 'HEAD';
-    if (!isWanted || this.#stream.send(chunk)) done();
+    if (this.#stream.head.method !== 'HEAD') this.#stream.send(chunk);
+    // Producers see only this stream's buffer, so the chunk counts there until it has been sent.
+    if (this.#stream.bufferedBytes === 0) done();
     else this.#stream.onDrain = done;
   }
 

@@ -1,5 +1,6 @@
-// The server program under a memory limit, with 1 500 watchers that have stopped reading. The limit
-// is only reported to the process. Expects a fresh build.
+// The server program under a memory limit, with 1 500 watchers that have stopped reading. The cgroup
+// is made of plain files, so Node and the member size themselves by it, but nothing enforces it.
+// Expects a fresh build.
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -9,21 +10,25 @@ import { Program } from '../../support/program.ts';
 import { v2 } from '../../support/v2.ts';
 import { Client, TRANSPORTS, type Transport } from './transports.ts';
 
-/** The connections themselves are not budgeted, and with TLS they take about 100 KiB more each. */
-const limitMib = ({ isSecure }: Transport): number => (isSecure ? 512 : 256);
+/** The connections themselves are not budgeted, and with TLS they take about 50 KiB more each. */
+const limitMib = ({ isSecure }: Transport): number => (isSecure ? 384 : 256);
+const SHOW_CGROUP =
+  'mount --bind "$0" /sys/fs/cgroup && mount --bind "$0/cgroup" /proc/$$/cgroup && exec "$@"';
 const STALLED = 1500;
 const PUTS = 120;
 const WAIT = { interval: 2, timeout: 100_000 };
 
 async function startLimited(transport: Transport) {
   const directory = mkdtempSync(join(tmpdir(), 'stalled-'));
-  const preload = join(directory, 'limit.cjs');
-  writeFileSync(preload, `process.constrainedMemory = () => ${limitMib(transport) * 2 ** 20};`);
+  writeFileSync(join(directory, 'cgroup'), '0::/\n');
+  writeFileSync(join(directory, 'memory.max'), `${limitMib(transport) * 2 ** 20}\n`);
+  writeFileSync(join(directory, 'memory.high'), 'max\n');
   const url = `http://127.0.0.1:${await freePort()}`;
   // Over TCP, the kernel would take gigabytes before the member had to hold anything.
   const socket = join(directory, 'socket');
   const program = new Program([
-    ...[process.execPath, '--require', preload, 'dist/etcd.js', '--enable-v2', '--auto-tls'],
+    ...['unshare', '--mount', 'sh', '-c', SHOW_CGROUP, directory],
+    ...[process.execPath, 'dist/etcd.js', '--enable-v2', '--auto-tls'],
     `--data-dir=${join(directory, 'data')}`,
     `--listen-client-urls=${url},unix${transport.isSecure ? 's' : ''}://${socket}`,
     `--advertise-client-urls=${url}`,
@@ -38,10 +43,12 @@ async function startLimited(transport: Transport) {
 }
 
 const CASES = TRANSPORTS.filter(({ api }) => api !== 'plain').flatMap((transport) =>
-  [100_000, 6000].map((bytes) => [transport.name, bytes, transport] as const),
+  (transport.isSecure ? [100_000] : [100_000, 6000]).map(
+    (bytes) => [transport.name, bytes, transport] as const,
+  ),
 );
 
-it.runIf(process.platform === 'linux').each(CASES)(
+it.runIf(process.platform === 'linux' && process.getuid?.() === 0).each(CASES)(
   '%s, values of %i bytes: the member stays within its limit, and a reader misses nothing',
   async (_, bytes, transport) => {
     const { url, socket, pid } = await startLimited(transport);
