@@ -87,18 +87,25 @@ it('skips a certificate, key and CA that are commented out, without a warning', 
   );
 });
 
-it('refuses, as Go does, a certificate under another label and data after the DER', () => {
+it('warns that etcd refuses a certificate under another label, and data after the DER', () => {
+  const expectWarning = (files: Parameters<typeof load>[0], error: string): void => {
+    log.warn.mockClear();
+    load(files)();
+    expect(log.warn.mock.calls).toEqual([
+      ['etcd would refuse these TLS files', { error: expect.stringContaining(error) }],
+    ]);
+  };
   const certFile = ca.file('trusted', good.cert.replaceAll(' CERT', ' TRUSTED CERT'));
-  expect(load({ ...good, certFile })).toThrow('but one of the type TRUSTED CERTIFICATE');
+  expectWarning({ ...good, certFile }, 'but one of the type TRUSTED CERTIFICATE');
   const padded = (label: string, der: Buffer): string =>
     ca.file('padded', pem(label, Buffer.concat([der, Buffer.from([0x30, 0])])));
   const { raw } = new X509Certificate(good.cert);
-  expect(load({ ...good, certFile: padded('CERTIFICATE', raw) })).toThrow('followed by other data');
+  expectWarning({ ...good, certFile: padded('CERTIFICATE', raw) }, 'followed by other data');
   const keys = rsaKeys(2048);
   const rsa = ca.issue({ keys });
   const keyFileOf = (type: 'pkcs1' | 'pkcs8'): string =>
     padded('RSA PRIVATE KEY', keys.privateKey.export({ type, format: 'der' }));
-  expect(load({ ...rsa, keyFile: keyFileOf('pkcs1') })).toThrow('followed by other data');
+  expectWarning({ ...rsa, keyFile: keyFileOf('pkcs1') }, 'followed by other data');
   expect(load({ ...rsa, keyFile: keyFileOf('pkcs8') })).not.toThrow();
 });
 

@@ -9,7 +9,7 @@
 import { constants, createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto';
 import { readFileSync, statSync } from 'node:fs';
 import { createSecureContext, type SecureContext, type SecureContextOptions } from 'node:tls';
-import { type PemBlock, readPem } from '../config/pem.ts';
+import { normalizePem, type PemBlock, readPem } from '../config/pem.ts';
 import type { Log } from '../log/log.ts';
 import { openSslCiphers } from './cipher-suites.ts';
 import { fileError, weakness } from './go-errors.ts';
@@ -110,7 +110,7 @@ export class Material {
     this.#pair =
       this.#files[0] === ''
         ? null
-        : new FileBacked(this.#files, (read) => keyPair(this.#files, read, log));
+        : new FileBacked(this.#files, (read) => lenientKeyPair(this.#files, read, log));
     this.#caFile =
       info.trustedCaFile === ''
         ? null
@@ -184,6 +184,42 @@ export class Material {
         error: error.message,
       });
     }
+  }
+}
+
+/** Earlier releases loaded whatever OpenSSL does, so such files only cause a warning. */
+function lenientKeyPair(
+  files: readonly [string, string],
+  contents: readonly Buffer[],
+  log: MaterialLog,
+): KeyPair {
+  try {
+    return keyPair(files, contents, log);
+  } catch (error) {
+    const rewritten = error instanceof RejectedFileError ? asOpenSslReads(contents) : null;
+    if (rewritten === null) throw error;
+    const pair = keyPair(files, rewritten, log);
+    log.warn('etcd would refuse these TLS files', { error: (error as Error).message });
+    return pair;
+  }
+}
+
+/** The certificate and key files with the blocks that OpenSSL takes, or `null` if it refuses them. */
+function asOpenSslReads([certText = Buffer.alloc(0), keyText = Buffer.alloc(0)]: readonly Buffer[]):
+  | Buffer[]
+  | null {
+  const [cert, key] = [normalizePem(certText), normalizePem(keyText)];
+  if (openSslProblem({ cert }) !== null || openSslProblem({ key }) !== null) return null;
+  const [, ...issuers] = readPem(cert).blocks.filter(({ label }) =>
+    /^(TRUSTED |X509 )?CERTIFICATE$/.test(label),
+  );
+  const chain = [new X509Certificate(cert).toString(), ...certificatesIn(issuers)].join('\n');
+  try {
+    return [chain, createPrivateKey(key).export({ type: 'pkcs8', format: 'pem' })].map((text) =>
+      Buffer.from(text),
+    );
+  } catch {
+    return null;
   }
 }
 

@@ -12,7 +12,6 @@ import { connect, createServer, type SecureContext, type TLSSocket } from 'node:
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
 import { type PemBlock, readPem } from '../../src/config/pem.ts';
-import { silentLog } from '../../src/log/log.ts';
 import { connectVerified } from '../../src/tls/dial.ts';
 import { Material, TlsError, trustOf } from '../../src/tls/material.ts';
 import { takePresented } from '../../src/tls/presented.ts';
@@ -91,8 +90,14 @@ afterAll(() => rmSync(folder, { recursive: true }));
 
 /** Returns `null` if a member would not start with these files. */
 function contextOf(files: Partial<TlsInfo>): SecureContext | null {
+  let isRefused = false;
+  // Row T11: a pair that only OpenSSL loads causes this warning.
+  const warn = (msg: string): void => {
+    isRefused ||= msg === 'etcd would refuse these TLS files';
+  };
   try {
-    return new Material({ ...NO_TLS, ...files }, 'server', silentLog()).context();
+    const context = new Material({ ...NO_TLS, ...files }, 'server', { info() {}, warn }).context();
+    return isRefused ? null : context;
   } catch (error) {
     if (error instanceof TlsError) return null;
     throw error;
