@@ -197,7 +197,7 @@ class World {
       this.calls.push(`${name} ${url}`);
       this.onCall(name, true, url);
       const defaults = decode<object>(response.decode, new Uint8Array(0));
-      return encode(response.encode, { ...defaults, ...fields } as never);
+      return encode(response.encode as never, { ...defaults, ...fields });
     };
     return {
       isConnected: true,
