@@ -29,11 +29,16 @@ it('merges a directory as Patroni does, and prefers the output of show-config', 
   });
 });
 
+it('takes a misplaced watchdog as part of the output of show-config', () => {
+  const { dynamic } = read({ a: 'etcd3: {}\npostgresql: {}', live: 'ttl: 30\nwatchdog: {}' });
+  expect(dynamic).toEqual({ ttl: 30, watchdog: {} });
+});
+
 it.each([
   [{ 'd/a.yml': 'name: a', 'd/b.yml': 'name: b' }, 'files of several nodes'],
   [{ 'd/a.txt': '' }, 'no .yml or .yaml file'],
   [{ a: 'ttl: 20', b: 'loop_wait: 2' }, 'both look like the output of show-config'],
-  [{ a: 'name: a\nttl: 20' }, 'dynamic settings go under bootstrap.dcs'],
+  [{ a: 'name: a\nloop_wait: 2\nttl: 20' }, 'dynamic settings go under bootstrap.dcs'],
   [{ a: 'services: {}' }, 'expected a patroni.yml'],
   [{ a: 'tags: {nofailover: true}', b: 'tags: {failover_priority: 0}' }, 'forbid a promotion'],
 ])('refuses %j', (files, error) => {

@@ -32,6 +32,9 @@ export interface NodeFile {
 export const DCS = 'bootstrap.dcs';
 /** Patroni uses the first of these that is not empty. */
 const SLOT_KEYS = ['permanent_replication_slots', 'permanent_slots', 'slots'];
+/** The output of show-config has none of these. */
+const NODE_KEY =
+  /^(name|scope|namespace|restapi|ctl|log|bootstrap|etcd3?|consul|zookeeper|kubernetes|raft)$/;
 /** Patroni ignores a node's own value of these parameters. */
 const DYNAMIC_ONLY = /^(wal_level|wal_log_hints|wal_keep_(size|segments))$/;
 /** The slot as the lab creates it. Any PostgreSQL has this database and this plugin. */
@@ -57,9 +60,11 @@ function readSource(path: string, isAlone: boolean): Source {
   const isDirectory = statSync(path, { throwIfNoEntry: false })?.isDirectory() === true;
   const { text, settings } = isDirectory ? readFolder(path) : readYaml(path);
   const keys = Object.keys(settings);
-  const isOfNode = keys.some((key) => /^(name|scope|restapi|bootstrap|tags|watchdog)$/.test(key));
   const dynamicKey = keys.find((key) => key !== 'postgresql' && isDynamicKey(key));
-  if (isOfNode && dynamicKey === 'ttl') {
+  // Users also put these two into the dynamic configuration, where Patroni ignores them.
+  const hasOwn = dynamicKey === undefined && ('tags' in settings || 'watchdog' in settings);
+  const isOfNode = hasOwn || keys.some((key) => NODE_KEY.test(key));
+  if (isOfNode && 'ttl' in settings) {
     throw labError(`cannot read ${path}: in a patroni.yml, dynamic settings go under ${DCS}`);
   }
   if (!isOfNode && dynamicKey === undefined && !keys.includes('postgresql')) {

@@ -214,7 +214,9 @@ function* notTested(subject: Subject, skipped: readonly string[]): Generator<str
   yield 'What is not in the files: PATRONI_* variables, ALTER SYSTEM, firewalls and DNS.';
   yield 'The loss of unsynced pages in a power cut, and disks that are lost, full or slow.';
   yield 'A large database, whose recovery takes longer, and lag beyond maximum_lag_on_failover.';
-  yield `A rejoin after more than ${walBytes / MB} MB of WAL (--wal), or after much WAL in other failures than partition.`;
+  yield walBytes === 0
+    ? 'A rejoin after much WAL (--wal).'
+    : `A rejoin after more than ${walBytes / MB} MB of WAL (--wal), or after much WAL in other failures than partition.`;
   yield 'Other pairs of failures, and other moments of a failure: each ran once.';
   if (sites.size === 0) yield 'The loss of a site or of one etcd member among several (--sites).';
   if (!options.haproxy) yield 'Clients behind a load balancer (--haproxy).';

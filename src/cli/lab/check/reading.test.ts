@@ -41,6 +41,8 @@ it.each<[string, Settings]>([
   ['command', { [`${PG}.callbacks.on_role_change`]: '/vip' }],
   ['command', { [`${PG}.recovery_conf.restore_command`]: 'fetch %f' }],
   ['command', { 'postgresql.parameters': { archive_mode: true, archive_command: 'push' } }],
+  ['command', { 'postgresql.parameters.recovery_end_command': 'notify' }],
+  ['trigger-file', { 'postgresql.recovery_conf.promote_trigger_file': '/promote' }],
   ['other-dcs', { etcd3: null, consul: { host: 'consul:8500' } }],
   ['etcd-hosts', { 'etcd3.hosts': `${A}:2379,${B}:2379` }],
   ['etcd-credentials', { 'etcd3.username': 'patroni' }],

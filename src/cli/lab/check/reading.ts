@@ -403,6 +403,10 @@ function* onNode(file: NodeFile, { isPerNode, names }: ClusterFiles): Generator<
     const text = `replicating from ${source} changes nothing: the lab needs that node's file to run it`;
     yield onlyIf('replicatefrom', { any: [REJOIN], failover: [LOST, RESUME] }, text);
   }
+  if (parameterOf(file, 'promote_trigger_file') ?? parameterOf(file, 'trigger_file')) {
+    const text = 'nothing creates the trigger file, which promotes a standby without Patroni';
+    yield onlyIf('trigger-file', { any: [SPLIT] }, text);
+  }
   if ('citus' in settings) {
     yield onlyIf('citus', EVERYTHING, 'Citus changes nothing: the lab ran one group without it');
   }
@@ -431,6 +435,9 @@ function* onCommands(file: NodeFile): Generator<Reading> {
       PROMOTION,
       'pre_promote succeeds in time, also while the old primary is unreachable',
     );
+  }
+  if (parameterOf(file, 'recovery_end_command')) {
+    yield command(PROMOTION, 'recovery_end_command returns in time: a promotion waits for it');
   }
   if (postgresqlOf(file, 'before_stop')) {
     const affects = { failover: [SPLIT], switchover: [RESUME] };

@@ -65,7 +65,9 @@ function outcomeOf(trial: Trial): string | null {
       text === 'writes-resume-after-repair' && !trial.resumes && labStatus === 'passed';
     if (labStatus !== 'failed' && !isStop) return [];
     const figure = figureOf({ ...check, status: labStatus }, verdict, trial);
-    if (text === 'no-lost-writes') return `${figure} acknowledged rows were lost`;
+    if (text === 'no-lost-writes') {
+      return `${figure} acknowledged ${figure === '1' ? 'row was' : 'rows were'} lost`;
+    }
     if (text === 'one-primary') return `two nodes took writes ${figure}`;
     // The further parts quote the nodes' logs, which the page and the JSON file show.
     return text === 'replicas-rejoin' ? labObserved.replace(/;.*/s, '') : labObserved;
