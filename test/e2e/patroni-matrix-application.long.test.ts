@@ -106,7 +106,7 @@ describe.runIf(isCurrent).concurrent('check', { timeout: LAB_MS_MAX }, () => {
     await run.expectExit(1);
     expect(run.result.failures[0]?.checks.at(-1)).toMatchObject({
       labStatus: 'failed',
-      labObserved: 'pg1 does not have the slot feed',
+      labObserved: 'pg1 has no usable slot feed',
     });
     expect(run.result.advice, run.program.output).toMatchObject([
       { recommendedFor: ['switchover'], diff: expect.stringContaining('wal_level: logical') },

@@ -10,29 +10,38 @@ const EVERY_MS = 1000;
 const MARGIN_MS = 15_000;
 /** The primary creates and publishes a slot, and a standby then copies it and restarts. */
 const COPY_CYCLES = 5;
+/** A slot moves on at records that PostgreSQL writes every 15 s, on the primary and then its copies. */
+const RESTART_MS_MAX = 60_000;
 const INSERT = /^table etcd_node_lab\.writes: INSERT: .* id\[integer\]:(\d+)$/;
 
 const quiet = (): void => undefined;
 
-/** Waits until each of `nodes` has all slots. Returns which one is missing otherwise. */
-function whoLacks(lab: Lab, slots: readonly string[], nodes: readonly string[], cycles: number) {
+/** Waits until each of `nodes` has all slots, needing no WAL before `lsn`. Returns why not. */
+function whoLacks(
+  lab: Lab,
+  slots: readonly string[],
+  nodes: readonly string[],
+  lsn: string,
+  ms: number,
+) {
+  const text = `select slot_name from pg_replication_slots
+    where confirmed_flush_lsn is not null and restart_lsn >= '${lsn}'`;
   const obstacle = async (): Promise<string | null> => {
     for (const node of nodes) {
-      const text =
-        'select slot_name from pg_replication_slots where confirmed_flush_lsn is not null';
       const rows = await lab.probes.query<{ slot_name: string }>(node, text);
       const missing = slots.find((slot) => rows.every((row) => row.slot_name !== slot));
-      if (missing !== undefined) return `${node} does not have the slot ${missing}`;
+      if (missing !== undefined) return `${node} has no usable slot ${missing}`;
     }
     return null;
   };
-  return poll(lab, quiet, 'the logical slots', obstacle, cycles * timingOf(lab).loopMs + MARGIN_MS);
+  return poll(lab, quiet, 'the logical slots', obstacle, ms);
 }
 
 export class Consumer implements Disposable {
   readonly #lab: Lab;
   /** The IDs of the rows that each slot has delivered. */
   readonly #seen: ReadonlyMap<string, Set<number>>;
+  #startLsn = '0/0';
   #timer: NodeJS.Timeout | undefined;
   #reading: Promise<string | null> | null = null;
   /** Why the slots could not be used, or would not survive a failover, before the failure. */
@@ -48,19 +57,31 @@ export class Consumer implements Disposable {
 
   /** Resolves when Patroni has had the time to create the slots and to copy them. */
   async start(): Promise<void> {
-    const lab = this.#lab;
-    this.#lacking.onPrimary = await whoLacks(lab, [...this.#seen.keys()], [leaderOf(lab)], 1);
+    const [lab, leader] = [this.#lab, leaderOf(this.#lab)];
+    const ms = timingOf(lab).loopMs + MARGIN_MS;
+    this.#lacking.onPrimary = await whoLacks(lab, [...this.#seen.keys()], [leader], '0/0', ms);
     if (this.#lacking.onPrimary !== null) return;
+    const [row] = await lab.probes.query<{ lsn: string }>(
+      leader,
+      'select pg_current_wal_lsn() as lsn',
+    );
+    this.#startLsn = row?.lsn ?? this.#startLsn;
+    // It writes a record from which decoding can restart.
+    await lab.probes.query(leader, 'checkpoint');
     this.#timer = setInterval(() => void this.#read(), EVERY_MS);
     this.#lacking.onStandby = await this.untilCopied();
   }
 
-  /** Patroni restarts a standby to copy a slot, which must not count as a failure to rejoin. */
+  /**
+   * Patroni restarts a standby to copy a slot, which must not count as a failure to rejoin. It does
+   * so again while the copy needs WAL from before the standby was cloned, as in any new lab.
+   */
   async untilCopied(): Promise<string | null> {
     const lab = this.#lab;
     if (this.#lacking.onPrimary !== null) return null;
     const nodes = lab.nodes.filter((node) => canBePromoted(configOf(lab, node)));
-    return whoLacks(lab, [...this.#seen.keys()], nodes, COPY_CYCLES);
+    const ms = COPY_CYCLES * timingOf(lab).loopMs + RESTART_MS_MAX;
+    return whoLacks(lab, [...this.#seen.keys()], nodes, this.#startLsn, ms);
   }
 
   /** `ids` are the acknowledged rows that the final primary has. */
