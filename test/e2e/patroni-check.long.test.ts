@@ -66,7 +66,9 @@ describe.runIf(isInstalled).concurrent('check', { timeout: LAB_MS_MAX }, () => {
       await setTimeout(700);
     }
     await run.expectExit(2);
-    expect(run.program.output).toMatch(/^ERROR +postgres-crash +unknown.*was too busy/ms);
+    expect(run.program.output).toMatch(
+      /^Findings:.*was too busy.*^ERROR +postgres-crash +unknown/ms,
+    );
   });
 
   it('cleans up after SIGINT', async ({ expect, onTestFinished }) => {

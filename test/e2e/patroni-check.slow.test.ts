@@ -18,7 +18,8 @@ it.runIf(isInstalled)(
     // A machine that was too busy must say so, and must not pass.
     await run.expectExit(trial?.wasTooBusy ? 2 : 0);
     expect(run.file('lab1.pg1.log')).toContain('initialized a new cluster');
-    if (trial?.wasTooBusy) return expect(output).toMatch(/^ERROR +postgres-crash.*too busy/ms);
+    if (trial?.wasTooBusy)
+      return expect(output).toMatch(/^Findings:.*too busy.*^ERROR +postgres-crash/ms);
     expect(output).toMatch(/^PASS +postgres-crash +none .* yes/m);
     expect(trial?.verdict).toMatchObject({ lost: [], primary: 'pg1' });
     for (const text of [output, run.file('json'), run.file('xml'), run.file('html')]) {

@@ -16,7 +16,7 @@ import { worstOrder } from '../observe/libpq.ts';
 import { verdictOf } from '../observe/verdict.ts';
 import { labelOf } from '../scenario/result.ts';
 import { failuresOf } from './failures.ts';
-import { tablesOf } from './report.ts';
+import { tablesOf, textOf } from './report.ts';
 import { hasRecovered, hidesFailure } from './runner.ts';
 import { Strain } from './strain.ts';
 import type { Trial } from './trial.ts';
@@ -27,6 +27,9 @@ it('passes nothing on a busy machine, but keeps lost rows and a second primary',
   const strain = 'too busy';
   expect(trialOf('node-crash', FAILOVER).status).toBe('passed');
   expect(statusesOf(trialOf('node-crash', FAILOVER, { strain }))).toMatch(/^(unknown ?){4}$/);
+  const busy = trialOf('node-crash', FAILOVER, { strain });
+  const report = { ...busy, readings: [], nodes: {}, failures: [busy], advice: [], notTested: [] };
+  expect(textOf(report)).toMatch(/^Findings:.*too busy.*^ERROR +node-crash +unknown/ms);
   expect(statusesOf(trialOf('partition', SPLIT, { strain }))).toBe('failed failed unknown unknown');
 });
 
