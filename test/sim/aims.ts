@@ -96,7 +96,7 @@ function replaceVoters({ cluster, operator, random }: Stage, leader: Running, sp
     if (!hasRunningQuorum || random.below(2) === 0) return;
     const retired = machinesOf(cluster, gone);
     cluster.timeline.after(0, () => {
-      for (const machine of retired) {
+      for (const machine of retired.filter(({ forcesNewCluster }) => !forcesNewCluster)) {
         machine.bootstrapFlags = null;
         machine.losePower();
       }
