@@ -180,6 +180,11 @@ describe('joining an existing cluster', () => {
     expect(lines).toMatchObject([warning]);
   });
 
+  it('passes over a peer that has no members yet', async () => {
+    members.set(url(2), { clusterId: CLUSTER, members: [] });
+    await expect(start(existing)).resolves.toMatchObject({ memberId: NEW_ID });
+  });
+
   it('fails if no peer returns a member list', async () => {
     members.clear();
     expect(await problemOf(existing)).toBe(

@@ -192,25 +192,28 @@ function checkLearners({ maxLearners }: Settings, members: readonly { isLearner:
   throw new BootstrapError('membership: too many learner members in cluster');
 }
 
+/**
+ * Returns the first member list that a peer has. etcd gives up at an empty one. But that comes from
+ * another new member, which stays empty for as long as the cluster needs this one for its quorum.
+ */
 async function fetchMembers(
   { peers, log }: JoinDeps,
   urls: readonly string[],
 ): Promise<PeerMembers> {
-  const cannot = 'cannot fetch cluster info from peer urls';
+  let why = 'could not retrieve cluster information';
   for (const url of urls) {
     try {
       const response = await peers.members(url, MEMBERS_TIMEOUT_MS);
       if (response.members.length > 0) return { ...response, members: byId(response.members) };
+      why = 'failed to get raft cluster member(s)';
     } catch (error) {
       log.warn('failed to get cluster response', {
         address: `${url}/members`,
         error: errorMessage(error),
       });
-      continue;
     }
-    throw new BootstrapError(`${cannot}: failed to get raft cluster member(s) from the given URLs`);
   }
-  throw new BootstrapError(`${cannot}: could not retrieve cluster information from the given URLs`);
+  throw new BootstrapError(`cannot fetch cluster info from peer urls: ${why} from the given URLs`);
 }
 
 function byId(members: readonly Member[]): readonly Member[] {
