@@ -374,3 +374,85 @@ describe('many leases', () => {
     expect(lessor.size).toBe(0);
   });
 });
+
+describe('a lessor that replaces another', () => {
+  it('continues its count of renewals, and is not primary yet', () => {
+    const lessor = new Lessor({ rows: new RowMap(), minTtlSeconds: MIN_TTL, renewals: 5 });
+    expect(lessor).toMatchObject({ isPrimary: false, minTtlSeconds: MIN_TTL, renewals: 5 });
+    lessor.promote(0, 0);
+    lessor.grant(id(1), 10);
+    lessor.renew(id(1), 0);
+    expect(lessor).toMatchObject({ isPrimary: true, renewals: 6 });
+    lessor.demote();
+    expect(lessor.renew(id(1), 0)).toEqual({ case: 'not-primary' });
+  });
+});
+
+describe('a proposed checkpoint', () => {
+  it('is remembered until that very checkpoint is applied', () => {
+    const lessor = newPrimary();
+    lessor.grant(id(1), 100);
+    lessor.checkpointProposed(id(1), 40);
+    lessor.checkpointProposed(id(2), 40);
+    lessor.checkpoint(id(1), 70);
+    expect(lessor.get(id(1))?.proposedTtl).toBe(40);
+    lessor.checkpoint(id(1), 40);
+    expect(lessor.get(id(1))?.proposedTtl).toBeNull();
+  });
+});
+
+describe('a renewal that cannot be confirmed yet', () => {
+  it.each([
+    [9999, 19_999],
+    [10_000, 10_000],
+  ])('at %d ms leaves the expiry at %d ms', (nowMs, expiryMs) => {
+    const lessor = newPrimary();
+    lessor.grant(id(1), 10);
+    lessor.extend(id(1), nowMs);
+    lessor.extend(id(2), nowMs);
+    expect(lessor.timeToLive(id(1), 0)?.remainingMs).toBe(expiryMs);
+  });
+});
+
+describe('the expiry heap', () => {
+  function churn(lessor: Lessor, count: number): void {
+    for (let i = 0; i < count; i++) {
+      lessor.grant(id(2), 10);
+      lessor.revoke(id(2));
+    }
+  }
+
+  it('is rebuilt from the live leases once it has too many stale entries', () => {
+    const lessor = newPrimary();
+    lessor.grant(id(1), 10);
+    churn(lessor, 1025);
+    expect(lessor.heapSize).toBe(1026);
+    churn(lessor, 1);
+    expect(lessor.heapSize).toBe(1);
+    expect(expired(lessor, 10_000)).toEqual([id(1)]);
+  });
+
+  it('stays empty if a revocation fails after the demotion', () => {
+    const lessor = newPrimary();
+    lessor.grant(id(1), 10);
+    lessor.demote();
+    lessor.revokeFailed(id(1), 0);
+    expect(lessor.heapSize).toBe(0);
+  });
+
+  it('spreads the expiries of exactly 1000 leases after a promotion', () => {
+    const { lessor } = newLessor();
+    for (let i = 1; i <= 1000; i++) lessor.grant(id(i), 10);
+    lessor.promote(0, 0);
+    expect(expired(lessor, 10_000)).toEqual([id(1)]);
+  });
+});
+
+describe('the list by expiry', () => {
+  it('is in the order of the grants on a member that times no leases', () => {
+    const { lessor } = newLessor();
+    lessor.grant(id(2), 50);
+    lessor.grant(id(1), 10);
+    expect(finish(lessor.leasesByExpiry())).toEqual([id(2), id(1)]);
+  });
+});

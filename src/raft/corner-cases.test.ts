@@ -1,0 +1,598 @@
+// Inputs that arrive in an unusual role or exactly at a limit, which the scenarios do not have.
+
+import { describe, expect, test } from 'vitest';
+import { limits } from '../base/limits.ts';
+import { EMPTY_BYTES, type MemberId } from '../base/types.ts';
+import { decodeConfChangeV2, encodeConfChangeV2 } from '../codec/raftpb.ts';
+import { changeMembership, EMPTY_CONF_STATE } from './membership.ts';
+import type { ConfChangeV2, ConfState, Entry, Message } from './messages.ts';
+import { Raft, type RaftOptions } from './raft.ts';
+import { isIdle } from './ready.ts';
+
+const [ONE, TWO, THREE, FOUR] = [1n, 2n, 3n, 4n] as [MemberId, MemberId, MemberId, MemberId];
+const THREE_VOTERS = { ...EMPTY_CONF_STATE, voters: [ONE, TWO, THREE] };
+const JOINT = { ...THREE_VOTERS, votersOutgoing: [ONE, TWO] };
+const context = EMPTY_BYTES;
+
+type Options = Partial<RaftOptions> & { config?: Partial<ConfState> };
+
+/** A follower in term 1 that knows no leader. */
+function member({ config, ...options }: Options = {}): Raft {
+  return new Raft({
+    id: ONE,
+    electionTicks: 10,
+    heartbeatTicks: 1,
+    preVote: false,
+    checkQuorum: true,
+    random: { below: () => 0, u64: () => 0n },
+    appendBytesMax: 100,
+    appendsInflightMax: 8,
+    applyBytesMax: 1000,
+    decodeConfChange: ({ type, data }) =>
+      type === 'conf-change' ? null : decodeConfChangeV2(data),
+    restored: {
+      hardState: { term: 1, vote: null, commit: 0 },
+      snapshot: { index: 0, term: 0, confState: EMPTY_CONF_STATE },
+      confState: { ...THREE_VOTERS, ...config },
+      entries: [],
+      applied: 0,
+    },
+    ...options,
+  });
+}
+
+/** Writes and applies all that is ready, and returns the messages. */
+function drain(raft: Raft): Message[] {
+  const sent: Message[] = [];
+  for (;;) {
+    const ready = raft.takeReady();
+    sent.push(...ready.send, ...(ready.persist?.thenSend ?? []));
+    if (ready.persist !== null) raft.persisted();
+    for (const { index } of ready.apply) raft.applied(index);
+    if (isIdle(ready)) return sent;
+  }
+}
+
+/** Steps a message from member 2 in the current term, unless `fields` say otherwise. */
+function hear(raft: Raft, type: Message['type'], fields: object = {}): string | null {
+  const zeros = { index: 0, logTerm: 0, commit: 0, rejectHint: 0, reject: false, entries: [] };
+  const envelope = { type, from: TWO, to: ONE, term: raft.term, context };
+  return raft.step({ ...zeros, ...envelope, ...fields } as Message);
+}
+
+function follower(options: Options = {}): Raft {
+  const raft = member(options);
+  hear(raft, 'heartbeat');
+  drain(raft);
+  return raft;
+}
+
+/** The leader of term 2, whose first entry nobody has acknowledged yet. */
+function elected(options: Options = {}): Raft {
+  const raft = member(options);
+  raft.campaign();
+  drain(raft);
+  hear(raft, 'vote-resp');
+  drain(raft);
+  return raft;
+}
+
+function leader(options: Options = {}): Raft {
+  const raft = elected(options);
+  for (const from of [TWO, THREE]) hear(raft, 'app-resp', { from, index: 1 });
+  drain(raft);
+  return raft;
+}
+
+function entry(index: number, term: number, bytes = 1): Entry {
+  return { type: 'normal', term, index, data: new Uint8Array(bytes) };
+}
+
+function snapshotAt(index: number, term = 1, confState = THREE_VOTERS) {
+  return { snapshot: { metadata: { index, term, confState }, data: EMPTY_BYTES } };
+}
+
+function ticks(raft: Raft, count: number): void {
+  for (let i = 0; i < count; i++) raft.tick();
+}
+
+const progressOf = (raft: Raft, id: MemberId) => raft.status().progress.find((p) => p.id === id);
+
+describe('proposals at a follower', () => {
+  const forwarded = (raft: Raft) =>
+    drain(raft).flatMap((message) => (message.type === 'prop' ? [message.entries] : []));
+
+  test.each([
+    [
+      [26, 26, 26, 27, 1],
+      [2, 1, 2],
+    ],
+    [
+      [200, 1, 200],
+      [1, 1, 1],
+    ],
+  ])('of %j bytes are forwarded in batches of %j', (sizes, counts) => {
+    const raft = follower();
+    for (const size of sizes) raft.propose(new Uint8Array(size));
+    expect(raft.hasReady()).toBe(true);
+    const sent = drain(raft);
+    expect(sent).toMatchObject(counts.map(() => ({ type: 'prop', from: ONE, to: TWO })));
+    expect(sent.map((message) => 'entries' in message && message.entries.length)).toEqual(counts);
+  });
+
+  test('carry the term only if they are bound to it', () => {
+    const raft = follower();
+    raft.propose(context);
+    raft.propose(context, true);
+    raft.proposeMembership('conf-change', context);
+    raft.proposeMembership('conf-change', context, true);
+    expect(forwarded(raft)[0]?.map(({ term }) => term)).toEqual([0, 1, 0, 1]);
+  });
+
+  test('that are bound are dropped if the term ends before they leave', () => {
+    const raft = follower();
+    raft.propose(context, true);
+    hear(raft, 'heartbeat', { from: THREE, term: 2 });
+    expect(forwarded(raft)).toEqual([]);
+    raft.propose(context, true);
+    raft.propose(context);
+    hear(raft, 'heartbeat', { term: 3 });
+    expect(forwarded(raft)).toMatchObject([[{ term: 0 }]]);
+  });
+
+  test('are dropped if the leader is lost before they leave', () => {
+    const raft = follower();
+    raft.propose(context);
+    hear(raft, 'vote-resp', { term: 2 });
+    expect(forwarded(raft)).toEqual([]);
+  });
+
+  test('from a peer are passed on only if they are unbound and there is a leader', () => {
+    const raft = follower();
+    hear(raft, 'prop', { from: THREE, entries: [entry(0, 1)] });
+    expect(forwarded(raft)).toEqual([]);
+    hear(raft, 'prop', { from: THREE, entries: [entry(0, 1), entry(0, 0)] });
+    expect(forwarded(raft)).toEqual([[entry(0, 0)]]);
+    const leaderless = member();
+    hear(leaderless, 'prop', { entries: [entry(0, 0)] });
+    leaderless.transferLeadership(TWO);
+    expect(drain(leaderless)).toEqual([]);
+  });
+});
+
+describe('a leader', () => {
+  test('appends forwarded proposals unless they are bound to another term', () => {
+    const raft = leader();
+    hear(raft, 'prop', { entries: [entry(0, 0, 1), entry(0, 1, 2), entry(0, 2, 3)] });
+    expect(raft.takeReady().persist?.entries).toEqual([entry(2, 2, 1), entry(3, 2, 3)]);
+  });
+
+  test('fills the limit on uncommitted bytes exactly, and always takes an empty proposal', () => {
+    const raft = leader({ uncommittedBytesMax: 10 });
+    const propose = (sizes: number[]) => sizes.map((size) => raft.propose(new Uint8Array(size)));
+    expect(propose([4, 3, 3, 1])).toEqual([true, true, true, false]);
+    for (const index of [2, 3]) {
+      hear(raft, 'app-resp', { index });
+      drain(raft);
+    }
+    expect(propose([8, 7])).toEqual([false, true]);
+    const over = leader({ uncommittedBytesMax: 10 });
+    expect([11, 0].map((size) => over.propose(new Uint8Array(size)))).toEqual([true, true]);
+  });
+
+  test('replaces a conf change that cannot be decoded with an empty entry', () => {
+    const raft = leader();
+    raft.proposeMembership('conf-change', Uint8Array.of(1));
+    expect(raft.entryAt(2)).toEqual({ ...entry(2, 2), data: EMPTY_BYTES });
+  });
+
+  test('does not enter a joint configuration without a change', () => {
+    const change: ConfChangeV2 = { transition: 'joint-explicit', changes: [], context };
+    const raft = leader();
+    raft.proposeMembership('conf-change-v2', encodeConfChangeV2(change));
+    expect(raft.entryAt(2)?.type).toBe('normal');
+    expect(changeMembership(JOINT, change)).toEqual({
+      ok: false,
+      reason: 'config is already joint',
+    });
+  });
+
+  test('confirms the membership once, until that entry is applied', () => {
+    const raft = leader();
+    raft.confirmMembership();
+    raft.confirmMembership();
+    expect([raft.lastIndex, raft.entryAt(2)?.type]).toEqual([2, 'conf-change-v2']);
+    hear(raft, 'app-resp', { index: 2 });
+    drain(raft);
+    raft.confirmMembership();
+    expect(raft.lastIndex).toBe(3);
+  });
+
+  test('confirms no membership during a transfer or a joint change, nor does a follower', () => {
+    const transferring = leader();
+    expect(transferring.isTransferring).toBe(false);
+    transferring.transferLeadership(TWO);
+    expect(transferring.isTransferring).toBe(true);
+    for (const raft of [transferring, leader({ config: JOINT }), follower()]) {
+      const { lastIndex } = raft;
+      raft.confirmMembership();
+      expect(raft.lastIndex).toBe(lastIndex);
+    }
+  });
+
+  test('hands over only when the transferee has the whole log', () => {
+    const raft = leader();
+    raft.propose(context);
+    raft.propose(context);
+    hear(raft, 'transfer-leader', { term: 0 });
+    const handsOver = () => drain(raft).some(({ type }) => type === 'timeout-now');
+    expect(handsOver()).toBe(false);
+    hear(raft, 'app-resp', { index: 2 });
+    expect(handsOver()).toBe(false);
+    hear(raft, 'app-resp', { index: 3 });
+    expect(handsOver()).toBe(true);
+  });
+
+  test('sends a new commit index at once, without entries', () => {
+    const raft = leader();
+    raft.propose(context);
+    drain(raft);
+    hear(raft, 'app-resp', { index: 2 });
+    expect(drain(raft)).toMatchObject([TWO, THREE].map((to) => ({ to, entries: [], commit: 2 })));
+  });
+
+  test('announces a commit that its own write completes', () => {
+    const raft = leader();
+    raft.propose(context);
+    raft.takeReady();
+    hear(raft, 'app-resp', { index: 2 });
+    raft.takeReady();
+    raft.persisted();
+    expect(raft.takeReady().send).toMatchObject([{ commit: 2 }, { commit: 2 }]);
+  });
+
+  test('stops sending when the bytes in flight reach the limit', () => {
+    const raft = leader({ appendsInflightBytesMax: 200 });
+    for (let i = 0; i < 3; i++) raft.propose(new Uint8Array(76));
+    expect(drain(raft).filter(({ to }) => to === TWO)).toHaveLength(2);
+    expect(progressOf(raft, TWO)).toMatchObject({ inflight: 2, paused: true, pendingSnapshot: 0 });
+  });
+
+  test('keeps probing after an acknowledgement that is older than its match index', () => {
+    const raft = leader();
+    raft.unreachable(TWO);
+    hear(raft, 'app-resp', { index: 0 });
+    expect(progressOf(raft, TWO)?.state).toBe('probe');
+    hear(raft, 'app-resp', { index: 1 });
+    expect(progressOf(raft, TWO)?.state).toBe('replicate');
+  });
+
+  test('keeps waiting for a snapshot if its receiver is reported as unreachable', () => {
+    const raft = elected();
+    hear(raft, 'app-resp', { index: 1 });
+    drain(raft);
+    raft.compactLog(1);
+    raft.compactLog(0);
+    hear(raft, 'heartbeat-resp', { from: THREE });
+    raft.unreachable(THREE);
+    expect(progressOf(raft, THREE)).toMatchObject({ state: 'snapshot', pendingSnapshot: 1 });
+    expect([raft.firstIndex, raft.termAt(1)]).toEqual([2, 2]);
+  });
+
+  test('ignores reports about a member that it does not know', () => {
+    const raft = leader();
+    const before = raft.status();
+    raft.unreachable(FOUR);
+    raft.snapshotSent(FOUR, true);
+    expect(raft.status()).toEqual(before);
+  });
+
+  test('confirms reads in order, also beyond 255 of them, up to the default limit', () => {
+    const raft = leader();
+    const request = (count: number) => {
+      for (let i = 0; i < count; i++) raft.requestRead(context);
+      const [heartbeat] = raft.takeReady().send;
+      return { context: heartbeat?.type === 'heartbeat' && heartbeat.context };
+    };
+    const rounds = [request(300), request(2), request(5)];
+    expect(rounds[0]?.context).toEqual(Uint8Array.of(44, 1, 0, 0, 0, 0, 0, 0));
+    expect(raft.status().readsPending).toBe(307);
+    const confirmed = rounds.map((round) => {
+      hear(raft, 'heartbeat-resp', round);
+      return raft.takeReady().reads.length;
+    });
+    expect(confirmed).toEqual([300, 2, 5]);
+    request(limits.readsPendingMax);
+    expect(raft.requestRead(context)).toBe(false);
+  });
+
+  test.each(['postponed', 'unconfirmed', 'confirmed'])('forgets %s reads with its term', (kind) => {
+    const raft = kind === 'postponed' ? elected() : leader();
+    raft.requestRead(context);
+    const count = { context: Uint8Array.of(1, 0, 0, 0, 0, 0, 0, 0) };
+    if (kind === 'confirmed') hear(raft, 'heartbeat-resp', count);
+    hear(raft, 'heartbeat', { term: 3 });
+    expect(raft.status().readsPending).toBe(0);
+    raft.campaign();
+    drain(raft);
+    hear(raft, 'vote-resp');
+    drain(raft);
+    hear(raft, 'app-resp', { index: raft.lastIndex });
+    drain(raft);
+    raft.requestRead(context);
+    expect(raft.takeReady().send[0]).toMatchObject({ type: 'heartbeat', ...count });
+  });
+
+  test('counts the entries that it already has on disk as its own match', () => {
+    const raft = follower();
+    hear(raft, 'app', { entries: [entry(1, 1)] });
+    drain(raft);
+    raft.campaign();
+    drain(raft);
+    hear(raft, 'vote-resp');
+    expect(raft.status().progress.map(({ match }) => match)).toEqual([1, 0, 0]);
+  });
+
+  test('with a stalled disk stays while the others commit nothing without it', () => {
+    const raft = leader({ checkQuorum: false });
+    raft.propose(context);
+    raft.takeReady();
+    ticks(raft, 10);
+    expect(raft.isDiskStalled).toBe(false);
+    ticks(raft, 30);
+    expect([raft.isDiskStalled, raft.state]).toEqual([true, 'leader']);
+  });
+
+  test('with a stalled disk gives way to a voter, not to a learner with a longer log', () => {
+    const successors: MemberId[] = [];
+    const onGaveWay = (id: MemberId) => successors.push(id);
+    const raft = leader({ checkQuorum: false, config: { learners: [FOUR] }, onGaveWay });
+    raft.propose(context);
+    raft.propose(context);
+    raft.takeReady();
+    for (const from of [TWO, THREE]) hear(raft, 'app-resp', { from, index: 2 });
+    hear(raft, 'app-resp', { from: FOUR, index: 3 });
+    ticks(raft, 11);
+    expect(successors).toEqual([TWO]);
+  });
+
+  test('sends no heartbeat in the tick in which it loses its quorum', () => {
+    const raft = elected();
+    ticks(raft, 9);
+    drain(raft);
+    raft.tick();
+    expect([raft.state, drain(raft)]).toEqual(['follower', []]);
+    ticks(raft, 5);
+    expect(raft.isQuorumOverdue).toBe(false);
+  });
+});
+
+describe('a campaign', () => {
+  test('asks only voters', () => {
+    const raft = member({ config: { learners: [FOUR] } });
+    raft.campaign();
+    expect(drain(raft).map(({ to }) => to)).toEqual([TWO, THREE]);
+  });
+
+  test('that is refused is reported once for each reason and term', () => {
+    const reports: string[] = [];
+    const onCampaignRefused = (reason: string, term: number) => reports.push(`${term} ${reason}`);
+    const learner = member({ config: { voters: [TWO], learners: [ONE] }, onCampaignRefused });
+    for (const term of [1, 1, 2]) {
+      hear(learner, 'heartbeat', { term });
+      learner.campaign();
+    }
+    ticks(learner, 30);
+    expect(learner.isQuorumOverdue).toBe(false);
+    const installing = follower({ onCampaignRefused });
+    hear(installing, 'snap', snapshotAt(5));
+    expect([installing.snapshotPending, installing.campaign()]).toEqual([true, false]);
+    expect(reports).toEqual([
+      '1 the member is not a voter',
+      '2 the member is not a voter',
+      '1 a snapshot is being installed',
+    ]);
+  });
+
+  test('that a snapshot has delayed begins with the next tick', () => {
+    const raft = follower();
+    hear(raft, 'snap', snapshotAt(5));
+    ticks(raft, 12);
+    drain(raft);
+    raft.tick();
+    expect(raft.state).toBe('candidate');
+  });
+
+  test('by pre-vote is repeated only after another election timeout', () => {
+    const raft = member({ preVote: true });
+    ticks(raft, 19);
+    expect(drain(raft)).toHaveLength(2);
+  });
+
+  test('is lost by the votes of the others, even before its own is durable', () => {
+    const raft = member();
+    raft.campaign();
+    raft.takeReady();
+    hear(raft, 'vote-resp', { reject: true });
+    hear(raft, 'vote-resp', { from: THREE, reject: true });
+    expect(raft.state).toBe('follower');
+  });
+
+  test.each([
+    ['CampaignTransfer', 2],
+    ['CampaignElection', 1],
+    ['Campaign', 1],
+  ])('with the context %s leaves a follower in term %d', (text, term) => {
+    const raft = follower();
+    hear(raft, 'vote', { from: THREE, term: 2, context: Buffer.from(text) });
+    expect(raft.term).toBe(term);
+  });
+
+  test('gets a commit hint in return only if it has sent one', () => {
+    const raft = member();
+    hear(raft, 'vote');
+    hear(raft, 'vote', { committed: { index: 0, term: 0 } });
+    hear(raft, 'vote', { committed: undefined });
+    expect(drain(raft).map((message) => 'committed' in message)).toEqual([false, true, false]);
+  });
+
+  test('does not depose a leader by its commit hint, even one whose quorum check is overdue', () => {
+    const raft = elected();
+    raft.propose(context);
+    raft.takeReady();
+    ticks(raft, 10);
+    expect(raft.isQuorumOverdue).toBe(true);
+    hear(raft, 'pre-vote', { term: 3, committed: { index: 1, term: 2 } });
+    expect([raft.state, raft.commit]).toEqual(['leader', 0]);
+  });
+});
+
+describe('a follower', () => {
+  test.each([
+    'app-resp',
+    'vote-resp',
+    'pre-vote-resp',
+    'heartbeat-resp',
+    'read-index-resp',
+  ] as const)('ignores a %s from a stranger, even of a later term', (type) => {
+    const raft = follower();
+    hear(raft, type, { from: FOUR, term: 9, reject: true });
+    expect(raft.term).toBe(1);
+  });
+
+  test.each(['app', 'heartbeat'] as const)('tells the sender of a stale %s its term', (type) => {
+    const raft = follower();
+    hear(raft, 'heartbeat', { term: 2 });
+    drain(raft);
+    hear(raft, type, { from: THREE, term: 1 });
+    expect(drain(raft)).toMatchObject([{ type: 'app-resp', to: THREE, term: 2 }]);
+  });
+
+  test('passes on reads and transfers, and takes the responses to its reads', () => {
+    const raft = follower();
+    hear(raft, 'read-index', { from: THREE });
+    hear(raft, 'transfer-leader', { from: THREE });
+    hear(raft, 'read-index-resp', { index: 4 });
+    expect(raft.takeReady()).toMatchObject({
+      send: ['read-index', 'transfer-leader'].map((type) => ({ type, from: THREE, to: TWO })),
+      reads: [{ index: 4 }],
+    });
+  });
+
+  test('merges acknowledgements only for one leader in one term', () => {
+    const raft = follower();
+    hear(raft, 'app', { entries: [entry(1, 1), entry(2, 1)] });
+    hear(raft, 'app', { term: 2, entries: [entry(1, 1)] });
+    hear(raft, 'heartbeat', { from: THREE, term: 1 });
+    expect(drain(raft)).toMatchObject([
+      { to: TWO, term: 1, index: 2 },
+      { to: TWO, term: 2, index: 1 },
+      { to: THREE, term: 2, index: 0 },
+    ]);
+  });
+
+  test('holds an acknowledgement back until the write in flight has finished', () => {
+    const raft = follower();
+    hear(raft, 'app', { entries: [entry(1, 1)] });
+    raft.takeReady();
+    hear(raft, 'app', { entries: [entry(1, 1)] });
+    expect(raft.hasReady()).toBe(false);
+    raft.persisted();
+    expect(raft.hasReady()).toBe(true);
+  });
+
+  test('has a new term to write after the write in flight', () => {
+    const raft = follower();
+    hear(raft, 'app', { entries: [entry(1, 1)] });
+    raft.takeReady();
+    hear(raft, 'vote-resp', { term: 2 });
+    raft.takeReady();
+    raft.persisted();
+    expect(raft.hasReady()).toBe(true);
+  });
+
+  test.each([
+    ['that its log has', snapshotAt(2), 2],
+    ['at its commit index, whatever its term', snapshotAt(1, 0), 1],
+    ['below its commit index', snapshotAt(0, 1), 1],
+  ])('acknowledges only committed entries for a snapshot %s', (_, snapshot, index) => {
+    const raft = follower();
+    hear(raft, 'app', { entries: [1, 2, 3].map((i) => entry(i, 1)), commit: 1 });
+    drain(raft);
+    hear(raft, 'snap', snapshot);
+    expect([raft.snapshotPending, raft.lastIndex]).toEqual([false, 3]);
+    expect(drain(raft)).toMatchObject([{ type: 'app-resp', index }]);
+  });
+
+  test('writes a second snapshot that arrives during the write of the first', () => {
+    const raft = follower();
+    hear(raft, 'snap', snapshotAt(5));
+    raft.takeReady();
+    hear(raft, 'snap', snapshotAt(8));
+    raft.persisted();
+    expect(raft.takeReady().persist?.snapshot?.metadata.index).toBe(8);
+    raft.persisted();
+    raft.applied(5);
+    expect(raft.appliedIndex).toBe(8);
+  });
+
+  test('sends nothing when it applies a conf change', () => {
+    const raft = follower();
+    raft.applyConfChange({ id: 0n, type: 'add-learner-node', nodeId: FOUR, context });
+    expect(raft.hasReady()).toBe(false);
+  });
+});
+
+test('the size of the log follows appends and trimming', () => {
+  const raft = leader({ config: { voters: [ONE] } });
+  raft.propose(new Uint8Array(10));
+  drain(raft);
+  expect(raft.logBytes).toBe(58);
+  raft.trimLog(1, 1000);
+  expect([raft.firstIndex, raft.logBytes]).toEqual([2, 34]);
+});
+
+test.each([
+  [{ voters: [ONE] }, true, true],
+  [{ voters: [ONE], learners: [TWO] }, true, false],
+  [{ voters: [TWO] }, false, false],
+  [{ voters: [ONE, TWO] }, false, false],
+  [{ voters: [ONE], votersOutgoing: [TWO] }, false, false],
+])('in %o, being the single voter is %s and the single member %s', (config, voter, alone) => {
+  expect(member({ config })).toMatchObject({ isSingleVoter: voter, isSingleMember: alone });
+});
+
+test('a Ready is idle only if it has at most messages', () => {
+  const idle = { send: [], persist: null, apply: [], reads: [], role: null };
+  const persist = { hardState: null, entries: [], snapshot: null, mustSync: true, thenSend: [] };
+  const role = { state: 'follower', lead: null, term: 1 } as const;
+  const busy = [
+    { persist },
+    { apply: [entry(1, 1)] },
+    { reads: [{ context, index: 1 }] },
+    { role },
+  ];
+  expect(isIdle(idle)).toBe(true);
+  expect(busy.filter((part) => isIdle({ ...idle, ...part }))).toEqual([]);
+  expect(member().takeReady().reads).toEqual([]);
+});
+
+const TOO_LARGE = limits.raftNumberMax + 1;
+
+test.each<[string | null, Message['type'], object]>([
+  ['sender ID is the local member ID', 'heartbeat', { from: ONE }],
+  ['sender ID is 0', 'heartbeat', { from: 0n }],
+  ['term is out of range', 'heartbeat', { term: TOO_LARGE }],
+  [null, 'heartbeat', { term: limits.raftNumberMax }],
+  ['index is out of range', 'app', { index: TOO_LARGE }],
+  ['entries are not consecutive', 'app', { entries: [entry(2, 1)] }],
+  ['entry terms decrease', 'app', { entries: [entry(1, 1), entry(2, 0)] }],
+  ['entry term exceeds the message term', 'app', { entries: [entry(1, 2)] }],
+  ['too long', 'app', { entries: [entry(1, 1), entry(2, 1, 2)] }],
+  ['index is out of range', 'snap', snapshotAt(TOO_LARGE)],
+  ['snapshot term exceeds the message term', 'snap', snapshotAt(1, 2)],
+  ['snapshot configuration is invalid', 'snap', snapshotAt(1, 1, { ...JOINT, learners: [ONE] })],
+])('the reason to refuse a message is: %s', (reason, type, fields) => {
+  const raft = member({ entryProblem: ({ data }) => (data.length > 1 ? 'too long' : null) });
+  expect(hear(raft, type, fields)).toBe(reason);
+});

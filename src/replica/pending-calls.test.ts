@@ -1,0 +1,220 @@
+// What becomes of proposals and reads whose leader changes, is unreachable or hands over.
+
+import { describe, expect, it } from 'vitest';
+import { DEAF } from '../../test/support/deaf.ts';
+import { settle } from '../../test/support/gate.ts';
+import { must } from '../base/assert.ts';
+import { errors } from '../base/errors.ts';
+import type { MemberId } from '../base/types.ts';
+import { SPARED } from '../config/behavior.ts';
+import { type Conditions, lostProposalError, Proposals } from './proposals.ts';
+import { ReadBarriers } from './read-barriers.ts';
+import { RequestIds, Waiters } from './waiting.ts';
+
+function newCaller(more = {}) {
+  const spared: string[] = [];
+  return { cancelled: false, spared, onSpared: (how: string) => spared.push(how), ...more };
+}
+
+/** Returns a function that tells how the promise has settled so far. */
+function watched(promise: Promise<unknown>): () => Promise<unknown> {
+  let outcome: unknown = 'pending';
+  promise.then(
+    () => (outcome = 'resolved'),
+    (error) => (outcome = error),
+  );
+  return () => settle().then(() => outcome);
+}
+
+describe('a proposal', () => {
+  function proposed(
+    conditions: Conditions = {},
+    rescuesWrites = true,
+    kind: 'normal' | 'conf-change' = 'normal',
+  ) {
+    const proposals = new Proposals(3, 100, rescuesWrites);
+    const outcome = watched(
+      proposals.add(1n, { kind, data: Uint8Array.of(1), ...conditions }, 10, 5000),
+    );
+    /** Returns whether Raft got the proposal. */
+    const submit = (raft = {}, isBound = false) => {
+      let isTaken = false;
+      const propose = () => (isTaken = true);
+      const usual = { state: 'follower', term: 3, isTransferring: false } as const;
+      proposals.submitTo({ ...usual, propose, proposeMembership: propose, ...raft }, isBound);
+      return isTaken;
+    };
+    const expire = (nowMs: number) => {
+      proposals.outcomes.expire(nowMs, (id) => proposals.withdraw(id) ?? errors.timeout);
+      return outcome();
+    };
+    return { proposals, outcome, submit, expire };
+  }
+
+  it('is dropped at once if its caller has cancelled, unless the caller keeps its writes', async () => {
+    const { proposals, submit, expire } = proposed({ caller: newCaller({ cancelled: true }) });
+    expect(submit()).toBe(false);
+    expect([await expire(10), proposals.unaccepted]).toEqual([errors.contextCanceled, 0]);
+    expect(proposed({ caller: newCaller({ cancelled: true, keepsWrites: true }) }).submit()).toBe(
+      true,
+    );
+  });
+
+  it.each([{ state: 'follower' }, { state: 'leader', term: 4 }])(
+    'of one term fails on %o',
+    async (raft) => {
+      const { submit, outcome } = proposed({ onlyInTerm: 3 });
+      expect([submit(raft), await outcome()]).toEqual([false, errors.leaderChanged]);
+    },
+  );
+
+  it('waits for a leadership transfer, where etcd drops it', async () => {
+    const caller = newCaller();
+    for (const conditions of [{}, { caller: { cancelled: false } }, { caller }]) {
+      const { submit } = proposed(conditions);
+      expect([submit({ isTransferring: true }), submit()]).toEqual([false, true]);
+    }
+    expect(caller.spared).toEqual([SPARED.writeInTransfer]);
+    const asEtcd = proposed({}, false);
+    asEtcd.submit({ isTransferring: true });
+    expect([await asEtcd.outcome(), asEtcd.submit()]).toEqual([errors.proposalDropped, false]);
+  });
+
+  it.each([
+    [10, 4, [SPARED.write]],
+    [10, 3, []],
+    [9, 4, []],
+  ])('withheld at %d ms and submitted in term %d spares %j', (atMs, term, spared) => {
+    const caller = newCaller();
+    const { proposals, submit } = proposed({ caller });
+    proposals.withhold(atMs, 3);
+    submit({ term });
+    expect(caller.spared).toEqual(spared);
+  });
+
+  it('that never left counts as lost only if it was withheld', async () => {
+    const [queued, withheld] = [proposed(), proposed()];
+    withheld.proposals.withhold(10, 3);
+    expect(await queued.expire(5010)).toBe(errors.deadlineExceeded);
+    expect(await withheld.expire(5010)).toBe(errors.timeout);
+  });
+
+  it('that is bound is proposed once more for each lost term', () => {
+    const caller = newCaller();
+    for (const conditions of [{ caller: { cancelled: false } }, { caller }]) {
+      const { proposals, submit } = proposed(conditions);
+      submit({}, true);
+      for (const term of [4, 5]) proposals.reachedTerm(term, 20);
+      expect([submit({ term: 5 }), submit({ term: 5 })]).toEqual([true, false]);
+    }
+    expect(caller.spared).toEqual([SPARED.write]);
+  });
+
+  it('that an election has lost fails after the grace period, or as in etcd at its timeout', async () => {
+    const [own, asEtcd] = [proposed(), proposed({}, false)];
+    for (const { proposals, submit } of [own, asEtcd]) {
+      submit();
+      proposals.reachedTerm(4, 20);
+    }
+    expect([await own.expire(119), await own.expire(120)]).toEqual([
+      'pending',
+      errors.timeoutDueToLeaderFail,
+    ]);
+    expect([await asEtcd.expire(5009), await asEtcd.expire(5010)]).toEqual([
+      'pending',
+      errors.timeout,
+    ]);
+  });
+
+  it('of a conf change does not wait for a new leader if it behaves as in etcd', () => {
+    expect(proposed({}, false, 'conf-change').submit({ term: 4 })).toBe(true);
+  });
+
+  it.each([
+    ['a leader that reached half of four', 1n, [2n], errors.timeoutDueToConnectionLost],
+    ['a leader that reached three of four', 1n, [2n, 3n], errors.timeout],
+    ['a follower that reached only the leader', 2n, [2n], errors.timeout],
+  ])('times out on %s', (_, lead, reached, error) => {
+    const times = { sinceMs: 100, electedMs: 0, electionTimeoutMs: 10 };
+    const members = [1n, 2n, 3n, 4n] as MemberId[];
+    const activeSinceMs = (id: MemberId) => (reached.includes(id) ? 100 : null);
+    const ids = { self: 1n as MemberId, lead: lead as MemberId, members };
+    expect(lostProposalError({ ...times, ...ids, activeSinceMs })).toBe(error);
+  });
+});
+
+describe('a read', () => {
+  function newReads(followsNewLeader?: boolean) {
+    const events: string[] = [];
+    const observer = {
+      ...DEAF,
+      readIndexRetried: () => events.push('retried'),
+      readIndexOutdated: () => events.push('outdated'),
+    };
+    const reads = new ReadBarriers(
+      new RequestIds(1n as MemberId, 0),
+      5000,
+      observer,
+      followsNewLeader,
+    );
+    return { reads, events, open: (nowMs: number) => must(reads.open(nowMs), 'a request is due') };
+  }
+
+  it('shares its promise with the reads of its turn, and waits until its index is applied', async () => {
+    const { reads, open } = newReads();
+    expect(reads.oldestMs).toBe(Number.POSITIVE_INFINITY);
+    const read = reads.join(7);
+    expect(reads.join(8)).toBe(read);
+    expect(reads.oldestMs).toBe(7);
+    const outcome = watched(read);
+    reads.confirm(open(8), 5, 8);
+    reads.release(4);
+    expect(await outcome()).toBe('pending');
+    reads.rejectAll(errors.stopped);
+    expect(await outcome()).toBe(errors.stopped);
+  });
+
+  it.each([
+    [undefined, 'resolved', [SPARED.read]],
+    [false, errors.leaderChanged, []],
+  ])('meets a new leader with followsNewLeader %s', async (follows, expected, spared) => {
+    const { reads, open } = newReads(follows);
+    const [early, late] = [newCaller(), newCaller()];
+    const confirmed = watched(reads.join(0, early));
+    reads.confirm(open(0), 5, 0);
+    const waiting = [late, { cancelled: false }, undefined].map((caller) =>
+      watched(reads.join(1, caller)),
+    );
+    open(1);
+    reads.leaderChanged();
+    reads.leaderChanged();
+    reads.confirm(open(2), 5, 2);
+    reads.release(5);
+    const outcomes = await Promise.all([confirmed, ...waiting].map((outcome) => outcome()));
+    expect(outcomes).toEqual(['resolved', expected, expected, 'resolved']);
+    expect([early.spared, late.spared]).toEqual([[], spared]);
+  });
+
+  it('stays pending when an earlier round is confirmed, which puts off its retry', async () => {
+    const { reads, events, open } = newReads();
+    void reads.join(0);
+    const first = open(0);
+    const outcome = watched(reads.join(100));
+    const second = open(100);
+    reads.confirm(first, 5, 400);
+    expect(reads.open(899)).toBeNull();
+    open(900);
+    reads.confirm(first, 5, 900);
+    reads.confirm(second, 6, 900);
+    reads.release(6);
+    expect([await outcome(), events]).toEqual(['resolved', ['retried', 'outdated']]);
+  });
+});
+
+it('waiters tell since when they wait', async () => {
+  const waiters = new Waiters<string>();
+  const outcome = watched(waiters.add('a', 7, 100));
+  expect([waiters.sinceMs('a'), waiters.sinceMs('b'), waiters.oldestMs]).toEqual([7, null, 7]);
+  waiters.rejectAll(errors.stopped);
+  expect(await outcome()).toBe(errors.stopped);
+});

@@ -1,0 +1,716 @@
+// One replica of three, whose peers the test plays.
+
+import { describe, expect, it } from 'vitest';
+import { Gate } from '../../test/support/gate.ts';
+import { type Payload, putEntry } from '../../test/support/log-tail.ts';
+import {
+  type LoneOptions,
+  LoneReplica,
+  SilentPeers,
+  TICK_MS,
+} from '../../test/support/lone-replica.ts';
+import { putRequest } from '../../test/support/put-request.ts';
+import { must } from '../base/assert.ts';
+import { clusterVersionRow } from '../base/buckets.ts';
+import { errors } from '../base/errors.ts';
+import { limits } from '../base/limits.ts';
+import { EMPTY_BYTES, type LeaseId, type MemberId } from '../base/types.ts';
+import { AlarmAction, AlarmType } from '../codec/gen/etcdserverpb.ts';
+import { openStorage } from '../member/storage.ts';
+import { EMPTY_CONF_STATE } from '../raft/membership.ts';
+import type { Message } from '../raft/messages.ts';
+import type { SnapMessage } from '../raft/peers.ts';
+import { Wal } from '../wal/wal.ts';
+import { checkPosition, writeSnapshotRecord } from './bootstrap.ts';
+import { hasLostWal, markLostWal } from './lost-wal.ts';
+import { bootstrapMembers } from './new-cluster.ts';
+import { snapshotRequest } from './snapshot-request.ts';
+
+const start = {
+  kind: 'new',
+  name: 'm1',
+  clusterToken: 'token',
+  initialCluster: [1, 2, 3].map((n) => ({ name: `m${n}`, peerUrls: [`http://10.0.0.${n}:2380`] })),
+} as const;
+const [SELF, B, C] = ['m1', 'm2', 'm3'].map(
+  (wanted) => bootstrapMembers(start).find(({ name }) => name === wanted)?.id,
+) as [MemberId, MemberId, MemberId];
+const AS_ETCD = { settings: { extBehaveAs: '3.7' } };
+const NO_OP: Payload = { type: 'normal', data: EMPTY_BYTES };
+
+class PlayedPeers extends SilentPeers {
+  readonly sent: Message[] = [];
+  readonly snapshots: SnapMessage[] = [];
+  activeSince: number | null = null;
+  checksTerms = false;
+  takesSnapshots = true;
+
+  override send(messages: readonly Message[] = []): void {
+    this.sent.push(...messages);
+  }
+  override activeSinceMs(): number | null {
+    return this.activeSince;
+  }
+  override checksProposalTerms(): boolean {
+    return this.checksTerms;
+  }
+  override async sendSnapshot(message?: SnapMessage, image?: { close(): Promise<void> }) {
+    this.snapshots.push(must(message, 'a message'));
+    await image?.close();
+    return this.takesSnapshots;
+  }
+}
+
+function outcomeOf(promise: Promise<unknown>): { value: unknown } {
+  const outcome: { value: unknown } = { value: 'pending' };
+  promise.then(
+    () => (outcome.value = 'done'),
+    (error) => (outcome.value = error),
+  );
+  return outcome;
+}
+
+async function member(options: LoneOptions = {}, prepare = (_: LoneReplica) => {}) {
+  const peers = new PlayedPeers();
+  const lone = new LoneReplica();
+  prepare(lone);
+  await lone.open({ start, peers, ...options });
+  const { replica, clock } = lone;
+  const events = must(peers.events, 'the replica was started');
+  /** Delivers a message from B in the current term, unless `fields` say otherwise. */
+  const hear = (type: Message['type'], fields: object = {}) => {
+    const zeros = { index: 0, logTerm: 0, commit: 0, rejectHint: 0, reject: false, entries: [] };
+    const envelope = { type, from: B, to: SELF, term: replica.term, context: EMPTY_BYTES };
+    events.message({ ...zeros, ...envelope, ...fields } as Message);
+    return clock.settle();
+  };
+  /** The leader appends and commits entries. */
+  const append = (payloads: readonly Payload[], { term = replica.term, from = B } = {}) => {
+    const index = lone.replica.raftStatus().last;
+    const entries = payloads.map((payload, i) => ({ ...payload, term, index: index + 1 + i }));
+    const logTerm = lone.started.raft.termAt(index);
+    return hear('app', { from, term, index, logTerm, entries, commit: index + entries.length });
+  };
+  const acknowledge = () => hear('app-resp', { index: replica.raftStatus().last });
+  const taken = <T extends Message['type']>(type: T) =>
+    peers.sent.splice(0).filter((message) => message.type === type) as (Message & { type: T })[];
+  const commit = async <T>(proposal: Promise<T>) => {
+    await clock.settle();
+    await acknowledge();
+    return proposal;
+  };
+  return { lone, replica, clock, peers, events, hear, append, acknowledge, taken, commit };
+}
+
+async function follower(...args: Parameters<typeof member>) {
+  const made = await member(...args);
+  await made.append([NO_OP], { term: 2 });
+  return made;
+}
+
+async function leader(...args: Parameters<typeof member>) {
+  const made = await follower(...args);
+  await made.hear('timeout-now');
+  await made.hear('vote-resp');
+  await made.acknowledge();
+  expect([made.replica.isLeader, made.replica.applied]).toEqual([true, 5]);
+  made.peers.sent.length = 0;
+  return made;
+}
+
+/** Makes the WAL's syncs wait while `isHeld` is set. */
+function heldSyncs() {
+  const gate = new Gate();
+  const syncs = {
+    isHeld: false,
+    release() {
+      syncs.isHeld = false;
+      return gate.open();
+    },
+    prepare({ disk }: LoneReplica) {
+      const open = disk.open.bind(disk);
+      disk.open = async (path, mode) => {
+        const file = await open(path, mode);
+        const sync = async () => {
+          if (syncs.isHeld) await gate.pass();
+          await file.sync();
+        };
+        return { ...file, sync };
+      };
+    },
+  };
+  return syncs;
+}
+
+describe('a leadership transfer', () => {
+  it('ends when its target leads, and not when another member does', async () => {
+    const { replica, hear, taken, clock } = await leader();
+    await replica.transferLeadership(SELF);
+    const [toB, toC] = [B, C].map((to) => outcomeOf(replica.transferLeadership(to, 500)));
+    await clock.settle();
+    expect(taken('timeout-now')).toMatchObject([{ to: B }]);
+    await hear('heartbeat', { term: 4 });
+    expect([toB?.value, toC?.value]).toEqual(['done', 'pending']);
+    await clock.advance(500);
+    expect(toC?.value).toBe(errors.timeoutLeaderTransfer);
+  });
+
+  const forwarded = { from: C, entries: [{ ...putEntry('k', 'v'), term: 0, index: 0 }] };
+
+  it.each([
+    [{}, 2],
+    [AS_ETCD, 0],
+  ])('with %j passes on %d proposals that arrive during it', async (options, count) => {
+    const { replica, hear, taken, clock } = await leader(options);
+    outcomeOf(replica.transferLeadership(B));
+    await hear('prop', forwarded);
+    await hear('vote', { term: 4, index: 5, logTerm: 3, context: Buffer.from('CampaignTransfer') });
+    await hear('prop', forwarded);
+    expect(taken('prop')).toEqual([]);
+    await hear('heartbeat');
+    await clock.advance(TICK_MS);
+    expect(taken('prop')).toHaveLength(count);
+  });
+
+  it('holds a limited number of proposals, and appends them if it is aborted', async () => {
+    const { replica, hear, events, clock } = await leader();
+    outcomeOf(replica.transferLeadership(C));
+    const entries = [{ ...NO_OP, term: 0, index: 0 }];
+    for (let i = 0; i < limits.messagesQueuedMax; i++)
+      events.message({ type: 'prop', from: B, to: SELF, entries });
+    await clock.settle();
+    await hear('prop', { entries });
+    await clock.advance(10 * TICK_MS);
+    expect(replica.raftStatus().last).toBe(5 + limits.messagesQueuedMax);
+  });
+
+  it('that a peer has asked for holds no proposals', async () => {
+    const { replica, hear, clock } = await leader();
+    await hear('transfer-leader', { from: C });
+    await hear('prop', forwarded);
+    await clock.advance(10 * TICK_MS);
+    expect(replica.raftStatus()).toMatchObject({ last: 5, transferee: null });
+  });
+});
+
+describe('a proposal at a follower', () => {
+  it.each([
+    [{}, true, 2],
+    [{}, false, 0],
+    [AS_ETCD, true, 0],
+  ])(
+    'with %j and a leader that checks terms (%s) has the term %d',
+    async (options, checksTerms, term) => {
+      const { lone, peers, taken, clock } = await follower(options);
+      peers.checksTerms = checksTerms;
+      outcomeOf(lone.put('k'));
+      await clock.settle();
+      expect(taken('prop')).toMatchObject([{ entries: [{ term }] }]);
+    },
+  );
+
+  it.each([
+    ['is not withheld if another peer is unreachable', {}, C, false, 1],
+    ['is not withheld if it can be retried', {}, B, true, 1],
+    ['is not withheld if it behaves as in etcd', AS_ETCD, B, false, 1],
+    ['is withheld although another peer is heard', {}, B, false, 0],
+  ])('%s', async (_, options, unreachable, checksTerms, count) => {
+    const { lone, peers, events, hear, taken, clock } = await follower(options);
+    peers.checksTerms = checksTerms;
+    events.unreachable(unreachable);
+    await clock.advance(TICK_MS);
+    outcomeOf(lone.put('k'));
+    await hear('heartbeat-resp', { from: C });
+    expect(taken('prop')).toHaveLength(count);
+  });
+
+  it('that was withheld goes to the next leader at once', async () => {
+    const { lone, events, hear, taken } = await follower();
+    events.unreachable(B);
+    outcomeOf(lone.put('k'));
+    await hear('heartbeat', { from: C, term: 3 });
+    expect(taken('prop')).toMatchObject([{ to: C }]);
+  });
+
+  it.each([
+    [{}, errors.timeoutDueToLeaderFail],
+    [AS_ETCD, errors.timeout],
+  ])('with %j gets %s if an election follows it', async (options, error) => {
+    let failures = 0;
+    const { lone, replica, peers, hear, clock } = await follower({
+      ...options,
+      observer: { proposalFailed: () => failures++ },
+    });
+    peers.activeSince = 0;
+    const outcome = outcomeOf(lone.put('k'));
+    for (let i = 0; i < 14; i++) {
+      await clock.advance(500);
+      await hear('heartbeat', { from: C, term: 3 });
+    }
+    expect([outcome.value, failures, replica.pendingProposals]).toEqual([error, 1, 0]);
+  });
+});
+
+it.each([
+  [0, errors.timeout],
+  [null, errors.timeoutDueToConnectionLost],
+])('a proposal at a leader with connections since %s gets %s', async (activeSince, error) => {
+  const { lone, peers, hear, clock } = await leader();
+  peers.activeSince = activeSince;
+  const outcome = outcomeOf(lone.put('k'));
+  for (let i = 0; i < 14; i++) {
+    await clock.advance(500);
+    await hear('heartbeat-resp');
+  }
+  expect(outcome.value).toBe(error);
+});
+
+describe('a follower', () => {
+  it('tells its listeners of a new leader, and again of its first entry', async () => {
+    const { replica, hear, append } = await follower();
+    let calls = 0;
+    replica.onLeaderChange(() => calls++);
+    await hear('vote-resp', { term: 3 });
+    expect(calls).toBe(0);
+    await hear('heartbeat');
+    expect(calls).toBe(1);
+    await append([NO_OP]);
+    await append([NO_OP]);
+    expect([calls, replica.view().lessor.isPrimary]).toEqual([2, false]);
+  });
+
+  it('resolves each wait for an index when that entry is applied', async () => {
+    const { replica, append } = await follower();
+    const waits = [4, 5, 6].map((index) => outcomeOf(replica.whenApplied(index)));
+    await append([NO_OP]);
+    expect(waits.map(({ value }) => value)).toEqual(['done', 'done', 'pending']);
+  });
+
+  it('tells since when its oldest call waits', async () => {
+    const { lone, replica, clock } = await follower();
+    expect(replica.waitingSinceMs).toBe(Number.POSITIVE_INFINITY);
+    await clock.advance(10);
+    outcomeOf(lone.put('k'));
+    await clock.advance(10);
+    outcomeOf(replica.readBarrier());
+    expect(replica).toMatchObject({
+      waitingSinceMs: 10,
+      pendingProposals: 1,
+      isLearner: false,
+      restarted: false,
+      remotes: [],
+    });
+  });
+
+  it('reports an invalid message, and goes on', async () => {
+    const reasons: string[] = [];
+    const { lone, hear } = await follower({
+      observer: { messageRefused: (_, reason) => reasons.push(reason) },
+    });
+    await hear('heartbeat', { from: 0n });
+    expect([reasons, lone.fatal]).toEqual([['sender ID is 0'], []]);
+  });
+
+  it('reports its commit index only to a current leader that knows of none', async () => {
+    const { hear, taken } = await follower();
+    taken('app-resp');
+    await hear('heartbeat', { commit: 1 });
+    await hear('app', { index: 4, logTerm: 2 });
+    expect(taken('app-resp')).toHaveLength(1);
+    await hear('heartbeat');
+    expect(taken('app-resp')).toMatchObject([{ index: 4 }]);
+  });
+
+  it('refuses proposals while too many committed entries are unapplied', async () => {
+    const syncs = heldSyncs();
+    const { lone, append } = await follower({}, syncs.prepare);
+    syncs.isHeld = true;
+    await append(Array(limits.applyBacklogEntriesMax).fill(NO_OP));
+    const atLimit = outcomeOf(lone.put('k'));
+    await append([NO_OP]);
+    await expect(lone.put('k')).rejects.toBe(errors.tooManyRequests);
+    expect(atLimit.value).toBe('pending');
+  });
+
+  it('reports why it does not campaign', async () => {
+    const reasons: string[] = [];
+    const syncs = heldSyncs();
+    const { replica, append, hear, clock } = await follower(
+      { observer: { campaignRefused: (reason) => reasons.push(reason) } },
+      syncs.prepare,
+    );
+    syncs.isHeld = true;
+    await append([NO_OP]);
+    expect(replica.isDiskStalled).toBe(false);
+    await clock.advance(11 * TICK_MS);
+    await hear('timeout-now');
+    expect([replica.isDiskStalled, reasons]).toEqual([true, ['a WAL write has stalled']]);
+  });
+
+  it.each([
+    [true, 2],
+    [false, 0],
+  ])(
+    'with --initial-election-tick-advance=%s has soon sent %d requests for votes',
+    async (advance, count) => {
+      const { peers, taken, clock } = await member({
+        settings: { initialElectionTickAdvance: advance },
+      });
+      peers.activeSince = 0;
+      await clock.advance(12 * TICK_MS);
+      expect(taken('pre-vote')).toHaveLength(count);
+    },
+  );
+});
+
+describe('during a sync', () => {
+  it.each([
+    [{}, 6, false],
+    [AS_ETCD, 0, true],
+  ])('a leader with %j sends %d heartbeats in three ticks', async (options, count, isOverdue) => {
+    const syncs = heldSyncs();
+    const { lone, replica, taken, clock } = await leader(options, syncs.prepare);
+    await clock.advance(TICK_MS);
+    taken('heartbeat');
+    syncs.isHeld = true;
+    outcomeOf(lone.put('k'));
+    await clock.settle();
+    await clock.advance(2 * TICK_MS);
+    expect(replica.isQuorumOverdue).toBe(false);
+    await clock.advance(TICK_MS);
+    expect([taken('heartbeat').length, replica.isQuorumOverdue]).toEqual([count, isOverdue]);
+    await syncs.release();
+    expect([taken('heartbeat').length, replica.isQuorumOverdue]).toEqual([
+      isOverdue ? 2 : 0,
+      false,
+    ]);
+  });
+
+  it('a member that behaves as etcd keeps only one tick, and its waits still end', async () => {
+    const syncs = heldSyncs();
+    const { replica, append, hear, taken, clock } = await follower(AS_ETCD, syncs.prepare);
+    syncs.isHeld = true;
+    await append([NO_OP]);
+    await hear('heartbeat');
+    expect(taken('heartbeat-resp')).toEqual([]);
+    const wait = outcomeOf(replica.whenApplied(9));
+    await clock.advance(30 * TICK_MS);
+    expect(wait.value).toBe(errors.timeoutWaitAppliedIndex);
+    await syncs.release();
+    await clock.advance(8 * TICK_MS);
+    expect(taken('pre-vote')).toEqual([]);
+  });
+
+  it('a leader gives way if the others commit without it', async () => {
+    const successors: MemberId[] = [];
+    const syncs = heldSyncs();
+    const { lone, hear, clock } = await leader(
+      { observer: { gaveWay: (id) => successors.push(id) } },
+      syncs.prepare,
+    );
+    syncs.isHeld = true;
+    outcomeOf(lone.put('k'));
+    await clock.settle();
+    for (const from of [B, C]) await hear('app-resp', { from, index: 6 });
+    await clock.advance(11 * TICK_MS);
+    expect(successors).toHaveLength(1);
+  });
+
+  it('the lease clock of a leader stops once its quorum check is overdue', async () => {
+    const syncs = heldSyncs();
+    const { lone, replica, clock } = await leader({}, syncs.prepare);
+    await clock.advance(10 * TICK_MS);
+    syncs.isHeld = true;
+    outcomeOf(lone.put('k'));
+    await clock.settle();
+    await clock.advance(30 * TICK_MS);
+    expect([replica.isQuorumOverdue, replica.leaseClock.monotonic()]).toEqual([true, 20 * TICK_MS]);
+  });
+});
+
+describe('a leader', () => {
+  it('times leases from its own first entry until it is deposed', async () => {
+    const { replica, hear, acknowledge } = await follower();
+    await hear('timeout-now');
+    await hear('vote-resp');
+    const { lessor } = replica.view();
+    expect(lessor.isPrimary).toBe(false);
+    await acknowledge();
+    expect(lessor.isPrimary).toBe(true);
+    await hear('heartbeat', { term: 4 });
+    expect(lessor.isPrimary).toBe(false);
+  });
+
+  it('does not forward the revocation of an expired lease to its successor', async () => {
+    const { replica, hear, commit, taken, clock } = await leader();
+    await commit(replica.propose('leaseGrant', { id: 1n as LeaseId, ttl: 2 }));
+    const revocations: { value: unknown }[] = [];
+    replica.onLeaseExpiry = (_, revoked) => {
+      revocations.push(outcomeOf(revoked));
+      void hear('heartbeat', { term: 4 });
+    };
+    for (let i = 0; i < 5; i++) {
+      await hear('heartbeat-resp');
+      await clock.advance(500);
+    }
+    expect([revocations, taken('prop')]).toEqual([[{ value: errors.leaderChanged }], []]);
+  });
+
+  it('reports how long its own requests took', async () => {
+    const completed: unknown[] = [];
+    const applySeconds: number[] = [];
+    const { lone, hear, acknowledge, clock } = await leader({
+      observer: {
+        requestCompleted: (...args) => completed.push(args),
+        entryApplied: (_, seconds) => applySeconds.push(seconds),
+      },
+    });
+    await clock.advance(TICK_MS);
+    outcomeOf(lone.put('k'));
+    await hear('prop', { entries: [{ ...putEntry('k', 'v'), term: 0, index: 0 }] });
+    await clock.advance(250);
+    await acknowledge();
+    expect([completed, applySeconds.slice(-2)]).toEqual([[['put', 0.25]], [0, 0]]);
+    outcomeOf(lone.put('k'));
+    await clock.settle();
+    clock.msPerLook = 1;
+    await acknowledge();
+    expect(applySeconds.at(-1)).toBe(0.001);
+  });
+
+  it('raises one alarm for all who exceed the quota together, and later another', async () => {
+    const { replica, commit } = await leader();
+    const raised = replica.raiseNoSpace();
+    expect(replica.raiseNoSpace()).toBe(raised);
+    await commit(raised);
+    await commit(replica.raiseNoSpace());
+    expect([replica.applied, replica.view().alarms.list()]).toEqual([
+      7,
+      [{ memberId: SELF, alarm: AlarmType.NOSPACE }],
+    ]);
+  });
+
+  it('probes a peer that is reported as unreachable', async () => {
+    const { replica, events } = await leader();
+    events.unreachable(B);
+    expect(replica.raftStatus().progress.find(({ id }) => id === B)?.state).toBe('probe');
+  });
+
+  it.each([
+    [true, 7],
+    [false, 6],
+  ])('whose snapshot is taken (%s) ends its log at %d', async (takesSnapshots, last) => {
+    const { lone, replica, peers, hear, commit, clock } = await leader();
+    await commit(lone.put('k'));
+    lone.started.raft.compactLog(6);
+    peers.takesSnapshots = takesSnapshots;
+    await hear('heartbeat-resp', { from: C });
+    await expect
+      .poll(() => clock.settle().then(() => peers.snapshots))
+      .toMatchObject([{ to: C, term: 3 }]);
+    await clock.settle();
+    expect(peers.sent.filter(({ type }) => type === 'snap')).toEqual([]);
+    expect(replica.raftStatus().last).toBe(last);
+    expect(replica.raftStatus().progress.find(({ id }) => id === C)?.state).toBe('probe');
+  });
+});
+
+describe('a request for a snapshot', () => {
+  it.each([
+    ['is served at the applied index', 6, 0, AlarmType.NOSPACE, 1],
+    ['is ignored beyond it', 7, 0, AlarmType.NOSPACE, 0],
+    ['is ignored without a connection', 6, null, AlarmType.NOSPACE, 0],
+    ['is ignored under a CORRUPT alarm', 6, 0, AlarmType.CORRUPT, 0],
+  ])('%s', async (_, index, activeSince, alarm, count) => {
+    const { replica, peers, events, commit, clock } = await leader();
+    await commit(replica.propose('alarm', { action: AlarmAction.ACTIVATE, memberId: B, alarm }));
+    peers.activeSince = activeSince;
+    for (let i = 0; i < 2; i++) events.message(snapshotRequest(C, SELF, index));
+    await clock.advance(TICK_MS);
+    const expected = {
+      type: 'snap',
+      from: SELF,
+      to: C,
+      term: 1,
+      snapshot: { metadata: { index: 6 } },
+    };
+    expect(peers.snapshots).toMatchObject(Array(count).fill(expected));
+  });
+});
+
+describe('a member that has stopped', () => {
+  it.each(['close', 'abandon'] as const)(
+    'by %s rejects all calls, and sends nothing',
+    async (how) => {
+      const { lone, replica, peers, hear, clock } = await follower();
+      const calls = () =>
+        [
+          replica.propose('put', putRequest('k')),
+          replica.proposeEncoded('normal', () => EMPTY_BYTES),
+          replica.readBarrier(),
+          replica.whenApplied(9),
+          replica.transferLeadership(C),
+        ].map(outcomeOf);
+      const before = calls();
+      await lone.whileRunning(Promise.resolve(replica[how]()));
+      const after = calls();
+      await hear('heartbeat');
+      expect([...before, ...after].map(({ value }) => value)).toEqual(
+        Array(10).fill(errors.stopped),
+      );
+      expect([peers.sent.at(-1)?.type, clock.timerCount, lone.fatal]).toEqual(['app-resp', 0, []]);
+      await expect(replica.flush()).rejects.toBe(errors.stopped);
+    },
+  );
+});
+
+it('a request of exactly --max-request-bytes is accepted', async () => {
+  const { lone, taken, clock } = await follower();
+  outcomeOf(lone.put('k'));
+  await clock.settle();
+  const maxRequestBytes = must(taken('prop')[0]?.entries[0], 'the proposal').data.length;
+  const limited = await follower({ settings: { maxRequestBytes } });
+  const outcomes = ['v', 'vv'].map((value) => outcomeOf(limited.lone.put('k', value)));
+  await limited.clock.settle();
+  expect(outcomes.map(({ value }) => value)).toEqual(['pending', errors.requestTooLarge]);
+});
+
+describe('a member that tolerates stalls', () => {
+  async function reopened(more: object) {
+    const { lone, peers, hear, taken, clock, events } = await follower();
+    await lone.close();
+    const dataDir = { disk: lone.disk, engine: lone.engine.restart() };
+    const { replica } = await lone.whileRunning(openStorage({ ...lone.options, dataDir, ...more }));
+    replica.start();
+    Object.assign(events, peers.events);
+    return { replica, hear, taken, clock, events };
+  }
+
+  it.each([
+    [true, 4000, 0, 300],
+    [true, 3999, 1, 300],
+    [false, 4000, 1, 4000],
+  ])(
+    '(%s) forwards after %d ms %d proposals at once',
+    async (toleratesStalls, ms, count, leaseMs) => {
+      const { replica, hear, taken, clock } = await reopened({ toleratesStalls });
+      await clock.advance(TICK_MS);
+      clock.stall(ms);
+      outcomeOf(replica.propose('put', putRequest('k')));
+      await hear('heartbeat');
+      expect([taken('prop').length, replica.leaseClock.monotonic()]).toEqual([
+        count,
+        TICK_MS + leaseMs,
+      ]);
+      clock.stall(TICK_MS);
+      await hear('heartbeat');
+      expect([taken('prop').length, replica.restarted]).toEqual([1 - count, true]);
+    },
+  );
+});
+
+describe('a start', () => {
+  const at = (index: number, term = 2) => ({ index, term, confState: EMPTY_CONF_STATE });
+
+  it.each([
+    [2, 4, { term: 2, vote: B, commit: 4 }],
+    [1, 9, { term: 2, vote: B, commit: 9 }],
+    [3, 9, { term: 3, vote: null, commit: 9 }],
+  ])(
+    'records a snapshot of term %d at %d with the hard state %o',
+    async (term, index, expected) => {
+      const { lone, hear, clock } = await follower();
+      await hear('vote', { index: 4, logTerm: 2, context: Buffer.from('CampaignTransfer') });
+      await lone.close();
+      const open = () => Wal.open(lone.disk, 'data/member/wal', { clock });
+      const { wal } = await open();
+      await writeSnapshotRecord(
+        { wal, hardState: { term: 2, vote: B, commit: 4 } },
+        at(index, term),
+      );
+      expect(await open()).toMatchObject({ hardState: expected, snapshot: { index } });
+      await expect(wal.saveSnapshot(at(index))).rejects.toThrow('the log is open');
+    },
+  );
+
+  it('keeps the marker of a lost WAL while the member only follows', async () => {
+    const { lone, peers, events, hear, append } = await follower();
+    await hear('vote', { index: 4, logTerm: 2, term: 3, context: Buffer.from('CampaignTransfer') });
+    const directory = { disk: lone.disk, config: lone.options.config };
+    await markLostWal(directory);
+    await lone.restart({ peers });
+    Object.assign(events, peers.events);
+    await append([NO_OP]);
+    await hear('heartbeat', { term: 4 });
+    expect([lone.replica.term, await hasLostWal(directory)]).toEqual([4, true]);
+  });
+
+  it('is refused in a cluster of a later version', async () => {
+    const { lone } = await follower();
+    lone.rows.put(clusterVersionRow, Buffer.from('9.0.0'));
+    await expect(lone.restart()).rejects.toThrow('invalid downgrade');
+  });
+
+  it('needs a backend between the snapshot and the last entry of the WAL', () => {
+    const log = { snapshot: at(5), entries: [6, 7].map((index) => ({ ...NO_OP, term: 2, index })) };
+    const check = (applied: number) => () => checkPosition(applied, log, 'wal');
+    expect(check(4)).toThrow('database is at index 4, before the snapshot at 5 of the WAL');
+    expect(check(8)).toThrow('database is at index 8, beyond the last entry 7 of the WAL');
+    for (const applied of [5, 7]) expect(check(applied)).not.toThrow();
+  });
+
+  it.each([true, false])(
+    'after a lost WAL abstains unless it is forced (%s)',
+    async (forceNewCluster) => {
+      const { lone } = await follower();
+      const directory = { disk: lone.disk, config: lone.options.config };
+      await markLostWal(directory);
+      await lone.restart({ settings: { forceNewCluster } });
+      expect([lone.started.raft.abstains, await hasLostWal(directory)]).toEqual([
+        !forceNewCluster,
+        !forceNewCluster,
+      ]);
+    },
+  );
+
+  it.each([
+    [false, true],
+    [true, false],
+  ])(
+    'with --ext-wal-sync-in-pool=%s syncs on the event loop under load: %s',
+    async (extWalSyncInPool, isOnLoop) => {
+      const syncs = heldSyncs();
+      const lone = new LoneReplica();
+      syncs.prepare(lone);
+      await lone.open({ settings: { extWalSyncInPool } });
+      for (let i = 0; i < 40; i++) await lone.whileRunning(lone.put('k'));
+      syncs.isHeld = true;
+      const outcome = outcomeOf(lone.put('k'));
+      await lone.clock.settle();
+      expect(outcome.value).toBe(isOnLoop ? 'done' : 'pending');
+    },
+  );
+});
+
+it('a flush begins between two long entries, although no turn ends there', async () => {
+  const lone = await LoneReplica.start();
+  const { replica, rows, state, clock } = lone;
+  const flushedAt: number[] = [];
+  const flush = rows.flush.bind(rows);
+  rows.flush = (...args) => {
+    flushedAt.push(replica.applied);
+    return flush(...args);
+  };
+  const apply = state.apply.bind(state);
+  state.apply = function* (entry) {
+    const steps = apply(entry);
+    steps.next();
+    clock.stall(limits.flushIntervalMs);
+    yield;
+    return yield* steps;
+  };
+  const { applied } = replica;
+  const twoSteps = { compare: [], success: Array(50).fill({ request: null }), failure: [] };
+  await lone.whileRunning(Promise.all([1, 2].map(() => replica.propose('txn', twoSteps))));
+  expect(flushedAt).toEqual([applied + 1, applied + 2]);
+});
