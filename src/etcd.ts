@@ -149,6 +149,11 @@ async function run(config: Settings, launched: Launched, log: Log): Promise<void
     toleratesStalls: true,
     holdsCommits: true,
     wrapPeers: (peers) => peers,
+    // etcdctl's transport loads much faster than grpc-js.
+    async openChannel(url, options) {
+      const { SocketChannel } = await import('./cli/etcdctl/transport/channel.ts');
+      return new SocketChannel(url, options, log);
+    },
     onFatal: (error) => log.fatal('member failed', { error: textOf(error) }),
     onRemoved() {
       log.warn('server error', {

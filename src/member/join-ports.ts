@@ -23,10 +23,15 @@ import type { Security } from './security.ts';
 
 const PROBE_TIMEOUT_MS = 3000;
 
-export function systemJoiner(parts: JoinerParts, frontend: Frontend, security: Security): Joiner {
+export function systemJoiner(
+  parts: JoinerParts,
+  frontend: Frontend,
+  security: Security,
+  openChannel: JoinPorts['openChannel'] = programRuntime.openChannel ?? systemRuntime.openChannel,
+): Joiner {
   const { config, log } = parts;
   return new Joiner(parts, {
-    openChannel: programRuntime.openChannel ?? systemRuntime.openChannel,
+    openChannel,
     credentials() {
       try {
         return { proxyEnv: memberProxies.env, ...tlsOf(config, log), ...userOf(config) };

@@ -4,6 +4,7 @@ import { availableParallelism } from 'node:os';
 import { getHeapStatistics } from 'node:v8';
 import type { Boundary } from '../base/boundary.ts';
 import type { Disk } from '../base/ports.ts';
+import type { ClientRuntime } from '../client/runtime.ts';
 import { clusterFromSrv, type SrvResolver } from '../cluster/srv-records.ts';
 import type { Settings } from '../config/flags.ts';
 import { inertSettings } from '../config/flags.ts';
@@ -29,6 +30,8 @@ import type { StopMode } from './supervisor.ts';
 interface MemberOptions extends NetworkOptions {
   /** The storage of an in-memory member; `null` to use the data directory. */
   readonly memory: MemoryDataDir | null;
+  /** Opens the connections of `--ext-join`. By default they use grpc-js. */
+  readonly openChannel?: ClientRuntime['openChannel'];
   /** Wraps the replica's disk, so that tests can inject faults. */
   readonly wrapDisk?: (disk: Disk) => Disk;
   /** Called during `start`, when the member serves its peers and begins to wait for a quorum. */
@@ -109,7 +112,8 @@ export async function openMember(options: MemberOptions): Promise<OpenedMember> 
         bootstrapsTogether: options.bootstrapsTogether ?? false,
         pacesWatches: options.pacesWatches ?? false,
         toleratesStalls: options.toleratesStalls,
-        openJoiner: join && ((parts) => join.systemJoiner(parts, frontend, security)),
+        openJoiner:
+          join && ((parts) => join.systemJoiner(parts, frontend, security, options.openChannel)),
         stopping,
         onRunning: (running) => options.onRunning?.(listening(running)),
         onFatal: options.onFatal,
