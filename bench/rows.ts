@@ -6,6 +6,7 @@ import { fileURLToPath, pathToFileURL } from 'node:url';
 import { DCS } from './dcs.ts';
 import { MATRIX } from './faults/rows.ts';
 import { GATEWAY } from './gateway.ts';
+import { JOIN } from './join.ts';
 import { LAB } from './lab.ts';
 import { LOADS } from './loads.ts';
 import { OPERATIONS } from './operations.ts';
@@ -73,6 +74,7 @@ async function readmeExample({ side: { build } }: Site): Promise<Figures> {
 export const ROWS: readonly Row[] = [
   ...LOADS.map(rowOf),
   ...OPERATIONS,
+  ...JOIN,
   ...MATRIX,
   ...DCS,
   PROGRESS,
