@@ -95,7 +95,8 @@ async function main(): Promise<void> {
     }
     // etcd logs "discovery failed" for a startup error of any cause.
     const isTlsFile = error instanceof RejectedFileError;
-    log.fatal(isTlsFile ? 'failed to load TLS files' : 'discovery failed', {
+    const failure = config.extJoin.length > 0 ? 'failed to start' : 'discovery failed';
+    log.fatal(isTlsFile ? 'failed to load TLS files' : failure, {
       error: textOf(error),
       ...hintFor(textOf(error)),
     });

@@ -72,11 +72,15 @@ const RETRY_MS_MIN = 25;
 const RETRY_MS_MAX = 1000;
 const REMINDER_MS = 30_000;
 const APPLY_POLL_MS = 5;
+/** After the first endpoint, the others get this long to show that they are in another cluster. */
+const OTHER_LISTS_MS = 1000;
+const CLIENT_PROBE_MS = 2000;
 
 const NO_QUORUM_ADVICE =
   'this member changes nothing without a quorum of the others, and never founds a cluster. ' +
   'Start the members that are down. To found a cluster, start without --ext-join. If half of the ' +
-  'voters are lost, as one of two is, start a survivor with --force-new-cluster';
+  'voters are lost, as one of two is, start a survivor with --force-new-cluster; if all are, ' +
+  'restore a backup. An endpoint that sends no server preface is a peer URL, or is itself joining';
 const CREDENTIALS_ADVICE =
   'changing the membership needs the root role: set --ext-join-user-file, or --ext-join-cert and ' +
   '--ext-join-key';
@@ -159,19 +163,15 @@ export class Admission {
 
   /** Resolves once the member, which has caught up, has applied its own promotion. */
   async promote(replica: Learner): Promise<void> {
-    const { config, clock, log, endpoints } = this.#deps;
+    const { clock, log, endpoints } = this.#deps;
     const { memberId, stopping } = replica;
     const isLearner = (): boolean => replica.view().members.get(memberId)?.isLearner !== false;
-    // Only the leader accepts a certificate's user, which a follower cannot forward. Its URL is not
-    // used if that would send the credentials without the TLS that the operator chose.
-    const allowsPlain = config.extJoin.some((url) => /^(http|unix):/.test(url));
-    const isAllowed = (url: string): boolean =>
-      allowsPlain || splitUrl(url).secure || config.extJoin.includes(splitUrl(url).address);
     let failures = 0;
     const round = async (): Promise<void> => {
       if (!isLearner()) return;
+      // Only the leader accepts a certificate's user, which a follower cannot forward.
       const leader = replica.lead === null ? null : replica.view().members.get(replica.lead);
-      const urls = [...new Set([...(leader?.clientUrls.filter(isAllowed) ?? []), ...this.#others])];
+      const urls = [...new Set([...this.#clientUrlsOf(leader), ...this.#others])];
       const endpoint = urls[failures % urls.length];
       if (endpoint === undefined) throw new NotYet('no leader is known');
       try {
@@ -201,6 +201,27 @@ export class Admission {
     const { extJoin, advertiseClientUrls } = this.#deps.config;
     const own = advertiseClientUrls.flatMap((url) => [url, splitUrl(url).address]);
     return extJoin.filter((url) => !own.includes(url.replace(/\/$/, '')));
+  }
+
+  /** Leaves out URLs that would carry the credentials without the TLS that the operator chose. */
+  #clientUrlsOf(member: Member | null): readonly string[] {
+    const { extJoin, advertiseClientUrls } = this.#deps.config;
+    const allowsPlain = extJoin.some((url) => /^(http|unix):/.test(url));
+    return (member?.clientUrls ?? [])
+      .filter((url) => !advertiseClientUrls.includes(url))
+      .filter(
+        (url) => allowsPlain || splitUrl(url).secure || extJoin.includes(splitUrl(url).address),
+      );
+  }
+
+  /** The results of those `requests` that succeed within `ms`. */
+  async #resultsWithin<T>(ms: number, requests: readonly Promise<T>[]): Promise<readonly T[]> {
+    const results: T[] = [];
+    const settled = new AbortController();
+    const collecting = requests.map(async (request) => results.push(await request));
+    void Promise.allSettled(collecting).then(() => settled.abort());
+    await pause(this.#deps.clock, ms, settled.signal);
+    return [...results];
   }
 
   async #inRounds<T>(round: () => Promise<T>, signal = this.#deps.signal): Promise<T> {
@@ -243,10 +264,19 @@ export class Admission {
           `cluster ${hexId(expected)}. Correct --ext-join, or move the data directory away`,
       );
     };
+    const requests = urls.map(ask);
     try {
-      return await Promise.any(urls.map(ask));
+      const first = await Promise.any(requests);
+      if (expected !== null) return first;
+      const lists = await this.#resultsWithin(OTHER_LISTS_MS, requests);
+      const other = lists.find(({ clusterId }) => clusterId !== first.clusterId);
+      if (other === undefined) return first;
+      throw refusal(
+        `${first.endpoint} and ${other.endpoint} are in different clusters. Correct --ext-join`,
+      );
     } catch (error) {
-      const failures: readonly unknown[] = (error as AggregateError).errors;
+      if (!(error instanceof AggregateError)) throw error;
+      const failures: readonly unknown[] = error.errors;
       const final = failures.find((one) => !(one instanceof ClientError) || isDenied(one));
       if (final !== undefined) throw final;
       this.#refusing = null;
@@ -283,10 +313,36 @@ export class Admission {
         `the other members cannot reach ${this.#peerUrls.join()}. Set --initial-advertise-peer-urls`,
       );
     }
+    await this.#checkOwnUrls();
     if (await this.#deps.isCompatible(others)) return;
     throw new NotYet('no member responds on its peer URL with a supported cluster version', {
       advice: 'check the peer certificates and the firewall; the preceding lines have the errors',
     });
+  }
+
+  /** A member that its peers cannot dial gets no snapshot, and would hold a learner's seat. */
+  async #checkOwnUrls(): Promise<void> {
+    const found = await Promise.all(this.#peerUrls.map(this.#deps.probe));
+    if (found.includes('self')) return;
+    const fields = {
+      'peer-urls': this.#peerUrls,
+      advice: 'check --initial-advertise-peer-urls and --listen-peer-urls',
+    };
+    if (!found.includes('unknown')) throw new NotYet('its peer URL does not lead to it', fields);
+    // Behind NAT, a host may be unable to reach an address of its own that others can reach.
+    this.#deps.log.warn('this member cannot reach its own peer URL; joining anyway', fields);
+  }
+
+  /** A member with a wrong peer URL still works, since it dials its peers itself. */
+  async #servesClients(member: Member): Promise<boolean> {
+    const { endpoints, signal } = this.#deps;
+    const ended = new AbortController();
+    const either = AbortSignal.any([signal, ended.signal]);
+    const requests = this.#clientUrlsOf(member).map((url) => endpoints.memberAt(url, either));
+    const ids = await this.#resultsWithin(CLIENT_PROBE_MS, requests);
+    ended.abort();
+    signal.throwIfAborted();
+    return ids.includes(member.id);
   }
 
   /** Safety: throws unless there is evidence that `old` is not running. */
@@ -295,10 +351,10 @@ export class Admission {
     const found = await Promise.all(old.peerUrls.map(probe));
     const before = this.#refusing;
     this.#refusing = null;
-    if (found.includes('other')) {
+    if (found.includes('other') || (await this.#servesClients(old))) {
       throw refusal(
-        `member ${describe(old)} is running. If this machine is a copy of it, give it its own ` +
-          '--name and --initial-advertise-peer-urls',
+        `member ${describe(old)} is running. If this machine is a copy of it, start it with an ` +
+          'empty data directory, and its own --name and --initial-advertise-peer-urls',
       );
     }
     // A learner without a name has never caught up. It is what an interrupted join leaves behind.
@@ -331,7 +387,8 @@ function obstacleOf(error: unknown): NotYet {
   if (!(error instanceof ClientError)) throw error;
   if (isDenied(error)) throw refusal(`${error.text}; ${CREDENTIALS_ADVICE}`);
   const advice = error.is(errors.unhealthy)
-    ? 'the strict reconfiguration check passes once the other voters have been connected for 5s'
+    ? 'the strict reconfiguration check needs the voters to have been connected for 5s; if this ' +
+      'lasts, start or remove the members that are down'
     : undefined;
   return new NotYet(`${error.method} failed: ${error.text}`, { advice });
 }

@@ -50,6 +50,11 @@ export class JoinEndpoints {
     return { endpoint, clusterId, members: listed.members };
   }
 
+  /** The ID of the member that responds at `endpoint`, with or without a quorum. */
+  async memberAt(endpoint: string, signal: AbortSignal): Promise<bigint | undefined> {
+    return (await this.#call(endpoint, unaryMethods.status, {}, signal)).header?.memberId;
+  }
+
   /** Returns the new learner's ID, and the members including it. */
   async addLearner(endpoint: string, peerUrls: readonly string[]) {
     const request = { peerUrls, isLearner: true };

@@ -62,16 +62,16 @@ describe('settings that etcd does not have', () => {
     expect(refused('--ext-ui')).toBe('');
   });
 
-  it('read --ext-join as a list of client URLs, which may be empty', () => {
+  it('read --ext-join as a list of client URLs', () => {
     const urls = ['https://a.example:2379/', '10.0.0.1:2379', 'http://[::1]:2379', 'unix://a:1'];
     expect(parse(`--ext-join=${urls.join(', ')}`)).toMatchObject({ config: { extJoin: urls } });
-    expect(parse('--ext-join=')).toMatchObject({ config: { extJoin: [] } });
     for (const text of [`ext-join: ${urls.join()}`, `ext-join: ${JSON.stringify(urls)}`]) {
       const parsed = parseCommandLine(['--config-file=etcd.yml'], {}, () => text);
       expect(parsed).toMatchObject({ config: { extJoin: urls } });
     }
     for (const url of [
       'a',
+      '',
       'a:2379,',
       's1=http://a:2380',
       'ftp://a:1',

@@ -199,7 +199,7 @@ export const textListOrOneKind: ValueKind<readonly string[]> = {
   fromYaml: (value) => (typeof value === 'string' ? value.split(',') : yamlList(value)),
 };
 
-/** Comma-separated, or a YAML list in a file. An empty text is an empty list. */
+/** Comma-separated, or a YAML list in a file. An empty text is one invalid endpoint, not none. */
 export const endpointsKind: ValueKind<readonly string[]> = {
   ...textListKind,
   parse: endpointsIn,
@@ -207,7 +207,7 @@ export const endpointsKind: ValueKind<readonly string[]> = {
 };
 
 function endpointsIn(text: string): readonly string[] {
-  return text.trim() === '' ? [] : text.split(',').map((url) => url.trim());
+  return text.split(',').map((url) => url.trim());
 }
 
 /** One of a fixed set of words. As in etcd, a value from a file is not checked at this stage. */

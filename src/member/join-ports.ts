@@ -33,14 +33,20 @@ export function systemJoiner(
   return new Joiner(parts, {
     openChannel,
     credentials() {
-      try {
-        return { proxyEnv: memberProxies.env, ...tlsOf(config, log), ...userOf(config) };
-      } catch (error) {
-        throw refusal(errorMessage(error));
-      }
+      const tls = reading('the TLS files of --ext-join', () => tlsOf(config, log));
+      const user = reading('--ext-join-user-file', () => userOf(config));
+      return { proxyEnv: memberProxies.env, ...tls, ...user };
     },
     probe: createProbe(parts, frontend, security),
   });
+}
+
+function reading<T>(what: string, read: () => T): T {
+  try {
+    return read();
+  } catch (error) {
+    throw refusal(`${what}: ${errorMessage(error)}`);
+  }
 }
 
 /** Each file defaults to the one that the member uses for its own clients. */
@@ -61,7 +67,7 @@ function userOf({ extJoinUserFile: path }: Settings): ConnectOptions {
   const [, username, password] =
     /^([^:\r\n]+):(.*)[\r\n]*$/.exec(readTextFile(path, MIB).text) ?? [];
   if (username !== undefined && password !== undefined) return { username, password };
-  throw new Error(`--ext-join-user-file ${path} must hold one line, USER:PASSWORD`);
+  throw new Error(`${path} must hold one line, USER:PASSWORD`);
 }
 
 /**

@@ -23,6 +23,8 @@ import type { JoinerParts } from './ports.ts';
 
 const CLUSTER = 0xc1n as ClusterId;
 const OLD = 3n as MemberId;
+/** An endpoint of another cluster. */
+const FOREIGN = 'https://10.0.1.1:2379';
 const WAL_DIR = 'data/member/wal';
 const SEGMENT = '0000000000000000-0000000000000000.wal';
 const STOPS_AFTER_MS = 60_000;
@@ -144,7 +146,13 @@ class World {
       const memberId = (await identity())?.memberId;
       this.#change(memberId, { name: config.name });
       const members = { get: (id: MemberId) => this.members.find((one) => one.id === id) ?? null };
-      const replica = { memberId, lead: 1n, stopping: signal, view: () => ({ members }) };
+      const replica = {
+        memberId,
+        lead: 1n,
+        stopping: signal,
+        view: () => ({ members }),
+        flush: async () => this.calls.push('flush'),
+      };
       await joiner.finish(replica as unknown as Replica);
     };
     await clock.run(steps()).finally(() => joiner.close());
@@ -157,6 +165,7 @@ class World {
       [1n, 2n, memberId].map((id) => [id, false]),
     );
     expect(await this.disk.list('data/member')).not.toContain('joining');
+    expect(this.calls).toContain('flush');
   }
 
   async expectUnchanged(): Promise<void> {
@@ -174,15 +183,19 @@ class World {
     this.members = this.members.map((one) => (one.id === id ? { ...one, ...change } : one));
   }
 
-  #apply(method: string, { id, peerUrls = [] }: Partial<Member>): object {
+  #apply(method: string, url: string, { id, peerUrls = [] }: Partial<Member>): object {
     if (method === 'MemberRemove') this.members = this.members.filter((one) => one.id !== id);
     if (method === 'MemberPromote') this.#change(id, { isLearner: false });
     if (method === 'MemberAdd') {
       if (this.members.some((one) => one.peerUrls[0] === peerUrls[0])) throw errors.peerUrlExist;
-      this.members.push(memberAt(this.#nextId++, { name: '', peerUrls, isLearner: true }));
+      this.members.push(
+        memberAt(this.#nextId++, { name: '', peerUrls, clientUrls: [], isLearner: true }),
+      );
     }
-    const { clusterId, members, version } = this;
-    const header = { clusterId, memberId: 2n, revision: 0, raftTerm: 0 };
+    const { members, version } = this;
+    const clusterId = url === FOREIGN ? 0xffn : this.clusterId;
+    const memberId = members.find(({ clientUrls }) => clientUrls.includes(url))?.id ?? 0n;
+    const header = { clusterId, memberId, revision: 0, raftTerm: 0 };
     return { header, members, version, member: members.at(-1) };
   }
 
@@ -193,7 +206,7 @@ class World {
       if (schema === undefined) throw new Error(`unexpected call of ${path}`);
       const { name, request, response } = schema;
       this.onCall(name, false, url);
-      const fields = this.#apply(name, decode<object>(request.decode, bytes));
+      const fields = this.#apply(name, url, decode<object>(request.decode, bytes));
       this.calls.push(`${name} ${url}`);
       this.onCall(name, true, url);
       const defaults = decode<object>(response.decode, new Uint8Array(0));
@@ -340,11 +353,27 @@ describe('a replacement', () => {
     [{ name: 'm1' }, 'several members have'],
     [{ name: 'm4', initialAdvertisePeerUrls: ['http://localhost:2380'] }, 'cannot reach'],
     [{ forceNewCluster: true }, 'there is no data'],
+    [{ extJoin: ['https://10.0.0.2:2379', FOREIGN] }, 'are in different clusters'],
+    // Member 3 refuses connections to its peer URL, but responds to clients.
+    [{ initialAdvertisePeerUrls: memberAt(4).peerUrls, advertiseClientUrls: [] }, 'is running'],
   ])('is refused with %o', async (settings, reason) => {
     const world = new World();
     world.config = { ...world.config, ...settings };
     await expect(world.start()).rejects.toThrow(reason);
     await world.expectUnchanged();
+  });
+});
+
+describe('a new member', () => {
+  it('is not added while its peer URL leads nowhere, unless that is uncertain', async () => {
+    const world = Object.assign(new World(), { members: [memberAt(1), memberAt(2)] });
+    world.probe = () => 'nobody';
+    await expect(world.start()).rejects.toBe(errors.stopped);
+    await world.expectUnchanged();
+    expect(world.reasons).toContain('its peer URL does not lead to it');
+    world.probe = () => 'unknown';
+    await world.start();
+    await world.expectJoined();
   });
 });
 

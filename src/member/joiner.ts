@@ -81,7 +81,9 @@ export class Joiner implements SelfJoin {
 
   async replace(loss: Error): Promise<void> {
     const { config, log } = this.#parts;
-    log.error("this member's data is beyond repair; replacing the member", { error: loss.message });
+    // The rest of the message is the procedure by hand.
+    const [evidence] = loss.message.split('. Nothing was deleted');
+    log.error("this member's data is beyond repair", { error: evidence });
     try {
       const { kept, next } = await this.#files.asides();
       if (kept.length >= ASIDES_MAX) {
@@ -93,7 +95,7 @@ export class Joiner implements SelfJoin {
       await this.#replace(await this.#oldIdentity(), next);
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
-      throw new BootstrapError(`${error.message}. Its data cannot be used: ${loss.message}`);
+      throw new BootstrapError(`${error.message}. Its data cannot be used: ${evidence}`);
     }
   }
 
@@ -115,6 +117,8 @@ export class Joiner implements SelfJoin {
     if (this.#record === null) return this.#checkCredentials();
     await this.#admission.promote(replica);
     this.close();
+    // From now on the backend must say whose data this is, in case the WAL is lost.
+    await replica.flush();
     await this.#write(null);
   }
 

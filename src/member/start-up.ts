@@ -27,7 +27,8 @@ export function announceStart(config: Settings, log: Log): void {
 function dirTypeOf(dataDir: string, log: Log): DirType {
   const names = new Set(namesIn(dataDir, log));
   for (const filename of names) {
-    if (filename === 'member' || filename === 'proxy') continue;
+    // `--ext-join` keeps old data in `set-aside-N`.
+    if (/^(member|proxy|set-aside-\d+)$/.test(filename)) continue;
     log.warn('found invalid file under data directory', { filename, 'data-dir': dataDir });
   }
   if (names.has('member') && names.has('proxy')) {

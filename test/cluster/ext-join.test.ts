@@ -264,6 +264,17 @@ describe('a member with --ext-join', () => {
     withCluster({ ctl }, async (cluster) => {
       await cluster.found([tested]);
       const member = await cluster.newMember(tested);
+      // A member that has only just joined must be as loyal as an old one.
+      await joined(cluster, member);
+      await member.kill();
+      await rm(walOf(member), { recursive: true });
+      const [founder] = cluster.members.splice(0) as [Member];
+      await founder.kill();
+      await cluster.found([tested]);
+      launch(cluster, member);
+      await expectRefusal(member, 'so it was removed or is of another cluster');
+
+      await member.wipe();
       member.launch(member.entry, 'new');
       await member.ready();
       await member.stop();
