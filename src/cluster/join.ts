@@ -37,6 +37,7 @@ import {
   type NewCluster,
   type Start,
 } from '../replica/bootstrap.ts';
+import { needsRecovery } from '../replica/lost-wal.ts';
 import type { Member } from '../replica/members.ts';
 import { isQuorum } from './quorum.ts';
 
@@ -175,13 +176,7 @@ async function joinExisting(deps: JoinDeps, urls: PeerUrls): Promise<Start> {
   checkLearners(config, existing.members);
   const remotes = existing.members.map(({ id, peerUrls }) => ({ id, peerUrls }));
   const start = { kind: 'existing', clusterId: existing.clusterId, memberId, remotes } as const;
-  const hasRun = existing.members.some(
-    ({ id, clientUrls }) => id === memberId && clientUrls.length > 0,
-  );
-  // A member that lost its WAL must not vote until it catches up, unless there are only two voters.
-  // The other voter then has every committed entry, and needs this member's vote to lead.
-  const voters = existing.members.filter(({ isLearner }) => !isLearner).length;
-  if (!hasRun || voters <= 2) return start;
+  if (!needsRecovery(existing.members, memberId)) return start;
   deps.log.warn('the member has run before but has no WAL; it will not vote until it catches up');
   return { ...start, hasLostWal: true };
 }

@@ -45,6 +45,7 @@ export class AvailabilityLog {
     this.#log.warn('member cannot serve requests', {
       'local-member-id': hexId(memberId),
       'waiting-for': reason,
+      'awaited-peers': this.#replica.awaited?.members,
       waited: goDuration(Math.round(waitedMs)),
       'leader-id': lead === null ? undefined : hexId(lead),
       'unreachable-peers': this.#unreachable(),
@@ -55,6 +56,8 @@ export class AvailabilityLog {
 
   #waitingFor(nowMs: number): string | null {
     const replica = this.#replica;
+    const { awaited } = replica;
+    if (awaited !== null) return awaited.reason;
     const isBehind = replica.view().appliedTerm < replica.term;
     const isSlow = nowMs - replica.waitingSinceMs >= this.#electionTimeoutMs;
     if (replica.lead !== null && !isBehind && !isSlow) {

@@ -356,6 +356,12 @@ function replicaObserver(
     messageRefused({ type, from }, error) {
       log.error('refused Raft message', { type, from: hexId(from), error });
     },
+    walLost(witness) {
+      log.warn('the member has run before but has no WAL; it will not vote until it catches up', {
+        'remote-peer-id': hexId(witness),
+      });
+    },
+    walRecovered: () => log.info('the member has caught up after losing its WAL, and votes again'),
     roleChanged(role, self) {
       logRole(role, self);
       if (role.lead === null || role.lead === lead) return;

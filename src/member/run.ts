@@ -192,8 +192,9 @@ async function openParts(options: RunOptions): Promise<Parts> {
     auth,
     v2: v2Backend,
     start: () => options.joiner?.start() ?? startOf(options, peerClient),
-    connect(ids) {
-      transport = network.connect(ids);
+    membersAt: (url, ms) => peerClient.members(url, ms),
+    connect(ids, onRemote) {
+      transport = network.connect(ids, onRemote);
       const exchange = new RowExchange(transport.peers, {
         self: ids.memberId,
         clock,

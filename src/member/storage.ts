@@ -32,6 +32,7 @@ export interface StorageOptions
       | 'config'
       | 'start'
       | 'connect'
+      | 'membersAt'
       | 'auth'
       | 'v2'
       | 'checkpointSizes'

@@ -79,6 +79,19 @@ interface CommitTimer {
   lastTicks: number;
 }
 
+/** The state of `recovery.ts`. */
+export interface Recovery {
+  /** The context of the read that confirms the leader. */
+  readonly context: Uint8Array;
+  isLeaderConfirmed: boolean;
+  /**
+   * The log has only the founding entries, and the cluster may have been restored from a backup.
+   * Its snapshot then has the same index and term, but holds data. So appends are rejected until
+   * the leader sends its first entry or a snapshot.
+   */
+  doubtsFounding: boolean;
+}
+
 export interface Core {
   readonly id: MemberId;
   readonly settings: Settings;
@@ -87,8 +100,8 @@ export interface Core {
   readonly durability: PersistState;
   term: Term;
   vote: MemberId | null;
-  /** If set, this member neither votes nor campaigns, as it may have lost acknowledged entries. */
-  abstains: boolean;
+  /** Set while this member counts for no quorum, because it has lost its WAL. */
+  recovery: Recovery | null;
   lead: MemberId | null;
   state: StateName;
   config: ConfState;
@@ -135,7 +148,7 @@ export function progressOf(core: Core, id: MemberId): Progress {
 
 /** Why this member cannot become the leader now, or `null` if it can. */
 export function unpromotableReason(core: Core): string | null {
-  if (core.abstains) return 'the member has lost its WAL';
+  if (core.recovery !== null) return 'the member has lost its WAL';
   if (!isVoter(core.config, core.id)) return 'the member is not a voter';
   if (core.log.snapshotPending) return 'a snapshot is being installed';
   return diskStalled(core) ? 'a WAL write has stalled' : null;

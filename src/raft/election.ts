@@ -149,7 +149,8 @@ export function handleVoteRequest(core: Core, message: VoteRequest): void {
     core.vote === message.from ||
     (core.vote === null && core.lead === null) ||
     (pre && message.term > core.term);
-  const granted = canVote && !core.abstains && core.log.isUpToDate(message.index, message.logTerm);
+  const granted =
+    canVote && core.recovery === null && core.log.isUpToDate(message.index, message.logTerm);
   sendAfterPersist(core, {
     type: pre ? 'pre-vote-resp' : 'vote-resp',
     from: core.id,

@@ -59,10 +59,11 @@ export function handleApp(core: Core, message: App): void {
 export function acknowledge(core: Core, to: MemberId, index: Index): void {
   const waiting = core.outbox.afterPersist;
   const last = waiting.at(-1);
-  let acknowledged = index;
+  // Safety: a recovering member helps to commit nothing (`recovery.ts`).
+  let acknowledged = core.recovery === null ? index : Math.min(index, core.log.commit);
   if (last?.type === 'app-resp' && !last.reject && last.to === to && last.term === core.term) {
     waiting.pop();
-    acknowledged = Math.max(index, last.index);
+    acknowledged = Math.max(acknowledged, last.index);
   }
   sendAfterPersist(core, {
     type: 'app-resp',

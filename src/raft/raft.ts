@@ -41,6 +41,7 @@ import { RaftLog } from './raft-log.ts';
 import { requestRead, respondToConfirmedReads } from './read-index.ts';
 import { ReadQueue } from './reads.ts';
 import { hasReady, persisted, type Ready, takeReady } from './ready.ts';
+import { beginRecovery } from './recovery.ts';
 import { maybeCommit } from './replication.ts';
 import { type RaftStatus, statusOf } from './status.ts';
 import { step } from './step.ts';
@@ -77,7 +78,7 @@ export interface RaftOptions {
   readonly onCampaignRefused?: (reason: string, term: Term) => void;
   /** Reports that this leader has stepped down, because its disk is slower than its followers'. */
   readonly onGaveWay?: (successor: MemberId) => void;
-  /** If set, the member neither votes nor campaigns until `resumeVoting` is called. */
+  /** If set, the member starts as after `beginRecovery`. */
   readonly abstains?: boolean;
   readonly restored: RestoredState;
 }
@@ -101,6 +102,7 @@ export class Raft {
     this.#core = createCore(options);
     syncProgress(this.#core);
     becomeFollower(this.#core, options.restored.hardState.term, null);
+    if (options.abstains === true) this.beginRecovery();
   }
 
   get id(): MemberId {
@@ -116,7 +118,12 @@ export class Raft {
   }
 
   get abstains(): boolean {
-    return this.#core.abstains;
+    return this.#core.recovery !== null;
+  }
+
+  /** Makes this member count for no quorum until `resumeVoting`, because it has lost its WAL. */
+  beginRecovery(): void {
+    beginRecovery(this.#core);
   }
 
   /**
@@ -124,7 +131,7 @@ export class Raft {
    * term, so that vote counts as cast.
    */
   resumeVoting(): void {
-    this.#core.abstains = false;
+    this.#core.recovery = null;
     this.#core.vote ??= this.#core.lead ?? this.id;
   }
 
@@ -394,7 +401,7 @@ function createCore(options: RaftOptions): Core {
     durability: { inFlight: null, inFlightTicks: 0, durable: { term, vote, commit } },
     term,
     vote,
-    abstains: options.abstains ?? false,
+    recovery: null,
     lead: null,
     state: 'follower',
     config: normalize(restored.confState),

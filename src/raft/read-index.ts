@@ -11,11 +11,12 @@ import type { MemberId } from '../base/types.ts';
 import { type Core, sendNow } from './core.ts';
 import { jointIndex } from './quorum.ts';
 import type { ConfirmedRead, PendingRead } from './reads.ts';
+import { isRecoveryRead } from './recovery.ts';
 
-/** Returns false if the request was dropped because there is no leader or the queue is full. */
+/** Returns false if the request was dropped: without a leader, in recovery, or by a full queue. */
 export function requestRead(core: Core, from: MemberId, context: Uint8Array): boolean {
   if (core.state !== 'leader') {
-    if (core.state !== 'follower' || core.lead === null) return false;
+    if (core.state !== 'follower' || core.lead === null || core.recovery !== null) return false;
     sendNow(core, { type: 'read-index', from, to: core.lead, context });
     return true;
   }
@@ -28,7 +29,7 @@ export function requestRead(core: Core, from: MemberId, context: Uint8Array): bo
 function addRead(core: Core, read: PendingRead): void {
   const { from, context } = read;
   const indexed = { from, context, index: core.log.commit };
-  if (isQuorumWith(core, from)) respond(core, indexed);
+  if (isQuorumWith(core, from) && !isRecoveryRead(context)) respond(core, indexed);
   else {
     core.reads.add(indexed);
     core.outbox.readsDue = true;

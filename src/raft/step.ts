@@ -26,6 +26,7 @@ import {
 import type { Message } from './messages.ts';
 import { handleProp } from './proposals.ts';
 import { requestRead } from './read-index.ts';
+import { stepRecovering } from './recovery.ts';
 import { handleAppResp, handleHeartbeatResp } from './replication.ts';
 import { transferLeadership } from './transfer.ts';
 
@@ -35,6 +36,10 @@ export function step(core: Core, message: Message): void {
   if (!checkTerm(core, message)) return;
   if (message.type === 'vote' || message.type === 'pre-vote') {
     handleVoteRequest(core, message);
+    return;
+  }
+  if (core.recovery !== null) {
+    stepRecovering(core, core.recovery, message);
     return;
   }
   switch (core.state) {
@@ -58,8 +63,10 @@ function isResponseFromNonMember(core: Core, message: Message): boolean {
     case 'vote-resp':
     case 'pre-vote-resp':
     case 'heartbeat-resp':
-    case 'read-index-resp':
       return !core.progress.has(message.from);
+    case 'read-index-resp':
+      // A recovering member may know no members yet.
+      return core.recovery === null && !core.progress.has(message.from);
     default:
       return false;
   }

@@ -18,6 +18,7 @@ import {
 } from './core.ts';
 import { maybeCampaign, voterIds } from './election.ts';
 import { jointVote } from './quorum.ts';
+import { tickRecovery } from './recovery.ts';
 import { broadcastHeartbeat, sendTimeoutNow } from './replication.ts';
 
 /** A leader gives way if its write has taken this many times as long as a commit without it. */
@@ -32,6 +33,7 @@ export function tick(core: Core, ticks: number): void {
     if (durability.inFlightTicks > 0) core.electionDiskTicks += ticks;
     durability.inFlightTicks += ticks;
   }
+  if (core.recovery !== null) tickRecovery(core, core.recovery);
   if (core.state === 'leader') tickLeader(core, ticks);
   else tickElection(core);
 }

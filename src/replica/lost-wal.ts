@@ -1,19 +1,30 @@
 /**
- * A member that has lost acknowledged entries could help elect a leader that lacks them too. A
- * marker file stops it from voting, across restarts, until it has applied a new proposal of its
- * own, which shows that it has caught up with the leader. See docs/raft.md for the limits.
+ * The marker file of a member that has lost its WAL. While it exists, the member counts for no
+ * quorum (`raft/recovery.ts`), also after a restart. See docs/raft.md for the limits.
  */
 
 import type { Disk } from '../base/ports.ts';
+import type { MemberId } from '../base/types.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import { LostDataError } from './bootstrap-error.ts';
+import type { Member } from './members.ts';
 
 const MARKER = 'wal-lost';
 
 interface Directory {
   readonly disk: Disk;
   readonly config: Settings;
+}
+
+/**
+ * Whether a member without a log must recover, according to a peer's member list: it has run
+ * before, and there are more than two voters. Of two, the other is in every quorum. It therefore has
+ * every committed entry and the latest term, and cannot lead without this member.
+ */
+export function needsRecovery(members: readonly Member[], self: MemberId): boolean {
+  const hasRun = members.some(({ id, clientUrls }) => id === self && clientUrls.length > 0);
+  return hasRun && members.filter(({ isLearner }) => !isLearner).length > 2;
 }
 
 export async function hasLostWal({ disk, config }: Directory): Promise<boolean> {

@@ -1,6 +1,6 @@
 /** What a replica needs from its owner, and the events that it reports. */
 
-import type { Index, MemberId, Term } from '../base/types.ts';
+import type { ClusterId, Index, MemberId, Term } from '../base/types.ts';
 import type { Entry, Message } from '../raft/messages.ts';
 import type { Peers } from '../raft/peers.ts';
 import type { Role } from '../raft/raft.ts';
@@ -8,6 +8,7 @@ import type { WalObserver } from '../wal/wal.ts';
 import type { BootstrapOptions, Bootstrapped } from './bootstrap.ts';
 import type { CompactionObserver } from './compaction-runner.ts';
 import type { DurabilityObserver } from './durability.ts';
+import type { Member } from './members.ts';
 import type { ReadObserver } from './read-barriers.ts';
 import type { Applied } from './state-machine.ts';
 
@@ -27,6 +28,10 @@ export interface ReplicaObserver extends ReadObserver, DurabilityObserver {
   gaveWay(successor: MemberId): void;
   /** Raft dropped an invalid message from a peer. */
   messageRefused(message: Message, reason: string): void;
+  /** The peer `witness` has shown that this member has run before, so it has lost its WAL. */
+  walLost(witness: MemberId): void;
+  /** This member has caught up after losing its WAL, and counts for quorums again. */
+  walRecovered(): void;
   roleChanged(role: Role, self: MemberId): void;
   /** A received snapshot at `index` has replaced the state machine. */
   snapshotInstalled(index: Index): void;
@@ -37,8 +42,16 @@ export interface ReplicaObserver extends ReadObserver, DurabilityObserver {
 
 export interface ReplicaOptions extends BootstrapOptions {
   readonly observer: ReplicaObserver;
-  /** Creates the peer transport, once the member and cluster IDs are known. */
-  readonly connect: (ids: Pick<Bootstrapped, 'memberId' | 'clusterId'>) => Peers;
+  /** Creates the peer transport, which calls `onRemote` when an unknown member dials this one. */
+  readonly connect: (
+    ids: Pick<Bootstrapped, 'memberId' | 'clusterId'>,
+    onRemote: (id: MemberId, peerUrls: readonly string[]) => void,
+  ) => Peers;
+  /** Gets the member list at a peer URL (`wal-guard.ts`). Without it, no peer is asked. */
+  readonly membersAt?: (
+    url: string,
+    timeoutMs: number,
+  ) => Promise<{ readonly clusterId: ClusterId; readonly members: readonly Member[] }>;
   /** Called when a disk error, a lost WAL or a bug stops the replica. The owner must close it. */
   readonly onFatal: (error: unknown) => void;
   /** Called when this member was permanently removed from the cluster and must stop. */

@@ -52,7 +52,6 @@ import { Durability } from './durability.ts';
 import type { CommandOf, Outcomes, ProposalKind, Result } from './entry.ts';
 import { FirstElection } from './first-election.ts';
 import { LeaseClock, LeaseKeeper, STALL_HEARTBEATS } from './lease-keeper.ts';
-import { clearLostWal, lostWalError, markLostWal } from './lost-wal.ts';
 import type { ReplicaOptions } from './options.ts';
 import { type Conditions, lostProposalError, Proposals, type QueuedProposal } from './proposals.ts';
 import { ReadBarriers } from './read-barriers.ts';
@@ -61,6 +60,7 @@ import { removeReceived, Snapshots } from './snapshot.ts';
 import { REQUEST_TERM, requestedIndex } from './snapshot-request.ts';
 import type { Applied, StateMachine, View } from './state-machine.ts';
 import { RequestIds, Waiters } from './waiting.ts';
+import { type Awaited, WalGuard } from './wal-guard.ts';
 
 /** The timeout of `whenApplied`. It equals etcd's `applyTimeout`, which lease requests use. */
 const WAIT_APPLIED_MS = 1000;
@@ -91,6 +91,7 @@ export class Replica {
   readonly #compaction: CompactionRunner;
   readonly #snapshots: Snapshots;
   readonly #roster: Roster;
+  readonly #walGuard: WalGuard;
   readonly #firstElection: FirstElection | null;
   #raisingNoSpace: Promise<void> | null = null;
   #messages: Message[] = [];
@@ -119,10 +120,6 @@ export class Replica {
   #stopTicking: Stop | null = null;
   #phase: 'running' | 'closing' | 'failed' = 'running';
   #closed: Promise<void> | null = null;
-  /** Whether the log is known to have all entries committed before this start (`lost-wal.ts`). */
-  #isLogComplete: boolean;
-  #hasLostWalMarker: boolean;
-  #markerWrite: Promise<void> | null = null;
 
   /**
    * Creates a replica by recovering from disk, or by bootstrapping or joining a cluster. Call
@@ -133,14 +130,14 @@ export class Replica {
     const started = await bootstrap(options, known);
     options.observer.bootstrapped(started);
     try {
-      return new Replica(options, started, options.connect(started));
+      return new Replica(options, started);
     } catch (error) {
       await started.wal.close();
       throw error;
     }
   }
 
-  private constructor(options: ReplicaOptions, started: Bootstrapped, peers: Peers) {
+  private constructor(options: ReplicaOptions, started: Bootstrapped) {
     const { config, clock, observer } = options;
     this.#options = options;
     this.#started = started;
@@ -149,11 +146,17 @@ export class Replica {
     allowManyListeners(this.stopping); // Each pending leader call or hash adds a listener.
     this.memberId = started.memberId;
     this.clusterId = started.clusterId;
+    const failed = (error: unknown): void => this.#fail(error);
+    this.#walGuard = new WalGuard(options, started, {
+      members: () => this.view().members.list(),
+      receive: (message) => this.#receive(message),
+      fail: failed,
+      stopping: this.stopping,
+    });
+    const peers = options.connect(started, (id, urls) => this.#walGuard.calledBy(id, urls));
     this.peers = peers;
     this.requestIds = new RequestIds(this.memberId, clock.now());
     this.#raft = started.raft;
-    this.#isLogComplete = started.forced !== null;
-    this.#hasLostWalMarker = started.raft.abstains;
     this.#nowMs = clock.monotonic();
     this.#tickedMs = this.#nowMs;
     const { rescuesWrites, followsNewLeader } = this.#behavior;
@@ -161,7 +164,6 @@ export class Replica {
     const { requestTimeoutMs } = this.#times;
     this.#proposals = new Proposals(appliedTerm, config.heartbeatInterval, rescuesWrites);
     this.#reads = new ReadBarriers(this.requestIds, requestTimeoutMs, observer, followsNewLeader);
-    const failed = (error: unknown): void => this.#fail(error);
     const stepMsMax = options.toleratesStalls
       ? STALL_HEARTBEATS * config.heartbeatInterval
       : Number.POSITIVE_INFINITY;
@@ -246,6 +248,11 @@ export class Replica {
   /** When the oldest pending proposal or read began. Infinite if there is none. */
   get waitingSinceMs(): number {
     return Math.min(this.#proposals.outcomes.oldestMs, this.#reads.oldestMs);
+  }
+
+  /** Set while this member has lost its WAL, or cannot find out whether it has. */
+  get awaited(): Awaited | null {
+    return this.#walGuard.awaited;
   }
 
   /** Aborted when the member stops. */
@@ -444,7 +451,7 @@ export class Replica {
       this.#phase = 'closing';
       this.#stop();
     }
-    await this.#markerWrite;
+    await this.#walGuard.close();
     await this.#finishEntry();
     const { hub, store } = this.#durability.state;
     await hub.close();
@@ -576,6 +583,7 @@ export class Replica {
       if (this.#heldProposals.length < limits.messagesQueuedMax) this.#heldProposals.push(message);
       return;
     }
+    if (!this.#walGuard.admits(message)) return;
     const wanted = requestedIndex(message);
     if (wanted !== null) this.#sendRequestedSnapshot(message.from, wanted);
     const refusal = wanted === null ? this.#raft.step(message) : null;
@@ -584,7 +592,7 @@ export class Replica {
       return;
     }
     this.#options.observer.messageRefused(message, refusal);
-    if (refusal === LOST_LOG && !this.#isLogComplete) this.#failWithLostWal();
+    if (refusal === LOST_LOG) this.#walGuard.logFellShort();
   }
 
   /**
@@ -593,15 +601,8 @@ export class Replica {
    * It then offers only snapshots, which it cannot send if its own backend is damaged.
    */
   #reportCommit({ from, to, term }: Extract<Message, { type: 'heartbeat' }>): void {
-    if (term !== this.#raft.term || this.#raft.commit === 0) return;
+    if (term !== this.#raft.term || this.#raft.commit === 0 || this.#raft.abstains) return;
     this.#raft.step({ type: 'app', from, to, term, index: 0, logTerm: 0, entries: [], commit: 0 });
-  }
-
-  #failWithLostWal(): void {
-    if (this.#phase === 'failed' || this.#raft.isSingleMember) return;
-    this.#markerWrite = markLostWal(this.#options).catch(this.#options.onFatal);
-    const evidence = `it ends at entry ${this.#raft.lastIndex}, but more was acknowledged`;
-    this.#fail(lostWalError(this.#times.walDir, evidence));
   }
 
   #sendRequestedSnapshot(to: MemberId, index: Index): void {
@@ -651,7 +652,8 @@ export class Replica {
 
   #submitProposals(): void {
     const { lead } = this;
-    if (lead === null || (!this.isLeader && this.#nowMs < this.#reconnectingUntilMs)) return;
+    if (lead === null || this.#walGuard.holdsProposals) return;
+    if (!this.isLeader && this.#nowMs < this.#reconnectingUntilMs) return;
     if (!this.#behavior.rescuesWrites) return this.#proposals.submitTo(this.#raft, false);
     const isBound = !this.isLeader && this.peers.checksProposalTerms(lead);
     // A proposal that is not bound to a term cannot be retried (`proposals.ts`), so withhold it
@@ -697,10 +699,7 @@ export class Replica {
 
   #persisted({ snapshot, hardState, thenSend }: Persist): void {
     this.#raft.persisted();
-    if (this.#hasLostWalMarker && this.#isLogComplete && (hardState?.vote ?? null) !== null) {
-      this.#hasLostWalMarker = false;
-      this.#markerWrite = clearLostWal(this.#options).catch((error: unknown) => this.#fail(error));
-    }
+    this.#walGuard.persisted(hardState);
     if (snapshot !== null) this.#installed();
     if (thenSend.length > 0) this.#send(thenSend);
   }
@@ -771,8 +770,7 @@ export class Replica {
     if (proposedMs !== null) {
       this.#proposals.applied(applied.requestId);
       observer.requestCompleted(applied.kind, (nowMs - proposedMs) / 1000);
-      this.#isLogComplete = true;
-      if (this.#raft.abstains) this.#raft.resumeVoting();
+      this.#walGuard.ownProposalApplied();
     }
     this.#settleProposal(applied.requestId, applied.result);
   }

@@ -148,6 +148,8 @@ class StateFetch {
   async #handle(message: Message): Promise<void> {
     if (message.type === 'app') return this.#handleAppend(message);
     if (message.type === 'vote' || message.type === 'pre-vote') return this.#step(message);
+    // Without its confirmation, a member that has also lost its WAL would answer no heartbeat.
+    if (message.type === 'read-index-resp') return this.#step(message);
     if (message.type !== 'heartbeat') return;
     await this.#step(message);
     if (message.commit > this.#options.state.appliedIndex) this.#stuckTerm = message.term;

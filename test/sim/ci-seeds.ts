@@ -11,10 +11,14 @@ export const LIVENESS_SEEDS = { first: 1, last: 60 } as const;
  */
 export const AIMED_SEEDS = { first: 1, last: 40, limit: 200 } as const;
 
+/** The same for the mode that empties disks. Every third seed uses `--ext-join`. */
+export const EMPTIED_SEEDS = { first: 1, last: 14 } as const;
+
 export const MODES = {
   random: { ...CI_SEEDS, options: {} },
   liveness: { ...LIVENESS_SEEDS, options: { isLiveness: true } },
   aimed: { ...AIMED_SEEDS, options: { isAimed: true } },
+  emptied: { ...EMPTIED_SEEDS, options: { isEmptied: true } },
 } as const;
 
 export interface Expected {
@@ -27,6 +31,9 @@ export interface Expected {
 const STUCK = /^the healed cluster does not come to rest: there is no leader/;
 const DIFFERENT_MEMBERS = /^entry \d+ did "\d+ confChange .* and elsewhere/m;
 const COMMIT_BEYOND_LOG = /^wal: .* is corrupt .* commit \d+ is beyond the last entry/m;
+/** Members apply different entries at one index, or a leader lacks a committed one. */
+const LOST_WRITE =
+  /^((revision \d+ is|entry \d+ did) .* and elsewhere|a new leader has all|an index and a term name)/m;
 const EARLY = /^lease \d+ ended after/m;
 
 /** The planted bugs that are looked for at every change, and how a seed has to fail with each. */
@@ -59,12 +66,12 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
   },
   'a cancelled write is proposed once there is a leader': {
     mode: 'liveness',
-    seed: 1,
+    seed: 2,
     failure: /^a cancelled write was proposed later/,
   },
   'a proposal that its leader may pass on is proposed again': {
     mode: 'random',
-    seed: 99,
+    seed: 37,
     failure: /^once:/m,
   },
   'a leader appends a proposal of an earlier term': {
@@ -121,10 +128,17 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
     seed: 24,
     failure: /abandoned lease \d+ has not expired/,
   },
+  'an emptied member does not ask whether it has run before': {
+    mode: 'emptied',
+    seed: 11,
+    failure: LOST_WRITE,
+  },
+  'an emptied member follows any leader': { mode: 'emptied', seed: 11, failure: LOST_WRITE },
 };
 
 /** The same for the long suite. It looks for all remaining planted bugs with the random seeds. */
 export const LONG_MUTATIONS: Readonly<Record<string, Expected>> = {
+  'a member votes after losing its WAL': { mode: 'emptied', seed: 7, failure: LOST_WRITE },
   'a repair never forces a leader change': {
     mode: 'aimed',
     seed: 7,

@@ -3,12 +3,15 @@
  * lost WAL. It also says which complaints of a member they explain; any other fails the run.
  */
 
+import { dirname } from 'node:path/posix';
 import { limits } from '../../src/base/limits.ts';
 import type { Random } from '../../src/base/ports.ts';
 import { effective } from '../../src/config/start.ts';
+import { SimulatedChannel } from '../../src/kit/simulation/channel.ts';
 import { oneOf } from '../../src/kit/simulation/cluster.ts';
 import type { RowDamage } from '../../src/kit/simulation/damageable-engine.ts';
 import type { Machine, Running } from '../../src/kit/simulation/machine.ts';
+import { Joiner } from '../../src/member/joiner.ts';
 import { LOST_LOG } from '../../src/raft/validation.ts';
 import type { Cluster } from './cluster.ts';
 
@@ -28,17 +31,21 @@ export class DataLoss {
   readonly kind: 'none' | 'rows' | 'backend' | 'WAL';
   readonly #cluster: Cluster;
   readonly #random: Random;
+  /** Whether an emptied member restarts with `--ext-join`. */
+  readonly #joins: boolean;
   #damage: Damage | null = null;
-  /** Always the same one: it abstains after each restart, until it has voted again. */
+  /** The member that may lose its disk now, whatever it is doing, and again while it recovers. */
   #withoutWal: Machine | null = null;
 
-  constructor(cluster: Cluster, random: Random) {
+  /** With `isEmptied`, the kind is always a lost WAL. */
+  constructor(cluster: Cluster, random: Random, isEmptied = false) {
     this.#cluster = cluster;
     this.#random = random;
     const { isStorm, initialMembers } = cluster.plan;
-    const kind = oneOf(random, ['rows', 'backend', 'backend', 'WAL'] as const);
+    const kind = isEmptied ? 'WAL' : oneOf(random, ['rows', 'backend', 'backend', 'WAL'] as const);
     const isSpared = kind === 'rows' && random.below(4) === 0;
     this.kind = isSpared || isStorm || initialMembers < 3 ? 'none' : kind;
+    this.#joins = this.kind === 'WAL' && cluster.plan.seed % 3 === 0;
     // A member needs its peers only if its WAL has been purged.
     if (this.kind === 'rows' || (this.kind === 'backend' && random.below(2) === 0)) {
       Object.assign(limits, { walSegmentBytes: 6 * 1024 });
@@ -48,21 +55,132 @@ export class DataLoss {
 
   start(ms = 500 + this.#random.below(2000)): void {
     if (this.kind === 'none') return;
+    if (this.kind === 'WAL') return this.#emptyDisks(RETRY_MS);
     this.#after(ms, () => {
       const voters = this.#healthyVoters();
       if (voters.length < 3) return this.start(RETRY_MS);
-      const victim = this.#withoutWal ?? oneOf(this.#random, voters);
+      const victim = oneOf(this.#random, voters);
       const strike = (): void => {
         if (this.#healthyVoters().includes(victim)) this.#strike(victim);
         this.start();
       };
-      const isAtOnce =
-        this.kind === 'rows'
-          ? this.#random.below(4) > 0
-          : this.#random.below(this.kind === 'backend' ? 4 : 2) === 0;
+      const isAtOnce = (this.#random.below(4) === 0) !== (this.kind === 'rows');
       if (isAtOnce) strike();
       else this.#leaveAmongLaggards(victim, voters, strike);
     });
+  }
+
+  #emptyDisks(ms: number): void {
+    this.#after(ms, () => {
+      const voters = this.#healthyVoters();
+      const isWhole =
+        voters.length === this.#cluster.plan.initialMembers &&
+        voters.every(({ running }) => !running?.replica.awaited);
+      const victim = this.#withoutWal;
+      if (victim !== null && (!isWhole || this.#random.below(3) > 0)) {
+        const strike = (): void => {
+          this.#empty(victim);
+          const isSoon = this.#random.below(4) === 0;
+          this.#emptyDisks(isSoon ? this.#random.below(1000) : 5000 + this.#random.below(5000));
+        };
+        if (!isWhole || this.#random.below(5) === 0) strike();
+        else if (this.#random.below(2) === 0) this.#leaveAmongLaggards(victim, voters, strike);
+        else this.#leaveWithDeposedLeader(victim, voters, strike);
+      } else if (isWhole) this.#chooseVictim(voters);
+      else this.#emptyDisks(RETRY_MS);
+    });
+  }
+
+  /**
+   * These are the limits in docs/raft.md: one member at a time loses its disk, and the others have
+   * stored that it has run.
+   */
+  #chooseVictim(voters: readonly Machine[]): void {
+    const { walDir } = effective(this.#cluster.config);
+    let left = voters.length;
+    for (const { running, disk } of voters) {
+      running?.proc.run(() => {
+        const stored = async (): Promise<void> => {
+          await running.replica.flush();
+          if (!(await disk.list(dirname(walDir))).includes('wal-lost')) left--;
+        };
+        // Another fault may have hit the disk, in which case the victim stays the same.
+        stored().catch(() => {});
+      });
+    }
+    const choose = (tries: number): void => {
+      if (left > 0 && tries > 0) return this.#after(RETRY_MS, () => choose(tries - 1));
+      if (left === 0) this.#withoutWal = oneOf(this.#random, voters);
+      this.#emptyDisks(this.#random.below(1000));
+    };
+    choose(15);
+  }
+
+  #empty(machine: Machine): void {
+    const { config, trace } = this.#cluster;
+    const { disk, bootstrapFlags, running } = machine;
+    if (bootstrapFlags === null) return;
+    if (running?.replica.awaited) trace.count('disks emptied during a recovery');
+    const initialClusterState = oneOf(this.#random, ['new', 'new', 'existing'] as const);
+    machine.bootstrapFlags = { ...bootstrapFlags, initialClusterState };
+    const name = running !== null && this.#random.below(3) === 0 ? 'lost WAL' : 'lost disk';
+    const flags = this.#joins ? '--ext-join' : `cluster state ${initialClusterState}`;
+    machine.note(`fault: ${name}, and a start with ${flags}`);
+    trace.count(`fault: ${name}`);
+    trace.count(`disks emptied with ${flags}`);
+    machine.kill();
+    if (this.#joins) {
+      machine.selfJoin = selfJoinOf(this.#cluster, machine);
+      machine.memberId = null;
+    }
+    if (name === 'lost disk') disk.replace();
+    else void disk.lose(effective(config).walDir);
+    this.#after(10, () => machine.boot());
+    // It must not forget what it finds out.
+    if (this.#random.below(3) > 0) return;
+    this.#after(20 + this.#random.below(1500), () => machine.losePower());
+  }
+
+  /**
+   * A leader is elected while the victim is down, so it expects nothing of the victim's log. It is
+   * then suspended and replaced with the victim's help. After the fault, the victim reaches only the
+   * former leader and the followers that were suspended with it.
+   */
+  #leaveWithDeposedLeader(victim: Machine, voters: readonly Machine[], strike: () => void): void {
+    const cluster = this.#cluster;
+    const until = (isReached: () => boolean, then: () => void, tries = 40): void => {
+      if (isReached() || tries === 0) then();
+      else this.#after(RETRY_MS, () => until(isReached, then, tries - 1));
+    };
+    const termOf = (one?: Machine): number => one?.running?.replica.view().appliedTerm ?? 0;
+    const first = termOf(cluster.leader);
+    cluster.downtimes.set(victim, 10_000);
+    victim.kill();
+    cluster.leader?.kill();
+    const suspend = (): void => {
+      const { leader } = cluster;
+      if (leader === undefined || leader === victim) return strike();
+      const followers = voters.filter((one) => one !== victim && one !== leader);
+      const side = [leader, ...followers.slice(0, (voters.length - 3) / 2)];
+      const term = termOf(leader);
+      const paused = side.map(({ proc }) => proc);
+      for (const proc of paused) proc?.pause();
+      const cut = (): void => this.#cutOff(side, RETRY_MS + 1);
+      victim.boot();
+      const isReplaced = (): boolean => {
+        cut();
+        return termOf(victim) > term && victim.running?.replica.awaited === null;
+      };
+      until(isReplaced, () => {
+        if (termOf(victim) > term) cluster.trace.count('disks emptied beside a deposed leader');
+        this.#cutOff([victim, ...side], 3000 + this.#random.below(3000));
+        strike();
+        this.#after(200, () => {
+          for (const proc of paused) proc?.resume();
+        });
+      });
+    };
+    until(() => termOf(cluster.leader) > first, suspend);
   }
 
   /** None while a voter is down, unpublished or still damaged. */
@@ -118,7 +236,7 @@ export class DataLoss {
     const { config, trace } = this.#cluster;
     const { disk, running: before, bootstrapFlags } = machine;
     if (before === null || bootstrapFlags === null) return;
-    const { walDir, snapDir } = effective(config);
+    const { snapDir } = effective(config);
     const whileDown = (harm: () => unknown) => (): void => {
       machine.kill();
       harm();
@@ -132,10 +250,7 @@ export class DataLoss {
     };
     const faults: Record<string, () => void> = {
       none: {},
-      WAL: {
-        'lost WAL': whileDown(() => disk.lose(walDir)),
-        'lost disk': whileDown(() => disk.replace()),
-      },
+      WAL: {},
       backend: {
         'corrupt backend': () => disk.backends.corrupt(),
         'missing backend': whileDown(() => disk.lose(`${snapDir}/db`)),
@@ -143,10 +258,7 @@ export class DataLoss {
       },
       rows: { 'damaged values': damageRows('value'), 'damaged records': damageRows('record') },
     }[this.kind];
-    if (this.kind === 'WAL') {
-      this.#withoutWal = machine;
-      machine.bootstrapFlags = { ...bootstrapFlags, initialClusterState: 'existing' };
-    } else this.#damage = { machine, before, replacements: disk.backends.replacements };
+    this.#damage = { machine, before, replacements: disk.backends.replacements };
     const [name, inject] = oneOf(this.#random, Object.entries(faults));
     machine.note(`fault: ${name}`);
     trace.count(`fault: ${name}`);
@@ -158,6 +270,9 @@ export class DataLoss {
       return machine.bootstrapFlags?.initialClusterState === 'existing';
     if (machine === this.#withoutWal) return this.#remedyLostWal(machine, problem);
     const damage = this.#damage;
+    // A removed member may still find the damage, after the next fault was allowed to begin.
+    const isRemoved = machine.memberId !== null && this.#cluster.judge.removed.has(machine.memberId);
+    if (isRemoved && machine.disk.backends.isDamaged && REPAIRING.test(problem)) return true;
     if (machine !== damage?.machine) return false;
     // A power loss may have taken the digest, or no second member could confirm a snapshot.
     if (/it is unverified|times within an hour/.test(problem)) return true;
@@ -167,6 +282,8 @@ export class DataLoss {
 
   #remedyLostWal(machine: Machine, problem: string): boolean {
     const { timeline, machines } = this.#cluster;
+    if (this.#joins && /^this member's data is beyond repair.*it has no segments/.test(problem))
+      return true;
     if (problem.includes('it has no segments')) {
       machine.kill();
       machine.disk.replace();
@@ -182,4 +299,33 @@ export class DataLoss {
       if (this.#cluster.isInjectingFaults) fn();
     });
   }
+}
+
+function selfJoinOf(cluster: Cluster, machine: Machine): Machine['selfJoin'] {
+  const { network, frontends, machines, plan } = cluster;
+  const ignore = (): void => {};
+  const hooks = { note: ignore, onProgress: ignore, onCall: ignore, onSpared: ignore };
+  return {
+    endpoints: machines
+      .slice(0, plan.initialMembers)
+      .filter((one) => one !== machine)
+      .map(({ clientUrl }) => clientUrl),
+    open(proc, parts) {
+      const origin = {
+        ...hooks,
+        network,
+        number: machine.number,
+        proc,
+        connections: new Set<never>(),
+        onRequest: () => false,
+      };
+      return new Joiner(parts, {
+        openChannel: (url, options) =>
+          new SimulatedChannel(origin, () => frontends.get(url), options),
+        credentials: () => ({}),
+        // The member keeps its address.
+        probe: async (url) => (url === machine.peerUrl ? 'self' : 'unknown'),
+      });
+    },
+  };
 }

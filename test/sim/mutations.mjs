@@ -235,7 +235,22 @@ export const mutations = {
     { file: 'src/wal/wal.ts', from: 'metadata.index >= this.#snapshotIndex', to: 'true' },
   ],
   'a member votes after losing its WAL': [
-    { file: 'src/raft/election.ts', from: 'canVote && !core.abstains &&', to: 'canVote &&' },
+    {
+      file: 'src/raft/election.ts',
+      from: 'canVote && core.recovery === null &&',
+      to: 'canVote &&',
+    },
+  ],
+  'an emptied member does not ask whether it has run before': [
+    {
+      file: 'src/member/run.ts',
+      from: 'membersAt: (url, ms) => peerClient.members(url, ms),',
+      to: '',
+    },
+  ],
+  'an emptied member follows any leader': [
+    { file: 'src/raft/step.ts', from: 'if (core.recovery !== null) {', to: 'if (false) {' },
+    { file: 'src/raft/follower.ts', from: 'core.recovery === null ? index', to: 'true ? index' },
   ],
   'a read skips the barrier in the KV service': [
     {

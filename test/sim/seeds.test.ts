@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest';
 import { RARE_STATES } from '../../src/base/rare-states.ts';
-import { AIMED_SEEDS, CI_SEEDS, LIVENESS_SEEDS } from './ci-seeds.ts';
+import { AIMED_SEEDS, CI_SEEDS, EMPTIED_SEEDS, LIVENESS_SEEDS } from './ci-seeds.ts';
 import { simulate } from './simulation.ts';
 
 const SEEDS_PER_TEST = 20;
@@ -111,6 +111,22 @@ it('aimed faults reach every rare state, and clusters survive', {
   for (let seed: number = first; seed <= (missing.size > 0 ? limit : last); seed++) {
     const { failure, counts } = await simulate(seed, { isAimed: true });
     if (failure !== null) throw new Error(`aimed seed ${seed}`, { cause: failure });
+    for (const name of counts.keys()) missing.delete(name);
+  }
+  expect([...missing]).toEqual([]);
+});
+
+it('emptied disks lose no acknowledged write', { timeout: TIMEOUT_MS }, async () => {
+  const missing = new Set([
+    'disks emptied with cluster state new',
+    'disks emptied with cluster state existing',
+    'disks emptied with --ext-join',
+    'disks emptied during a recovery',
+    'disks emptied beside a deposed leader',
+  ]);
+  for (let seed: number = EMPTIED_SEEDS.first; seed <= EMPTIED_SEEDS.last; seed++) {
+    const { failure, counts } = await simulate(seed, { isEmptied: true });
+    if (failure !== null) throw new Error(`emptied seed ${seed}`, { cause: failure });
     for (const name of counts.keys()) missing.delete(name);
   }
   expect([...missing]).toEqual([]);

@@ -28,6 +28,8 @@ export interface RunOptions {
   readonly isLiveness?: boolean;
   /** Aims faults at moments that random ones almost never hit: `aims.ts`. */
   readonly isAimed?: boolean;
+  /** Empties one disk after another: `data-loss.ts`. */
+  readonly isEmptied?: boolean;
 }
 
 export interface RunResult {
@@ -54,16 +56,17 @@ const LOOK_MS = 250;
 
 export async function simulate(seed: number, options: RunOptions = {}): Promise<RunResult> {
   const random = seededRandom(BigInt(seed) * 1000n);
-  const { isVerbose = false, isLiveness = false } = options;
+  const { isVerbose = false, isLiveness = false, isEmptied = false } = options;
   const aim = options.isAimed === true ? aimOf(seed) : null;
-  const isStorm = !isLiveness && aim === null && seed % 2 === 0;
+  const isStorm = !isLiveness && !isEmptied && aim === null && seed % 2 === 0;
   useSmallLimits(random, isStorm);
-  const initialMembers = [isStorm || isLiveness ? 5 : 1, 3, 3, 5][random.below(4)] ?? 3;
+  const initialMembers =
+    [isStorm || isLiveness || isEmptied ? 5 : 1, 3, 3, 5][random.below(4)] ?? 3;
   const plan = isLiveness ? LIVENESS_PLAN : aim?.plan(random);
   const cluster = new Cluster(seed, { initialMembers, isStorm, isVerbose, ...plan });
   cluster.clientsCancel = isLiveness || seed % 5 === 0;
   const liveness = isLiveness ? new Liveness(cluster, seededRandom(random.u64())) : null;
-  const run = new Run(cluster, random, liveness, aim);
+  const run = new Run(cluster, random, liveness, aim, isEmptied);
   let failure: Error | null = null;
   onRareState((state) => cluster.trace.count(`reached: ${state}`));
   try {
@@ -103,13 +106,14 @@ class Run {
     random: ReturnType<typeof seededRandom>,
     liveness: Liveness | null,
     aim: Aim | null,
+    isEmptied: boolean,
   ) {
     this.#liveness = liveness;
     this.#cluster = cluster;
     const own = (): ReturnType<typeof seededRandom> => seededRandom(random.u64());
     this.#busyMs = (BUSY_MS_MIN + random.below(BUSY_MS_MORE)) * (cluster.plan.isStorm ? 3 : 1);
     this.#faults = new Faults(cluster, own());
-    const loss = new DataLoss(cluster, own());
+    const loss = new DataLoss(cluster, own(), isEmptied);
     // Among fewer than three voters, one that abstains would stop the cluster for good.
     const keepsMembers = loss.kind === 'WAL' || liveness !== null || aim !== null;
     this.#operator = new Operator(cluster, own(), keepsMembers);
@@ -128,7 +132,7 @@ class Run {
     if (liveness?.hasRandomFaults === false) return;
     this.#operator.start();
     aim?.start({ cluster, operator: this.#operator, random: own() });
-    if (aim === null || random.below(3) === 0) this.#faults.start();
+    if ((aim === null && !isEmptied) || random.below(3) === 0) this.#faults.start();
     // A member without its WAL abstains, so a quorum that includes it is none.
     if (liveness === null && aim === null) loss.start();
   }

@@ -16,6 +16,8 @@ export const DEAF: ReplicaObserver = {
   proposalFailed() {},
   campaignRefused() {},
   gaveWay() {},
+  walLost() {},
+  walRecovered() {},
   messageRefused() {},
   roleChanged() {},
   snapshotSaved() {},

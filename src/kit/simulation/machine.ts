@@ -12,7 +12,7 @@ import type { Log } from '../../log/log.ts';
 import { type AssembledMember, assembleMember } from '../../member/assembly.ts';
 import { DamageBoundary } from '../../member/damage-boundary.ts';
 import type { Observation } from '../../member/observation.ts';
-import type { Probe } from '../../member/ports.ts';
+import type { JoinerParts, Probe, SelfJoin } from '../../member/ports.ts';
 import type { Served } from '../../member/services.ts';
 import { seededRandom } from '../../platform/random.ts';
 import type { Entry } from '../../raft/messages.ts';
@@ -77,6 +77,11 @@ export class Machine {
   bootstrapFlags: Pick<Settings, 'initialCluster' | 'initialClusterState'> | null = null;
   /** Whether to start with `--force-new-cluster`, until one such start has completed. */
   forcesNewCluster = false;
+  /** The endpoints of `--ext-join`, and its implementation. Null without the flag. */
+  selfJoin: {
+    readonly endpoints: string[];
+    open(proc: SimProcess, parts: JoinerParts): SelfJoin;
+  } | null = null;
   /** The ID of this machine's member. Null until it has started once. */
   memberId: MemberId | null = null;
 
@@ -224,6 +229,7 @@ export class Machine {
   async #open(proc: SimProcess): Promise<void> {
     const { config, log, observation, monitor, trace } = this.#env;
     const { clock } = proc;
+    const { selfJoin } = this;
     const seed = (this.#seed << 20n) + BigInt(this.#bootCount);
     const tokens = seededRandom(~seed);
     const onFatal = (error: unknown): void => this.#fatal(proc, error);
@@ -233,6 +239,7 @@ export class Machine {
         ...config,
         ...this.bootstrapFlags,
         forceNewCluster: this.forcesNewCluster,
+        extJoin: selfJoin?.endpoints ?? [],
         name: this.name,
         initialAdvertisePeerUrls: [this.peerUrl],
       },
@@ -242,6 +249,7 @@ export class Machine {
       directory: this.disk.open(proc),
       network: memberNetwork(this.#env, this, proc, boundary),
       openAuth: () => simulatedAuth(tokens, config.authTokenTtl, clock.monotonic()),
+      ...(selfJoin && { openJoiner: (parts) => selfJoin.open(proc, parts) }),
       // The size of the real heap must not influence a run.
       heapBytes: Number.POSITIVE_INFINITY,
       log: {
