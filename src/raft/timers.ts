@@ -17,12 +17,15 @@ import {
   unpromotableReason,
 } from './core.ts';
 import { maybeCampaign, voterIds } from './election.ts';
+import type { Progress } from './progress.ts';
 import { jointVote } from './quorum.ts';
 import { tickRecovery } from './recovery.ts';
 import { broadcastHeartbeat, sendTimeoutNow } from './replication.ts';
 
 /** A leader gives way if its write has taken this many times as long as a commit without it. */
 const SLOWER_FACTOR = 2;
+/** After this many election timeouts, a write counts as hung rather than slow. */
+const HUNG_ELECTIONS = 5;
 
 export function tick(core: Core, ticks: number): void {
   const { durability } = core;
@@ -51,7 +54,7 @@ function tickElection(core: Core): void {
 function tickLeader(core: Core, ticks: number): void {
   core.heartbeatElapsed += ticks;
   if (core.commitTimer.index !== null) core.commitTimer.ticks += ticks;
-  if (isSlowerThanFollowers(core)) {
+  if (isSlowerThanFollowers(core) || withholdsSnapshot(core)) {
     giveWay(core);
     return;
   }
@@ -100,6 +103,24 @@ function isSlowerThanFollowers(core: Core): boolean {
   if (!diskStalled(core) || core.log.commit <= core.log.durable) return false;
   const { ticks, lastTicks } = core.commitTimer;
   return core.durability.inFlightTicks > SLOWER_FACTOR * Math.max(ticks, lastTicks);
+}
+
+/**
+ * Whether this leader's disk hangs, and the other voters would commit without it if some of them
+ * got their snapshot. Sending one takes that disk.
+ */
+function withholdsSnapshot(core: Core): boolean {
+  const { config, durability, log, progress, settings } = core;
+  if (durability.inFlightTicks <= HUNG_ELECTIONS * settings.electionTicks) return false;
+  const others = [...progress].filter(([id]) => id !== core.id);
+  const isQuorum = (counts: (one: Progress) => boolean): boolean => {
+    const votes = new Map(others.map(([id, one]) => [id, counts(one)]));
+    return jointVote(config.voters, config.votersOutgoing, votes) === 'won';
+  };
+  const isAhead = ({ match }: Progress): boolean => match > log.durable;
+  const isWaiting = ({ flow, recentActive }: Progress): boolean =>
+    flow.kind === 'snapshot' && recentActive;
+  return !isQuorum(isAhead) && isQuorum((one) => isAhead(one) || isWaiting(one));
 }
 
 /**

@@ -57,8 +57,8 @@ export const mutations = {
   'a leader steps down after any slow sync': [
     {
       file: 'src/raft/timers.ts',
-      from: 'if (isSlowerThanFollowers(core))',
-      to: 'if (diskStalled(core))',
+      from: 'if (isSlowerThanFollowers(core) ||',
+      to: 'if (diskStalled(core) ||',
     },
   ],
   'a candidate gives up while votes are being synced': [

@@ -95,6 +95,18 @@ describe('when only the leader has a slow disk', () => {
     expect(termAt(followers[0])).toBe(before);
   });
 
+  it('it gives way if its disk hangs and the others need its snapshot to commit', async () => {
+    const { cluster, leader, followers } = await started(1, 5);
+    const [current, lagging] = followers;
+    cluster.downtimes.set(lagging, 60_000);
+    lagging.kill();
+    await load(cluster, current, 1200, 5);
+    leader.disk.stallUntil(cluster.timeline.nowMs + 60_000);
+    lagging.boot();
+    expect(await put(cluster, current)).toHaveProperty('header');
+    expect(runningOn(current).replica.isLeader).toBe(true);
+  });
+
   // The worst case of giving way: the followers need the former leader's vote.
   it('the cluster serves after giving way if the followers cannot reach each other', async () => {
     const { cluster, leader, followers } = await started(1);
