@@ -398,7 +398,8 @@ const AUTH_AND_V2: Aim = {
   plan() {
     Object.assign(limits, { raftLogStepEntries: 1, raftLogBytesAwaitedMax: 4 * KIB });
     const settings = { snapshotCatchupEntries: 5, quotaBackendBytes: 0 };
-    return { initialMembers: 3, lateMsMax: 10, settings };
+    // On the slowest disks, the short log is gone before a snapshot has been loaded.
+    return { initialMembers: 3, lateMsMax: 10, flushMs: 100, settings };
   },
 
   start(stage) {

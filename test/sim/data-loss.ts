@@ -271,7 +271,8 @@ export class DataLoss {
     if (machine === this.#withoutWal) return this.#remedyLostWal(machine, problem);
     const damage = this.#damage;
     // A removed member may still find the damage, after the next fault was allowed to begin.
-    const isRemoved = machine.memberId !== null && this.#cluster.judge.removed.has(machine.memberId);
+    const isRemoved =
+      machine.memberId !== null && this.#cluster.judge.removed.has(machine.memberId);
     if (isRemoved && machine.disk.backends.isDamaged && REPAIRING.test(problem)) return true;
     if (machine !== damage?.machine) return false;
     // A power loss may have taken the digest, or no second member could confirm a snapshot.
