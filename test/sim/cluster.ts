@@ -11,6 +11,7 @@ import { ROOT_CALLER } from './auth-and-v2.ts';
 import { Judge } from './judge.ts';
 
 const MACHINES = 7;
+const HEALED_FLUSH_MS = 100;
 
 export class Cluster extends SimulatedCluster {
   readonly judge = new Judge(this);
@@ -43,6 +44,12 @@ export class Cluster extends SimulatedCluster {
     this.monitor = this.judge;
     this.network.isPaced = true;
     this.toleratesStalls = true;
+  }
+
+  /** With a flush after every few rows, slow ones would make a rebuild or a snapshot take a minute. */
+  override heal(): void {
+    super.heal();
+    for (const { disk } of this.machines) disk.flushMs = Math.min(disk.flushMs, HEALED_FLUSH_MS);
   }
 
   /** Runs until `isReached` or for so long; what failed meanwhile is thrown. */

@@ -23,7 +23,7 @@ class DeviceFault extends InjectedFault {}
 export class MachineDisk {
   readonly #random: Random;
   /** The maximum extra time that a backend flush takes, on top of the disk's latency. */
-  readonly #flushMs: number;
+  flushMs: number;
   readonly #config: Settings;
   #files = new MemoryDisk();
   backends: SimulatedBackends;
@@ -52,7 +52,7 @@ export class MachineDisk {
     this.#config = config;
     this.backends = new SimulatedBackends(this.#files, config);
     this.#random = random;
-    this.#flushMs = flushMs;
+    this.flushMs = flushMs;
   }
 
   stallUntil(ms: number): void {
@@ -153,7 +153,7 @@ export class MachineDisk {
 
   async #commit(proc: SimProcess, persist: () => void): Promise<void> {
     this.#flushesInFlight.add(persist);
-    await proc.sleep(this.#nextLatencyMs(proc) + (this.#flushMs * this.#random.below(1000)) / 1000);
+    await proc.sleep(this.#nextLatencyMs(proc) + (this.flushMs * this.#random.below(1000)) / 1000);
     this.#flushesInFlight.delete(persist);
     const isPersisted = this.#random.below(2) === 0;
     try {

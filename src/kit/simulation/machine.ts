@@ -18,6 +18,7 @@ import { seededRandom } from '../../platform/random.ts';
 import type { Entry } from '../../raft/messages.ts';
 import { BootstrapError, type Bootstrapped } from '../../replica/bootstrap.ts';
 import type { Replica } from '../../replica/replica.ts';
+import { REQUEST_TERM } from '../../replica/snapshot-request.ts';
 import type { Applied, View } from '../../replica/state-machine.ts';
 import { simulatedAuth } from './auth.ts';
 import { InjectedFault, MachineDisk } from './disks.ts';
@@ -299,7 +300,10 @@ export class Machine {
       entryApplied: (applied, _seconds, entry) =>
         monitor?.applied(entry, applied, must(running, 'the replica has started').replica.view()),
       rowsFlushed: () => trace.count('flushes'),
-      messageRefused: ({ type }, reason) => {
+      messageRefused: (message, reason) => {
+        const { type } = message;
+        // A snapshot that a repair asked for may arrive after the repair.
+        if (type === 'snap' && message.term === REQUEST_TERM) return;
         if (this.#env.explains(this, reason)) return;
         throw new Error(`a member has refused ${type}: ${reason}`);
       },
