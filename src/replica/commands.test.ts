@@ -175,11 +175,11 @@ function fakeV2(told: string[]): V2Backend {
 async function machine(...commands: Command[]) {
   const engine = new MemoryEngine();
   const rows = await RowTable.open(engine, {});
-  const world = { costs: [] as number[], hasSpace: true, v2: [] as string[], yields: 0 };
+  const world = { costs: [] as number[], hasSpace: true, v2: [] as string[] };
   const options = {
     config,
     clock: new HandClock(),
-    yieldToLoop: async () => void world.yields++,
+    yieldToLoop: async () => {},
     auth: authOptions(),
     v2: fakeV2(world.v2),
     space: (cost: number) => world.costs.push(cost) > 0 && world.hasSpace,
@@ -715,13 +715,15 @@ describe('a replay', () => {
   const flushedIndex = (engine: MemoryEngine) => storedPosition((key) => engine.get(key)).index;
 
   it('yields when its time is up, also inside an entry, and stops when it is aborted', async () => {
-    const { world, options, target, state } = await machine();
+    const { options, target, state } = await machine();
+    const yieldsAt: number[] = [];
+    const yieldToLoop = async () => void yieldsAt.push(state.appliedIndex);
     const onApplied = async () => options.clock.stall(1);
     await replay(
-      { ...target, onApplied },
+      { ...target, onApplied, yieldToLoop },
       entriesOf(Array(2 * limits.turnMsMax).fill(normal(EMPTY_BYTES))),
     );
-    expect(world.yields).toBe(2);
+    expect(yieldsAt).toEqual([limits.turnMsMax, 2 * limits.turnMsMax]);
     const aborted = { ...target, signal: AbortSignal.abort('stopped') };
     await expect(replay(aborted, entriesOf([v2Request('PUT')], state.appliedIndex))).rejects.toBe(
       'stopped',

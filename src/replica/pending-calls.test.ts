@@ -110,6 +110,22 @@ describe('a proposal', () => {
     expect(caller.spared).toEqual([SPARED.write]);
   });
 
+  it('is not overtaken in the next term if it was bound before its own term was applied', () => {
+    const { proposals, submit } = proposed();
+    submit({ term: 4 }, true);
+    proposals.reachedTerm(4, 20);
+    void proposals.add(2n, { kind: 'normal', data: Uint8Array.of(2) }, 20, 5000);
+    expect(submit({ term: 5 }, true)).toBe(false);
+  });
+
+  it('holds no later one back once it is applied', () => {
+    const { proposals, submit } = proposed();
+    submit({}, true);
+    proposals.applied(1n);
+    void proposals.add(2n, { kind: 'normal', data: Uint8Array.of(2) }, 20, 5000);
+    expect(submit({ term: 4 }, true)).toBe(true);
+  });
+
   it('that an election has lost fails after the grace period, or as in etcd at its timeout', async () => {
     const [own, asEtcd] = [proposed(), proposed({}, false)];
     for (const { proposals, submit } of [own, asEtcd]) {
@@ -149,6 +165,7 @@ describe('a read', () => {
     const observer = {
       ...DEAF,
       readIndexRetried: () => events.push('retried'),
+      readIndexFailed: () => events.push('failed'),
       readIndexOutdated: () => events.push('outdated'),
     };
     const reads = new ReadBarriers(
@@ -193,6 +210,16 @@ describe('a read', () => {
     const outcomes = await Promise.all([confirmed, ...waiting].map((outcome) => outcome()));
     expect(outcomes).toEqual(['resolved', expected, expected, 'resolved']);
     expect([early.spared, late.spared]).toEqual([[], spared]);
+  });
+
+  it('is reported as failed by a new leader only if its request was sent', () => {
+    const { reads, events, open } = newReads();
+    void reads.join(0);
+    reads.leaderChanged();
+    expect(events).toEqual([]);
+    open(0);
+    reads.leaderChanged();
+    expect(events).toEqual(['failed']);
   });
 
   it('stays pending when an earlier round is confirmed, which puts off its retry', async () => {

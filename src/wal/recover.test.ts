@@ -413,6 +413,11 @@ describe('frames', () => {
     expect(next).toBeLessThan(limits.walBufferBytesKept);
   });
 
+  test.each([3, 11])('of crc records grow the buffer after an entry of %d bytes', (size) => {
+    const content = ours([entry(1, 2, size), ...Array(4200).fill(crcRecord)]);
+    expect(verdict(content.bytes)).toBe(`clean at ${content.at(2)}`);
+  });
+
   test('end only at a length word that is zero in both halves', () => {
     expect(frameAt(Buffer.from('0000000001000000', 'hex'), 0).kind).toBe('short');
     expect(frameAt(Buffer.from('0000000000000001', 'hex'), 0).kind).toBe('malformed');

@@ -282,9 +282,9 @@ describe('preallocation', () => {
     expect(await allocations(disk)).toEqual([`allocate ${128 * KIB} wal/0.tmp`]);
     expect(wal.extents().map(({ end }) => end === null)).toEqual([true, false]);
     await wal[Symbol.asyncDispose]();
+    expect(disk.openFiles).toBe(0);
     await wal.close();
     expect(await disk.list('wal')).toEqual([segmentFile(0, 0), segmentFile(1, 4)]);
-    expect(disk.openFiles).toBe(0);
     expect(() => wal.append({ entries: [], hardState: null, mustSync: true })).toThrow('is open');
   });
 
