@@ -34,6 +34,7 @@ export class DataLoss {
   /** Whether an emptied member restarts with `--ext-join`. */
   readonly #joins: boolean;
   #damage: Damage | null = null;
+  readonly #removedWithDamage = new Set<Machine['memberId']>();
   /** The member that may lose its disk now, whatever it is doing, and again while it recovers. */
   #withoutWal: Machine | null = null;
 
@@ -200,6 +201,7 @@ export class DataLoss {
       const isDamaged =
         this.kind === 'rows' ? damage.machine.disk.backends.isDamaged : now === damage.before;
       if (!isRemoved && (now === null || isDamaged)) return [];
+      if (isRemoved) this.#removedWithDamage.add(damage.before.replica.memberId);
       this.#damage = null;
     }
     return voters.length === ids.length && voters.every(knowsAll) ? voters : [];
@@ -271,14 +273,13 @@ export class DataLoss {
     if (machine === this.#withoutWal) return this.#remedyLostWal(machine, problem);
     const damage = this.#damage;
     // A removed member may still find the damage, after the next fault was allowed to begin.
-    const isRemoved =
-      machine.memberId !== null && this.#cluster.judge.removed.has(machine.memberId);
-    if (isRemoved && machine.disk.backends.isDamaged && REPAIRING.test(problem)) return true;
-    if (machine !== damage?.machine) return false;
+    const isRemoved = this.#removedWithDamage.has(machine.memberId);
+    if (!isRemoved && machine !== damage?.machine) return false;
     // A power loss may have taken the digest, or no second member could confirm a snapshot.
     if (/it is unverified|times within an hour/.test(problem)) return true;
     // A rebuilt backend has to open.
-    return REPAIRING.test(problem) && machine.disk.backends.replacements === damage.replacements;
+    const isUnreplaced = machine.disk.backends.replacements === damage?.replacements;
+    return REPAIRING.test(problem) && (isRemoved || isUnreplaced);
   }
 
   #remedyLostWal(machine: Machine, problem: string): boolean {
