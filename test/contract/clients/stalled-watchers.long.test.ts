@@ -82,7 +82,10 @@ it.runIf(process.platform === 'linux' && process.getuid?.() === 0).each(CASES)(
       if (transport.api === 'v2') {
         await v2(url, 'PUT /keys/watched?noValueOnSuccess=true', { body: `value=${value}` });
         // A v2 watcher must stay within the history.
-        await expect.poll(() => numbers.length, WAIT).toBeGreaterThan(i - 20);
+        await expect
+          .poll(() => reader.outcome !== null || numbers.length > i - 20, WAIT)
+          .toBe(true);
+        expect(reader.outcome).toBeNull();
       } else {
         const body = JSON.stringify({ key: btoa('watched'), value: btoa(value) });
         await (await fetch(`${url}/v3/kv/put`, { method: 'POST', body })).text();
