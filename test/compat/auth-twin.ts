@@ -31,7 +31,7 @@ export interface AuthTwinOptions {
   readonly sides: readonly [Side, Side];
   readonly seed: number;
   readonly operations: number;
-  /** Signed tokens with one key on both sides, so each must take the other's. */
+  /** Whether the servers issue JWTs. They share the key, so each must accept the other's tokens. */
   readonly signed: boolean;
 }
 
@@ -58,9 +58,9 @@ export class AuthTwin {
     grants: new Map(),
     locks: 0,
   };
-  /** Old ones stay until there are too many: they must be refused on both sides alike. */
+  /** Includes stale logins, which both servers must reject in the same way. */
   readonly #logins: Login[] = [];
-  /** As far as is known, its tokens work. */
+  /** Root's latest login, or `null` if a change is known to have invalidated it. */
   #rootLogin: Login | null = null;
   readonly #streams: WatchPair[] = [];
   readonly #outcomes = new Map<string, number>();
@@ -108,17 +108,17 @@ export class AuthTwin {
     if (!this.#world.enabled && prng.chance(25)) await this.#enable();
   }
 
-  /** As somebody; root now and then, so that some of it works. */
+  /** Sends an operation with random credentials, or as root in `rootPercent` of the calls. */
   async #step(operation: Operation, rootPercent: number): Promise<void> {
     const prng = this.#prng;
     const via = prng.chance(50) ? 'grpc' : 'json';
     const prepared = prepare(operation, via, prng);
     const asRoot = this.#world.enabled && prng.chance(rootPercent);
-    const headers = asRoot ? await this.#root(prepared.via) : this.#anyone(prepared.via);
+    const headers = asRoot ? await this.#root(prepared.via) : this.#randomCredentials(prepared.via);
     await this.#ask(prepared, headers);
   }
 
-  #anyone(via: 'grpc' | 'json'): Pair {
+  #randomCredentials(via: 'grpc' | 'json'): Pair {
     const prng = this.#prng;
     const kind = prng.weighted({ login: 80, none: 8, garbage: 8, crossed: 4 });
     const carry = randomCarrier(prng, via);
@@ -127,14 +127,14 @@ export class AuthTwin {
       return [carry(token), carry(token)];
     }
     if (kind === 'none' || this.#logins.length === 0) return ANONYMOUS;
-    // Signed tokens are old after every change, so the last one is worth more.
+    // Every auth change invalidates all JWTs, so prefer the latest login.
     const recent = this.#options.signed && prng.chance(60) ? this.#logins.slice(-1) : this.#logins;
     const [a, b] = prng.pick(recent).tokens;
     const crossed = kind === 'crossed' && this.#options.signed;
     return crossed ? [carry(b), carry(a)] : [carry(a), carry(b)];
   }
 
-  /** With a token of root that works, if root can log in. */
+  /** Returns headers with a valid root token, or without a token if root cannot log in. */
   async #root(via: 'grpc' | 'json'): Promise<Pair> {
     const password = this.#world.passwords.get(ROOT);
     if (typeof password !== 'string') return ANONYMOUS;
@@ -159,7 +159,7 @@ export class AuthTwin {
     let [a, b] = await Promise.all([
       left.ask(prepared, headers[0]),
       right.ask(prepared, headers[1]),
-    ]).catch((error: Error) => this.#fail(`no answer: ${error.message}`, prepared, headers, []));
+    ]).catch((error: Error) => this.#fail(`no response: ${error.message}`, prepared, headers, []));
     const { method } = prepared.operation;
     if (method === 'Auth/Authenticate') [a, b] = this.#takeTokens(prepared, [a, b]);
     if (method === 'Maintenance/Snapshot') [a, b] = [outcomeOnly(a), outcomeOnly(b)];
@@ -167,7 +167,7 @@ export class AuthTwin {
     if (found !== null) this.#fail(found, prepared, headers, [a, b]);
     const seen = `${method} ${a.outcome.replace(/^http \d+ \S+ ?|^grpc /, '').slice(0, 80)}`;
     this.#outcomes.set(seen, (this.#outcomes.get(seen) ?? 0) + 1);
-    this.#learn(prepared.operation, a);
+    this.#updateWorld(prepared.operation, a);
     if (
       method === 'KV/Compact' &&
       isSuccess(a) &&
@@ -181,7 +181,7 @@ export class AuthTwin {
     return a;
   }
 
-  #learn(operation: Operation, answer: Answer): void {
+  #updateWorld(operation: Operation, answer: Answer): void {
     if (!isSuccess(answer)) return;
     const { method, request } = operation;
     const world = this.#world;
@@ -202,11 +202,11 @@ export class AuthTwin {
     }
     if (method === 'Auth/RoleDelete') world.grants.delete(String(request['role']));
     learnPasswords(world, operation);
-    const forgotten = /AuthDisable|UserChangePassword|UserDelete/.test(method);
-    if (forgotten && (request['name'] ?? ROOT) === ROOT) this.#rootLogin = null;
+    const invalidatesTokens = /AuthDisable|UserChangePassword|UserDelete/.test(method);
+    if (invalidatesTokens && (request['name'] ?? ROOT) === ROOT) this.#rootLogin = null;
   }
 
-  /** Keeps the tokens and takes what is random out of the answers. */
+  /** Stores the tokens of a login, and removes their random parts from the responses. */
   #takeTokens(prepared: Prepared, answers: readonly [Answer, Answer]): [Answer, Answer] {
     const [a, b] = answers;
     if (!isSuccess(a) || !isSuccess(b)) return [a, b];
@@ -219,7 +219,7 @@ export class AuthTwin {
     return [withoutToken(a, left), withoutToken(b, right)];
   }
 
-  /** Whatever there is, auth is on afterwards, and root can log in. */
+  /** Enables authentication and logs in as root, whichever users and roles exist. */
   async #enable(): Promise<void> {
     for (const operation of readyToEnable()) {
       await this.#ask(prepare(operation, this.#prng.pick(['grpc', 'json']), null), ANONYMOUS);
@@ -231,7 +231,7 @@ export class AuthTwin {
     this.#rootLogin = await this.#login(ROOT, password);
   }
 
-  /** Root sees the same stores, and each watcher the same events. */
+  /** Compares the servers' watch events, hashes, users and roles, as root. */
   async #checkpoint(): Promise<void> {
     const asRoot = async (method: string, request: Message): Promise<Answer> => {
       const headers = this.#world.enabled ? await this.#root('grpc') : ANONYMOUS;
@@ -239,7 +239,7 @@ export class AuthTwin {
     };
     const key = Buffer.from(MARKER_KEY);
     const put = await asRoot('KV/Put', { key, value: Buffer.from('m') });
-    if (!isSuccess(put)) this.#fail('root can do nothing', null, ANONYMOUS, [put]);
+    if (!isSuccess(put)) this.#fail('root cannot write', null, ANONYMOUS, [put]);
     for (const stream of this.#streams) {
       await stream.settle(this.#world.revision);
       const found = await stream.difference();
@@ -253,7 +253,8 @@ export class AuthTwin {
 
   async #watch(): Promise<void> {
     const prng = this.#prng;
-    // Root may read everything at any time; who may not any more is cut off here (A31).
+    // Only root has long-lived streams. Unlike etcd, this server cancels a watch whose user loses
+    // the permission to read its range.
     if (this.#streams.length < STREAMS_MAX && this.#world.enabled) {
       const via = prng.pick(['grpc', 'json'] as const);
       this.#streams.push(await WatchPair.open(this.#sides, via, true, await this.#root(via)));
@@ -267,9 +268,9 @@ export class AuthTwin {
     if (this.#streams.length > 0 && this.#world.enabled && prng.chance(30)) {
       return await prng.pick(this.#streams).create(create);
     }
-    // A stream of somebody, for one request.
+    // Open a stream with random credentials, for one create request.
     const via = prng.pick(['grpc', 'json'] as const);
-    const headers = this.#anyone(via);
+    const headers = this.#randomCredentials(via);
     const stream = WatchPair.openUnmarked(this.#sides, via, headers);
     try {
       await stream.create(create);
@@ -298,14 +299,14 @@ export class AuthTwin {
           ),
         ] as const,
     )) {
-      lines.push(`${side.label}: ${tokens.map(({ user }) => user).join(', ') || 'nobody'}`);
+      lines.push(`${side.label}: ${tokens.map(({ user }) => user).join(', ') || 'no user'}`);
     }
     answers.forEach((answer, i) => {
       const side = this.#sides[i];
       lines.push(`${side?.label} ${side?.version}: ${answer.raw.slice(0, 3000)}`);
     });
     lines.push(
-      `again: SEED=${seed} OPS=${this.#count} npx vitest run --project compat ` +
+      `to reproduce: SEED=${seed} OPS=${this.#count} npx vitest run --project compat ` +
         `test/compat/auth-twin.test.ts -t ${signed ? 'signed' : 'simple'}`,
     );
     throw new Error(lines.join('\n'));

@@ -63,8 +63,8 @@ function fieldJson(field: protobuf.Field, value: unknown, prng: Prng | null): st
 }
 
 /**
- * Error bodies of ours as the newest gateway writes them: without the keys of older ones (decision
- * B6), and in its order. Other text as it is.
+ * Rewrites our error body as etcd's newest gateway writes it: in its key order, and without the
+ * keys that we keep for clients of older versions. Returns any other text unchanged.
  */
 export function newestErrorBody(text: string): string {
   return text

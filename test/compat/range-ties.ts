@@ -4,7 +4,7 @@
 import type { Message } from './proto.ts';
 
 const TARGET_FIELDS = ['key', 'version', 'create_revision', 'mod_revision', 'value'];
-/** Go sorts so many by insertion, which leaves equal ones as they were. */
+/** Up to this length Go uses insertion sort, which is stable. */
 const STABLE_MAX = 12;
 const TARGET_NAMES = ['KEY', 'VERSION', 'CREATE', 'MOD', 'VALUE'];
 
@@ -22,7 +22,7 @@ export function hasTies(methodName: string, request: Message): boolean {
   });
 }
 
-/** The answer with every tie in one fixed order. */
+/** Returns the response with tied entries sorted by key. */
 export function settleTies(methodName: string, request: Message, answer: Message): Message {
   if (methodName === 'KV/Range') return settleRange(request, answer);
   if (methodName !== 'KV/Txn') return answer;
@@ -54,7 +54,7 @@ function settleRange(request: Message, answer: Message): Message {
     while (end < kvs.length && rank(kvs[end] ?? {}) === rank(kvs[start] ?? {})) end++;
     const group = kvs.slice(start, end);
     const cut = end === kvs.length && answer['more'] === true;
-    // Of a group that the limit cut, only the number and the common value are determined.
+    // If the limit cuts a group of ties, only its size and its sort value are deterministic.
     if (cut) settled.push({ tied: group.length, value: rank(group[0] ?? {}) });
     else settled.push(...group.sort((a, b) => (text(a['key']) < text(b['key']) ? -1 : 1)));
   }

@@ -10,7 +10,7 @@ import type { Server } from './servers.ts';
 
 export type Via = 'grpc' | 'json';
 
-/** What came back: the outcome, the exact messages, and the messages decoded. */
+/** A response: its status, and its messages both as they were sent and decoded. */
 export interface Answer {
   readonly outcome: string;
   readonly exact: readonly string[];
@@ -62,10 +62,10 @@ const ROUTES: Readonly<Record<string, string>> = {
   'Lock/Unlock': '/v3/lock/unlock',
 };
 
-/** Methods that answer with a stream. */
+/** Server-streaming methods. */
 const STREAMS: readonly string[] = ['KV/RangeStream', 'Maintenance/Snapshot'];
 
-/** What goes with a request beside it: metadata over gRPC, header fields over HTTP. */
+/** gRPC metadata, or HTTP header fields. */
 export type Headers = Readonly<Record<string, string>>;
 
 export function metadataOf(headers: Headers): Metadata {

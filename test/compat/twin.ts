@@ -1,6 +1,7 @@
-// Sends the same random operations to two servers in lockstep and stops at the first answer that
-// differs. What may differ between two correct servers is listed in `normalise` (both current) and
-// in version-differences.ts (against an older etcd); everything else is compared to the byte.
+// A differential test: sends the same random operations to two servers in lockstep, and stops at
+// the first response that differs. `normalise` removes what may differ between two correct servers,
+// and version-differences.ts lists what may differ in an older etcd. Everything else is compared
+// byte for byte.
 import { hasOpenEndedDelete, type Operation, randomOperation, type World } from './operations.ts';
 import type { Message } from './proto.ts';
 import { Prng } from './random.ts';
@@ -32,7 +33,7 @@ export class Twin {
   readonly #seed: number;
   readonly #operations: number;
   readonly #prng: Prng;
-  readonly #old: boolean;
+  readonly #hasOldEtcd: boolean;
   readonly #world: World = {
     revision: 1n,
     compacted: -1n,
@@ -50,7 +51,7 @@ export class Twin {
     this.#seed = options.seed;
     this.#operations = options.operations;
     this.#prng = new Prng(options.seed);
-    this.#old = options.sides.some(({ version }) => olderThan(version, 3, 7));
+    this.#hasOldEtcd = options.sides.some(({ version }) => olderThan(version, 3, 7));
   }
 
   async run(): Promise<TwinReport> {
@@ -78,7 +79,7 @@ export class Twin {
     if (due >= 0) return this.#queue.splice(due, 1)[0]?.operation as Operation;
     for (;;) {
       const operation = randomOperation(this.#prng, this.#world);
-      if (!this.#old || avoidedByOld(operation) === null) return operation;
+      if (!this.#hasOldEtcd || avoidedByOld(operation) === null) return operation;
     }
   }
 
@@ -86,14 +87,14 @@ export class Twin {
     if (operation.method === 'KV/Compact') await this.#checkpoint();
     const via = this.#prng.chance(50) ? 'grpc' : 'json';
     // An old gateway takes only the canonical spelling.
-    const prepared = prepare(operation, via, this.#old ? null : this.#prng);
+    const prepared = prepare(operation, via, this.#hasOldEtcd ? null : this.#prng);
     const a = await this.#ask(prepared);
     this.#byMethod.set(operation.method, (this.#byMethod.get(operation.method) ?? 0) + 1);
-    this.#learn(operation, a);
+    this.#updateWorld(operation, a);
     const { method, request } = operation;
     if (method === 'KV/Compact' && isSuccess(a) && request['physical'] !== true) {
-      // etcd: whether the hash of a compaction is kept depends on whether the one before it had
-      // been carried out. A refused physical compaction still waits for that.
+      // etcd keeps a compaction's hash only if the previous compaction had finished. So wait for
+      // this one with a physical compaction, which waits even though it is rejected.
       await this.#ask(prepare({ method, request: { ...request, physical: true } }, 'grpc', null));
     }
   }
@@ -101,7 +102,7 @@ export class Twin {
   async #ask(prepared: Prepared): Promise<Answer> {
     const [left, right] = this.#sides;
     const [a, b] = await Promise.all([left.ask(prepared), right.ask(prepared)]).catch(
-      (error: Error) => this.#fail(`no answer: ${error.message}`, prepared, []),
+      (error: Error) => this.#fail(`no response: ${error.message}`, prepared, []),
     );
     this.#compare(prepared, a, b);
     return a;
@@ -110,12 +111,12 @@ export class Twin {
   #compare(prepared: Prepared, a: Answer, b: Answer): void {
     const found = differ(prepared.operation, a, b, this.#world);
     if (found === null) return;
-    const reason = this.#old ? allowedDifference(prepared, this.#sides, [a, b]) : null;
+    const reason = this.#hasOldEtcd ? allowedDifference(prepared, this.#sides, [a, b]) : null;
     if (reason === null) this.#fail(found, prepared, [a, b]);
     this.#allowed.set(reason, (this.#allowed.get(reason) ?? 0) + 1);
   }
 
-  #learn({ method, request }: Operation, answer: Answer): void {
+  #updateWorld({ method, request }: Operation, answer: Answer): void {
     if (!isSuccess(answer)) return;
     const header = answer.messages.at(-1)?.['header'] as Message | undefined;
     const revision = BigInt(String(header?.['revision'] ?? '0'));
@@ -133,7 +134,7 @@ export class Twin {
     }
   }
 
-  /** Everything up to here must have reached every watcher, and the stores must hash alike. */
+  /** Checks that both servers have sent the same watch events so far, and have the same hash. */
   async #checkpoint(): Promise<void> {
     this.#queue.sort((a, b) => a.at - b.at);
     for (const { operation } of this.#queue.splice(0)) await this.#step(operation);
@@ -144,8 +145,8 @@ export class Twin {
       const found = await stream.difference();
       if (found !== null) this.#fail(found, null, []);
     }
-    // etcd: after Compact(0) the hash of revision 0 is kept as that of an empty store and answers
-    // every HashKV(0) from then on, so the checkpoint names its revision.
+    // After Compact(0), etcd caches the hash of an empty store for revision 0 and returns it for
+    // every HashKV(0). So request an explicit revision.
     const revision = `${this.#world.revision}`;
     await this.#step({ method: 'Maintenance/HashKV', request: { revision }, grpcOnly: true });
   }
@@ -166,11 +167,11 @@ export class Twin {
     } else if (kind === 'create') await this.#createWatch(stream);
     else if (kind === 'cancel') {
       const known = stream.ids.size > 0 && prng.chance(80);
-      if (known) await this.#checkpoint(); // Else a cancel could overtake events still owed.
+      if (known) await this.#checkpoint(); // Otherwise the cancel could overtake pending events.
       const id = known ? prng.pick([...stream.ids]) : prng.pick(['999', '-1', '12345']);
       stream.ids.delete(id);
       await stream.cancel(id, known);
-    } else if (!this.#old && stream.steady) stream.requestProgress();
+    } else if (!this.#hasOldEtcd && stream.steady) stream.requestProgress();
   }
 
   async #createWatch(stream: WatchPair): Promise<void> {
@@ -185,7 +186,7 @@ export class Twin {
     if (prng.chance(10)) request['fragment'] = true;
     const { revision, compacted } = this.#world;
     if (prng.chance(30)) {
-      // An explicit id, so that it can be cancelled or asked for twice.
+      // An explicit ID lets later steps cancel the watch, or create a duplicate.
       const id = `${100 + prng.below(6)}`;
       request['watch_id'] = id;
     }
@@ -193,7 +194,7 @@ export class Twin {
     if (stream.steady && prng.chance(60)) {
       const start = floor + ((revision - floor) * BigInt(prng.below(101))) / 100n;
       request['start_revision'] = `${start}`;
-    } else if (stream.steady && !this.#old && prng.chance(8)) {
+    } else if (stream.steady && !this.#hasOldEtcd && prng.chance(8)) {
       request['start_revision'] = prng.pick(['-1', '-9223372036854775808']);
     } else if (!stream.steady && prng.chance(60)) {
       request['start_revision'] = `${revision + BigInt(1 + prng.below(60))}`;
@@ -226,7 +227,7 @@ export class Twin {
       lines.push(`${side?.label} ${side?.version}: ${answer.raw.slice(0, 6000)}`);
     });
     lines.push(
-      `again: SEED=${this.#seed} OPS=${this.#count} npx vitest run ` +
+      `to reproduce: SEED=${this.#seed} OPS=${this.#count} npx vitest run ` +
         '--project compat test/compat/twin.test.ts',
     );
     throw new Error(lines.join('\n'));
@@ -237,7 +238,7 @@ export function isSuccess({ outcome }: Answer): boolean {
   return /^(grpc 0|http 200) /.test(outcome);
 }
 
-/** What differs between two answers that should be equal, or null. */
+/** Describes how two responses differ, or returns `null` if they are equivalent. */
 export function differ(operation: Operation, a: Answer, b: Answer, world: World): string | null {
   if (a.outcome !== b.outcome) return 'outcomes differ';
   if (a.exact.length !== b.exact.length) return 'different number of messages';
@@ -257,7 +258,8 @@ function normalise(operation: Operation, message: Message, world: World): Messag
   const { method, request } = operation;
   switch (method) {
     case 'Lease/LeaseTimeToLive': {
-      // Whole seconds left: the two servers are asked milliseconds apart.
+      // Compare the remaining TTL coarsely, because the servers read their clocks at different
+      // times.
       const left = BigInt(String(message['TTL'] ?? '0'));
       const keys = Array.isArray(message['keys']) ? message['keys'].map(plain).sort() : [];
       return { ...message, TTL: left > 0n ? `${(left + 50n) / 1000n}` : `${left}`, keys };
@@ -265,15 +267,15 @@ function normalise(operation: Operation, message: Message, world: World): Messag
     case 'Lease/LeaseLeases': {
       const leases = Array.isArray(message['leases']) ? (message['leases'] as Message[]) : [];
       const ids = leases.map((status) => String(status['ID']));
-      // Ordered by time left; equal grants may come in either order.
+      // Leases are sorted by remaining time, so those with equal TTLs may come in either order.
       const order = ids.map((id) => `${world.leases.get(id)}`);
       return { ...message, leases: [order, ids.sort()] };
     }
     case 'Maintenance/Status': {
-      // Alarm texts come from a printer that varies its spacing from build to build.
+      // Go's protobuf text format varies its spacing from build to build.
       const errors = Array.isArray(message['errors']) ? message['errors'] : [];
       const texts = errors.map((text) => String(text).replace(/\s+/g, ' ').trim()).sort();
-      // etcd answers a request just before it counts its entry as applied.
+      // etcd responds to a request just before it advances its applied index.
       const { raftIndex, raftAppliedIndex: applied } = message;
       const raftAppliedIndex = Number(applied) + 1 === Number(raftIndex) ? raftIndex : applied;
       return { ...message, raftAppliedIndex, dbSize: 'size', dbSizeInUse: 'size', errors: texts };

@@ -12,7 +12,7 @@ interface Difference {
   applies(prepared: Prepared, old: Answer, current: Answer): boolean;
 }
 
-/** Requests whose different treatment would last, so an old server is never sent them. */
+/** Returns why an older etcd must not be sent this request, or `null` if it may be. */
 export function avoidedByOld({ method, request, bytes }: Operation): string | null {
   if (method === 'KV/Compact' && request['revision'] === '0') {
     return 'HashKV(0) then answers the hash kept for that compaction, which 3.4 does not keep';
@@ -100,7 +100,7 @@ function errorOf(answer: Answer): string | null {
   return plain({ code: message['code'], message: message['message'] });
 }
 
-/** The answers without leases, tied keys in one order. */
+/** The response as text, without lease IDs and with ties sorted. */
 function withoutLeases({ operation: { method, request } }: Prepared, answer: Answer): string {
   const settled = answer.messages.map((message) => settleTies(method, request, message));
   return settled
@@ -109,7 +109,7 @@ function withoutLeases({ operation: { method, request } }: Prepared, answer: Ans
     .replace(/,"lease":"[^"]*"/g, '');
 }
 
-/** Whether every top-level field of the old answer but sizes is in the new one. */
+/** Whether the new response has the old one's fields, ignoring those that vary by version. */
 function subset(old: Answer, current: Answer): boolean {
   const [a = {}, b = {}] = [old.messages[0], current.messages[0]];
   return Object.entries(a).every(

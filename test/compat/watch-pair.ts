@@ -1,6 +1,6 @@
 // The same watch stream on two servers, over gRPC or over the JSON gateway. Servers may batch
 // events differently, so what is compared is, for every watch id, the sequence of events and of
-// control messages. Event order across watch ids is not defined and not looked at.
+// control messages. Event order across watch ids is undefined, and is not compared.
 import type { BidiStream } from './client.ts';
 import { LineStream } from './http-client.ts';
 import { compactJson, requestJson } from './json-text.ts';
@@ -29,7 +29,9 @@ interface HalfStream {
 }
 
 export class WatchPair {
-  /** Steady streams hold only watchers that can catch up, so progress answers are certain. */
+  /**
+   * Whether no watcher starts at a future or compacted revision, so progress is always reported.
+   */
   readonly steady: boolean;
   readonly via: 'grpc' | 'json';
   readonly ids = new Set<string>();
@@ -58,7 +60,7 @@ export class WatchPair {
     return pair;
   }
 
-  /** For a user who may not see the marker: nothing settles on such a stream. */
+  /** Opens a stream for a user who may not read the marker key. `settle` cannot be used on it. */
   static openUnmarked(
     sides: readonly Side[],
     via: 'grpc' | 'json',
@@ -97,7 +99,7 @@ export class WatchPair {
     if (!this.steady) return;
     for (const { side, arrivals, send } of this.#halves) {
       if (side.version.startsWith('3.4.')) {
-        // etcd: 3.4 answers progress at once, even while watchers lag; its gauge tells the truth.
+        // etcd 3.4 reports progress even while watchers lag, so use its slow-watcher gauge.
         await until('no slow watchers', async () => ((await side.slowWatchers()) === 0 ? 0 : null));
         continue;
       }
@@ -110,7 +112,9 @@ export class WatchPair {
     }
   }
 
-  /** Waits until both sides showed the same; answers what differs, or null. */
+  /**
+   * Waits until both servers have sent the same. Returns `null`, or the difference on a timeout.
+   */
   async difference(): Promise<string | null> {
     const found = await until('equal watch events', () => (this.#differs() === null ? '' : null))
       .then(() => null)

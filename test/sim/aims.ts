@@ -120,7 +120,7 @@ function strikeJointChange(stage: Stage, applier: Machine, { confState }: StateM
     });
     return;
   }
-  // The new voters do not hear that the entry is committed.
+  // The new voters do not learn that the entry is committed.
   if (random.below(3) > 0) cutOff(cluster, incoming, 200 + random.below(3000));
   const victims = oneOf(random, [[], [applier], incoming, cluster.machines]);
   const isTorn = random.below(3) === 0;
@@ -302,7 +302,8 @@ const TORN_INSTALLS: Aim = {
       if (running === null) return;
       if (isDeposed) return running === leader ? undefined : fill(client, leader, 6);
       if (running === leader) {
-        // Its log is then longer than the snapshot, which waits for the write of the new term.
+        // Give the old leader a log that extends past the snapshot it will receive. That snapshot
+        // then has to wait for the WAL write of the new term.
         isDeposed = true;
         cutOff(cluster, [victim], 3000);
         fill(client, running, 80);
@@ -340,7 +341,7 @@ const IGNORED_REPAIRS: Aim = {
         (REPAIRING.test(problem) && machine.disk.backends.replacements === replacements));
     repeat(stage, 2000, (leader) => {
       if (victim.running === null || victim.running.replica.wal.snapshotIndex === 0) return;
-      // It reaches only the leader, so there is nobody to transfer the leadership to.
+      // It reaches only the leader, so no other member can take over the leadership.
       const others = random.below(2) === 0 ? [] : cluster.machines;
       for (const other of others.filter(({ running }) => running !== leader)) {
         cluster.network.change(victim.number, other.number, { isCut: true }, 4000);
@@ -450,7 +451,7 @@ const EXPIRING_LEASES: Aim = {
       const handOver = (): void =>
         operator.run(leader, () => leader.replica.transferLeadership(next.replica.memberId));
       const atExpiry = [
-        // The revocation waits at a leader that does not hear of its successor, who renews the lease.
+        // The revocation waits at a leader that is unaware of its successor, which renews the lease.
         () => {
           handOver();
           later(cluster, 20, () => renew(next, id));

@@ -16,7 +16,7 @@ import { childrenOf } from '../../src/v2/store/tree.ts';
 
 export const ROOT_CALLER: Caller = { ...LOCAL_CALLER, commonName: ROOT };
 
-/** Makes one change as root, which may be refused. The first ones create that user. */
+/** Makes one random change as root, which may be rejected. The first calls create that user. */
 export async function changeAuth({ replica, served }: Running, random: Random): Promise<unknown> {
   const { auth } = served.services;
   const as = ROOT_CALLER;
@@ -57,7 +57,7 @@ export function changeV2({ proc, replica }: Running, random: Random): Promise<un
   );
 }
 
-/** What is cheap enough to compare after each entry. */
+/** The part of the state that is cheap enough to compare after each entry. */
 export function authAndV2Counters(view: View): string {
   const { enabled, revision } = view.auth;
   return `auth ${enabled ? 'on' : 'off'} at ${revision}, v2 index ${v2Of(view).index}`;

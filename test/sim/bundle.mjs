@@ -1,5 +1,5 @@
-// Makes one module of the simulation and everything of the product that it runs, so that Node can
-// run it; for the control by mutation with a rule of the product broken on the way.
+// Bundles the simulation and the server's source into one module that Node can import, optionally
+// with patches that plant a bug.
 
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -11,7 +11,7 @@ import { patching } from '../support/patches.mjs';
 /** @typedef {import('../support/patches.mjs').Patch} Patch */
 
 /**
- * @param {string} entry a file in this folder
+ * @param {string} entry a file in this directory
  * @param {readonly Patch[]} [patches]
  * @returns {Promise<Record<string, unknown>>} what the entry exports
  */

@@ -2,16 +2,16 @@
 
 export const CI_SEEDS = { first: 1, last: 220 } as const;
 
-/** The same for the liveness mode. */
+/** The seeds of the liveness mode. */
 export const LIVENESS_SEEDS = { first: 1, last: 60 } as const;
 
 /**
- * The same for the aimed mode. Any change of the server's timing changes what a seed does, so CI goes
- * on beyond `last`, up to `limit`, while it still misses a rare state or a planted bug.
+ * The seeds of the aimed mode. Any change of the server's timing changes what a seed does, so CI
+ * continues past `last`, up to `limit`, until it has found every rare state and planted bug.
  */
 export const AIMED_SEEDS = { first: 1, last: 40, limit: 200 } as const;
 
-/** The same for the mode that empties disks. Every third seed uses `--ext-join`. */
+/** The seeds of the mode that empties disks. Every third seed uses `--ext-join`. */
 export const EMPTIED_SEEDS = { first: 1, last: 14 } as const;
 
 export const MODES = {
@@ -23,20 +23,20 @@ export const MODES = {
 
 export interface Expected {
   readonly mode: keyof typeof MODES;
-  /** It is tried first, to save time. If a change has shifted it, the other seeds of its aim follow. */
+  /** Tried first, to save time. If it misses the bug, the other seeds of its mode or aim follow. */
   readonly seed: number;
   readonly failure: RegExp;
 }
 
-const STUCK = /^the healed cluster does not come to rest: there is no leader/;
-const DIFFERENT_MEMBERS = /^entry \d+ did "\d+ confChange .* and elsewhere/m;
+const STUCK = /^the healed cluster does not converge: there is no leader/;
+const DIFFERENT_MEMBERS = /^entry \d+ did "\d+ confChange .* on another/m;
 const COMMIT_BEYOND_LOG = /^wal: .* is corrupt .* commit \d+ is beyond the last entry/m;
 /** Members apply different entries at one index, or a leader lacks a committed one. */
 const LOST_WRITE =
-  /^((revision \d+ is|entry \d+ did) .* and elsewhere|a new leader has all|an index and a term name)/m;
-const EARLY = /^lease \d+ ended after/m;
+  /^((revision \d+ is|entry \d+ did) .* on another|a new leader has all|an index and a term name)/m;
+const EARLY = /^lease \d+ expired after/m;
 
-/** The planted bugs that are looked for at every change, and how a seed has to fail with each. */
+/** The planted bugs that CI checks on every change, with the failure that each must cause. */
 export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
   'a silent founder outlasts each attempt to publish': {
     mode: 'liveness',
@@ -136,18 +136,18 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
   'an emptied member follows any leader': { mode: 'emptied', seed: 11, failure: LOST_WRITE },
 };
 
-/** The same for the long suite. It looks for all remaining planted bugs with the random seeds. */
+/** Planted bugs of the long suite. It uses the random mode for those that neither table lists. */
 export const LONG_MUTATIONS: Readonly<Record<string, Expected>> = {
   'a member votes after losing its WAL': { mode: 'emptied', seed: 7, failure: LOST_WRITE },
   'a repair never forces a leader change': {
     mode: 'aimed',
     seed: 7,
-    failure: /does not come to rest: 1 members do not run/,
+    failure: /does not converge: 1 members do not run/,
   },
   'a forced start discards the entries beyond its commit index': {
     mode: 'aimed',
     seed: 38,
-    failure: /^(revision \d+ is|entry \d+ did) .* and elsewhere/m,
+    failure: /^(revision \d+ is|entry \d+ did) .* on another/m,
   },
   'the row of a deleted user or role stays': {
     mode: 'aimed',

@@ -25,9 +25,9 @@ import type { Operation, Outcome } from '../support/history.ts';
 import type { Answer, Request, Step } from '../support/model.ts';
 import type { Cluster } from './cluster.ts';
 
-/** Milliseconds after which a client gives up, and does not know. */
-const PATIENCE_MS_MAX = 6000;
-/** So that some entries fill an append of their own. */
+/** The longer of a client's two timeouts. A call without a response has an unknown outcome. */
+const TIMEOUT_MS_MAX = 6000;
+/** Makes some entries large enough to need an append message of their own. */
 const PADDING = '.'.repeat(700);
 const KEYS = 7;
 const BURST_REQUESTS = 40;
@@ -35,7 +35,7 @@ const BURST_PAUSE_MS_MAX = 15_000;
 
 type Mutable<T> = { -readonly [K in keyof T]: T[K] };
 
-/** Refusals that leave no doubt that nothing was or will be done. */
+/** Errors that guarantee that the request was not applied, and never will be. */
 const REFUSALS: readonly EtcdError[] = [
   errors.tooManyRequests,
   errors.requestTooLarge,
@@ -51,9 +51,9 @@ export class Client {
   readonly #cluster: Cluster;
   readonly #random: Random;
   #values = 0;
-  /** What it last read of a key. */
+  /** The last value that this client read for each key. */
   readonly #seen = new Map<string, string>();
-  /** The machine that it always asks; `null`: any. */
+  /** The machine that this client uses while it is up, or `null` to pick one for each request. */
   readonly #home: Machine | null;
   readonly #onlyReads: boolean;
 
@@ -71,7 +71,7 @@ export class Client {
     this.#later();
   }
 
-  /** Requests at the leader, under a millisecond apart: only then does the pacer hold messages. */
+  /** Sends the leader requests under a millisecond apart, so that the pacer holds messages. */
   burst(left = BURST_REQUESTS): void {
     const { running, timeline, isInjectingFaults } = this.#cluster;
     if (!isInjectingFaults) return;
@@ -109,7 +109,7 @@ export class Client {
     request: Request,
     serializable: boolean,
     done: () => void,
-    patienceMs?: number,
+    timeoutMs?: number,
   ): Operation {
     const { timeline, history, trace, judge } = this.#cluster;
     const operation: Mutable<Operation> = {
@@ -126,10 +126,10 @@ export class Client {
     const once = (): void => {
       if (isDone) return;
       isDone = true;
-      forget();
+      unsubscribe();
       done();
     };
-    const forget = running.proc.onExit(() => timeline.after(0, once));
+    const unsubscribe = running.proc.onExit(() => timeline.after(0, once));
     const caller = Object.assign(remoteCaller({}), { commonName: ROOT });
     let hadNoLeader = (): boolean => false;
     const cancel = (): void => {
@@ -137,16 +137,16 @@ export class Client {
       caller.cancel();
       if (request.kind === 'put' && hadNoLeader()) judge.abandoned(request.value);
     };
-    timeline.after(patienceMs ?? (this.#random.below(2) === 0 ? PATIENCE_MS_MAX : 500), () => {
+    timeline.after(timeoutMs ?? (this.#random.below(2) === 0 ? TIMEOUT_MS_MAX : 500), () => {
       if (this.#cluster.clientsCancel) running.proc.run(cancel);
       once();
     });
-    const heard = (outcome: Outcome): void => {
+    const record = (outcome: Outcome): void => {
       if (running.proc.hasExited) return;
       operation.outcome = outcome;
       operation.end = timeline.step;
       trace.count(`heard ${outcome.case}`);
-      trace.add(timeline.nowMs, `${this.name} ${describe(request)}: ${tell(outcome)}`);
+      trace.add(timeline.nowMs, `${this.name} ${describe(request)}: ${describeOutcome(outcome)}`);
       once();
     };
     running.proc.run(() => {
@@ -156,15 +156,15 @@ export class Client {
           const { revision } = must(response.header, 'a response has a header');
           const answer = answerOf(response);
           this.#learn(request, answer.kvs ?? []);
-          heard({ case: 'ok', revision, answer });
+          record({ case: 'ok', revision, answer });
         },
-        (error: unknown) => heard(this.#judge(error)),
+        (error: unknown) => record(this.#outcomeOf(error)),
       );
     });
     return operation;
   }
 
-  #judge(error: unknown): Outcome {
+  #outcomeOf(error: unknown): Outcome {
     if (isDamage(error)) return { case: 'unknown' };
     if (!(error instanceof EtcdError)) {
       this.#cluster.failed(error);
@@ -278,6 +278,6 @@ function describe(request: Request): string {
   return request.kind === 'txn' ? 'txn' : `${request.kind} ${request.key}`;
 }
 
-function tell(outcome: Outcome): string {
+function describeOutcome(outcome: Outcome): string {
   return outcome.case === 'ok' ? `at ${outcome.revision}` : outcome.case;
 }

@@ -46,13 +46,15 @@ export class Cluster extends SimulatedCluster {
     this.toleratesStalls = true;
   }
 
-  /** With a flush after every few rows, slow ones would make a rebuild or a snapshot take a minute. */
+  /**
+   * Also speeds up flushes. With small limits, slow ones make a rebuild or snapshot take a minute.
+   */
   override heal(): void {
     super.heal();
     for (const { disk } of this.machines) disk.flushMs = Math.min(disk.flushMs, HEALED_FLUSH_MS);
   }
 
-  /** Runs until `isReached` or for so long; what failed meanwhile is thrown. */
+  /** Runs for at most `ms`, and returns whether `isReached` held. Throws if the run has failed. */
   async until(ms: number, isReached = (): boolean => false): Promise<boolean> {
     const { timeline } = this;
     let reached = false;
@@ -64,13 +66,15 @@ export class Cluster extends SimulatedCluster {
     return reached;
   }
 
-  /** A member that a client finds; learners take only some requests. */
+  /** Picks a random running member. Learners reject most requests, so they are opt-in. */
   anyRunning(random: Random, { learners = false } = {}): Running | null {
     const some = this.running.filter(({ replica }) => learners || !replica.isLearner);
-    return some.length === 0 ? null : must(some[random.below(some.length)], 'one of them');
+    return some.length === 0
+      ? null
+      : must(some[random.below(some.length)], 'the index is in range');
   }
 
-  /** The granted TTL, 0 when the lease is gone. */
+  /** Renews a lease at a random voter. Returns its TTL, or 0 if it is gone or no voter is up. */
   async keepAlive(id: LeaseId, random: Random): Promise<number> {
     const running = this.anyRunning(random);
     if (running === null) return 0;

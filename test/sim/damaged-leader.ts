@@ -18,7 +18,7 @@ import { REPAIRING } from './data-loss.ts';
 const STEP_MS = 200;
 const STEPS_MAX = 1000;
 
-/** To be called before any member has started. Resolves with that quorum. */
+/** Call this before any member has started. Resolves with the leader and those followers. */
 export async function damageLeader(
   cluster: Cluster,
   client: Client,
@@ -29,13 +29,13 @@ export async function damageLeader(
   const members = cluster.machines.slice(0, cluster.plan.initialMembers);
   const laggards = members.slice(0, members.length >> 1);
   const others = members.slice(laggards.length);
-  const find = async <T>(what: string, look: () => T | undefined | false | Promise<T | false>) => {
+  const find = async <T>(what: string, probe: () => T | undefined | false | Promise<T | false>) => {
     for (let step = 0; step < STEPS_MAX; step++) {
-      const found = await look();
+      const found = await probe();
       if (found !== undefined && found !== false) return found;
       await cluster.until(STEP_MS);
     }
-    throw new Error(`the history never came to ${what}`);
+    throw new Error(`timed out waiting for ${what}`);
   };
   const put = (key: string): void => {
     const { running } = oneOf(random, others);

@@ -1,6 +1,6 @@
 /**
  * Faults that destroy data on one member at a time: a damaged backend, single damaged rows, or a
- * lost WAL. It also says which complaints of a member they explain; any other fails the run.
+ * lost WAL. A member's error fails the run unless one of these faults explains it.
  */
 
 import { dirname } from 'node:path/posix';
@@ -20,7 +20,7 @@ const LAG_SECONDS_MAX = 5;
 const CANNOT_JOIN = /^(cannot fetch cluster info|error validating peerURLs|incompatible with)/;
 export const REPAIRING = /^(found damage in the backend|backend is damaged)/;
 
-/** From the injection until the member runs on an intact backend again. */
+/** Injected damage, tracked until the member runs on an intact backend again. */
 interface Damage {
   readonly machine: Machine;
   readonly replacements: number;
@@ -74,20 +74,20 @@ export class DataLoss {
   #emptyDisks(ms: number): void {
     this.#after(ms, () => {
       const voters = this.#healthyVoters();
-      const isWhole =
+      const areAllHealthy =
         voters.length === this.#cluster.plan.initialMembers &&
         voters.every(({ running }) => !running?.replica.awaited);
       const victim = this.#withoutWal;
-      if (victim !== null && (!isWhole || this.#random.below(3) > 0)) {
+      if (victim !== null && (!areAllHealthy || this.#random.below(3) > 0)) {
         const strike = (): void => {
           this.#empty(victim);
           const isSoon = this.#random.below(4) === 0;
           this.#emptyDisks(isSoon ? this.#random.below(1000) : 5000 + this.#random.below(5000));
         };
-        if (!isWhole || this.#random.below(5) === 0) strike();
+        if (!areAllHealthy || this.#random.below(5) === 0) strike();
         else if (this.#random.below(2) === 0) this.#leaveAmongLaggards(victim, voters, strike);
         else this.#leaveWithDeposedLeader(victim, voters, strike);
-      } else if (isWhole) this.#chooseVictim(voters);
+      } else if (areAllHealthy) this.#chooseVictim(voters);
       else this.#emptyDisks(RETRY_MS);
     });
   }
@@ -137,7 +137,7 @@ export class DataLoss {
     if (name === 'lost disk') disk.replace();
     else void disk.lose(effective(config).walDir);
     this.#after(10, () => machine.boot());
-    // It must not forget what it finds out.
+    // Sometimes cut the power too: the member must persist that it has lost its WAL.
     if (this.#random.below(3) > 0) return;
     this.#after(20 + this.#random.below(1500), () => machine.losePower());
   }
@@ -184,7 +184,7 @@ export class DataLoss {
     until(() => termOf(cluster.leader) > first, suspend);
   }
 
-  /** None while a voter is down, unpublished or still damaged. */
+  /** Returns all voters, or none if any is down, unpublished or still damaged. */
   #healthyVoters(): readonly Machine[] {
     const { machines, running, judge } = this.#cluster;
     const ids = running.find(({ replica }) => replica.isLeader)?.replica.confState.voters ?? [];

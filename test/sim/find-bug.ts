@@ -23,12 +23,12 @@ export async function findBug(rule: string, expected: Expected): Promise<number>
   );
   for (const seed of new Set([hint, ...seeds])) {
     if (!failure.test(messagesOf((await simulate(seed, options)).failure))) continue;
-    // `seeds.test.ts` shows only for the others that they pass without the bug.
+    // `seeds.test.ts` may stop at `last`, so check here that a later seed passes without the bug.
     if (seed > last) {
       const intact = await (await load('simulation.ts')).simulate(seed, options);
       if (intact.failure !== null) throw new Error(`seed ${seed}`, { cause: intact.failure });
     }
     return seed;
   }
-  throw new Error('no seed has noticed');
+  throw new Error('no seed detects the bug');
 }

@@ -30,36 +30,36 @@ import type { Event } from '../support/model.ts';
 import { InvariantChecker } from '../support/raft-invariants.ts';
 import { authAndV2Counters } from './auth-and-v2.ts';
 
-/** What a client was promised of a lease. */
-interface Promised {
+/** A lease must last for `ttlMs` after `sinceMs`, unless a client revokes it. */
+interface LeaseGuarantee {
   readonly ttlMs: number;
-  /** When the last request that was acknowledged began. */
+  /** The start time of the latest acknowledged grant or renewal. */
   sinceMs: number;
-  /** A client has asked for its end. */
+  /** Whether a client has requested its revocation. */
   isRevoked: boolean;
 }
 
-/** After a failed bootstrap the process exits, and its reason is judged then. */
-const ORDINARY = /^(bootstrap failed|rejecting promote learner)/;
+/** Errors that do not fail the run. The cause of a failed bootstrap is checked at the exit. */
+const ALLOWED_ERRORS = /^(bootstrap failed|rejecting promote learner)/;
 
 export class Judge {
   readonly #cluster: SimulatedCluster;
   readonly #timeline: Timeline;
   readonly #trace: Trace;
   #checker = new InvariantChecker();
-  /** What applying each entry did, told by the first member that did it. */
+  /** The effect of each entry on the first member that applied it. */
   readonly #effects = new Map<Index, string>();
   #lastApplied: Pick<Entry, 'index' | 'term'> = { index: 0, term: 0 };
   readonly #revisions = new Map<Revision, string>();
   readonly log: Event[] = [];
   /** The last term and vote that each member has synced. */
   readonly #votes = new Map<MemberId, HardState>();
-  readonly #leases = new Map<LeaseId, Promised>();
+  readonly #leases = new Map<LeaseId, LeaseGuarantee>();
   readonly #abandoned = new Set<string>();
   readonly #leaderChanges = new WeakMap<Replica, { count: number }>();
-  /** Members that some member knows to be removed for good. */
+  /** Members whose removal at least one member has applied. */
   readonly removed = new Set<MemberId>();
-  /** For faults that aim at a moment: a member has read its disk, or has applied an entry. */
+  /** Hooks for aimed faults, called when a member has bootstrapped or has applied an entry. */
   onJoined: (started: Bootstrapped) => void = () => {};
   onApplied: (entry: Entry, view: View, isFirst: boolean) => void = () => {};
 
@@ -69,7 +69,7 @@ export class Judge {
     this.#trace = cluster.trace;
   }
 
-  /** A process has read what its disk holds, and is about to begin. */
+  /** Called when a member has loaded its data directory, before its replica starts. */
   joined(started: Bootstrapped): void {
     const { hub } = started.state;
     this.#checker.restarted(started.memberId);
@@ -90,8 +90,9 @@ export class Judge {
   }
 
   /**
-   * A forced start has applied the rest of its log unobserved, and has appended entries where lost
-   * members had others. The member had all that was applied, so the history must go on from there.
+   * Catches up after `--force-new-cluster`. The bootstrap applied the rest of the member's log
+   * unobserved, and appended entries that may conflict with those of the lost members, so Raft's
+   * invariants start afresh. The member had every applied entry, so the event log continues.
    */
   #forced({ store, members }: StateMachine): void {
     this.#checker = new InvariantChecker();
@@ -133,7 +134,7 @@ export class Judge {
     };
   }
 
-  /** Something has happened in a process. */
+  /** Called after every event in a member's process. */
   check({ raft }: Bootstrapped): void {
     this.#checker.check([raft]);
   }
@@ -142,14 +143,17 @@ export class Judge {
     this.#checker.restarted(id);
   }
 
-  /** A member that hides a bug by repairing itself, or by discarding a rebuild, logs an error. */
+  /**
+   * Fails the run on a logged error that no injected fault explains. Otherwise a member could hide
+   * a bug by repairing itself, or by discarding a rebuilt backend.
+   */
   logged(machine: Machine, text: string): void {
     machine.traceLine(text);
-    if (ORDINARY.test(text) || this.#cluster.explains(machine, text)) return;
+    if (ALLOWED_ERRORS.test(text) || this.#cluster.explains(machine, text)) return;
     this.#cluster.failed(new Error(`member ${machine.name} logged "${text}"`));
   }
 
-  /** Returns a function that tells whether the member has been without a leader since now. */
+  /** Returns a function that reports whether the member has had no leader ever since this call. */
   watchLeader(replica: Replica): () => boolean {
     const known = this.#leaderChanges.get(replica);
     const changes = known ?? { count: 0 };
@@ -159,7 +163,7 @@ export class Judge {
     return () => changes.count === before;
   }
 
-  /** A put of this value was cancelled before its member knew a leader. */
+  /** Records a put that was cancelled before its member had a leader. It must never be applied. */
   abandoned(value: string): void {
     this.#trace.count('writes cancelled without a leader');
     this.#abandoned.add(value);
@@ -183,14 +187,16 @@ export class Judge {
     // etcd: the request that crosses a member's own quota is applied, and still gets the error.
     // So is one whose response needs a damaged value.
     const isApplied = !isRefused || result === errors.noSpace || result === errors.storageDamaged;
-    const verdict = isApplied ? 'done' : result.message;
+    const outcome = isApplied ? 'done' : result.message;
     const config = entry.type === 'normal' ? '' : `, configuration ${describeConfig(confState)}`;
-    const effect = `${entry.term} ${kind} ${verdict}, revision ${store.revision}${config}, ${authAndV2Counters(view)}`;
+    const effect = `${entry.term} ${kind} ${outcome}, revision ${store.revision}${config}, ${authAndV2Counters(view)}`;
     const known = this.#effects.get(entry.index);
     this.onApplied(entry, view, known === undefined);
     if (known !== undefined) {
       if (known !== effect) {
-        throw new Error(`entry ${entry.index} did "${known}" and elsewhere "${effect}"`);
+        throw new Error(
+          `entry ${entry.index} did "${known}" on one member and "${effect}" on another`,
+        );
       }
       return;
     }
@@ -199,19 +205,19 @@ export class Judge {
     this.#trace.count(`applied ${kind}`);
     this.#trace.add(this.#timeline.nowMs, `entry ${entry.index}: ${effect}`);
     if (entry.type !== 'normal') for (const id of members.removed()) this.removed.add(id);
-    if (kind === 'leaseRevoke' && verdict === 'done') this.#leaseEnded(entry);
+    if (kind === 'leaseRevoke' && outcome === 'done') this.#checkLeaseExpiry(entry);
   }
 
-  #leaseEnded(entry: Entry): void {
+  #checkLeaseExpiry(entry: Entry): void {
     const { request } = decode(decodeInternalRaftRequest, entry.data);
-    assert(request?.case === 'leaseRevoke', 'the entry is what it was applied as');
+    assert(request?.case === 'leaseRevoke', 'the entry is a lease revocation');
     const lease = this.#leases.get(request.value.id);
     if (lease === undefined || lease.isRevoked) return;
     const livedMs = this.#timeline.nowMs - lease.sinceMs;
     this.#trace.count('leases expired');
     if (livedMs < lease.ttlMs) {
       throw new Error(
-        `lease ${request.value.id} ended after ${livedMs} ms, promised were ${lease.ttlMs}`,
+        `lease ${request.value.id} expired after ${livedMs} ms, but its TTL is ${lease.ttlMs} ms`,
       );
     }
   }
@@ -224,7 +230,9 @@ export class Judge {
     const known = this.#revisions.get(revision);
     if (known !== undefined) {
       if (known !== text) {
-        throw new Error(`revision ${revision} is "${known}" and elsewhere "${text}"`);
+        throw new Error(
+          `revision ${revision} is "${known}" on one member and "${text}" on another`,
+        );
       }
       return;
     }

@@ -53,7 +53,7 @@ export class LeaseHolder {
         () => {},
       );
     });
-    // Whatever became of it: the next one.
+    // Grant the next lease whether or not this grant succeeds.
     this.#later(() => this.#grant(), 3000 + this.#random.below(9000));
   }
 
@@ -65,10 +65,10 @@ export class LeaseHolder {
       const value = this.#client.value();
       this.#client.ask(running, { kind: 'put', key, value, lease: id }, false, () => {});
     }
-    this.#keep(id, ttl, this.#random.below(8));
+    this.#renew(id, ttl, this.#random.below(8));
   }
 
-  #keep(id: LeaseId, ttl: number, times: number): void {
+  #renew(id: LeaseId, ttl: number, times: number): void {
     if (times === 0) {
       if (this.#random.below(3) === 0) this.#revoke(id);
       return;
@@ -78,15 +78,15 @@ export class LeaseHolder {
       () => {
         const began = timeline.nowMs;
         this.#cluster.keepAlive(id, this.#random).then(
-          (answer) => {
-            if (answer > 0) {
+          (renewedTtl) => {
+            if (renewedTtl > 0) {
               trace.count('leases kept alive');
-              judge.promised(id, answer, began);
+              judge.promised(id, renewedTtl, began);
             }
           },
           (_error: EtcdError) => trace.count('keep-alives failed'),
         );
-        this.#keep(id, ttl, times - 1);
+        this.#renew(id, ttl, times - 1);
       },
       (ttl * 1000) / 3,
     );

@@ -16,7 +16,7 @@ import { damageLeader } from './damaged-leader.ts';
 import { useRealSyncLimits } from './small-limits.ts';
 
 export const LIVENESS_PLAN = {
-  // Without pre-vote, a member that cannot hear may disturb every election, in etcd too.
+  // Without pre-vote, a member that receives no messages can disrupt every election, as in etcd.
   settings: { preVote: true, quotaBackendBytes: 0, snapshotCatchupEntries: 5 },
   // Healing does not change this, and on the slowest disks one snapshot takes 40 s to load.
   flushMs: 100,
@@ -66,7 +66,7 @@ export class Liveness {
   /** Throws if no quorum serves. Leaves the cluster ready to be healed. */
   async play(): Promise<void> {
     const cluster = this.#cluster;
-    const begins = new Map(this.#members.map((machine) => [machine, machine.bootstrapFlags]));
+    const savedFlags = new Map(this.#members.map((machine) => [machine, machine.bootstrapFlags]));
     cluster.network.isSilent = true;
     cluster.trace.count(`liveness after ${this.#history}`);
     const core = new Set(
@@ -80,10 +80,10 @@ export class Liveness {
     cluster.isInjectingFaults = false;
     cluster.heal();
     if (this.#history === 'slow disks') await this.#slowDown();
-    for (const machine of this.#members) if (!core.has(machine)) this.#breakForGood(machine);
+    for (const machine of this.#members) if (!core.has(machine)) this.#injectLastingFault(machine);
     await this.#expectService(core);
     this.#isOver = true;
-    for (const [machine, begin] of begins) machine.bootstrapFlags = begin;
+    for (const [machine, flags] of savedFlags) machine.bootstrapFlags = flags;
   }
 
   /** Makes every disk equally slow, which alone must not cause an election. */
@@ -99,7 +99,7 @@ export class Liveness {
     if (term() > before) throw new Error(`syncs of ${syncMs} ms on all members cause an election`);
   }
 
-  #breakForGood(machine: Machine): void {
+  #injectLastingFault(machine: Machine): void {
     const { network, timeline, trace } = this.#cluster;
     const cut = (isCut: (inwards: boolean) => boolean) => (): void => {
       for (const { number } of this.#members) {
@@ -107,7 +107,7 @@ export class Liveness {
         network.link(machine.number, number).isCut ||= isCut(false);
       }
     };
-    // Again and again, because the process may have yet to start, or an earlier pause may end.
+    // Repeats the fault, because the process may not have started yet, or an earlier pause may end.
     const keep = (inject: () => void) => (): void => {
       if (this.#isOver) return;
       inject();
@@ -130,7 +130,7 @@ export class Liveness {
     inject();
   }
 
-  /** Any quorum will do: a leader outside the core may keep one of its own. */
+  /** Accepts any quorum, because a leader outside the core may still have one. */
   async #expectService(core: ReadonlySet<Machine>): Promise<void> {
     const cluster = this.#cluster;
     let inARow = 0;

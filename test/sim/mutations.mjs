@@ -1,5 +1,5 @@
-// Rules of the product, each broken by a change of its source text that exists only while a run of
-// the simulation loads it. What the simulation does not notice, it does not check.
+// Planted bugs, which show that the simulation can fail. Each is a patch to the server's source,
+// applied while it is bundled and never written to the source files.
 
 /** @typedef {import('./bundle.mjs').Patch} Patch */
 

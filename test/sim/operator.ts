@@ -20,7 +20,7 @@ const MEMBERS_MAX = 5;
 export class Operator {
   readonly #cluster: Cluster;
   readonly #random: Random;
-  /** Voters whose removal was asked for, whatever became of it. */
+  /** Voters whose removal was requested, whether or not it succeeded. */
   readonly #leaving = new Set<MemberId>();
   readonly #changesMembers: boolean;
   readonly #compacts: boolean;
@@ -47,7 +47,7 @@ export class Operator {
     const dice = this.#random.below(10);
     if (dice < 2) {
       if (this.#compacts) this.#compact(running);
-    } else if (dice < 3) this.#handOver();
+    } else if (dice < 3) this.#transferLeadership();
     else if (this.#changesMembers) this.run(running, () => this.#change(running));
     this.run(running, async () => {
       await running.replica.readBarrier();
@@ -56,8 +56,8 @@ export class Operator {
   }
 
   /**
-   * Begins every member of the table that has never run. The table may be old: a member that was
-   * removed since must not come back, without what it had voted.
+   * Starts every listed member that has never run. The list may be stale, so removed members are
+   * skipped: they would return with an empty disk, having forgotten their votes.
    */
   startMembers({ replica }: Running): void {
     const { removed } = this.#cluster.judge;
@@ -65,17 +65,17 @@ export class Operator {
     const machineOf = ({ peerUrls: [url = ''] }: Member): Machine =>
       must(this.#cluster.machineAt(url), 'a member has a machine');
     const initialCluster = initialClusterOf(members.map(machineOf));
-    const begin = { initialClusterState: 'existing', initialCluster } as const;
+    const flags = { initialClusterState: 'existing', initialCluster } as const;
     for (const member of members) {
       const [{ id }, machine] = [member, machineOf(member)];
       if (removed.has(id)) continue;
-      // It cannot join with a list of members that is out of date.
+      // A member cannot join with an outdated `--initial-cluster`.
       if (machine.bootstrapFlags?.initialClusterState === 'existing')
-        machine.bootstrapFlags = begin;
+        machine.bootstrapFlags = flags;
       if (machine.bootstrapFlags !== null || machine.proc !== null) continue;
       machine.disk.replace();
       machine.memberId = id;
-      machine.bootstrapFlags = begin;
+      machine.bootstrapFlags = flags;
       machine.traceLine('joins');
       this.#cluster.trace.count('members joined');
       this.#cluster.timeline.after(0, () => machine.boot());
@@ -119,10 +119,10 @@ export class Operator {
     const { replica } = running;
     const { cluster } = running.served.services;
     const members = replica.view().members.list();
-    // A member that has just begun knows nobody yet.
-    // Nor can anybody join before the cluster has a version.
+    // A member that has just started has an empty member list, and no member can join until the
+    // cluster has a version.
     if (members.length === 0 || replica.view().clusterVersion === '') return;
-    // It is refused unless every member answers.
+    // A joint change is rejected unless every member responds, so try it more often then.
     const areAllUp = members.length === this.#cluster.peerPorts.size;
     if (this.#random.below(areAllUp ? 2 : 8) === 0) {
       await this.#changeSeveral(running, members);
@@ -138,7 +138,10 @@ export class Operator {
       trace.count('additions asked');
       await cluster.memberAdd({ peerUrls: [spare.peerUrl], isLearner: this.#random.below(4) > 0 });
     } else {
-      const member: Member = must(members[this.#random.below(members.length)], 'one of them');
+      const member: Member = must(
+        members[this.#random.below(members.length)],
+        'the index is in range',
+      );
       if (!member.isLearner && !this.#mayLeave(member, members)) return;
       trace.count('removals asked');
       await cluster.memberRemove({ id: member.id });
@@ -146,9 +149,9 @@ export class Operator {
   }
 
   /**
-   * etcd: of two voters none should be removed. If the one that stays crashes before it has written
-   * that the removal is committed, it waits for a vote of the one that has left. Who is asked may
-   * not know yet whom the others were asked to remove.
+   * Keeps at least two voters. As in etcd, if one of two is removed and the other crashes before it
+   * persists that commit, it waits forever for the removed member's vote. `members` may not reflect
+   * earlier removals yet, hence `#leaving`.
    */
   #mayLeave(voter: Member, members: readonly Member[]): boolean {
     const staying = members.filter(
@@ -159,7 +162,7 @@ export class Operator {
     return true;
   }
 
-  /** Machines without a member, in the table or on them. */
+  /** Machines that run no member and are not in the member list. */
   spares(members: readonly Member[]): readonly Machine[] {
     return this.#cluster.machines.filter(
       ({ bootstrapFlags, proc, peerUrl }) =>
@@ -169,12 +172,12 @@ export class Operator {
     );
   }
 
-  /** By joint consensus: one voter goes, one or two come. */
+  /** Removes one voter and adds up to two, in one joint change. */
   async #changeSeveral(running: Running, members: readonly Member[]): Promise<void> {
     const voters = members.filter(({ isLearner }) => !isLearner);
     const spares = this.spares(members).slice(0, 1 + this.#random.below(2));
     if (voters.length <= 2 || members.length + spares.length > MEMBERS_MAX + 1) return;
-    const gone = must(voters[this.#random.below(voters.length)], 'one of them');
+    const gone = must(voters[this.#random.below(voters.length)], 'the index is in range');
     if (!this.#mayLeave(gone, members)) return;
     const steps: MemberStep[] = spares.map(({ peerUrl }) => ({ add: [peerUrl] }));
     this.#cluster.trace.count('joint changes asked');
@@ -182,7 +185,7 @@ export class Operator {
     this.#cluster.trace.count('joint changes made');
   }
 
-  #handOver(): void {
+  #transferLeadership(): void {
     const leader = this.#cluster.running.find(({ replica }) => replica.isLeader);
     if (leader === undefined) return;
     const { voters } = leader.replica.confState;

@@ -42,7 +42,7 @@ export interface RunResult {
   readonly operations: number;
   readonly acknowledged: number;
   readonly counts: ReadonlyMap<string, number>;
-  /** `null`: nothing was wrong. */
+  /** `null` if the run passed. */
   readonly failure: Error | null;
   /** The last lines of the trace, in a verbose run. */
   readonly lines: readonly string[];
@@ -50,9 +50,9 @@ export interface RunResult {
 
 const BUSY_MS_MIN = 15_000;
 const BUSY_MS_MORE = 30_000;
-/** Virtual time in which a healed cluster must have come to rest. */
-const REST_MS_MAX = 60_000;
-const LOOK_MS = 250;
+/** The virtual time within which a healed cluster must converge. */
+const CONVERGE_MS_MAX = 60_000;
+const POLL_MS = 250;
 
 export async function simulate(seed: number, options: RunOptions = {}): Promise<RunResult> {
   const random = seededRandom(BigInt(seed) * 1000n);
@@ -114,7 +114,7 @@ class Run {
     this.#busyMs = (BUSY_MS_MIN + random.below(BUSY_MS_MORE)) * (cluster.plan.isStorm ? 3 : 1);
     this.#faults = new Faults(cluster, own());
     const loss = new DataLoss(cluster, own(), isEmptied);
-    // Among fewer than three voters, one that abstains would stop the cluster for good.
+    // A member without its WAL does not vote, which would stop a cluster of under three voters.
     const keepsMembers = loss.kind === 'WAL' || liveness !== null || aim !== null;
     this.#operator = new Operator(cluster, own(), keepsMembers);
     const times = <T>(n: number, make: (i: number) => T): T[] =>
@@ -133,7 +133,7 @@ class Run {
     this.#operator.start();
     aim?.start({ cluster, operator: this.#operator, random: own() });
     if ((aim === null && !isEmptied) || random.below(3) === 0) this.#faults.start();
-    // A member without its WAL abstains, so a quorum that includes it is none.
+    // A member without its WAL does not vote, so it could not be part of the healed quorum.
     if (liveness === null && aim === null) loss.start();
   }
 
@@ -142,29 +142,29 @@ class Run {
     this.#cluster.isInjectingFaults = false;
     this.#cluster.trace.add(this.#cluster.timeline.nowMs, 'everything is healed');
     this.#cluster.heal();
-    await this.#rest();
+    await this.#converge();
     this.#checkHistory();
   }
 
-  async #rest(): Promise<void> {
+  async #converge(): Promise<void> {
     const { timeline } = this.#cluster;
-    const endMs = timeline.nowMs + REST_MS_MAX;
-    let why = 'nothing was looked at';
+    const endMs = timeline.nowMs + CONVERGE_MS_MAX;
+    let why = 'it was never checked';
     while (timeline.nowMs < endMs) {
-      await this.#cluster.until(LOOK_MS);
-      const unrest = this.#unrest();
-      if (unrest === null && (await this.#areEqual())) return;
-      why = unrest ?? 'it changed while its members were compared';
+      await this.#cluster.until(POLL_MS);
+      const reason = this.#reasonToWait();
+      if (reason === null && (await this.#areEqual())) return;
+      why = reason ?? 'it changed while its members were compared';
     }
-    throw new Error(`the healed cluster does not come to rest: ${why}`);
+    throw new Error(`the healed cluster does not converge: ${why}`);
   }
 
-  /** The running members of the table, or why not all of them run. */
+  /** Returns the running members if they match the leader's list, or else the reason to wait. */
   #members(): readonly Running[] | string {
     const { running } = this.#cluster;
     const leader = running.find(({ replica }) => replica.isLeader);
     if (leader === undefined) {
-      // It may be the members that were never started who are missed.
+      // The quorum may need members that were added but never started.
       const furthest = running.reduce<Running | null>(
         (one, other) => (other.replica.applied > (one?.replica.applied ?? -1) ? other : one),
         null,
@@ -182,12 +182,12 @@ class Run {
       return `${missing.length} members do not run`;
     }
     if (running.length === members.length) return running;
-    this.#retireUnheard(members);
+    this.#stopOrphans(members);
     return 'removed members still run';
   }
 
-  /** As in etcd, a removed member waits for ever if it knows no member that could tell it. */
-  #retireUnheard(members: readonly Member[]): void {
+  /** Stops removed members that know no current member. As in etcd, they would wait forever. */
+  #stopOrphans(members: readonly Member[]): void {
     const { machines, judge } = this.#cluster;
     for (const machine of machines) {
       const replica = machine.running?.replica;
@@ -198,7 +198,7 @@ class Run {
     }
   }
 
-  #unrest(): string | null {
+  #reasonToWait(): string | null {
     const members = this.#members();
     if (typeof members === 'string') return members;
     const { machines } = this.#cluster;
@@ -207,7 +207,7 @@ class Run {
     for (const running of members.slice(0, 1)) this.#operator.freeSpace(running);
     if (this.#finals.length === 0) {
       this.#writeFinals(members);
-      return 'the last writes are on their way';
+      return 'the last writes are in flight';
     }
     for (const { outcome } of this.#finals) {
       if (outcome.case !== 'ok') {
@@ -218,16 +218,18 @@ class Run {
     // The clients have stopped renewing. Only the liveness probes take leases that outlast the run.
     const leases = members.flatMap(({ replica }) => {
       const { lessor } = replica.view();
-      return lessor.leases().filter((id) => (lessor.get(id)?.ttlSeconds ?? 0) < REST_MS_MAX / 2000);
+      return lessor
+        .leases()
+        .filter((id) => (lessor.get(id)?.ttlSeconds ?? 0) < CONVERGE_MS_MAX / 2000);
     });
     if (leases.length > 0) return `abandoned lease ${leases[0]} has not expired`;
     const [v2Key] = members.flatMap(({ replica }) => expiringV2Key(replica.view()) ?? []);
     if (v2Key !== undefined) return `v2 key ${v2Key} has not expired`;
     const applied = members.map(({ replica }) => replica.applied);
     if (members.some(({ replica }) => replica.applied < replica.commit))
-      return 'not all is applied';
-    if (new Set(applied).size > 1) return `members stand at ${applied.join(', ')}`;
-    if (this.#watchers.some((watcher) => !watcher.isLive)) return 'a watcher is behind';
+      return 'committed entries are not applied';
+    if (new Set(applied).size > 1) return `the applied indexes are ${applied.join(', ')}`;
+    if (this.#watchers.some((watcher) => !watcher.isCaughtUp)) return 'a watcher is behind';
     return null;
   }
 
@@ -240,22 +242,22 @@ class Run {
     const writers = members.filter(({ replica }) => !replica.isLearner);
     this.#finals = writers.map((running) => {
       const request = { kind: 'put', key: 'last', value: this.#last.value() } as const;
-      return this.#last.ask(running, request, false, () => {}, REST_MS_MAX);
+      return this.#last.ask(running, request, false, () => {}, CONVERGE_MS_MAX);
     });
   }
 
   async #areEqual(): Promise<boolean> {
     const members = this.#members();
-    assert(typeof members !== 'string', 'the cluster has come to rest');
+    assert(typeof members !== 'string', 'the cluster has converged');
     const compared = areEqual(members);
     let isDone = false;
     const done = (): void => {
       isDone = true;
     };
     compared.then(done, done);
-    // Long scans give way to other work.
-    const isCompared = await this.#cluster.until(REST_MS_MAX, () => isDone);
-    assert(isCompared, 'the states of members can be described');
+    // Long scans yield to the event loop, so the simulation must keep running.
+    const isCompared = await this.#cluster.until(CONVERGE_MS_MAX, () => isDone);
+    assert(isCompared, 'the comparison finishes in time');
     return compared;
   }
 
@@ -266,13 +268,13 @@ class Run {
     const violations = checkHistory({ operations: history, log: judge.log, watches });
     if (violations.length === 0) return;
     const list = violations.slice(0, 10).map(({ rule, message }) => `${rule}: ${message}`);
-    throw new Error(`the history is wrong in ${violations.length} points:\n${list.join('\n')}`);
+    throw new Error(`the history has ${violations.length} violations:\n${list.join('\n')}`);
   }
 }
 
 /**
- * Throws when members that have applied the same entries differ. Describing them takes a while:
- * when one has gone on meanwhile, that says nothing, and the answer is false.
+ * Throws if members that have applied the same entries differ. Returns false if a commit index
+ * advanced during the comparison, which makes it inconclusive.
  */
 export async function areEqual(members: readonly Running[]): Promise<boolean> {
   const committed = (): string => members.map(({ replica }) => replica.commit).join();
@@ -283,7 +285,7 @@ export async function areEqual(members: readonly Running[]): Promise<boolean> {
   return true;
 }
 
-/** Everything in which members must not differ. */
+/** The state that must be equal on all members. */
 async function describeState({ replica }: Running): Promise<string> {
   const { store, members, lessor, clusterVersion, appliedIndex } = replica.view();
   const { voters, learners, votersOutgoing } = replica.confState;

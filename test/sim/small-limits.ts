@@ -24,10 +24,10 @@ export function useRealSyncLimits(): void {
   for (const name of SYNC_LIMITS) Object.assign(limits, { [name]: REAL[name] });
 }
 
-/** `isStorm`: entries travel one by one, so that leaders fall in between. */
+/** With `isStorm`, each append carries one entry, so that a leader can fail between any two. */
 export function useSmallLimits(random: Random, isStorm: boolean): void {
   const oneOf = (...choices: readonly number[]): number =>
-    must(choices[random.below(choices.length)], 'one of them');
+    must(choices[random.below(choices.length)], 'the index is in range');
   Object.assign(limits, {
     walSegmentBytes: oneOf(6, 32, 500) * KIB,
     walReserveBytes: oneOf(2, 8, 64) * KIB,
@@ -35,7 +35,7 @@ export function useSmallLimits(random: Random, isStorm: boolean): void {
     walBytesPerSnapshotMax: oneOf(10, 100, 10_000) * KIB,
     stagedRowsFlush: oneOf(5, 40, 1000),
     applyBytesMax: oneOf(1, 500, 2 * KIB),
-    // Time stands still within a turn: at 0 every step is a turn of its own.
+    // Simulated time does not advance within a turn, so only 0 makes long work yield.
     turnMsMax: oneOf(0, 10),
     appendBytesMax: isStorm ? 1 : oneOf(1, 300, 1 * KIB, 64 * KIB),
     appendsInflightMax: isStorm ? oneOf(1, 2, 4) : oneOf(1, 8, 100),
@@ -53,7 +53,7 @@ export function useSmallLimits(random: Random, isStorm: boolean): void {
     stepKeysMax: oneOf(1, 5, 100),
     leaseRevokesInflightMax: oneOf(1, 3),
   });
-  // In the product's proportion. Drawing them would change every seed.
+  // These keep their production ratios. Drawing them at random would change every seed.
   Object.assign(limits, {
     raftLogBytesAloneMax: limits.raftLogBytesMax / 16,
     walBytesPerSnapshotAloneMax: limits.walBytesPerSnapshotMax / 8,

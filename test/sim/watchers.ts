@@ -14,7 +14,7 @@ import type { Event } from '../support/model.ts';
 import { ROOT_CALLER } from './auth-and-v2.ts';
 import type { Cluster } from './cluster.ts';
 
-interface Seen {
+interface Segment {
   readonly startRevision: Revision;
   readonly events: Event[];
   through: Revision;
@@ -26,8 +26,8 @@ export class WatchClient {
   readonly #random: Random;
   readonly #key: string;
   readonly #rangeEnd: string | null;
-  /** One after each loss of history by compaction. */
-  readonly #seen: Seen[] = [];
+  /** Runs of consecutive events. A new one starts whenever a compaction cancels the watch. */
+  readonly #segments: Segment[] = [];
   #stop: (() => void) | null = null;
 
   constructor(name: string, cluster: Cluster, random: Random) {
@@ -40,12 +40,12 @@ export class WatchClient {
   }
 
   start(): void {
-    this.#later();
-    this.#wander();
+    this.#attachLater();
+    this.#reconnectPeriodically();
   }
 
-  /** It has seen the latest event in its range. */
-  get isLive(): boolean {
+  /** Whether the watcher has received the latest event in its range. */
+  get isCaughtUp(): boolean {
     const next = this.#next();
     const isWatched = ({ key }: Event): boolean =>
       this.#rangeEnd === null ? key === this.#key : key.startsWith(this.#key);
@@ -53,31 +53,31 @@ export class WatchClient {
   }
 
   records(final: Revision): WatchRecord[] {
-    return this.#seen.map(({ startRevision, events, through }, i) => ({
+    return this.#segments.map(({ startRevision, events, through }, i) => ({
       client: this.name,
       key: this.#key,
       ...(this.#rangeEnd === null ? {} : { rangeEnd: this.#rangeEnd }),
       startRevision,
       events,
-      through: i === this.#seen.length - 1 ? final : through,
+      through: i === this.#segments.length - 1 ? final : through,
     }));
   }
 
-  #later(): void {
+  #attachLater(): void {
     this.#cluster.timeline.after(10 + this.#random.below(500), () => {
       if (this.#stop !== null) return;
       const running = this.#cluster.anyRunning(this.#random, { learners: true });
-      if (running === null) this.#later();
+      if (running === null) this.#attachLater();
       else this.#attach(running);
     });
   }
 
-  /** Leaves its member now and then. */
-  #wander(): void {
+  /** Disconnects at random intervals, to resume on a random member. */
+  #reconnectPeriodically(): void {
     this.#cluster.timeline.after(2000 + this.#random.below(6000), () => {
       if (!this.#cluster.isInjectingFaults) return;
       this.#detach();
-      this.#wander();
+      this.#reconnectPeriodically();
     });
   }
 
@@ -86,27 +86,27 @@ export class WatchClient {
     if (stop === null) return;
     stop();
     this.#stop = null;
-    this.#later();
+    this.#attachLater();
   }
 
   #attach({ proc, replica, served }: Running): void {
     const method = served.methods.find(({ name }) => name === 'Watch');
     assert(method?.kind === 'bidi', 'a member serves watches');
-    let isOn = true;
+    let isAttached = true;
     let input: Input<Uint8Array> | null = null;
     let onDrain = (): void => {};
-    const leave = (): void => this.#cluster.timeline.after(0, () => isOn && this.#detach());
-    const forget = proc.onExit(leave);
+    const leave = (): void => this.#cluster.timeline.after(0, () => isAttached && this.#detach());
+    const unsubscribe = proc.onExit(leave);
     replica.stopping.addEventListener('abort', leave);
     this.#stop = () => {
-      isOn = false;
-      forget();
+      isAttached = false;
+      unsubscribe();
       proc.after(0, () => input?.close());
     };
     const output = {
       bufferedBytes: 0,
       send: (bytes) => {
-        if (!isOn) return;
+        if (!isAttached) return;
         this.#receive(streamMethods.watch.decode(bytes));
         if (!this.#cluster.isInjectingFaults || this.#random.below(12) > 0) return;
         output.bufferedBytes = Number.POSITIVE_INFINITY;
@@ -120,7 +120,8 @@ export class WatchClient {
       },
       end: (error) => {
         if (error instanceof InjectedFault || isDamage(error)) leave();
-        else if (isOn) this.#cluster.failed(error ?? new Error('a watch has ended'));
+        else if (isAttached)
+          this.#cluster.failed(error ?? new Error('the server closed a watch stream'));
       },
     } satisfies Output<Uint8Array>;
     const value: WatchCreateRequest = {
@@ -130,7 +131,7 @@ export class WatchClient {
       ...{ progressNotify: false, filters: [], prevKv: false, watchId: 0, fragment: false },
     };
     proc.run(() => {
-      if (!isOn) return;
+      if (!isAttached) return;
       input = method.open(ROOT_CALLER, output);
       input.message(streamMethods.watch.encode({ requestUnion: { case: 'createRequest', value } }));
     });
@@ -142,25 +143,25 @@ export class WatchClient {
     assert(!canceled || compactRevision > 0, 'only a compaction cancels a watch');
     if (created && this.#next() === null) this.#begin(must(header, 'a header').revision + 1);
     for (const event of events) this.#current.events.push(readEvent(event));
-    if (canceled) this.#lostHistory(compactRevision);
+    if (canceled) this.#onCompacted(compactRevision);
   }
 
-  get #current(): Seen {
-    return must(this.#seen.at(-1), 'a watcher begins somewhere');
+  get #current(): Segment {
+    return must(this.#segments.at(-1), 'the watch has been created');
   }
 
   #begin(startRevision: Revision): void {
-    this.#seen.push({ startRevision, events: [], through: 0 });
+    this.#segments.push({ startRevision, events: [], through: 0 });
   }
 
   #next(): Revision | null {
-    const seen = this.#seen.at(-1);
-    if (seen === undefined) return null;
-    const last = seen.events.at(-1);
-    return last === undefined ? seen.startRevision : last.revision + 1;
+    const segment = this.#segments.at(-1);
+    if (segment === undefined) return null;
+    const last = segment.events.at(-1);
+    return last === undefined ? segment.startRevision : last.revision + 1;
   }
 
-  #lostHistory(compactRevision: Revision): void {
+  #onCompacted(compactRevision: Revision): void {
     this.#cluster.trace.count('watches compacted');
     const { events } = this.#current;
     this.#current.through = events.at(-1)?.revision ?? 0;

@@ -14,7 +14,7 @@ export const STRACE = [
 ];
 
 interface File {
-  /** Its content after each write. */
+  /** The initial content, followed by the content after each write. */
   readonly versions: Buffer[];
 }
 interface Directory {
@@ -33,7 +33,7 @@ export type Event =
   /** A line that the process wrote to the file `progress` beside the root. */
   | { readonly kind: 'progress'; readonly text: string };
 
-/** What survives of the changes that were not synced. */
+/** Decides which unsynced directory changes and file data survive a power loss. */
 export interface Policy {
   keeps(change: Change, isLast: boolean): boolean;
   data(synced: Buffer, written: Buffer): Buffer;
@@ -46,11 +46,11 @@ export class Recording {
   readonly events: Event[] = [];
   readonly #path: string;
   readonly #root: Directory;
-  /** The number of changes of the directories that were there at the start. */
+  /** For each directory that existed at the start, how many of its changes were durable then. */
   readonly #initial = new Map<Node, number>();
   readonly #open = new Map<string, { node: Node; offset: number }>();
 
-  /** Takes what is below `path` now as durable. */
+  /** Treats the current contents of `path` as durable. */
   constructor(path: string) {
     this.#path = path;
     this.#root = this.#load(path);
@@ -142,7 +142,7 @@ export class Recording {
     this.events.push({ kind: 'change', node });
   }
 
-  /** What a power loss after so many events leaves, had the sync `without` not been called. */
+  /** The files after a power loss that follows `count` events. The sync `without` is ignored. */
   image(count: number, policy: Policy, without?: Event): Image {
     const [written, synced] = [new Map(this.#initial), new Map(this.#initial)];
     for (const event of this.events.slice(0, count)) {

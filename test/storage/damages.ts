@@ -15,7 +15,7 @@ export type Files = Map<string, Buffer>;
 
 export const pick = <T>(items: readonly T[], random: Random) =>
   items[random.below(items.length)] as T;
-/** Without the zeros that the WAL writes ahead. */
+/** The length of a file without the WAL's preallocated zeros. */
 const used = (content: Buffer) => content.findLastIndex((byte) => byte !== 0) + 1;
 
 export const DAMAGES: Record<

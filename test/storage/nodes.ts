@@ -38,7 +38,7 @@ export class Node {
   readonly url: string;
   readonly peerUrl: string;
   initialCluster = '';
-  /** The warnings and errors of all its runs, but those about connections. */
+  /** The warnings and errors of all its runs, except those about connections. */
   readonly lines: string[] = [];
   #etcd: Etcd | null = null;
 
@@ -95,7 +95,7 @@ export class Node {
     return { keys, hash, leases: (await client.rpc.leaseLeases({})).leases };
   }
 
-  /** Without `repairs`: until a scrub that began after this call has found no damage. */
+  /** Waits for the metric `repairs` to reach `count`. Without it, waits for a new, clean scrub. */
   async healed(repairs?: string, count = 1): Promise<void> {
     const scrubbed = () => this.metric('last_scrub_timestamp_seconds');
     if (repairs !== undefined) await expect.poll(() => this.metric(repairs)).toBe(count);
@@ -154,7 +154,7 @@ export async function restore(
   await restoreFrom(dataDir, nodes);
 }
 
-/** From a snapshot file or a data directory. */
+/** Restores each node from a snapshot file or a data directory. */
 export async function restoreFrom(source: string, nodes: readonly Node[]): Promise<void> {
   for (const node of nodes) {
     const flags = [
@@ -177,7 +177,7 @@ export const damageValue = (node: Node) =>
 export const text = (seed: string, bytes: number) =>
   noise(seed, (bytes * 3) / 4).toString('base64');
 
-/** Two bits, because a member corrects one in a table by itself. */
+/** Flips two bits of `value` on disk, because a member corrects a single one in a table. */
 export function damage(node: Node, value: string): void {
   expect(flipBit(node.db, value.slice(20, 44))).not.toBeNull();
   expect(flipBit(node.db, value.slice(21, 44))).not.toBeNull();

@@ -18,19 +18,19 @@ const KUBECTL_MS_MAX = 60_000;
 const CONNECTIONS_MAX = 16;
 
 /**
- * Errors that it also has with Go's etcd: at its first start it wants things in a namespace that it
- * makes a moment later, and two on one machine take themselves for the same one.
+ * Errors that kube-apiserver also logs with Go's etcd. At its first start it uses a namespace
+ * before it has created it, and two instances on one host compete for the same identity lease.
  */
 const USUAL = /namespaces \\"kube-system\\" not found|"Failed to update lease"/;
 
 const run = promisify(execFile);
 
-/** The programs of one release, which come together. */
+/** Whether the Kubernetes binaries are on the PATH. */
 export const hasKubernetes = ['kube-apiserver', 'kube-controller-manager', 'kubectl'].every(
   (name) => spawnSync(name, ['--help'], { stdio: 'ignore' }).status === 0,
 );
 
-/** Of an object, a list or a Status, what the tests look at. */
+/** The fields that the tests read from an object, a list or a Status. */
 export interface Resource {
   readonly kind?: string;
   readonly code?: number;
@@ -57,17 +57,17 @@ export interface Change {
 }
 
 export interface Watch {
-  /** All that has come so far. */
+  /** The events received so far. */
   readonly changes: readonly Change[];
   readonly isOver: () => boolean;
   readonly close: () => void;
 }
 
 export interface ApiserverOptions {
-  /** For keys, certificates and logins; apiservers of one cluster have the same. */
+  /** The directory for keys, certificates and tokens. The apiservers of a cluster share it. */
   readonly dir: string;
   readonly etcd: string;
-  /** Who it is in the endpoints of the service `kubernetes`; nothing connects to it. */
+  /** The address that it advertises for the service `kubernetes`. Nothing connects to it. */
   readonly address: string;
   readonly flags?: readonly string[];
 }
@@ -79,7 +79,7 @@ export class Apiserver {
   readonly #agent = new Agent({
     keepAlive: true,
     maxSockets: CONNECTIONS_MAX,
-    // It has made its certificate itself, a moment ago.
+    // Its certificate is self-signed.
     rejectUnauthorized: false,
   });
   readonly #told = new Set<string>();
@@ -136,7 +136,7 @@ export class Apiserver {
     return { status, body: JSON.parse(text) };
   }
 
-  /** The answer to a request that must succeed. */
+  /** Sends a request that must succeed, and returns the response. */
   async ok(method: string, path: string, body?: object): Promise<Resource> {
     const answer = await this.call(method, path, body);
     if (answer.status >= 300) throw new Error(`${method} ${path}: ${JSON.stringify(answer.body)}`);
@@ -158,7 +158,7 @@ export class Apiserver {
     return request({ host: '127.0.0.1', port: this.#port, method, path, agent, headers });
   }
 
-  /** Watches on a connection of its own from the revision on, until it is closed or cut off. */
+  /** Watches from `resourceVersion` on a separate connection, until either side closes it. */
   async watch(path: string, resourceVersion: string): Promise<Watch> {
     const agent = new Agent({ rejectUnauthorized: false });
     const query = `watch=true&resourceVersion=${resourceVersion}`;
@@ -169,7 +169,7 @@ export class Apiserver {
     const over = () => {
       isOver = true;
     };
-    // One that is cut off is over as well; what is missing then, the test will miss.
+    // A broken connection also ends the watch. The test then notices any missing events.
     response.on('error', over).on('close', over);
     const lines = createInterface({ input: response }).on('error', over);
     lines.on('line', (line) => changes.push(JSON.parse(line)));
@@ -181,7 +181,7 @@ export class Apiserver {
     return (await run('kubectl', args, { env, timeout: KUBECTL_MS_MAX })).stdout;
   }
 
-  /** The controllers of a cluster: they make pods of deployments, and empty what is deleted. */
+  /** Starts kube-controller-manager, which creates pods and collects garbage. */
   async startControllers(): Promise<Program> {
     return new Program([
       'kube-controller-manager',
@@ -221,7 +221,7 @@ export class Apiserver {
   }
 }
 
-/** The key for tokens of service accounts, and the only user. */
+/** Writes the signing key for service accounts, and the credentials of the only user. */
 async function prepare(dir: string): Promise<string> {
   const accounts = join(dir, 'accounts.key');
   const exists = await access(accounts).then(

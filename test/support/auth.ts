@@ -18,7 +18,7 @@ export function authOptions(seed = 1n): FakeAuth {
 }
 
 export class FakePasswords implements Passwords {
-  /** What passwords were compared with, `null` for users that do not exist. */
+  /** The hash used in each password comparison, or `null` if the user does not exist. */
   readonly compared: (string | null)[] = [];
   /** Runs while a password is compared. */
   meanwhile: () => Promise<unknown> = async () => {};

@@ -44,19 +44,19 @@ export interface CertificateOptions {
   readonly unknownCritical?: boolean;
   /** A new P-256 pair by default. */
   readonly keys?: KeyPair;
-  /** Of the issuer's signature. */
+  /** The hash algorithm of the issuer's signature. */
   readonly hash?: 'sha1' | 'sha224' | 'sha256' | 'sha384';
   /** An issuer with an RSA key then signs with PSS and SHA-256. */
   readonly pssSaltBytes?: number;
   /** Adds the subject and authority key identifiers. */
   readonly hasKeyIds?: boolean;
-  /** With `hasKeyIds`: in place of the hash of its key. */
+  /** With `hasKeyIds`, the subject key identifier. Defaults to a hash of the key. */
   readonly keyId?: Buffer;
   /** With `hasKeyIds`: also names the serial number of the issuer's certificate. */
   readonly issuerSerial?: Buffer;
   /** Changes the list of encoded extensions. Without any, the certificate is of version 1. */
   readonly extensions?: (usual: readonly Buffer[]) => readonly Buffer[];
-  /** Encoded, in place of the issuer's subject. */
+  /** The DER-encoded issuer name. Defaults to the issuer's subject. */
   readonly issuerName?: Buffer;
 }
 
@@ -75,7 +75,7 @@ export interface AuthorityOptions extends CertificateOptions {
   readonly folder?: string;
 }
 
-/** PEM, and as files. */
+/** A certificate and its key, as PEM text and as files. */
 export interface Certificate {
   readonly cert: string;
   readonly key: string;
@@ -107,7 +107,7 @@ export class Authority implements Certificate {
     [this.certFile, this.keyFile] = this.#write('ca', this.cert, this.key);
   }
 
-  /** A certificate signed by this authority, with files of its own. */
+  /** Issues a certificate from this CA, and writes its files. */
   issue(options: CertificateOptions = {}): Certificate {
     const pair = options.keys ?? ecKeys();
     const cert = this.#sign(pair.publicKey, { names: ['127.0.0.1', 'localhost'], ...options });
@@ -132,7 +132,7 @@ export class Authority implements Certificate {
     return signer.signed(list);
   }
 
-  /** A file beside those of this authority. */
+  /** Writes a file in this CA's directory, and returns its path. */
   file(name: string, content: string | Buffer): string {
     const path = join(this.#folder, name);
     writeFileSync(path, content);

@@ -18,7 +18,7 @@ import { recipeStories } from './recipe-stories.ts';
 export interface Subject {
   readonly url: string;
   stop(): Promise<void>;
-  /** Starts it again, with what it had. */
+  /** Restarts the server with its data. */
   start(): Promise<void>;
   close(): Promise<void>;
 }
@@ -86,7 +86,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
         expect(found?.keyBytes).toEqual(Buffer.from(bytes));
         expect(Buffer.from(found?.bytes ?? [])).toEqual(Buffer.from(bytes));
         expect(await client.count({ prefix: Uint8Array.of(0, 0xff) })).toBe(1);
-        // After the last prefix of all there is nothing but the end.
+        // The prefix 0xff has no successor, so its range has no upper bound.
         expect(await client.count({ prefix: Uint8Array.of(0xff) })).toBe(0);
       });
 
@@ -103,7 +103,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
         for (let i = 10; i < 35; i++) await client.put(`k${i}`, 'old');
         const seen: string[] = [];
         for await (const { key: name, value } of client.range({ prefix: 'k' }, { pageSize: 10 })) {
-          // What is changed behind or before the reader is not seen.
+          // All pages are read at one revision, so these changes must not appear.
           if (seen.length === 0) {
             await client.put('k34', 'new');
             await client.delete('k20');
@@ -198,7 +198,8 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
         let isWriting = true;
         const writers = [1, 2, 3].map(async (writer) => {
           for (let i = 0; isWriting; i++) {
-            // Whether it was carried out is not known where it fails; the history tells.
+            // A failed put has an unknown outcome. The store's history shows whether it was
+            // applied.
             await client.put(`w/${writer}`, `${i}`).catch((error: unknown) => {
               expect(error).toBeInstanceOf(ClientError);
             });
@@ -260,7 +261,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
       it('is kept alive, and its keys are deleted with it', async () => {
         const lease = await client.lease(1);
         await client.put('l', 'x', { lease });
-        // Far beyond its time, as the server counts it.
+        // The lease must outlive its TTL, as measured by the server.
         await using watcher = client.watch('l');
         await watcher.ready();
         const renewedUntil = Date.now() + 2500;
@@ -290,7 +291,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
         const order: string[] = [];
         const first = await client.lock('backup');
         const waiting = [other, client].map(async (who, i) => {
-          // The one after the other.
+          // Join the queue in a fixed order.
           while ((await client.count({ prefix: 'backup/' })) < i + 1) {}
           await using lock = await who.lock('backup');
           const fenced = await who
@@ -314,7 +315,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
         await expect(client.lock('backup', { signal })).rejects.toMatchObject({
           name: 'TimeoutError',
         });
-        // Its place is free again, and the holder's is not.
+        // The waiter's key is deleted, and the holder's remains.
         expect(Object.keys(await client.getAll({ prefix: 'backup/' }))).toEqual([lock.key]);
       });
 
@@ -366,13 +367,13 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
       await client.maintenance.defragment(subject.url);
       const chunks: Uint8Array[] = [];
       for await (const chunk of client.maintenance.snapshot()) chunks.push(chunk);
-      // A file of bbolt, which has this number in its first page, and its own hash at its end.
+      // A snapshot is a bbolt file, with its magic number in the first page and a hash at the end.
       const file = Buffer.concat(chunks);
       expect(file.readUInt32LE(16)).toBe(0xed0cdaed);
       expect(file.length % 512).toBe(32);
     });
 
-    // The last one, since it locks the others out for a while.
+    // This test comes last, because enabling authentication would break the others.
     it('roles are enforced, and tokens are renewed', async () => {
       const { auth } = client;
       await auth.addUser('root', 'secret');
@@ -384,7 +385,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
       await auth.grantRole('reader', 'read-a');
       expect(await auth.permissions('read-a')).toEqual([{ type: 'read', from: 'a/', to: 'a0' }]);
       await client.put('a/1', 'x');
-      // Made before there was anything to log in to.
+      // These clients are created before authentication is enabled.
       await using root = connect(subject.url, { username: 'root', password: 'secret' });
       await using reader = connect(subject.url, { username: 'reader', password: 'pass' });
       expect(await reader.get('a/1')).toBe('x');
@@ -394,7 +395,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
         expect(await reader.get('a/1')).toBe('x');
         await expect(reader.put('a/1', 'y')).rejects.toMatchObject({ code: 'PERMISSION_DENIED' });
         await expect(reader.watch('b').next()).rejects.toMatchObject({ code: 'PERMISSION_DENIED' });
-        // A new password ends the tokens that were made with the old one.
+        // Changing a password invalidates the user's tokens.
         await using watcher = reader.watch({ prefix: 'a/' });
         await watcher.ready();
         await root.auth.changePassword('root', 'secret');

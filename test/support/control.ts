@@ -1,7 +1,7 @@
 // Callers of the control API and of the JSON gateway, as a test in another language would be.
 import { expect } from 'vitest';
 
-/** The fields of all descriptions. Each has some of them. */
+/** The union of the fields with which the control API describes its resources. */
 export interface Described {
   readonly path: string;
   readonly clientUrls: readonly string[];

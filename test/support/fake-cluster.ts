@@ -13,7 +13,7 @@ import { MemoryRows } from './memory-rows.ts';
 export const memberId = (n: number): MemberId => BigInt(n) as MemberId;
 const CLUSTER_ID = 0xcafen as ClusterId;
 
-/** Members 1, 2, … named `m1`, …; a change is judged by the real table and takes effect. */
+/** Members have IDs 1, 2, … and names `m1`, `m2`, …. The real member table applies changes. */
 export class FakeCluster {
   readonly memberId = memberId(1);
   readonly clusterId = CLUSTER_ID;
@@ -26,7 +26,7 @@ export class FakeCluster {
   readonly proposed: ProposedChange[] = [];
   readonly joint: string[] = [];
   readonly transferred: MemberId[] = [];
-  /** What waiting for an applied index, or for another leader, ends with. */
+  /** The results of waiting for an applied index and for a leadership transfer. */
   applied: () => Promise<void> = () => Promise.resolve();
   transfer: () => Promise<void> = () => Promise.resolve();
   readonly members: Members;
@@ -63,7 +63,7 @@ export class FakeCluster {
     activeSinceMs: (id: MemberId): number | null => this.active.get(id) ?? null,
   };
 
-  /** A member that has started, and has been connected for ever. */
+  /** Adds a member that has started and has always been connected. */
   add(member: Pick<Member, 'id'> & Partial<Member>): void {
     const name = member.name ?? `m${member.id}`;
     const peerUrls = member.peerUrls ?? [`http://127.0.0.1:${10_000n + member.id}`];
@@ -98,7 +98,7 @@ export class FakeCluster {
     this.members.apply(entry);
   }
 
-  /** A joint change, as the log takes it. */
+  /** Accepts an encoded joint change. */
   async proposeEncoded(kind: string, encode: (id: bigint) => Uint8Array): Promise<never> {
     const change = decodeConfChangeV2(encode(7n));
     this.joint.push(`${kind} ${change.transition}`);
@@ -119,7 +119,7 @@ export class FakeCluster {
   }
 }
 
-/** A log whose lines a test reads: message and fields, without time and place. */
+/** A logger that records each line's message and fields, without its timestamp and caller. */
 export function recordedLog(): { readonly log: Log; readonly lines: Record<string, unknown>[] } {
   const lines: Record<string, unknown>[] = [];
   const log = createLog({

@@ -6,25 +6,25 @@ import { ClientError, connect, type EtcdClient, key, op, type Watcher } from '..
 
 export interface Mortal {
   readonly urls: readonly string[];
-  /** Ends the member that leads, without a farewell, and starts it again. */
+  /** Crashes the leader and restarts it. */
   strike(): Promise<void>;
   close(): Promise<void>;
 }
 
 const STRIKES = 2;
 const PAIRS = 40;
-/** Calls of each kind that have come back before, between and after the strikes. */
+/** How many calls of each kind must return before, between and after the faults. */
 const CALLS = 2;
 const PATIENCE_MS = 60_000;
 
-/** Only this may a call that changes something end with. */
-function expectHonest(error: unknown): void {
+/** Asserts that a failed write is reported as unsent, or as having an unknown outcome. */
+function expectWriteError(error: unknown): void {
   expect(error).toBeInstanceOf(ClientError);
   const { isUnsent, isOutcomeUnknown } = error as ClientError;
   expect(isUnsent || isOutcomeUnknown, String(error)).toBe(true);
 }
 
-/** One call after the other; what it returns is checked in the end. */
+/** One kind of call, which is made in a loop. Its results are checked at the end. */
 interface Kind {
   call(round: number): Promise<void>;
   check?(): Promise<void>;
@@ -48,7 +48,7 @@ function kinds(client: EtcdClient, other: EtcdClient): Readonly<Record<string, K
       async call(round) {
         await client
           .put(`put/${round}`, 'x')
-          .then(() => written.push(`put/${round}`), expectHonest);
+          .then(() => written.push(`put/${round}`), expectWriteError);
       },
       async check() {
         const found = await client.getAll({ prefix: 'put/' });
@@ -62,7 +62,7 @@ function kinds(client: EtcdClient, other: EtcdClient): Readonly<Record<string, K
       async call(round) {
         await client.put(`delete/${round}`, 'x', { repeatable: true });
         const ended = client.delete(`delete/${round}`);
-        await ended.then(() => deleted.push(`delete/${round}`), expectHonest);
+        await ended.then(() => deleted.push(`delete/${round}`), expectWriteError);
       },
       async check() {
         const found = await client.getAll({ prefix: 'delete/' });
@@ -82,7 +82,7 @@ function kinds(client: EtcdClient, other: EtcdClient): Readonly<Record<string, K
             if (succeeded) counted.done++;
           },
           (error: unknown) => {
-            expectHonest(error);
+            expectWriteError(error);
             counted.unknown++;
           },
         );
@@ -100,7 +100,7 @@ function kinds(client: EtcdClient, other: EtcdClient): Readonly<Record<string, K
           expect(a).toBe(b);
           for (const name of ['stm/a', 'stm/b']) stm.put(name, String(Number(a) + 1));
         });
-        await increment.catch(expectHonest);
+        await increment.catch(expectWriteError);
       },
     },
     watch: {
@@ -137,7 +137,7 @@ function kinds(client: EtcdClient, other: EtcdClient): Readonly<Record<string, K
           expect(error).toBeInstanceOf(ClientError);
           return;
         }
-        // Whole pages, and a hash.
+        // A snapshot consists of whole pages and a SHA-256 hash.
         expect(bytes % 512).toBe(32);
       },
     },

@@ -1,4 +1,4 @@
-// A named pipe whose other side the test plays: slow, stalled or gone.
+// A named pipe, with which a test acts as a slow, stalled or closed reader or writer.
 import { execFileSync } from 'node:child_process';
 import { closeSync, constants, mkdtempSync, openSync, readSync, rmSync, writeSync } from 'node:fs';
 import { Socket } from 'node:net';
@@ -24,13 +24,13 @@ export class Fifo {
     this.#open = new Set([this.readEnd, this.writeEnd]);
   }
 
-  /** Leaves no room for another byte. `read` skips the filling. */
+  /** Fills the pipe's buffer, so that the next write blocks. `read` skips the padding. */
   fill(): this {
     untilBlocked(() => writeSync(this.writeEnd, Buffer.alloc(4096)));
     return this;
   }
 
-  /** Takes what has arrived, and returns everything so far. */
+  /** Drains the pipe, and returns everything read so far. */
   read(): string {
     const buffer = Buffer.alloc(65_536);
     untilBlocked(() => {

@@ -11,10 +11,10 @@ import { DEAF } from './deaf.ts';
 import { LoneReplica, SilentPeers, TICK_MS } from './lone-replica.ts';
 
 export const FOLLOWER = 0x5a6c8ce0aa5376d1n as MemberId;
-/** Where states lie while they are received. */
+/** The directory for incoming snapshots. */
 export const DIR = 'data/member/snap';
 
-/** A leader of one voter and one learner, with something in every part of its state. */
+/** Starts the leader of a cluster of one voter and one learner, with data of every kind. */
 export async function startLeader(
   options: Parameters<typeof LoneReplica.start>[0] = {},
 ): Promise<LoneReplica> {
@@ -37,7 +37,7 @@ export interface Sent {
   readonly body: Buffer;
 }
 
-/** The leader's state, as it would go to the follower. */
+/** The snapshot that the leader would send to the follower. */
 export async function stateOf(leader: LoneReplica): Promise<Sent> {
   await leader.whileRunning(leader.replica.flush());
   const { metadata, membership, image } = await openPeerSnapshot(leader.engine, async () => {});
@@ -63,7 +63,7 @@ export class Follower {
   readonly wire = new SilentPeers();
   readonly #leader: LoneReplica;
   readonly #id: MemberId;
-  /** How it differs from other members. */
+  /** Overrides of the default settings. */
   settings: Partial<Settings> = {};
 
   constructor(leader: LoneReplica, id = FOLLOWER) {
@@ -77,7 +77,7 @@ export class Follower {
     return follower;
   }
 
-  /** What a replica lives on, for who receives states by hand. */
+  /** The bootstrap options, for tests that install a snapshot without a replica. */
   get options(): BootstrapOptions {
     const { options, rows } = this.lone;
     const yieldToLoop = async (): Promise<void> => {};
@@ -94,13 +94,13 @@ export class Follower {
     });
   }
 
-  /** What the transport does with a state that arrives. */
+  /** Delivers a snapshot, as the transport would. */
   receive({ message, body }: Sent): Promise<void> {
     const events = must(this.wire.events, 'the replica was started');
     return this.lone.whileRunning(events.snapshot(message, piecesOf(body)));
   }
 
-  /** Everything that follows from what was received has come to an end. */
+  /** Advances three ticks, so that the replica processes what it has received. */
   async settle(): Promise<void> {
     for (let i = 0; i < 3; i++) await this.lone.clock.advance(TICK_MS);
   }

@@ -3,7 +3,7 @@
 import type { Row, RowRange } from '../../src/base/ports.ts';
 import { MemoryRows } from './memory-rows.ts';
 
-/** Work that waits until the test lets it go on. */
+/** Blocks its callers until the test opens it. */
 export class Gate {
   #waiting: (() => void)[] = [];
   readonly pass = (): Promise<void> => new Promise((resolve) => this.#waiting.push(resolve));
@@ -12,7 +12,7 @@ export class Gate {
     return this.#waiting.length;
   }
 
-  /** Lets everything that waits go on, and what follows from it come to rest. */
+  /** Releases all waiters, and lets their continuations run. */
   async open(): Promise<void> {
     const waiting = this.#waiting;
     this.#waiting = [];

@@ -13,7 +13,7 @@ export class HandClock implements Clock {
   readonly #startMs = this.#nowMs;
   readonly #timers = new Set<Timer>();
   #deferred: (() => void)[] = [];
-  /** Milliseconds that pass between two looks at the clock: makes everything seem slow. */
+  /** How far each read of the clock advances it, to simulate slow code. */
   msPerLook = 0;
 
   readonly now = (): number => this.#nowMs;
@@ -48,7 +48,7 @@ export class HandClock implements Clock {
     }
   }
 
-  /** Lets time pass, timer by timer, with rest in between. */
+  /** Advances the clock one timer at a time, and runs deferred work after each. */
   async advance(ms: number): Promise<void> {
     const until = this.#nowMs + ms;
     for (;;) {
@@ -64,13 +64,13 @@ export class HandClock implements Clock {
     await this.settle();
   }
 
-  /** Lets time pass in which nobody is called, as in a long turn or a sleep. */
+  /** Advances the clock without firing timers, like a blocked event loop or a suspended process. */
   stall(ms: number): void {
     this.#nowMs += ms;
     for (const timer of this.#timers) timer.dueMs = Math.max(timer.dueMs, this.#nowMs);
   }
 
-  /** Forgets everything that waits, as the end of a process does. */
+  /** Drops all timers and deferred work, as a process exit would. */
   clear(): void {
     this.#timers.clear();
     this.#deferred = [];

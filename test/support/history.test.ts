@@ -1,4 +1,4 @@
-/** Each rule of the checker finds the history that breaks it, and only it. */
+/** The history checker accepts valid histories, and reports a violation of each of its rules. */
 
 import { describe, expect, it } from 'vitest';
 import { checkHistory, type History, type Operation, type WatchRecord } from './history.ts';
@@ -6,7 +6,7 @@ import type { Answer, Event, Request } from './model.ts';
 
 let clock = 0;
 
-/** One after the other, unless times are given. */
+/** Without `times`, the operation starts after the previous one has ended. */
 function op(request: Request, outcome: Operation['outcome'], times?: [number, number | null]) {
   clock += 10;
   const [start, end] = times ?? [clock, clock + 5];
@@ -36,7 +36,7 @@ const wrote = (revision: number, key: string, value: string, lease = 0n): Event 
   lease,
 });
 const deleted = (revision: number, key: string): Event => ({ type: 'delete', revision, key });
-/** Sets a key if it still is what the client thinks. */
+/** A compare-and-swap on the key's value. */
 const swap = (key: string, from: string, to: string): Request => ({
   kind: 'txn',
   compares: [{ key, target: 'value', result: '=', operand: from }],
@@ -60,11 +60,11 @@ describe('a valid history', () => {
       op(put('a', 'v2'), ok(4)),
       op(put('b', 'v3'), ok(5)),
     ];
-    // Only the range can have been first, for it would have taken `a` as well.
+    // The range delete must be revision 3. At revision 6 it would have deleted `a` too.
     expect(rules({ log: [...log, deleted(6, 'b')], operations })).toEqual([]);
     const again = [...log, deleted(6, 'b'), wrote(7, 'b', 'v4'), deleted(8, 'b')];
     const more = [...operations, op(put('b', 'v4'), ok(7))];
-    expect(rules({ log: again, operations: more })).toEqual(['asked']);
+    expect(rules({ log: again, operations: more })).toEqual(['requested']);
   });
 
   it('passes if an unacknowledged deletion could also be a lease expiry', () => {
@@ -112,7 +112,7 @@ describe('a valid history', () => {
         op(put('x', 'v6'), refused),
         op(put('x', 'v7'), unknown),
         op(put('a', 'v4', 7n), ok(6)),
-        // At 7 the lease ends.
+        // The lease expires at revision 7.
         op(get('a'), ok(7, { kvs: [] })),
         op(put('c', 'v9'), ok(8)),
         op(del('c'), unknown),
@@ -148,7 +148,7 @@ describe('a valid history', () => {
       op(get('a'), ok(2, { kvs: [{ key: 'a', value: 'v2' }] }), [8, 30]),
       op(get('a'), ok(1, { kvs: [] }), [10, 12]),
     ];
-    // The last read touches the first put; it does not follow it.
+    // The last read starts exactly when the first put ends, so the two are concurrent.
     expect(rules({ log: [wrote(2, 'a', 'v2'), wrote(3, 'a', 'v1')], operations })).toEqual([]);
   });
 });
@@ -157,7 +157,7 @@ describe('the log', () => {
   it('has no gaps', () => {
     const operations = [op(put('a', 'v1'), ok(2)), op(put('a', 'v2'), ok(4))];
     expect(rules({ log: [wrote(2, 'a', 'v1'), wrote(4, 'a', 'v2')], operations })).toEqual([
-      'dense',
+      'consecutive',
     ]);
   });
 
@@ -168,7 +168,7 @@ describe('the log', () => {
       op(put('a', 'v0'), unknown),
     ];
     const log = [wrote(2, 'a', 'v1'), wrote(3, 'a', 'v2'), wrote(2, 'a', 'v0')];
-    expect(rules({ log, operations })).toContain('dense');
+    expect(rules({ log, operations })).toContain('consecutive');
   });
 });
 
@@ -220,7 +220,7 @@ describe('a write with unknown outcome', () => {
       op(del('a'), unknown, [0, null]),
     ];
     const log = [wrote(2, 'a', 'v1'), deleted(3, 'a'), wrote(4, 'a', 'v2'), deleted(5, 'a')];
-    expect(rules({ log, operations })).toEqual(['asked']);
+    expect(rules({ log, operations })).toEqual(['requested']);
   });
 
   it('is not applied before it was requested', () => {
@@ -233,28 +233,30 @@ describe('a write with unknown outcome', () => {
     );
     expect(
       rules({ log: [first, deleted(3, 'a')], operations: [...operations, lateDelete] }),
-    ).toEqual(['asked']);
+    ).toEqual(['requested']);
   });
 
   it('is applied as requested', () => {
     const operations = [op(put('a', 'v1'), ok(2)), op(swap('a', 'v0', 'v2'), unknown)];
     expect(rules({ log: [wrote(2, 'a', 'v1'), wrote(3, 'a', 'v2')], operations })).toEqual([
-      'asked',
+      'requested',
     ]);
   });
 });
 
 describe('a change that no client requested', () => {
   it('is not in the log', () => {
-    expect(rules({ log: [wrote(2, 'a', 'v1')], operations: [] })).toEqual(['asked']);
+    expect(rules({ log: [wrote(2, 'a', 'v1')], operations: [] })).toEqual(['requested']);
     const operations = [op(put('a', 'v1'), ok(2))];
-    expect(rules({ log: [wrote(2, 'a', 'v1'), deleted(3, 'a')], operations })).toEqual(['asked']);
+    expect(rules({ log: [wrote(2, 'a', 'v1'), deleted(3, 'a')], operations })).toEqual([
+      'requested',
+    ]);
   });
 
   it('is not a lease expiry if a key of the lease remains', () => {
     const operations = [op(put('a', 'v1', 7n), ok(2)), op(put('b', 'v2', 7n), ok(3))];
     const log = [wrote(2, 'a', 'v1', 7n), wrote(3, 'b', 'v2', 7n), deleted(4, 'a')];
-    expect(rules({ log, operations })).toEqual(['asked']);
+    expect(rules({ log, operations })).toEqual(['requested']);
     expect(rules({ log: [...log, deleted(4, 'b')], operations })).toEqual([]);
   });
 
@@ -309,7 +311,7 @@ describe('a response', () => {
     expect(rules({ log, operations: [...writes, wrong] })).toEqual(['answer']);
   });
 
-  it('has the right revision of a pair', () => {
+  it('has the right modRevision', () => {
     const wrong = op(get('a'), ok(3, { kvs: [{ key: 'a', value: 'v1', modRevision: 3 }] }));
     expect(rules({ log, operations: [...writes, wrong] })).toEqual(['answer']);
   });

@@ -1,13 +1,14 @@
 /**
- * Checks what clients saw of a cluster against what the cluster did. etcd shows its order of
- * serialization, the revision in every header, so no search is needed: each answer is compared with
- * the state at its revision, and real time is checked against the order of revisions.
+ * Checks that a history of client operations is linearizable, and that watches missed no event.
  *
- * What it is given: the operations of all clients, and the log: every event of every revision, from
- * a watch or from the history of the members that are left. Values must be unique, one per put.
- * Times are points on one monotonic scale of any unit; operations that touch there are concurrent.
+ * Every response header has a revision, which gives the operation's place in the serial order. So
+ * the checker does not search for an order. It replays the log on a model (`model.ts`), compares
+ * each response with the state at its revision, and checks that revisions respect real time.
  *
- * It knows nothing of clusters, clients and faults, and costs O(n log n) beside the ranges read.
+ * The log is the list of all events, such as a watch from revision 1 returns. Every put must write
+ * a unique value, which identifies the request if its response is lost. Times come from one
+ * monotonic clock, in any unit. An operation that starts exactly when another ends is concurrent
+ * with it.
  */
 
 import {
@@ -21,63 +22,63 @@ import {
 } from './model.ts';
 
 export type Outcome =
-  /** `revision`: the header's. Parts that the answer leaves out are not checked. */
+  /** `revision` is from the response header. Fields that `answer` omits are not checked. */
   | { readonly case: 'ok'; readonly revision: number; readonly answer: Answer }
-  /** Refused before it could have been carried out. */
+  /** The request was rejected, so it must have no effect. */
   | { readonly case: 'failed' }
-  /** Carried out at most once, at any time after the start. */
+  /** The request may take effect once, at any time after its start, or never. */
   | { readonly case: 'unknown' };
 
 export interface Operation {
   readonly client: string;
   readonly request: Request;
   readonly start: number;
-  /** When the client knew the outcome; `null`: never. */
+  /** When the call returned, or `null` if it is treated as still in flight. */
   readonly end: number | null;
   readonly outcome: Outcome;
-  /** A read that may be stale: its content is checked, its order is not. */
+  /** Marks a read that may be stale. Its content is checked, but not its real-time order. */
   readonly serializable?: boolean;
 }
 
-/** All that one watcher saw, across as many resumes as it took. */
+/** The events that one watcher received, including those after it reconnected. */
 export interface WatchRecord {
   readonly client: string;
   readonly key: string;
-  /** Exclusive; left out for a single key. */
+  /** The exclusive end of the range. Omitted for a single key. */
   readonly rangeEnd?: string;
   readonly startRevision: number;
   readonly events: readonly Event[];
-  /** It must have seen everything up to here. */
+  /** The watcher must have received every event in its range up to this revision. */
   readonly through: number;
 }
 
 export interface History {
   readonly operations: readonly Operation[];
   readonly watches?: readonly WatchRecord[];
-  /** All events, in order. */
+  /** Every event of the store, in revision order. */
   readonly log: readonly Event[];
-  /** The revision of the first change (2: the log begins with the cluster). */
+  /** The first revision in the log. Defaults to 2, the first write of a new cluster. */
   readonly firstRevision?: number;
-  /** Whether only these clients write a key; changes of other keys are taken as they are. */
+  /** Whether only the recorded clients write this key. Changes to other keys need no request. */
   readonly isOurs?: (key: string) => boolean;
 }
 
 export type Rule =
-  /** Revisions of the log have no gaps and do not go back. */
-  | 'dense'
-  /** An acknowledged write is in the log at exactly its revision, and only it. */
+  /** The log's revisions are consecutive. */
+  | 'consecutive'
+  /** An acknowledged write is in the log at its revision, which it shares with no other write. */
   | 'acknowledged'
-  /** A refused write never took place. */
+  /** A rejected write is not in the log. */
   | 'refused'
-  /** No write took place twice. */
+  /** No put is applied twice. */
   | 'once'
-  /** Everything in the log was asked for, or is the end of a lease. */
-  | 'asked'
-  /** Who begins after another has ended does not see less, and writes later. */
+  /** Every change in the log comes from a request, or from a lease's expiry or revocation. */
+  | 'requested'
+  /** An operation that starts after another has returned is ordered after it. */
   | 'real-time'
-  /** What was answered is true at the revision of the answer. */
+  /** A response matches the state at its revision. */
   | 'answer'
-  /** A watcher sees everything in its range, once, in order. */
+  /** A watcher receives every event in its range exactly once, in order. */
   | 'watch';
 
 export interface Violation {
@@ -103,14 +104,14 @@ class HistoryChecker {
   readonly violations: Violation[] = [];
   readonly #history: History;
   readonly #isOurs: (key: string) => boolean;
-  /** Events by revision, from the first one on. */
+  /** The events of each revision, indexed by `revision - #first`. */
   readonly #log: readonly (readonly Event[])[];
   readonly #first: number;
-  /** Who else could have made the change that an operation explains. */
-  readonly #suspectsBy = new Map<Operation, readonly Operation[]>();
+  /** For each delete that `#match` has assigned to a revision, all candidates for that revision. */
+  readonly #candidatesOf = new Map<Operation, readonly Operation[]>();
   readonly #acknowledged: readonly Acknowledged[];
-  /** By revision: before when it had certainly happened. */
-  readonly #knownBy: readonly number[];
+  /** The time by which each revision is known to have been committed. Indexed like `#log`. */
+  readonly #committedBy: readonly number[];
 
   constructor(history: History) {
     this.#history = history;
@@ -122,7 +123,7 @@ class HistoryChecker {
       if (outcome.case !== 'ok') return [];
       return [{ operation, revision: outcome.revision, answer: outcome.answer }];
     });
-    this.#knownBy = this.#timesKnown();
+    this.#committedBy = this.#commitTimes();
   }
 
   check(): void {
@@ -149,8 +150,8 @@ class HistoryChecker {
         continue;
       }
       if (event.revision !== last + 1) {
-        this.#report('dense', `revision ${event.revision} follows ${last}`);
-        // What comes later is still looked at.
+        this.#report('consecutive', `revision ${event.revision} follows ${last}`);
+        // Fill the gap with empty revisions, so that the rest of the log is still checked.
         while (last + 1 < event.revision) {
           log.push([]);
           last++;
@@ -167,8 +168,8 @@ class HistoryChecker {
     return this.#log[revision - this.#first] ?? [];
   }
 
-  /** An answer at a revision shows that everything up to it had happened. */
-  #timesKnown(): number[] {
+  /** A response proves that its revision and all earlier ones were committed when it arrived. */
+  #commitTimes(): number[] {
     const known: number[] = new Array(this.#log.length).fill(Number.POSITIVE_INFINITY);
     for (const { operation, revision } of this.#acknowledged) {
       const at = revision - this.#first;
@@ -183,11 +184,16 @@ class HistoryChecker {
     return known;
   }
 
-  #couldBe(operation: Operation, revision: number): boolean {
-    return operation.start <= (this.#knownBy[revision - this.#first] ?? Number.POSITIVE_INFINITY);
+  #startedBeforeCommit(operation: Operation, revision: number): boolean {
+    return (
+      operation.start <= (this.#committedBy[revision - this.#first] ?? Number.POSITIVE_INFINITY)
+    );
   }
 
-  /** Writes with unknown outcome that took place, by revision: their values tell. */
+  /**
+   * Finds, by their values, the writes with an unknown outcome that were applied, and returns them
+   * by revision. Also reports values that were written twice, or by a rejected request.
+   */
   #findByValue(): Map<number, Operation> {
     const revisionOf = new Map<string, number>();
     for (const event of this.#history.log) {
@@ -205,7 +211,11 @@ class HistoryChecker {
         const revision = revisionOf.get(value);
         if (revision === undefined) continue;
         if (outcome.case === 'unknown') writers.set(revision, operation);
-        else this.#report('refused', `${describe(operation)} took place at ${revision}`);
+        else
+          this.#report(
+            'refused',
+            `${describe(operation)} was rejected, but applied at ${revision}`,
+          );
       }
     }
     return writers;
@@ -213,20 +223,20 @@ class HistoryChecker {
 
   #checkRealTime(): void {
     const { operations } = this.#history;
-    const ended = this.#acknowledged
+    const byEnd = this.#acknowledged
       .filter(({ operation }) => operation.end !== null && operation.serializable !== true)
       .sort((a, b) => (a.operation.end ?? 0) - (b.operation.end ?? 0));
-    const begun = [...this.#acknowledged].sort((a, b) => a.operation.start - b.operation.start);
+    const byStart = [...this.#acknowledged].sort((a, b) => a.operation.start - b.operation.start);
     let at = 0;
     let newest: Acknowledged | null = null;
-    for (const later of begun) {
-      for (let next = ended[at]; next !== undefined; next = ended[++at]) {
+    for (const later of byStart) {
+      for (let next = byEnd[at]; next !== undefined; next = byEnd[++at]) {
         if ((next.operation.end ?? 0) >= later.operation.start) break;
         if (newest === null || next.revision > newest.revision) newest = next;
       }
       if (newest === null || later.operation.serializable === true) continue;
       if (later.revision < newest.revision) {
-        const seen = `${describe(newest.operation)} had ended at revision ${newest.revision}`;
+        const seen = `${describe(newest.operation)} had already returned revision ${newest.revision}`;
         this.#report('real-time', `${describe(later.operation)} at ${later.revision}, but ${seen}`);
       }
     }
@@ -236,24 +246,24 @@ class HistoryChecker {
         this.#report('real-time', `${describe(operation)} at ${revision} ends before it begins`);
       }
     }
-    this.#checkBeyond(operations);
+    this.#checkWithinLog(operations);
   }
 
-  #checkBeyond(operations: readonly Operation[]): void {
+  #checkWithinLog(operations: readonly Operation[]): void {
     for (const operation of operations) {
       const { outcome } = operation;
       if (outcome.case !== 'ok' || outcome.revision <= this.#last) continue;
-      // Revision 1 is that of a store to which nothing has happened.
+      // The revision before the first change is that of the empty store.
       if (outcome.revision === this.#first - 1) continue;
       const rule = valuesOf(operation.request).length > 0 ? 'acknowledged' : 'answer';
       this.#report(
         rule,
-        `${describe(operation)} at ${outcome.revision}, where the log ends at ${this.#last}`,
+        `${describe(operation)} at ${outcome.revision}, but the log ends at ${this.#last}`,
       );
     }
   }
 
-  /** Goes through the revisions with the state of each at hand. */
+  /** Replays the log on the model. Finds the writer of each revision, and checks its responses. */
   #replay(writers: ReadonlyMap<number, Operation>): void {
     const answered = new Map<number, Acknowledged[]>();
     for (const item of this.#acknowledged) {
@@ -261,8 +271,8 @@ class HistoryChecker {
       if (list === undefined) answered.set(item.revision, [item]);
       else list.push(item);
     }
-    // Deletions leave no value behind by which they could be found.
-    const anonymous = this.#history.operations.filter(
+    // A delete has no value to identify it, so these are matched to revisions by their effect.
+    const unknownDeletes = this.#history.operations.filter(
       ({ request, outcome }) => outcome.case === 'unknown' && deletesOnly(request),
     );
     const state: State = new Map();
@@ -276,10 +286,11 @@ class HistoryChecker {
         else if (writer === null) writer = item.operation;
         else {
           const both = `${describe(writer)} and ${describe(item.operation)}`;
-          this.#report('acknowledged', `${both} at ${revision}`);
+          this.#report('acknowledged', `${both} both wrote revision ${revision}`);
         }
       }
-      if (writer === null) this.#findWriter(revision, state, writers.get(revision), anonymous);
+      if (writer === null)
+        this.#checkUnacknowledged(revision, state, writers.get(revision), unknownDeletes);
       else this.#checkWriter(writer, revision);
       const writes = rest.map(({ operation }) => run(operation.request, state, revision));
       for (const event of events) applyEvent(state, event);
@@ -290,67 +301,78 @@ class HistoryChecker {
   }
 
   #checkWriter(writer: Operation, revision: number): void {
-    if (this.#couldBe(writer, revision)) return;
-    this.#report('real-time', `${describe(writer)} at ${revision}, which was seen before it began`);
+    if (this.#startedBeforeCommit(writer, revision)) return;
+    this.#report('real-time', `${describe(writer)} at ${revision}, which predates the request`);
   }
 
-  /** The revision is nobody's by its acknowledgement. */
-  #findWriter(
+  /**
+   * Checks a revision that no acknowledged write produced. It must come from the write whose value
+   * it has (`byValue`), from a delete with an unknown outcome, or from the revocation of a lease.
+   */
+  #checkUnacknowledged(
     revision: number,
     state: State,
-    named: Operation | undefined,
-    anonymous: readonly Operation[],
+    byValue: Operation | undefined,
+    unknownDeletes: readonly Operation[],
   ): void {
     const events = this.#eventsAt(revision);
     if (events.length === 0 || !events.some(({ key }) => this.#isOurs(key))) return;
-    if (named !== undefined) {
-      if (sameEvents(run(named.request, state, revision).events, events)) {
-        this.#checkWriter(named, revision);
+    if (byValue !== undefined) {
+      if (sameEvents(run(byValue.request, state, revision).events, events)) {
+        this.#checkWriter(byValue, revision);
       } else {
-        this.#report('asked', `${describe(named)} at ${revision} is not ${describeEvents(events)}`);
+        this.#report(
+          'requested',
+          `${describe(byValue)} at ${revision} does not produce ${describeEvents(events)}`,
+        );
       }
       return;
     }
-    const suspects = anonymous.filter(
+    const candidates = unknownDeletes.filter(
       (operation) =>
-        this.#couldBe(operation, revision) &&
+        this.#startedBeforeCommit(operation, revision) &&
         sameEvents(run(operation.request, state, revision).events, events),
     );
-    // The end of a lease needs no request, which may still be wanted for another revision.
-    if (!isEndOfLease(state, events) && !this.#attribute(suspects)) {
-      this.#report('asked', `nobody asked for ${describeEvents(events)} at ${revision}`);
+    // Try the lease first: it uses up no delete, which another revision may need.
+    if (!isLeaseRevocation(state, events) && !this.#match(candidates)) {
+      this.#report('requested', `no request explains ${describeEvents(events)} at ${revision}`);
     }
   }
 
   /**
-   * Finds one of `suspects` that explains no other revision, or whose revision another one can
-   * explain in turn: each operation took place once at most.
+   * Assigns one of `candidates` to the current revision, and returns whether that is possible. A
+   * delete can explain only one revision, so this is bipartite matching by augmenting paths: an
+   * assigned delete is available if its revision can be given another candidate.
    */
-  #attribute(suspects: readonly Operation[], asked = new Set<Operation>()): boolean {
-    for (const operation of suspects) {
-      if (asked.has(operation)) continue;
-      asked.add(operation);
-      const others = this.#suspectsBy.get(operation);
-      if (others !== undefined && !this.#attribute(others, asked)) continue;
-      this.#suspectsBy.set(operation, suspects);
+  #match(candidates: readonly Operation[], visited = new Set<Operation>()): boolean {
+    for (const operation of candidates) {
+      if (visited.has(operation)) continue;
+      visited.add(operation);
+      const others = this.#candidatesOf.get(operation);
+      if (others !== undefined && !this.#match(others, visited)) continue;
+      this.#candidatesOf.set(operation, candidates);
       return true;
     }
     return false;
   }
 
-  /** For an answer that changed nothing. `write`: what it would have been as the change itself. */
+  /**
+   * Checks an operation that did not produce its revision. On `state`, the state at that revision,
+   * it must change nothing and give the recorded response. `write` is its effect on the previous
+   * state, and only decides which rule is reported.
+   */
   #checkAnswer(item: Acknowledged, state: State, write?: Effect): void {
     const { operation, revision, answer } = item;
     const found = run(operation.request, state, revision);
     const wrong = mismatch(answer, found.answer);
     if (found.events.length === 0 && wrong === null) return;
     const isChange = (write ?? found).events.length > 0;
-    const isJudgedWrong =
+    const tookWrongBranch =
       answer.succeeded !== undefined && answer.succeeded !== write?.answer.succeeded;
-    if (isChange && !isJudgedWrong) {
-      this.#report('acknowledged', `${describe(operation)} did not take place at ${revision}`);
+    if (isChange && !tookWrongBranch) {
+      this.#report('acknowledged', `${describe(operation)} is not in the log at ${revision}`);
     } else {
-      const detail = wrong ?? 'compares otherwise';
+      const detail = wrong ?? 'the transaction took the wrong branch';
       this.#report('answer', `${describe(operation)} at ${revision}: ${detail}`);
     }
   }
@@ -366,23 +388,20 @@ class HistoryChecker {
         return;
       }
       if (!sameEvents([seen], [event]) || seen.revision !== event.revision) {
-        const due = describeEvents([event]);
-        this.#report('watch', `${client} saw ${describeEvents([seen])} where ${due} was due`);
+        const wanted = describeEvents([event]);
+        this.#report('watch', `${client} saw ${describeEvents([seen])} instead of ${wanted}`);
         return;
       }
       at++;
     }
     const more = events[at];
     if (more !== undefined) {
-      this.#report(
-        'watch',
-        `${client} saw ${describeEvents([more])}, of which the log knows nothing`,
-      );
+      this.#report('watch', `${client} saw ${describeEvents([more])}, which is not in the log`);
     }
   }
 }
 
-/** Whether the operation is what happened at its revision, by content and by answer. */
+/** Whether the operation, run on the state `before`, gives both `events` and its own response. */
 function isWriter(
   { operation, revision, answer }: Acknowledged,
   before: State,
@@ -393,8 +412,8 @@ function isWriter(
   return sameEvents(found.events, events) && mismatch(answer, found.answer) === null;
 }
 
-/** All keys of one lease, and nothing else, are gone. */
-function isEndOfLease(state: State, events: readonly Event[]): boolean {
+/** Whether the events delete exactly the keys of one lease, as its expiry or revocation does. */
+function isLeaseRevocation(state: State, events: readonly Event[]): boolean {
   const lease = state.get(events[0]?.key ?? '')?.lease ?? 0n;
   if (lease === 0n) return false;
   const isAttached = (event: Event): boolean =>
@@ -414,29 +433,29 @@ function sameEvents(a: readonly Event[], b: readonly Event[]): boolean {
   });
 }
 
-/** What is wrong with an answer; parts that it leaves out are not. */
+/** Describes the first difference, or returns `null`. Fields that `answer` omits are ignored. */
 function mismatch(answer: Answer, expected: Answer): string | null {
   const { succeeded, deleted, kvs, steps } = answer;
   if (succeeded !== undefined && succeeded !== expected.succeeded) return `succeeded=${succeeded}`;
   if (deleted !== undefined && deleted !== expected.deleted) {
-    return `deleted ${deleted} and not ${expected.deleted}`;
+    return `deleted ${deleted} instead of ${expected.deleted}`;
   }
   if (kvs !== undefined) {
-    const due = expected.kvs ?? [];
+    const wanted = expected.kvs ?? [];
     const same =
-      kvs.length === due.length &&
+      kvs.length === wanted.length &&
       kvs.every((kv, i) => {
-        const other = due[i];
+        const other = wanted[i];
         if (other === undefined || kv.key !== other.key || kv.value !== other.value) return false;
         return kv.modRevision === undefined || kv.modRevision === other.modRevision;
       });
     const list = (pairs: typeof kvs): string => pairs.map((kv) => `${kv.key}=${kv.value}`).join();
-    if (!same) return `answered [${list(kvs)}] and not [${list(due)}]`;
+    if (!same) return `returned [${list(kvs)}] instead of [${list(wanted)}]`;
   }
   for (const [i, step] of (steps ?? []).entries()) {
-    const due = expected.steps?.[i];
-    if (due === undefined) return 'answered to more steps than there were';
-    const wrong = mismatch(step, due);
+    const wanted = expected.steps?.[i];
+    if (wanted === undefined) return 'more responses than the branch has operations';
+    const wrong = mismatch(step, wanted);
     if (wrong !== null) return wrong;
   }
   return null;
@@ -459,7 +478,7 @@ function deletesOnly(request: Request): boolean {
 function describe({ client, request, start, end }: Operation): string {
   const key = request.kind === 'txn' ? '' : ` ${request.key}`;
   const value = valuesOf(request).map((text) => ` ${text}`);
-  return `${client}'s ${request.kind}${key}${value.join('')} (${start} to ${end ?? 'nowhere'})`;
+  return `${client}'s ${request.kind}${key}${value.join('')} (${start} to ${end ?? 'unknown'})`;
 }
 
 function describeEvents(events: readonly Event[]): string {

@@ -172,7 +172,7 @@ export class Http2Peer {
     );
   }
 
-  /** A peer that has greeted and whose settings are acknowledged. */
+  /** Returns a peer that has sent the preface, and whose settings are acknowledged. */
   static async greeted(
     onCall?: (call: GrpcCall) => void,
     options?: Partial<Http2Options>,
@@ -195,7 +195,7 @@ export class Http2Peer {
     );
   }
 
-  /** Lets everything that can happen by itself happen until the condition holds. */
+  /** Runs the event loop until the condition holds, for at most `TURNS_MAX` turns. */
   async until(condition: () => boolean): Promise<void> {
     for (let turn = 0; turn < TURNS_MAX; turn++) {
       if (condition()) return;
@@ -209,7 +209,7 @@ export class Http2Peer {
     return must(this.find(type, streamId, flags), 'the condition holds');
   }
 
-  /** The server answers a ping after everything that was sent before it. */
+  /** Waits for a ping's acknowledgement, which shows that all earlier frames were processed. */
   async settled(): Promise<void> {
     const mark = Buffer.from('settled!');
     this.send(frame(FrameType.PING, 0, 0, mark));
@@ -231,7 +231,7 @@ export class Http2Peer {
     return (await this.frame(FrameType.RST_STREAM, streamId)).payload.readUInt32BE(0);
   }
 
-  /** Decodes a HEADERS frame; each once and in order, as the table demands. */
+  /** Decodes a HEADERS frame. HPACK is stateful, so decode each frame once and in order. */
   headers({ payload }: Frame): Record<string, string> {
     const fields = this.#decoder.decode(payload, 0, payload.length, 1_000_000);
     return Object.fromEntries(fields.map(({ name, value }) => [name, value]));

@@ -9,7 +9,7 @@ import { must } from '../../src/base/assert.ts';
 import type * as api from '../../src/index.ts';
 import { seededRandom } from '../../src/platform/random.ts';
 
-// A thread needs the build.
+// `startEtcdInThread` loads its worker from `dist`, so this uses the built package.
 const built: typeof api = createRequire(import.meta.url)('../../dist/index.js');
 
 export interface Combination {
@@ -127,7 +127,7 @@ class Run {
     await this.#adopt(await built.startEtcd({ seed, tls, auth, time }), store);
   }
 
-  /** With an open watch, a lease and pending faults, none of which may survive. */
+  /** Resets a store that has an open watch, a lease and pending faults. None may survive. */
   async reset(store: Store): Promise<void> {
     const member = this.#member(store);
     const lease = await member.client.lease(600);

@@ -29,10 +29,10 @@ const FOUNDING: Start = {
   initialCluster: [{ name: 'one', peerUrls: ['http://127.0.0.1:2380'] }],
 };
 
-/** As a member has them that was told nothing. */
+/** The default configuration. */
 const DEFAULTS = configFromOptions({ name: 'one', dataDir: 'data' }).config;
 
-/** Says nothing to anybody; what it is told of others goes to `events`. */
+/** A transport that sends nothing. A test delivers incoming messages through `events`. */
 export class SilentPeers implements Peers {
   events: PeerEvents | null = null;
   start(events: PeerEvents): void {
@@ -57,14 +57,14 @@ export class SilentPeers implements Peers {
 
 export interface LoneOptions {
   readonly settings?: Partial<Settings>;
-  /** How it begins on an empty disk. */
+  /** How the member bootstraps if its disk is empty. */
   readonly start?: Start;
   readonly observer?: Partial<ReplicaObserver>;
   readonly peers?: Peers;
   readonly auth?: ReplicaOptions['auth'];
   readonly v2?: ReplicaOptions['v2'];
   readonly checkpointSizes?: ReplicaOptions['checkpointSizes'];
-  /** What the process may use, for a member that is to run out of it. */
+  /** The heap limit, for tests in which the member runs out of memory. */
   readonly heapBytes?: number;
 }
 
@@ -73,7 +73,7 @@ export class LoneReplica {
   readonly disk = new MemoryDisk();
   engine = new MemoryEngine();
   readonly fatal: unknown[] = [];
-  /** Bytes of each WAL sync. */
+  /** The number of WAL syncs so far. */
   syncs = 0;
   written = 0;
   snapshots: number[] = [];
@@ -91,17 +91,17 @@ export class LoneReplica {
     return this.storage.replica;
   }
 
-  /** What it was opened with. */
+  /** The options with which the storage was opened. */
   get options(): StorageOptions {
     return must(this.#options, 'the replica was started');
   }
 
-  /** What was found at its start. */
+  /** The result of the bootstrap. */
   get started(): Bootstrapped {
     return must(this.#started, 'the replica was started');
   }
 
-  /** With everything that only the replica may do to it. */
+  /** The state machine, including the methods that `view()` hides. */
   get state(): StateMachine {
     return this.replica.view() as StateMachine;
   }
@@ -116,7 +116,7 @@ export class LoneReplica {
     return lone;
   }
 
-  /** Opens what is on the disk, or founds a cluster, and lets it elect its leader. */
+  /** Recovers from the disk, or bootstraps a new cluster, and lets the member elect itself. */
   async open(options: LoneOptions = {}): Promise<void> {
     const { settings, start = FOUNDING, observer, peers, auth = authOptions() } = options;
     const life = this.#life;
@@ -144,7 +144,7 @@ export class LoneReplica {
         defragmentation: { began() {}, ended() {}, skipped() {} },
       },
       onFatal: (error) => {
-        // A life that has ended meets dead handles.
+        // Ignore errors from before a crash: that replica's file handles are no longer valid.
         if (life === this.#life) this.fatal.push(error);
       },
       onRemoved() {},
@@ -192,7 +192,7 @@ export class LoneReplica {
     this.clock.clear();
   }
 
-  /** Ends the life without a word; `survives` decides about everything that was not synced. */
+  /** Simulates a power loss. `survives` decides whether each unsynced write is kept. */
   crash(survives: () => boolean): void {
     this.#life++;
     this.clock.clear();

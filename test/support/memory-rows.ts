@@ -1,4 +1,4 @@
-/** The simplest thing that behaves like the row table: a map, and a sorted list of its keys. */
+/** An in-memory row table: a map, and a sorted list of its keys. */
 
 import { PackedRows } from '../../src/base/packed-rows.ts';
 import type { Row, RowRange, Rows } from '../../src/base/ports.ts';

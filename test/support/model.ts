@@ -32,11 +32,11 @@ export type Request =
     };
 
 export interface Answer {
-  /** Of a delete. */
+  /** The number of keys that a delete removed. */
   readonly deleted?: number;
-  /** Of a get, ascending by key. */
+  /** The result of a get, sorted by key. */
   readonly kvs?: readonly KeyValue[];
-  /** Of a transaction. */
+  /** Whether all of a transaction's compares held. */
   readonly succeeded?: boolean;
   readonly steps?: readonly Answer[];
 }
@@ -47,7 +47,7 @@ export type Event =
       readonly revision: number;
       readonly key: string;
       readonly value: string;
-      /** 0 or left out: none. */
+      /** 0 or omitted if the key has no lease. */
       readonly lease?: bigint;
     }
   | { readonly type: 'delete'; readonly revision: number; readonly key: string };
@@ -67,7 +67,7 @@ export interface Effect {
   readonly answer: Answer;
 }
 
-/** What the request would do at `revision` to a state, which it leaves alone. */
+/** Returns the events and the response of a request at `revision`. Does not modify `state`. */
 export function run(request: Request, state: State, revision: number): Effect {
   if (request.kind !== 'txn') return runSteps([request], state, revision);
   const succeeded = request.compares.every((compare) => holds(compare, state));
@@ -86,9 +86,9 @@ function runSteps(steps: readonly Step[], state: State, revision: number): Effec
       events.push({ type: 'put', revision, key, value, lease });
       return {};
     }
-    const gone = pairs(now, step.key, step.rangeEnd);
-    for (const { key } of gone) events.push({ type: 'delete', revision, key });
-    return { deleted: gone.length };
+    const deleted = pairs(now, step.key, step.rangeEnd);
+    for (const { key } of deleted) events.push({ type: 'delete', revision, key });
+    return { deleted: deleted.length };
   });
   const [only] = answers;
   return { events, answer: only !== undefined && steps.length === 1 ? only : { steps: answers } };
@@ -126,7 +126,7 @@ function pairs(state: State, key: string, rangeEnd: string | undefined): readonl
     .map(([name, { value, modRevision }]) => ({ key: name, value, modRevision }));
 }
 
-/** etcd: a key that does not exist has numbers of 0, and no comparison of values with it holds. */
+/** As in etcd, a missing key has version and revisions 0, and fails every value comparison. */
 function holds({ key, target, result, operand }: Compare, state: State): boolean {
   const kv = state.get(key);
   if (target === 'value' && kv === undefined) return false;

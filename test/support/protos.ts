@@ -6,7 +6,7 @@ import protobuf from 'protobufjs';
 const PROTO = fileURLToPath(new URL('../../proto/', import.meta.url));
 const GOOGLE = fileURLToPath(new URL('../../node_modules/protobufjs/', import.meta.url));
 
-/** With all that they import; names are as they are written there. */
+/** Loads the files and their imports, without converting field names to camel case. */
 export function loadProtos(files: readonly string[]): protobuf.Root {
   const root = new protobuf.Root();
   root.resolvePath = (_origin, target) => (target.startsWith('google/') ? GOOGLE : PROTO) + target;

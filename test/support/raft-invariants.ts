@@ -47,7 +47,7 @@ interface MemberHistory {
 export class InvariantChecker {
   readonly #leaders = new Map<Term, MemberId>();
   /** Every entry seen so far, by index and term, with the term of its predecessor. */
-  readonly #entries = new Map<Index, Map<Term, { entry: Entry; before: Term | null }>>();
+  readonly #entries = new Map<Index, Map<Term, { entry: Entry; prevTerm: Term | null }>>();
   readonly #committed = new Map<Index, Committed>();
   #committedLast: Index = 0;
   readonly #members = new Map<MemberId, MemberHistory>();
@@ -68,12 +68,12 @@ export class InvariantChecker {
 
   #checkMember(member: MemberView): void {
     const seen = this.#historyOf(member.id);
-    assert(member.term >= seen.term, 'the term of a member does not fall');
-    assert(member.commit >= seen.commit, 'the commit index of a member does not fall');
-    assert(member.appliedIndex <= member.commit, 'what is applied is committed');
-    assert(member.commit <= member.lastIndex, 'what is committed is in the log');
-    assert(member.appliedIndex <= member.durableIndex, 'what is applied is durable here');
-    assert(member.durableIndex <= member.lastIndex, 'what is durable is in the log');
+    assert(member.term >= seen.term, 'the term never decreases');
+    assert(member.commit >= seen.commit, 'the commit index never decreases');
+    assert(member.appliedIndex <= member.commit, 'applied entries are committed');
+    assert(member.commit <= member.lastIndex, 'committed entries are in the log');
+    assert(member.appliedIndex <= member.durableIndex, 'applied entries are durable');
+    assert(member.durableIndex <= member.lastIndex, 'durable entries are in the log');
     this.#checkLog(member, seen);
     // Check the leader before recording its commits: it must have all earlier committed entries.
     if (member.state === 'leader') this.#checkLeader(member);
@@ -103,8 +103,8 @@ export class InvariantChecker {
     }
   }
 
-  #checkEntry(entry: Entry, before: Term | null): void {
-    assert(before === null || before <= entry.term, 'terms do not fall along a log');
+  #checkEntry(entry: Entry, prevTerm: Term | null): void {
+    assert(prevTerm === null || prevTerm <= entry.term, 'terms never decrease along a log');
     let atIndex = this.#entries.get(entry.index);
     if (atIndex === undefined) {
       atIndex = new Map();
@@ -112,11 +112,11 @@ export class InvariantChecker {
     }
     const known = atIndex.get(entry.term);
     if (known === undefined) {
-      atIndex.set(entry.term, { entry, before });
+      atIndex.set(entry.term, { entry, prevTerm });
       return;
     }
     assert(sameEntry(known.entry, entry), 'an index and a term name one entry');
-    assert(known.before === before, 'logs with the same entry have the same entry before it');
+    assert(known.prevTerm === prevTerm, 'an entry has the same predecessor in every log');
   }
 
   #checkLeader(member: MemberView): void {
@@ -131,7 +131,7 @@ export class InvariantChecker {
       // A leader whose votes arrived late may lack entries committed meanwhile in later terms.
       if (committed === undefined || committed.inTerm >= member.term) continue;
       const { term } = committed.entry;
-      assert(member.termAt(index) === term, 'a new leader has all that is committed');
+      assert(member.termAt(index) === term, 'a new leader has all committed entries');
     }
   }
 
@@ -140,14 +140,14 @@ export class InvariantChecker {
     const atBase = this.#committed.get(base);
     if (atBase !== undefined) {
       const { term } = atBase.entry;
-      assert(member.termAt(base) === term, 'a log is compacted to what is committed');
+      assert(member.termAt(base) === term, 'a log is compacted at a committed entry');
     }
     for (let index = Math.max(seen.commit, base) + 1; index <= member.commit; index++) {
       const entry = member.entryAt(index);
       assert(entry !== null, 'a committed entry is in the log');
       const known = this.#committed.get(index);
       if (known === undefined) this.#committed.set(index, { entry, inTerm: member.term });
-      else assert(sameEntry(known.entry, entry), 'members agree on what is committed');
+      else assert(sameEntry(known.entry, entry), 'members agree on committed entries');
     }
     this.#committedLast = Math.max(this.#committedLast, member.commit);
   }

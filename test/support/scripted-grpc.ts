@@ -84,9 +84,9 @@ interface Response {
   readonly name: string;
   readonly frames: readonly Buffer[];
   readonly ending: Ending;
-  /** A part of what etcdctl prints. */
+  /** A substring of our etcdctl's output. */
   readonly ours: string;
-  /** A part of what Go's prints, if that is not the same to the letter. */
+  /** A substring of the output of Go's etcdctl, if the two outputs are not identical. */
   readonly go: string | undefined;
 }
 
@@ -133,7 +133,7 @@ export const RESPONSES: readonly Response[] = [
     row(`RST_STREAM ${code}`, [reset(code)], 'stream terminated by RST_STREAM'),
   ),
   row('a cancellation', [reset(8)], 'Canceled desc = stream terminated', 'sent again'),
-  // Go sends it again or not, depending on which of its goroutines runs first.
+  // Whether Go retries depends on goroutine scheduling.
   row('a refusal after the headers', [HEAD, reset(7)], 'REFUSED_STREAM', 'code = '),
 
   row(

@@ -28,7 +28,7 @@ export class FakeCaller implements Caller {
     return () => this.#waiting.delete(fn);
   }
 
-  /** Callbacks that would still be called. */
+  /** The number of listeners that are still registered. */
   get listenerCount(): number {
     return this.#waiting.size;
   }
@@ -41,7 +41,7 @@ export class FakeCaller implements Caller {
   }
 }
 
-/** Collects answers; `bufferedBytes` is what a test says. */
+/** Collects a stream's responses. A test sets `bufferedBytes` to simulate backpressure. */
 export class FakeOutput<Res> implements Output<Uint8Array> {
   readonly sent: Res[] = [];
   readonly bytes: number[] = [];
@@ -82,7 +82,7 @@ export class FakeOutput<Res> implements Output<Uint8Array> {
 }
 
 export interface ServiceOptions extends LoneOptions {
-  /** How other members answer; by default nobody does. */
+  /** Stubs for calls to other members. By default, none is reachable. */
   readonly peerCalls?: Partial<PeerCalls>;
 }
 
@@ -100,7 +100,7 @@ const NOBODY: PeerCalls = {
   version: unreached,
 };
 
-/** The services of `member`, which is a new one unless it is given. */
+/** Creates the services on the `given` replica, or on a new one. */
 export async function startServices(
   { peerCalls, ...options }: ServiceOptions = {},
   given: LoneReplica | null = null,
@@ -168,7 +168,7 @@ function callsOf(methods: readonly Method[]) {
       };
     },
 
-    /** Calls a unary method over the wire form. */
+    /** Calls a unary method with an encoded request, and decodes the response. */
     async call<Req, Res>(
       name: string,
       shape: {

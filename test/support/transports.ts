@@ -1,4 +1,4 @@
-/** Members that consist of nothing but a transport and its peer port, on this machine. */
+/** Stub members on loopback, each with only a peer transport and its listener. */
 
 import type { Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -136,21 +136,21 @@ export class TransportNode {
 
   async #drain(message: SnapMessage, body: AsyncIterable<Uint8Array>): Promise<void> {
     for await (const _ of body) {
-      // Only the end matters.
+      // Drain the body.
     }
     this.received.push(message);
   }
 }
 
-/** Until `holds`; the test's own timeout bounds it. */
+/** Waits until `holds` returns true. Only the test's timeout bounds the wait. */
 export async function eventually(holds: () => boolean): Promise<void> {
   while (!holds()) await new Promise((resolve) => setImmediate(resolve));
 }
 
-/** What a test has to end, in order. */
+/** Cleanup functions, which `closeAll` runs. */
 export const cleanups: (() => Promise<void>)[] = [];
 
-/** A node that `closeAll` ends. */
+/** Starts a node, which `closeAll` stops. */
 export async function start(options: NodeOptions): Promise<TransportNode> {
   const node = await TransportNode.start(options);
   cleanups.push(async () => {
@@ -163,20 +163,20 @@ export async function closeAll(): Promise<void> {
   for (const cleanup of cleanups.splice(0)) await cleanup();
 }
 
-/** Until every one of them has both streams to every other. */
+/** Makes the nodes peers, and waits until each has opened both streams to every other. */
 export async function meet(...nodes: readonly TransportNode[]): Promise<void> {
   for (const node of nodes) node.knows(...nodes.filter((other) => other !== node));
   await streams(...nodes);
 }
 
-/** The same, for nodes that know each other; counted from the beginning. */
+/** Waits until each node has opened at least two streams to every other since it started. */
 export async function streams(...nodes: readonly TransportNode[]): Promise<void> {
   await eventually(() =>
     nodes.every((node) => nodes.every((other) => node === other || node.streamsTo(other) >= 2)),
   );
 }
 
-/** Moves the clock until `holds`, slowly enough for what goes over sockets meanwhile. */
+/** Advances the clock until `holds` returns true, leaving real time for socket I/O. */
 export async function pass(clock: HandClock, holds: () => boolean): Promise<void> {
   while (!holds()) {
     await clock.advance(50);

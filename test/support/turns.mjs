@@ -1,10 +1,9 @@
-// Loaded into a member of this build with --import, so that the product needs no hook: writes down
-// how long the turns of its event loop take, one line for each long one and at least one every
-// tenth of a second, and each long pause of the garbage collector. Times are milliseconds of the
-// clock that all processes of the machine share. TURNS names the folder; the file is `<pid>.turns`.
-//   turn <began> <ended> <waited for a processor> <had one>
-//   gc <began> <ended>
-// Limit: a turn is told up to two milliseconds too long, the time between two looks.
+// Records how long a member's event loop turns take. It is loaded with --import, so the server
+// needs no hook. It writes a line to `$TURNS/<pid>.turns` for each long turn or GC pause, and at
+// least every 100 ms. Times are in milliseconds of the machine's monotonic clock.
+//   turn <start> <end> <time waiting for a CPU> <CPU time>
+//   gc <start> <end>
+// Sampling can overstate a turn by up to 2 ms.
 
 import { closeSync, openSync, readSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
@@ -22,7 +21,7 @@ if (isMainThread && folder !== undefined) {
   const file = openSync(join(folder, `${process.pid}.turns`), 'a');
   const schedule = openSync(`/proc/self/task/${process.pid}/schedstat`, 'r');
   const buffer = Buffer.alloc(128);
-  /** How long this thread has had a processor, and has wanted one in vain, since it began. */
+  /** This thread's total CPU time, and its total time waiting for a CPU. */
   const spent = () => {
     const text = buffer.latin1Slice(0, readSync(schedule, buffer, 0, buffer.length, 0));
     const [ran, waited] = text.split(' ');

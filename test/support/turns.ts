@@ -5,22 +5,24 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 export interface Turns {
-  /** The longest, without pauses for garbage collection and without waiting for a processor. */
+  /** The longest turn, excluding GC pauses and time spent waiting for a CPU. */
   readonly turnMs: number;
-  /** The most time on a processor in one turn, which a busy machine hardly changes. */
+  /** The most CPU time used in one turn, which other load on the machine hardly affects. */
   readonly ranMs: number;
   /** The longest pause for garbage collection, which a busy machine makes longer. */
   readonly gcMs: number;
 }
 
-/** Of a process that wrote into `folder`; `null` as long as it has not told of the whole time. */
+/** Reads the records of `pid` in `folder`. Returns `null` until they cover the whole interval. */
 export function longestTurn(folder: string, pid: number, from: number, to: number): Turns | null {
-  const told = readFileSync(join(folder, `${pid}.turns`), 'latin1')
+  const records = readFileSync(join(folder, `${pid}.turns`), 'latin1')
     .split('\n')
     .map((line) => line.split(' '))
     .map(([kind, ...times]) => ({ kind, times: times.map(Number) }));
-  if (!told.some(({ kind, times: [, end = 0] }) => kind === 'turn' && end > to)) return null;
-  const during = told.filter(({ times: [began = 0, ended = 0] }) => ended >= from && began <= to);
+  if (!records.some(({ kind, times: [, end = 0] }) => kind === 'turn' && end > to)) return null;
+  const during = records.filter(
+    ({ times: [began = 0, ended = 0] }) => ended >= from && began <= to,
+  );
   const pauses = during.filter(({ kind }) => kind === 'gc').map(({ times }) => times);
   const gcMs = Math.max(0, ...pauses.map(([began = 0, ended = 0]) => ended - began));
   const turns = during.filter(({ kind }) => kind === 'turn').map(({ times }) => times);
@@ -38,7 +40,7 @@ export function longestTurn(folder: string, pid: number, from: number, to: numbe
   };
 }
 
-/** Milliseconds of the clock that all processes of the machine share. */
+/** The machine's monotonic clock, in milliseconds. It is comparable across processes. */
 export function monotonicMs(): number {
   return Number(process.hrtime.bigint() / 1000n) / 1000;
 }

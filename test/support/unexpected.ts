@@ -12,7 +12,7 @@ Boundary.prototype.report = function (where, error) {
   report.call(this, where, error);
 };
 
-/** What boundaries have met since the last call. */
+/** Returns and clears the exceptions that error boundaries have caught. */
 export function takeUnexpected(): unknown[] {
   return errors.splice(0);
 }

@@ -10,7 +10,7 @@ import { checkHistory, type Operation, type Outcome } from '../../support/histor
 import type { Answer, KeyValue, Request, Step } from '../../support/model.ts';
 import { Api, headerOf } from './api.ts';
 import type { Member } from './member.ts';
-import { Follower, readLog } from './watching.ts';
+import { ResumingWatcher, readLog } from './watching.ts';
 
 const PREFIX = 'load/';
 const PREFIX_END = 'load0';
@@ -20,15 +20,15 @@ const SECOND_CHANCE_PERCENT = 10;
 const WATCH_MS_MAX = 10_000;
 const RETRY_MS = 20;
 const ACKNOWLEDGED_MS_MAX = 60_000;
-// grpc-js says so of a call that was never sent.
+// grpc-js's error message for a call that it never sent.
 const NEVER_SENT = 'No connection established';
-// Codes of an answer that the server gives before it proposes anything.
+// gRPC codes that count as a rejection: the history check fails if such a write was applied.
 const REFUSED = new Set([3, 5, 8, 9, 11, 12]);
 
 export interface LoadOptions {
   readonly clients: number;
   readonly seed: number;
-  /** Whom the clients may ask; looked at again for every request. */
+  /** The members that clients may use. Called for every request. */
   readonly members: () => readonly Member[];
 }
 
@@ -44,8 +44,8 @@ export class Load {
   readonly #prng: Prng;
   readonly #operations: Operation[] = [];
   readonly #apis = new Map<Member, Api>();
-  readonly #watchers: Follower[] = [];
-  readonly #shunned = new Map<string, Member>();
+  readonly #watchers: ResumingWatcher[] = [];
+  readonly #lastFailed = new Map<string, Member>();
   #loops: Promise<void>[] = [];
   #running = false;
   #values = 0;
@@ -57,12 +57,12 @@ export class Load {
     this.#prng = new Prng(options.seed);
   }
 
-  /** Writes that were acknowledged so far. */
+  /** The number of writes acknowledged so far. */
   get acknowledged(): number {
     return this.#acknowledged;
   }
 
-  /** On the scale of performance.now(). */
+  /** The `performance.now()` of the last acknowledged write. */
   get lastAcknowledgedAt(): number {
     return this.#lastAcknowledgedAt;
   }
@@ -72,14 +72,14 @@ export class Load {
     for (let i = 0; i < this.#options.clients; i++) this.#loops.push(this.#run(`client${i}`));
     for (const [i] of this.#options.members().entries()) {
       const key = i === 0 ? { key: PREFIX, rangeEnd: PREFIX_END } : { key: `${PREFIX}${i}` };
-      const watcher = new Follower({ client: `watcher${i}`, ...key, startRevision: 1 }, () =>
+      const watcher = new ResumingWatcher({ client: `watcher${i}`, ...key, startRevision: 1 }, () =>
         this.#member(i),
       );
       this.#watchers.push(watcher);
     }
   }
 
-  /** Waits until so many more writes are acknowledged: the cluster works. */
+  /** Waits for `writes` more acknowledged writes, which shows that the cluster is available. */
   async more(writes: number): Promise<void> {
     const enough = this.#acknowledged + writes;
     const done = () => (this.#acknowledged >= enough ? true : null);
@@ -99,11 +99,11 @@ export class Load {
     };
   }
 
-  /** What was wrong, in words; `witness` tells the whole history. */
+  /** Checks the history against the event log of `witness`, and describes each violation. */
   async violations(witness: Member): Promise<readonly string[]> {
     const last = headerOf(await witness.api.must('KV/Range', { key: Buffer.from('a') })).revision;
     const log = await readLog(witness, last);
-    // Whoever has not seen all by then is named by the check.
+    // `checkHistory` reports any watcher that is still behind after this wait.
     await Promise.all(this.#watchers.map((watcher) => watcher.waitFor(log, WATCH_MS_MAX)));
     const isOurs = (key: string) => key.startsWith(PREFIX);
     const watches = this.#watchers.map((watcher) => watcher.record(last));
@@ -121,7 +121,7 @@ export class Load {
   async #run(client: string): Promise<void> {
     while (this.#running) {
       const request = await this.#next(client);
-      if (request !== null) await this.#do(client, request);
+      if (request !== null) await this.#send(client, request);
     }
   }
 
@@ -139,7 +139,7 @@ export class Load {
       case 'list':
         return { kind: 'get', key: PREFIX, rangeEnd: PREFIX_END };
       case 'swap': {
-        const answer = await this.#do(client, { kind: 'get', key });
+        const answer = await this.#send(client, { kind: 'get', key });
         if (answer === null) return null;
         const operand = answer.kvs?.[0]?.modRevision ?? 0;
         return {
@@ -160,15 +160,15 @@ export class Load {
     }
   }
 
-  /** The answer, or null when it failed or nobody knows. */
-  async #do(client: string, request: Request): Promise<Answer | null> {
+  /** Sends and records a request. Returns `null` if it was rejected or its outcome is unknown. */
+  async #send(client: string, request: Request): Promise<Answer | null> {
     const member = this.#choose(client);
     const [name, message] = encoded(request);
     const start = performance.now();
     const reply = await this.#apiOf(member).call(name, message);
     const end = performance.now();
     if (reply.ok) {
-      if (this.#shunned.get(client) === member) this.#shunned.delete(client);
+      if (this.#lastFailed.get(client) === member) this.#lastFailed.delete(client);
       const answer = answerOf(request, reply.message);
       const { revision } = headerOf(reply.message);
       this.#record({ client, request, start, end, outcome: { case: 'ok', revision, answer } });
@@ -181,16 +181,16 @@ export class Load {
     const isRefused = REFUSED.has(reply.code) || reply.text.startsWith(NEVER_SENT);
     const outcome: Outcome = { case: isRefused ? 'failed' : 'unknown' };
     this.#record({ client, request, start, end: isRefused ? end : null, outcome });
-    this.#shunned.set(client, member);
+    this.#lastFailed.set(client, member);
     await pause(RETRY_MS);
     return null;
   }
 
-  /** Any member; seldom the one that failed this client last. */
+  /** Picks a random member, usually avoiding the one at which this client last had an error. */
   #choose(client: string): Member {
     const members = this.#options.members();
-    const shunned = this.#prng.chance(SECOND_CHANCE_PERCENT) ? null : this.#shunned.get(client);
-    const preferred = members.filter((member) => member !== shunned);
+    const avoided = this.#prng.chance(SECOND_CHANCE_PERCENT) ? null : this.#lastFailed.get(client);
+    const preferred = members.filter((member) => member !== avoided);
     return this.#prng.pick(preferred.length > 0 ? preferred : members);
   }
 

@@ -20,8 +20,8 @@ interface Watched {
   readonly startRevision: number;
 }
 
-export class Follower {
-  readonly #what: Watched;
+export class ResumingWatcher {
+  readonly #watched: Watched;
   readonly #member: () => Member;
   readonly #events: Event[] = [];
   #stream: BidiStream | null = null;
@@ -29,37 +29,37 @@ export class Follower {
   #closed = false;
   #failure: string | null = null;
 
-  /** `member` is asked for again at each resume. */
-  constructor(what: Watched, member: () => Member) {
-    this.#what = what;
+  /** `member` is called for each reconnection. */
+  constructor(watched: Watched, member: () => Member) {
+    this.#watched = watched;
     this.#member = member;
     this.#open();
   }
 
-  /** The newest revision of which there was an event. */
+  /** The revision of the last event received. Throws if the watch has failed. */
   get seen(): number {
     if (this.#failure !== null) throw new Error(this.#failure);
     return this.#events.at(-1)?.revision ?? 0;
   }
 
-  /** Resolves when it has seen as many of the events as are for it, or when the time is over. */
+  /** Waits for as many events as `log` has in the watched range. Also resolves after `msMax`. */
   async waitFor(log: readonly Event[], msMax: number): Promise<void> {
-    const due = log.filter((event) => this.#wants(event)).length;
+    const expected = log.filter((event) => this.#isInRange(event)).length;
     const deadline = Date.now() + msMax;
     const done = () => {
       if (this.#failure !== null) throw new Error(this.#failure);
-      return this.#events.length >= due || Date.now() > deadline ? true : null;
+      return this.#events.length >= expected || Date.now() > deadline ? true : null;
     };
-    await until(`${this.#what.client} is done`, done, 2 * msMax);
+    await until(`${this.#watched.client} is done`, done, 2 * msMax);
   }
 
-  #wants({ key }: Event): boolean {
-    const { key: from, rangeEnd } = this.#what;
+  #isInRange({ key }: Event): boolean {
+    const { key: from, rangeEnd } = this.#watched;
     return rangeEnd === undefined ? key === from : from <= key && key < rangeEnd;
   }
 
   record(through: number): WatchRecord {
-    return { ...this.#what, events: this.#events, through };
+    return { ...this.#watched, events: this.#events, through };
   }
 
   close(): void {
@@ -74,12 +74,12 @@ export class Follower {
     this.#api = new Api(this.#member().endpoint);
     const stream = this.#api.watch();
     this.#stream = stream;
-    stream.onMessage = (bytes) => this.#take(bytes);
-    const { key, rangeEnd, startRevision } = this.#what;
+    stream.onMessage = (bytes) => this.#receive(bytes);
+    const { key, rangeEnd, startRevision } = this.#watched;
     const start_revision = `${Math.max(startRevision, this.seen + 1)}`;
     const range = rangeEnd === undefined ? {} : { range_end: Buffer.from(rangeEnd, 'latin1') };
     stream.send({ create_request: { key: Buffer.from(key, 'latin1'), ...range, start_revision } });
-    // One look at a time: a member that is down must not be asked without pause.
+    // Pause before reconnecting, to avoid a busy loop while the member is down.
     stream.finished().then(
       () => setTimeout(() => this.#open(), RESUME_MS),
       (error: unknown) => {
@@ -88,24 +88,24 @@ export class Follower {
     );
   }
 
-  #take(bytes: Buffer): void {
+  #receive(bytes: Buffer): void {
     const response = decode(method('Watch/Watch').response, bytes);
     if (response['canceled'] === true) {
-      this.#failure = `${this.#what.client} was cancelled: ${JSON.stringify(response)}`;
+      this.#failure = `${this.#watched.client} was cancelled: ${JSON.stringify(response)}`;
       return;
     }
     for (const event of (response['events'] ?? []) as Message[]) this.#events.push(eventOf(event));
   }
 }
 
-/** Every event of the store up to a revision, as one member tells it. */
+/** Reads all events from a member, at least up to the revision `through`. */
 export async function readLog(member: Member, through: number): Promise<readonly Event[]> {
-  // A range end of one zero byte means: to the end.
+  // A range end of one zero byte means that the range has no upper bound.
   const everything = { key: EVERYTHING, rangeEnd: EVERYTHING, startRevision: 1 };
-  const reader = new Follower({ client: 'log', ...everything }, () => member);
+  const reader = new ResumingWatcher({ client: 'log', ...everything }, () => member);
   try {
     const done = () => (through <= 1 || reader.seen >= through ? true : null);
-    await until(`${member.name} tells its history up to ${through}`, done, READ_MS_MAX);
+    await until(`${member.name} sends its events up to ${through}`, done, READ_MS_MAX);
     return reader.record(through).events;
   } finally {
     reader.close();
