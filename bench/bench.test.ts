@@ -4,6 +4,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, describe, expect, it } from 'vitest';
+import { chartOf, SECTIONS } from './chart.ts';
+import { LOADS } from './loads.ts';
 import { parseOptions } from './options.ts';
 import { guard, publish, report } from './report.ts';
 import { type Result, readResults, syncMs, writeResults } from './results.ts';
@@ -140,8 +142,24 @@ describe('the report', () => {
     publish(site);
     expect(readFileSync(join(site, 'README.md'), 'utf8')).toContain('| 50 / 100 | 0.50 |');
     const chart = readFileSync(join(site, 'results/ratios.svg'), 'utf8');
-    expect(chart).toContain(`<circle cx="${/x="(\d+)".*>0.5×/.exec(chart)?.[1]}"`);
+    expect(chart).toContain(`<circle cx="${/x="(\d+)".*>2× worse/.exec(chart)?.[1]}"`);
     expect(chart).not.toContain('give-up');
+    expect(chart).toContain('Of all 1 measured faults, etcd-node does worse in 1.');
+  });
+
+  it('charts a longer time as worse, and a failed row without a figure', () => {
+    const etcdctl = resultOf('ms', [[400, 100]]);
+    const chart = chartOf({ etcdctl });
+    expect(chart).toContain(`<circle cx="${/x="(\d+)".*>4× worse/.exec(chart)?.[1]}"`);
+    expect(chartOf({ etcdctl: { ...etcdctl, failure: 'timeout' } })).not.toContain('<circle');
+  });
+
+  it('charts every load, and has a published figure for every label', () => {
+    const lines = SECTIONS.flatMap((section) => section.lines);
+    expect(LOADS.filter(({ name }) => !lines.some(([row]) => row === name))).toEqual([]);
+    const chart = chartOf(readResults(join(import.meta.dirname, 'results/node26.json')));
+    const drawn = chart.split('<text').filter((line) => line.includes('<circle'));
+    expect(drawn).toHaveLength(lines.length);
   });
 
   it('publishes only the first comparison', () => {
