@@ -33,7 +33,7 @@ async function login(member: Member, name: string, password: string): Promise<st
 
 const DENIED = '"etcdserver: permission denied"';
 
-/** Each member lets users in, and everybody else knows their tokens and what they may do. */
+/** A token from any member works at every other, with the same permissions. */
 async function expectAccess(cluster: Cluster, password: string): Promise<void> {
   for (const member of cluster.members) {
     const token = await login(member, 'u', password);
@@ -52,7 +52,7 @@ async function expectAccess(cluster: Cluster, password: string): Promise<void> {
   }
 }
 
-/** Users and roles are the same whoever is asked. */
+/** All members list the same users and roles. */
 async function expectSameUsers(cluster: Cluster): Promise<void> {
   const answers = await Promise.all(
     cluster.members.map(async (member) => {
@@ -101,7 +101,7 @@ describe.each(etcd)('with $label', (other) => {
       expect(await ask(ours, 'auth/user/changepw', change, root)).toBe('{}');
       await expectAccess(cluster, 'second');
 
-      // The way back: the founders leave, and a new one of theirs is told by ours.
+      // The other direction: a member of the original program joins, and gets a snapshot from ours.
       await cluster.ctl(['auth', 'disable']);
       cluster.user = '';
       await cluster.remove(first);

@@ -30,7 +30,7 @@ describe.each(sameLine)('with $label', (other) => {
         await away.stop();
 
         await downgrade(cluster, 'enable', through);
-        // Nobody knows what the member is that is away.
+        // The version of the stopped member is unknown to the others.
         await everywhere(cluster, '3.7.0', true);
         await cluster.fill(leader, ENTRIES);
         await cluster.restart(away);
@@ -63,7 +63,7 @@ async function downgrade(cluster: Cluster, verb: string, through: Member): Promi
   expect(await cluster.ctl(['downgrade', verb, ...target], [through])).toContain('success');
 }
 
-/** Waits until every member that runs tells these versions and this state of a downgrade. */
+/** Waits until every running member reports this version and downgrade status. */
 async function everywhere(cluster: Cluster, version: string, enabled: boolean): Promise<void> {
   for (const member of cluster.members.filter(({ running }) => running)) {
     await until(

@@ -24,7 +24,7 @@ const TEST_MS_MAX = 240_000 + ROUNDS * 60_000;
 const FLAGS = ['--snapshot-count=500'];
 const { tested, ctl } = await findPrograms();
 
-/** What clients were told is undone; the check has to say so. */
+/** Destroys acknowledged writes, which the history checker must report. */
 async function loseEverything(cluster: Cluster): Promise<void> {
   await Promise.all(cluster.members.map((member) => member.kill()));
   await Promise.all(cluster.members.map((member) => member.wipe()));
@@ -43,7 +43,7 @@ const LOST = 'is told when writes are lost';
 
 type Story = (cluster: Cluster, load: Load, prng: Prng, round: number) => Promise<void>;
 
-/** What was wrong with the history of clients during the story. */
+/** Runs the scenario under load, and returns the violations in the clients' history. */
 async function underLoad(size: number, what: string, story: Story): Promise<readonly string[]> {
   console.log(`${tested.label} × ${size}, seed ${SEED}`);
   const prng = new Prng(SEED);
@@ -177,7 +177,7 @@ const cuts: Record<string, Story> = {
     }
     const before = load.acknowledged;
     await cluster.noLeader();
-    // At most the answers that were on their way.
+    // Only responses that were already in flight may arrive.
     expect(load.acknowledged - before).toBeLessThanOrEqual(CLIENTS);
     await cluster.network.heal();
     await load.more(SOME);

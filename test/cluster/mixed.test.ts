@@ -12,7 +12,7 @@ import { findPrograms, type Program } from './support/programs.ts';
 const SEED = Number(process.env['SEED'] ?? 1);
 const CLIENTS = 4;
 const SOME = 40;
-// Writes that take so long that a leader has looked at the versions of all members, every 4 s.
+// Enough writes to outlast the leader's check of all members' versions, which runs every 4 s.
 const MANY = 2_500;
 const SIZE = 3;
 const FLAGS = ['--snapshot-count=100'];
@@ -72,7 +72,7 @@ function minorOf({ version }: Program): string {
 }
 
 class Story {
-  /** What happened, for the eyes of whoever reads a failure. */
+  /** The steps so far, for failure messages. */
   readonly log: string[] = [];
   readonly #cluster: Cluster;
   readonly #load: Load;

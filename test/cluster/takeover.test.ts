@@ -20,7 +20,7 @@ import { findPrograms, type Program } from './support/programs.ts';
 
 const run = promisify(execFile);
 const SEED = Number(process.env['SEED'] ?? 1);
-/** Of each member, at most, while it takes its folder over. */
+/** The most times that each member is killed while it takes over its data directory. */
 const KILLS = Number(process.env['KILLS'] ?? 2);
 const KILL_MS_MAX = 600;
 const CLIENTS = 4;

@@ -6,11 +6,11 @@ import type { Message } from './proto.ts';
 import type { Prng } from './random.ts';
 
 export interface AuthWorld extends World {
-  /** Whether the last answers said so; only roughly true while a test runs. */
+  /** Whether authentication is enabled, according to the responses so far. */
   enabled: boolean;
-  /** The passwords of users that there are; `null` for one that cannot log in. */
+  /** The password of each existing user, or `null` if the user cannot log in. */
   readonly passwords: Map<string, string | null>;
-  /** At most so many permissions has a role. */
+  /** An upper bound on each role's number of permissions. */
   readonly grants: Map<string, number>;
   locks: number;
 }
@@ -39,13 +39,13 @@ const WEIGHTS = {
   status: 4,
 } as const;
 
-/** A request of anything but Auth. */
+/** A random request to any service except Auth. */
 export function randomRequest(prng: Prng, world: AuthWorld): Operation {
   if (prng.chance(8)) return rareRequest(prng, world);
   for (;;) {
     const operation = randomOperation(prng, world);
     const { method } = operation;
-    // Auth has its own; garbled bytes are compared without it; alarms stay off.
+    // Auth requests have their own generator, and twin.ts covers malformed bytes. Raise no alarm.
     if (method.startsWith('Auth/') || operation.bytes !== undefined) continue;
     if (method === 'Maintenance/Alarm') operation.request['action'] = prng.pick([0, 2]);
     return operation;
@@ -66,13 +66,13 @@ function rareRequest(prng: Prng, world: AuthWorld): Operation {
   ]);
 }
 
-/** A change of users, roles and permissions, or a look at them. */
+/** A random request that changes or reads users, roles or permissions. */
 export function randomManagement(prng: Prng, world: AuthWorld): Operation {
   const user = prng.pick([...USERS, ...USERS, ROOT, '', 'nobody']);
   const role = prng.pick([...ROLES, ...ROLES, ROOT, '', 'nothing']);
   switch (prng.weighted(WEIGHTS)) {
     case 'grant': {
-      // Go's sort keeps the order of equal keys up to here (A19).
+      // Go's sort is stable only up to 12 elements (docs/compat.md, A19).
       if ((world.grants.get(role) ?? 0) >= 12) {
         return { method: 'Auth/RoleDelete', request: { role } };
       }
@@ -112,7 +112,7 @@ export function randomManagement(prng: Prng, world: AuthWorld): Operation {
   }
 }
 
-/** What makes enabling possible, whatever there is; root then has the password `p`. */
+/** The requests that recreate root with the password `p`, and enable authentication. */
 export function readyToEnable(): readonly Operation[] {
   return [
     { method: 'Auth/UserDelete', request: { name: ROOT } },
@@ -123,7 +123,7 @@ export function readyToEnable(): readonly Operation[] {
   ];
 }
 
-/** Users who may do some of it, so that permissions count from the first request on. */
+/** Creates users with partial access, so that permissions matter from the first request on. */
 export function firstUsers(prng: Prng): readonly Operation[] {
   const roles = ROLES.flatMap<Operation>((name) => [
     { method: 'Auth/RoleAdd', request: { name } },
@@ -140,7 +140,7 @@ export function firstUsers(prng: Prng): readonly Operation[] {
   return [...roles, ...users];
 }
 
-/** Mostly a login that works. */
+/** A random login, usually with valid credentials. */
 export function randomLogin(prng: Prng, world: AuthWorld): Operation {
   const name = prng.pick([...USERS, ...USERS, ROOT, 'nobody', '']);
   const known = world.passwords.get(name);
@@ -148,7 +148,7 @@ export function randomLogin(prng: Prng, world: AuthWorld): Operation {
   return { method: 'Auth/Authenticate', request: { name, password } };
 }
 
-/** Takes in what a change that worked did to the passwords. */
+/** Updates the known passwords after a successful request. */
 export function learnPasswords(world: AuthWorld, { method, request }: Operation): void {
   const name = String(request['name']);
   if (method === 'Auth/UserDelete') world.passwords.delete(name);
@@ -183,7 +183,7 @@ function newPassword(prng: Prng, user: string, isNew: boolean): Message {
   return request;
 }
 
-/** How a token travels. */
+/** Puts a token into request headers. */
 export type Carrier = (token: string) => Readonly<Record<string, string>>;
 
 export function randomCarrier(prng: Prng, via: 'grpc' | 'json'): Carrier {

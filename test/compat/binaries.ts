@@ -12,24 +12,24 @@ const run = promisify(execFile);
 export interface Ctl {
   readonly path: string;
   readonly version: string;
-  /** What comes before its arguments, where it is a script. */
+  /** Arguments that precede the command's own, such as the path of a script. */
   readonly before?: readonly string[];
 }
 
 export interface Binaries {
   readonly node: readonly string[];
   readonly go: readonly string[];
-  /** An etcd of the PATH that is of an older line than `go`, with its version. */
+  /** The etcd on the PATH, if its minor version is older than that of `go`. */
   readonly older: { readonly command: readonly string[]; readonly version: string } | null;
-  /** Whether the reference is of the line whose answers must be met exactly. */
+  /** Whether the reference has the version whose responses must match exactly. */
   readonly exact: boolean;
   readonly ctls: readonly Ctl[];
   readonly restorers: readonly Restorer[];
 }
 
-/** A tool that looks into snapshots and makes data directories of them. */
+/** A tool that inspects and restores snapshots. */
 export interface Restorer extends Ctl {
-  /** The etcd of its age, which starts on what it has made. */
+  /** The etcd of the same version, which can open the directories that this tool restores. */
   readonly server: string;
 }
 
@@ -57,7 +57,7 @@ export async function findBinaries(): Promise<Binaries> {
   };
 }
 
-/** etcdutl of the reference, and an etcdctl of the PATH from before there was one. */
+/** Finds the reference's etcdutl, and any etcdctl on the PATH that predates etcdutl. */
 async function findRestorers(): Promise<readonly Restorer[]> {
   const found: Restorer[] = [];
   const add = async (path: string | null, server: string | null): Promise<void> => {

@@ -34,7 +34,7 @@ export const STORY: Readonly<Record<string, Chapter>> = {
     const moveTo = (name: string, at: Seat): Call => {
       return { name: 'Maintenance/MoveLeader', request: { targetID: String(story.id(name)) }, at };
     };
-    // Before a member that is not there, it counts that m1 does not lead.
+    // A follower reports that it is not the leader before it checks whether the target exists.
     await story.calls([moveTo('m2', m2), moveTo('m3', m1)]);
     await story.calls([{ name: 'Maintenance/MoveLeader', request: {}, at: m1 }]);
     await story.calls([{ name: 'Maintenance/MoveLeader', request: {}, at: m2 }]);
@@ -189,7 +189,7 @@ export const STORY: Readonly<Record<string, Chapter>> = {
       unary('Lease/LeaseLeases'),
     ];
     await story.calls(prompt);
-    // etcd: a change of members waits as long as its caller does.
+    // In etcd, a membership change has no timeout other than its caller's.
     const remove = unary('Cluster/MemberRemove', { ID: String(story.id('m3')) });
     for (const call of [...waiting, ...prompt, remove])
       await story.calls([{ ...call, hasLeader: true }]);

@@ -57,7 +57,7 @@ export class Transcript {
     const endpoints = `--endpoints=${at.map(endpoint).join(',')}`;
     const { code, out, err } = await run(this.#ctl, [...args, endpoints]);
     this.#learnIds(out);
-    // Its client's own log is no answer of the server.
+    // Drop the log lines of etcdctl's client, which are not part of the response.
     const told = err.split('\n').filter((line) => !line.startsWith('{"level"'));
     const shown = sorted(this.#mask(arranged(out, command)), command);
     const text = `${shown}\n${this.#mask(told.join('\n'))}`;
@@ -65,7 +65,7 @@ export class Transcript {
     return out;
   }
 
-  /** As `ctl`, until the answer is another one: what holds only for a while is not noted. */
+  /** Like `ctl`, but retries while the output matches `passing`, and records only the last run. */
   async ctlUnless(passing: RegExp, command: string, at: readonly Seat[]): Promise<void> {
     await until(
       `an answer to ${command}`,
@@ -79,7 +79,7 @@ export class Transcript {
     );
   }
 
-  /** Calls methods over gRPC, all at once, and notes what comes of them in this order. */
+  /** Makes the gRPC calls concurrently, and records their results in the given order. */
   async calls(calls: readonly Call[]): Promise<void> {
     this.#chapter.push(...(await Promise.all(calls.map((call) => this.called(call)))));
   }
@@ -125,7 +125,7 @@ export class Transcript {
     return { leader: leader ?? '0', member: header.member_id, isLearner: isLearner === true };
   }
 
-  /** Waits until all of these know the same leader, and makes it the first of them. */
+  /** Waits until the members agree on a leader, and moves the leadership to the first one. */
   async settle(seats: readonly Seat[]): Promise<void> {
     const [first] = seats;
     if (first === undefined) throw new Error('a leader among nobody');
@@ -148,7 +148,7 @@ export class Transcript {
     await this.settle(seats);
   }
 
-  /** Waits until each of these knows of so many members. */
+  /** Waits until each member lists `count` members. */
   async members(count: number, seats: readonly Seat[]): Promise<void> {
     for (const seat of seats) {
       const client = new GrpcClient(endpoint(seat));
@@ -220,7 +220,7 @@ export class Transcript {
   }
 }
 
-/** Where members stand in a list depends on their ids, which for added ones come from the clock. */
+/** Normalizes the order of a member list, because added members have clock-derived IDs. */
 function arranged(out: string, command: string): string {
   if (!out.startsWith('{') || !command.startsWith('member')) return out;
   const parsed = JSON.parse(quotedNumbers(out)) as { members?: { peerURLs: string[] }[] };
@@ -246,7 +246,7 @@ function withoutPositions(line: string): string {
   return known.replace(/(true|false), (true|false), \d+, \d+, \d+,/, '$1, $2, N, N, N,');
 }
 
-/** Ids are beyond what a JavaScript number holds. */
+/** Quotes numbers, because IDs exceed JavaScript's safe integers. */
 function quotedNumbers(json: string): string {
   return json.replace(/:(\d+)([,}])/g, ':"$1"$2');
 }

@@ -42,7 +42,7 @@ const folder = (before: Record<string, string>, ...args: string[]): Case => [
   { args: [...LISTEN, '--data-dir=d', ...args], before },
 ];
 
-/** Each sound value is told by the line with the effective settings. */
+/** Valid flags. They are compared by the log line that has the effective settings. */
 const soundFlags: readonly Case[] = [
   flags(),
   flags('--name=a'),

@@ -108,7 +108,7 @@ async function answerOf(client: GrpcClient, name: string, request: Message): Pro
   const { code, text, messages } = await client.unary(name, request);
   const message = decode(method(name).response, messages[0] ?? Buffer.alloc(0));
   const { header: _, alarms, ...rest } = message;
-  // Go tells them in any order.
+  // etcd lists alarms in any order.
   const told = Array.isArray(alarms) ? alarms.map((alarm) => JSON.stringify(alarm)).sort() : [];
   return JSON.stringify({ code, text, rest, told });
 }

@@ -121,7 +121,7 @@ describe.runIf(exact)('a discovery service of etcd 3.7', { timeout: 120_000 }, (
 describe.runIf(exact && process.getuid?.() === 0)('SRV records', { timeout: 120_000 }, () => {
   const resolvConf = join(tmpdir(), `etcd-resolv-${process.pid}.conf`);
   let dns: DnsServer;
-  /** The machine's resolver, for one process, is ours. */
+  /** Runs a command in a mount namespace whose resolv.conf names the test's DNS server. */
   const resolved = (command: readonly string[]): readonly string[] => [
     ...['unshare', '--mount', 'sh', '-c'],
     `mount --bind ${resolvConf} /etc/resolv.conf && exec "$@"`,

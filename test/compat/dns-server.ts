@@ -9,7 +9,7 @@ const HEAD_BYTES = 12;
 
 export interface Answers {
   readonly srv: Readonly<Record<string, readonly (Target | undefined)[]>>;
-  /** An empty address: the name is there, and has none. */
+  /** An empty address means that the name exists but has no A record. */
   readonly a: Readonly<Record<string, string>>;
 }
 

@@ -131,7 +131,7 @@ async function statusOf({ endpoint }: Server) {
   return { storageVersion: status['storageVersion'], downgradeInfo: status['downgradeInfo'] };
 }
 
-/** Waits until both tell that version of the cluster and of the database. */
+/** Waits until both servers report this cluster version and storage version. */
 async function settled(version: string): Promise<void> {
   for (const { port, label } of servers) {
     await until(

@@ -5,7 +5,7 @@ export interface CtlLine {
   readonly args: readonly string[];
   readonly stdin?: string;
   readonly formats?: readonly string[];
-  /** The command goes on until it is interrupted, which is done when it has printed this. */
+  /** For a command that runs until interrupted: the output after which to interrupt it. */
   readonly until?: RegExp;
   /** etcdctl ends with a panic, which ours does not copy. */
   readonly panics?: boolean;

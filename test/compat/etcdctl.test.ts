@@ -71,7 +71,8 @@ function compare(name: string, sides: readonly [Side, Side]): void {
         for (const line of script) {
           if (line.since37 === true && olderThan(sides[0].ctl.version, 3, 7)) continue;
           if (line.panics === true && sides[0].ctl === ourCtl) continue;
-          // How ours prints an answer does not depend on who has given it.
+          // Our etcdctl's output formats do not depend on the server, so test them against only
+          // one.
           const isSame = sides[0].ctl === ourCtl && sides[0].command === node;
           for (const format of (isSame ? undefined : line.formats) ?? ['simple']) {
             const args = format === 'simple' ? line.args : [...line.args, '-w', format];

@@ -247,7 +247,7 @@ describe.runIf(reference !== undefined && ctl !== undefined)('etcdutl', () => {
       expect(code).toBe(1);
       expect(await readdir(dir)).not.toContain('target');
     }
-    // Without its hash, only the pages can tell.
+    // Without the hash check, the truncation must be detected from the pages.
     await writeFile(broken, whole.subarray(0, whole.length >> 1));
     const skipping = ['snapshot', 'restore', broken, '--data-dir', target, '--skip-hash-check'];
     expect((await ours(skipping)).code).toBe(1);
@@ -263,7 +263,7 @@ describe.runIf(reference !== undefined && ctl !== undefined)('etcdutl', () => {
   });
 });
 
-/** Without LevelDB's log of its own doings, which whoever looks for the lock turns over. */
+/** Lists the files except LevelDB's info log, which every attempt to take the lock rotates. */
 async function filesIn(folder: string): Promise<readonly string[]> {
   const names = await readdir(folder, { recursive: true });
   // A running member creates LAST-BATCH by itself.

@@ -40,7 +40,7 @@ export function httpRequest(port: number, call: HttpCall): Promise<HttpAnswer> {
   });
 }
 
-/** The same over HTTP/2 within TLS, whoever the server is. */
+/** Sends a request over HTTP/2 and TLS, without verifying the server's certificate. */
 export function http2Request(port: number, call: HttpCall): Promise<HttpAnswer> {
   const session = connect(`https://127.0.0.1:${port}`, { rejectUnauthorized: false });
   return new Promise<HttpAnswer>((resolve, reject) => {

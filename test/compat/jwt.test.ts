@@ -120,7 +120,7 @@ describe.runIf(exact)('JWTs', () => {
     });
   });
 
-  // Whoever has the key can sign any number, also one that fits no entry of the log.
+  // A holder of the key can sign any revision, even one that a log entry cannot encode.
   it('are accepted or rejected alike for any revision claim, without a crash', async () => {
     await withServers(`sign-method=HS256,priv-key=${keyOf('HS')}.key`, async (sides) => {
       const numbers = ['1e30', '1e999', '18446744073709551616', '9e18', '1e17', '7.9', '0', '0.5'];

@@ -146,7 +146,7 @@ const VARIES = new RegExp(
     '^os_fd_used',
     // Both ask for their health until they are ready, more or less often.
     '^etcd_server_health',
-    // Of a call that the client ends, either side may see the end first.
+    // When a client closes a stream, its status depends on which side notices first.
     '^grpc_server_handled_total\\{grpc_code="(OK|Canceled|Unavailable)",' +
       'grpc_method="(Watch|LeaseKeepAlive)"',
   ].join('|'),

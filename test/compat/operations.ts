@@ -202,7 +202,7 @@ export function hasOpenEndedDelete(txn: Message): boolean {
   });
 }
 
-/** Of both branches, and of the transactions in them. */
+/** The operations of both branches, including those of nested transactions. */
 function opsOf(txn: Message): Message[] {
   return [txn['success'], txn['failure']].flatMap((branch) =>
     ((branch ?? []) as Message[]).flatMap((op) => [
@@ -346,7 +346,7 @@ function lease(prng: Prng): string {
   return `${prng.pick(LEASES)}`;
 }
 
-/** Around everything that matters: now, the future, the compaction, and the far ends of int64. */
+/** A revision near a boundary: the current revision, the compaction, or the limits of int64. */
 function revision(prng: Prng, world: World): string {
   const { revision: now, compacted } = world;
   const spread = BigInt(prng.below(30));
@@ -356,7 +356,7 @@ function revision(prng: Prng, world: World): string {
   ])}`;
 }
 
-/** HashKV tells the revision back, where ours is cut to 53 bits: see docs/compat.md. */
+/** HashKV echoes the revision, which this server limits to 53 bits (docs/compat.md). */
 function hashRevision(prng: Prng, world: World): string {
   const chosen = revision(prng, world);
   return chosen === `${I64_MIN}` ? '-3' : chosen;

@@ -126,7 +126,7 @@ async function linesOf(index: number, name: string, request: Message): Promise<s
   await client.unary(name, request);
   return until(`a line about ${name} from ${server.label}`, () => {
     const lines = server.log.slice(before).split('\n').slice(0, -1).filter(isAbout).map(masked);
-    // What another request did, such as a look at the member's health, is not of interest.
+    // Ignore the lines of health checks.
     const own = lines.filter((line) => !line.includes('"limit:1 keys_only:true"'));
     return lines.some((line) => line.includes('request stats')) ? own.join('\n       ') : null;
   });

@@ -107,7 +107,7 @@ async function fill(etcd: Server): Promise<void> {
   await ask(etcd, 'KV/Put', { key: Buffer.from('last') });
 }
 
-/** Who shall receive its state: etcd chooses the id. */
+/** Adds the learner that will receive the snapshot, and returns the ID that etcd gave it. */
 async function addLearner(etcd: Server): Promise<MemberId> {
   const request = { peerURLs: ['http://127.0.0.1:12380'], isLearner: true };
   const { member } = await ask(etcd, 'Cluster/MemberAdd', request);

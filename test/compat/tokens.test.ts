@@ -17,7 +17,7 @@ const { node, go, exact } = await findBinaries();
 const run = promisify(execFile);
 const BUILD_MS_MAX = 400_000;
 const FLAGS = ['--bcrypt-cost=4'];
-/** Of tokens that are to end by themselves; all others outlive any pause of the machine. */
+/** The TTL in the tests of expiry. Other tokens last long enough for any pause of the machine. */
 const TTL_SECONDS = 4;
 const INVALID = '16 etcdserver: invalid auth token';
 const DENIED = '7 etcdserver: permission denied';
@@ -46,7 +46,7 @@ async function end(started: readonly Server[], seen: readonly Side[]): Promise<v
   await Promise.all(started.map((server) => server.close()));
 }
 
-/** One of the servers as somebody sees it. */
+/** Calls one server with one token. */
 class Session {
   readonly #side: Side;
   readonly token: string;

@@ -29,7 +29,7 @@ it('an unreadable large value fails only the scan of a slow reader', async () =>
   await rm(join(path, 'large', '2'));
   const view = engine.snapshot();
   const walk = async () => {
-    // An error that nobody waits for fails this test.
+    // An unhandled rejection would fail this test.
     for await (const _ of view.walk({ from: 'b' as RowKey, to: 'd' as RowKey })) await sleep(20);
   };
   await expect(walk()).rejects.toThrow('the file is missing');

@@ -15,7 +15,7 @@ const DISK_MIB = 48;
 const VALUE_BYTES = 64 * 1024;
 const KEYS = 50;
 
-/** Where this user may make mounts that nobody else sees. */
+/** Whether this user can mount a tmpfs in a private mount namespace. */
 function canMount(): boolean {
   try {
     execFileSync('unshare', ['-m', 'mount', '-t', 'tmpfs', 'none', '/mnt'], { stdio: 'ignore' });
@@ -33,7 +33,7 @@ class SmallDisk {
   readonly #ports: readonly [number, number];
   #member: Program | undefined;
   readonly acknowledged = new Map<string, string>();
-  /** The value of a put without an answer, which may have been carried out. */
+  /** The values of puts with an unknown outcome, by key. */
   readonly #unanswered = new Map<string, string>();
 
   private constructor(ports: readonly [number, number]) {
@@ -67,7 +67,7 @@ class SmallDisk {
     });
   }
 
-  /** Leaves so many KiB free, or less: the member takes some too, meanwhile. */
+  /** Fills the disk until at most `kib` KiB are free. */
   fill(kib: number): void {
     const free = Number(this.shell('df -k --output=avail "$1" | tail -1'));
     this.shell(`dd if=/dev/zero of="$1/filler" bs=1k count=${free - kib} 2>&1 || true`);

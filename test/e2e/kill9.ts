@@ -14,7 +14,7 @@ const KEYS_PER_CLIENT = 8;
 const COMPACT_EVERY = 4;
 const ACKS_PER_CYCLE_MAX = 400;
 const VERIFY_MS_MAX = 60_000;
-// What a call may end with when its server dies under it.
+// The gRPC codes that a call may fail with when its server is killed.
 const CUT_OFF = new Set([1, 4, 13, 14]);
 
 export interface KillOptions {
@@ -50,7 +50,7 @@ interface KeyRecord {
   open: { readonly value: string | null } | null;
 }
 
-/** A hash and what it is a function of. */
+/** A HashKV result, with the revisions that it depends on. */
 interface HashRecord {
   readonly revision: number;
   readonly compacted: number;
@@ -187,7 +187,7 @@ class KillRun {
     return true;
   }
 
-  /** Unlike all others, and one in three so long that it lies in another place on the disk. */
+  /** Returns a unique value. One in three is large enough to be stored in a value file. */
   #newValue(): string {
     const text = `v${++this.#count}`;
     return this.#count % 3 === 0 ? text.padEnd(1000 + this.#prng.below(20_000), '.') : text;
@@ -272,7 +272,7 @@ class KillRun {
     }
   }
 
-  /** An acknowledged compaction holds; an unanswered one may. */
+  /** An acknowledged compaction must have survived. An unacknowledged one may have. */
   async #verifyCompaction(client: GrpcClient, fail: (text: string) => void): Promise<void> {
     const hash = await this.#ask(client, 'Maintenance/HashKV', {});
     const compacted = Math.max(0, Number(hash?.['compact_revision'] ?? 0));

@@ -254,7 +254,7 @@ describe.runIf(hasKubernetes)('Kubernetes', { timeout: TEST_MS_MAX }, () => {
     const writers = [first, second].map(async (apiserver, writer) => {
       for (let i = 0; !isOver; i++) {
         const name = `writer-${writer}-${i}`;
-        // Nobody knows what became of a request that the kill has cut off.
+        // A request that the kill interrupted has an unknown outcome.
         const { status } = await apiserver.call('POST', path, configMap(name, 'new'));
         if (status === 201) made.push(name);
       }

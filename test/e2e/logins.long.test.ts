@@ -9,7 +9,7 @@ import { metadataOf } from '../compat/side.ts';
 
 const LOGINS_AT_ONCE = 40;
 const PUTS = 400;
-/** An election timeout: who is silent for so long is no leader any more. */
+/** One election timeout. A leader that stalls for longer can lose its leadership. */
 const PUT_MS_MAX = 1000;
 const LOGIN = { name: 'root', password: 'p' };
 

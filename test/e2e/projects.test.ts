@@ -117,7 +117,7 @@ it(
   RUN_MS_MAX,
 );
 
-/** Both tell in the same form. A runner that does not end by itself fails here. */
+/** Both runners report in the same format. A runner that does not exit fails the test. */
 async function passedIn(words: readonly string[], kind: string): Promise<readonly string[]> {
   const { VITEST: _, ...env } = process.env;
   const options = { cwd: project(kind), env, timeout: RUN_MS_MAX };

@@ -54,7 +54,7 @@ it('keeps serving while certificates and CAs are rotated', async () => {
   const user = former.issue();
   for (const url of urls) await put(url, former, user);
 
-  // Both are trusted, then everybody has a certificate of the next, then the former goes.
+  // Rotate the CA: trust both, replace every certificate, and then remove the old CA.
   writeFileSync(files.trustedCaFile, former.cert + next.cert);
   for (const url of urls) await put(url, former, next.issue());
   const renewed = next.issue();

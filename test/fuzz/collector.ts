@@ -1,6 +1,6 @@
 /**
- * A collector of traces that takes most of what it is sent. Sometimes it refuses with a text that
- * cannot be decoded, does not answer, or hangs up: whoever only watches must not disturb.
+ * A trace collector that accepts most exports. Sometimes it sends an undecodable error, does not
+ * respond, or closes the connection. None of that may affect the member.
  */
 
 import { createServer } from 'node:http2';
@@ -13,7 +13,7 @@ export interface Collector {
 }
 
 const ODD = ['refuse', 'silence', 'reset', 'hang up'] as const;
-/** Every so many exports one is not taken. */
+/** One in this many exports fails. */
 const ODD_EVERY = 5;
 
 export async function startCollector(): Promise<Collector> {

@@ -1,9 +1,8 @@
 /**
- * Requests in which every byte is right, from clients that keep to the protocol and mean no good:
- * sorts and transactions over everything there is, storms of watches and leases, bodies that never
- * end, answers that nobody reads, floods of logins.
+ * Well-formed but expensive requests: sorts and transactions over all keys, floods of watches,
+ * leases and logins, endless request bodies, and responses that are never read.
  *
- * All of it stays below OWN_PREFIX, which the attacker may change where authentication is on.
+ * They stay under OWN_PREFIX, which the fuzzer's user may write when authentication is enabled.
  */
 
 import { type ClientHttp2Session, type ClientHttp2Stream, connect } from 'node:http2';
@@ -251,7 +250,7 @@ const heldBodies: Attack = async (context) => {
   return sent + wires.length;
 };
 
-/** Everything there is as JSON, of which nobody reads more than the beginning. */
+/** Requests all keys as JSON, and reads only the start of the response. */
 const unreadAnswers: Attack = async ({ random, client, token }) => {
   const identity = token === null ? '' : `Authorization: ${token}\r\n`;
   const key = keyOf(0).toString('base64');
@@ -278,7 +277,7 @@ const logins: Attack = (context) =>
     ];
   });
 
-/** What is meant for operators. */
+/** Maintenance calls. */
 const upkeep: Attack = (context) =>
   together(context, 4, (random) => [
     `${MAINTENANCE}/${random.pick(['Snapshot', 'Hash', 'HashKV', 'Defragment', 'Status'])}`,

@@ -1,6 +1,6 @@
 /**
- * The fuzzer's command line. Starts members, lets storms loose on them from a process of its own,
- * asks them all the while like an honest client, and tells what was not as it should be.
+ * The fuzzer's command line. Starts members, fuzzes them from a separate process, probes them
+ * meanwhile with a well-behaved client, and reports the findings.
  */
 
 import { spawn } from 'node:child_process';
@@ -13,7 +13,7 @@ import { type ProbeFigures, Probes } from './probes.ts';
 import { type Counts, type StormOptions, storm, TARGETS, targetOf } from './storm.ts';
 import { pause } from './wire.ts';
 
-/** etcd's election timeout: for longer than that, nobody may be kept waiting. */
+/** etcd's election timeout, which is the longest that a client may have to wait. */
 const ELECTION_MS = 1000;
 /** No turn of the event loop may be longer, whatever was asked. */
 const TURN_MS_MAX = 300;
@@ -27,8 +27,8 @@ const RESIDENT_MORE_MIB_MAX = 800;
 const COMPACTION_MS = 10_000;
 
 /**
- * TLS; authentication, where the attacker is nobody or a user who may do little; and everything
- * that watches requests: debug log, audit log, traces, and each request told as slow.
+ * Optional features. With `auth`, the fuzzer is anonymous or has few permissions. `watched` enables
+ * the debug log, the audit log and tracing, and logs every request as slow.
  */
 const SETTINGS = ['tls', 'auth', 'watched'] as const;
 type Setting = (typeof SETTINGS)[number];
@@ -42,7 +42,7 @@ export interface Start {
 interface Run {
   readonly target: string;
   readonly seed: number;
-  /** What was on, of SETTINGS. */
+  /** The `SETTINGS` that were enabled. */
   readonly settings: readonly Setting[];
   readonly seconds: number;
   readonly inputs: Counts;
@@ -190,7 +190,7 @@ async function attack(site: Site, options: Play): Promise<Run> {
     if (hasPeers && name !== 'turn') continue;
     if (ms > ELECTION_MS) findings.push(`${name} took ${ms} ms`);
   }
-  // Where members attack, leaders change, and clients are told so.
+  // Fuzzing the peer port causes elections, so client errors are expected then.
   if (!hasPeers && figures.failures > 0) findings.push(`refused: ${figures.texts.join('; ')}`);
   const { inputs, trouble } = told;
   if (trouble !== '') findings.push(`the attacker: ${trouble}`);

@@ -1,7 +1,6 @@
 /**
- * The member under attack as a process, or two that leave a third place to the attacker, and what
- * can be seen of a process from outside: memory, descriptors, its time on the processor, the turns
- * of its event loop and what it says.
+ * Runs one member, or two whose third peer is the fuzzer, and observes each process from outside:
+ * its memory, file descriptors, CPU time, event loop turns and log.
  */
 
 import { closeSync, existsSync, openSync, readdirSync, readFileSync, readSync } from 'node:fs';
@@ -85,7 +84,7 @@ export class Member {
     return found;
   }
 
-  /** The longest turn of its event loop in a time; `null` as long as it has not told of it. */
+  /** The longest event loop turn in an interval, or `null` until its records cover the interval. */
   turns(from: number, to: number): Turns | null {
     return longestTurn(this.#turns, this.#child.pid, from, to);
   }
@@ -128,7 +127,7 @@ export class Member {
 export interface Site {
   /** The first is under attack. */
   readonly members: readonly Member[];
-  /** Of the place that is left to the attacker. */
+  /** The peer port of the member that the fuzzer plays. */
   readonly ownPort: number;
   close(): Promise<void>;
 }
@@ -192,7 +191,7 @@ export async function startSite(options: SiteOptions): Promise<Site> {
   };
 }
 
-/** Every request is logged, told as slow, traced and written into the audit log. */
+/** Every request is logged, reported as slow, traced and written into the audit log. */
 function watchFlags(auditPath: string, collector: string): string[] {
   return [
     '--log-level=debug',

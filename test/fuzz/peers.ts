@@ -23,7 +23,7 @@ interface Position {
   readonly index: number;
 }
 
-/** Where the member's log stands, as far as it tells. */
+/** The log position that the member reports. */
 async function positionOf({ client }: AttackContext): Promise<Position> {
   const scheme = client.isTls ? 'https' : 'http';
   try {
@@ -54,7 +54,7 @@ function near(random: Prng, value: number): number | bigint {
   return Math.max(0, value + random.pick([-2, -1, 0, 0, 0, 0, 1, 2, 100]));
 }
 
-/** Terms mostly stay: whoever raises them ends every leadership. */
+/** Usually keeps the term, because a higher one deposes the leader. */
 function nearTerm(random: Prng, term: number): number | bigint {
   return random.chance(60) ? term : near(random, term);
 }

@@ -1,8 +1,7 @@
 /**
- * A well-behaved client that asks all the time while others attack: a put and a get over gRPC and
- * over the gateway each second, and ten times a second for something that needs no more than a turn
- * of the event loop. It tells how long answers took, without the time for which the member waited
- * for a processor: the machine has other work.
+ * A well-behaved client that runs during the fuzzing. It sends a put and a get over gRPC and the
+ * gateway each second, and ten requests a second that need only one event loop turn. Its latencies
+ * exclude the time that the member waited for a CPU.
  */
 
 import { Agent, request } from 'node:http';
@@ -39,7 +38,7 @@ export class Probes {
   readonly #member: Member;
   readonly #door: Door;
   readonly #agent: Agent;
-  /** Of root, where authentication is on. */
+  /** Root's token, if authentication is enabled. */
   #token: string | null = null;
   #session: ClientHttp2Session | null = null;
   #isStopped = false;
@@ -103,7 +102,7 @@ export class Probes {
     }
   }
 
-  /** Turns authentication on and becomes root; answers the token of a user who may do little. */
+  /** Enables authentication and logs in as root. Returns the token of a restricted user. */
   async secure(): Promise<string> {
     const post = (path: string, request: object): Promise<string> =>
       this.#json(`/v3/auth/${path}`, JSON.stringify(request));
@@ -125,7 +124,7 @@ export class Probes {
     return few;
   }
 
-  /** Exceptions that the member has met and nobody had expected, as its metrics tell. */
+  /** The unexpected exceptions that the member's metrics report. */
   async unexpected(): Promise<readonly string[]> {
     const text = await this.#json('/metrics', null).catch((error: Error) => {
       return `etcd_ext_unexpected_errors_total{} is not told: ${error.message}`;

@@ -41,7 +41,7 @@ interface Start {
   readonly command?: readonly string[];
   readonly user?: number;
   readonly env?: Readonly<Record<string, string>>;
-  /** Of two: 0 or 1. `null`: alone. */
+  /** Its position in a cluster of two. Omitted for a single member. */
   readonly founder?: 0 | 1;
 }
 

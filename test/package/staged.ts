@@ -1,5 +1,5 @@
-// The files of the packages as they will lie under /, laid out in a folder, and what systemd does
-// for a service, imitated: the receiver of its notifications.
+// Stages the files of the system packages in a directory, and imitates the socket on which systemd
+// receives a service's notifications.
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -22,7 +22,7 @@ export interface Notification {
   readonly gid: number;
 }
 
-/** Lays out the package in `folder` and tells where its etcd is. Expects a fresh build. */
+/** Lays out the package in `folder` and returns the path of its etcd. Expects a fresh build. */
 export async function stage(folder: string): Promise<string> {
   const args = ['scripts/package.mjs', '--stage', folder];
   await run(process.execPath, args, { timeout: STAGE_MS_MAX });

@@ -51,7 +51,7 @@ const TIMERS = /^(set(Timeout|Interval|Immediate)$|AbortSignal.timeout$|Math.ran
 
 interface Source {
   readonly path: string;
-  /** Of other files, by their paths. */
+  /** The source files that it imports. */
   readonly imports: { readonly path: string; readonly typeOnly: boolean }[];
   /** Identifiers, `Object.property` pairs and imported packages; `await` if anything is async. */
   readonly names: string[];

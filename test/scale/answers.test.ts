@@ -9,7 +9,7 @@ import { atScale, fill, measure, type Site } from './support/scale.ts';
 const KEYS = 34_000;
 const VALUE_BYTES = 15_000;
 const MIB = 2 ** 20;
-/** Of a range with all there is under `fill/`. */
+/** The range of all keys under `fill/`. */
 const RANGE = { key: 'fill/', rangeEnd: 'fill0' };
 
 atScale('an answer of 500 MB', {}, async (site) => {

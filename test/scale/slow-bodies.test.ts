@@ -64,7 +64,7 @@ function answerOn(socket: Socket): Promise<string> {
   });
 }
 
-/** Resolves when the network has taken it, or nobody wants it any more. */
+/** Resolves when the bytes are written, or the write has failed. */
 function write(socket: Socket, bytes: string | Buffer): Promise<void> {
   return new Promise((done) => {
     socket.write(bytes, () => done());

@@ -18,7 +18,7 @@ async function now(site: Site): Promise<{ readonly revision: number; readonly ra
   return headerOf(await site.api.must('KV/Range', { key: Buffer.from('none') }));
 }
 
-// Its own turns say whether a leader is held up, and not who else wants a processor.
+// A long election timeout keeps a busy machine from causing elections. Stalls show in the turns.
 const PATIENT = ['--election-timeout=5000'];
 
 atScale('10 000 watches of prefixes', { members: 3, flags: PATIENT }, async (site) => {

@@ -247,7 +247,7 @@ class Group {
       leader.restart(true);
       this.checker.restarted(leader.id);
     }
-    // What the members do not know themselves, their surroundings tell them after a while.
+    // Report pending snapshots as sent, as the transport eventually would.
     for (const progress of leader.raft.status().progress) {
       if (progress.state === 'snapshot') leader.raft.snapshotSent(progress.id, true);
     }

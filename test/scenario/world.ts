@@ -21,7 +21,7 @@ import { parseCommand } from './story.ts';
 type Options = ReadonlyMap<string, string>;
 type Command = (world: World, args: readonly string[], options: Options) => void;
 
-/** Rounds after which a group that is still busy is not going to become quiet. */
+/** The most rounds that `stabilize` runs. */
 const ROUNDS_MAX = 200;
 
 const EVERYTHING: Options = new Map();
@@ -81,7 +81,7 @@ export class World {
   /** Members without a network, as `3`, and pairs without a link, as `1-3`. */
   readonly cut = new Set<string>();
   #network: Message[] = [];
-  /** On their way, but slow: delivered when they are released. */
+  /** Delayed messages, which are delivered once they are released. */
   #held: Message[] = [];
   #printed: string[] = [];
   #settings: Options = new Map();
@@ -135,7 +135,7 @@ export class World {
       start,
       text: '',
       fold: (text, entry) => (entry.type === 'normal' ? text + textOf(entry) : text),
-      // Low ids lose patience first.
+      // The election timeout depends only on the ID, and member 1 has the shortest.
       random: { below: (n) => (Number(id) - 1) % n, u64: () => 0n },
       settings: settingsFrom(this.#settings),
     });
@@ -143,7 +143,7 @@ export class World {
     member.takeReady();
   }
 
-  /** A crash. Options say with which settings the member comes back, if others than the group's. */
+  /** Crashes and restarts a member. `options` override the group's settings. */
   restart(id: MemberId, options: Options): void {
     const settings = new Map([...this.#settings, ...options]);
     this.member(id).restart(false, options.size > 0 ? settingsFrom(settings) : undefined);
@@ -151,7 +151,7 @@ export class World {
     this.member(id).takeReady();
   }
 
-  /** An election that is not what the story is about. */
+  /** Elects a member without printing the election's messages. */
   elect(id: MemberId): void {
     const printed = this.#printed.length;
     this.member(id).raft.campaign();
@@ -226,7 +226,7 @@ export class World {
     }
   }
 
-  /** Takes what is on its way to a member out of the network; `from=1 type=app` choose. */
+  /** Removes and returns the messages in flight to a member. `from=1 type=app` filters them. */
   #take(to: MemberId, options: Options): readonly Message[] {
     const from = options.get('from');
     const type = options.get('type');
@@ -244,7 +244,7 @@ export class World {
     }
   }
 
-  /** What is on its way arrives, and a copy of it is held. */
+  /** Delivers the messages in flight, and holds a duplicate of each. */
   repeat(to: MemberId, options: Options): void {
     const due = this.#take(to, options);
     this.#held.push(...due);
@@ -257,7 +257,7 @@ export class World {
     this.#arrive(due, 'arrives');
   }
 
-  /** Lets the members named, or all, work until nothing is left to do among them. */
+  /** Runs the given members, or all, until they have no work or messages left. */
   stabilize(only: readonly MemberId[]): void {
     const ids = only.length > 0 ? only : [...this.#members.keys()];
     for (let round = 0; round < ROUNDS_MAX; round++) {

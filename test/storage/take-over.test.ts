@@ -17,7 +17,7 @@ import { systemDisk } from '../../src/platform/disk.ts';
 
 const KEYS = 300;
 let folder: string;
-/** Of this server, and the same one as Go's etcd keeps it. */
+/** The same data directory in this server's format and in that of Go's etcd. */
 let mine: string;
 let theirs: string;
 let expected: unknown;

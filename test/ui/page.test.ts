@@ -119,7 +119,7 @@ it('preserves line breaks and binary values when editing', async () => {
     await expect.poll(async () => (await client.find(key))?.version).toBe(2);
     expect((await client.find(key))?.bytes).toEqual(Buffer.from(value));
   }
-  // What was begun is still there after a look at the value.
+  // An unfinished edit survives viewing the value.
   await page.getByRole('treeitem', { name: 'dos' }).click();
   await page.getByRole('button', { name: 'Edit' }).click();
   await page.getByLabel(/^Value/).fill('begun');

@@ -20,7 +20,7 @@ interface TraceEvent {
   readonly name: string;
   readonly pid: number;
   readonly tid: number;
-  /** Microseconds of the processor. */
+  /** CPU time, in microseconds. */
   readonly tdur?: number;
   readonly args?: { readonly name?: string };
 }
@@ -77,7 +77,7 @@ it('loads and renders only the visible part of 100 000 keys, in short tasks', as
   expect(Math.max(...tasks)).toBeLessThan(TASK_MS_MAX);
 });
 
-/** Milliseconds of the processor that each task of the page took. */
+/** The CPU time of each task of the page, in milliseconds. */
 function tasksOf(trace: { readonly traceEvents: readonly TraceEvent[] }): readonly number[] {
   const isPage = ({ name, args }: TraceEvent) =>
     name === 'thread_name' && args?.name === PAGE_THREAD;

@@ -3,7 +3,7 @@
 import { type BidiStream, GrpcClient } from '../../compat/client.ts';
 import { decode, type Message, method } from '../../compat/proto.ts';
 
-/** No answer in that time is none. */
+/** The default deadline of a call. */
 const CALL_MS_MAX = 5_000;
 
 export type Reply =
@@ -24,7 +24,7 @@ export class Api {
     return { ok: true, message: decode(method(name).response, bytes) };
   }
 
-  /** The answer; throws when there is none. */
+  /** Returns the response, or throws if the call fails. */
   async must(name: string, request: Message): Promise<Message> {
     const reply = await this.call(name, request);
     if (reply.ok) return reply.message;

@@ -6,7 +6,7 @@ import { Api } from './api.ts';
 import type { Cluster } from './cluster.ts';
 import type { Member } from './member.ts';
 
-// Short, for a write that began before there was a leader may wait for one that never hears of it.
+// Short, because a write that was forwarded to the dead leader may wait until it times out.
 const PUT_MS_MAX = 500;
 const PUT_EVERY_MS = 10;
 const OUTAGE_MS_MAX = 30_000;
@@ -54,7 +54,7 @@ async function settled(cluster: Cluster): Promise<Member> {
   return cluster.leader();
 }
 
-/** Writes begin all the time, for one that begins without a leader may wait long for an answer. */
+/** Starts writes at intervals, because one that began before the election may block for long. */
 async function firstWrite(survivors: readonly Member[], killedAt: number): Promise<number> {
   const apis = survivors.map((member) => new Api(member.endpoint, PUT_MS_MAX));
   let acknowledgedAt: number | null = null;

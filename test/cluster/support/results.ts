@@ -4,7 +4,7 @@ import { mkdir, writeFile } from 'node:fs/promises';
 import { cpus, release } from 'node:os';
 import { dirname } from 'node:path';
 
-/** Writes the figures with the date and the machine they are from; does nothing unasked. */
+/** Writes the figures with the date and the machine. Does nothing unless RESULTS is set. */
 export async function writeResults(what: string, figures: object): Promise<void> {
   const { RESULTS } = process.env;
   if (RESULTS === undefined) return;

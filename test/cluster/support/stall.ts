@@ -5,7 +5,7 @@ import type { Member } from './member.ts';
 
 const SYNCS = 'fsync,fdatasync';
 
-/** From now on each sync of the member begins `ms` late. Answers what ends that. */
+/** Delays each of the member's syncs by `ms`. Returns a function that removes the delay. */
 export async function stallDisk(member: Member, ms: number): Promise<() => Promise<void>> {
   const inject = `inject=${SYNCS}:delay_enter=${ms * 1000}`;
   const args = [

@@ -1,4 +1,4 @@
-// Members at real size, and what a client beside the load feels of it. A new case is
+// Runs members under large loads, and measures the effect on another client. For example:
 //
 //   atScale('100 000 keys deleted at once', {}, async (site) => {
 //     await fill(site, { keys: 100_000, prefix: 'gone/', together: 100 });
@@ -17,7 +17,7 @@
 //   SCALE=full npm run scale                        longer, and the same on etcd, for the table
 //   npx vitest run --project scale test/scale/keys.test.ts      after a build
 //
-// RESULTS names a file for the table. This file refuses to know what is asked of the members.
+// RESULTS names a file for the table.
 
 import { spawn } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -37,8 +37,8 @@ import { longestTurn, monotonicMs, type Turns } from '../../support/turns.ts';
 /** Longer, and with etcd beside this build. */
 export const isFull = process.env['SCALE'] === 'full';
 /**
- * Of time on a processor. On a machine of its own every turn takes less than half of it; beside
- * other work, which shares caches and clock, the same turn has taken 110.
+ * The most CPU time that one turn may use. On an idle machine every turn takes less than half of
+ * this, but beside other work the same turn has taken 110 ms.
  */
 export const TURN_MS_MAX = 200;
 
@@ -53,10 +53,10 @@ const FILL = fileURLToPath(new URL('fill.mjs', import.meta.url));
 const PACED = fileURLToPath(new URL('bystander.mjs', import.meta.url));
 
 export interface ScaleOptions {
-  /** 1, unless told. */
+  /** Defaults to 1. */
   readonly members?: 1 | 3;
   readonly flags?: readonly string[];
-  /** What V8 may use in members of this build; as much as Node finds right, unless told. */
+  /** The heap limit of this build's members. Defaults to Node's. */
   readonly heapMiB?: number;
 }
 
@@ -79,7 +79,7 @@ export interface Site extends About {
 /** What one operation took, and what it did to others. Milliseconds and MiB. */
 export interface Figures {
   readonly ms: number;
-  /** Of all members; unknown of etcd. */
+  /** The maximum over all members, or `null` for Go's etcd. */
   readonly turnMs: Turns['turnMs'] | null;
   readonly ranMs: Turns['ranMs'] | null;
   readonly gcMs: Turns['gcMs'] | null;
@@ -165,14 +165,14 @@ async function withSite(
 
 export interface Filling {
   readonly keys: number;
-  /** `fill/`, unless told; the keys are it and nine digits. */
+  /** Each key is this prefix and nine digits. Defaults to `fill/`. */
   readonly prefix?: string;
   readonly valueBytes?: number;
   /** How many puts there are, when keys are put several times. */
   readonly puts?: number;
-  /** Puts in one transaction, which is one revision; 1, unless told. */
+  /** The number of puts per transaction, and so per revision. Defaults to 1. */
   readonly together?: number;
-  /** Of the keys. */
+  /** The lease to attach the keys to. */
   readonly lease?: number;
 }
 
@@ -190,7 +190,7 @@ export async function fill(site: Site, filling: Filling): Promise<void> {
   ]).ended;
 }
 
-/** Runs `work` beside a bystander, and tells and judges what it did to members and bystander. */
+/** Runs `work` while a bystander writes. Checks and returns its effect on members and bystander. */
 export async function measure(
   site: Site,
   what: string,
@@ -235,7 +235,7 @@ async function isDoneWithin(ms: number, work: Promise<void>): Promise<boolean> {
   return isDone;
 }
 
-/** Puts that go on whatever happens, until they are stopped. */
+/** Starts a client that keeps writing until it is stopped. */
 async function startBystander(site: Site): Promise<Client> {
   const first = { key: Buffer.from(`paced/${CLIENT_PORT}/000000000`) };
   const modRevision = async (): Promise<number> => {
@@ -269,7 +269,7 @@ function putsOf(told: string, from: number, to: number): Pick<Figures, 'putMaxMs
   return { putMaxMs: at(1), putP99Ms: at(0.99) };
 }
 
-/** Of all members of this build, from what each has written down. */
+/** The longest turns that this build's members have recorded. */
 async function turnsOf(
   members: readonly Member[],
   folder: string,
@@ -313,7 +313,7 @@ export function runClient(script: string, args: readonly string[]): Client {
       else fail(new Error(`${script} ended with ${code}`));
     });
   });
-  // Whoever waits for it hears of a failure; nobody has to.
+  // Avoid an unhandled rejection. A caller that awaits `ended` still gets the error.
   ended.catch(() => undefined);
   return { ended, stop: () => child.stdin.end() };
 }
