@@ -89,7 +89,7 @@ async function damaged(cluster: Cluster) {
   return { victim, id, leader: leads };
 }
 
-/** What etcdctl lists, once there is something. */
+/** Waits for an alarm, and returns etcdctl's list of alarms. */
 function alarms(cluster: Cluster): Promise<string> {
   return until(
     'an alarm',

@@ -18,7 +18,7 @@ const CLIENTS = 6;
 /** How many acknowledged writes show that the cluster works. */
 const SOME = 60;
 const STALL_MS = 3_000;
-// Each wait within has a bound of its own, of which this leaves room for several.
+// Every wait in a test has its own timeout. This allows for several of them.
 const TEST_MS_MAX = 240_000 + ROUNDS * 60_000;
 // A small count, so that members that were away are behind the leader's log now and then.
 const FLAGS = ['--snapshot-count=500'];
@@ -78,7 +78,7 @@ async function killAndRestart(cluster: Cluster, load: Load, members: readonly Me
   await load.more(SOME);
 }
 
-/** Most members that may be away. */
+/** The most members that can fail without losing the quorum. */
 function minorityOf(cluster: Cluster): number {
   return Math.floor((cluster.members.length - 1) / 2);
 }
@@ -107,7 +107,7 @@ const crashes: Record<string, Story> = {
     await cluster.restart(follower);
     await load.more(SOME);
     await cluster.agree();
-    // etcd: after sending a state, a leader lets nothing of its log go for half a minute.
+    // After it sends a snapshot, an etcd leader does not compact its log for 30 s.
     if (round === 0) expect(await cluster.snapshotsTaken(follower)).toBeGreaterThan(0);
   },
   'the leader is frozen': async (cluster, load) => {

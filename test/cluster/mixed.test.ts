@@ -27,7 +27,7 @@ describe.each(others)('with $label', (other) => {
     const guest: Program = { ...tested };
     await withCluster({ ctl, flags: FLAGS }, async (cluster) => {
       await cluster.found(Array.from({ length: SIZE }, () => host));
-      // A learner serves nothing of what clients ask.
+      // Clients use only voters, because a learner rejects their requests.
       const members = () => cluster.members.filter((member) => cluster.isVoter(member));
       const load = new Load({ clients: CLIENTS, seed: SEED, members });
       try {
@@ -40,7 +40,7 @@ describe.each(others)('with $label', (other) => {
         await story.lead(host);
         await story.joinFromSnapshot(guest);
         const isOlder = minorOf(host) !== minorOf(guest);
-        // etcd: once the last older member has left, the cluster is no longer one for older ones.
+        // Once the last older member has left, the cluster version rises and none can rejoin.
         await story.replace(host, guest, isOlder ? 1 : 0);
         await load.more(MANY);
         await story.joinFromSnapshot(host);
@@ -82,7 +82,7 @@ class Story {
     this.#load = load;
   }
 
-  /** The leader's log no longer begins at the beginning, so that a joiner needs all its state. */
+  /** Adds a member after the leader has compacted its log, so that it needs a snapshot. */
   async joinFromSnapshot(program: Program): Promise<void> {
     const leader = await this.#cluster.leader();
     await this.#cluster.fill(leader, ENTRIES_KEPT + 1_000);
@@ -91,7 +91,7 @@ class Story {
     expect(await this.#cluster.snapshotsTaken(joiner)).toBeGreaterThan(0);
   }
 
-  /** Members of `to`, as many as a cluster has, take the places of those of `from` but `kept`. */
+  /** Adds a full cluster's members of `to`, and removes all but `kept` of those of `from`. */
   async replace(from: Program, to: Program, kept: number): Promise<void> {
     const { members } = this.#cluster;
     await this.lead(to);

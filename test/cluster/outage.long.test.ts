@@ -13,8 +13,8 @@ const KILLS = Number(process.env['KILLS'] ?? 4);
 const SIZE = Number(process.env['SIZE'] ?? 3);
 const ELECTION_MS = 1_000;
 const KILL_MS_MAX = 40_000;
-// One slow election in a hundred, or one in a short run, is chance: two members stood at once.
-// Those of the etcd beside it say what the machine adds.
+// A split vote makes an election slow, so allow one in a hundred, and at least one. The slow
+// elections of etcd in the same run show how many the machine causes.
 const SLOW_MAX = Math.max(1, Math.floor(KILLS / 100));
 const { tested, others, ctl } = await findPrograms();
 
@@ -44,7 +44,7 @@ it(`fails over quickly, ${KILLS} times`, { timeout: 60_000 + KILLS * KILL_MS_MAX
   expect(slow.length, JSON.stringify(slow)).toBeLessThanOrEqual(SLOW_MAX + slowBeside.length);
 });
 
-/** All clusters exist all the time, so that a bad minute of the machine falls on each. */
+/** Keeps all clusters running together, so that load on the machine affects them equally. */
 async function withClusters<T>(
   programs: readonly Program[],
   story: (sides: readonly Side[]) => Promise<T>,

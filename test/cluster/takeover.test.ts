@@ -46,7 +46,7 @@ describe.each(others)('with $label', (other) => {
       try {
         load.start();
         await load.more(SOME);
-        // etcd: once the last older member has left, the cluster is no longer one for older ones.
+        // Once the last older member has left, the cluster version rises and none can rejoin.
         const isOlder = minorOf(other) !== minorOf(tested);
         const [there, back, again] = isOlder
           ? [members.slice(1), members.slice(1, 2), members.slice(0, 2)]
@@ -66,7 +66,7 @@ describe.each(others)('with $label', (other) => {
 async function swap(cluster: Cluster, load: Load, members: readonly Member[], to: Program) {
   for (const [i, member] of members.entries()) {
     const id = await cluster.idOf(member);
-    // Every other one without a chance to put its folder in order.
+    // Kill every second member, so that its data directory is not closed cleanly.
     if (i % 2 === 0) await member.kill();
     else await member.stop();
     member.program = to;
@@ -80,7 +80,7 @@ async function swap(cluster: Cluster, load: Load, members: readonly Member[], to
   }
 }
 
-/** How often, until the folder was taken over in spite of it: the last kill may have been late. */
+/** Kills a member during its takeover, and returns how often. The last kill may come too late. */
 async function interrupted(cluster: Cluster, member: Member): Promise<number> {
   for (let kill = 0; kill < KILLS; kill++) {
     cluster.launch(member);

@@ -74,7 +74,7 @@ async function play(server: Server): Promise<readonly string[]> {
 
 const isLast = (line: string): boolean => line.includes(LAST);
 
-/** Without what is the program's own: time, place in the source, where it was called from. */
+/** The log lines about users and roles, without timestamps, callers and stack traces. */
 function aboutUsers({ log }: Server): readonly string[] {
   const lines: string[] = [];
   for (const line of log.split('\n')) {

@@ -62,7 +62,7 @@ function expectAgreement(outcomes: readonly Outcome[]): void {
 it('accepts on the client and peer ports what etcd accepts', async () => {
   const binaries = await findBinaries();
   const outcomes: Outcome[] = [];
-  // A server verifies differently if its CA file has namesakes.
+  // A server verifies differently if its CA file has several CAs with the same subject.
   const batches = [true, false].flatMap((wanted) => {
     const all = cases.filter(
       ({ trusted }) =>

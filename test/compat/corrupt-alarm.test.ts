@@ -77,13 +77,13 @@ describe.runIf(exact)('a corrupt cluster', () => {
     it(`responds as etcd does with ${JSON.stringify(alarms)}`, async () => {
       for (const alarm of alarms) await same('Maintenance/Alarm', { action: 1, ...alarm });
       for (const [name, request] of requests) {
-        // One that works would be gone for those that follow.
+        // A successful revocation would remove the lease that later cases need.
         if (name === 'Lease/LeaseRevoke' && alarms.length === 1 && alarms[0]?.alarm === NOSPACE) {
           continue;
         }
         await same(name, request);
       }
-      // Which of several alarms is the reason is left to chance.
+      // With several alarms, /health may give any of them as its reason.
       const isClear = (path: string) => alarms.length === 1 || path !== '/health';
       for (const path of probes.filter(isClear)) await sameHttp(path);
       for (const alarm of alarms) await same('Maintenance/Alarm', { action: 2, ...alarm });
@@ -124,7 +124,7 @@ async function sameHttp(path: string): Promise<void> {
   expect(a, path).toBe(b);
 }
 
-/** Go's text of a message has one blank or two, at random. */
+/** Go's protobuf text format separates fields with one space or two, depending on the build. */
 async function errorsOf(client: GrpcClient): Promise<readonly string[]> {
   const { messages } = await client.unary('Maintenance/Status', {});
   const status = decode(method('Maintenance/Status').response, messages[0] ?? Buffer.alloc(0));

@@ -40,7 +40,7 @@ async function membersAt(seat: Seat): Promise<readonly Message[]> {
 
 const named = (members: readonly Message[]) => members.map((member) => member['name']).sort();
 
-/** Lines from the first that is about finding the others. */
+/** Runs a start that must fail, and keeps its log from the first line about discovery. */
 async function refusal(command: readonly string[], tried: Start) {
   const { exitCode, lines } = await start(command, tried);
   const said = lines.filter((line) => /SRV|discover|DNS/.test(line) && !line.includes('Running: '));
@@ -83,7 +83,7 @@ describe.runIf(exact)('a discovery service of etcd 3.7', { timeout: 120_000 }, (
       const lists = await Promise.all(seats.map(membersAt));
       expect(lists[0]).toHaveLength(3);
       for (const list of lists) expect(named(list)).toEqual(['m1', 'm2', 'm3']);
-      // A fourth finds no place.
+      // A fourth member is rejected, because the cluster is full.
       const late = { args: [...LISTEN, ...flags(token)] };
       expect(await refusal(node, late)).toEqual(await refusal(reference, late));
     } finally {

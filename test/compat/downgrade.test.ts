@@ -17,7 +17,7 @@ let servers: Server[] = [];
 
 beforeAll(async () => {
   if (go === null) throw new Error('no etcd to compare with: set ETCD_GO_CMD');
-  // A downgrade that is done is to be ended by request only.
+  // Turn off the check that cancels a finished downgrade, so that only a request does.
   const flags = ['--downgrade-check-time=0'];
   servers = [
     await Server.start({ label: 'ours', command: node, flags }),

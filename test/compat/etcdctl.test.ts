@@ -71,8 +71,7 @@ function compare(name: string, sides: readonly [Side, Side]): void {
         for (const line of script) {
           if (line.since37 === true && olderThan(sides[0].ctl.version, 3, 7)) continue;
           if (line.panics === true && sides[0].ctl === ourCtl) continue;
-          // Our etcdctl's output formats do not depend on the server, so test them against only
-          // one.
+          // Output formats do not depend on the server, so test ours against only one.
           const isSame = sides[0].ctl === ourCtl && sides[0].command === node;
           for (const format of (isSame ? undefined : line.formats) ?? ['simple']) {
             const args = format === 'simple' ? line.args : [...line.args, '-w', format];
@@ -118,7 +117,7 @@ function run(ctl: Ctl, server: Server, line: CtlLine): Promise<string> {
     if (line.until === undefined) child.stdin.end();
     child.on('close', (code, signal) => {
       clearTimeout(timer);
-      // How an interrupted program ends is its own affair.
+      // The exit status of an interrupted command is not compared.
       const end = line.until === undefined ? `exit ${code ?? signal}` : 'interrupted';
       const errors = line.ignoreStderr === true || line.until !== undefined ? '' : err;
       const shown = line.until === undefined ? out : out.trimEnd();

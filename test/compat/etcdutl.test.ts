@@ -325,7 +325,7 @@ function commandLines(): readonly (readonly string[])[] {
   ].map((line) => line.split(' ').filter((word) => word !== ''));
 }
 
-/** Both tools say the same; what etcd's leaves at `remove` is removed. */
+/** Asserts that both tools print the same. Deletes `remove` after etcd's tool has run. */
 async function same(words: readonly string[], remove: string | null = null): Promise<void> {
   const expected = await outcome([reference?.path ?? ''], words);
   if (remove !== null) await rm(remove, { recursive: true, force: true });

@@ -28,7 +28,7 @@ beforeAll(async () => {
   if (go === null) throw new Error('no etcd to compare with: set ETCD_GO_CMD');
   ours = await Server.start({ label: 'ours', command: node });
   etcd = await Server.start({ label: 'etcd', command: go });
-  // Its monitor moves the version of the database some seconds after that of the cluster.
+  // etcd updates its storage version a few seconds after the cluster version.
   await until('one version everywhere', async () => {
     const { body } = await httpRequest(etcd.port, { method: 'GET', path: '/version' });
     const { etcdcluster, storage } = JSON.parse(body);
@@ -40,7 +40,7 @@ afterAll(async () => {
   await Promise.all([ours?.close(), etcd?.close()]);
 });
 
-// Every line of etcd before 3.7 has another gateway library, with other bodies and codes.
+// Versions before 3.7 have other gateway libraries, with different bodies and codes.
 describe.runIf(exact)('gateway and plain HTTP', () => {
   it('responds to every probe as etcd does', async () => {
     expect(await differences(ours, etcd, httpRequest)).toBe('');
@@ -146,7 +146,7 @@ async function differences(
 ): Promise<string> {
   const found: string[] = [];
   for (const probe of PROBES) {
-    // Within TLS it is taken for a call, whatever its path.
+    // Over HTTP/2 this request is treated as a gRPC call, whatever its path.
     if (request !== httpRequest && probe.name === 'grpc content type') continue;
     const [a, b] = await Promise.all([ask(here, probe, request), ask(there, probe, request)]);
     if (process.env['SHOW'] !== undefined) console.log(`${probe.name}\n  ${b}`);
@@ -161,7 +161,7 @@ async function lineCount(streams: readonly LineStream[], count: number): Promise
   }
 }
 
-/** One line that says everything about an answer that must be equal. */
+/** Sends a probe, and describes in one line the parts of the response that must match. */
 async function ask({ port }: Server, probe: Probe, request: typeof httpRequest): Promise<string> {
   const { name: _name, ...call } = probe;
   const answer = await request(port, call).catch((error: Error) => error);

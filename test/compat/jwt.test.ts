@@ -112,7 +112,7 @@ describe.runIf(exact)('JWTs', () => {
         const refused = '16 etcdserver: invalid auth token';
         expect(outcome(await ask(side, `${header}.${text}.${forged}`))).toBe(refused);
         expect(outcome(await ask(side, `${header}.${text}.`))).toBe(refused);
-        // Any change of users makes all of them old.
+        // Any change of users or roles invalidates all tokens.
         expect(outcome(await ask(side, tokens[0] ?? '', 'Auth/RoleAdd', { name: 'r' }))).toBe('0 ');
         const old = '3 etcdserver: revision of auth store is old';
         expect(outcome(await ask(side, tokens[1] ?? ''))).toBe(old);

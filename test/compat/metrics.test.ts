@@ -36,7 +36,7 @@ beforeAll(async () => {
 
 afterAll(() => Promise.all(servers.map((server) => server.close())));
 
-/** One of everything that counts something; the commands may fail, which counts as well. */
+/** Runs a command for each kind of counter. Some fail, which is counted too. */
 async function play(server: Server, { path }: Ctl): Promise<Scrape> {
   const etcdctl = async (...args: readonly string[]): Promise<string> => {
     const command = run(path, [`--endpoints=${server.endpoint}`, ...args]);
@@ -144,7 +144,7 @@ const VARIES = new RegExp(
     '^etcd_server_proposals_(applied|committed)_total',
     '^grpc_server_msg_sent_total\\{grpc_method="Snapshot"',
     '^os_fd_used',
-    // Both ask for their health until they are ready, more or less often.
+    // The number of health checks during startup varies.
     '^etcd_server_health',
     // When a client closes a stream, its status depends on which side notices first.
     '^grpc_server_handled_total\\{grpc_code="(OK|Canceled|Unavailable)",' +
