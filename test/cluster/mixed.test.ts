@@ -91,7 +91,7 @@ class Story {
     expect(await this.#cluster.snapshotsTaken(joiner)).toBeGreaterThan(0);
   }
 
-  /** Adds a full cluster's members of `to`, and removes all but `kept` of those of `from`. */
+  /** Replaces the members that run `from` with ones that run `to`, until only `kept` remain. */
   async replace(from: Program, to: Program, kept: number): Promise<void> {
     const { members } = this.#cluster;
     await this.lead(to);

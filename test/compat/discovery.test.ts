@@ -40,7 +40,7 @@ async function membersAt(seat: Seat): Promise<readonly Message[]> {
 
 const named = (members: readonly Message[]) => members.map((member) => member['name']).sort();
 
-/** Runs a start that must fail, and keeps its log from the first line about discovery. */
+/** Starts a member, and returns its exit code and its log lines about discovery. */
 async function refusal(command: readonly string[], tried: Start) {
   const { exitCode, lines } = await start(command, tried);
   const said = lines.filter((line) => /SRV|discover|DNS/.test(line) && !line.includes('Running: '));
