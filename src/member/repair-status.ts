@@ -3,7 +3,7 @@
 import { createServer, type Server } from 'node:http';
 import { Code } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { CONTENT_TYPE } from '../metrics/exposition.ts';
+import { CONTENT_TYPE } from '../metrics/prom-registry.ts';
 import { STORAGE_DAMAGED } from '../server/http/health.ts';
 
 const REPAIRING = { error: 'etcdserver: member is repairing its storage', reason: STORAGE_DAMAGED };

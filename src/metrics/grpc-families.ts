@@ -9,7 +9,7 @@ import {
   type Families,
   Histogram,
   histogramSamples,
-  renderLabels,
+  type LabelValues,
   type Sample,
   zeros,
 } from './instruments.ts';
@@ -84,7 +84,7 @@ export interface GrpcMetrics {
 
 interface Entry {
   readonly spec: GrpcMethod;
-  readonly labels: string;
+  readonly labels: LabelValues;
   readonly counts: GrpcMethodMetrics;
 }
 
@@ -98,17 +98,17 @@ export function grpcMetrics(
   );
   const countsOf = (service: string, method: string): GrpcMethodMetrics =>
     must(counts.get(`${service}/${method}`), 'the method was listed');
-  let rendered: readonly Entry[] | null = null;
-  // Sort and render the labels on the first scrape, since most members in tests are never scraped.
+  let sorted: readonly Entry[] | null = null;
+  // Sort on the first scrape, since most members in tests are never scraped.
   const entries = (): readonly Entry[] => {
-    rendered ??= [...methods]
+    sorted ??= [...methods]
       .sort((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1))
       .map((spec) => ({
         spec,
-        labels: renderLabels(labelNames, [spec.method, spec.service, spec.type]),
+        labels: { grpc_method: spec.method, grpc_service: spec.service, grpc_type: spec.type },
         counts: countsOf(spec.service, spec.method),
       }));
-    return rendered;
+    return sorted;
   };
   addTotals(families, entries);
   addHandled(families, entries);
@@ -151,7 +151,7 @@ function addHandled(families: Families, entries: Entries): void {
     codes.flatMap(({ text, code }) =>
       shown(entries, ({ counts }) => counts.handledWith(code) > 0).map(({ labels, counts }) => ({
         suffix: '',
-        labels: `grpc_code="${text}",${labels}`,
+        labels: { grpc_code: text, ...labels },
         value: counts.handledWith(code),
       })),
     );

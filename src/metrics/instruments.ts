@@ -1,6 +1,6 @@
 /**
  * Counters, gauges and histograms, and their metric families. An update only changes a number, and
- * nothing is formatted until a scrape (`exposition.ts`).
+ * nothing is formatted until a scrape (`prom-registry.ts`).
  *
  * As in Go's client, a labelled family exports only the series that have been created, and a family
  * without series is omitted.
@@ -10,11 +10,12 @@ import { assert, must } from '../base/assert.ts';
 
 export type MetricType = 'counter' | 'gauge' | 'histogram' | 'summary';
 
+export type LabelValues = Readonly<Record<string, string>>;
+
 export interface Sample {
   /** Added to the family's name: `_bucket`, `_sum`, `_count` or nothing. */
   readonly suffix: string;
-  /** Already rendered, `a="x",b="y"`; empty without labels. */
-  readonly labels: string;
+  readonly labels: LabelValues;
   readonly value: number;
 }
 
@@ -120,33 +121,27 @@ export class Vec<L extends string, I> {
     this.#series.delete(this.#names.map((name) => labels[name]).join('\xff'));
   }
 
-  /** Ordered by label values, with the labels rendered. */
-  entries(): readonly (readonly [labels: string, item: I])[] {
+  /** Ordered by label values. */
+  entries(): readonly (readonly [labels: LabelValues, item: I])[] {
     return [...this.#series]
       .sort(([a], [b]) => (a < b ? -1 : 1))
-      .map(([, { values, item }]) => [renderLabels(this.#names, values), item] as const);
+      .map(([, { values, item }]) => [
+        Object.fromEntries(this.#names.map((name, at) => [name, values[at] ?? ''])),
+        item,
+      ]);
   }
 }
 
-export function renderLabels(names: readonly string[], values: readonly string[]): string {
-  return names.map((name, at) => `${name}="${escapeLabel(values[at] ?? '')}"`).join(',');
-}
-
-function escapeLabel(value: string): string {
-  return value.replace(/[\\\n"]/g, (character) => (character === '\n' ? '\\n' : `\\${character}`));
-}
-
-function cellSamples(labels: string, { value }: Counter | Gauge): Sample[] {
+function cellSamples(labels: LabelValues, { value }: Counter | Gauge): Sample[] {
   return [{ suffix: '', labels, value }];
 }
 
-export function histogramSamples(labels: string, histogram: Histogram): Sample[] {
-  const comma = labels === '' ? '' : ',';
+export function histogramSamples(labels: LabelValues, histogram: Histogram): Sample[] {
   const buckets = histogram.buckets();
   const samples = buckets.map(
     ([bound, value]): Sample => ({
       suffix: '_bucket',
-      labels: `${labels}${comma}le="${goFloat(bound)}"`,
+      labels: { ...labels, le: goFloat(bound) },
       value,
     }),
   );
@@ -173,19 +168,19 @@ export class Families {
 
   counter(name: string, help: string): Counter {
     const item = new Counter();
-    this.#single('counter', name, help, () => cellSamples('', item));
+    this.#single('counter', name, help, () => cellSamples({}, item));
     return item;
   }
 
   gauge(name: string, help: string): Gauge {
     const item = new Gauge();
-    this.#single('gauge', name, help, () => cellSamples('', item));
+    this.#single('gauge', name, help, () => cellSamples({}, item));
     return item;
   }
 
   histogram(name: string, help: string, bounds: readonly number[]): Histogram {
     const item = new Histogram(bounds);
-    this.#single('histogram', name, help, () => histogramSamples('', item));
+    this.#single('histogram', name, help, () => histogramSamples({}, item));
     return item;
   }
 
@@ -225,7 +220,7 @@ export class Families {
     help: string,
     labelNames: N,
     make: () => I,
-    samplesOf: (labels: string, item: I) => Sample[],
+    samplesOf: (labels: LabelValues, item: I) => Sample[],
   ): Vec<Labels<N>, I> {
     const vec = new Vec<Labels<N>, I>([...labelNames].sort(), make);
     const samples = () => vec.entries().flatMap(([labels, item]) => samplesOf(labels, item));

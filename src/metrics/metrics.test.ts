@@ -82,6 +82,14 @@ describe('a scrape of a fresh member', () => {
     expect(text).not.toMatch(/\n\n|NaN/);
   });
 
+  it('orders labels by name, and escapes their values', async () => {
+    const metrics = fresh(false);
+    metrics.network.knownPeers.with({ Remote: 'x"\n\n\\', Local: '1' }).set(1);
+    const text = await metrics.render();
+    metrics.close();
+    expect(text).toContain(String.raw`etcd_network_known_peers{Local="1",Remote="x\"\n\n\\"} 1`);
+  });
+
   it('counts itself', async () => {
     const metrics = fresh(false);
     await metrics.render();
@@ -153,14 +161,14 @@ describe('instruments', () => {
     expect(histogram.count).toBe(5);
   });
 
-  it('order series by their label values and escape them', async () => {
+  it('order series by their label values', () => {
     const vec = new Vec(['b', 'a'], () => ({ n: 0 }));
     vec.with({ a: 'x"\n', b: '2' }).n++;
     vec.with({ a: 'y', b: '1' }).n++;
     vec.with({ a: 'y', b: '1' }).n++;
     expect(vec.entries()).toEqual([
-      ['b="1",a="y"', { n: 2 }],
-      ['b="2",a="x\\"\\n"', { n: 1 }],
+      [{ b: '1', a: 'y' }, { n: 2 }],
+      [{ b: '2', a: 'x"\n' }, { n: 1 }],
     ]);
     vec.remove({ a: 'y', b: '1' });
     expect(vec.entries()).toHaveLength(1);

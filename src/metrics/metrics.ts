@@ -5,7 +5,6 @@
  */
 
 import { backupMetrics } from './backup-families.ts';
-import { renderFamilies } from './exposition.ts';
 import { type GrpcMethod, grpcMetrics } from './grpc-families.ts';
 import { Families } from './instruments.ts';
 import {
@@ -14,7 +13,7 @@ import {
   openFiles,
   openFilesLimit,
 } from './process-families.ts';
-import type { Registry } from './prom-registry.ts';
+import { promRegistry, type Registry, renderFamilies } from './prom-registry.ts';
 import { repairMetrics } from './repair-families.ts';
 import {
   grpcProxyMetrics,
@@ -88,7 +87,7 @@ export function createMetrics(options: MetricsOptions) {
       scrapes.inFlight.inc();
       try {
         refresh();
-        const text = renderFamilies(families);
+        const text = await renderFamilies(families);
         scrapes.requests.with({ code: '200' }).inc();
         return text;
       } catch (error) {
@@ -99,10 +98,7 @@ export function createMetrics(options: MetricsOptions) {
       }
     },
     /** The same families as a registry of prom-client, for a program that embeds the server. */
-    registry: async (): Promise<Registry> => {
-      const { promRegistry } = await import('./prom-registry.ts');
-      return promRegistry(families, refresh);
-    },
+    registry: (): Promise<Registry> => promRegistry(families, refresh),
     close: (): void => stopRuntime(),
   };
 }

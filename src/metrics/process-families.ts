@@ -9,7 +9,7 @@ import { availableParallelism } from 'node:os';
 import { PerformanceObserver } from 'node:perf_hooks';
 import { getHeapStatistics, type HeapInfo } from 'node:v8';
 import { monotonicMs } from '../base/host.ts';
-import { type Families, type MetricType, renderLabels, type Sample } from './instruments.ts';
+import type { Families, MetricType, Sample } from './instruments.ts';
 
 /** The number of recent garbage collection durations used for the quantiles. */
 const COLLECTIONS_KEPT = 256;
@@ -29,7 +29,7 @@ function addReading(
 ): void {
   const samples = (): Sample[] => {
     const value = read();
-    return value === null ? [] : [{ suffix: '', labels: '', value }];
+    return value === null ? [] : [{ suffix: '', labels: {}, value }];
   };
   families.add({ name, help, type, labelNames: [], samples });
 }
@@ -178,7 +178,7 @@ export function addRuntimeFamilies(families: Families): () => void {
     help: 'The runtime: Node.js.',
     type: 'gauge',
     labelNames: ['version'],
-    samples: () => [{ suffix: '', labels: renderLabels(['version'], [process.version]), value: 1 }],
+    samples: () => [{ suffix: '', labels: { version: process.version }, value: 1 }],
   });
   add('gauge', 'gc_gogc_percent', 'Always 100: no counterpart in Node.js.', () => 100);
   add('gauge', 'gc_gomemlimit_bytes', 'V8 heap size limit.', () => heap().heap_size_limit);
@@ -227,12 +227,12 @@ class Collections {
     const sorted = [...this.#recent].sort((a, b) => a - b);
     const quantiles = [0, 0.25, 0.5, 0.75, 1].map((quantile): Sample => {
       const at = Math.ceil(quantile * (sorted.length - 1));
-      return { suffix: '', labels: `quantile="${quantile}"`, value: sorted[at] ?? 0 };
+      return { suffix: '', labels: { quantile: String(quantile) }, value: sorted[at] ?? 0 };
     });
     return [
       ...quantiles,
-      { suffix: '_sum', labels: '', value: this.#sum },
-      { suffix: '_count', labels: '', value: this.#count },
+      { suffix: '_sum', labels: {}, value: this.#sum },
+      { suffix: '_count', labels: {}, value: this.#count },
     ];
   }
 

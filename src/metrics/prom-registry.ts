@@ -1,10 +1,33 @@
-/** A live view of a member's metrics as a prom-client registry. Loaded on first use. */
+/**
+ * Presents metric families through prom-client, which is loaded on first use: as the text of a
+ * scrape, and as a live registry for a program that embeds the server.
+ */
 
-import { type Metric, Registry } from 'prom-client';
+import type { Metric, Registry } from 'prom-client';
 import type { Families, Family, Sample } from './instruments.ts';
 
+/** As etcd sends it. */
+export const CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8; escaping=underscores';
+
+async function newRegistry(): Promise<Registry> {
+  const { Registry } = await import('prom-client');
+  return new Registry();
+}
+
+/** The text of one scrape, with the values at the time of the call. */
+export async function renderFamilies(families: Families): Promise<string> {
+  const shown = families
+    .all()
+    .map((family) => ({ family, samples: family.samples() }))
+    .filter(({ samples }) => samples.length > 0);
+  const registry = await newRegistry();
+  for (const { family, samples } of shown) registry.registerMetric(metricOf(family, () => samples));
+  // etcd has no empty line between two families.
+  return (await registry.metrics()).replaceAll('\n\n', '\n');
+}
+
 /** `refresh` updates the gauges that are computed on demand. */
-export function promRegistry(families: Families, refresh: () => void): Registry {
+export async function promRegistry(families: Families, refresh: () => void): Promise<Registry> {
   // A registry collects all its metrics in one tick, so this refreshes once per scrape.
   let refreshing: Promise<void> | null = null;
   const refreshed = (): Promise<void> => {
@@ -14,51 +37,55 @@ export function promRegistry(families: Families, refresh: () => void): Registry 
     });
     return refreshing;
   };
-  const registry = new Registry();
+  const registry = await newRegistry();
   for (const family of families.all()) {
     // These describe the host program, and would collide with its collectDefaultMetrics().
     if (!family.name.startsWith('process_'))
-      registry.registerMetric(metricOf(family, refresh, refreshed));
+      registry.registerMetric(liveMetricOf(family, refresh, refreshed));
   }
   return registry;
 }
 
-/** Read-only, because prom-client's own histograms cannot be set from bucket counts. */
-function metricOf(family: Family, refresh: () => void, refreshed: () => Promise<void>): Metric {
-  const { help, type, labelNames } = family;
-  const seriesOf = ({ suffix, labels }: Sample): string => `${suffix} ${labels}`;
+function liveMetricOf(family: Family, refresh: () => void, refreshed: () => Promise<void>): Metric {
+  const isCounter = family.type === 'counter';
+  const seriesOf = ({ suffix, labels }: Sample): string => suffix + JSON.stringify(labels);
   let atReset = new Map<string, number>();
+  const metric = metricOf(family, async () => {
+    await refreshed();
+    return family.samples().map((sample) => ({
+      suffix: sample.suffix,
+      // A copy, because the program may change what it gets.
+      labels: { ...sample.labels },
+      value: sample.value - (atReset.get(seriesOf(sample)) ?? 0),
+    }));
+  });
+  // Restarts counts in this view only. Gauges keep showing the member's state.
+  metric.reset = () => {
+    if (isCounter) refresh();
+    const counts = family.samples().filter(({ suffix }) => isCounter || suffix !== '');
+    atReset = new Map(counts.map((sample) => [seriesOf(sample), sample.value]));
+  };
+  return metric;
+}
+
+/** Read-only, because prom-client's own histograms cannot be set from bucket counts. */
+function metricOf(family: Family, read: () => Sample[] | Promise<Sample[]>): Metric {
+  const { help, type, labelNames } = family;
   const metric = {
     ...{ name: family.name, help, type, labelNames, aggregator: 'sum' },
     async get() {
-      await refreshed();
+      const samples = await read();
       // An OpenMetrics registry renames counters.
       const { name, aggregator } = this;
-      const values = family.samples().map((sample) => ({
-        metricName: `${name}${sample.suffix}`,
-        labels: parseLabels(sample.labels),
-        value: sample.value - (atReset.get(seriesOf(sample)) ?? 0),
+      const values = samples.map(({ suffix, labels, value }) => ({
+        metricName: `${name}${suffix}`,
+        labels,
+        value,
       }));
       return { name, help, type, aggregator, values };
     },
-    /** Restarts counts in this view only. Gauges keep showing the member's state. */
-    reset(): void {
-      if (type === 'counter') refresh();
-      const counts = family.samples().filter(({ suffix }) => type === 'counter' || suffix !== '');
-      atReset = new Map(counts.map((sample) => [seriesOf(sample), sample.value]));
-    },
   };
   return metric as unknown as Metric;
-}
-
-function parseLabels(text: string): Readonly<Record<string, string>> {
-  const pairs = [...text.matchAll(/(\w+)="((?:[^"\\]|\\.)*)"/g)];
-  return Object.fromEntries(
-    pairs.map(([, name = '', value = '']) => [
-      name,
-      value.replace(/\\(.)/g, (_, character: string) => (character === 'n' ? '\n' : character)),
-    ]),
-  );
 }
 
 export type { Registry } from 'prom-client';

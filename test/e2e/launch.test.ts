@@ -12,7 +12,7 @@ it('loads dependencies from node_modules, and only when they are needed', async 
     const { startEtcd } = require('etcd-node');
     startEtcd().then(async (etcd) => {
       report();
-      await etcd.metricsRegistry();
+      await fetch(etcd.clientUrls[0] + '/metrics');
       await startEtcd({ log: 'error' });
       report();
       process.exit();

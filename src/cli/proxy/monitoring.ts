@@ -4,8 +4,8 @@ import http from 'node:http';
 import https from 'node:https';
 import { text } from 'node:stream/consumers';
 import type { TlsOptions } from '../../client/runtime.ts';
-import { CONTENT_TYPE, renderFamilies } from '../../metrics/exposition.ts';
 import { Families } from '../../metrics/instruments.ts';
+import { CONTENT_TYPE, renderFamilies } from '../../metrics/prom-registry.ts';
 import { verifyingAgent } from '../../tls/dial.ts';
 import { Batcher } from './batcher.ts';
 import type { Services } from './services.ts';
@@ -35,7 +35,7 @@ export function monitoring(
       case '/metrics':
         return batcher.run('metrics', () => memberMetrics(upstream, tls));
       case '/proxy/metrics':
-        return { status: 200, type: CONTENT_TYPE, body: ownMetrics(services) };
+        return ownMetrics(services);
       default:
         return { status: 404, type: TEXT, body: '404 page not found\n' };
     }
@@ -70,7 +70,7 @@ async function memberMetrics({ connection }: Upstream, tls: TlsOptions | undefin
   }
 }
 
-function ownMetrics({ cache, groups }: Services): string {
+function ownMetrics({ cache, groups }: Services): Promise<Page> {
   const families = new Families();
   const gauge = (name: string, help: string, value: number): void =>
     families.gauge(`etcd_grpc_proxy_${name}`, help).set(value);
@@ -81,5 +81,8 @@ function ownMetrics({ cache, groups }: Services): string {
   families
     .counter('etcd_grpc_proxy_events_coalescing_total', 'Upstream events saved.')
     .inc(groups.eventsCoalesced);
-  return renderFamilies(families);
+  return renderFamilies(families).then(
+    (body) => ({ status: 200, type: CONTENT_TYPE, body }),
+    (error) => ({ status: 500, type: TEXT, body: `cannot render the metrics: ${error}\n` }),
+  );
 }
