@@ -11,7 +11,15 @@ import { type Call, type Command, CommandError, Exit } from '../commands/command
 import { isSet, text } from '../commands/flags.ts';
 import { type Cluster, promptPassword, readLine, withCluster } from './cluster.ts';
 import { AUTHENTICATION } from './groups.ts';
-import { type Formatters, headerFields, isHex, message, show, textOfKey } from './output.ts';
+import {
+  type Formatters,
+  headerFields,
+  isHex,
+  message,
+  type Part,
+  show,
+  textOfKey,
+} from './output.ts';
 
 const badArgs = (problem: string): CommandError => new CommandError(Exit.BAD_ARGS, problem);
 
@@ -414,21 +422,21 @@ const roleCommands: readonly Command[] = [
 
 function revoked(key: string, end: Key): string {
   if (end === '') return `Permission of key ${key}`;
-  return `Permission of range ${rangeText(key, end)}`;
+  return `Permission of range ${rangeText(key, textOfKey(end))}`;
 }
 
 /** etcd prints an open-ended range without a closing bracket. */
-function rangeText(key: string, end: Key): string {
-  return end === OPEN_END ? `[${key}, <open ended>` : `[${key}, ${textOfKey(end)})`;
+function rangeText(key: string, end: string): string {
+  return end === OPEN_END ? `[${key}, <open ended>` : `[${key}, ${end})`;
 }
 
 function showRole(call: Call, role: string, response: AuthRoleGetResponse): void {
   const { header, perm } = response;
-  const lines = (type: number): readonly string[] => {
+  const lines = (type: number): readonly Part[] => {
     if (role === 'root' && perm.length === 0) return ['\t[, <open ended>\n'];
     return perm
       .filter(({ permType }) => permType === type || permType === Type.READWRITE)
-      .map((one) => `\t${permissionText(one)}\n`);
+      .map((one) => Buffer.from(`\t${permissionText(one)}\n`, 'latin1'));
   };
   const typeName = (type: number): string =>
     Object.entries(TYPES).find(([, value]) => value === type)?.[0] ?? String(type);
@@ -451,12 +459,12 @@ function showRole(call: Call, role: string, response: AuthRoleGetResponse): void
   });
 }
 
+/** Has one character for each byte, like a `Key`. */
 function permissionText({ key, rangeEnd }: Permission): string {
-  const shown = textOfKey(key);
-  if (rangeEnd === '') return shown;
+  if (rangeEnd === '') return key;
   const prefix = Buffer.from(key, 'latin1');
   const isPrefix = key !== '' && rangeOf({ prefix }).rangeEnd === rangeEnd;
-  return `${rangeText(shown, rangeEnd)}${isPrefix ? ` (prefix ${shown})` : ''}`;
+  return `${rangeText(key, rangeEnd)}${isPrefix ? ` (prefix ${key})` : ''}`;
 }
 
 export const roleCommand: Command = {

@@ -5,7 +5,9 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
 import { runCommand } from '../../../test/support/command.ts';
 import { must } from '../../base/assert.ts';
+import { bytesFromKey, type Key, type LeaseId } from '../../base/types.ts';
 import { type EtcdCluster, startCluster, startEtcd } from '../../index.ts';
+import { execute } from '../commands/command-line.ts';
 import { entriesOf } from './folders.ts';
 import { etcdctl } from './program.ts';
 import { isCommon, root } from './root.ts';
@@ -46,6 +48,31 @@ async function run(...words: readonly string[]) {
   const { code, stdout: out, stderr: err } = await runCommand(etcdctl, args);
   return { code, out, err };
 }
+
+it.each([
+  ['ls', '<\xc3\xa9\nb\xfe\nb\xff\n'],
+  ['ls -w json', '["\\u003c\xc3\xa9","b\\udcfe","b\\udcff"]\n'],
+  ['diff 1 0 b', 'b\xfe\n+b\xfe\nb\xff\n+b\xff\n'],
+  ['lease timetolive 7 --keys', 'attached keys([b\xfe b\xff])\n'],
+  ['role get r', 'KV Read:\n\tb\xfe\n\tb\xff\n'],
+])('%s keeps bytes apart that are not UTF-8', async (command, expected) => {
+  await using etcd = await startEtcd({ memory: true, seed: { '<é': '' } });
+  const { rpc } = etcd.client;
+  const lease = 7n as LeaseId;
+  await rpc.leaseGrant({ id: lease, ttl: 600 });
+  await rpc.roleAdd({ name: 'r' });
+  for (const key of ['b\xfe', 'b\xff'] as Key[]) {
+    await rpc.put({ key, value: bytesFromKey(key), lease });
+    await rpc.roleGrantPermission({ name: 'r', perm: { permType: 0, key, rangeEnd: '' as Key } });
+  }
+  let printed = '';
+  const out = (part: string | Uint8Array): void => {
+    printed += Buffer.from(part).toString('latin1');
+  };
+  const words = [...command.split(' '), `--endpoints=${etcd.clientUrls[0]}`];
+  expect(await execute(etcdctl, words, { out, err: out })).toBe(0);
+  expect(printed).toContain(expected);
+});
 
 describe('keys as a tree', () => {
   it('are listed a level at a time', async () => {

@@ -5,7 +5,7 @@
 
 import { bytesFromKey, type Key } from '../../base/types.ts';
 import type { EtcdClient } from '../../client/client.ts';
-import { rangeOf } from '../../client/pairs.ts';
+import { keyTextOf, rangeOf } from '../../client/pairs.ts';
 import { decodeKeyValue } from '../../codec/key-value.ts';
 import { type Call, type Command, CommandError, Exit } from '../commands/command.ts';
 import { text } from '../commands/flags.ts';
@@ -83,18 +83,18 @@ export const lsCommand: Command = {
   run: (given) =>
     withCluster(given, async (cluster) => {
       const { call } = cluster;
-      const names: string[] = [];
+      const names: Key[] = [];
       const [prefix = '', ...more] = call.args;
       if (more.length > 0) throw new CommandError(Exit.BAD_ARGS, 'ls takes at most one prefix');
       if (call.flag('separator') === '') {
         throw new CommandError(Exit.BAD_ARGS, '--separator must not be empty');
       }
       for await (const entry of entriesOf(cluster.client(), prefix, call.flag('separator'))) {
-        names.push(textOfKey(entry));
+        names.push(entry);
       }
       show(call, {
-        simple: () => names.map((name) => `${name}\n`),
-        json: () => goJsonArray(names.map(goJsonString)),
+        simple: () => names.flatMap((name) => [bytesFromKey(name), '\n']),
+        json: () => goJsonArray(names.map(keyTextOf).map(goJsonString)),
       });
     }),
 };

@@ -97,7 +97,10 @@ export const diffCommand: Command = {
 
 function changeLines([old, now]: Change): readonly Part[] {
   const key = (now ?? old)?.keyBytes ?? '';
-  const lines = (sign: string, pair: KeyValue | null): string =>
-    pair === null ? '' : `${sign}${pair.value.replaceAll('\n', `\n${sign}`)}\n`;
+  const lines = (sign: string, pair: KeyValue | null): Part => {
+    if (pair === null) return '';
+    const value = Buffer.from(pair.bytes).toString('latin1');
+    return Buffer.from(`${sign}${value.replaceAll('\n', `\n${sign}`)}\n`, 'latin1');
+  };
   return [key, '\n', lines('-', old), lines('+', now)];
 }

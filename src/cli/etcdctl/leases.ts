@@ -20,7 +20,6 @@ import {
   message,
   paddedHex,
   show,
-  textOfKey,
 } from './output.ts';
 
 const badArgs = (problem: string): CommandError => new CommandError(Exit.BAD_ARGS, problem);
@@ -131,7 +130,7 @@ const timeToLiveCommand: Command = {
         const response = await cluster.client().rpc.leaseTimeToLive({ id, keys: withKeys });
         const { header, ttl, grantedTtl, keys } = response;
         const encoded = keys.map((key) => `"${Buffer.from(key, 'latin1').toString('base64')}"`);
-        const attached = `, attached keys([${keys.map(textOfKey).join(' ')}])`;
+        const attached = Buffer.from(`, attached keys([${keys.join(' ')}])`, 'latin1');
         const left = `granted with TTL(${grantedTtl}s), remaining(${ttl}s)`;
         const isExpired = grantedTtl === 0 && ttl === -1;
         show(call, {
@@ -142,9 +141,9 @@ const timeToLiveCommand: Command = {
             keys: keys.length === 0 ? 'null' : `[${encoded.join(',')}]`,
           }),
           simple: () => [
-            isExpired
-              ? `lease ${paddedHex(response.id)} already expired\n`
-              : `lease ${paddedHex(response.id)} ${left}${withKeys ? attached : ''}\n`,
+            `lease ${paddedHex(response.id)} ${isExpired ? 'already expired' : left}`,
+            withKeys && !isExpired ? attached : '',
+            '\n',
           ],
           fields: () => [
             headerFields(header, isHex(call)),
