@@ -1,5 +1,5 @@
 // `etcd-node dev`: one command, no files. Expects a fresh build.
-import { mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
+import { mkdir, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
 import { request } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
@@ -53,6 +53,23 @@ it('accepts --seed and server flags', async () => {
   await using client = connect(url);
   expect(await client.get('a')).toBe('1');
   await expect(client.put('a', 'x'.repeat(200))).rejects.toThrow('request is too large');
+});
+
+it('warns about flags, and not about the options of the library', async () => {
+  await mkdir(join(folder, 'default.etcd'));
+  const flags = ['--port=0', '--enable-pprof', '--log-rotation-config-json={}'];
+  const program = start([process.execPath, resolve('dist/etcd.js'), 'dev', ...flags]);
+  await program.saw('/ui/\n');
+  await program.stop('SIGTERM');
+  expect(program.log.match(/(?<=Warning: ).*/g)).toEqual([
+    '--enable-pprof has no effect in etcd-node',
+    '--log-rotation-config-json has no effect without --enable-log-rotation',
+  ]);
+});
+
+it('keeps its data on disk with --data-dir', async () => {
+  await ready('--port=0', '--data-dir=data');
+  expect(await readdir(join(folder, 'data'))).toContain('member');
 });
 
 it('prints nothing on SIGTERM', async () => {

@@ -15,8 +15,13 @@ const LAYERS = new Map(
 );
 /** These may import each other's types. */
 const PURE = ['raft/', 'mvcc/', 'lease/', 'auth/', 'wal/', 'bbolt/'];
-/** The test kit's public API, which is all that `kit/dev/` may import from the kit's layer. */
-const KIT = ['kit/embed/member.ts', 'kit/embed/cluster.ts', 'kit/embed/options.ts'];
+/** The test kit's API and its options, which are all that `kit/dev/` may import from the kit's layer. */
+const KIT = [
+  'kit/embed/member.ts',
+  'kit/embed/cluster.ts',
+  'kit/embed/options.ts',
+  'kit/embed/ignored-options.ts',
+];
 /** Classes that can change the replicated state. Layers above the replica get a read-only view. */
 const STATE = ['StateMachine', 'KvStore', 'Lessor', 'AuthStore', 'WatchHub', 'Members', 'Alarms'];
 

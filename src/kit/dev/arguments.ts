@@ -11,6 +11,7 @@ import {
 } from '../../config/flags.ts';
 import { ValueError } from '../../config/go-text.ts';
 import { stdio } from '../../platform/stdio.ts';
+import { warnOfIgnoredFlags } from '../embed/ignored-options.ts';
 import type { EtcdOptions } from '../embed/options.ts';
 
 export interface OwnFlag<Value> {
@@ -102,6 +103,7 @@ function parseArguments<Own>(words: readonly string[], syntax: Syntax<Own>): Arg
     }
     options[settingName(name)] = Reflect.get(draft, settingName(name));
   }
+  warnOfIgnoredFlags(options);
   return { own: own as Partial<Own>, options, positionals };
 }
 

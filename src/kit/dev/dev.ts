@@ -69,6 +69,7 @@ async function start({ own, options, positionals }: Arguments<Own>): Promise<Etc
   const startAt = (chosen: number): Promise<Etcd> =>
     startEtcd({
       listenClientUrls: [`http://127.0.0.1:${chosen}`],
+      memory: !options.dataDir && !options.walDir,
       extUi: true,
       // Keeps out other sites that are open in the user's browser.
       hostWhitelist: ['127.0.0.1', 'localhost'],

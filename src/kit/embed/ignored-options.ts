@@ -1,24 +1,40 @@
 /** Warns about options that are accepted and have no effect. */
 
-import { inertFlags, settingName, specOf } from '../../config/flags.ts';
+import { flagNames, inertFlags, settingName, specOf } from '../../config/flags.ts';
 import { LOG_SETTINGS, type Plan } from './options.ts';
 import { warn } from './warnings.ts';
 
 /** Flags that select between behaviours of which only one is left. */
 const OBSOLETE = ['discovery-fallback', 'v2-deprecation', 'logger'] as const;
 
-/** Each text appears once in a process, however many stores its tests start. */
+/** Each warning appears once in a process, however many stores its tests start. */
 const warned = new Set<string>();
 
-export function warnOfIgnoredOptions(plan: Plan): void {
-  for (const [name, reason] of ignoredOptions(plan)) {
-    const text = `option ${name} has no effect ${reason}`;
-    if (!warned.has(text)) warn('ETCD_NODE_IGNORED_OPTION', text);
-    warned.add(text);
+type Given = Pick<Plan, 'kit' | 'settings'>;
+
+export function warnOfIgnoredOptions(given: Given): void {
+  warnOnce(given, (name, reason) => `option ${name} has no effect ${reason}`);
+}
+
+/** For a command, whose user gave flags. The members that it starts do not warn again. */
+export function warnOfIgnoredFlags(settings: Plan['settings']): void {
+  const asFlag = (word: string): string => {
+    const flag = flagNames.find((name) => settingName(name) === word);
+    return flag === undefined ? word : `--${flag}`;
+  };
+  warnOnce({ kit: {}, settings }, (name, reason) =>
+    `${name} has no effect ${reason}`.replace(/\w+/g, asFlag),
+  );
+}
+
+function warnOnce(given: Given, textOf: (name: string, reason: string) => string): void {
+  for (const [name, reason] of ignoredOptions(given)) {
+    if (!warned.has(name + reason)) warn('ETCD_NODE_IGNORED_OPTION', textOf(name, reason));
+    warned.add(name + reason);
   }
 }
 
-function* ignoredOptions({ kit, settings }: Plan): Iterable<readonly [string, string]> {
+function* ignoredOptions({ kit, settings }: Given): Iterable<readonly [string, string]> {
   for (const flag of [...inertFlags, ...OBSOLETE]) {
     const value: unknown = Reflect.get(settings, settingName(flag));
     if (value === undefined || value === specOf(flag).default) continue;

@@ -20,7 +20,8 @@ export function readRoster(dataDir: string | undefined, size: number): Roster {
     // On new ports the members would wait for each other forever.
     throw new ValueError(
       `${dataDir} has no ${FILE} with the members' ports: ` +
-        'recover one member with startEtcd({ dataDir, forceNewCluster: true })',
+        'recover one member with startEtcd({ dataDir, forceNewCluster: true }), ' +
+        'or etcd-node --data-dir DIR --force-new-cluster',
     );
   }
   const roster = parse(join(dataDir, FILE));
