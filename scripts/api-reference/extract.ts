@@ -81,7 +81,7 @@ function loadModel(directory: string): Map<string, ApiDeclaredItem> {
   const [entry, model] = [join(directory, 'all.d.ts'), join(directory, 'api.json')];
   // API Extractor takes one entry point, so each of the package's becomes a namespace of that one.
   const others = Object.keys(JSON.parse(readFileSync(manifest, 'utf8')).exports)
-    .filter((path) => path !== '.' && path !== './package.json')
+    .filter((path) => !['.', './package.json', './proto/*'].includes(path))
     .map((path, i) => `export * as entry${i} from './dist/esm/${path.slice(2)}.ts';`);
   writeFileSync(entry, ["export * from './dist/esm/index.ts';", ...others].join('\n'));
   const compilerOptions = { module: 'nodenext', lib: ['esnext'], types: ['node'] };
