@@ -1,9 +1,11 @@
-# The tests, lint and types. The full checks are .ci/run and .ci/long, which need root on Debian.
+# The quick tests, lint and types, the comparison with etcd, and the release files of a tag.
+# The full checks are .ci/run and .ci/long, which need root on Debian.
 name: test
 
 on:
   push:
     branches: [main]
+    tags: ['v*']
   pull_request:
   workflow_dispatch:
 
@@ -30,3 +32,47 @@ jobs:
       - run: npm ci && npm test
       - run: npm run check
         if: matrix.os == 'ubuntu-latest'
+
+  compat:
+    runs-on: ubuntu-latest
+    # The suite compares with Debian 12's etcd 3.4 too, and its DNS test needs a mount namespace.
+    container:
+      image: node:24-bookworm
+      options: --init --cap-add SYS_ADMIN --security-opt apparmor=unconfined
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # Earlier releases are built from the history.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: stable
+          cache: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: npm ci && npm run build
+      - run: .ci/run programs references compat etcdctl
+
+  release-files:
+    if: github.ref_type == 'tag'
+    needs: [test, compat]
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 24
+      - name: Check that the tag names the package's version
+        run: test "$GITHUB_REF_NAME" = "v$(node -p 'require("./package.json").version')"
+      - run: sudo apt-get update && sudo apt-get install -y rpm
+      # Naming each kind makes a missing tool an error.
+      - run: npm ci && npm run package -- --only tarball --only deb --only rpm --only sbom
+      - uses: actions/upload-artifact@v4
+        with:
+          name: etcd-node-${{ github.ref_name }}
+          path: packages/
+          if-no-files-found: error

@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { Fifo } from '../../test/support/fifo.ts';
+import { IS_POSIX } from '../../test/support/posix.ts';
 import { createLog } from './lines.ts';
 import { journalEntry } from './outputs.ts';
 
@@ -39,7 +40,10 @@ describe('outputs', () => {
     rmSync(dir, { recursive: true });
   });
 
-  it('drop lines beyond a limit while the reader stalls, and count them afterwards', async () => {
+  it('drop lines beyond a limit while the reader stalls, and count them afterwards', async ({
+    skip,
+  }) => {
+    skip(!IS_POSIX);
     using fifo = new Fifo();
     const rotation = { maxSize: 1, maxAge: 0, maxBackups: 0, localTime: false, compress: false };
     const exit = () => undefined as never;

@@ -13,6 +13,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { afterEach, beforeEach, expect, it } from 'vitest';
+import { IS_POSIX } from '../../test/support/posix.ts';
 import { type LogRotation, RotatedFile } from './rotation.ts';
 
 const NOW = Date.UTC(2026, 2, 4, 5, 6, 7, 89);
@@ -76,14 +77,14 @@ it('appends to an existing file, or rotates it if it is full', () => {
   second.close();
   const names = ['etcd-2026-03-04T05-06-07.089.log', 'etcd.log'];
   expect(Object.keys(sizes())).toEqual(names);
-  expect(statSync(join(folder, 'etcd.log')).mode & 0o777).toBe(0o640);
+  if (IS_POSIX) expect(statSync(join(folder, 'etcd.log')).mode & 0o777).toBe(0o640);
 });
 
 it('creates the file with mode 0600, and its parent directories', () => {
   const file = opened({}, 'a/b/etcd.log');
   file.write(line(1));
   file.close();
-  expect(statSync(join(folder, 'a/b/etcd.log')).mode & 0o777).toBe(0o600);
+  if (IS_POSIX) expect(statSync(join(folder, 'a/b/etcd.log')).mode & 0o777).toBe(0o600);
 });
 
 it('refuses a line that is longer than a file may be', () => {

@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { Gate } from '../../test/support/gate.ts';
 import { LoneReplica } from '../../test/support/lone-replica.ts';
+import { IS_POSIX } from '../../test/support/posix.ts';
 import { must } from '../base/assert.ts';
 import { AlarmAction, AlarmType } from '../codec/gen/etcdserverpb.ts';
 import { startCluster } from '../index.ts';
@@ -96,7 +97,8 @@ describe('the schedule', () => {
     const { advance, lastSuccessMs, problems } = schedule();
     await advance(0);
     expect(names()).toEqual([expect.stringMatching(/^etcd-20231114T2213\d\dZ-\w+-\w{8}-1\.db$/)]);
-    expect(fs.statSync(join(dir, must(names()[0], 'a file'))).mode & 0o777).toBe(0o600);
+    if (IS_POSIX)
+      expect(fs.statSync(join(dir, must(names()[0], 'a file'))).mode & 0o777).toBe(0o600);
     await advance(HOUR - 1);
     expect(numbers()).toEqual(['1']);
     await advance(1);

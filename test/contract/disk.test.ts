@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { systemDisk, unsyncedDisk } from '../../src/platform/disk.ts';
 import { BLOCK_BYTES, MemoryDisk } from '../../src/platform/memory-disk.ts';
+import { IS_POSIX } from '../support/posix.ts';
 import { diskSuite } from './disk-suite.ts';
 
 let root: string;
@@ -26,7 +27,7 @@ diskSuite('disk that is not synced', async () => {
   return { disk: unsyncedDisk, dir };
 });
 
-test('only the synced disk flushes to the device', async () => {
+test.runIf(process.platform === 'linux')('only the synced disk flushes to the device', async () => {
   // A device that refuses to be synced.
   const synced = await systemDisk.open('/dev/null', 'write');
   expect(() => synced.syncNow()).toThrow('EINVAL');
@@ -49,8 +50,8 @@ test('files of the system disk are accessible only to their owner', async () => 
   await systemDisk.makeDir(dir);
   const file = await systemDisk.open(join(dir, 'a'), 'create');
   await file.close();
-  expect((await stat(dir)).mode & 0o777).toBe(0o700);
-  expect((await stat(join(dir, 'a'))).mode & 0o777).toBe(0o600);
+  if (IS_POSIX) expect((await stat(dir)).mode & 0o777).toBe(0o700);
+  if (IS_POSIX) expect((await stat(join(dir, 'a'))).mode & 0o777).toBe(0o600);
 });
 
 describe('a crash of the disk in memory', () => {

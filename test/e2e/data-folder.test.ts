@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, it } from 'vitest';
 import { freePort } from '../compat/servers.ts';
+import { IS_POSIX } from '../support/posix.ts';
 import { Program } from '../support/program.ts';
 
 const READY = 'successfully notified init daemon';
@@ -44,7 +45,8 @@ async function modeOf(path: string): Promise<string> {
   return ((await stat(path)).mode & 0o777).toString(8);
 }
 
-it('creates the data directory for its owner only, without a warning', async () => {
+it('creates the data directory for its owner only, without a warning', async ({ skip }) => {
+  skip(!IS_POSIX);
   const program = await start();
   await program.saw(READY);
   for (const path of ['', 'member', 'member/snap', 'member/wal']) {
@@ -53,7 +55,8 @@ it('creates the data directory for its owner only, without a warning', async () 
   expect(program.messages).not.toContain('check file permission');
 });
 
-it('keeps existing permissions, and warns unless they are 0700', async () => {
+it('keeps existing permissions, and warns unless they are 0700', async ({ skip }) => {
+  skip(!IS_POSIX);
   await mkdir(data);
   await chmod(data, 0o1755);
   const program = await start();

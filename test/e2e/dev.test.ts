@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterEach, beforeEach, expect, it } from 'vitest';
 import { connect } from '../../src/client/client.ts';
+import { IS_POSIX } from '../support/posix.ts';
 import { Program } from '../support/program.ts';
 
 const ETCD = [process.execPath, '--no-warnings', resolve('dist/etcd.js')];
@@ -33,7 +34,8 @@ async function ready(...args: readonly string[]): Promise<{ program: Program; ur
   return { program, url };
 }
 
-it('starts in memory, seeded from a file, and prints changes', async () => {
+it('starts in memory, seeded from a file, and prints changes', async ({ skip }) => {
+  skip(!IS_POSIX);
   await writeFile(join(folder, 'keys.json'), '{"greeting":"hello"}');
   const { program, url } = await ready('--port=0', 'keys.json');
   const client = connect(url);
@@ -72,7 +74,8 @@ it('keeps its data on disk with --data-dir', async () => {
   expect(await readdir(join(folder, 'data'))).toContain('member');
 });
 
-it('prints nothing on SIGTERM', async () => {
+it('prints nothing on SIGTERM', async ({ skip }) => {
+  skip(!IS_POSIX);
   const { program } = await ready('--port=0');
   expect(await program.stop('SIGTERM')).toEqual({ code: 0, signal: null });
   expect(program.output + program.log).toMatch(/\/ui\/\n\n$/);

@@ -5,10 +5,11 @@ import { once } from 'node:events';
 import { mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { expect, it, onTestFinished } from 'vitest';
+import { beforeEach, expect, it, onTestFinished } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { freePort, MEMBER_FLAGS } from '../compat/servers.ts';
 import { Fifo } from '../support/fifo.ts';
+import { IS_POSIX } from '../support/posix.ts';
 
 const OFTEN = { interval: 2 };
 
@@ -50,6 +51,8 @@ async function start(output: number | 'pipe', flags: readonly string[]) {
 
 /** Each request is logged with its key. */
 const VERBOSE = ['--log-level=debug'];
+
+beforeEach(({ skip }) => skip(!IS_POSIX));
 
 it.each(['pipe', 'socket'])(
   'serves and stops while the %s of its log is not read',

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, it } from 'vitest';
 import { freePort } from '../compat/servers.ts';
+import { IS_POSIX } from '../support/posix.ts';
 import { Program } from '../support/program.ts';
 
 const ETCD = [process.execPath, '--no-warnings', 'dist/etcd.js'];
@@ -48,6 +49,8 @@ function start(others = '', etcd = ETCD): Program {
   programs.push(program);
   return program;
 }
+
+beforeEach(({ skip }) => skip(!IS_POSIX));
 
 it.each([
   ['SIGTERM', 'terminated'],

@@ -10,6 +10,7 @@ import {
 import { dirname, join } from 'node:path';
 import { beforeAll, expect, it } from 'vitest';
 import { type EtcdOptions, startEtcd } from '../../src/index.ts';
+import { IS_POSIX } from '../support/posix.ts';
 import { copyOf, DB, newDirectory, newPath, utl } from './support.ts';
 
 let origin: string;
@@ -68,7 +69,8 @@ it('a member writes through links', async () => {
   ]);
 });
 
-it('a Unix socket does not replace a file', async () => {
+it('a Unix socket does not replace a file', async ({ skip }) => {
+  skip(!IS_POSIX);
   const path = newPath('socket');
   const check = plant(path);
   await expect(startEtcd({ listenClientUrls: [`unix://${path}`] })).rejects.toThrow('in use');

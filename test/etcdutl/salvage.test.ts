@@ -13,6 +13,7 @@ import { Wal } from '../../src/wal/wal.ts';
 import { noise } from '../storage/rows.ts';
 import { filesIn, flipBit, largeValue } from '../support/damage.ts';
 import { blocksOf } from '../support/page.ts';
+import { IS_POSIX } from '../support/posix.ts';
 import { v2 } from '../support/v2.ts';
 import { salvaged, stateOfMember, unreported } from './salvaged.ts';
 import { copyOf, DB, newPath, stateOf, utl } from './support.ts';
@@ -88,7 +89,7 @@ describe('a damaged value', () => {
     });
     expect(stateOf(dataDir)).toEqual(before);
     expect(readdirSync(dirname(path))).toEqual(['out.db']);
-    expect(statSync(path).mode & 0o777).toBe(0o600);
+    if (IS_POSIX) expect(statSync(path).mode & 0o777).toBe(0o600);
     expect((await utl('snapshot', 'restore', path, '--data-dir', target)).code).toBe(0);
     await live(target, async ({ rpc }, etcd) => {
       expect(await etcd.dump()).toEqual({ before: '1', after: '2' });

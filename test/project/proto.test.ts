@@ -58,9 +58,9 @@ const etcd = JSON.parse(
 ) as Descriptors;
 /** Not etcd's: our own, and gRPC's. */
 const OTHERS = /^(extpb|grpc)\b/;
-const files = readdirSync(PROTO, { recursive: true, encoding: 'utf8' }).filter(
-  (path) => path.endsWith('.proto') && !OTHERS.test(path),
-);
+const files = readdirSync(PROTO, { recursive: true, encoding: 'utf8' })
+  .map((path) => path.replaceAll('\\', '/'))
+  .filter((path) => path.endsWith('.proto') && !OTHERS.test(path));
 const syntaxes = new Map(files.map((path) => [path, headOf(path, /syntax = "(\w+)";/)]));
 const packages = new Map(files.map((path) => [path, headOf(path, /^package (\w+);/m)]));
 const ours = load();

@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { scratch } from '../../../test/storage/rows.ts';
 import { Fifo } from '../../../test/support/fifo.ts';
+import { IS_POSIX } from '../../../test/support/posix.ts';
 import { must } from '../../base/assert.ts';
 import { limits } from '../../base/limits.ts';
 import { createLog } from '../../log/lines.ts';
@@ -20,7 +21,8 @@ function open(path: string) {
   return { file: must(openAuditFile(path, 'm1', log), 'a path is given'), logged };
 }
 
-it('never rotates a pipe or a link to it', () => {
+it('never rotates a pipe or a link to it', ({ skip }) => {
+  skip(!IS_POSIX);
   using fifo = new Fifo();
   const link = `${fifo.path}.log`;
   symlinkSync(fifo.path, link);
@@ -38,7 +40,8 @@ it('never rotates a pipe or a link to it', () => {
   expect(logged).toEqual([]);
 });
 
-it('lets responses wait for a slow reader', async () => {
+it('lets responses wait for a slow reader', async ({ skip }) => {
+  skip(!IS_POSIX);
   using fifo = new Fifo();
   const { file } = open(fifo.path);
   expect(file.written()).toBeNull();
@@ -51,7 +54,8 @@ it('lets responses wait for a slow reader', async () => {
   file.close();
 });
 
-it('stops waiting for a stalled reader, and accounts for every line', async () => {
+it('stops waiting for a stalled reader, and accounts for every line', async ({ skip }) => {
+  skip(!IS_POSIX);
   using fifo = new Fifo();
   const { file, logged } = open(fifo.path);
   const droppedBefore = droppedLines.audit;
@@ -67,7 +71,8 @@ it('stops waiting for a stalled reader, and accounts for every line', async () =
   file.close();
 });
 
-it('logs lines that it loses to a closed pipe, or at its own close', () => {
+it('logs lines that it loses to a closed pipe, or at its own close', ({ skip }) => {
+  skip(!IS_POSIX);
   using gone = new Fifo();
   const first = open(gone.path);
   gone.close(gone.readEnd);
@@ -121,19 +126,22 @@ describe('every line stays one JSON object', () => {
   });
 
   describe.each(['a file', 'an inherited descriptor'])('in %s', (kind) => {
-    it.each(['cannot be truncated', 'is emptied'])('that is full and %s', async (what) => {
-      const path = await newPath();
-      const descriptor = kind === 'a file' ? null : fs.openSync(path, 'a');
-      const { file } = open(descriptor === null ? path : `/dev/fd/${descriptor}`);
-      const isEmptied = what === 'is emptied';
-      overflow(file, isEmptied);
-      if (isEmptied) fs.truncateSync(path);
-      file.write(line());
-      file.close();
-      if (descriptor !== null) fs.closeSync(descriptor);
-      const before = isEmptied ? [] : [OPENED, { key: 'k' }];
-      expect(recordsIn(path)).toMatchObject([...before, { event: 'lost' }, NEXT]);
-    });
+    it.runIf(IS_POSIX).each(['cannot be truncated', 'is emptied'])(
+      'that is full and %s',
+      async (what) => {
+        const path = await newPath();
+        const descriptor = kind === 'a file' ? null : fs.openSync(path, 'a');
+        const { file } = open(descriptor === null ? path : `/dev/fd/${descriptor}`);
+        const isEmptied = what === 'is emptied';
+        overflow(file, isEmptied);
+        if (isEmptied) fs.truncateSync(path);
+        file.write(line());
+        file.close();
+        if (descriptor !== null) fs.closeSync(descriptor);
+        const before = isEmptied ? [] : [OPENED, { key: 'k' }];
+        expect(recordsIn(path)).toMatchObject([...before, { event: 'lost' }, NEXT]);
+      },
+    );
   });
 
   it.each(['{"ti', '{"time":"2024","user', '\0\0\0'])('after a crash has left %j', async (torn) => {
@@ -150,7 +158,8 @@ describe('every line stays one JSON object', () => {
     expect(recordsIn(path)).toMatchObject([{ note: 1 }, OPENED]);
   });
 
-  it('when the reader of a pipe is replaced while half a line is written', () => {
+  it('when the reader of a pipe is replaced while half a line is written', ({ skip }) => {
+    skip(!IS_POSIX);
     using fifo = new Fifo();
     const { file } = open(fifo.path);
     for (let i = 0; i < 10; i++) file.write(line(10_000));

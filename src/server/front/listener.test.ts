@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { TLSSocket } from 'node:tls';
 import { afterEach, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { IS_POSIX } from '../../../test/support/posix.ts';
 import { limits } from '../../base/limits.ts';
 import { ConnectionLimit, clientConnectionsMax } from './connection-limit.ts';
 import {
@@ -229,7 +230,8 @@ describe('addresses', () => {
     );
   });
 
-  it('may be Unix sockets, even if a stale socket file exists', async () => {
+  it('may be Unix sockets, even if a stale socket file exists', async ({ skip }) => {
+    skip(!IS_POSIX);
     const path = join(tmpdir(), `listener-${process.pid}.sock`);
     const first = await listen(`unix://${path}`);
     const second = await listen(`unix://${path}`);

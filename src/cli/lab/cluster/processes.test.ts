@@ -2,10 +2,12 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
+import { IS_POSIX } from '../../../../test/support/posix.ts';
 import { must } from '../../../base/assert.ts';
 import { asUser, Processes } from './processes.ts';
 
-it('has its guard end a frozen program', async () => {
+it('has its guard end a frozen program', async ({ skip }) => {
+  skip(!IS_POSIX);
   const dir = mkdtempSync(join(tmpdir(), 'etcd-lab-guard-'));
   const lost: string[] = [];
   const processes = new Processes(dir, (name) => lost.push(name));

@@ -3,6 +3,7 @@ import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { IS_POSIX } from '../../../../test/support/posix.ts';
 import { configOf, endpointOf, memberConfigOf } from '../config/directory.ts';
 import type { LabOptions } from '../config/options.ts';
 import { prepare } from './setup.ts';
@@ -31,7 +32,7 @@ async function prepared(options: Omit<LabOptions, 'dir'> = {}) {
   return result;
 }
 
-describe.runIf(hasUser)('a new lab', () => {
+describe.runIf(IS_POSIX && hasUser)('a new lab', () => {
   it.each([
     [{}, /:1[2-4]\d01$/],
     [{ spreadPorts: true }, /:[23]\d\d01$/],
