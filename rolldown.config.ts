@@ -20,7 +20,9 @@ function forNode(name: string, format: 'cjs' | 'esm', entries: Record<string, st
   return {
     input: Object.fromEntries(input),
     platform: 'node',
-    external: Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies }),
+    external: Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies }).map(
+      (dependency) => new RegExp(`^${dependency}(/|$)`),
+    ),
     checks: { ineffectiveDynamicImport: false }, // Lazy in one program, eager in another.
     transform: { target: 'node20', inject },
     output: {

@@ -5,6 +5,7 @@ import { startEtcd } from '../index.ts';
 it('stays current, resets without affecting /metrics, and outlives the member', async () => {
   await using etcd = await startEtcd();
   const registry = await etcd.metricsRegistry();
+  expect(registry).toBeInstanceOf(Registry);
   await etcd.client.put('a', '1');
   registry.resetMetrics();
   expect(await registry.metrics()).toContain('etcd_disk_wal_fsync_duration_seconds_count 0\n');

@@ -9,9 +9,11 @@ import type { Families, Family, Sample } from './instruments.ts';
 /** As etcd sends it. */
 export const CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8; escaping=underscores';
 
+/** The package's index would block the event loop while it loads dozens of unused modules. */
 async function newRegistry(): Promise<Registry> {
-  const { Registry } = await import('prom-client');
-  return new Registry();
+  // @ts-expect-error Only the index has declarations.
+  const loaded: { default: new () => Registry } = await import('prom-client/lib/registry.js');
+  return new loaded.default();
 }
 
 /** The text of one scrape, with the values at the time of the call. */

@@ -7,7 +7,8 @@ import { startEtcd } from '../../src/index.ts';
 it('loads dependencies from node_modules, and only when they are needed', async () => {
   const script = `
     const { dependencies } = require('./package.json');
-    const isLoaded = (name) => require.resolve(name) in require.cache;
+    const isLoaded = (name) =>
+      Object.keys(require.cache).some((file) => file.includes(path.join('node_modules', name, '/')));
     const report = () => console.log(Object.keys(dependencies).filter(isLoaded).join());
     const { startEtcd } = require('etcd-node');
     startEtcd().then(async (etcd) => {

@@ -72,7 +72,7 @@ it('the index lists every page, and none of them needs a clone to run a program'
 });
 
 it('the README lists the packages that a user installs', () => {
-  const listed = captures(read('README.md'), /^\| `(\S+)` \|/gm);
+  const listed = captures(read('README.md'), /^\| `(\S+)` \|.*\| yes \|$/gm).sort();
   expect(listed).toEqual(Object.keys(MANIFEST.dependencies));
 });
 
