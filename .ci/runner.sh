@@ -10,6 +10,13 @@ PHASES=()
 # SERIAL=1). A lane is a comma-separated sequence of stages, each NAME or NAME:ARGUMENT.
 phase() { PHASES+=("$*"); }
 
+# queue LANES STAGE...: a phase in which each lane takes the next stage that has not started.
+queue() {
+  local i lanes=() stages="${*:2}"
+  for ((i = 0; i < $1; i++)); do lanes+=("${stages// /,}"); done
+  phase "${lanes[@]}"
+}
+
 # selected STAGES: those that the command line asks for, one per line.
 selected() {
   local stage
@@ -17,11 +24,13 @@ selected() {
     if [[ -z $WANTED || " $WANTED " == *" $stage "* || " $WANTED " == *" ${stage%%:*} "* ]]; then
       echo "$stage"
     fi
-  done
+  done | awk '!seen[$0]++'
 }
 
 run_stage() {
   local stage=$1 file=$LOGS/${1//[:\/]/-} started=$SECONDS result=ok
+  # mkdir is atomic, so only one lane of a queue gets the stage.
+  mkdir "$file.taken" 2>/dev/null || return 0
   echo "==== $stage started at $SECONDS s"
   timeout --verbose --kill-after 30 "$STAGE_SECONDS_MAX" bash .ci/stage ${stage/:/ } \
     >"$file.log" 2>&1 </dev/null &
@@ -60,7 +69,7 @@ run_phases() {
   local name lanes lane
   for name in "$@"; do
     [ -z "$(WANTED=$name selected "${PHASES[*]}")" ] || continue
-    echo "unknown stage $name; the stages are: ${PHASES[*]//,/ }" >&2
+    echo "unknown stage $name; the stages are:" $(WANTED= selected "${PHASES[*]}") >&2
     return 2
   done
   WANTED=$*
