@@ -1,6 +1,8 @@
 // One project per test suite. A file's directory or suffix chooses its suite; see CONTRIBUTING.md.
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config';
+import { parseCLI } from 'vitest/node';
 import { Table } from './test/scale/support/table.ts';
+import { BriefReporter } from './test/support/brief-reporter.ts';
 import { CACHE } from './test/support/cache.mjs';
 import { NoSkips } from './test/support/no-skips.ts';
 
@@ -53,10 +55,23 @@ function suite(name: string, include: string[], exclude: string[], options: Opti
   };
 }
 
+// Some suites need root and hours, so they run only if the command names a project or files.
+const cli = parseCLI(['vitest', ...process.argv.slice(2)], { allowUnknownOptions: true });
+const isBare = cli.filter.length === 0 && cli.options.project === undefined;
+
 export default defineConfig({
   test: {
     maxWorkers: '100%',
-    reporters: ['default', new Table(), ...(process.env['NO_SKIPS'] ? [new NoSkips()] : [])],
+    reporters: [
+      isBare ? new BriefReporter() : 'default',
+      new Table(),
+      ...(process.env['NO_SKIPS'] ? [new NoSkips()] : []),
+    ],
+    coverage: {
+      include: ['src/**/*.ts'],
+      exclude: ['**/*.test.ts', 'src/codec/gen/**'],
+      reporter: ['text-summary', 'html'],
+    },
     projects: [
       suite(
         'unit',
@@ -64,9 +79,8 @@ export default defineConfig({
         [...SLOW, ...LONG, ...IN_DIRECTORIES],
         SHARED_WORKERS,
       ),
-      suite('slow', [...SLOW, 'test/scenario/random.test.ts'], IN_DIRECTORIES, {
+      suite('slow', SLOW, IN_DIRECTORIES, {
         ...SHARED_WORKERS,
-        env: { RAFT_SEEDS: '300' },
         // CI runs other suites at the same time.
         testTimeout: 300_000,
         hookTimeout: 180_000,
@@ -76,6 +90,6 @@ export default defineConfig({
         suite(name, [`test/${name}/**/*.test.ts`], LONG, options),
       ),
       suite('bench', ['bench/*.test.ts'], [], SERIAL),
-    ],
+    ].filter(({ test }) => !isBare || test.name === 'unit'),
   },
 });

@@ -1,0 +1,3 @@
+import { testRandomFaults } from './random.ts';
+
+testRandomFaults(61, 240);
