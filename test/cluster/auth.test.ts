@@ -2,7 +2,7 @@
 // leads, hashes passwords and issues tokens, and all members must stay consistent.
 
 import { describe, expect, it } from 'vitest';
-import { until } from '../compat/servers.ts';
+import { until } from '../support/until.ts';
 import { type Cluster, ENTRIES_KEPT, withCluster } from './support/cluster.ts';
 import type { Member } from './support/member.ts';
 import { findPrograms } from './support/programs.ts';

@@ -2,7 +2,7 @@
 // report nothing in a healthy cluster of any mix of implementations.
 
 import { describe, expect, it } from 'vitest';
-import { until } from '../compat/servers.ts';
+import { until } from '../support/until.ts';
 import { type Cluster, withCluster } from './support/cluster.ts';
 import { damageNewestPair } from './support/damage.ts';
 import { Load } from './support/load.ts';

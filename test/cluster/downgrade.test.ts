@@ -2,7 +2,7 @@
 // with each as leader. A member that was down learns of it from a snapshot.
 
 import { describe, expect, it } from 'vitest';
-import { until } from '../compat/servers.ts';
+import { until } from '../support/until.ts';
 import { type Cluster, withCluster } from './support/cluster.ts';
 import type { Member } from './support/member.ts';
 import { findPrograms, type Program } from './support/programs.ts';

@@ -2,7 +2,7 @@
 // out, so its log shows whether it waited for its own vote.
 
 import { describe, expect, it } from 'vitest';
-import { until } from '../compat/servers.ts';
+import { until } from '../support/until.ts';
 import { type Cluster, withCluster } from './support/cluster.ts';
 import type { Member } from './support/member.ts';
 import { findPrograms, type Program } from './support/programs.ts';

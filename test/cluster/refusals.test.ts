@@ -3,7 +3,7 @@
 
 import { cp, rename } from 'node:fs/promises';
 import { describe, expect, it } from 'vitest';
-import { until } from '../compat/servers.ts';
+import { until } from '../support/until.ts';
 import { type Cluster, withCluster } from './support/cluster.ts';
 import type { Member } from './support/member.ts';
 import { findPrograms } from './support/programs.ts';

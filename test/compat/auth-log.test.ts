@@ -1,9 +1,10 @@
 // Makes the same user and role changes, including rejected ones, on this server and on etcd, and
 // compares their logs line by line.
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { Server } from '../support/server.ts';
+import { until } from '../support/until.ts';
 import { findBinaries } from './binaries.ts';
 import { httpRequest } from './http-client.ts';
-import { Server, until } from './servers.ts';
 
 const { node, go, exact } = await findBinaries();
 let servers: readonly Server[] = [];

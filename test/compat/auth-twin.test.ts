@@ -4,9 +4,9 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { Server } from '../support/server.ts';
 import { AuthTwin } from './auth-twin.ts';
 import { findBinaries } from './binaries.ts';
-import { Server } from './servers.ts';
 import { Side } from './side.ts';
 
 const { node, go, exact } = await findBinaries();

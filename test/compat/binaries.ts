@@ -12,7 +12,7 @@ const run = promisify(execFile);
 export interface Ctl {
   readonly path: string;
   readonly version: string;
-  /** Arguments that precede the command's own, such as the path of a script. */
+  /** Leading arguments, such as the path of a script. */
   readonly before?: readonly string[];
 }
 
@@ -21,7 +21,7 @@ export interface Binaries {
   readonly go: readonly string[];
   /** The etcd on the PATH, if its minor version is older than that of `go`. */
   readonly older: { readonly command: readonly string[]; readonly version: string } | null;
-  /** Whether the reference has the version whose responses must match exactly. */
+  /** Whether the reference is etcd 3.7, whose responses must be matched exactly. */
   readonly exact: boolean;
   readonly ctls: readonly Ctl[];
   readonly restorers: readonly Restorer[];
@@ -29,7 +29,7 @@ export interface Binaries {
 
 /** A tool that inspects and restores snapshots. */
 export interface Restorer extends Ctl {
-  /** The etcd of the same version, which can open the directories that this tool restores. */
+  /** The etcd of the same version. */
   readonly server: string;
 }
 
@@ -57,7 +57,7 @@ export async function findBinaries(): Promise<Binaries> {
   };
 }
 
-/** Finds the reference's etcdutl, and any etcdctl on the PATH that predates etcdutl. */
+/** The reference etcdutl, and the etcdctl on the PATH if it predates etcdutl. */
 async function findRestorers(): Promise<readonly Restorer[]> {
   const found: Restorer[] = [];
   const add = async (path: string | null, server: string | null): Promise<void> => {
@@ -85,6 +85,12 @@ async function findCtls(): Promise<readonly Ctl[]> {
     if (!found.has(version)) found.set(version, { path, version });
   }
   return [...found.values()];
+}
+
+/** Whether `version` is older than major.minor. */
+export function olderThan(version: string, major: number, minor: number): boolean {
+  const [a = 0, b = 0] = version.split('.').map(Number);
+  return a < major || (a === major && b < minor);
 }
 
 async function versionOf(path: string): Promise<string> {

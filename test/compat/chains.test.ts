@@ -18,11 +18,11 @@ import { DISABLED_BY } from '../support/disabled-pem.ts';
 import { referenceProgram } from '../support/go-programs.mjs';
 import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
+import { Server } from '../support/server.ts';
 import { findBinaries } from './binaries.ts';
 import { type ChainCase, chainCase } from './chain-cases.ts';
 import { extensionCase } from './extension-cases.ts';
 import { Prng } from './random.ts';
-import { Server } from './servers.ts';
 
 const SEED = Number(process.env['SEED'] ?? 1);
 const CASES = Number(process.env['OPS'] ?? 400);

@@ -3,8 +3,9 @@
 import { must } from '../../src/base/assert.ts';
 import { connect } from '../../src/index.ts';
 import { faultStories } from '../support/fault-stories.ts';
+import { freeAddresses, initialClusterOf } from '../support/member-flags.ts';
+import { closeAll, Server, startAll } from '../support/server.ts';
 import { findBinaries } from './binaries.ts';
-import { ClusterServers, endpoint, findSeats, type Seat } from './cluster-servers.ts';
 
 const { node, go, older } = await findBinaries();
 if (go === null) throw new Error('no etcd to compare with: set ETCD_GO_CMD');
@@ -18,33 +19,32 @@ const sides = [
 for (const [label, command] of sides) {
   for (const size of [1, 3]) {
     faultStories(`${label}, ${size} as processes`, async () => {
-      const seats = await findSeats(size);
-      const servers = await ClusterServers.found(command, seats);
+      const addresses = await freeAddresses(size);
+      const initialCluster = initialClusterOf(addresses);
+      const servers = addresses.map(
+        (address) => new Server({ ...address, initialCluster, command }),
+      );
+      await startAll(servers);
       return {
-        urls: seats.map(urlOf),
+        urls: servers.map(({ url }) => url),
         async strike() {
-          const leader = await leaderOf(seats);
-          await servers.stop(leader, 'SIGKILL');
-          servers.launch(leader, { members: seats, state: 'new' });
-          await servers.whenReady(leader);
+          const leader = await leaderOf(servers);
+          await leader.kill();
+          await leader.start();
         },
-        close: () => servers.close(),
+        close: () => closeAll(servers),
       };
     });
   }
 }
 
-function urlOf(seat: Seat): string {
-  return `http://${endpoint(seat)}`;
-}
-
-async function leaderOf(seats: readonly Seat[]): Promise<Seat> {
-  await using client = connect(seats.map(urlOf));
-  // Answered once there is a leader.
+async function leaderOf(servers: readonly Server[]): Promise<Server> {
+  await using client = connect(servers.map(({ url }) => url));
+  // This returns once there is a leader.
   await client.get('none');
-  for (const seat of seats) {
-    const { leader, memberId } = await client.maintenance.status(urlOf(seat));
-    if (leader === memberId) return seat;
+  for (const server of servers) {
+    const { leader, memberId } = await client.maintenance.status(server.url);
+    if (leader === memberId) return server;
   }
-  return must(seats[0], 'a seat');
+  return must(servers[0], 'a server');
 }

@@ -1,8 +1,8 @@
 // Runs the client's scenarios against processes of this server and of etcd.
 import { clientStories, type Subject } from '../support/client-stories.ts';
 import { startProxy } from '../support/proxies.ts';
+import { Server } from '../support/server.ts';
 import { findBinaries } from './binaries.ts';
-import { Server } from './servers.ts';
 
 const { node, go } = await findBinaries();
 if (go === null) throw new Error('no etcd to compare with: set ETCD_GO_CMD');
@@ -16,7 +16,7 @@ for (const [label, command] of [
     return {
       url: `http://${server.endpoint}`,
       stop: () => server.kill(),
-      start: () => server.launch(),
+      start: () => server.start(),
       close: () => server.close(),
     };
   });
@@ -32,7 +32,7 @@ clientStories('the client, through our grpc-proxy to etcd', async (): Promise<Su
   return {
     url: proxy.url,
     stop: () => server.kill(),
-    start: () => server.launch(),
+    start: () => server.start(),
     async close() {
       await proxy[Symbol.asyncDispose]();
       await server.close();

@@ -1,14 +1,14 @@
 // Runs one scenario against three etcd members and three of this server, in turn on the same
 // addresses. The responses must be identical.
 import { beforeAll, describe, expect, it } from 'vitest';
-import { findBinaries } from './binaries.ts';
-import { ClusterServers, findSeats, type Seat } from './cluster-servers.ts';
-import { SEATS, STORY } from './cluster-story.ts';
+import { type Address, freeAddresses, initialClusterOf } from '../support/member-flags.ts';
+import { closeAll, Server, startAll } from '../support/server.ts';
+import { findBinaries, olderThan } from './binaries.ts';
+import { ADDRESSES, STORY } from './cluster-story.ts';
 import { Transcript } from './cluster-transcript.ts';
-import { olderThan } from './servers.ts';
 
-const FOUNDERS = 3;
-const TELL_MS_MAX = 600_000;
+const INITIAL_MEMBERS = 3;
+const RECORD_MS_MAX = 600_000;
 const { node, go, exact, ctls } = await findBinaries();
 const ctl = ctls.find(({ version }) => !olderThan(version, 3, 7));
 
@@ -17,10 +17,10 @@ describe.runIf(exact && ctl !== undefined)('a cluster of three', () => {
   let etcds: ReadonlyMap<string, readonly string[]>;
 
   beforeAll(async () => {
-    const seats = await findSeats(SEATS);
-    etcds = await tell(go ?? [], seats);
-    ours = await tell(node, seats);
-  }, TELL_MS_MAX);
+    const addresses = await freeAddresses(ADDRESSES);
+    etcds = await record(go ?? [], addresses);
+    ours = await record(node, addresses);
+  }, RECORD_MS_MAX);
 
   for (const title of Object.keys(STORY)) {
     it(title, () => {
@@ -29,13 +29,15 @@ describe.runIf(exact && ctl !== undefined)('a cluster of three', () => {
   }
 });
 
-async function tell(
+async function record(
   command: readonly string[],
-  seats: readonly Seat[],
+  addresses: readonly Address[],
 ): Promise<ReadonlyMap<string, readonly string[]>> {
-  const servers = await ClusterServers.found(command, seats.slice(0, FOUNDERS));
-  const transcript = new Transcript(servers, seats, ctl?.path ?? '');
+  const initialCluster = initialClusterOf(addresses.slice(0, INITIAL_MEMBERS));
+  const servers = addresses.map((address) => new Server({ ...address, initialCluster, command }));
+  const transcript = new Transcript(servers, ctl?.path ?? '');
   try {
+    await startAll(servers.slice(0, INITIAL_MEMBERS));
     for (const [title, chapter] of Object.entries(STORY)) {
       transcript.chapter(title);
       await chapter(transcript);
@@ -48,6 +50,6 @@ async function tell(
     if (process.env['SHOW'] !== undefined) {
       for (const lines of transcript.lines.values()) console.log(lines.join('\n\n'));
     }
-    await servers.close();
+    await closeAll(servers);
   }
 }

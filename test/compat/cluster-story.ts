@@ -1,10 +1,11 @@
 // The three-member scenario of cluster-rpcs.test.ts. Each chapter starts from the state that the
 // previous one left. Member m1 is the leader wherever that matters.
-import { peerUrl, type Seat } from './cluster-servers.ts';
+import { initialClusterOf } from '../support/member-flags.ts';
+import type { Server } from '../support/server.ts';
 import type { Call, Transcript } from './cluster-transcript.ts';
 
-/** Three founders, four addresses of members that never start, and one of a learner. */
-export const SEATS = 8;
+/** Three initial members, four members that never start, and a learner. */
+export const ADDRESSES = 8;
 const KEY = Buffer.from('a');
 const NOT_YET = /unhealthy cluster|in sync with leader/;
 
@@ -12,8 +13,8 @@ type Chapter = (story: Transcript) => Promise<void>;
 
 export const STORY: Readonly<Record<string, Chapter>> = {
   'lists and status': async (story) => {
-    const { all, m2 } = castOf(story);
-    await story.learnSeats(all);
+    const { all, m2 } = membersOf(story);
+    await story.readInitialIds(all);
     await story.settle(all);
     for (const format of ['simple', 'json', 'table', 'fields']) {
       await story.ctl(`member list -w ${format}`, [m2]);
@@ -26,15 +27,15 @@ export const STORY: Readonly<Record<string, Chapter>> = {
   },
 
   'moving the leader': async (story) => {
-    const { all, m1, m2 } = castOf(story);
+    const { all, m1, m2 } = membersOf(story);
     await story.ctl('move-leader 123', all);
     await story.ctl('move-leader {m2}', [m2]);
     await story.ctl('move-leader {m2}', all);
     await story.settle([m2, m1]);
-    const moveTo = (name: string, at: Seat): Call => {
+    const moveTo = (name: string, at: Server): Call => {
       return { name: 'Maintenance/MoveLeader', request: { targetID: String(story.id(name)) }, at };
     };
-    // A follower reports that it is not the leader before it checks whether the target exists.
+    // "Not leader" takes precedence over an unknown target.
     await story.calls([moveTo('m2', m2), moveTo('m3', m1)]);
     await story.calls([{ name: 'Maintenance/MoveLeader', request: {}, at: m1 }]);
     await story.calls([{ name: 'Maintenance/MoveLeader', request: {}, at: m2 }]);
@@ -43,9 +44,9 @@ export const STORY: Readonly<Record<string, Chapter>> = {
   },
 
   'changing members': async (story) => {
-    const { all, m1, m2, m3 } = castOf(story);
-    const [u4, u5, u6, u7] = story.seats.slice(3).map(peerUrl);
-    const inUse = peerUrl(m2);
+    const { all, m1, m2, m3 } = membersOf(story);
+    const [u4, u5, u6, u7] = story.servers.slice(3).map(({ peerUrl }) => peerUrl);
+    const inUse = m2.peerUrl;
     await story.ctlUnless(NOT_YET, `member add m4 --learner --peer-urls=${u4}`, [m1]);
     await story.ctl(`member add m5 --learner --peer-urls=${u5}`, [m1]);
     await story.ctl(`member add m5 --peer-urls=${u4},${u5}`, [m1]);
@@ -69,7 +70,7 @@ export const STORY: Readonly<Record<string, Chapter>> = {
     await story.ctl(`member update {new2} --peer-urls=${u6}`, [m1]);
     await story.ctl(`member update {new2} --peer-urls=${u7}`, [m1]);
     await story.ctl(`member update 123 --peer-urls=${u7}`, [m1]);
-    await story.ctl(`member update {m1} --peer-urls=${peerUrl(m1)} -w json`, [m1]);
+    await story.ctl(`member update {m1} --peer-urls=${m1.peerUrl} -w json`, [m1]);
     await story.ctl('member list', [m2]);
     await story.ctl('member remove {new3}', [m1]);
     await story.ctl('member remove {new3}', [m1]);
@@ -82,11 +83,13 @@ export const STORY: Readonly<Record<string, Chapter>> = {
   },
 
   'a learner': async (story) => {
-    const { all, m1, m2, m3, m8 } = castOf(story);
-    await story.ctlUnless(NOT_YET, `member add m8 --learner --peer-urls=${peerUrl(m8)}`, [m2]);
+    const { all, m1, m2, m3, m8 } = membersOf(story);
+    await story.ctlUnless(NOT_YET, `member add m8 --learner --peer-urls=${m8.peerUrl}`, [m2]);
     await story.members(4, all);
-    story.servers.launch(m8, { members: [...all, m8], state: 'existing' });
-    await story.servers.whenReady(m8);
+    await m8.start([
+      `--initial-cluster=${initialClusterOf([...all, m8])}`,
+      '--initial-cluster-state=existing',
+    ]);
     for (const command of [
       'get a',
       'get a --consistency=s',
@@ -122,14 +125,14 @@ export const STORY: Readonly<Record<string, Chapter>> = {
     await story.ctl('put a 3', [m8]);
     await story.ctl('get a -w json', [m8]);
     await story.ctl('member remove {new4}', [m1]);
-    await story.servers.whenEnded(m8);
+    await m8.ended(60_000);
     await story.ctl('member list -w json', [m2]);
   },
 
   'leases of followers': async (story) => {
-    const { all, m2, m3 } = castOf(story);
+    const { all, m2, m3 } = membersOf(story);
     await story.settle(all);
-    const lease = (name: string, request: Call['request'], at: Seat): Promise<void> =>
+    const lease = (name: string, request: Call['request'], at: Server): Promise<void> =>
       story.calls([{ name: `Lease/${name}`, request, at }]);
     await lease('LeaseGrant', { ID: '7', TTL: '100' }, m2);
     await lease('LeaseGrant', { ID: '7', TTL: '100' }, m3);
@@ -148,8 +151,8 @@ export const STORY: Readonly<Record<string, Chapter>> = {
   },
 
   'without a quorum': async (story) => {
-    const { m1, m2, m3, m8 } = castOf(story);
-    await story.servers.stop(m1);
+    const { m1, m2, m3, m8 } = membersOf(story);
+    await m1.stop();
     await story.settle([m3, m2]);
     await story.ctl('put a 4', [m2]);
     await story.ctl('endpoint status', [m2, m3]);
@@ -159,7 +162,7 @@ export const STORY: Readonly<Record<string, Chapter>> = {
       at: m2,
       hasLeader: true,
     });
-    await story.servers.stop(m3, 'SIGKILL');
+    await m3.kill();
     await story.leaderless(m2);
     story.note(await watched);
     const unary = (name: string, request: Call['request'] = {}): Call => ({
@@ -183,13 +186,13 @@ export const STORY: Readonly<Record<string, Chapter>> = {
     const prompt = [
       unary('KV/Range', { key: KEY, serializable: true }),
       unary('Cluster/MemberList'),
-      unary('Cluster/MemberAdd', { peerURLs: [peerUrl(m8)] }),
+      unary('Cluster/MemberAdd', { peerURLs: [m8.peerUrl] }),
       unary('Maintenance/MoveLeader', { targetID: String(story.id('m2')) }),
       unary('Maintenance/HashKV'),
       unary('Lease/LeaseLeases'),
     ];
     await story.calls(prompt);
-    // In etcd, a membership change has no timeout other than its caller's.
+    // etcd: a membership change has no timeout other than the caller's.
     const remove = unary('Cluster/MemberRemove', { ID: String(story.id('m3')) });
     for (const call of [...waiting, ...prompt, remove])
       await story.calls([{ ...call, hasLeader: true }]);
@@ -199,10 +202,10 @@ export const STORY: Readonly<Record<string, Chapter>> = {
   },
 };
 
-function castOf({ seats }: Transcript) {
-  const [m1, m2, m3, , , , , m8] = seats;
+function membersOf({ servers }: Transcript) {
+  const [m1, m2, m3, , , , , m8] = servers;
   if (m1 === undefined || m2 === undefined || m3 === undefined || m8 === undefined) {
-    throw new Error('all seats are needed');
+    throw new Error('all servers are needed');
   }
   return { all: [m1, m2, m3], m1, m2, m3, m8 };
 }

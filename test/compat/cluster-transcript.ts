@@ -1,24 +1,24 @@
 // Records a cluster's responses to a scenario as lines of text. Masks what may differ between two
 // clusters on the same addresses: times, sizes, log positions, and the clock-derived IDs of added
 // members.
-import { spawn } from 'node:child_process';
 import { Metadata } from '@grpc/grpc-js';
+import { Program } from '../support/program.ts';
+import type { Server } from '../support/server.ts';
+import { until } from '../support/until.ts';
 import { GrpcClient } from './client.ts';
-import { type ClusterServers, endpoint, type Seat } from './cluster-servers.ts';
 import { httpRequest } from './http-client.ts';
 import { newestErrorBody } from './json-text.ts';
 import { decode, type Message, method } from './proto.ts';
-import { until } from './servers.ts';
 import { plain } from './side.ts';
 
 const COMMAND_MS_MAX = 30_000;
 const LEADER_MS_MAX = 30_000;
-const PASSING_MS_MAX = 30_000;
+const TRANSIENT_MS_MAX = 30_000;
 
 export interface Call {
   readonly name: string;
   readonly request: Message;
-  readonly at: Seat;
+  readonly at: Server;
   readonly hasLeader?: boolean;
 }
 
@@ -29,18 +29,16 @@ export interface Status {
 }
 
 export class Transcript {
-  readonly servers: ClusterServers;
-  readonly seats: readonly Seat[];
+  readonly servers: readonly Server[];
   /** By chapter. */
   readonly lines = new Map<string, string[]>();
   readonly #ctl: string;
   readonly #newIds: bigint[] = [];
-  readonly #seatIds = new Map<string, bigint>();
+  readonly #initialIds = new Map<string, bigint>();
   #chapter: string[] = [];
 
-  constructor(servers: ClusterServers, seats: readonly Seat[], ctl: string) {
+  constructor(servers: readonly Server[], ctl: string) {
     this.servers = servers;
-    this.seats = seats;
     this.#ctl = ctl;
   }
 
@@ -49,33 +47,35 @@ export class Transcript {
     this.lines.set(title, this.#chapter);
   }
 
-  /** Runs etcdctl at these seats. `{m1}` stands for a member's id, `{new1}` for an added one. */
-  async ctl(command: string, at: readonly Seat[]): Promise<string> {
+  /** Runs etcdctl at these servers. `{m1}` stands for a member's id, `{new1}` for an added one. */
+  async ctl(command: string, at: readonly Server[]): Promise<string> {
     const args = command
       .split(' ')
       .map((word) => word.replace(/\{(\w+)\}/g, (_, name: string) => hex(this.id(name))));
-    const endpoints = `--endpoints=${at.map(endpoint).join(',')}`;
-    const { code, out, err } = await run(this.#ctl, [...args, endpoints]);
+    const endpoints = `--endpoints=${at.map(({ endpoint }) => endpoint).join(',')}`;
+    const etcdctl = new Program([this.#ctl, ...args, endpoints]);
+    const { code } = await etcdctl.end(COMMAND_MS_MAX).finally(() => etcdctl.close());
+    const { output: out, log: err } = etcdctl;
     this.#learnIds(out);
-    // Drop the log lines of etcdctl's client, which are not part of the response.
-    const told = err.split('\n').filter((line) => !line.startsWith('{"level"'));
+    // Drop etcdctl's own log lines.
+    const lines = err.split('\n').filter((line) => !line.startsWith('{"level"'));
     const shown = sorted(this.#mask(arranged(out, command)), command);
-    const text = `${shown}\n${this.#mask(told.join('\n'))}`;
+    const text = `${shown}\n${this.#mask(lines.join('\n'))}`;
     this.#chapter.push(`${command} @${names(at)}\nexit ${code}\n${text}`);
     return out;
   }
 
-  /** Like `ctl`, but retries while the output matches `passing`, and records only the last run. */
-  async ctlUnless(passing: RegExp, command: string, at: readonly Seat[]): Promise<void> {
+  /** Retries `ctl` while its output matches `transient`, and records only the last attempt. */
+  async ctlUnless(transient: RegExp, command: string, at: readonly Server[]): Promise<void> {
     await until(
       `an answer to ${command}`,
       async () => {
         await this.ctl(command, at);
-        if (!passing.test(this.#chapter.at(-1) ?? '')) return true;
+        if (!transient.test(this.#chapter.at(-1) ?? '')) return true;
         this.#chapter.pop();
         return null;
       },
-      PASSING_MS_MAX,
+      TRANSIENT_MS_MAX,
     );
   }
 
@@ -85,7 +85,7 @@ export class Transcript {
   }
 
   async called({ name, request, at, hasLeader = false }: Call): Promise<string> {
-    const client = new GrpcClient(endpoint(at), COMMAND_MS_MAX);
+    const client = new GrpcClient(at.endpoint, COMMAND_MS_MAX);
     const metadata = new Metadata();
     if (hasLeader) metadata.set('hasleader', 'true');
     const { code, text, messages } =
@@ -94,24 +94,24 @@ export class Transcript {
         : await client.unary(name, request, metadata);
     client.close();
     const { response } = method(name);
-    const told = messages.map((message) => plain(decode(response, message)));
+    const lines = messages.map((message) => plain(decode(response, message)));
     const how = hasLeader ? ' hasleader' : '';
-    return `${name}${how} @${at.name}\n${code} ${text}\n${this.#mask(told.join('\n'))}`;
+    return `${name}${how} @${at.name}\n${code} ${text}\n${this.#mask(lines.join('\n'))}`;
   }
 
-  async post(path: string, body: string, seat: Seat): Promise<void> {
-    const answer = await httpRequest(seat.port, { method: 'POST', path, body });
+  async post(path: string, body: string, server: Server): Promise<void> {
+    const answer = await httpRequest(server.port, { method: 'POST', path, body });
     // Go's protobuf JSON has a space after commas or not, depending on the hash of the binary.
     const text = newestErrorBody(answer.body).replace(/, (?=["{])/g, ',');
-    this.#chapter.push(`${path} @${seat.name}\nhttp ${answer.status} ${this.#mask(text)}`);
+    this.#chapter.push(`${path} @${server.name}\nhttp ${answer.status} ${this.#mask(text)}`);
   }
 
   note(line: string): void {
     this.#chapter.push(line);
   }
 
-  async status(seat: Seat): Promise<Status | null> {
-    const client = new GrpcClient(endpoint(seat), 2000);
+  async status(server: Server): Promise<Status | null> {
+    const client = new GrpcClient(server.endpoint, 2000);
     const { code, messages } = await client.unary('Maintenance/Status', {});
     client.close();
     const [bytes] = messages;
@@ -125,14 +125,14 @@ export class Transcript {
     return { leader: leader ?? '0', member: header.member_id, isLearner: isLearner === true };
   }
 
-  /** Waits until the members agree on a leader, and moves the leadership to the first one. */
-  async settle(seats: readonly Seat[]): Promise<void> {
-    const [first] = seats;
-    if (first === undefined) throw new Error('a leader among nobody');
+  /** Waits until all of these know the same leader, and makes it the first of them. */
+  async settle(servers: readonly Server[]): Promise<void> {
+    const [first] = servers;
+    if (first === undefined) throw new Error('no servers were given');
     const agreed = await until(
       'one leader',
       async () => {
-        const known = await Promise.all(seats.map((seat) => this.status(seat)));
+        const known = await Promise.all(servers.map((server) => this.status(server)));
         const leaders = new Set(known.map((status) => status?.leader ?? '0'));
         return leaders.size === 1 && !leaders.has('0') ? known : null;
       },
@@ -140,19 +140,19 @@ export class Transcript {
     );
     const wanted = agreed[0]?.member ?? '0';
     if (agreed[0]?.leader === wanted) return;
-    const at = seats[agreed.findIndex((status) => status?.member === status?.leader)];
+    const at = servers[agreed.findIndex((status) => status?.member === status?.leader)];
     if (at === undefined) throw new Error('the leader is none of these');
-    const client = new GrpcClient(endpoint(at));
+    const client = new GrpcClient(at.endpoint);
     await client.unary('Maintenance/MoveLeader', { targetID: wanted });
     client.close();
-    await this.settle(seats);
+    await this.settle(servers);
   }
 
-  /** Waits until each member lists `count` members. */
-  async members(count: number, seats: readonly Seat[]): Promise<void> {
-    for (const seat of seats) {
-      const client = new GrpcClient(endpoint(seat));
-      await until(`${count} members at ${seat.name}`, async () => {
+  /** Waits until each of these lists `count` members. */
+  async members(count: number, servers: readonly Server[]): Promise<void> {
+    for (const server of servers) {
+      const client = new GrpcClient(server.endpoint);
+      await until(`${count} members at ${server.name}`, async () => {
         const { messages } = await client.unary('Cluster/MemberList', {});
         const [bytes] = messages;
         if (bytes === undefined) return null;
@@ -164,34 +164,33 @@ export class Transcript {
   }
 
   /** Waits until this member knows that it was promoted. */
-  async promoted(seat: Seat): Promise<void> {
-    await until(`${seat.name} is a voter`, async () =>
-      (await this.status(seat))?.isLearner === false ? true : null,
+  async promoted(server: Server): Promise<void> {
+    await until(`${server.name} is a voter`, async () =>
+      (await this.status(server))?.isLearner === false ? true : null,
     );
   }
 
   /** Waits until this member knows no leader. */
-  async leaderless(seat: Seat): Promise<void> {
+  async leaderless(server: Server): Promise<void> {
     await until(
-      `${seat.name} without a leader`,
-      async () => ((await this.status(seat))?.leader === '0' ? true : null),
+      `${server.name} without a leader`,
+      async () => ((await this.status(server))?.leader === '0' ? true : null),
       LEADER_MS_MAX,
     );
   }
 
-  /** By the name of the seat for founding members; `new1`, `new2`, … are those added. */
+  /** The ID of an initial member by its name, or of an added one as `new1`, `new2` and so on. */
   id(name: string): bigint {
     const added = /^new(\d+)$/.exec(name)?.[1];
-    const id = added === undefined ? this.#seatIds.get(name) : this.#newIds[Number(added) - 1];
+    const id = added === undefined ? this.#initialIds.get(name) : this.#newIds[Number(added) - 1];
     if (id === undefined) throw new Error(`no member ${name}`);
     return id;
   }
 
-  /** Reads the ids of the founding members from a member list. */
-  async learnSeats(seats: readonly Seat[]): Promise<void> {
-    for (const seat of seats) {
-      const status = await this.status(seat);
-      if (status !== null) this.#seatIds.set(seat.name, BigInt(status.member));
+  async readInitialIds(servers: readonly Server[]): Promise<void> {
+    for (const server of servers) {
+      const status = await this.status(server);
+      if (status !== null) this.#initialIds.set(server.name, BigInt(status.member));
     }
   }
 
@@ -246,7 +245,7 @@ function withoutPositions(line: string): string {
   return known.replace(/(true|false), (true|false), \d+, \d+, \d+,/, '$1, $2, N, N, N,');
 }
 
-/** Quotes numbers, because IDs exceed JavaScript's safe integers. */
+/** IDs do not fit in a JavaScript number. */
 function quotedNumbers(json: string): string {
   return json.replace(/:(\d+)([,}])/g, ':"$1"$2');
 }
@@ -261,29 +260,8 @@ async function stream(client: GrpcClient, name: string, request: Message, metada
   return { code, text, messages: call.messages };
 }
 
-function run(
-  path: string,
-  args: readonly string[],
-): Promise<{ readonly code: number | null; readonly out: string; readonly err: string }> {
-  const child = spawn(path, args, { env: { PATH: process.env['PATH'] ?? '' } });
-  let [out, err] = ['', ''];
-  return new Promise((resolve) => {
-    const timer = setTimeout(() => child.kill('SIGKILL'), COMMAND_MS_MAX);
-    child.stdout.on('data', (chunk: Buffer) => {
-      out += chunk.toString('utf8');
-    });
-    child.stderr.on('data', (chunk: Buffer) => {
-      err += chunk.toString('utf8');
-    });
-    child.on('close', (code) => {
-      clearTimeout(timer);
-      resolve({ code, out, err });
-    });
-  });
-}
-
-function names(seats: readonly Seat[]): string {
-  return seats.map(({ name }) => name).join(',');
+function names(servers: readonly Server[]): string {
+  return servers.map(({ name }) => name).join(',');
 }
 
 function hex(id: bigint): string {

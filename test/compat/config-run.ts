@@ -52,6 +52,7 @@ async function outcomeOf(program: Program): Promise<Outcome> {
   // A start may still fail after it has told its settings.
   const failure = await program.saw(SERVING).catch((error: unknown) => error);
   const { code } = await program.stop('SIGKILL');
+  await program.close();
   if (code === null && failure !== undefined) throw failure;
   const lines = (program.log + program.output).split('\n');
   return { exitCode: code, lines: comparable(lines, code === null) };

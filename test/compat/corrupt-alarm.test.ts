@@ -1,11 +1,11 @@
 // Compares every kind of request with etcd while a CORRUPT alarm is active: for this member, for no
 // specific member, and together with NOSPACE.
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { Server } from '../support/server.ts';
 import { findBinaries } from './binaries.ts';
 import { GrpcClient } from './client.ts';
 import { httpRequest } from './http-client.ts';
 import { decode, type Message, method } from './proto.ts';
-import { Server } from './servers.ts';
 
 const { node, go, exact } = await findBinaries();
 let servers: Server[] = [];

@@ -4,13 +4,13 @@ import { rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { type Address, freeAddresses } from '../support/member-flags.ts';
+import { closeAll, Server, startAll } from '../support/server.ts';
 import { findBinaries } from './binaries.ts';
 import { GrpcClient } from './client.ts';
-import { ClusterServers, endpoint, findSeats, peerUrl, type Seat } from './cluster-servers.ts';
 import { type Start, start } from './config-run.ts';
 import { type Answers, DnsServer } from './dns-server.ts';
 import { decode, type Message, method } from './proto.ts';
-import { Server } from './servers.ts';
 
 const { node, go, exact } = await findBinaries();
 const reference = go ?? [];
@@ -25,8 +25,8 @@ const LISTEN = [
   '--listen-peer-urls=http://127.0.0.1:0',
 ];
 
-async function membersAt(seat: Seat): Promise<readonly Message[]> {
-  const client = new GrpcClient(endpoint(seat));
+async function membersAt(server: Server): Promise<readonly Message[]> {
+  const client = new GrpcClient(server.endpoint);
   try {
     const asked = 'Cluster/MemberList';
     const { messages, text } = await client.unary(asked, {});
@@ -38,9 +38,23 @@ async function membersAt(seat: Seat): Promise<readonly Message[]> {
   }
 }
 
+/** Starts members that find each other by discovery. They take the commands in turn. */
+async function discover(
+  commands: readonly (readonly string[])[],
+  addresses: readonly Address[],
+  flags: readonly string[],
+): Promise<Server[]> {
+  const servers = addresses.map((address, i) => {
+    const command = commands[i % commands.length] ?? [];
+    return new Server({ ...address, command, flags, initialCluster: '' });
+  });
+  await startAll(servers);
+  return servers;
+}
+
 const named = (members: readonly Message[]) => members.map((member) => member['name']).sort();
 
-/** Starts a member, and returns its exit code and its log lines about discovery. */
+/** The exit code, and the log lines about discovery. */
 async function refusal(command: readonly string[], tried: Start) {
   const { exitCode, lines } = await start(command, tried);
   const said = lines.filter((line) => /SRV|discover|DNS/.test(line) && !line.includes('Running: '));
@@ -74,20 +88,16 @@ describe.runIf(exact)('a discovery service of etcd 3.7', { timeout: 120_000 }, (
   it.each(mixes)('lets %s bootstrap a cluster', async (label, commands) => {
     const token = `mix-${label.replaceAll(' ', '-')}`;
     await put(`${token}/_config/size`, '3');
-    const seats = await findSeats(3);
-    const cluster = await ClusterServers.find(commands, seats, (seat) => [
-      ...flags(token),
-      `--initial-advertise-peer-urls=${peerUrl(seat)}`,
-    ]);
+    const servers = await discover(commands, await freeAddresses(3), flags(token));
     try {
-      const lists = await Promise.all(seats.map(membersAt));
+      const lists = await Promise.all(servers.map(membersAt));
       expect(lists[0]).toHaveLength(3);
       for (const list of lists) expect(named(list)).toEqual(['m1', 'm2', 'm3']);
-      // A fourth member is rejected, because the cluster is full.
+      // The cluster is full, so a fourth member is rejected.
       const late = { args: [...LISTEN, ...flags(token)] };
       expect(await refusal(node, late)).toEqual(await refusal(reference, late));
     } finally {
-      await cluster.close();
+      await closeAll(servers);
     }
   });
 
@@ -121,7 +131,7 @@ describe.runIf(exact)('a discovery service of etcd 3.7', { timeout: 120_000 }, (
 describe.runIf(exact && process.getuid?.() === 0)('SRV records', { timeout: 120_000 }, () => {
   const resolvConf = join(tmpdir(), `etcd-resolv-${process.pid}.conf`);
   let dns: DnsServer;
-  /** Runs a command in a mount namespace whose resolv.conf names the test's DNS server. */
+  /** Makes one process use the test's DNS server. */
   const resolved = (command: readonly string[]): readonly string[] => [
     ...['unshare', '--mount', 'sh', '-c'],
     `mount --bind ${resolvConf} /etc/resolv.conf && exec "$@"`,
@@ -139,24 +149,25 @@ describe.runIf(exact && process.getuid?.() === 0)('SRV records', { timeout: 120_
   });
 
   it.each(mixes)('lets %s bootstrap a cluster', async (_, commands) => {
-    const seats = await findSeats(3);
-    const targets = seats.map(({ name, peerPort }) => ({
+    const addresses = (await freeAddresses(3)).map((address) => ({
+      ...address,
+      advertisedPeerUrl: address.peerUrl.replace('127.0.0.1', `${address.name}.found.test`),
+    }));
+    const targets = addresses.map(({ name, peerUrl }) => ({
       target: `${name}.found.test`,
-      port: peerPort,
+      port: Number(new URL(peerUrl).port),
     }));
     dns.answers = {
       srv: { '_etcd-server-lab._tcp.found.test': targets },
       a: Object.fromEntries(targets.map(({ target }) => [target, '127.0.0.1'])),
     };
-    const cluster = await ClusterServers.find(commands.map(resolved), seats, (seat) => [
-      '--discovery-srv=found.test',
-      '--discovery-srv-name=lab',
-      `--initial-advertise-peer-urls=http://${seat.name}.found.test:${seat.peerPort}`,
-    ]);
+    const flags = ['--discovery-srv=found.test', '--discovery-srv-name=lab'];
+    const servers = await discover(commands.map(resolved), addresses, flags);
     try {
-      for (const seat of seats) expect(named(await membersAt(seat))).toEqual(['m1', 'm2', 'm3']);
+      for (const server of servers)
+        expect(named(await membersAt(server))).toEqual(['m1', 'm2', 'm3']);
     } finally {
-      await cluster.close();
+      await closeAll(servers);
     }
   });
 

@@ -3,12 +3,13 @@
 // steps.
 import { execFile } from 'node:child_process';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { type Ctl, findBinaries } from './binaries.ts';
+import { Server } from '../support/server.ts';
+import { until } from '../support/until.ts';
+import { type Ctl, findBinaries, olderThan } from './binaries.ts';
 import { GrpcClient } from './client.ts';
 import { httpRequest } from './http-client.ts';
 import { newestErrorBody } from './json-text.ts';
 import { decode, method } from './proto.ts';
-import { olderThan, Server, until } from './servers.ts';
 
 const CTL_MS_MAX = 10_000;
 const DECIDED_MS_MAX = 20_000;
@@ -77,7 +78,7 @@ describe.runIf(exact)('a downgrade', () => {
 
   it('survives a restart', async () => {
     await Promise.all(servers.map((server) => server.kill()));
-    await Promise.all(servers.map((server) => server.launch()));
+    await Promise.all(servers.map((server) => server.start()));
     const told = await Promise.all(servers.map(statusOf));
     expect(told[0]).toEqual(told[1]);
     expect(told[0]).toMatchObject({ downgradeInfo: { enabled: true } });

@@ -2,8 +2,8 @@
 import { expect, it, onTestFinished } from 'vitest';
 import { connect } from '../../src/index.ts';
 import { duOf, keysSeenDuring, runDu } from '../support/du.ts';
+import { Server } from '../support/server.ts';
 import { findBinaries } from './binaries.ts';
-import { Server } from './servers.ts';
 import { fill } from './snapshot-content.ts';
 
 const { node, go, older } = await findBinaries();

@@ -2,10 +2,10 @@
 import { fileURLToPath } from 'node:url';
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
 import { connect, type Etcd, startEtcd } from '../../src/index.ts';
+import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
 import { startRelay } from '../support/relay.ts';
 import { findBinaries } from './binaries.ts';
-import { freePort } from './servers.ts';
 
 const { go } = await findBinaries();
 const ETCDCTL = fileURLToPath(new URL('../../dist/etcdctl.js', import.meta.url));

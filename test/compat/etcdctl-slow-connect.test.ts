@@ -1,14 +1,13 @@
 // Our etcdctl and Go's against a server that takes 3 s to accept each connection.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { type AddressInfo, connect, createServer } from 'node:net';
 import { text } from 'node:stream/consumers';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
-import { expect, it, onTestFinished } from 'vitest';
+import { expect, it } from 'vitest';
 import { startEtcd } from '../../src/index.ts';
 import { referenceProgram } from '../support/go-programs.mjs';
-import { childEnv } from './servers.ts';
+import { childEnv } from '../support/program.ts';
+import { startRelay } from '../support/relay.ts';
 
 const OURS = [process.execPath, fileURLToPath(new URL('../../dist/etcdctl.js', import.meta.url))];
 const GO = [await referenceProgram('etcdctl')];
@@ -17,15 +16,8 @@ it('--dial-timeout and --command-timeout limit what they do in etcd', async () =
   await using etcd = await startEtcd();
   const lease = (await etcd.client.rpc.leaseGrant({ ttl: 600 })).id.toString(16);
   await etcd.client.compact((await etcd.client.put('a', '')).revision);
-  const relay = createServer(async (near) => {
-    near.on('error', () => undefined);
-    await sleep(3000);
-    const far = connect(Number(new URL(etcd.clientUrls[0] ?? '').port), '127.0.0.1');
-    near.pipe(far.on('error', () => near.destroy())).pipe(near);
-  });
-  await once(relay.listen(0, '127.0.0.1'), 'listening');
-  onTestFinished(() => void relay.close());
-  const endpoint = `--endpoints=127.0.0.1:${(relay.address() as AddressInfo).port}`;
+  using relay = await startRelay(etcd.clientUrls[0] ?? '', 3000);
+  const endpoint = `--endpoints=${new URL(relay.url).host}`;
   const outcomes = {
     '--command-timeout=60s get a': 0,
     '--dial-timeout=1s --command-timeout=60s get a': 0,

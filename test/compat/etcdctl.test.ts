@@ -2,14 +2,14 @@
 // etcd's against equal servers: output, exit code and error text must be equal apart from
 // addresses, times, sizes and server-chosen lease ids.
 import { spawn } from 'node:child_process';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
-import { type Ctl, findBinaries } from './binaries.ts';
+import { Server } from '../support/server.ts';
+import { type Ctl, findBinaries, olderThan } from './binaries.ts';
 import { GrpcClient } from './client.ts';
 import { type CtlLine, SCRIPT } from './etcdctl-script.ts';
-import { olderThan, Server } from './servers.ts';
 
 const COMMAND_MS_MAX = 20_000;
 const { node, go, exact, ctls } = await findBinaries();
@@ -91,7 +91,7 @@ function compare(name: string, sides: readonly [Side, Side]): void {
 
 /** One command's exit code, output and errors as one text with all that may differ masked. */
 function run(ctl: Ctl, server: Server, line: CtlLine): Promise<string> {
-  const snapshot = join(server.dataDir, `snapshot-${process.hrtime.bigint()}`);
+  const snapshot = join(dirname(server.dataDir), `snapshot-${process.hrtime.bigint()}`);
   const args = line.args.map((arg) => (arg === 'SNAPSHOT' ? snapshot : arg));
   const own = args.some((arg) => arg.startsWith('--endpoints'));
   const dashes = args.indexOf('--');
@@ -129,7 +129,7 @@ function run(ctl: Ctl, server: Server, line: CtlLine): Promise<string> {
 function mask(text: string, server: Server, { args }: CtlLine): string {
   let masked = text
     .replace(/^Hint: .*\n/gm, '') // Difference C16 of docs/compat.md.
-    .replaceAll(server.dataDir, 'DIR')
+    .replaceAll(dirname(server.dataDir), 'DIR')
     .replace(/snapshot-\d+/g, 'snapshot')
     .replaceAll(`:${server.port}`, ':PORT')
     .replace(/\{"level":.*"msg"/g, '{LOG "msg"') // Times, addresses in memory, source lines.

@@ -10,17 +10,11 @@ import { allBuckets, bucketRange, keyInBucket } from '../../src/base/buckets.ts'
 import { BboltReader } from '../../src/bbolt/reader.ts';
 import { LevelEngine } from '../../src/storage/level-engine.ts';
 import { sourceOf } from '../support/bytes-source.ts';
+import { freeAddresses, initialClusterOf } from '../support/member-flags.ts';
+import { childEnv } from '../support/program.ts';
+import { closeAll, MEMBER_FLAGS, Server, startAll } from '../support/server.ts';
 import { findBinaries } from './binaries.ts';
-import {
-  ClusterServers,
-  endpoint,
-  findSeats,
-  foundingFlags,
-  peerUrl,
-  type Seat,
-} from './cluster-servers.ts';
 import type { Message } from './proto.ts';
-import { childEnv, MEMBER_FLAGS, Server } from './servers.ts';
 import { ask, EVERYTHING, fill, hashKv, leasesOf } from './snapshot-content.ts';
 
 const run = promisify(execFile);
@@ -115,12 +109,12 @@ describe.runIf(reference !== undefined && ctl !== undefined)('etcdutl', () => {
       await ask(server, 'Maintenance/Alarm', { ...(alarms as Message[])[0], action: 2 });
       await ask(server, 'KV/Put', { key: Buffer.from('after'), value: Buffer.from('restore') });
       await server.stop();
-      const folder = join(server.dataDir, 'data');
+      const folder = server.dataDir;
       const after = await ours(['hashkv', folder, '-w', 'json']);
       expect(after.code).toBe(0);
       await ours(['defrag', '--data-dir', folder]);
       expect(await ours(['hashkv', folder, '-w', 'json'])).toEqual(after);
-      await server.launch();
+      await server.start();
       expect((await hashKv(server))['hash']).toBe(JSON.parse(after.stdout).hash);
     } finally {
       await server.close();
@@ -149,20 +143,25 @@ describe.runIf(reference !== undefined && ctl !== undefined)('etcdutl', () => {
   });
 
   it("restores a cluster whose members have etcd's ids", async () => {
-    const seats = await findSeats(3);
-    const wordsOf = (seat: Seat, dataDir: string): readonly string[] => [
-      ...['snapshot', 'restore', snapshot, '--data-dir', dataDir, '--name', seat.name],
-      ...['--initial-advertise-peer-urls', peerUrl(seat), ...foundingFlags(seats)],
-    ];
-    const cluster = await ClusterServers.found(node, seats, async (seat, dataDir) => {
-      // The tools name the ids of cluster and members as they make them.
-      await same(wordsOf(seat, dataDir), dataDir);
+    const addresses = await freeAddresses(3);
+    const initialCluster = initialClusterOf(addresses);
+    const servers = addresses.map(
+      (address) => new Server({ ...address, initialCluster, command: node }),
+    );
+    await startAll(servers, async ({ name, dataDir, peerUrl }) => {
+      const words = [
+        ...['snapshot', 'restore', snapshot, '--data-dir', dataDir, '--name', name],
+        ...['--initial-advertise-peer-urls', peerUrl, `--initial-cluster=${initialCluster}`],
+        '--initial-cluster-token=compat-cluster',
+      ];
+      // Both tools print the cluster and member IDs that they generate.
+      await same(words, dataDir);
     });
     try {
-      for (const seat of seats) {
-        expect((await hashKv({ endpoint: endpoint(seat) }))['hash']).toBe(theirs['hash']);
+      for (const server of servers) {
+        expect((await hashKv(server))['hash']).toBe(theirs['hash']);
       }
-      const [first, ...others] = seats.map((seat) => ({ endpoint: endpoint(seat) }));
+      const [first, ...others] = servers;
       if (first === undefined) throw new Error('no member');
       const { alarms } = await ask(first, 'Maintenance/Alarm', { action: 0 });
       for (const alarm of alarms as Message[]) {
@@ -174,7 +173,7 @@ describe.runIf(reference !== undefined && ctl !== undefined)('etcdutl', () => {
         expect(read['count']).toBe('1');
       }
     } finally {
-      await cluster.close();
+      await closeAll(servers);
     }
   }, 120_000);
 
@@ -205,7 +204,7 @@ describe.runIf(reference !== undefined && ctl !== undefined)('etcdutl', () => {
   it('refuses occupied directories, and changes nothing', async () => {
     const server = await Server.start({ label: 'ours', command: node });
     try {
-      const data = join(server.dataDir, 'data');
+      const data = server.dataDir;
       const before = await filesIn(data);
       await same(['snapshot', 'restore', snapshot, '--data-dir', data]);
       await same([

@@ -1,10 +1,11 @@
 // etcd 3.7 behaviour that random operations do not reach, asserted by value on both servers:
 // fragmentation of large watch responses, and the hash after Compact(0).
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { Server } from '../support/server.ts';
+import { until } from '../support/until.ts';
 import { findBinaries } from './binaries.ts';
 import { GrpcClient } from './client.ts';
 import { decode, type Message, method } from './proto.ts';
-import { Server, until } from './servers.ts';
 
 const { node, go, exact } = await findBinaries();
 const commands = [{ label: 'ours', command: node }];

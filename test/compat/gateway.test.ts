@@ -2,11 +2,12 @@
 // error bodies, streams and the plain endpoints.
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
+import { Server } from '../support/server.ts';
+import { until } from '../support/until.ts';
 import { findBinaries } from './binaries.ts';
 import { PROBES, type Probe } from './gateway-probes.ts';
 import { type HttpAnswer, http2Request, httpRequest, LineStream } from './http-client.ts';
 import { compactJson, newestErrorBody } from './json-text.ts';
-import { Server, until } from './servers.ts';
 
 const HEADERS = [
   'content-type',

@@ -8,9 +8,10 @@ import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { h2spec } from '../support/go-programs.mjs';
-import { Program } from '../support/program.ts';
+import { freeAddress } from '../support/member-flags.ts';
+import { freePort } from '../support/ports.ts';
+import { closeAll, Server } from '../support/server.ts';
 import { findBinaries } from './binaries.ts';
-import { freePort } from './servers.ts';
 
 const run = promisify(execFile);
 const { node, go, exact } = await findBinaries();
@@ -18,7 +19,7 @@ const { node, go, exact } = await findBinaries();
 /** etcd passes it when the frames arrive before its refusal has left, which is rare. */
 const BY_CHANCE = /6\.9\.1: .* above 2\^31-1 on a stream/;
 
-const programs: Program[] = [];
+const servers: Server[] = [];
 let folder: string;
 let tool: string;
 
@@ -28,7 +29,7 @@ beforeAll(async () => {
 }, 300_000);
 
 afterAll(async () => {
-  for (const program of programs) await program.close();
+  await closeAll(servers);
   await rm(folder, { recursive: true, force: true });
 });
 
@@ -38,25 +39,18 @@ interface Ports {
 }
 
 async function serve(name: string, command: readonly string[]): Promise<Ports> {
-  const [plain, secure, peer] = [await freePort(), await freePort(), await freePort()];
-  const peerUrl = `http://127.0.0.1:${peer}`;
-  const program = new Program([
-    ...command,
-    `--name=${name}`,
-    `--data-dir=${join(folder, name)}`,
-    `--listen-client-urls=http://127.0.0.1:${plain},https://127.0.0.1:${secure}`,
-    `--advertise-client-urls=http://127.0.0.1:${plain}`,
-    `--listen-peer-urls=${peerUrl}`,
-    `--initial-advertise-peer-urls=${peerUrl}`,
-    `--initial-cluster=${name}=${peerUrl}`,
+  const [address, secure] = [await freeAddress(name), await freePort()];
+  const server = new Server({ ...address, command });
+  servers.push(server);
+  const program = server.spawn([
+    `--listen-client-urls=${address.url},https://127.0.0.1:${secure}`,
     '--auto-tls',
     // Without a limit h2spec would open streams until it has found one.
     '--max-concurrent-streams=100',
   ]);
-  programs.push(program);
   await program.saw('serving client traffic securely');
   await program.saw('serving client traffic insecurely');
-  return { plain, secure };
+  return { plain: server.port, secure };
 }
 
 /** The cases that passed. h2spec itself fails when one of them does. */

@@ -11,6 +11,7 @@ import { referenceProgram } from '../support/go-programs.mjs';
 import { PROXIED_HOST, startHttpProxy } from '../support/http-proxy.ts';
 import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
+import { testServer } from '../support/server.ts';
 import { findBinaries } from './binaries.ts';
 
 const { node, go, ctls } = await findBinaries();
@@ -34,7 +35,7 @@ function start(command: readonly string[], env: Env): Program {
   const cwd = mkdtempSync(join(tmpdir(), 'etcd-http-proxy-'));
   const program = new Program(command, { env, cwd });
   onTestFinished(async () => {
-    await program.stop('SIGKILL');
+    await program.close();
     rmSync(cwd, { recursive: true });
   });
   return program;
@@ -153,21 +154,23 @@ it.each([
   const urls: string[] = [];
   const peers: string[] = [];
   for (const [at, command] of [node, go].entries()) {
-    const [url, peerPort] = [`http://127.0.0.1:${await freePort()}`, await freePort()];
+    const peerPort = await freePort();
     const tls = [`--peer-cert-file=${certFile}`, `--peer-key-file=${keyFile}`];
-    urls.push(url);
     peers.push(await forPeers.expose(peerPort));
-    const flags = [
-      `--name=m${at}`,
-      `--listen-client-urls=${url}`,
-      `--advertise-client-urls=${url}`,
-      `--listen-peer-urls=${scheme}://127.0.0.1:${peerPort}`,
-      `--initial-advertise-peer-urls=${scheme}://${peers[at]}`,
+    const server = await testServer({
+      command,
+      name: `m${at}`,
+      peerUrl: `${scheme}://127.0.0.1:${peerPort}`,
+      advertisedPeerUrl: `${scheme}://${peers[at]}`,
+      initialCluster: '',
+      env: { HTTPS_PROXY: tunnels.address, HTTP_PROXY: forwards.address },
+    });
+    urls.push(server.url);
+    server.spawn([
       `--discovery-endpoints=${discovery}`,
       '--discovery-token=t',
       ...(scheme === 'https' ? [...tls, `--peer-trusted-ca-file=${ca.certFile}`] : []),
-    ];
-    start([...command, ...flags], { HTTPS_PROXY: tunnels.address, HTTP_PROXY: forwards.address });
+    ]);
   }
   const [writer, reader] = urls.map((url) => connect(url, { timeoutMs: 60_000 }));
   onTestFinished(async () => void (await Promise.all([writer?.close(), reader?.close()])));

@@ -5,10 +5,10 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { Server } from '../support/server.ts';
 import { findBinaries } from './binaries.ts';
 import type { GrpcAnswer } from './client.ts';
 import { decode, type Message, method } from './proto.ts';
-import { Server } from './servers.ts';
 import { metadataOf, Side } from './side.ts';
 
 const { node, go, exact } = await findBinaries();

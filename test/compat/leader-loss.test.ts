@@ -3,10 +3,11 @@
 import { expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { startCluster } from '../../src/index.ts';
+import { freeAddresses, initialClusterOf } from '../support/member-flags.ts';
 import { startRelay } from '../support/relay.ts';
+import { closeAll, Server, startAll } from '../support/server.ts';
+import { until } from '../support/until.ts';
 import { findBinaries } from './binaries.ts';
-import { ClusterServers, endpoint, findSeats, peerUrl } from './cluster-servers.ts';
-import { until } from './servers.ts';
 
 const { node, go } = await findBinaries();
 if (go === null) throw new Error('no etcd to compare with: set ETCD_GO_CMD');
@@ -27,29 +28,30 @@ interface Subject extends AsyncDisposable {
 }
 
 async function processes(command: readonly string[], ...flags: string[]): Promise<Subject> {
-  const seats = await findSeats(3);
-  const relays = await Promise.all(seats.map((seat) => startRelay(peerUrl(seat))));
-  const servers = await ClusterServers.find([command], seats, (seat) => [
-    `--initial-advertise-peer-urls=${relays[seats.indexOf(seat)]?.url}`,
-    `--initial-cluster=${seats.map(({ name }, i) => `${name}=${relays[i]?.url}`).join()}`,
-    `--election-timeout=${ELECTION_MS}`,
-    ...flags,
-  ]);
-  const seat = (at: number) => must(seats[at], 'a member');
+  const direct = await freeAddresses(3);
+  const relays = await Promise.all(direct.map(({ peerUrl }) => startRelay(peerUrl)));
+  const addresses = direct.map((one, i) => ({ ...one, advertisedPeerUrl: `${relays[i]?.url}` }));
+  flags.push(`--election-timeout=${ELECTION_MS}`);
+  const initialCluster = initialClusterOf(addresses);
+  const servers = addresses.map(
+    (address) => new Server({ ...address, initialCluster, command, flags }),
+  );
+  await startAll(servers);
+  const server = (at: number) => must(servers[at], 'a member');
   return {
-    urls: seats.map((one) => `http://${endpoint(one)}`),
-    crash: (at) => servers.stop(seat(at), 'SIGKILL'),
+    urls: servers.map(({ url }) => url),
+    crash: (at) => server(at).kill(),
     pause(at) {
-      servers.signal(seat(at), 'SIGSTOP');
-      return () => servers.signal(seat(at), 'SIGCONT');
+      server(at).freeze();
+      return () => server(at).thaw();
     },
     isolate(at, id) {
       const sender = `X-Server-From: ${BigInt(id).toString(16)}`;
       for (const [i, relay] of relays.entries()) relay.freeze(i === at ? '' : sender);
     },
     async [Symbol.asyncDispose]() {
-      await servers.close();
       for (const relay of relays) relay[Symbol.dispose]();
+      await closeAll(servers);
     },
   };
 }

@@ -3,9 +3,10 @@
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { Server } from '../support/server.ts';
+import { until } from '../support/until.ts';
 import { type Ctl, findBinaries } from './binaries.ts';
 import { httpRequest, LineStream } from './http-client.ts';
-import { Server, until } from './servers.ts';
 
 const run = promisify(execFile);
 const { node, go, exact, ctls } = await findBinaries();

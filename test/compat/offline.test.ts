@@ -10,8 +10,9 @@ import { stateOfMember } from '../etcdutl/salvaged.ts';
 import { DB, newDirectory, utl } from '../etcdutl/support.ts';
 import { runCommand } from '../support/command.ts';
 import { flipBit, largeValue } from '../support/damage.ts';
+import { childEnv } from '../support/program.ts';
+import { MEMBER_FLAGS, Server } from '../support/server.ts';
 import { findBinaries } from './binaries.ts';
-import { childEnv, MEMBER_FLAGS, Server } from './servers.ts';
 
 const exec = promisify(execFile);
 const { restorers, ctls } = await findBinaries();

@@ -12,8 +12,8 @@ import { parse } from 'yaml';
 import { type EtcdCluster, startCluster } from '../../src/index.ts';
 import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
+import { until } from '../support/until.ts';
 import { LineStream } from './http-client.ts';
-import { until } from './servers.ts';
 
 interface Alert {
   readonly alert: string;

@@ -1,12 +1,12 @@
 // One of the two servers under comparison, and how an operation is sent to it.
 import { Metadata } from '@grpc/grpc-js';
+import type { Server } from '../support/server.ts';
 import { type GrpcAnswer, GrpcClient } from './client.ts';
 import { httpRequest } from './http-client.ts';
 import { compactJson, newestErrorBody, requestJson } from './json-text.ts';
 import type { Operation } from './operations.ts';
 import { decode, encode, type Message, method } from './proto.ts';
 import type { Prng } from './random.ts';
-import type { Server } from './servers.ts';
 
 export type Via = 'grpc' | 'json';
 

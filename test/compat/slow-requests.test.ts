@@ -1,10 +1,11 @@
 // Compares the log lines for slow and failed requests with etcd's, with both servers set to treat
 // every request as slow. All fields must match except times, addresses and request IDs.
 import { afterAll, beforeAll, expect, it } from 'vitest';
+import { Server } from '../support/server.ts';
+import { until } from '../support/until.ts';
 import { findBinaries } from './binaries.ts';
 import { GrpcClient } from './client.ts';
 import type { Message } from './proto.ts';
-import { Server, until } from './servers.ts';
 
 const TEXTS = ['apply request took too long', 'failed to apply request', 'request stats'];
 const TINY = ['--warning-apply-duration=1ns', '--warning-unary-request-duration=1ns'];

@@ -7,10 +7,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { type Ctl, findBinaries } from './binaries.ts';
+import { MEMBER_FLAGS, Server } from '../support/server.ts';
+import { until } from '../support/until.ts';
+import { type Ctl, findBinaries, olderThan } from './binaries.ts';
 import { httpRequest } from './http-client.ts';
 import type { Message } from './proto.ts';
-import { MEMBER_FLAGS, olderThan, Server, until } from './servers.ts';
 import { ask, EVERYTHING, fill, hashKv, leasesOf } from './snapshot-content.ts';
 
 const run = promisify(execFile);

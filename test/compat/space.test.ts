@@ -1,9 +1,10 @@
 // Compares quota, compaction and defragmentation with etcd step by step: client responses, log
 // lines and their fields. Sizes and times are masked.
 import { afterEach, describe, expect, it } from 'vitest';
+import { Server } from '../support/server.ts';
+import { until } from '../support/until.ts';
 import { findBinaries } from './binaries.ts';
 import { httpRequest } from './http-client.ts';
-import { Server, until } from './servers.ts';
 
 const { node, go, exact } = await findBinaries();
 const VALUE_BYTES = 32 * 1024;
@@ -109,7 +110,7 @@ describe.runIf(exact)('backend space', { timeout: 240_000 }, () => {
       };
       await said();
       await server.stop();
-      await server.launch();
+      await server.start();
       await said();
       const compare = [{ target: 'VERSION', key: base64('k'), version: '0', result: 'EQUAL' }];
       const small = { requestPut: { key: base64('t'), value: base64('v') } };
@@ -183,9 +184,9 @@ describe.runIf(exact)('backend space', { timeout: 240_000 }, () => {
       const compaction = { revision: '81', physical: true };
       expect(await post(server, '/v3/kv/compaction', compaction)).toMatch(/^200/);
       await server.stop();
-      await server.launch();
+      await server.start();
       await server.stop();
-      await server.launch();
+      await server.start();
       const { dbSize } = await statusOf(server);
       expect(Number(dbSize)).toBeLessThan(1024 * 1024);
       return linesOf(server, /defrag/i);

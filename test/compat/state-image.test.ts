@@ -20,9 +20,9 @@ import { Wal } from '../../src/wal/wal.ts';
 import { sourceOf } from '../support/bytes-source.ts';
 import { Follower, type Sent, startLeader } from '../support/follower.ts';
 import { LoneReplica } from '../support/lone-replica.ts';
+import { ADVERTISED_PEER_URL, Server } from '../support/server.ts';
 import { varint } from '../support/varint.ts';
-import { findBinaries } from './binaries.ts';
-import { ADVERTISED_PEER_URL, olderThan, Server } from './servers.ts';
+import { findBinaries, olderThan } from './binaries.ts';
 import { ask } from './snapshot-content.ts';
 
 const LEASE = 0x7001n as LeaseId;
@@ -169,7 +169,7 @@ describe.runIf(restorers.length > 0)('a Raft snapshot', () => {
       const { lone } = follower;
       try {
         await fill(etcd);
-        const file = join(etcd.dataDir, 'saved.db');
+        const file = join(etcd.dataDir, '../saved.db');
         const ctl = must(ctls.at(-1), 'an etcdctl').path;
         await run(ctl, ['snapshot', 'save', file, `--endpoints=${etcd.endpoint}`]);
         await follower.receive(await sentTo(learner, etcd, await readFile(file)));

@@ -7,9 +7,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { childEnv } from '../support/program.ts';
+import { Server } from '../support/server.ts';
+import { until } from '../support/until.ts';
 import { findBinaries } from './binaries.ts';
 import { decode, type Message, method } from './proto.ts';
-import { childEnv, Server, until } from './servers.ts';
 import { metadataOf, Side } from './side.ts';
 
 const { node, go, exact } = await findBinaries();

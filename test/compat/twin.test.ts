@@ -1,8 +1,8 @@
 // Differential test: random operations must get the same responses from this server and etcd. SEED
 // and OPS reproduce or lengthen a run; ETCD_NODE_CMD and ETCD_GO_CMD select the servers.
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { Server } from '../support/server.ts';
 import { findBinaries } from './binaries.ts';
-import { Server } from './servers.ts';
 import { Side } from './side.ts';
 import { Twin } from './twin.ts';
 

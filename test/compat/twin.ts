@@ -2,11 +2,11 @@
 // the first response that differs. `normalise` removes what may differ between two correct servers,
 // and version-differences.ts lists what may differ in an older etcd. Everything else is compared
 // byte for byte.
+import { olderThan } from './binaries.ts';
 import { hasOpenEndedDelete, type Operation, randomOperation, type World } from './operations.ts';
 import type { Message } from './proto.ts';
 import { Prng } from './random.ts';
 import { hasTies, settleTies } from './range-ties.ts';
-import { olderThan } from './servers.ts';
 import { type Answer, type Prepared, plain, prepare, type Side } from './side.ts';
 import { allowedDifference, avoidedByOld } from './version-differences.ts';
 import { MARKER_KEY, WatchPair } from './watch-pair.ts';

@@ -6,9 +6,8 @@ import { connect, startEtcd } from '../../src/index.ts';
 import { newPath, utl } from '../etcdutl/support.ts';
 import { tool } from '../storage/member.ts';
 import { referenceProgram } from '../support/go-programs.mjs';
-import { freePort } from '../support/ports.ts';
-import { Program } from '../support/program.ts';
 import { builtRelease, RELEASES } from '../support/releases.mjs';
+import { testServer } from '../support/server.ts';
 import { v2 } from '../support/v2.ts';
 
 async function backup(): Promise<string> {
@@ -33,15 +32,9 @@ it("Go's etcd serves it, and its later snapshots do not bring old v2 keys back",
   const go = (...args: string[]) => String(execFileSync(etcdutl, args, { stdio: 'pipe' }));
   expect(go('snapshot', 'status', file)).toBe((await utl('snapshot', 'status', file)).stdout);
   go('snapshot', 'restore', file, '--data-dir', dataDir);
-  const url = `http://127.0.0.1:${await freePort()}`;
-  const server = new Program([
-    ...[await referenceProgram('etcd'), `--data-dir=${dataDir}`],
-    ...[`--listen-client-urls=${url}`, `--advertise-client-urls=${url}`],
-    `--listen-peer-urls=http://127.0.0.1:${await freePort()}`,
-  ]);
-  onTestFinished(() => server.close());
-  await server.saw('ready to serve client requests');
-  const client = connect([url]);
+  const server = await testServer({ command: [await referenceProgram('etcd')], dataDir });
+  await server.start();
+  const client = connect([server.url]);
   onTestFinished(() => client.close());
   expect(await client.get('three')).toBe('3');
   await writeFile(later, client.maintenance.snapshot());

@@ -1,10 +1,11 @@
 // What etcd 3.4 answers differently from 3.7, each entry with the documented change behind it.
 // Only used when one of the two compared servers is older than 3.7, where the comparison is a check
 // of the harness (a difference must be found and explained), not of the server under test.
+
+import { olderThan } from './binaries.ts';
 import type { Operation } from './operations.ts';
 import type { Message } from './proto.ts';
 import { settleTies } from './range-ties.ts';
-import { olderThan } from './servers.ts';
 import { type Answer, type Prepared, plain, type Side } from './side.ts';
 
 interface Difference {

@@ -11,9 +11,8 @@ import { systemClock } from '../../src/platform/clock.ts';
 import { systemDisk } from '../../src/platform/disk.ts';
 import type { Entry } from '../../src/raft/messages.ts';
 import { Wal } from '../../src/wal/wal.ts';
-import { freePort } from '../support/ports.ts';
-import { Program } from '../support/program.ts';
-import { until } from './servers.ts';
+import { freeAddress } from '../support/member-flags.ts';
+import { Server } from '../support/server.ts';
 
 const ME = 0xfa9af9ca5be139a2n as MemberId;
 const CLUSTER = 0x1654589ad810d13en as ClusterId;
@@ -38,34 +37,17 @@ interface Etcd {
 }
 
 async function startEtcd(command: string, dir: string): Promise<Etcd> {
-  const [client, peer] = [await freePort(), await freePort()];
-  const url = `http://127.0.0.1:${client}`;
-  const program = new Program([
-    command,
-    '--name=n1',
-    `--data-dir=${dir}`,
-    `--listen-client-urls=${url}`,
-    `--advertise-client-urls=${url}`,
-    `--listen-peer-urls=http://127.0.0.1:${peer}`,
-    `--initial-advertise-peer-urls=${PEER_URL}`,
-    `--initial-cluster=n1=${PEER_URL}`,
-  ]);
-  closing.push(() => program.close());
+  const address = { ...(await freeAddress('n1')), advertisedPeerUrl: PEER_URL };
+  const server = new Server({ ...address, command: [command], dataDir: dir });
+  closing.push(() => server.close());
+  await server.start();
   const post = async (path: string, body: object) => {
-    const response = await fetch(`${url}${path}`, { method: 'POST', body: JSON.stringify(body) });
+    const response = await fetch(server.url + path, { method: 'POST', body: JSON.stringify(body) });
     const text = await response.text();
     if (!response.ok) throw new Error(`${path}: ${response.status} ${text}`);
     return JSON.parse(text) as Record<string, unknown>;
   };
-  const isReady = () => {
-    if (program.hasEnded) throw new Error(`${command} is not ready\n${program.log}`);
-    return fetch(`${url}/health`).then(
-      async (response) => (await response.text()).includes('"true"') || null,
-      () => null,
-    );
-  };
-  await until(`${command} is ready`, isReady, 30_000);
-  return { post, stop: (signal) => program.stop(signal) };
+  return { post, stop: (signal) => server.process.stop(signal) };
 }
 
 const base64 = (text: string) => Buffer.from(text).toString('base64');

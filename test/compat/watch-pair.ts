@@ -1,11 +1,11 @@
 // The same watch stream on two servers, over gRPC or over the JSON gateway. Servers may batch
 // events differently, so what is compared is, for every watch id, the sequence of events and of
 // control messages. Event order across watch ids is undefined, and is not compared.
+import { until } from '../support/until.ts';
 import type { BidiStream } from './client.ts';
 import { LineStream } from './http-client.ts';
 import { compactJson, requestJson } from './json-text.ts';
 import { decode, type Message, method } from './proto.ts';
-import { until } from './servers.ts';
 import { type Headers, metadataOf, plain, type Side } from './side.ts';
 
 const WATCH = 'Watch/Watch';

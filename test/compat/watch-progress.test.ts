@@ -4,11 +4,12 @@ import { describe, expect, it, onTestFinished } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { connect, op } from '../../src/index.ts';
 import { startProxy } from '../support/proxies.ts';
+import { Server } from '../support/server.ts';
+import { until } from '../support/until.ts';
 import { findBinaries } from './binaries.ts';
 import { type BidiStream, GrpcClient } from './client.ts';
 import { decode, type Message, method } from './proto.ts';
 import { Prng } from './random.ts';
-import { Server, until } from './servers.ts';
 
 const SEED = Number(process.env['SEED'] ?? 1);
 const OPERATIONS = Number(process.env['OPS'] ?? 200);

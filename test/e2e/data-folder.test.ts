@@ -1,45 +1,23 @@
 // The data directory: permissions, unwritable paths, and a second process on the same directory.
 // Expects a fresh build.
-import { chmod, mkdir, mkdtemp, rm, stat, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { chmod, mkdir, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, it } from 'vitest';
-import { freePort } from '../compat/servers.ts';
+import { beforeEach, expect, it } from 'vitest';
 import { IS_POSIX } from '../support/posix.ts';
-import { Program } from '../support/program.ts';
+import { type Server, testServer } from '../support/server.ts';
 
 const READY = 'successfully notified init daemon';
 const ADVICE =
   'The recommended permission is \\"-rwx------\\" to prevent possible unprivileged access to ' +
   'the data';
 
-let folder: string;
+let server: Server;
 let data: string;
-const programs: Program[] = [];
 
 beforeEach(async () => {
-  folder = await mkdtemp(join(tmpdir(), 'etcd-folder-'));
-  data = join(folder, 'data');
+  server = await testServer();
+  data = server.dataDir;
 });
-afterEach(async () => {
-  for (const program of programs.splice(0)) await program.close();
-  await rm(folder, { recursive: true, force: true });
-});
-
-async function start(): Promise<Program> {
-  const [client, peer] = [await freePort(), await freePort()].map((port) => `localhost:${port}`);
-  const program = new Program([
-    process.execPath,
-    '--no-warnings',
-    'dist/etcd.js',
-    `--data-dir=${data}`,
-    `--listen-client-urls=http://${client?.replace('localhost', '127.0.0.1')}`,
-    `--advertise-client-urls=http://${client}`,
-    `--listen-peer-urls=http://${peer?.replace('localhost', '127.0.0.1')}`,
-  ]);
-  programs.push(program);
-  return program;
-}
 
 async function modeOf(path: string): Promise<string> {
   return ((await stat(path)).mode & 0o777).toString(8);
@@ -47,7 +25,7 @@ async function modeOf(path: string): Promise<string> {
 
 it('creates the data directory for its owner only, without a warning', async ({ skip }) => {
   skip(!IS_POSIX);
-  const program = await start();
+  const program = server.spawn();
   await program.saw(READY);
   for (const path of ['', 'member', 'member/snap', 'member/wal']) {
     expect(await modeOf(join(data, path))).toBe('700');
@@ -59,7 +37,7 @@ it('keeps existing permissions, and warns unless they are 0700', async ({ skip }
   skip(!IS_POSIX);
   await mkdir(data);
   await chmod(data, 0o1755);
-  const program = await start();
+  const program = server.spawn();
   await program.saw(READY);
   expect(program.log).toContain(
     `"msg":"check file permission","error":"directory \\"${data}\\" exist, but the permission is ` +
@@ -71,7 +49,7 @@ it('keeps existing permissions, and warns unless they are 0700', async ({ skip }
 it('fails to start if the data directory is not writable', async () => {
   await mkdir(data, { mode: 0o700 });
   await writeFile(join(data, 'member'), '');
-  const program = await start();
+  const program = server.spawn();
   expect(await program.end()).toEqual({ code: 1, signal: null });
   const reason = `open ${data}/member/.touch: not a directory`;
   const error = `"error":"cannot access member directory: ${reason}"`;
@@ -80,9 +58,9 @@ it('fails to start if the data directory is not writable', async () => {
 });
 
 it('a second process on the same data directory exits at once', async () => {
-  const first = await start();
+  const first = server.spawn();
   await first.saw(READY);
-  const second = await start();
+  const second = (await testServer({ dataDir: data })).spawn();
   expect(await second.end()).toEqual({ code: 1, signal: null });
   expect(second.log).toContain('another process uses the database in');
   expect(await first.stop()).toEqual({ code: null, signal: 'SIGTERM' });
@@ -91,7 +69,7 @@ it('a second process on the same data directory exits at once', async () => {
 it('is refused, at every start, if it holds only an unfinished restore', async () => {
   await mkdir(join(data, 'member.restoring'), { recursive: true });
   for (const _ of [1, 2]) {
-    const program = await start();
+    const program = server.spawn();
     await expect(program.saw(READY)).rejects.toThrow('a snapshot restore has not finished');
     expect((await program.end()).code).toBe(1);
   }

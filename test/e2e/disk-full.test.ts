@@ -2,14 +2,16 @@
 // writes must survive. Needs root and Linux.
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
+import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { nodeCommand } from '../compat/binaries.ts';
 import { httpRequest } from '../compat/http-client.ts';
-import { childEnv, freePort, until } from '../compat/servers.ts';
-import { Program } from '../support/program.ts';
+import { type Address, freeAddress } from '../support/member-flags.ts';
+import { Server } from '../support/server.ts';
+import { until } from '../support/until.ts';
 
 const DISK_MIB = 48;
 const VALUE_BYTES = 64 * 1024;
@@ -30,34 +32,38 @@ const base64 = (text: string): string => Buffer.from(text).toString('base64');
 class SmallDisk {
   readonly #path = mkdtempSync(join(tmpdir(), 'etcd-small-disk-'));
   readonly #holder: ChildProcess;
-  readonly #ports: readonly [number, number];
-  #member: Program | undefined;
+  readonly member: Server;
   readonly acknowledged = new Map<string, string>();
-  /** The values of puts with an unknown outcome, by key. */
+  /** The value of a put that got no response, and may have been applied. */
   readonly #unanswered = new Map<string, string>();
 
-  private constructor(ports: readonly [number, number]) {
-    this.#ports = ports;
-    // It ends when its input does.
+  private constructor(address: Address) {
+    // The shell exits when its stdin closes.
     const mount = `mount -t tmpfs -o size=${DISK_MIB}m none "$1" && echo mounted && cat`;
     this.#holder = spawn('unshare', ['-m', 'sh', '-c', mount, 'sh', this.#path]);
+    this.member = new Server({
+      ...address,
+      command: ['nsenter', ...this.#inside(), ...nodeCommand()],
+      dataDir: `${this.#path}/data`,
+      flags: ['--snapshot-count=20'],
+    });
   }
 
   static async make(): Promise<SmallDisk> {
-    const disk = new SmallDisk([await freePort(), await freePort()]);
+    const disk = new SmallDisk(await freeAddress());
     await new Promise<void>((resolve) => {
       disk.#holder.stdout?.once('data', () => resolve());
     });
     return disk;
   }
 
-  /** What a shell says on this disk. */
+  /** Runs a script with the mount point as $1, and returns its output. */
   shell(script: string): string {
     const args = [...this.#inside(), 'sh', '-c', script, 'sh', this.#path];
     return execFileSync('nsenter', args, { encoding: 'utf8', stdio: 'pipe' });
   }
 
-  /** Rows are in the engine, and the engine has done what it does behind them. */
+  /** Flushes the backend and waits for its background writes. */
   async settle(): Promise<void> {
     await this.post('/v3/maintenance/hash', {});
     const sizes: string[] = [];
@@ -67,35 +73,20 @@ class SmallDisk {
     });
   }
 
-  /** Fills the disk until at most `kib` KiB are free. */
+  /** Leaves at most `kib` KiB free; the member may be writing too. */
   fill(kib: number): void {
     const free = Number(this.shell('df -k --output=avail "$1" | tail -1'));
     this.shell(`dd if=/dev/zero of="$1/filler" bs=1k count=${free - kib} 2>&1 || true`);
   }
 
   async start(): Promise<void> {
-    const [client, peer] = this.#ports.map((port) => `http://127.0.0.1:${port}`);
-    const flags = [
-      `--data-dir=${this.#path}/data`,
-      ...[`--listen-client-urls=${client}`, `--advertise-client-urls=${client}`],
-      ...[`--listen-peer-urls=${peer}`, `--initial-advertise-peer-urls=${peer}`],
-      ...[`--initial-cluster=default=${peer}`, '--snapshot-count=20'],
-    ];
-    const command = ['nsenter', ...this.#inside(), ...nodeCommand(), ...flags];
-    this.#member = new Program(command, { env: childEnv() });
-    await until('a healthy member', async () => {
-      const answer = await this.#ask('GET', '/health').catch(() => null);
-      return answer?.status === 200 ? true : null;
-    });
-  }
-
-  async restart(): Promise<void> {
-    await this.#member?.stop();
-    await this.start();
+    await this.member.start();
+    // Unlike the harness, this does not accept a NOSPACE alarm.
+    expect((await fetch(`${this.member.url}/health`)).status).toBe(200);
   }
 
   async post(path: string, body: object) {
-    return await this.#ask('POST', path, JSON.stringify(body));
+    return httpRequest(this.member.port, { method: 'POST', path, body: JSON.stringify(body) });
   }
 
   /** Whether it was acknowledged. */
@@ -122,31 +113,18 @@ class SmallDisk {
     return lost;
   }
 
-  /** The exit code. */
-  async ended(): Promise<number | null | undefined> {
-    return (await this.#member?.ended)?.code;
-  }
-
-  get log(): string {
-    return this.#member?.log ?? '';
-  }
-
   async remove(): Promise<void> {
-    await this.#member?.stop();
-    const gone = new Promise((resolve) => {
-      this.#holder.once('close', resolve);
-    });
-    this.#holder.stdin?.end();
-    await gone;
-    rmSync(this.#path, { recursive: true });
+    try {
+      await this.member.close();
+    } finally {
+      this.#holder.stdin?.end();
+      await once(this.#holder, 'close');
+      rmSync(this.#path, { recursive: true });
+    }
   }
 
   #inside(): string[] {
     return ['-t', String(this.#holder.pid), '-m', `--wd=${process.cwd()}`];
-  }
-
-  #ask(method: string, path: string, body?: string) {
-    return httpRequest(this.#ports[0], { method, path, ...(body !== undefined && { body }) });
   }
 }
 
@@ -166,8 +144,8 @@ describe.runIf(canMount())('a disk that fills up', { timeout: 120_000 }, () => {
 
   it('during puts makes the member log the cause and exit, and loses no write', async () => {
     for (let i = 0; await disk.put(i); i++) expect(i).toBeLessThan(10_000);
-    expect(await disk.ended()).toBe(1);
-    expect(disk.log).toMatch(/"fatal".*"member failed".*no space left on device/i);
+    expect((await disk.member.ended()).code).toBe(1);
+    expect(disk.member.log).toMatch(/"fatal".*"member failed".*no space left on device/i);
     disk.shell(`mount -o remount,size=${4 * DISK_MIB}m "$1"`);
     await disk.start();
     expect(await disk.lost()).toEqual([]);
@@ -179,10 +157,10 @@ describe.runIf(canMount())('a disk that fills up', { timeout: 120_000 }, () => {
     disk.fill(0);
     const compaction = { revision: String(4 * KEYS), physical: true };
     await disk.post('/v3/kv/compaction', compaction).catch(() => null);
-    // The log has room of its own for a while: what is flushed has none.
+    // The WAL is preallocated, so puts succeed until the backend is flushed.
     for (let i = 0; i < 1000 && (await disk.put(i)); i++);
-    expect(await disk.ended()).toBe(1);
-    expect(disk.log).toMatch(/"fatal".*"member failed".*no space left on device/i);
+    expect((await disk.member.ended()).code).toBe(1);
+    expect(disk.member.log).toMatch(/"fatal".*"member failed".*no space left on device/i);
     disk.shell('rm "$1/filler"');
     await disk.start();
     expect(await disk.lost()).toEqual([]);
@@ -193,8 +171,9 @@ describe.runIf(canMount())('a disk that fills up', { timeout: 120_000 }, () => {
 
   it('leaves gaps between large values if there is no space to move them', async () => {
     await putMany(4 * KEYS);
-    // Values that come are written elsewhere now.
-    await disk.restart();
+    // After a restart, new values go to another file.
+    await disk.member.stop();
+    await disk.start();
     disk.fill(2500);
     const compaction = { revision: String(4 * KEYS), physical: true };
     expect((await disk.post('/v3/kv/compaction', compaction)).status).toBe(200);
@@ -213,7 +192,7 @@ describe.runIf(canMount())('a disk that fills up', { timeout: 120_000 }, () => {
     const refused = await disk.post('/v3/maintenance/defragment', {});
     expect(refused.status).toBe(500);
     expect(refused.body).toContain('no space left on device');
-    expect(disk.log).toMatch(/"warn".*"failed to defragment"/);
+    expect(disk.member.log).toMatch(/"warn".*"failed to defragment"/);
     expect(await disk.put(0)).toBe(true);
     disk.shell('rm "$1/filler"');
     expect((await disk.post('/v3/maintenance/defragment', {})).status).toBe(200);

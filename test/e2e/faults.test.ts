@@ -7,7 +7,8 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { nodeCommand } from '../compat/binaries.ts';
 import { GrpcClient } from '../compat/client.ts';
 import { httpRequest, LineStream } from '../compat/http-client.ts';
-import { Server, until } from '../compat/servers.ts';
+import { Server } from '../support/server.ts';
+import { until } from '../support/until.ts';
 import { FAULTS } from './fault-table.ts';
 import { idleSession, rawCall } from './raw-http2.ts';
 

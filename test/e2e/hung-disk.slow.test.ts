@@ -4,8 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it, onTestFinished } from 'vitest';
-import { freePort } from '../compat/servers.ts';
-import { Program } from '../support/program.ts';
+import { THIS_BUILD, testServer } from '../support/server.ts';
 import { SlowDisk } from '../support/slow-disk.ts';
 
 const KEY = btoa('k');
@@ -13,22 +12,16 @@ const KEY = btoa('k');
 async function started(...flags: readonly string[]) {
   const directory = await mkdtemp(join(tmpdir(), 'etcd-hung-'));
   const disk = await SlowDisk.create(directory);
-  const [url, peer] = [await freePort(), await freePort()].map((n) => `http://127.0.0.1:${n}`);
-  const program = new Program(
-    disk.within([
-      ...[process.execPath, '--no-warnings', 'dist/etcd.js', `--data-dir=${directory}/data`],
-      ...[`--listen-client-urls=${url}`, `--advertise-client-urls=${url}`],
-      ...[`--listen-peer-urls=${peer}`, ...flags],
-    ]),
-  );
-  onTestFinished(async () => {
-    disk.delaySyncs(0);
-    await program.close();
-    await rm(directory, { recursive: true });
+  onTestFinished(() => rm(directory, { recursive: true }));
+  const server = await testServer({
+    command: disk.within(THIS_BUILD),
+    dataDir: `${directory}/data`,
   });
-  await program.saw('ready to serve client requests');
+  onTestFinished(() => disk.delaySyncs(0));
+  const program = server.spawn(flags);
+  await program.ready();
   const request = (path: string, init: RequestInit = {}) =>
-    fetch(`${url}/${path}`, { ...init, signal: AbortSignal.timeout(20_000) });
+    fetch(`${server.url}/${path}`, { ...init, signal: AbortSignal.timeout(20_000) });
   const post = async (path: string, body: object) => {
     const response = await request(`v3/${path}`, { method: 'POST', body: JSON.stringify(body) });
     return (await response.json()) as { TTL?: string; result?: { TTL?: string } };

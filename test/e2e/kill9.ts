@@ -6,7 +6,8 @@
 import { GrpcClient } from '../compat/client.ts';
 import { decode, type Message, method } from '../compat/proto.ts';
 import { Prng } from '../compat/random.ts';
-import { Server, until } from '../compat/servers.ts';
+import { Server } from '../support/server.ts';
+import { until } from '../support/until.ts';
 
 const PREFIX = 'k/';
 const EVERYTHING = { key: Buffer.from(PREFIX), range_end: Buffer.from('k0') };
@@ -106,7 +107,7 @@ class KillRun {
     for (let cycle = 1; cycle <= this.#options.kills; cycle++) {
       await this.#loadUntilKilled(cycle);
       const launched = Date.now();
-      await this.#server.launch();
+      await this.#server.start();
       this.#restartMs.push(Date.now() - launched);
       await this.#verify(cycle);
       if (this.#failures.length > 0) break;

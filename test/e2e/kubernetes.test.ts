@@ -7,8 +7,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { nodeCommand } from '../compat/binaries.ts';
-import { Server, until } from '../compat/servers.ts';
 import { Apiserver, hasKubernetes, type Resource, type Watch } from '../support/apiserver.ts';
+import { Server } from '../support/server.ts';
+import { until } from '../support/until.ts';
 
 const TEST_MS_MAX = 120_000;
 const WRITERS = 8;
@@ -266,7 +267,7 @@ describe.runIf(hasKubernetes)('Kubernetes', { timeout: TEST_MS_MAX }, () => {
     for (let kill = 0; kill < KILLS; kill++) {
       await moreAreMade();
       await etcd.kill();
-      await etcd.launch();
+      await etcd.start();
     }
     await moreAreMade();
     isOver = true;

@@ -7,8 +7,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { beforeEach, expect, it, onTestFinished } from 'vitest';
 import { must } from '../../src/base/assert.ts';
-import { freePort, MEMBER_FLAGS } from '../compat/servers.ts';
 import { Fifo } from '../support/fifo.ts';
+import { freeAddress, memberFlags } from '../support/member-flags.ts';
 import { IS_POSIX } from '../support/posix.ts';
 
 const OFTEN = { interval: 2 };
@@ -21,14 +21,9 @@ function temporary(name: string): string {
 
 /** Node's 'pipe' is a socket, as the journal is. */
 async function start(output: number | 'pipe', flags: readonly string[]) {
-  const url = `http://127.0.0.1:${await freePort()}`;
-  const args = [
-    ...MEMBER_FLAGS,
-    `--data-dir=${temporary('data')}`,
-    `--listen-client-urls=${url}`,
-    `--advertise-client-urls=${url}`,
-    `--listen-peer-urls=http://127.0.0.1:${await freePort()}`,
-  ];
+  const address = await freeAddress();
+  const { url } = address;
+  const args = memberFlags({ ...address, dataDir: temporary('data') });
   const child = spawn(process.execPath, ['dist/etcd.js', ...args, ...flags], {
     stdio: ['ignore', output, output],
   });

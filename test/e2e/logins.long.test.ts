@@ -4,8 +4,8 @@ import { afterAll, beforeAll, expect, it } from 'vitest';
 import { nodeCommand } from '../compat/binaries.ts';
 import { GrpcClient } from '../compat/client.ts';
 import { decode, type Message, method } from '../compat/proto.ts';
-import { Server } from '../compat/servers.ts';
 import { metadataOf } from '../compat/side.ts';
+import { Server } from '../support/server.ts';
 
 const LOGINS_AT_ONCE = 40;
 const PUTS = 400;

@@ -9,9 +9,10 @@ import { gzipSync } from 'node:zlib';
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
 import { encodePutRequest } from '../../src/codec/gen/etcdserverpb.ts';
 import { encode } from '../../src/codec/wire.ts';
-import { freePort, Server } from '../compat/servers.ts';
+import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
 import { putRequest } from '../support/put-request.ts';
+import { Server } from '../support/server.ts';
 import { grpcFrame } from './raw-http2.ts';
 
 const MIB = 1024 * 1024;

@@ -1,13 +1,12 @@
 // How the server exits on each signal, and what it logs. Expects a fresh build.
-import { mkdtemp, readFile, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, it } from 'vitest';
-import { freePort } from '../compat/servers.ts';
+import { beforeEach, expect, it, onTestFinished } from 'vitest';
+import { freeUrl } from '../support/member-flags.ts';
 import { IS_POSIX } from '../support/posix.ts';
 import { Program } from '../support/program.ts';
+import { type Server, THIS_BUILD, testServer } from '../support/server.ts';
 
-const ETCD = [process.execPath, '--no-warnings', 'dist/etcd.js'];
 const READY = 'successfully notified init daemon';
 
 const STOPPING = [
@@ -21,34 +20,11 @@ const STOPPING = [
   'closed etcd server',
 ];
 
-let folder: string;
-let ports: readonly number[];
-const programs: Program[] = [];
+let server: Server;
 
 beforeEach(async () => {
-  folder = await mkdtemp(join(tmpdir(), 'etcd-signals-'));
-  ports = [await freePort(), await freePort(), await freePort()];
+  server = await testServer({ name: 'm1' });
 });
-afterEach(async () => {
-  for (const program of programs.splice(0)) await program.close();
-  await rm(folder, { recursive: true, force: true });
-});
-
-function start(others = '', etcd = ETCD): Program {
-  const [client, peer] = ports.map((port) => `http://127.0.0.1:${port}`);
-  const program = new Program([
-    ...etcd,
-    '--name=m1',
-    `--data-dir=${join(folder, 'data')}`,
-    `--listen-client-urls=${client}`,
-    `--advertise-client-urls=${client}`,
-    `--listen-peer-urls=${peer}`,
-    `--initial-advertise-peer-urls=${peer}`,
-    `--initial-cluster=m1=${peer}${others}`,
-  ]);
-  programs.push(program);
-  return program;
-}
 
 beforeEach(({ skip }) => skip(!IS_POSIX));
 
@@ -56,17 +32,17 @@ it.each([
   ['SIGTERM', 'terminated'],
   ['SIGINT', 'interrupt'],
 ] as const)('shuts down on %s and exits with that signal', async (signal, name) => {
-  const program = start();
+  const program = server.spawn();
   await program.saw(READY);
   expect(await program.stop(signal)).toEqual({ code: null, signal });
-  // A slow machine may have more to say in between.
+  // A slow machine may log other lines in between.
   expect(program.messages.filter((message) => STOPPING.includes(message))).toEqual(STOPPING);
   expect(program.messages.at(-1)).toBe('closed etcd server');
   expect(program.log).toContain(`"msg":"received signal; shutting down","signal":"${name}"}`);
 });
 
 it('ignores a second signal during shutdown', async () => {
-  const program = start();
+  const program = server.spawn();
   await program.saw(READY);
   program.kill('SIGINT');
   await program.saw('received signal; shutting down');
@@ -75,7 +51,7 @@ it('ignores a second signal during shutdown', async () => {
 });
 
 it('exits at once on a signal before it is ready', async () => {
-  const program = start(`,m2=http://127.0.0.1:${ports[2]}`);
+  const program = server.spawn([`--initial-cluster=m1=${server.peerUrl},m2=${await freeUrl()}`]);
   await program.saw('now serving peer/client/metrics');
   expect(await program.stop()).toEqual({ code: null, signal: 'SIGTERM' });
   expect(program.messages).not.toContain('notifying init daemon');
@@ -83,24 +59,29 @@ it('exits at once on a signal before it is ready', async () => {
 });
 
 it('is killed by SIGHUP, and exits with code 2 on SIGQUIT, like a Go program', async () => {
-  const first = start();
+  const first = server.spawn();
   await first.saw(READY);
   expect(await first.stop('SIGHUP')).toEqual({ code: null, signal: 'SIGHUP' });
-  const second = start();
+  const second = server.spawn();
   await second.saw(READY);
   expect(await second.stop('SIGQUIT')).toEqual({ code: 2, signal: null });
 });
 
 it.each(['member', 'dev', 'gateway'])('%s survives SIGHUP under nohup', async (kind) => {
-  const log = join(folder, 'nohup.out');
-  const nohup = ['sh', '-c', 'exec nohup "$@" >"$0" 2>&1', log, ...ETCD];
+  const log = join(server.dataDir, '../nohup.out');
+  const nohup = ['sh', '-c', 'exec nohup "$@" >"$0" 2>&1', log, ...THIS_BUILD];
   const others: Record<string, string[]> = {
-    dev: ['dev', `--port=${ports[0]}`],
-    gateway: ['gateway', 'start', `--listen-addr=127.0.0.1:${ports[0]}`, '--endpoints=127.0.0.1:1'],
+    dev: ['dev', `--port=${server.port}`],
+    gateway: [
+      'gateway',
+      'start',
+      `--listen-addr=127.0.0.1:${server.port}`,
+      '--endpoints=127.0.0.1:1',
+    ],
   };
   const args = others[kind];
-  const program = args === undefined ? start('', nohup) : new Program([...nohup, ...args]);
-  programs.push(program);
+  const program = args === undefined ? server.spawn([], nohup) : new Program([...nohup, ...args]);
+  onTestFinished(() => program.close());
   await expect.poll(() => readFile(log, 'utf8')).toMatch(/Ctrl\+C|successfully notified/);
   // The lower signal number is delivered first.
   program.kill('SIGHUP');
@@ -108,19 +89,19 @@ it.each(['member', 'dev', 'gateway'])('%s survives SIGHUP under nohup', async (k
 });
 
 it('opens no debugger when it is sent SIGUSR1', async () => {
-  const program = start();
+  const program = server.spawn();
   await program.saw(READY);
   program.kill('SIGUSR1');
   program.kill('SIGUSR2');
-  // Answered after both signals were taken.
-  const version = await fetch(`http://127.0.0.1:${ports[0]}/version`);
+  // The response comes after both signals have been handled.
+  const version = await fetch(`http://127.0.0.1:${server.port}/version`);
   expect(version.status).toBe(200);
   expect(await program.stop()).toEqual({ code: null, signal: 'SIGTERM' });
   expect(program.log).not.toContain('Debugger');
 });
 
 it('logs the source position of each line when source maps are enabled', async () => {
-  const program = start('', [process.execPath, '--enable-source-maps', 'dist/etcd.js']);
+  const program = server.spawn([], [process.execPath, '--enable-source-maps', 'dist/etcd.js']);
   await program.saw(READY);
   await program.stop('SIGTERM');
   const callers = program.log

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, describe, expect, it } from 'vitest';
 import { type Etcd, startEtcd } from '../../src/index.ts';
-import { until } from '../compat/servers.ts';
+import { until } from '../support/until.ts';
 
 const KIB = 1024;
 const VALUE = 16 * KIB;

@@ -1,8 +1,5 @@
 // What the programs trust without a CA file, and how they handle certificates that they reject.
 import { once } from 'node:events';
-import { mkdtempSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { createServer } from 'node:tls';
 import { fileURLToPath } from 'node:url';
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
@@ -10,8 +7,10 @@ import { connect, type Etcd, startEtcd } from '../../src/index.ts';
 import { connectVerified } from '../../src/tls/dial.ts';
 import { Authority, rsaKeys } from '../support/certificates.ts';
 import { DISABLED_BY } from '../support/disabled-pem.ts';
+import { freeUrl } from '../support/member-flags.ts';
 import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
+import { testServer } from '../support/server.ts';
 
 const ca = new Authority();
 const own = ca.issue();
@@ -38,18 +37,6 @@ function run(name: string, args: string[], env: Record<string, string> = {}): Pr
   const program = new Program([process.execPath, script, ...args], { env });
   onTestFinished(() => program.close());
   return program;
-}
-
-async function memberFlags(scheme: string): Promise<string[]> {
-  const [client, peer] = [
-    `${scheme}://127.0.0.1:${await freePort()}`,
-    `http://127.0.0.1:${await freePort()}`,
-  ];
-  return [
-    `--data-dir=${join(mkdtempSync(join(tmpdir(), 'etcd-tls-')), 'data')}`,
-    ...[`--listen-client-urls=${client}`, `--advertise-client-urls=${client}`],
-    ...[`--listen-peer-urls=${peer}`, `--initial-advertise-peer-urls=${peer}`],
-  ];
 }
 
 it.each([
@@ -117,15 +104,15 @@ it('the gRPC proxy trusts SSL_CERT_FILE for calls and for metrics', async () => 
 
 it('discovery trusts SSL_CERT_FILE', async () => {
   const discovery = ['--discovery-token=token', `--discovery-endpoints=${url}`];
-  const member = run('etcd', [...(await memberFlags('http')), ...discovery], TRUSTING);
-  await member.saw('ready to serve client requests');
+  const member = (await testServer({ initialCluster: '', env: TRUSTING })).spawn(discovery);
+  await member.ready();
   expect(member.hasEnded).toBe(false);
 });
 
 it('a member and etcdctl name a certificate file that OpenSSL rejects', async () => {
   const { certFile, keyFile } = ca.issue({ keys: rsaKeys(768) });
   const files = [`--cert-file=${certFile}`, `--key-file=${keyFile}`];
-  const member = run('etcd', [...(await memberFlags('https')), ...files]);
+  const member = (await testServer({ url: await freeUrl('https') })).spawn(files);
   const etcdctl = run('etcdctl', [
     `--endpoints=${url}`,
     `--cert=${certFile}`,
@@ -156,8 +143,6 @@ it.each([
   await once(peer.listen(port, '127.0.0.1'), 'listening');
   const self = `https://127.0.0.1:${await freePort()}`;
   const args = [
-    ...(await memberFlags('http')),
-    ...[`--listen-peer-urls=${self}`, `--initial-advertise-peer-urls=${self}`],
     `--initial-cluster=default=${self},other=https://127.0.0.1:${port}`,
     ...[`--peer-cert-file=${own.certFile}`, `--peer-key-file=${own.keyFile}`],
     `--peer-trusted-ca-file=${ca.certFile}`,
@@ -166,7 +151,7 @@ it.each([
   ];
   let dials = 0;
   peer.on('connection', () => dials++);
-  const member = run('etcd', args, POISONED);
+  const member = (await testServer({ peerUrl: self, env: POISONED })).spawn(args);
   await expect.poll(() => dials >= 10 || member.hasEnded).toBe(true);
   if (!member.hasEnded) await member.saw(`certificate ${error}`);
   expect(await member.stop('SIGKILL')).toEqual({ code: null, signal: 'SIGKILL' });

@@ -1,7 +1,5 @@
-/**
- * Runs one member, or two whose third peer is the fuzzer, and observes each process from outside:
- * its memory, file descriptors, CPU time, event loop turns and log.
- */
+// The member processes that the fuzzer targets, and their memory, file descriptors and event loop
+// delays. They log to files, because reading a debug log here would delay the latency probes.
 
 import { closeSync, existsSync, openSync, readdirSync, readFileSync, readSync } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
@@ -9,23 +7,29 @@ import { getPriority, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { Authority } from '../support/certificates.ts';
+import {
+  type Address,
+  freeAddress,
+  initialClusterOf,
+  memberFlags,
+} from '../support/member-flags.ts';
 import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
 import { longestTurn, type Turns } from '../support/turns.ts';
 import { pause } from './wire.ts';
 
-const LOG_PIECE_BYTES = 1 << 20;
+const LOG_CHUNK_BYTES = 1 << 20;
 const LOG_OVERLAP_BYTES = 4096;
 const STACKS_MAX = 5;
 const HELD_TRIES_MAX = 600;
-/** What only a bug prints. */
+/** Stricter than the check in `Program`: stack traces and fatal lines also count. */
 const STACK =
   /\n\s+at .+\(?.+:\d+:\d+\)?|AssertionError|"level":"(?:panic|fatal|dpanic)"|unexpected error/;
 
 export interface Usage {
   readonly residentMiB: number;
   readonly descriptors: number;
-  /** Milliseconds for which the main thread has waited for a processor. */
+  /** Milliseconds for which the main thread has waited for a CPU. */
   readonly waitedMs: number;
 }
 
@@ -37,17 +41,13 @@ export class Member {
   readonly #logPath: string;
   #end: string | null = null;
 
-  /** `dir` gets the log and the turns. */
-  constructor(
-    command: readonly string[],
-    ports: { readonly client: number; readonly peer: number },
-    dir: string,
-  ) {
-    this.clientPort = ports.client;
-    this.peerPort = ports.peer;
+  /** `dir` gets the log and the event loop measurements. */
+  constructor(command: readonly string[], { name, url, peerUrl }: Address, dir: string) {
+    this.clientPort = Number(new URL(url).port);
+    this.peerPort = Number(new URL(peerUrl).port);
     this.#turns = dir;
-    this.#logPath = join(dir, `${ports.client}.log`);
-    // A fuzzer that gives way to others must not slow down the member that it judges.
+    this.#logPath = join(dir, `${name}.log`);
+    // The member runs at normal priority even if the fuzzer does not.
     const own = getPriority();
     const words = own > 0 ? ['nice', '-n', `${-own}`, ...command] : command;
     const log = openSync(this.#logPath, 'a');
@@ -58,38 +58,38 @@ export class Member {
     });
   }
 
-  /** The end of what it has said. */
+  /** The end of the log. */
   get log(): string {
     return readFileSync(this.#logPath, 'latin1').slice(-3000);
   }
 
-  /** How it ended, which it never should; `null` while it runs. */
+  /** The exit code or signal, or null while it runs. */
   get end(): string | null {
     return this.#end;
   }
 
-  /** What it has printed that only a bug prints, the first of it. */
+  /** The first few log excerpts that indicate a bug. */
   stacks(): readonly string[] {
     const found: string[] = [];
     const file = openSync(this.#logPath, 'r');
-    const piece = Buffer.alloc(LOG_PIECE_BYTES);
-    for (let at = 0; found.length < STACKS_MAX; at += LOG_PIECE_BYTES - LOG_OVERLAP_BYTES) {
-      const length = readSync(file, piece, 0, piece.length, at);
-      const text = piece.toString('latin1', 0, length);
+    const chunk = Buffer.alloc(LOG_CHUNK_BYTES);
+    for (let at = 0; found.length < STACKS_MAX; at += LOG_CHUNK_BYTES - LOG_OVERLAP_BYTES) {
+      const length = readSync(file, chunk, 0, chunk.length, at);
+      const text = chunk.toString('latin1', 0, length);
       const where = text.search(STACK);
       if (where >= 0) found.push(text.slice(Math.max(0, where - 500), where + 3000));
-      if (length < piece.length) break;
+      if (length < chunk.length) break;
     }
     closeSync(file);
     return found;
   }
 
-  /** The longest event loop turn in an interval, or `null` until its records cover the interval. */
+  /** The longest event loop turn in the interval, or null until the member has reported it. */
   turns(from: number, to: number): Turns | null {
     return longestTurn(this.#turns, this.#child.pid, from, to);
   }
 
-  /** MiB that it holds once its garbage is collected; `null` when it does not say. */
+  /** The memory in use after a garbage collection, or null if the member does not report it. */
   async heldMiB(): Promise<number | null> {
     const { pid } = this.#child;
     if (this.#end !== null) return null;
@@ -127,7 +127,7 @@ export class Member {
 export interface Site {
   /** The first is under attack. */
   readonly members: readonly Member[];
-  /** The peer port of the member that the fuzzer plays. */
+  /** The peer port of the third member, which the fuzzer plays. */
   readonly ownPort: number;
   close(): Promise<void>;
 }
@@ -135,11 +135,11 @@ export interface Site {
 export interface SiteOptions {
   readonly root: string;
   readonly isTls: boolean;
-  /** Two members with a place for a third, which the attacker takes. */
+  /** Starts two members of a cluster of three, instead of a single member. */
   readonly hasPeers: boolean;
-  /** Where traces go, when all that can watch requests is on; `null`: as little as can be. */
+  /** The trace collector's address, which also enables debug and audit logs, or null. */
   readonly collector: string | null;
-  /** Flags of the members beside those that are needed. */
+  /** Additional flags for the members. */
   readonly flags: readonly string[];
 }
 
@@ -147,39 +147,25 @@ export async function startSite(options: SiteOptions): Promise<Site> {
   const { root, isTls, hasPeers, collector, flags } = options;
   const dir = await mkdtemp(join(tmpdir(), 'etcd-fuzz-'));
   const scheme = isTls ? 'https' : 'http';
-  const ports = await Promise.all(Array.from({ length: 5 }, freePort));
   const names = hasPeers ? ['a', 'b'] : ['a'];
-  const place = names.map((name, i) => ({
-    name,
-    client: ports[2 * i] ?? 0,
-    peer: ports[2 * i + 1] ?? 0,
-  }));
-  const ownPort = ports[4] ?? 0;
-  const initial = place.map(({ name, peer }) => `${name}=${scheme}://127.0.0.1:${peer}`);
-  if (hasPeers) initial.push(`c=http://127.0.0.1:${ownPort}`);
+  const addresses = await Promise.all(names.map((name) => freeAddress(name, scheme)));
+  const ownPort = await freePort();
+  const third = hasPeers ? `,c=http://127.0.0.1:${ownPort}` : '';
+  const initialCluster = initialClusterOf(addresses) + third;
   const tls = isTls ? tlsFlags(dir) : [];
-  const members = place.map(({ name, client, peer }) => {
-    const urls = {
-      client: `${scheme}://127.0.0.1:${client}`,
-      peer: `${scheme}://127.0.0.1:${peer}`,
-    };
-    const settings = [
-      `--name=${name}`,
-      `--data-dir=${join(dir, name)}`,
-      `--listen-client-urls=${urls.client}`,
-      `--advertise-client-urls=${urls.client}`,
-      `--listen-peer-urls=${urls.peer}`,
-      `--initial-advertise-peer-urls=${urls.peer}`,
-      `--initial-cluster=${initial.join(',')}`,
-    ];
+  const members = addresses.map((address) => {
+    const { name } = address;
+    const settings = memberFlags({ ...address, dataDir: join(dir, name), initialCluster });
     const hooks = ['test/support/turns.mjs', 'test/fuzz/memory.mjs'];
     const imports = hooks.flatMap((hook) => ['--import', pathToFileURL(join(root, hook)).href]);
     const node = [process.execPath, '--no-warnings', '--expose-gc', ...imports];
     const watched =
-      collector === null ? ['--log-level=warn'] : watchFlags(join(dir, `${name}.audit`), collector);
+      collector === null
+        ? ['--log-level=warn']
+        : observabilityFlags(join(dir, `${name}.audit`), collector);
     const program = [...node, join(root, 'dist/etcd.js')];
     const command = [...program, ...settings, ...tls, ...watched, ...flags];
-    return new Member(command, { client, peer }, dir);
+    return new Member(command, address, dir);
   });
   return {
     members,
@@ -192,7 +178,7 @@ export async function startSite(options: SiteOptions): Promise<Site> {
 }
 
 /** Every request is logged, reported as slow, traced and written into the audit log. */
-function watchFlags(auditPath: string, collector: string): string[] {
+function observabilityFlags(auditPath: string, collector: string): string[] {
   return [
     '--log-level=debug',
     '--warning-unary-request-duration=1us',

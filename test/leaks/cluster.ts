@@ -4,18 +4,18 @@ import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
 import { Agent, request } from 'node:https';
-import { connect as connectTcp, createServer, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { pipeline } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { createSecureContext } from 'node:tls';
 import { expect, onTestFinished, vi } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { connect } from '../../src/index.ts';
 import { Authority } from '../support/certificates.ts';
-import { freePort } from '../support/ports.ts';
-import { Program } from '../support/program.ts';
+import { freeAddresses, initialClusterOf } from '../support/member-flags.ts';
+import type { Program } from '../support/program.ts';
+import { startRelay } from '../support/relay.ts';
+import { type ServerOptions, testServer } from '../support/server.ts';
 
 export type Usage = Record<'heap' | 'native' | 'descriptors' | 'files', number>;
 export type Cluster = Awaited<ReturnType<typeof measuredCluster>>;
@@ -26,7 +26,7 @@ export const ROOT = { name: 'root', password: 'secret' };
 export const WAIT_MS = 30_000;
 const HERE = import.meta.dirname;
 
-/** A collection frees all at once, and nothing is compiled late: that would look like a leak. */
+/** Deferred sweeping and late compilation would look like leaks. */
 const NODE_FLAGS = [
   '--expose-gc',
   // V8's native tables would grow with the young generation.
@@ -38,10 +38,12 @@ const NODE_FLAGS = [
   '--no-flush-bytecode',
   '--no-lazy-feedback-allocation',
 ];
-/** What grows up to a limit reaches it in the first round. */
+/** Memory in glibc's per-thread caches would count as allocated. */
+const ENV = { GLIBC_TUNABLES: 'glibc.malloc.tcache_count=0' };
+/** Small limits, so that bounded structures are full after the first round. */
 const FLAGS = ['--snapshot-count=10', '--snapshot-catchup-entries=10', '--max-snapshots=1'];
 
-/** Ends with the test. Paths in `flags` are relative to a directory for each member. */
+/** Stops after the test. Paths in `flags` are relative to a directory for each member. */
 export async function measuredCluster(size: number, flags: readonly string[], isPlanted: boolean) {
   const folder = mkdtempSync(join(tmpdir(), 'etcd-leaks-'));
   onTestFinished(() => rmSync(folder, { recursive: true, maxRetries: 5 }));
@@ -49,22 +51,29 @@ export async function measuredCluster(size: number, flags: readonly string[], is
   execFileSync('gcc', ['-shared', '-fPIC', '-o', addon, join(HERE, 'allocated.c')]);
   const ca = new Authority('ca', { folder });
   const own = ca.issue();
-  const links = new Set<Socket>();
-  const peers = await Promise.all(Array.from({ length: size }, () => relay(links)));
-  const start = (peer: (typeof peers)[number], i: number): Promise<Member> =>
-    startMember(join(folder, `m${i}`), { LEAK_ADDON: addon, LEAK_PLANTED: isPlanted ? '.' : '' }, [
-      ...[...FLAGS, `--name=m${i}`, '--bcrypt-cost=4', '--election-timeout=3000', ...flags],
-      `--listen-peer-urls=${peer.target}`,
-      `--initial-advertise-peer-urls=${peer.url}`,
-      `--initial-cluster=${peers.map(({ url }, j) => `m${j}=${url}`)}`,
-      ...['', 'peer-'].flatMap((side) => [
-        `--${side}cert-file=${own.certFile}`,
-        `--${side}key-file=${own.keyFile}`,
-        `--${side}trusted-ca-file=${ca.certFile}`,
-      ]),
-    ]);
+  const peers = await Promise.all(
+    (await freeAddresses(size, 'https')).map(async (address, i) => {
+      const relay = await startRelay(address.peerUrl);
+      onTestFinished(() => relay[Symbol.dispose]());
+      return { ...address, name: `m${i}`, advertisedPeerUrl: relay.url, relay };
+    }),
+  );
+  const start = (peer: (typeof peers)[number]): Promise<Member> =>
+    startMember(join(folder, peer.name), {
+      ...peer,
+      initialCluster: initialClusterOf(peers),
+      env: { ...ENV, LEAK_ADDON: addon, LEAK_PLANTED: isPlanted ? '.' : '' },
+      flags: [
+        ...[...FLAGS, '--bcrypt-cost=4', '--election-timeout=3000', ...flags],
+        ...['', 'peer-'].flatMap((side) => [
+          `--${side}cert-file=${own.certFile}`,
+          `--${side}key-file=${own.keyFile}`,
+          `--${side}trusted-ca-file=${ca.certFile}`,
+        ]),
+      ],
+    });
   const members = await Promise.all(peers.map(start));
-  for (const { program } of members) await program.saw('ready to serve client requests');
+  for (const { program } of members) await program.ready();
   const { url, port } = must(members[0], 'a member');
   const tls = { ca: ca.cert, cert: own.cert + ca.cert, key: own.key };
   const urls = members.map((member) => member.url);
@@ -105,7 +114,7 @@ export async function measuredCluster(size: number, flags: readonly string[], is
   }
 
   function cutPeerLinks(): void {
-    for (const socket of links) socket.destroy();
+    for (const { relay, peerUrl } of peers) relay.redirect(peerUrl);
   }
 
   return {
@@ -133,19 +142,12 @@ export function until<T>(holds: () => T | Promise<T>) {
   return vi.waitUntil(holds, { timeout: WAIT_MS, interval: 10 });
 }
 
-async function startMember(cwd: string, env: NodeJS.ProcessEnv, flags: readonly string[]) {
+async function startMember(cwd: string, options: ServerOptions) {
   mkdirSync(cwd);
-  const port = await freePort();
-  const url = `https://${HOST}:${port}`;
   const node = [process.execPath, ...NODE_FLAGS, '--import', join(HERE, 'probe.mjs')];
-  const urls = [`--listen-client-urls=${url}`, `--advertise-client-urls=${url}`];
-  const program = new Program([...node, join(HERE, '../../dist/etcd.js'), ...urls, ...flags], {
-    cwd,
-    // What a thread's cache holds would count as allocated.
-    env: { ...env, GLIBC_TUNABLES: 'glibc.malloc.tcache_count=0' },
-  });
-  onTestFinished(() => program.close());
-  return { program, cwd, port, url };
+  const command = [...node, join(HERE, '../../dist/etcd.js')];
+  const server = await testServer({ ...options, command, cwd, dataDir: `${options.name}.etcd` });
+  return { program: server.spawn(), cwd, port: server.port, url: server.url };
 }
 
 /** The line that the probe prints for a signal. */
@@ -164,18 +166,4 @@ async function usageOf({ program, cwd }: Member): Promise<Usage> {
   };
   expect(Math.min(usage.heap, usage.native)).toBeGreaterThan(1 << 20);
   return usage;
-}
-
-/** Forwards connections from `url` to `target`, and keeps them in `links`. */
-async function relay(links: Set<Socket>) {
-  const [from, port] = [await freePort(), await freePort()];
-  const server = createServer({ noDelay: true }, (socket) => {
-    links.add(socket);
-    pipeline(socket, connectTcp({ host: HOST, port, noDelay: true }), socket, () =>
-      links.delete(socket),
-    );
-  });
-  await once(server.listen(from, HOST), 'listening');
-  onTestFinished(() => void server.close());
-  return { url: `https://${HOST}:${from}`, target: `https://${HOST}:${port}` };
 }

@@ -1,11 +1,12 @@
 // v2 keys, users and roles in snapshots and scheduled backups.
 import { readdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { expect, it, onTestFinished } from 'vitest';
+import { expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { utl } from '../etcdutl/support.ts';
 import { cluster, type Node, newNodes, root } from '../storage/nodes.ts';
-import { Program } from '../support/program.ts';
+import type { Program } from '../support/program.ts';
+import { testServer } from '../support/server.ts';
 import { v2 } from '../support/v2.ts';
 
 const V2 = { enableV2: true, bcryptCost: 4 };
@@ -32,13 +33,8 @@ async function saved() {
 }
 
 /** As a process, because the program that writes backups exists only in the build. */
-async function withBackups({ name, dataDir, url, peerUrl }: Node): Promise<Program> {
-  const server = new Program([
-    ...[process.execPath, 'dist/etcd.js', `--name=${name}`, `--data-dir=${dataDir}`],
-    ...[`--listen-client-urls=${url}`, `--advertise-client-urls=${url}`],
-    ...[`--listen-peer-urls=${peerUrl}`, '--enable-v2', `--ext-backup-dir=${root}`],
-  ]);
-  onTestFinished(() => server.close());
+async function withBackups(node: Node): Promise<Program> {
+  const server = (await testServer(node)).spawn(['--enable-v2', `--ext-backup-dir=${root}`]);
   await server.saw('saved backup');
   return server;
 }

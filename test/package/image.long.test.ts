@@ -77,7 +77,7 @@ it("starts with the Testcontainers modules' commands, and logs what they wait fo
   ]);
   const node = podman.start('node', IMAGE, 'etcd', '--name', 'etcd-test', ...peers, ...ANY_CLIENT);
   await node.saw('"status":"SERVING"');
-  await node.saw('ready to serve client requests');
+  await node.ready();
   await etcdctl('node', 'endpoint', 'health');
 
   await podman.start('go', IMAGE, 'etcd', ...ANY_CLIENT, '--data-dir=/data.etcd').saw(READY);

@@ -7,7 +7,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, afterEach, beforeAll, beforeEach, expect, it } from 'vitest';
-import { freePort } from '../compat/servers.ts';
+import { memberFlags } from '../support/member-flags.ts';
+import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
 import { NOBODY, NotifyReceiver, stage } from './staged.ts';
 
@@ -41,7 +42,7 @@ interface Start {
   readonly command?: readonly string[];
   readonly user?: number;
   readonly env?: Readonly<Record<string, string>>;
-  /** Its position in a cluster of two. Omitted for a single member. */
+  /** Its index in a cluster of two. By default it is a single member. */
   readonly founder?: 0 | 1;
 }
 
@@ -52,15 +53,13 @@ async function start({ command = [etcd], user = NOBODY, env = {}, founder }: Sta
   await chown(data, user, user);
   const url = (port: number): string => `http://127.0.0.1:${ports[port]}`;
   const members = founder === undefined ? [0] : [0, 1];
-  const flags = [
-    `--name=m${index}`,
-    `--data-dir=${data}`,
-    `--listen-client-urls=${url(2 * index)}`,
-    `--advertise-client-urls=${url(2 * index)}`,
-    `--listen-peer-urls=${url(2 * index + 1)}`,
-    `--initial-advertise-peer-urls=${url(2 * index + 1)}`,
-    `--initial-cluster=${members.map((each) => `m${each}=${url(2 * each + 1)}`).join(',')}`,
-  ];
+  const flags = memberFlags({
+    name: `m${index}`,
+    dataDir: data,
+    url: url(2 * index),
+    peerUrl: url(2 * index + 1),
+    initialCluster: members.map((each) => `m${each}=${url(2 * each + 1)}`).join(),
+  });
   const program = new Program([...command, ...flags], { user, env, cwd: data });
   open.push(program);
   return program;

@@ -19,8 +19,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { findBinaries } from '../compat/binaries.ts';
-import { until } from '../compat/servers.ts';
 import type { Program } from '../support/program.ts';
+import { until } from '../support/until.ts';
 import {
   Authority,
   asOperator,

@@ -11,7 +11,6 @@ import {
   member,
   onEachFileSystem,
   program,
-  READY,
   succeeds,
   sweep,
   volume,
@@ -101,7 +100,7 @@ onEachFileSystem(() => {
           );
         } else if (existsSync(volume.outside('data/member.restoring'))) {
           // A service that starts at boot must not take the remains for a new, empty member.
-          await expect(volume.spawn(member(node)).saw(READY)).rejects.toThrow(
+          await expect(volume.spawn(member(node)).ready()).rejects.toThrow(
             /ended before.*has not finished/s,
           );
         }

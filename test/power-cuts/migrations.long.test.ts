@@ -12,7 +12,6 @@ import {
   member,
   onEachFileSystem,
   program,
-  READY,
   succeeds,
   sweep,
   volume,
@@ -29,7 +28,7 @@ const goEtcd = async () => [
 async function writtenBy(command: readonly string[]) {
   const node = must((await newNodes(1))[0], 'a member');
   const server = volume.spawn([...command, ...flagsOf(node, node.dataDir), '--snapshot-count=10']);
-  await server.saw(READY);
+  await server.ready();
   const expected = await withClient(node, (client) => fill(client, 0).then(() => readAll(client)));
   await server.stop();
   return { node, template: node.dataDir, isWhole: hasState(expected) };
@@ -49,7 +48,7 @@ onEachFileSystem(() => {
       until: '/wal',
       needs: '/db/1/.*ldb',
       commits: ['rename .*/FORMAT$', 'rename .*/db/CURRENT$'],
-      perform: (server) => server.saw(READY),
+      perform: (server) => server.ready(),
       async check({ log }) {
         const next = await expectRecovery(node, isWhole);
         if (log.includes('migrated the backend')) expect(next).not.toContain(begun);
@@ -88,7 +87,7 @@ onEachFileSystem(() => {
       perform: succeeds,
       async check({ isFinished }) {
         if (!isFinished) await volume.run(...command);
-        await volume.spawn([...(await goEtcd()), ...flagsOf(node)]).saw(READY);
+        await volume.spawn([...(await goEtcd()), ...flagsOf(node)]).ready();
         await withClient(node, isWhole);
       },
     });

@@ -4,6 +4,7 @@ import { afterEach, beforeEach, describe, expect } from 'vitest';
 import { connect, type EtcdClient } from '../../src/index.ts';
 import { PROJECT, readAll } from '../storage/member.ts';
 import type { Node } from '../storage/nodes.ts';
+import { memberFlags } from '../support/member-flags.ts';
 import type { Program } from '../support/program.ts';
 import { FILE_SYSTEMS, type Span, Volume } from './volume.ts';
 
@@ -112,11 +113,7 @@ export function program(name: string, checkout = PROJECT): string[] {
 }
 
 export function flagsOf(node: Node, dataDir = volume.dataDir): string[] {
-  return [
-    ...[`--name=${node.name}`, `--data-dir=${dataDir}`, `--initial-cluster=${node.initialCluster}`],
-    ...[`--listen-client-urls=${node.url}`, `--advertise-client-urls=${node.url}`],
-    ...[`--listen-peer-urls=${node.peerUrl}`, `--initial-advertise-peer-urls=${node.peerUrl}`],
-  ];
+  return memberFlags({ ...node, dataDir });
 }
 
 /** The command that runs `node` on the volume. */
@@ -146,7 +143,7 @@ export async function expectRecovery(
   { mayRepair = false, flags = [] as string[] } = {},
 ): Promise<string> {
   const server = volume.spawn(member(node, ...flags));
-  await server.saw(READY);
+  await server.ready();
   await withClient(node, async (client) => {
     await check(client);
     await client.put('after the cut', 'yes');

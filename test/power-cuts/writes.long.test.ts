@@ -36,7 +36,7 @@ async function load({ rounds, bytes, flags = [], isNew = false, afterwards }: Lo
   const node = must((await newNodes(1))[0], 'a member');
   if (!isNew) {
     const first = volume.spawn([...program('etcd'), ...flagsOf(node, node.dataDir)]);
-    await first.saw(READY);
+    await first.ready();
     await first.stop();
   }
   let acknowledged: number[] = [];
@@ -76,7 +76,7 @@ async function load({ rounds, bytes, flags = [], isNew = false, afterwards }: Lo
     async perform(server, signal) {
       acknowledged = [];
       attempts++;
-      await server.saw(READY);
+      await server.ready();
       await withClient(node, async (client) => {
         const results = await Promise.allSettled(
           WRITERS.map((writer) => write(client, writer, signal)),
@@ -104,7 +104,7 @@ onEachFileSystem(() => {
       ...flagsOf(node, node.dataDir),
       '--snapshot-count=10',
     ]);
-    await first.saw(READY);
+    await first.ready();
     const expected = await withClient(node, (client) =>
       fill(client, 0).then(() => readAll(client)),
     );
@@ -118,7 +118,7 @@ onEachFileSystem(() => {
       commits: ['rename .*/db/.*CURRENT$'],
       needs: 'ldb$',
       async perform(server) {
-        await server.saw(READY);
+        await server.ready();
         // As the next flush would. Until then XFS falls back to the log, and needs no new table.
         await volume.run('sync', `${volume.dataDir}/member/snap/db/1`);
       },

@@ -5,9 +5,9 @@ import type { MethodSchema } from '../../src/codec/schema.ts';
 import { nodeCommand } from '../compat/binaries.ts';
 import { GrpcClient } from '../compat/client.ts';
 import { httpRequest } from '../compat/http-client.ts';
-import { Server } from '../compat/servers.ts';
 import { freePort } from '../support/ports.ts';
 import { builtRelease, RELEASES } from '../support/releases.mjs';
+import { Server } from '../support/server.ts';
 
 const NOT_FOUND = 404;
 const UNIMPLEMENTED = 12;

@@ -2,7 +2,7 @@
 
 import { fileURLToPath } from 'node:url';
 import { expect } from 'vitest';
-import { until } from '../compat/servers.ts';
+import { until } from '../support/until.ts';
 import { atScale, fill, measure, runClient } from './support/scale.ts';
 
 const LEASES = 20_000;

@@ -8,8 +8,7 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, expect, it, onTestFinished } from 'vitest';
 import { connect } from '../../src/index.ts';
 import { flipBit, largeValue } from '../support/damage.ts';
-import { freePort } from '../support/ports.ts';
-import { Program } from '../support/program.ts';
+import { THIS_BUILD, testServer } from '../support/server.ts';
 import { PROJECT, startMember, tool } from './member.ts';
 
 const MIB = 1024 * 1024;
@@ -128,17 +127,12 @@ it('damage that only the backup reads never gets into a backup', async () => {
 
 /** Starts a member that sees a file system of `size` as its backup directory. */
 async function startOnSmallDisk(size: string, dataDir: string) {
-  const url = `http://127.0.0.1:${await freePort()}`;
   const mount = `mount -t tmpfs -o size=${size} none "$0" && exec "$@"`;
-  const program = new Program([
-    ...['unshare', '-m', 'sh', '-c', mount, backups],
-    ...[process.execPath, join(PROJECT, 'dist/etcd.js'), '--data-dir', dataDir, ...flags],
-    ...['--listen-client-urls', url, '--advertise-client-urls', url],
-    ...['--listen-peer-urls', `http://127.0.0.1:${await freePort()}`],
-  ]);
-  onTestFinished(() => program.close());
-  await program.saw('ready to serve client requests');
-  const client = connect([url]);
+  const command = ['unshare', '-m', 'sh', '-c', mount, backups, ...THIS_BUILD];
+  const server = await testServer({ command, dataDir });
+  const program = server.spawn(flags);
+  await program.ready();
+  const client = connect([server.url]);
   onTestFinished(() => client.close());
   return { program, client, mounted: `/proc/${program.pid}/root${backups}` };
 }

@@ -87,7 +87,7 @@ async function withoutCopy(key: 'large' | 'small', advice: string) {
   const cluster = await withoutQuorum();
   const { leader, follower } = cluster;
   for (const node of [leader, follower]) damage(node, VALUES[key]);
-  const program = spawnNode(follower);
+  const program = await spawnNode(follower);
   await expect.poll(() => leader.lines.join()).toContain(advice);
   return { ...cluster, program };
 }

@@ -56,7 +56,7 @@ it('repairs a directory of 0.4.0 from a member of 0.4.0, and calls it unverified
     await tool('etcdutl', [...restoring, `--name=${name}`, ...cluster], release);
   }
   damage(victim, RIGHT);
-  const program = spawnNode(peer, release);
+  const program = await spawnNode(peer, release);
   await program.saw('now serving peer/client/metrics');
   await victim.start();
   expect(await victim.etcd.client.get('key')).toBe(RIGHT);

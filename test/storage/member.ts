@@ -2,10 +2,9 @@
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { onTestFinished } from 'vitest';
 import { type CallOptions, connect, type EtcdClient } from '../../src/index.ts';
-import { freePort } from '../support/ports.ts';
-import { Program } from '../support/program.ts';
+import type { Program } from '../support/program.ts';
+import { testServer } from '../support/server.ts';
 import type { Node } from './nodes.ts';
 import { noise } from './rows.ts';
 
@@ -18,30 +17,23 @@ export async function tool(name: string, args: string[], checkout = PROJECT): Pr
 }
 
 export async function spawnMember(dataDir: string, checkout = PROJECT, flags: string[] = []) {
-  const url = `http://127.0.0.1:${await freePort()}`;
-  const program = new Program([
-    ...[process.execPath, join(checkout, 'dist/etcd.js'), '--data-dir', dataDir, ...flags],
-    ...['--listen-client-urls', url, '--advertise-client-urls', url],
-    ...['--listen-peer-urls', `http://127.0.0.1:${await freePort()}`],
-  ]);
-  onTestFinished(() => program.close());
-  return { url, program };
+  // etcd's default, which `snapshot restore` uses too.
+  const server = await testServer({ dataDir, advertisedPeerUrl: 'http://localhost:2380' });
+  return { url: server.url, program: server.spawn(flags, commandOf(checkout)) };
 }
 
 /** A member of a cluster whose directory has been restored. */
-export function spawnNode({ name, dataDir, url, peerUrl }: Node, checkout = PROJECT): Program {
-  const program = new Program([
-    ...[process.execPath, join(checkout, 'dist/etcd.js'), '--name', name, '--data-dir', dataDir],
-    ...['--listen-client-urls', url, '--advertise-client-urls', url],
-    ...['--listen-peer-urls', peerUrl, '--initial-advertise-peer-urls', peerUrl],
-  ]);
-  onTestFinished(() => program.close());
-  return program;
+export async function spawnNode(node: Node, checkout = PROJECT): Promise<Program> {
+  return (await testServer(node)).spawn([], commandOf(checkout));
+}
+
+function commandOf(checkout: string): string[] {
+  return [process.execPath, join(checkout, 'dist/etcd.js')];
 }
 
 export async function startMember(...args: Parameters<typeof spawnMember>) {
   const { url, program } = await spawnMember(...args);
-  await program.saw('ready to serve client requests');
+  await program.ready();
   const client = connect([url], { timeoutMs: 240_000 });
   const stop = async (signal: NodeJS.Signals = 'SIGTERM') => {
     await client.close();

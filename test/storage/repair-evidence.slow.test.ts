@@ -13,8 +13,8 @@ import { connect, type EtcdClient, type EtcdOptions } from '../../src/index.ts';
 import { seededRandom } from '../../src/platform/random.ts';
 import { StateMachine } from '../../src/replica/state-machine.ts';
 import { referenceProgram } from '../support/go-programs.mjs';
-import { Program } from '../support/program.ts';
 import { builtRelease } from '../support/releases.mjs';
+import { testServer } from '../support/server.ts';
 import { DAMAGES, KINDS, pick } from './damages.ts';
 import { enableAuth, live, ROOT, removeLearners, wholeState } from './histories.ts';
 import {
@@ -52,19 +52,10 @@ function clientOf(node: Node, login = {}): EtcdClient {
 }
 
 async function runOther(node: Node, name: keyof typeof PROGRAMS, flags: string[] = []) {
-  const program = new Program([
-    ...(await PROGRAMS[name]()),
-    ...[`--name=${node.name}`, `--data-dir=${node.dataDir}`, '--bcrypt-cost=4', ...flags],
-    ...[`--listen-client-urls=${node.url}`, `--advertise-client-urls=${node.url}`],
-    ...[`--listen-peer-urls=${node.peerUrl}`, `--initial-advertise-peer-urls=${node.peerUrl}`],
-    ...[
-      `--initial-cluster=${node.initialCluster}`,
-      '--heartbeat-interval=10',
-      '--election-timeout=100',
-    ],
-  ]);
-  onTestFinished(() => program.close());
-  await program.saw('ready to serve client requests');
+  const server = await testServer({ ...node, command: await PROGRAMS[name]() });
+  const timing = ['--heartbeat-interval=10', '--election-timeout=100'];
+  const program = server.spawn(['--bcrypt-cost=4', ...flags, ...timing]);
+  await program.ready();
   return program;
 }
 

@@ -9,8 +9,9 @@ import { Agent, request } from 'node:https';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
-import { freePort, until } from '../compat/servers.ts';
+import { freePort } from './ports.ts';
 import { Program } from './program.ts';
+import { until } from './until.ts';
 
 const TOKEN = 'secret';
 const READY_MS_MAX = 60_000;

@@ -1,19 +1,20 @@
-// A program under test: its process, log lines and exit status. Tests, the fuzzer and the
-// benchmarks all start their servers with it. Every wait has a timeout, and a failed wait shows the
-// program's output.
+// A process under test: its output and exit status. It defines when a member is ready, and which
+// log lines fail a test. Every wait has a timeout, and a failed wait shows the log.
 import { type ChildProcess, spawn } from 'node:child_process';
-import { UnexpectedLines } from './unexpected-lines.ts';
 
+/** What a member logs when an error boundary catches an exception, in either log format. */
+const UNEXPECTED = /"msg":"unexpected error"|\tunexpected error\t/;
 const WAIT_MS_MAX = 30_000;
+const READY_MS_MAX = 40_000;
 const LOG_BYTES_MAX = 1024 * 1024;
 
 export interface ProgramOptions {
-  /** Added to PATH alone: nothing of the tests' own environment reaches the program. */
+  /** The program inherits only PATH, and gets these variables in addition. */
   readonly env?: Readonly<NodeJS.ProcessEnv>;
   readonly cwd?: string;
   /** User and group, for tests that run as root. */
   readonly user?: number;
-  /** A file descriptor that gets stdout and stderr. `log` and `output` then stay empty. */
+  /** A file descriptor that gets stdout and stderr. They are then neither kept nor checked. */
   readonly writeTo?: number;
   /** Gets stdout and stderr as they arrive. */
   readonly onText?: (text: string) => void;
@@ -29,9 +30,9 @@ export class Program {
   readonly #child: ChildProcess;
   #log = '';
   #output = '';
-  #heard: () => void = () => undefined;
+  readonly #waiters = new Set<() => void>();
   #ending: Ending | null = null;
-  readonly #unexpected = new UnexpectedLines();
+  readonly #unexpected: string[] = [];
 
   constructor([file = '', ...args]: readonly string[], options: ProgramOptions = {}) {
     const { PATH = '' } = process.env;
@@ -43,19 +44,23 @@ export class Program {
       ...(user === undefined ? {} : { uid: user, gid: user }),
     });
     for (const stream of [this.#child.stdout, this.#child.stderr]) {
+      let partialLine = '';
+      stream?.on('end', () => this.#scan(partialLine));
       stream?.setEncoding('utf8').on('data', (text: string) => {
         if (stream === this.#child.stderr) this.#log = (this.#log + text).slice(-LOG_BYTES_MAX);
         else this.#output = (this.#output + text).slice(-LOG_BYTES_MAX);
-        this.#unexpected.read(text);
+        const lines = (partialLine + text).split('\n');
+        partialLine = lines.pop() ?? '';
+        for (const line of lines) this.#scan(line);
         onText?.(text);
-        this.#heard();
+        for (const check of this.#waiters) check();
       });
     }
     this.ended = new Promise((resolve, reject) => {
       this.#child.once('error', reject);
       this.#child.once('close', (code, signal) => {
         this.#ending = { code, signal };
-        this.#heard();
+        for (const check of this.#waiters) check();
         resolve(this.#ending);
       });
     });
@@ -89,26 +94,35 @@ export class Program {
       try {
         return [(JSON.parse(line) as { msg: string }).msg];
       } catch {
-        // The last line, of which only a part has come.
+        // The last line may be incomplete.
         return [];
       }
     });
   }
 
-  /** Until the log or the output holds the text; rejects when the program ends before that. */
-  async saw(text: string): Promise<void> {
-    await this.#until(() => {
-      if (this.#log.includes(text) || this.#output.includes(text)) return true;
-      if (this.#ending === null) return false;
-      throw new Error(`ended before "${text}":\n${this.#log}`);
-    }, `no "${text}"`);
+  /** Waits for `text` on stderr or stdout. Rejects if the program exits first. */
+  async saw(text: string, msMax = WAIT_MS_MAX): Promise<void> {
+    await this.#until(
+      () => {
+        if (this.#log.includes(text) || this.#output.includes(text)) return true;
+        if (this.#ending === null) return false;
+        throw new Error(`ended before "${text}":\n${this.#log}`);
+      },
+      `no "${text}"`,
+      msMax,
+    );
+  }
+
+  /** Waits until a member serves clients. Every version of etcd logs the same line. */
+  ready(msMax = READY_MS_MAX): Promise<void> {
+    return this.saw('ready to serve client requests', msMax);
   }
 
   kill(signal: NodeJS.Signals): void {
     this.#child.kill(signal);
   }
 
-  /** How it ended after the signal. */
+  /** Sends the signal and waits for the exit. */
   async stop(signal: NodeJS.Signals = 'SIGTERM'): Promise<Ending> {
     this.kill(signal);
     return this.end();
@@ -127,21 +141,26 @@ export class Program {
     return this.ended;
   }
 
-  /** For afterEach: whatever became of the test, the process is gone, and met no bug. */
+  /** Kills the process if it is running, and throws if it has logged an unexpected error. */
   async close(): Promise<void> {
     if (this.#ending === null) {
       this.kill('SIGKILL');
       await this.ended;
     }
-    this.#unexpected.check();
+    const { length } = this.#unexpected;
+    if (length > 0) throw new Error(`${length} unexpected errors:\n${this.#unexpected[0]}`);
   }
 
-  #until(holds: () => boolean, complaint: string, msMax = WAIT_MS_MAX): Promise<void> {
+  #scan(line: string): void {
+    if (UNEXPECTED.test(line)) this.#unexpected.push(line.slice(0, 2000));
+  }
+
+  #until(holds: () => boolean, failure: string, msMax: number): Promise<void> {
     return new Promise((resolve, reject) => {
       const timer = setTimeout(() => {
-        reject(new Error(`${complaint} within ${msMax} ms:\n${this.#log}`));
+        reject(new Error(`${failure} within ${msMax} ms:\n${this.#log}`));
       }, msMax);
-      this.#heard = () => {
+      const check = (): void => {
         try {
           if (!holds()) return;
           resolve();
@@ -149,9 +168,16 @@ export class Program {
           reject(error);
         }
         clearTimeout(timer);
-        this.#heard = () => undefined;
+        this.#waiters.delete(check);
       };
-      this.#heard();
+      this.#waiters.add(check);
+      check();
     });
   }
+}
+
+/** The tests' environment, without the variables that would configure Node or etcd. */
+export function childEnv(): NodeJS.ProcessEnv {
+  const excluded = /^(ETCD|VITEST|CLUSTER_|NODE_OPTIONS$)/;
+  return Object.fromEntries(Object.entries(process.env).filter(([name]) => !excluded.test(name)));
 }

@@ -1,6 +1,7 @@
-// A TCP relay on loopback that a test can freeze, cut or point at another server.
+// A TCP relay on loopback that a test can delay, freeze, cut or point at another server.
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
+import { setTimeout as sleep } from 'node:timers/promises';
 
 export interface Relay extends Disposable {
   readonly url: string;
@@ -13,7 +14,8 @@ export interface Relay extends Disposable {
   redirect(url: string | null): void;
 }
 
-export async function startRelay(url: string): Promise<Relay> {
+/** The relay has the scheme of `url`. It holds each new connection for `delayMs`. */
+export async function startRelay(url: string, delayMs = 0): Promise<Relay> {
   let target: string | null = url;
   let frozen: string | null = null;
   const sockets = new Set<Socket>();
@@ -25,11 +27,15 @@ export async function startRelay(url: string): Promise<Relay> {
       .on('error', () => undefined);
     from.on('close', () => {
       sockets.delete(from);
-      if (!isFrozen()) to.destroy();
+      if (!isFrozen()) to.destroySoon();
     });
   };
-  const server = createServer((near) => {
-    if (target === null) return void near.destroy();
+  const server = createServer(async (near) => {
+    if (delayMs > 0) {
+      near.on('error', () => undefined);
+      await sleep(delayMs);
+    }
+    if (target === null || near.destroyed) return void near.destroy();
     const far = connect(Number(new URL(target).port), '127.0.0.1');
     let head = '';
     near.once('data', (data) => {
@@ -46,7 +52,7 @@ export async function startRelay(url: string): Promise<Relay> {
     for (const socket of sockets) socket.destroy();
   };
   return {
-    url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    url: `${new URL(url).protocol}//127.0.0.1:${(server.address() as AddressInfo).port}`,
     freeze(text = '') {
       frozen = text;
     },

@@ -7,36 +7,25 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { connect } from '../../src/client/client.ts';
-import { freePort } from '../compat/servers.ts';
 import { Authority } from '../support/certificates.ts';
-import { Program } from '../support/program.ts';
+import { freeUrl } from '../support/member-flags.ts';
+import { freePort } from '../support/ports.ts';
+import { testServer } from '../support/server.ts';
 import { launch } from './browser.ts';
 
 it('works over TLS, even if --cors lists only other origins', async () => {
   const folder = await mkdtemp(join(tmpdir(), 'etcd-ui-tls-'));
   const authority = new Authority('authority', { folder });
   const { certFile, keyFile } = authority.issue({ names: ['127.0.0.1'] });
-  const [url, peer] = [
-    `https://127.0.0.1:${await freePort()}`,
-    `http://127.0.0.1:${await freePort()}`,
-  ];
-  const program = new Program([
-    ...[
-      process.execPath,
-      '--no-warnings',
-      'dist/etcd.js',
-      '--ext-ui',
-      '--cors=http://example.org:80',
-    ],
-    ...[`--data-dir=${join(folder, 'data')}`, `--cert-file=${certFile}`, `--key-file=${keyFile}`],
-    ...[`--listen-client-urls=${url}`, `--advertise-client-urls=${url}`],
-    ...[`--listen-peer-urls=${peer}`, `--initial-advertise-peer-urls=${peer}`],
-    `--initial-cluster=default=${peer}`,
+  const url = await freeUrl('https');
+  const program = (await testServer({ url })).spawn([
+    ...['--ext-ui', '--cors=http://example.org:80'],
+    ...[`--cert-file=${certFile}`, `--key-file=${keyFile}`],
   ]);
   const browser = await launch();
   const client = connect(url, { tls: { ca: authority.cert } });
   try {
-    await program.saw('successfully notified');
+    await program.ready();
     const page = await browser.newPage({ ignoreHTTPSErrors: true });
     await page.goto(`${url}/ui/#watch`);
     await page.getByText('Waiting for a change.').waitFor();
@@ -47,7 +36,6 @@ it('works over TLS, even if --cors lists only other origins', async () => {
   } finally {
     await browser.close();
     await client.close();
-    await program.close();
     await rm(folder, { recursive: true, force: true });
   }
 });
@@ -60,17 +48,12 @@ it("logs in with the browser's certificate, which pages of other origins cannot 
   const root = authority.issue({ commonName: 'root' });
   const app = authority.issue({ commonName: 'app' });
   const port = await freePort();
-  const [url, peer] = [`https://127.0.0.1:${port}`, `http://127.0.0.1:${await freePort()}`];
-  const program = new Program([
-    ...[process.execPath, '--no-warnings', 'dist/etcd.js', '--ext-ui'],
+  const url = `https://127.0.0.1:${port}`;
+  const program = (await testServer({ url })).spawn([
     ...['--ext-gateway-cert-auth', '--client-cert-auth', `--trusted-ca-file=${authority.certFile}`],
-    ...[`--data-dir=${join(folder, 'data')}`, `--cert-file=${certFile}`, `--key-file=${keyFile}`],
-    ...[`--listen-client-urls=${url}`, `--advertise-client-urls=${url}`],
-    ...[`--listen-peer-urls=${peer}`, `--initial-advertise-peer-urls=${peer}`],
-    `--initial-cluster=default=${peer}`,
+    ...['--ext-ui', `--cert-file=${certFile}`, `--key-file=${keyFile}`],
   ]);
-  onTestFinished(() => program.close());
-  await program.saw('successfully notified');
+  await program.ready();
   const client = connect(url, { tls: { ca: authority.cert, cert: root.cert, key: root.key } });
   onTestFinished(() => client.close());
   for (const name of ['root', 'app']) {

@@ -3,7 +3,6 @@
 import { type BidiStream, GrpcClient } from '../../compat/client.ts';
 import { decode, type Message, method } from '../../compat/proto.ts';
 
-/** The default deadline of a call. */
 const CALL_MS_MAX = 5_000;
 
 export type Reply =

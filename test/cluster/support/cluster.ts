@@ -8,14 +8,15 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import type { Message } from '../../compat/proto.ts';
-import { until } from '../../compat/servers.ts';
+import { closeAll } from '../../support/server.ts';
+import { until } from '../../support/until.ts';
 import { Api, headerOf } from './api.ts';
 import { Member, type MemberOptions } from './member.ts';
 import { type Host, Network } from './network.ts';
 import type { Program } from './programs.ts';
 
 const run = promisify(execFile);
-/** The log that stays behind a mark; there is no flag for it in 3.4. */
+/** The Raft entries that are kept after a snapshot. etcd 3.4 has no flag for this. */
 export const ENTRIES_KEPT = 5_000;
 const TOKEN = '--initial-cluster-token=cluster-test';
 const PROBE_MS_MAX = 1_000;
@@ -24,7 +25,7 @@ const AGREE_MS_MAX = 60_000;
 const CTL_MS_MAX = 30_000;
 /** The default is 5 s. A flag, because `put` sets its deadline before it reads the environment. */
 const CTL_TIMEOUT = '--command-timeout=20s';
-// Members must have been in touch for 5 s, and a learner must have caught up.
+// Members must have been connected for 5 s, and a learner must have caught up.
 const TOO_EARLY = /unhealthy cluster|in sync with leader|not enough started members/;
 
 export interface ClusterOptions {
@@ -32,7 +33,7 @@ export interface ClusterOptions {
   readonly flags?: readonly string[];
 }
 
-/** Runs `story` with a cluster without members, and clears up after it. */
+/** Runs `story` with an empty cluster, and cleans up afterwards. */
 export async function withCluster<T>(
   options: ClusterOptions,
   story: (cluster: Cluster) => Promise<T>,
@@ -69,12 +70,11 @@ export class Cluster {
   user = '';
   readonly #options: ClusterOptions;
   readonly #dir: string;
-  /** Those that belong to it, running or not. */
+  /** The current members, running or not. */
   readonly members: Member[] = [];
-  readonly #gone: Member[] = [];
   readonly #probes = new Map<Member, Api>();
-  /** How each member was first told of the others. */
-  readonly #origins = new Map<Member, readonly [string, 'new' | 'existing']>();
+  /** Each member's --initial-cluster and --initial-cluster-state. */
+  readonly #initialFlags = new Map<Member, readonly [string, 'new' | 'existing']>();
   readonly #learners = new Set<Member>();
   #count = 0;
 
@@ -84,11 +84,11 @@ export class Cluster {
     this.#dir = dir;
   }
 
-  /** A new cluster with a member of each of the programs. */
+  /** Bootstraps the cluster with one member for each program. */
   async found(programs: readonly Program[]): Promise<void> {
     for (const program of programs) this.members.push(await this.newMember(program));
     const initial = this.members.map(({ entry }) => entry).join(',');
-    for (const member of this.members) this.#origins.set(member, [initial, 'new']);
+    for (const member of this.members) this.#initialFlags.set(member, [initial, 'new']);
     for (const member of this.members) this.launch(member);
     await Promise.all(this.members.map((member) => member.ready()));
   }
@@ -112,10 +112,16 @@ export class Cluster {
   async join(program: Program, learner: boolean): Promise<Member> {
     const joiner = await this.newMember(program);
     const kind = learner ? ['--learner'] : [];
-    await this.#patiently(['member', 'add', joiner.name, `--peer-urls=${joiner.peerUrl}`, ...kind]);
+    await this.#changeMembership([
+      'member',
+      'add',
+      joiner.name,
+      `--peer-urls=${joiner.peerUrl}`,
+      ...kind,
+    ]);
     this.members.push(joiner);
     const initial = this.members.map(({ entry }) => entry).join(',');
-    this.#origins.set(joiner, [initial, 'existing']);
+    this.#initialFlags.set(joiner, [initial, 'existing']);
     if (learner) this.#learners.add(joiner);
     this.launch(joiner);
     await joiner.ready();
@@ -126,17 +132,16 @@ export class Cluster {
     return !this.#learners.has(member);
   }
 
-  /** Removes a member with etcdctl; its process is left to end by itself. `known`: its id. */
+  /** Removes a member with etcdctl; its process exits by itself. `known` is its ID. */
   async remove(member: Member, known?: string): Promise<void> {
     const id = known ?? (await this.idOf(member));
     this.members.splice(this.members.indexOf(member), 1);
-    this.#gone.push(member);
-    await this.#patiently(['member', 'remove', id]);
+    await this.#changeMembership(['member', 'remove', id]);
   }
 
   async promote(member: Member): Promise<void> {
     const id = await this.idOf(member);
-    await this.#patiently(['member', 'promote', id]);
+    await this.#changeMembership(['member', 'promote', id]);
     this.#learners.delete(member);
   }
 
@@ -147,9 +152,9 @@ export class Cluster {
     await until(`${to.name} leads`, async () => ((await this.leader()) === to ? true : null));
   }
 
-  /** Starts a member's process as it was started first. */
+  /** Starts a member's process with its original flags. */
   launch(member: Member, more: readonly string[] = []): void {
-    const [initial, state] = this.#origins.get(member) ?? ['', 'new'];
+    const [initial, state] = this.#initialFlags.get(member) ?? ['', 'new'];
     member.launch(initial, state, more);
   }
 
@@ -166,9 +171,9 @@ export class Cluster {
 
   /** The output of etcdctl against all members, or some. */
   async ctl(args: readonly string[], at: readonly Member[] = this.members): Promise<string> {
-    // A learner answers next to nothing.
-    const able = at.filter((member) => member.running && this.isVoter(member));
-    const command = [`--endpoints=${able.map(({ endpoint }) => endpoint)}`, CTL_TIMEOUT, ...args];
+    // A learner rejects most requests.
+    const voters = at.filter((member) => member.running && this.isVoter(member));
+    const command = [`--endpoints=${voters.map(({ endpoint }) => endpoint)}`, CTL_TIMEOUT, ...args];
     const env: NodeJS.ProcessEnv = {
       PATH: process.env['PATH'] ?? '',
       ETCDCTL_API: '3',
@@ -178,9 +183,9 @@ export class Cluster {
     return stdout;
   }
 
-  /** The member that leads, as soon as one says so of itself and nobody knows of a later term. */
+  /** Waits for a member that reports itself as the leader in the highest known term. */
   leader(msMax = LEADER_MS_MAX): Promise<Member> {
-    return until('somebody leads', () => this.leaderNow(), msMax);
+    return until('a leader is elected', () => this.leaderNow(), msMax);
   }
 
   async leaderNow(): Promise<Member | null> {
@@ -190,23 +195,23 @@ export class Cluster {
     return this.members[leads] ?? null;
   }
 
-  /** Waits until every member that answers knows that there is no leader. */
+  /** Waits until every member that responds knows that there is no leader. */
   async noLeader(): Promise<void> {
     const known = async () => {
       const all = await Promise.all(this.members.map((member) => this.#statusOf(member)));
       return all.every((status) => status === null || !status.hasLeader) ? true : null;
     };
-    await until('nobody has a leader', known, LEADER_MS_MAX);
+    await until('no member has a leader', known, LEADER_MS_MAX);
   }
 
   followersOf(leader: Member): readonly Member[] {
     return this.members.filter((member) => member !== leader);
   }
 
-  /** Waits until all members have the newest revision, and answers the hash they have in common. */
+  /** Waits until all members have the newest revision, and returns their common hash. */
   async agree(members: readonly Member[] = this.members): Promise<string> {
     const [first] = members;
-    if (first === undefined) throw new Error('nobody to agree');
+    if (first === undefined) throw new Error('no members were given');
     const newest = await until(
       'a linearizable read',
       async () => {
@@ -224,10 +229,7 @@ export class Cluster {
     return hashes[0] ?? '';
   }
 
-  /**
-   * Puts of one key through one member, a hundred at a time: each has to be answered within the
-   * bound of a call, whatever the test has queued before it.
-   */
+  /** Puts one key repeatedly, in batches of 100 so that no call times out in a queue. */
   async fill(member: Member, entries: number): Promise<void> {
     const put = { key: Buffer.from('fill'), value: Buffer.from('x') };
     const batch = Array.from({ length: 100 });
@@ -236,7 +238,7 @@ export class Cluster {
     }
   }
 
-  /** How many whole states the member was sent since it was started. */
+  /** How many snapshots the member has received since it started. */
   async snapshotsTaken(member: Member): Promise<number> {
     const metrics = await (await fetch(`http://${member.endpoint}/metrics`)).text();
     const counts = metrics.matchAll(/^etcd_network_snapshot_receive_success\{.*\} (\d+)$/gm);
@@ -245,13 +247,11 @@ export class Cluster {
 
   async close(): Promise<void> {
     for (const probe of this.#probes.values()) probe.close();
-    const closing = [...this.#probes.keys()].map((member) => member.close());
-    await Promise.allSettled(closing);
-    await Promise.all(closing);
+    await closeAll([...this.#probes.keys()]);
   }
 
-  /** etcdctl again and again, as long as the cluster only says that it is too early. */
-  async #patiently(args: readonly string[]): Promise<void> {
+  /** Runs etcdctl, and retries while the cluster is not ready for a membership change. */
+  async #changeMembership(args: readonly string[]): Promise<void> {
     const attempt = () =>
       this.ctl(args).then(
         () => true,

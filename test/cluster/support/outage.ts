@@ -1,7 +1,7 @@
 // Measures how long a cluster has no leader, and acknowledges no write, after its leader is killed.
 
 import { performance } from 'node:perf_hooks';
-import { until } from '../../compat/servers.ts';
+import { until } from '../../support/until.ts';
 import { Api } from './api.ts';
 import type { Cluster } from './cluster.ts';
 import type { Member } from './member.ts';

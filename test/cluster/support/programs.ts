@@ -19,9 +19,9 @@ export interface Program {
 
 export interface Programs {
   readonly tested: Program;
-  /** Every etcd at hand, the oldest first; with CLUSTER_OTHER that one only. */
+  /** Every available etcd, oldest first, or only CLUSTER_OTHER. */
   readonly others: readonly Program[];
-  /** An etcdctl; the newest. */
+  /** The newest etcdctl. */
   readonly ctl: string;
 }
 
@@ -56,6 +56,6 @@ export async function findPrograms(): Promise<Programs> {
 async function versionOf([program = '', ...args]: readonly string[]): Promise<string> {
   const { stdout } = await run(program, [...args, '--version']);
   const version = /etcd Version: (\S+)/.exec(stdout)?.[1];
-  if (version === undefined) throw new Error(`${program} tells no version`);
+  if (version === undefined) throw new Error(`${program} prints no version`);
   return version;
 }

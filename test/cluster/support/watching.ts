@@ -3,9 +3,9 @@
 
 import type { BidiStream } from '../../compat/client.ts';
 import { decode, type Message, method } from '../../compat/proto.ts';
-import { until } from '../../compat/servers.ts';
 import type { WatchRecord } from '../../support/history.ts';
 import type { Event } from '../../support/model.ts';
+import { until } from '../../support/until.ts';
 import { Api } from './api.ts';
 import type { Member } from './member.ts';
 

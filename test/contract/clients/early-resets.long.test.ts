@@ -3,7 +3,7 @@
 import { once } from 'node:events';
 import { readdirSync, statSync } from 'node:fs';
 import { expect, it, onTestFinished } from 'vitest';
-import { Server } from '../../compat/servers.ts';
+import { Server } from '../../support/server.ts';
 import { Client } from './transports.ts';
 
 const GATEWAY = { name: '', api: 'gateway', isHttp2: false, isSecure: true } as const;

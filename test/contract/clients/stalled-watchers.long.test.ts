@@ -5,8 +5,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { freePort } from '../../support/ports.ts';
-import { Program } from '../../support/program.ts';
+import { THIS_BUILD, testServer } from '../../support/server.ts';
 import { v2 } from '../../support/v2.ts';
 import { Client, TRANSPORTS, type Transport } from './transports.ts';
 
@@ -23,23 +22,14 @@ async function startLimited(transport: Transport) {
   writeFileSync(join(directory, 'cgroup'), '0::/\n');
   writeFileSync(join(directory, 'memory.max'), `${limitMib(transport) * 2 ** 20}\n`);
   writeFileSync(join(directory, 'memory.high'), 'max\n');
-  const url = `http://127.0.0.1:${await freePort()}`;
+  onTestFinished(() => rmSync(directory, { recursive: true }));
   // Over TCP, the kernel would take gigabytes before the member had to hold anything.
   const socket = join(directory, 'socket');
-  const program = new Program([
-    ...['unshare', '--mount', 'sh', '-c', SHOW_CGROUP, directory],
-    ...[process.execPath, 'dist/etcd.js', '--enable-v2', '--auto-tls'],
-    `--data-dir=${join(directory, 'data')}`,
-    `--listen-client-urls=${url},unix${transport.isSecure ? 's' : ''}://${socket}`,
-    `--advertise-client-urls=${url}`,
-    `--listen-peer-urls=http://127.0.0.1:${await freePort()}`,
-  ]);
-  onTestFinished(async () => {
-    await program.close();
-    rmSync(directory, { recursive: true });
-  });
-  await program.saw('ready to serve client requests');
-  return { url, socket, pid: program.pid };
+  const command = ['unshare', '--mount', 'sh', '-c', SHOW_CGROUP, directory, ...THIS_BUILD];
+  const server = await testServer({ command, flags: ['--enable-v2', '--auto-tls'] });
+  const urls = `${server.url},unix${transport.isSecure ? 's' : ''}://${socket}`;
+  await server.spawn([`--listen-client-urls=${urls}`]).ready();
+  return { url: server.url, socket, pid: server.pid };
 }
 
 const CASES = TRANSPORTS.filter(({ api }) => api !== 'plain').flatMap((transport) =>

@@ -31,8 +31,8 @@ import { type Cluster, withCluster } from '../../cluster/support/cluster.ts';
 import type { Member } from '../../cluster/support/member.ts';
 import type { Program } from '../../cluster/support/programs.ts';
 import { findBinaries, nodeCommand } from '../../compat/binaries.ts';
-import { until } from '../../compat/servers.ts';
 import { longestTurn, monotonicMs, type Turns } from '../../support/turns.ts';
+import { until } from '../../support/until.ts';
 
 /** Longer, and with etcd beside this build. */
 export const isFull = process.env['SCALE'] === 'full';

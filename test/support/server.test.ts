@@ -1,0 +1,56 @@
+// The harness must report failure: each test plants a fault in a real process. Expects a build.
+import { existsSync } from 'node:fs';
+import { expect, it } from 'vitest';
+import { withCluster } from '../cluster/support/cluster.ts';
+import { freeAddresses, initialClusterOf } from './member-flags.ts';
+import { Program } from './program.ts';
+import { closeAll, Server, startAll, THIS_BUILD, testServer } from './server.ts';
+
+const LINE = '{"level":"error","msg":"unexpected error","where":"planted"}';
+const FAILURE = /^1 unexpected errors:\n.*planted/;
+const HOOK = `--import=data:text/javascript,console.error('${LINE}')`;
+const PLANTED = THIS_BUILD.toSpliced(1, 0, HOOK);
+
+it('an unexpected error fails a single server, even after a clean restart', async () => {
+  const server = await Server.start({ command: PLANTED });
+  try {
+    await server.kill();
+    await server.spawn([], THIS_BUILD).ready();
+  } finally {
+    await expect(server.close()).rejects.toThrow(FAILURE);
+  }
+});
+
+it('an unexpected error in one member fails a cluster, and all members are removed', async () => {
+  const addresses = await freeAddresses(2);
+  const initialCluster = initialClusterOf(addresses);
+  const servers = addresses.map(
+    (address, i) => new Server({ ...address, initialCluster, command: i ? PLANTED : THIS_BUILD }),
+  );
+  await startAll(servers);
+  await expect(closeAll(servers)).rejects.toThrow(FAILURE);
+  expect(servers.filter(({ running, dataDir }) => running || existsSync(dataDir))).toEqual([]);
+});
+
+it.runIf(process.platform === 'linux')('an unexpected error fails the cluster suite', async () => {
+  const program = { label: 'planted', command: PLANTED, version: '' };
+  const run = withCluster({ ctl: '' }, (cluster) => cluster.found([program]));
+  await expect(run).rejects.toThrow(FAILURE);
+});
+
+it.each([
+  ['in the console format', "console.error('error\\tunexpected error\\tplanted')"],
+  ['on stdout', `console.log('${LINE}')`],
+  ['in an unterminated last line', `process.stderr.write('${LINE}')`],
+  ['before the retained part of the log', `console.error('${LINE}' + '\\n-'.repeat(2 ** 20))`],
+])('finds an unexpected error %s', async (_, script) => {
+  const program = new Program([process.execPath, '--eval', script]);
+  await program.end();
+  await expect(program.close()).rejects.toThrow(FAILURE);
+});
+
+it('a server that has exited is not ready, and cannot be killed', async () => {
+  const server = await testServer({ flags: ['--heartbeat-interval=0'] });
+  await expect(server.start()).rejects.toThrow(/is not ready.*--heartbeat-interval must be/s);
+  await expect(server.kill()).rejects.toThrow('is not running');
+});
