@@ -1,5 +1,5 @@
 /**
- * A simple token is 16 random letters from the proposer, a dot, and the applied index before its
+ * A simple token is 16 random letters from the proposer, a dot, and an index that follows from its
  * Authenticate entry, so every member derives the same token. Tokens are kept only in memory.
  *
  * As in etcd, using a token on a member restarts its TTL on that member.

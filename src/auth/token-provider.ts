@@ -17,14 +17,14 @@ export interface TokenProvider {
   /** The proposer's value for `InternalAuthenticateRequest.simple_token`; '' for JWT. */
   prefix(): string;
   /**
-   * Issues a token while an Authenticate entry is applied; `index` is the applied index before that
-   * entry. A simple token is the same on every member, and each remembers it. A JWT is stateless,
+   * Issues a token while an Authenticate entry is applied; `index` makes a simple token
+   * unique. A simple token is the same on every member, and each remembers it. A JWT is stateless,
    * so only the proposer needs it. Throws an `EtcdError` if this member cannot issue tokens.
    */
   assign(user: string, authRevision: number, prefix: string, index: Index): string;
   /**
    * Returns the index in the token, or 0 for a JWT or a malformed token. `info` knows the token
-   * only once the entry after that index is applied. The index is untrusted client input.
+   * at the latest once the entry after that index is applied. The index is untrusted input.
    */
   waitsFor(token: string): Index;
   /**

@@ -1,4 +1,5 @@
 import { beforeEach, describe, expect, it } from 'vitest';
+import { authOptions, type FakeAuth } from '../../test/support/auth.ts';
 import { LoneReplica } from '../../test/support/lone-replica.ts';
 import { putRequest } from '../../test/support/put-request.ts';
 import { errors } from '../base/errors.ts';
@@ -12,6 +13,7 @@ const k = keyFromText;
 const LEASE = 0x1an as LeaseId;
 const HASHED = Buffer.from('secret').toString('base64');
 
+let options: FakeAuth;
 let lone: LoneReplica;
 
 const auth = () => lone.state.auth;
@@ -34,7 +36,8 @@ const putOp = (key: string, more = {}): RequestOp => ({
 
 /** Users r, w and rw have read, write and read-write permission on the range [k, l). */
 beforeEach(async () => {
-  lone = await LoneReplica.start();
+  options = authOptions();
+  lone = await LoneReplica.start({ auth: options });
   const access = { r: Type.READ, w: Type.WRITE, rw: Type.READWRITE };
   for (const name of ['root', ...Object.keys(access)]) {
     await propose('authUserAdd', { name, password: '', options: null, hashedPassword: HASHED });
@@ -152,6 +155,14 @@ describe('users and roles', () => {
     const before = lone.replica.applied;
     const value = { name: 'rw', password: '', simpleToken: 'letters' };
     await expect(propose('authenticate', value)).resolves.toEqual({ token: `letters.${before}` });
+  });
+
+  it("get etcd 3.4's simple tokens at its cluster version, and may use either form", async () => {
+    await propose('clusterVersionSet', { ver: '3.4.0' });
+    const forms = [0, 1].map((offset) => `letters.${lone.replica.applied + offset}`);
+    const value = { name: 'rw', password: '', simpleToken: 'letters' };
+    await expect(propose('authenticate', value)).resolves.toEqual({ token: forms[1] });
+    expect(forms.map((token) => options.tokens.info(token, 0)?.user)).toEqual(['rw', 'rw']);
   });
 
   it('survive a restart', async () => {

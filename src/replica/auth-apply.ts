@@ -140,7 +140,12 @@ type AuthCommand = Extract<Command, { readonly case: keyof AuthOutcomes }>;
 type AuthResult = AuthOutcomes[keyof AuthOutcomes] | EtcdError;
 
 /** `previous` is the index of the entry before this one. */
-export function applyAuth(command: AuthCommand, auth: AuthStore, previous: Index): AuthResult {
+export function applyAuth(
+  command: AuthCommand,
+  auth: AuthStore,
+  previous: Index,
+  clusterVersion: string,
+): AuthResult {
   switch (command.case) {
     case 'authEnable':
       return auth.enable();
@@ -148,9 +153,13 @@ export function applyAuth(command: AuthCommand, auth: AuthStore, previous: Index
       return auth.disable();
     case 'authStatus':
       return { enabled: auth.enabled, revision: auth.revision };
-    case 'authenticate':
-      // As in etcd since 3.5, the last applied index makes the token unique.
-      return auth.authenticate(command.value, previous);
+    case 'authenticate': {
+      // etcd: a simple token ends with the previous index since 3.5, but with its entry's own index
+      // in 3.4. Where a member may run 3.4, both are valid and the client gets the one that it knows.
+      const outcome = auth.authenticate(command.value, previous);
+      const needsOldForm = command.value.simpleToken !== '' && clusterVersion.startsWith('3.4.');
+      return needsOldForm ? auth.authenticate(command.value, previous + 1) : outcome;
+    }
     case 'authUserAdd':
       return auth.addUser(command.value);
     case 'authUserDelete':

@@ -338,7 +338,7 @@ export class StateMachine implements View {
       case 'downgradeVersionTest':
         return null;
       default:
-        return applyAuth(command, this.auth, this.#appliedIndex);
+        return applyAuth(command, this.auth, this.#appliedIndex, this.#clusterVersion);
     }
   }
 

@@ -81,6 +81,15 @@ function damageWal(dir: string): Buffer {
   return bytes;
 }
 
+function post({ endpoint }: Member, path: string, body: object, token?: string): Promise<Response> {
+  const headers = token === undefined ? {} : { authorization: token };
+  return fetch(`http://${endpoint}/v3/${path}`, {
+    method: 'POST',
+    body: JSON.stringify(body),
+    headers,
+  });
+}
+
 const walOf = ({ dataDir }: Member): string => join(dataDir, 'member/wal');
 
 describe.each([tested, ...others])('in a cluster of $label', (program) => {
@@ -156,6 +165,20 @@ describe.each([tested, ...others])('in a cluster of $label', (program) => {
         'false',
         'false',
       ]);
+
+      // A client logs in at one member, and sends its token to any other.
+      for (const issuer of cluster.members) {
+        const login = await post(issuer, 'auth/authenticate', {
+          name: 'root',
+          password: 'se:cret',
+        });
+        const { token } = (await login.json()) as { token: string };
+        for (const other of cluster.members) {
+          // Go's 3.7 refuses a token whose entry it has not applied yet.
+          const status = async () => (await post(other, 'kv/put', { key: 'aw==' }, token)).status;
+          await expect.poll(status, { message: `${issuer.name} to ${other.name}` }).toBe(200);
+        }
+      }
     }));
 });
 

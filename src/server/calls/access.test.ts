@@ -91,6 +91,16 @@ describe('the caller identity', () => {
     expect(waited).toEqual([APPLIED + 1]);
   });
 
+  it('waits for no later entry if the token names its own, as in etcd 3.4', async () => {
+    auth.enable();
+    caller.headers.set('token', `letters.${APPLIED + 1}`);
+    whenApplied = async () => {
+      tokenOf('u', APPLIED + 1);
+    };
+    await expect(access.identify(caller)).resolves.toMatchObject({ user: 'u' });
+    expect(waited).toEqual([APPLIED + 1]);
+  });
+
   it('is rejected if no applied entry issues the token in time', async () => {
     auth.enable();
     caller.headers.set('token', 'letters.9007199254740991');

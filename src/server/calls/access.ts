@@ -186,7 +186,9 @@ export class Access {
    */
   async #identifyLater(token: string, index: Index): Promise<Identity> {
     try {
-      await this.#replica.whenApplied(index + 1);
+      // A token of etcd 3.4 names its own entry, and any other names the one before.
+      if (index > this.#replica.applied) await this.#replica.whenApplied(index);
+      if (this.#info(token) === null) await this.#replica.whenApplied(index + 1);
     } catch (error) {
       if (error === errors.timeoutWaitAppliedIndex) throw this.#invalid(token);
       throw error;
