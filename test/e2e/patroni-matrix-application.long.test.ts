@@ -81,6 +81,16 @@ describe.runIf(isCurrent).concurrent('check', { timeout: LAB_MS_MAX }, () => {
     expect(changed).toMatch(/wal_keep_size.*2048MB.*watchdog.*required/s);
   });
 
+  it('fails standbys for which no WAL is kept', async ({ expect, onTestFinished }) => {
+    const file = patroniFile({ member_slots_ttl: 0 });
+    const run = startCheck(file, [...only('standby-loss'), '--nodes', '2'], onTestFinished);
+    await run.expectExit(1);
+    expect(run.program.output).toMatch(/pg2 did not rejoin.*has already been removed/);
+    expect(run.result.advice, run.program.output).toMatchObject([
+      { recommendedFor: ['standby-loss'], parts: [{ change: 'wal_keep_size: 2048MB' }] },
+    ]);
+  });
+
   it('reads a slot through a failover, with a file for each node and real etcd', async ({
     expect,
     onTestFinished,

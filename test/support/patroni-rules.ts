@@ -105,6 +105,20 @@ export const DEFECTS: Readonly<Record<Defect, readonly (Change & { prevents: Abi
     },
   ],
   'slot-use-slots': [{ both: { ...WITH_SLOT, [`${PG}.use_slots`]: false }, prevents: 'hasSlot' }],
+  'slot-place': [
+    {
+      both: {
+        [`${PG}.parameters.wal_level`]: 'logical',
+        ...Object.fromEntries(
+          ['slots.a', 'bootstrap.slots.b', 'postgresql.slots.c', `${PG}.slots.d`].map((path) => [
+            path,
+            WITH_SLOT['bootstrap.dcs.slots.feed'],
+          ]),
+        ),
+      },
+      prevents: 'hasSlot',
+    },
+  ],
   'slot-definition': [
     {
       both: {

@@ -35,6 +35,9 @@ export function hostsOf(address: unknown): string[] {
   return hosts.map((host) => host.trim().replace(/^\[|\]$/g, ''));
 }
 
+export const portOf = (address: string | undefined): string | undefined =>
+  /(?<!:):(\d+)\/?$/.exec(address ?? '')?.[1];
+
 export const isLoopback = (host: string): boolean =>
   /^(localhost|127\.[\d./]+|::1(\/128)?)$/i.test(host);
 export const isWildcard = (host: string): boolean => /^(\*|0\.0\.0\.0|::)$/.test(host);

@@ -86,9 +86,12 @@ export function planAdvice(
         (trial.checks.some((check) => inLab(check) === 'failed') ||
           [...remediesFor(trial, file, names)].length > 0),
     );
-  const isWanted = (name: string): boolean =>
-    trials.some((trial) => trial.name === name) || remedies.some(({ shownBy }) => shownBy === name);
-  const failures = failuresFor(changed).filter(({ name }) => !isPartial || isWanted(name));
+  const failures = failuresFor(changed).flatMap((failure) => {
+    if (!isPartial || trials.some(({ name }) => name === failure.name)) return failure;
+    // Without a run to compare with, a rejoin that fails for lack of WAL would look like the price.
+    const showsPrice = remedies.some(({ shownBy }) => shownBy === failure.name);
+    return showsPrice ? { ...failure, writesWal: false } : [];
+  });
   const [reruns, priceRuns]: [Trial[], Trial[]] = [[], []];
   const into = (name: string): Trial[] => (wasBad(name) ? reruns : priceRuns);
   const tree = Object.entries(set).map(([path, value]) => nested(path.split('.'), value));

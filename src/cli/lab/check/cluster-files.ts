@@ -107,6 +107,15 @@ export function canBePromoted(settings: unknown): boolean {
 /** As Patroni names the slot of a member. */
 const slotNameOf = (name: string): string => name.toLowerCase().replace(/[-.]/g, '_');
 
+function logicalSlotsIn(section: Settings): [string, Settings][] {
+  const all = SLOT_KEYS.map((key) => Object.entries(sectionOf(section, key)));
+  return (all.find(({ length }) => length > 0) ?? [])
+    .map(([name, slot]): [string, Settings] => [name, Object(slot)])
+    .filter(([, { type, database, plugin }]) =>
+      type === undefined ? database || plugin : type === 'logical',
+    );
+}
+
 export class ClusterFiles {
   readonly sources: readonly Source[];
   readonly dynamic: Settings;
@@ -153,15 +162,17 @@ export class ClusterFiles {
 
   /** Everything that was meant as a logical slot, by name. */
   get logicalSlots(): ReadonlyMap<string, Settings> {
-    const all = SLOT_KEYS.map((key) => Object.entries(sectionOf(this.dynamic, key)));
-    const slots = (all.find(({ length }) => length > 0) ?? []).map(
-      ([name, slot]): [string, Settings] => [name, Object(slot)],
-    );
-    return new Map(
-      slots.filter(([, { type, database, plugin }]) =>
-        type === undefined ? database || plugin : type === 'logical',
-      ),
-    );
+    return new Map([...logicalSlotsIn(this.dynamic), ...this.misplacedSlots]);
+  }
+
+  /** The logical slots that are declared only where Patroni does not look for them. */
+  get misplacedSlots(): ReadonlyMap<string, Settings> {
+    const declared = new Map(logicalSlotsIn(this.dynamic));
+    const sections = this.nodes.flatMap(({ settings }) => [
+      settings,
+      ...['bootstrap', 'postgresql', `${DCS}.postgresql`].map((path) => sectionOf(settings, path)),
+    ]);
+    return new Map(sections.flatMap(logicalSlotsIn).filter(([name]) => !declared.has(name)));
   }
 
   /** The settings for a lab with this many nodes. */

@@ -51,7 +51,7 @@ not run or judge one.`,
     flag('only', 'string', '', 'run only these failures, separated by commas'),
     flag('run', 'bool', 'true', 'run the failures; false only reads the files, and never passes'),
     flag('advice', 'bool', 'true', 'propose and run a change for bad results'),
-    flag('wal', 'string', '256MB', 'the WAL before and during the partition, or 0 for none'),
+    flag('wal', 'string', '256MB', 'the WAL that a node misses before it rejoins, or 0 for none'),
     flag('max-downtime', 'string', '', 'fail a result whose downtime is longer, such as 45s'),
     flag('fail-conditional', 'bool', 'false', 'fail a result that holds only on a condition'),
     flag('parallel', 'uint', '0', 'the most labs at a time; 0 means three for each core'),
@@ -216,7 +216,7 @@ function* notTested(subject: Subject, skipped: readonly string[]): Generator<str
   yield 'A large database, whose recovery takes longer, and lag beyond maximum_lag_on_failover.';
   yield walBytes === 0
     ? 'A rejoin after much WAL (--wal).'
-    : `A rejoin after more than ${walBytes / MB} MB of WAL (--wal), or after much WAL in other failures than partition.`;
+    : `A rejoin after more than ${walBytes / MB} MB of WAL (--wal), or after much WAL in other failures than partition and standby-loss.`;
   yield 'Other pairs of failures, and other moments of a failure: each ran once.';
   if (sites.size === 0) yield 'The loss of a site or of one etcd member among several (--sites).';
   if (!options.haproxy) yield 'Clients behind a load balancer (--haproxy).';

@@ -17,7 +17,7 @@ export interface Failure {
   readonly needsFirstLeader?: boolean;
   /** Patroni remembers it for a while, which would affect another failure in the same lab. */
   readonly spoilsLab?: boolean;
-  /** The rejoin follows as much WAL as `--wal` says. */
+  /** The rejoin follows as much WAL as `--wal` says. A failover also has that much before it. */
   readonly writesWal?: boolean;
   /** Why writes may stop until the repair without any fault of the settings. */
   readonly mayStop?: string;
@@ -46,6 +46,7 @@ const COMMON: readonly Failure[] = [
     description: 'The machines of all standbys die.',
     steps: (standbys) => standbys.map((node) => `crash ${node}`),
     course: 'lasting',
+    writesWal: true,
   },
   {
     name: 'node-crash',

@@ -143,7 +143,8 @@ function* notesOnRun(topic: Topic | null, observation: Observation): Generator<s
   if (topic === 'rejoin' && demands.walBytes > 0) {
     const kept =
       settings.wal_keep_size === '' ? '' : `, with wal_keep_size ${settings.wal_keep_size} MB`;
-    yield `in ${failure.name}, the rejoin followed ${demands.walBytes / MB} MB of WAL before the failure and as much during it${kept}`;
+    const when = hasLostPrimary ? 'before the failure and as much during it' : 'during the failure';
+    yield `in ${failure.name}, the rejoin followed ${demands.walBytes / MB} MB of WAL ${when}${kept}`;
   }
 }
 

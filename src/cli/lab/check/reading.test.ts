@@ -54,6 +54,11 @@ it.each<[string, Settings]>([
   ['program', { 'postgresql.bin_name.pg_rewind': 'rewind' }],
   ['replicatefrom', { 'tags.replicatefrom': 'db-c' }],
   ['unknown-setting', { 'bootstrap.dcs.synchronus_mode': true }],
+  ['misplaced-setting', { [`${PG}.synchronous_mode`]: true }],
+  ['forwarding', { 'postgresql.listen': '0.0.0.0:6432' }],
+  ['forwarding', { 'postgresql.listen': `127.0.0.1,${A}` }],
+  ['forwarding', { 'restapi.listen': '0.0.0.0:8009' }],
+  ['restapi-address', { 'restapi.connect_address': `${A}:8008` }],
   ['pg_hba-unknown', { [`${PG}.pg_hba`]: null }],
   ['pg_hba-unknown', { 'postgresql.parameters.hba_file': '/etc/hba' }],
   ['pg_hba-local', { [`${PG}.pg_hba`]: ['host all,replication all 10.0.0.0/8 md5'] }],
@@ -70,6 +75,16 @@ it.each<[string, Settings]>([
   expect(rulesOf(files, 'conditional')).toContain(rule);
   expect(rulesOf(files, 'failed')).toEqual([]);
   expect(rulesOf(files, 'conditional', true)).not.toContain('command');
+});
+
+it('makes a failover conditional on a restore_command, which can stop the standbys', () => {
+  const readings = readingsOf(
+    clusterOf({ postgresql: { parameters: { restore_command: 'scp' } } }),
+  );
+  const { checks } = trialOf('node-crash', FAILOVER, { demands: { ...DEMANDS, readings } });
+  expect(checks.find(({ text }) => text === 'writes-resume')?.conditions).toEqual([
+    expect.stringContaining('stops the standby'),
+  ]);
 });
 
 it('judges the address of one file only against rules that all nodes share', () => {

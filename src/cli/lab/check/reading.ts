@@ -3,10 +3,19 @@
  * fails it, and one that cannot be judged from the files makes that result conditional.
  */
 
+import { isIP } from 'node:net';
 import { isDeepStrictEqual } from 'node:util';
 import { valueAt } from '../config/directory.ts';
 import { isOn, watchdogModeOf } from '../config/features.ts';
-import { type Admission, admits, hostsOf, isListed, isLoopback, isWildcard } from './access.ts';
+import {
+  type Admission,
+  admits,
+  hostsOf,
+  isListed,
+  isLoopback,
+  isWildcard,
+  portOf,
+} from './access.ts';
 import {
   type ClusterFiles,
   DCS,
@@ -16,7 +25,7 @@ import {
   sectionOf,
 } from './cluster-files.ts';
 import type { Failure } from './failures.ts';
-import { unknownIn } from './settings-table.ts';
+import { isDynamicKey, unknownIn } from './settings-table.ts';
 
 export interface Reading {
   readonly rule: string;
@@ -36,6 +45,7 @@ const KINDS = {
   hang: ({ name }: Named) => name.endsWith('-hang'),
   'postgres-crash': ({ name }: Named) => name === 'postgres-crash',
   'power-cut': ({ name }: Named) => /^(node-crash|standby-then-primary|site-loss)/.test(name),
+  'standby-loss': ({ name }: Named) => name === 'standby-loss',
   'dcs-outage': ({ name }: Named) => name === 'dcs-outage',
 };
 
@@ -53,8 +63,10 @@ const [REJOIN, SLOTS] = ['replicas-rejoin', 'no-missed-changes'];
 const EVERYTHING = { any: [LOST, SPLIT, RESUME, 'writes-stop', REJOIN, SLOTS] };
 const PROMOTION = { failover: [RESUME], switchover: [RESUME] };
 const REPLICATION = { any: [REJOIN] };
+const CATCH_UP = { failover: [REJOIN], 'standby-loss': [REJOIN] };
 const REWIND = { failover: [REJOIN] };
 const FAILSAFE = { 'dcs-outage': [RESUME] };
+const REST_CALLS = { failover: [LOST, RESUME], switchover: [RESUME], ...FAILSAFE };
 
 /** The rules that fail a result. A test confirms each on a real Patroni. */
 export type Defect =
@@ -65,7 +77,7 @@ export type Defect =
   | `pg_hba-${Use['name']}`
   | 'password'
   | `restapi-${'address' | 'password' | 'allowlist'}`
-  | `slot-${'wal-level' | 'use-slots' | 'definition'}`
+  | `slot-${'wal-level' | 'use-slots' | 'definition' | 'place'}`
   | 'synchronous-commit';
 
 function fails(rule: Defect, affects: Reading['affects'], text: string): Reading {
@@ -82,7 +94,7 @@ export function readingsOf(cluster: ClusterFiles, allowCommands = false): Readin
   for (const file of cluster.nodes) {
     // With one file, nothing is known about the other nodes but that their files are alike.
     const others = cluster.isPerNode ? cluster.nodes.filter((one) => one !== file) : [undefined];
-    all.push(...onAddresses(file), ...onDcs(file), ...onNode(file, cluster));
+    all.push(...onAddresses(file), ...onForwarding(file), ...onDcs(file), ...onNode(file, cluster));
     if (!allowCommands) all.push(...onCommands(file));
     for (const other of others) all.push(...onLogins(file, other), ...onRest(file, other));
   }
@@ -123,6 +135,14 @@ function* onCluster({ nodes, sources, dynamic }: ClusterFiles): Generator<Readin
     const text = `Two nodes have the ${path} ${twice}, so one cannot follow the other.`;
     yield fails(path === 'name' ? 'same-name' : 'same-address', REPLICATION, text);
   }
+  const apis = nodes
+    .filter((file) => hostOf(file, 'restapi'))
+    .flatMap((file) => textAt(file, 'restapi.connect_address') ?? []);
+  if (new Set(apis).size < apis.length) {
+    const text =
+      'each REST call reaches the right node, although two have the same restapi.connect_address';
+    yield onlyIf('restapi-address', REST_CALLS, text);
+  }
   const { host, port, restore_command: restore } = sectionOf(dynamic, 'standby_cluster');
   if (host || port || restore) {
     const text =
@@ -148,6 +168,10 @@ function* onSlots(cluster: ClusterFiles): Generator<Reading> {
   }
   if (isOff(valueAt(dynamic, 'postgresql.use_slots'))) {
     yield fails('slot-use-slots', affects, 'With use_slots off, Patroni creates no logical slot.');
+  }
+  for (const name of cluster.misplacedSlots.keys()) {
+    const text = `Patroni creates no logical slot ${name}: it reads slots only from the top of the dynamic configuration, which is ${DCS}.slots in a new cluster.`;
+    yield fails('slot-place', affects, text);
   }
   for (const [name, { database, plugin }] of logicalSlots) {
     if (!database || !plugin || !/^[a-z0-9_]{1,63}$/.test(name)) {
@@ -188,6 +212,27 @@ function* onAddresses(file: NodeFile): Generator<Reading> {
     if (!isUnnamed || problemOf(section) !== undefined) continue;
     const text = `PATRONI_${section.toUpperCase()}_CONNECT_ADDRESS gives the address that ${file.path} lacks`;
     yield onlyIf('no-address', { ...REPLICATION, ...PROMOTION }, text);
+  }
+}
+
+/** NAT can make it right to publish another address than the node listens on. A pooler cannot. */
+function* onForwarding(file: NodeFile): Generator<Reading> {
+  for (const section of ['postgresql', 'restapi'] as const) {
+    const listen = textAt(file, `${section}.listen`);
+    const published = textAt(file, `${section}.connect_address`);
+    const host = hostOf(file, section);
+    if (listen === undefined || published === undefined || host === undefined) continue;
+    const isOther = (one: string): boolean => isIP(one) !== 0 && !isWildcard(one) && one !== host;
+    const isOtherHost = isIP(host) !== 0 && hostsOf(listen).every(isOther);
+    if (!isOtherHost && (portOf(listen) ?? '5432') === (portOf(published) ?? '5432')) continue;
+    const text = `${section}.connect_address in ${file.path} (${published}) leads to that node's ${listen}`;
+    yield section === 'postgresql'
+      ? onlyIf(
+          'forwarding',
+          { ...REPLICATION, ...PROMOTION },
+          `${text}, also for replication, which a connection pooler may refuse`,
+        )
+      : onlyIf('forwarding', REST_CALLS, text);
   }
 }
 
@@ -420,7 +465,13 @@ function* onNode(file: NodeFile, { isPerNode, names }: ClusterFiles): Generator<
     if (postgresqlOf(file, `bin_name.${program}`) === undefined) continue;
     yield onlyIf('program', REWIND, `bin_name.${program} names a program that works`);
   }
-  const unknown = [...unknownIn(settings)].join(', ');
+  const paths = [...unknownIn(settings)];
+  const misplaced = paths.filter((path) => isDynamicKey(path.replace(/.*\./, '')));
+  for (const path of misplaced) {
+    const text = `you do not rely on ${path}, which Patroni reads only directly under ${DCS}`;
+    yield onlyIf('misplaced-setting', EVERYTHING, text);
+  }
+  const unknown = paths.filter((path) => !misplaced.includes(path)).join(', ');
   if (unknown !== '') {
     const text = `your Patroni ignores what the check does not know, and left out: ${unknown}`;
     yield onlyIf('unknown-setting', EVERYTHING, text);
@@ -460,7 +511,11 @@ function* onCommands(file: NodeFile): Generator<Reading> {
     if (isArchiving) yield command({ switchover: [RESUME], ...REWIND }, text);
   }
   if (parameterOf(file, 'restore_command')) {
-    yield command(REWIND, 'restore_command returns the WAL that a rejoining node lacks');
+    yield command(CATCH_UP, 'restore_command returns the WAL that a rejoining node lacks');
+    const text =
+      "restore_command returns in time while the primary's machine is down, with an exit code " +
+      'below 126: a higher one, such as the 255 of ssh, stops the standby';
+    yield command({ failover: [RESUME] }, text);
   }
   const methods = [
     postgresqlOf(file, 'create_replica_methods') ??

@@ -86,10 +86,9 @@ const TERMS = {
   wal: {
     price: 'Every node keeps that much WAL on disk.',
     precondition:
-      'The volume of pg_wal has that much room, and you write less WAL between two checkpoints.',
+      'The volume of pg_wal has that much room, and you write less WAL between two checkpoints or while a node is away.',
     verify: 'Run "df" on pg_wal, and compare with "distance" in the messages of log_checkpoints.',
-    otherwise:
-      'A full volume stops PostgreSQL. With more WAL, the old primary still cannot rejoin.',
+    otherwise: 'A full volume stops PostgreSQL. With more WAL, a node still cannot rejoin.',
   },
   logical: {
     price: 'PostgreSQL writes more WAL, and a slot keeps it until its consumer has read it.',
@@ -179,9 +178,11 @@ export function* remediesFor(
       const size = `${Math.max(WAL_KEEP_MB, 2 * walMb)}MB`;
       yield { set: { [`${DCS}.postgresql.parameters.wal_keep_size`]: size }, ...TERMS.wal };
     }
-    if (!settings.use_pg_rewind) {
+    // Standbys that were only absent have nothing to rewind.
+    const needsRewind = name !== 'standby-loss';
+    if (needsRewind && !settings.use_pg_rewind) {
       yield { set: { [placeOf('postgresql.use_pg_rewind')]: true }, ...TERMS.rewind };
-    } else if (!keepsTooLittle) {
+    } else if (needsRewind && !keepsTooLittle) {
       const path = placeOf('postgresql.remove_data_directory_on_rewind_failure');
       yield { set: { [path]: true }, ...TERMS.rebuild };
     }

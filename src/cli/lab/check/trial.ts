@@ -27,7 +27,7 @@ export interface Trial extends Result {
   readonly wasTooBusy: boolean;
   /** It passed, and one of its checks has a condition. */
   readonly isConditional: boolean;
-  /** The WAL that the lab wrote before the failure, and again during it. */
+  /** The WAL that the lab wrote during the failure, and also before a failover. */
   readonly walBytes: number;
   /** The paths of its lab's logs, as a pattern. */
   readonly logs: string;
@@ -78,7 +78,7 @@ export async function runTrial(
   using consumer = slots.length > 0 ? new Consumer(lab, slots) : null;
   try {
     await consumer?.start();
-    if (walBytes > 0) await writeWalBefore(lab, walBytes);
+    if (walBytes > 0 && failure.course === 'failover') await writeWalBefore(lab, walBytes);
     await until(lab, quiet, 'the standbys to stream', () => whoIsDetached(lab));
     await untilModesApply(lab, quiet);
     if (failure.needsFirstLeader && failure.course === 'failover') {
@@ -97,7 +97,9 @@ export async function runTrial(
     for (const text of failure.steps(standbys)) await perform(text);
     const struckMs = now();
     const resumes = await watch(session, failure, leader, settings);
-    if (walBytes > 0 && resumes) await writeWalDuring(lab, walBytes);
+    // A primary whose commits wait for a standby writes WAL all the same, as in a bulk load.
+    const hasPrimary = resumes || lab.probes.roleOf(leader) === 'primary';
+    if (walBytes > 0 && hasPrimary) await writeWalDuring(lab, walBytes);
     const repairedMs = now();
     if (!resumes && failure.returnsFirst !== undefined) {
       await perform(`start ${failure.returnsFirst(standbys)}`);
