@@ -107,8 +107,11 @@ export function checksOf(observation: Observation): Check[] {
 }
 
 /** What the lab did not run is not passed. */
-function withReadings(check: Check, { failure, demands, changes }: Observation): Check {
-  const own = demands.readings.filter((reading) => bearsOn(reading, failure, check.text));
+function withReadings(check: Check, { failure, demands, changes, record }: Observation): Check {
+  // With a short primary_start_timeout, Patroni fails over instead of restarting PostgreSQL.
+  const hasFailedOver = failure.name === 'postgres-crash' && wasReplaced(record);
+  const actual = hasFailedOver ? ({ ...failure, course: 'failover' } as const) : failure;
+  const own = demands.readings.filter((reading) => bearsOn(reading, actual, check.text));
   const textsOf = (wanted: Reading['status']): string[] =>
     own.filter(({ status }) => status === wanted).map(({ text }) => text);
   const defects = textsOf('failed');

@@ -124,6 +124,9 @@ it('keeps the status of a conditional pass, labels it, and fails it on demand', 
   const trial = trialWith('node-crash');
   expect([trial.status, labelOf(trial)]).toEqual(['passed', 'CONDITIONAL']);
   expect(junitOf(trial)).toMatch(/failures="0".*name="condition" value="pre_promote succeeds/s);
+  for (const name of ['postgres-crash', 'standby-then-primary']) {
+    expect(labelOf(trialWith(name)), `a promotion in ${name}`).toBe('CONDITIONAL');
+  }
   expect(labelOf(trialWith('dcs-outage', true))).toBe('PASS');
   expect(junitOf(trialWith('node-crash', true))).toMatch(/<failure message="Only if pre_promote/);
 });

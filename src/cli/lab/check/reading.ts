@@ -40,7 +40,7 @@ type Named = Pick<Failure, 'name' | 'course'>;
 
 const KINDS = {
   any: () => true,
-  failover: ({ course }: Named) => course === 'failover',
+  failover: ({ name, course }: Named) => course === 'failover' || name === 'standby-then-primary',
   switchover: ({ name }: Named) => name === 'switchover',
   hang: ({ name }: Named) => name.endsWith('-hang'),
   'postgres-crash': ({ name }: Named) => name === 'postgres-crash',

@@ -152,14 +152,25 @@ function keptIn({ writes }: LabRecord, { lost, toMs }: Verdict): number[] {
 
 /**
  * Null if each client has had two recent commits on one of `nodes`, both begun after `fromMs`.
- * The libpq client may write anywhere, since it stays with an old primary that still commits.
+ * The libpq client stays with an old primary for as long as that one is read-write.
+ * Safety: its commits there count only if they began after the new primary's first commit. The
+ * earlier ones say nothing about whether it can write after the failover.
  */
-function whoCannotWrite(session: Session, fromMs: number, nodes: readonly string[]): string | null {
+export function whoCannotWrite(
+  session: { readonly record: Pick<LabRecord, 'writes' | 'clients'>; now(): number },
+  fromMs: number,
+  nodes: readonly string[],
+): string | null {
   const { writes, clients } = session.record;
+  const commitsAfter = (ms: number, own: readonly Write[]): Write[] =>
+    own.filter(({ outcome, startMs }) => startMs > ms && outcome === 'acknowledged');
+  const isOnNodes = ({ node }: Write): boolean => nodes.includes(node);
+  const firstMs = commitsAfter(fromMs, writes).find(isOnNodes)?.endMs ?? Infinity;
   const sinceMs = Math.max(fromMs, session.now() - 2 * STALL_MS);
-  const isRecent = ({ outcome, startMs }: Write) => startMs > sinceMs && outcome === 'acknowledged';
   const isStalled = ([kind, own]: [string, Write[]]): boolean =>
-    own.filter(isRecent).filter(({ node }) => kind === 'libpq' || nodes.includes(node)).length < 2;
+    commitsAfter(sinceMs, own).filter(
+      (write) => isOnNodes(write) || (kind === 'libpq' && write.startMs > firstMs),
+    ).length < 2;
   const [kind] = Object.entries({ persistent: writes, ...clients }).find(isStalled) ?? [];
   return kind === undefined ? null : `the ${kind} client cannot write`;
 }
