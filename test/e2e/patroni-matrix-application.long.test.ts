@@ -1,7 +1,8 @@
 // `lab patroni check` passes only what an application would survive. PATRONI is the program, which
 // must be of version 4: an older one fails a hang for another reason.
 import { execFile, spawnSync } from 'node:child_process';
-import { readFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, it } from 'vitest';
 import type { Report } from '../../src/cli/lab/check/report.ts';
@@ -108,6 +109,17 @@ describe.runIf(isCurrent).concurrent('check', { timeout: LAB_MS_MAX }, () => {
     expect(run.program.output).toMatch(
       /, etcd 3\.7.*\npg1 is db-a, pg2 is db-b.*^PASS a.yml, b.yml/ms,
     );
+  });
+
+  it('does not fail a node because etcd is slow to restart', async ({ expect, onTestFinished }) => {
+    const dir = mkdtempSync(join(tmpdir(), 'slow-etcd-'));
+    onTestFinished(() => rmSync(dir, { recursive: true }));
+    const script = `#!/bin/sh\n[ "$1" = --version ] || sleep 10\nexec '${await referenceProgram('etcd')}' "$@"\n`;
+    writeFileSync(join(dir, 'etcd'), script, { mode: 0o755 });
+    const flags = [...only('standby-and-dcs'), '--nodes', '2', '--etcd', join(dir, 'etcd')];
+    const run = startCheck(patroniFile(), [...flags, '--advice=false'], onTestFinished);
+    await run.expectExit(0);
+    expect(statusesOf(run.result)).toMatchObject([{ 'replicas-rejoin': 'passed' }]);
   });
 
   it('fails a slot that Patroni cannot create', async ({ expect, onTestFinished }) => {

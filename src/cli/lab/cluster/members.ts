@@ -38,13 +38,15 @@ export async function untilVersionIsDecided(
   members = lab.members,
 ): Promise<void> {
   for (const member of members) {
-    const { host } = new URL(endpointOf(lab, member));
-    await until(lab, print, `${member} to be ready`, async () => {
-      const version = await clusterVersionAt(lab, host, REQUEST_MS_MAX);
-      const isDecided = /^\d/.test(version) && version !== MIN_CLUSTER_VERSION;
-      return isDecided ? null : `its cluster version is ${version}`;
-    });
+    await until(lab, print, `${member} to be ready`, () => whyNotReady(lab, member));
   }
+}
+
+export async function whyNotReady(lab: Lab, member: string): Promise<string | null> {
+  const { host } = new URL(endpointOf(lab, member));
+  const version = await clusterVersionAt(lab, host, REQUEST_MS_MAX);
+  const isDecided = /^\d/.test(version) && version !== MIN_CLUSTER_VERSION;
+  return isDecided ? null : `its cluster version is ${version}`;
 }
 
 export async function clusterVersionAt(lab: Lab, host: string, ms: number): Promise<string> {

@@ -3,8 +3,8 @@
  * millisecond, so a plain kill loses nothing even if commits do not wait for it.
  */
 
-import { type Lab, sleep, until } from '../cluster/lab.ts';
-import { untilVersionIsDecided } from '../cluster/members.ts';
+import { type Lab, poll, sleep, until } from '../cluster/lab.ts';
+import { hasQuorum, untilVersionIsDecided, whyNotReady } from '../cluster/members.ts';
 import { failoverMsOf } from '../cluster/nodes.ts';
 import type { Rule } from '../cluster/peer-proxy.ts';
 import { startIfDown, stopProgram } from '../cluster/programs.ts';
@@ -56,6 +56,26 @@ async function whileLagging<T>(
   return await strike();
 }
 
+/**
+ * Patroni exits if etcd does not respond at its start, and `heal` may only just have restarted the
+ * members. Another fault can keep them from serving, so the nodes start after a time in any case.
+ */
+async function reboot(lab: Lab, nodes: readonly string[]): Promise<void> {
+  const running = hasQuorum(lab) ? lab.members.filter((name) => lab.processes.isActive(name)) : [];
+  await Promise.all(
+    running.map((name) =>
+      poll(
+        lab,
+        () => undefined,
+        name,
+        () => whyNotReady(lab, name),
+        EFFECT_MS_MAX,
+      ),
+    ),
+  );
+  await startIfDown(lab, nodes);
+}
+
 /** A machine without power closes no connection, so its peers notice only by their timeouts. */
 async function powerOff(context: Context, names: readonly string[], text: string) {
   const { lab, print } = context;
@@ -80,7 +100,7 @@ async function powerOff(context: Context, names: readonly string[], text: string
       const members = lab.members.filter((member) => names.includes(member));
       await startIfDown(lab, members);
       await untilVersionIsDecided(lab, print, members);
-      await startIfDown(lab, nodes);
+      await reboot(lab, nodes);
     },
     isOver() {
       if (names.some(isUp)) silence.undo();
@@ -124,7 +144,7 @@ export async function resetByWatchdog(lab: Lab, faults: Faults, node: string): P
   const injected: Injected = {
     text: `the watchdog has reset ${node}`,
     targets: [node],
-    undo: () => startIfDown(lab, [node]),
+    undo: () => reboot(lab, [node]),
     isOver: () => lab.processes.has(node),
   };
   const injecting = faults.inject(WATCHDOG_RESET, () => killed.then(() => injected));
