@@ -75,7 +75,7 @@ export default defineConfig({
     projects: [
       suite(
         'unit',
-        ['{src,test}/**/*.test.ts', 'test/support/wire/*.test.mjs'],
+        ['{src,test}/**/*.test.ts'],
         [...SLOW, ...LONG, ...IN_DIRECTORIES],
         SHARED_WORKERS,
       ),

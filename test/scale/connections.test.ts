@@ -1,12 +1,9 @@
 // Five thousand clients at once, each with a connection and a watch of its own.
 
-import { fileURLToPath } from 'node:url';
-import { atScale, measure, runClient } from './support/scale.ts';
-
-const CROWD = fileURLToPath(new URL('support/crowd.mjs', import.meta.url));
+import { atScale, measure, runLoad } from './support/scale.ts';
 
 atScale('5 000 connections', {}, async (site) => {
-  await measure(site, 'come, watch, put at once, go at once', async () => {
-    await runClient(CROWD, [`--host=${site.member.host.address}`, '--clients=5000']).ended;
+  await measure(site, 'connect, watch, put at once, disconnect at once', async () => {
+    await runLoad(site, 'connections', { count: 5000 });
   });
 });

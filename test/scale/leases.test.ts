@@ -1,25 +1,21 @@
 // Twenty thousand leases that expire within one second, each with a key.
 
-import { fileURLToPath } from 'node:url';
 import { expect } from 'vitest';
 import { until } from '../support/until.ts';
-import { atScale, fill, measure, runClient } from './support/scale.ts';
+import { atScale, fill, measure, runLoad } from './support/scale.ts';
 
 const LEASES = 20_000;
 /** Long enough to grant them all, and to list them, on a busy machine. */
 const LIFE_SECONDS = 45;
 const GONE_MS_MAX = 90_000;
-const GRANTER = fileURLToPath(new URL('support/leases.mjs', import.meta.url));
 const ALL = { key: Buffer.from('leased/'), range_end: Buffer.from('leased0'), count_only: true };
 
 atScale('20 000 leases', {}, async (site) => {
-  const { address } = site.member.host;
   const left = async (): Promise<number> => {
     return Number((await site.api.must('KV/Range', ALL))['count'] ?? 0);
   };
   await measure(site, 'grant', async () => {
-    const args = [`--host=${address}`, `--leases=${LEASES}`, `--seconds=${LIFE_SECONDS}`];
-    await runClient(GRANTER, args).ended;
+    await runLoad(site, 'leases', { count: LEASES, seconds: LIFE_SECONDS });
   });
   expect(await left()).toBe(LEASES);
   await measure(site, 'all listed, 100 times at once', async () => {
@@ -27,9 +23,9 @@ atScale('20 000 leases', {}, async (site) => {
     for (const { leases } of await Promise.all(lists)) expect(leases).toHaveLength(LEASES);
   });
   const isOver = async (): Promise<true | null> => ((await left()) < LEASES ? true : null);
-  await until('the first runs out', isOver, GONE_MS_MAX);
-  await measure(site, 'run out together', async () => {
-    await until('all have run out', async () => ((await left()) === 0 ? true : null), GONE_MS_MAX);
+  await until('the first lease expires', isOver, GONE_MS_MAX);
+  await measure(site, 'expire together', async () => {
+    await until('all leases expire', async () => ((await left()) === 0 ? true : null), GONE_MS_MAX);
   });
   const { leases = [] } = await site.api.must('Lease/LeaseLeases', {});
   expect(leases).toEqual([]);

@@ -10,7 +10,7 @@ const MOST = 2_000_000;
 
 atScale('more keys than memory', { heapMiB: 90 }, async ({ api, cluster, member, ...site }) => {
   const fills = () => fill({ api, cluster, member, ...site }, { keys: MOST, together: 100 });
-  await expect(fills()).rejects.toThrow();
+  await expect(fills()).rejects.toThrow('database space exceeded');
   const put = { key: Buffer.from('more'), value: Buffer.from('v') };
   const refused = await api.call('KV/Put', put);
   expect(refused).toMatchObject({ ok: false, code: 8 });

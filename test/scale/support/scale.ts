@@ -1,4 +1,4 @@
-// Runs members under large loads, and measures the effect on another client. For example:
+// Runs members under heavy loads, and measures the effect on another client. A new case is
 //
 //   atScale('100 000 keys deleted at once', {}, async (site) => {
 //     await fill(site, { keys: 100_000, prefix: 'gone/', together: 100 });
@@ -9,8 +9,8 @@
 //     });
 //   });
 //
-// `measure` asserts that every member lives and that no turn of its event loop ran for longer than
-// TURN_MS_MAX on a processor, and returns the figures for further assertions. Keys under `paced/`
+// `measure` asserts that every member is running and that no event loop turn took more than
+// TURN_MS_MAX of CPU time, and returns the figures for further assertions. Keys under `paced/`
 // belong to the bystander, a process that puts every few milliseconds while `measure` runs.
 //
 //   npm run scale                                   this build only, in a few minutes
@@ -20,11 +20,13 @@
 // RESULTS names a file for the table.
 
 import { spawn } from 'node:child_process';
+import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
-import { fileURLToPath } from 'node:url';
+import { text } from 'node:stream/consumers';
+import { build } from 'rolldown';
 import { describe, expect, it, type TestContext } from 'vitest';
 import { Api } from '../../cluster/support/api.ts';
 import { type Cluster, withCluster } from '../../cluster/support/cluster.ts';
@@ -33,60 +35,62 @@ import type { Program } from '../../cluster/support/programs.ts';
 import { findBinaries, nodeCommand } from '../../compat/binaries.ts';
 import { longestTurn, monotonicMs, type Turns } from '../../support/turns.ts';
 import { until } from '../../support/until.ts';
+import type { Loads } from './loads.ts';
 
-/** Longer, and with etcd beside this build. */
+/** Runs longer cases, and runs them on etcd too. */
 export const isFull = process.env['SCALE'] === 'full';
-/**
- * The most CPU time that one turn may use. On an idle machine every turn takes less than half of
- * this, but beside other work the same turn has taken 110 ms.
- */
+/** CPU time. Turns take under 100 ms on an idle machine, and have taken 110 ms on a busy one. */
 export const TURN_MS_MAX = 200;
 
 const CASE_MS_MAX = 240_000;
-/** What etcd has not done by then the table says, and the next case begins. */
+/** After this time, the table records that etcd did not finish, and the next case starts. */
 const ETCD_MS_MAX = 60_000;
 const CALL_MS_MAX = 120_000;
-const PUT_EVERY_MS = 5;
-const CLIENT_PORT = 2379;
 const TURNS = new URL('../../support/turns.mjs', import.meta.url);
-const FILL = fileURLToPath(new URL('fill.mjs', import.meta.url));
-const PACED = fileURLToPath(new URL('bystander.mjs', import.meta.url));
+const LOADS = join(import.meta.dirname, '../../../node_modules/.cache/scale-loads.mjs');
+
+// Node 20 cannot run TypeScript.
+await build({
+  input: join(import.meta.dirname, 'loads.ts'),
+  platform: 'node',
+  output: { file: LOADS, codeSplitting: false },
+});
 
 export interface ScaleOptions {
-  /** Defaults to 1. */
+  /** Default: 1. */
   readonly members?: 1 | 3;
   readonly flags?: readonly string[];
-  /** The heap limit of this build's members. Defaults to Node's. */
+  /** The V8 heap limit for members of this build. Default: Node's. */
   readonly heapMiB?: number;
 }
 
-interface About {
+interface Subject {
   readonly side: Row['side'];
   readonly program: Program;
-  /** Where members of this build write down their turns. */
+  /** The directory in which members of this build record their event loop turns. */
   readonly turns?: string;
   readonly rows: Row[];
 }
 
-export interface Site extends About {
+export interface Site extends Subject {
   readonly cluster: Cluster;
-  /** The one that is asked: the leader at the start. */
+  /** The member that receives the load: the initial leader. */
   readonly member: Member;
-  /** Its API, with patience for answers of this size. */
+  /** Its API, with a timeout long enough for large responses. */
   readonly api: Api;
 }
 
-/** What one operation took, and what it did to others. Milliseconds and MiB. */
+/** The cost of one operation, and its effect on other clients. */
 export interface Figures {
   readonly ms: number;
-  /** The maximum over all members, or `null` for Go's etcd. */
+  /** The maximum over all members, or null for etcd. */
   readonly turnMs: Turns['turnMs'] | null;
   readonly ranMs: Turns['ranMs'] | null;
   readonly gcMs: Turns['gcMs'] | null;
   /** Puts of the bystander: the longest, and the 99th percentile. */
   readonly putMaxMs: number;
   readonly putP99Ms: number;
-  /** The most that any member had resident meanwhile. */
+  /** The peak RSS of the largest member during the operation. */
   readonly residentMiB: number;
 }
 
@@ -102,21 +106,21 @@ declare module 'vitest' {
   }
 }
 
-/** A case for vitest: on this build and, when `SCALE=full`, on etcd, where nothing must hold. */
+/** Defines a test of this build. `SCALE=full` adds etcd, whose failures only go into the table. */
 export function atScale(
   name: string,
   options: ScaleOptions,
   story: (site: Site) => Promise<void>,
 ): void {
-  const run = async (task: TestContext['task'], about: Omit<About, 'rows'>): Promise<void> => {
+  const run = async (task: TestContext['task'], subject: Omit<Subject, 'rows'>): Promise<void> => {
     const rows: Row[] = [];
     task.meta.rows = rows;
     try {
-      await withSite(options, { ...about, rows }, story);
+      await withSite(options, { ...subject, rows }, story);
     } catch (error) {
       const [failed = ''] = String(error instanceof Error ? error.message : error).split('\n');
-      rows.push({ what: 'all', side: about.side, figures: { failed: failed.slice(0, 300) } });
-      if (about.side === 'ours') throw error;
+      rows.push({ what: 'all', side: subject.side, figures: { failed: failed.slice(0, 300) } });
+      if (subject.side === 'ours') throw error;
     }
   };
   describe(name, { timeout: CASE_MS_MAX }, () => {
@@ -148,49 +152,44 @@ function oursWith(turns: string, { heapMiB }: ScaleOptions): Program {
 
 async function withSite(
   { members = 1, flags = [] }: ScaleOptions,
-  about: About,
+  subject: Subject,
   story: (site: Site) => Promise<void>,
 ): Promise<void> {
   await withCluster({ ctl: '', flags }, async (cluster) => {
-    await cluster.found(Array.from({ length: members }, () => about.program));
+    await cluster.found(Array.from({ length: members }, () => subject.program));
     const member = await cluster.leader();
     const api = new Api(member.endpoint, CALL_MS_MAX);
     try {
-      await story({ cluster, member, api, ...about });
+      await story({ cluster, member, api, ...subject });
     } finally {
       api.close();
     }
   });
 }
 
-export interface Filling {
-  readonly keys: number;
-  /** Each key is this prefix and nine digits. Defaults to `fill/`. */
-  readonly prefix?: string;
-  readonly valueBytes?: number;
-  /** How many puts there are, when keys are put several times. */
-  readonly puts?: number;
-  /** The number of puts per transaction, and so per revision. Defaults to 1. */
-  readonly together?: number;
-  /** The lease to attach the keys to. */
-  readonly lease?: number;
+/** Runs a load of loads.ts in its own process. `stop` closes its stdin. */
+export async function runLoad<Name extends keyof Loads>(
+  { member }: Site,
+  name: Name,
+  options: Parameters<Loads[Name]>[0],
+  stop?: AbortSignal,
+): Promise<Awaited<ReturnType<Loads[Name]>>> {
+  const child = spawn(process.execPath, [LOADS, name, member.url, JSON.stringify(options)]);
+  stop?.addEventListener('abort', () => child.stdin.end());
+  const [output, log, [code]] = await Promise.all([
+    text(child.stdout),
+    text(child.stderr),
+    once(child, 'close'),
+  ]);
+  if (code === 0) return JSON.parse(output);
+  throw new Error(`the load ${name} exited with code ${code}:\n${log}`);
 }
 
-/** Puts many keys, from a process of its own. */
-export async function fill(site: Site, filling: Filling): Promise<void> {
-  const { keys, prefix = 'fill/', valueBytes = 16, puts = keys, together = 1, lease = 0 } = filling;
-  await runClient(FILL, [
-    `--host=${site.member.host.address}`,
-    `--keys=${keys}`,
-    `--puts=${puts}`,
-    `--prefix=${prefix}`,
-    `--value-bytes=${valueBytes}`,
-    `--together=${together}`,
-    `--lease=${lease}`,
-  ]).ended;
+export function fill(site: Site, options: Parameters<Loads['fill']>[0]): Promise<void> {
+  return runLoad(site, 'fill', options);
 }
 
-/** Runs `work` while a bystander writes. Checks and returns its effect on members and bystander. */
+/** Runs `work` while the bystander puts, then records and checks the figures. */
 export async function measure(
   site: Site,
   what: string,
@@ -209,19 +208,21 @@ export async function measure(
   }
   const to = monotonicMs();
   const residentMiB = Math.max(...members.map(({ pid }) => residentPeakMiB(pid)));
-  const puts = putsOf(await bystander.ended, from, to);
+  const { samples, missing } = await bystander.ended;
+  expect(missing, 'acknowledged puts that are not stored').toBe(0);
+  const during = samples.filter(({ sentAt, ms }) => sentAt <= to && sentAt + ms >= from);
   const { turns } = site;
-  const told = turns === undefined ? null : await turnsOf(members, turns, [from, to]);
+  const longest = turns === undefined ? null : await turnsOf(members, turns, [from, to]);
   const figures: Figures = {
     ms: Math.round(to - from),
-    ...(told ?? { turnMs: null, ranMs: null, gcMs: null }),
-    ...puts,
+    ...(longest ?? { turnMs: null, ranMs: null, gcMs: null }),
+    ...latencyFigures(during.map(({ ms }) => ms)),
     residentMiB,
   };
   site.rows.push({ what, side: site.side, figures });
   if (!isDone) throw new Error(`${what}: not done after ${ETCD_MS_MAX / 1000} s`);
   for (const member of members) expect(member.running, member.tail()).toBe(true);
-  expect.soft(told?.ranMs ?? 0, `longest turn: ${what}`).toBeLessThanOrEqual(TURN_MS_MAX);
+  expect.soft(longest?.ranMs ?? 0, `longest turn: ${what}`).toBeLessThanOrEqual(TURN_MS_MAX);
   return figures;
 }
 
@@ -235,85 +236,48 @@ async function isDoneWithin(ms: number, work: Promise<void>): Promise<boolean> {
   return isDone;
 }
 
-/** Starts a client that keeps writing until it is stopped. */
-async function startBystander(site: Site): Promise<Client> {
-  const first = { key: Buffer.from(`paced/${CLIENT_PORT}/000000000`) };
+/** Resolves once the bystander's first put is stored. */
+async function startBystander(site: Site) {
+  const first = { key: Buffer.from('paced/000000000') };
   const modRevision = async (): Promise<number> => {
     const { kvs = [] } = await site.api.must('KV/Range', first);
     return Number((kvs as { mod_revision: string }[])[0]?.mod_revision ?? 0);
   };
   const before = await modRevision();
-  const bystander = runClient(PACED, [
-    `--host=${site.member.host.address}`,
-    `--ports=${CLIENT_PORT}`,
-    `--interval=${PUT_EVERY_MS}`,
-  ]);
+  const stop = new AbortController();
+  const ended = runLoad(site, 'bystander', {}, stop.signal);
+  // `measure` awaits it later, unless the test has failed by then.
+  ended.catch(() => undefined);
   await until('the bystander puts', async () => ((await modRevision()) > before ? true : null));
-  return bystander;
+  return { ended, stop: () => stop.abort() };
 }
 
-/** What became of the bystander's puts that were under way in a time; none may be lost. */
-function putsOf(told: string, from: number, to: number): Pick<Figures, 'putMaxMs' | 'putP99Ms'> {
-  const { samples, refusals, missing } = JSON.parse(told) as {
-    samples: [port: number, sentAt: number, ms: number][];
-    refusals: Record<string, number>;
-    missing: number[];
-  };
-  expect({ refusals, missing }).toEqual({ refusals: {}, missing: [0] });
-  const during = samples
-    .filter(([, sentAt, ms]) => sentAt <= to && sentAt + ms >= from)
-    .map(([, , ms]) => ms)
-    .sort((a, b) => a - b);
+export function latencyFigures(ms: readonly number[]): Pick<Figures, 'putMaxMs' | 'putP99Ms'> {
+  const sorted = ms.toSorted((a, b) => a - b);
   const at = (part: number): number =>
-    Number((during[Math.ceil(during.length * part) - 1] ?? 0).toFixed(1));
+    Number((sorted[Math.ceil(sorted.length * part) - 1] ?? 0).toFixed(1));
   return { putMaxMs: at(1), putP99Ms: at(0.99) };
 }
 
-/** The longest turns that this build's members have recorded. */
+/** The maximum over all members, from their recorded turns. */
 async function turnsOf(
   members: readonly Member[],
-  folder: string,
+  directory: string,
   [from, to]: readonly [number, number],
 ): Promise<Turns> {
-  const told = await Promise.all(
+  const longest = await Promise.all(
     members.map(({ pid, name }) =>
-      until(`${name} tells its turns`, () => longestTurn(folder, pid, from, to)),
+      until(`${name} reports its turns`, () => longestTurn(directory, pid, from, to)),
     ),
   );
   return {
-    turnMs: Math.max(...told.map(({ turnMs }) => turnMs)),
-    ranMs: Math.max(...told.map(({ ranMs }) => ranMs)),
-    gcMs: Math.max(...told.map(({ gcMs }) => gcMs)),
+    turnMs: Math.max(...longest.map(({ turnMs }) => turnMs)),
+    ranMs: Math.max(...longest.map(({ ranMs }) => ranMs)),
+    gcMs: Math.max(...longest.map(({ gcMs }) => gcMs)),
   };
 }
 
 function residentPeakMiB(pid: number): number {
   const status = readFileSync(`/proc/${pid}/status`, 'latin1');
   return Math.round(Number(/VmHWM:\s+(\d+)/.exec(status)?.[1] ?? 0) / 1024);
-}
-
-export interface Client {
-  /** What it has printed; rejects when it fails. */
-  readonly ended: Promise<string>;
-  /** Ends its input, by which it knows. */
-  stop(): void;
-}
-
-/** A client as a process of its own, which neither waits for this one nor outlives it. */
-export function runClient(script: string, args: readonly string[]): Client {
-  const child = spawn(process.execPath, [script, ...args], { stdio: ['pipe', 'pipe', 'inherit'] });
-  let output = '';
-  child.stdout.setEncoding('utf8').on('data', (text) => {
-    output += text;
-  });
-  const ended = new Promise<string>((done, fail) => {
-    child.once('error', fail);
-    child.once('close', (code) => {
-      if (code === 0) done(output);
-      else fail(new Error(`${script} ended with ${code}`));
-    });
-  });
-  // Avoid an unhandled rejection. A caller that awaits `ended` still gets the error.
-  ended.catch(() => undefined);
-  return { ended, stop: () => child.stdin.end() };
 }

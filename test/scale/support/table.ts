@@ -8,7 +8,7 @@ import type { Figures, Row } from './scale.ts';
 const COLUMNS: Readonly<Record<keyof Figures, string>> = {
   ms: 'time ms',
   turnMs: 'longest turn ms',
-  ranMs: 'on a processor ms',
+  ranMs: 'CPU ms',
   gcMs: 'longest gc ms',
   putMaxMs: 'longest put ms',
   putP99Ms: 'p99 put ms',
