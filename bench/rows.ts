@@ -3,6 +3,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
+import { firstCode } from '../test/support/markdown.ts';
 import { DCS } from './dcs.ts';
 import { MATRIX } from './faults/rows.ts';
 import { GATEWAY } from './gateway.ts';
@@ -57,9 +58,7 @@ function inProcess(row: string): Row['measure'] {
 async function readmeExample({ side: { build } }: Site): Promise<Figures> {
   if (build === null) throw new Error('etcd has no test kit');
   const readme = readFileSync(join(import.meta.dirname, '../README.md'), 'utf8');
-  const blocks = [...readme.matchAll(/```js\n(.*?)```/gs)];
-  const example = blocks.find(([, code]) => code?.includes('.advance('))?.[1];
-  if (example === undefined) throw new Error('the README has no example that calls advance()');
+  const example = firstCode(readme, 'js', { containing: '.advance(' });
   const entry = JSON.stringify(pathToFileURL(join(build.dist, 'index.mjs')));
   const source = `const cpuBefore = process.cpuUsage();
     ${example.replace("'etcd-node'", entry)}

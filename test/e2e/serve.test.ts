@@ -10,6 +10,7 @@ import { promisify } from 'node:util';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { connect } from '../../src/index.ts';
 import { controlCaller, gateway } from '../support/control.ts';
+import { firstCode } from '../support/markdown.ts';
 
 const ETCD = 'dist/etcd.js';
 const PRINT_ENV = [process.execPath, '-p', 'JSON.stringify(process.env)'];
@@ -53,8 +54,8 @@ describe('run and serve', { timeout: 120_000 }, () => {
   });
 
   it.runIf(spawnSync('curl', ['--version']).status === 0)('follow docs/control.md', async () => {
-    const [requests = ''] =
-      /^api\(\).*?(?=^```)/ms.exec(readFileSync('docs/control.md', 'utf8')) ?? [];
+    const page = readFileSync('docs/control.md', 'utf8');
+    const requests = firstCode(page, 'sh', { containing: 'api()' });
     const shell = ['/usr/bin/env', `PATH=${process.env['PATH']}`, 'bash', '-ec', requests];
     const { stdout } = await etcdNode('run', '--control', '--', ...shell);
     const responses = stdout.trim().split('\n');

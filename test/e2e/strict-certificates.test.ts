@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { writeFiles } from '../../src/cli/lab/config/files.ts';
 import { writeCertificate } from '../../src/kit/embed/state/credentials.ts';
-import { blocksOf } from '../support/page.ts';
+import { blocksOf } from '../support/markdown.ts';
 
 let cwd: string;
 beforeEach(() => {

@@ -12,7 +12,7 @@ import { systemDisk } from '../../src/platform/disk.ts';
 import { Wal } from '../../src/wal/wal.ts';
 import { noise } from '../storage/rows.ts';
 import { filesIn, flipBit, largeValue } from '../support/damage.ts';
-import { blocksOf } from '../support/page.ts';
+import { blocksOf } from '../support/markdown.ts';
 import { IS_POSIX } from '../support/posix.ts';
 import { v2 } from '../support/v2.ts';
 import { salvaged, stateOfMember, unreported } from './salvaged.ts';

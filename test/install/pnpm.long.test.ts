@@ -3,6 +3,7 @@ import { copyFile, mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promi
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
+import { firstCode } from '../support/markdown.ts';
 import { expectFirstUse, NPM_INSTALL, pack, run, TIMEOUT_MS } from './installation.ts';
 
 it('installs with pnpm as the manual says', { timeout: TIMEOUT_MS }, async () => {
@@ -23,7 +24,7 @@ it('installs with pnpm as the manual says', { timeout: TIMEOUT_MS }, async () =>
 
   await expect(add('without', '')).rejects.toThrow('ERR_PNPM_IGNORED_BUILDS');
   const page = await readFile('docs/install.md', 'utf8');
-  const project = await add('with', /^allowBuilds:.*?(?=^```)/ms.exec(page)?.[0] ?? '');
+  const project = await add('with', firstCode(page, 'yaml', { containing: 'allowBuilds:' }));
   await copyFile(new URL('first-use.mjs', import.meta.url), join(project, 'first-use.mjs'));
   await expectFirstUse([process.execPath], project);
 });

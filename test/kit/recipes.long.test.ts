@@ -4,6 +4,7 @@ import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { promisify } from 'node:util';
 import { it } from 'vitest';
+import { firstCode } from '../support/markdown.ts';
 
 const PAGE = readFileSync('docs/recipes.md', 'utf8');
 
@@ -40,7 +41,7 @@ it.concurrent.for([
     failure: /invalid auth token \(UNAUTHENTICATED in KV\/Put/,
   },
 ])('$recipe', async ({ recipe, line, faulty, failure }, { expect }) => {
-  const [, code = ''] = /```js\n(.*?)```/s.exec(PAGE.slice(PAGE.indexOf(`## ${recipe}`))) ?? [];
+  const code = firstCode(PAGE, 'js', { after: `## ${recipe}` });
   const args = ['--input-type=module', '--eval', code.replace(line, faulty)];
   const run = promisify(execFile)(process.execPath, args, { timeout: 120_000 });
   await expect(run).rejects.toMatchObject({ code: 1, stderr: expect.stringMatching(failure) });

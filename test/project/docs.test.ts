@@ -3,6 +3,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect, it } from 'vitest';
 import { errors } from '../../src/base/errors.ts';
+import { withoutCode } from '../support/markdown.ts';
 
 const ROOT = join(import.meta.dirname, '../..');
 
@@ -20,7 +21,7 @@ function captures(text: string, pattern: RegExp): string[] {
 }
 
 function proseOf(page: string): string {
-  return read(page).replace(/^ *```[\s\S]*?^ *```/gm, '');
+  return withoutCode(read(page));
 }
 
 /** The anchors that GitHub gives to a page's headings. */

@@ -7,6 +7,7 @@ import { must } from '../../src/base/assert.ts';
 import * as face from '../../src/index.ts';
 import { testWith } from '../../src/kit/embed/fixture.ts';
 import { test } from '../../src/vitest.ts';
+import { blocksOf } from '../support/markdown.ts';
 
 const MODULES: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   'etcd-node': face,
@@ -20,12 +21,11 @@ const IMPORT = /^import (\w+|\{ [^}]* \}) from '([^']+)';\n/gm;
 const AsyncFunction = (async () => undefined).constructor as FunctionConstructor;
 
 const guide = readFileSync(new URL('../../docs/testing.md', import.meta.url), 'utf8');
-const examples = [...guide.matchAll(/^## (.*)$|```js\n([\s\S]*?)```/gm)];
 
 let chapter = '';
-for (const [, title, code] of examples) {
-  chapter = title ?? chapter;
-  if (code === undefined) continue;
+for (const { kind, text: code } of blocksOf(guide)) {
+  if (kind === 'heading') chapter = code;
+  if (kind !== 'js') continue;
   const names: string[] = [];
   const values: unknown[] = [];
   for (const [, imported = '', from = ''] of code.matchAll(IMPORT)) {

@@ -5,6 +5,7 @@ import { cp, mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'n
 import { tmpdir } from 'node:os';
 import { delimiter, dirname, join } from 'node:path';
 import { promisify } from 'node:util';
+import { codeOf } from '../support/markdown.ts';
 import { builtRelease } from '../support/releases.mjs';
 import { CONTRADICTIONS } from './contradictions.ts';
 
@@ -159,7 +160,7 @@ async function examplesOf(release: string): Promise<Map<string, string>> {
   const pages = (await readdir(join(release, 'docs'))).filter((name) => name.endsWith('.md'));
   for (const page of ['README.md', ...pages]) {
     const text = await readFile(join(release, page === 'README.md' ? '' : 'docs', page), 'utf8');
-    for (const [i, [, code = '']] of [...text.matchAll(/^```js\n(.*?)^```/gms)].entries()) {
+    for (const [i, code] of codeOf(text, 'js').entries()) {
       // A fragment, which is not a program.
       if (!code.includes(`'etcd-node`)) continue;
       const suffix = /'etcd-node\/(vitest|jest)'/.test(code) ? 'test.mjs' : 'mjs';

@@ -5,6 +5,7 @@ import { readFileSync } from 'node:fs';
 import { ClientError } from '../../src/client/errors.ts';
 import { key, op } from '../../src/client/txn.ts';
 import type { SimulationOptions } from '../../src/kit/simulation/options.ts';
+import { codeOf } from '../support/markdown.ts';
 
 const PAGE = readDoc('simulation.md');
 
@@ -20,15 +21,16 @@ function readDoc(path: string): string {
 
 function bug(title: string, symptom: RegExp) {
   const section = PAGE.slice(PAGE.indexOf(`## ${title}\n`));
-  const parts = /(?:```js\n(.*?)```|\((simulation\/[\w-]+\.mjs)\)).*?```diff\n(.*?)```/s;
-  const [, printed, linked, diff] = parts.exec(section) ?? [];
-  const buggy = linked === undefined ? printed : readDoc(linked);
+  const beforeFix = section.slice(0, section.indexOf('```diff'));
+  const [[printed], [diff]] = [codeOf(beforeFix, 'js'), codeOf(section, 'diff')];
+  const linked = /\((simulation\/[\w-]+\.mjs)\)/.exec(beforeFix)?.[1];
+  const buggy = printed ?? (linked && readDoc(linked));
   assert(buggy !== undefined && diff !== undefined, `${title} has a program and a fix`);
   const without = (lines: RegExp): string => diff.replace(lines, '').replace(/^./gm, '');
   const fixed = buggy.replace(without(/^\+.*\n/gm), () => without(/^-.*\n/gm));
   assert.notEqual(fixed, buggy, `the fix of ${title} applies`);
   // The output that the section shows: the failure, and then the shrunk schedule.
-  const shown = section.slice(0, section.indexOf('```diff')).match(/^```text\n.*?^```\n/gms) ?? [];
+  const shown = codeOf(beforeFix, 'text').map((text) => `\`\`\`text\n${text}\`\`\`\n`);
   return { title, symptom, buggy, fixed, shown };
 }
 

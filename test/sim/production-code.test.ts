@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it } from 'vitest';
+import { firstCode } from '../support/markdown.ts';
 
 const ROOT = join(import.meta.dirname, '../..');
 const node = (file: string) => promisify(execFile)(process.execPath, [file]);
@@ -22,7 +23,7 @@ it('gives each worker fresh module state, and simulates the client of that modul
   for (const name of ['app', 'node_modules']) mkdirSync(join(dir, name));
   symlinkSync(ROOT, join(dir, 'node_modules/etcd-node'), 'junction');
   const files = {
-    'test.mjs': /### Fresh module state.*?```js\n(.*?)```/s.exec(page)?.[1] ?? '',
+    'test.mjs': firstCode(page, 'js', { after: '### Fresh module state' }),
     'app/shared.cjs': `
       exports.client = require('etcd-node').connect('etcd.invalid:2379', { timeoutMs: 100000 });
       exports.sleep = require('node:util').promisify(setTimeout);

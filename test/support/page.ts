@@ -7,9 +7,10 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { expect, onTestFinished } from 'vitest';
+import { blocksOf, codeOf } from './markdown.ts';
 import { freePort } from './ports.ts';
 
-/** Only against a hang: a page starts up to 200 programs, and CI runs other suites meanwhile. */
+/** Only detects a hang: a page starts up to 200 programs, and CI runs other suites meanwhile. */
 export const PAGE_MS_MAX = 900_000;
 const END_MS_MAX = 30_000;
 const END_POLL_MS = 100;
@@ -34,16 +35,6 @@ exits_with() {
 chmod 755 .
 set -x
 `;
-
-/** The fenced blocks of a page, also those in lists, and its second-level headings. */
-export function blocksOf(page: string): { kind: string; text: string }[] {
-  return [...page.matchAll(/^( *)```(\w*)\n(.*?)^\1```$|^## (.*?)$/gms)].map(
-    ([, indent = '', kind = 'heading', code = '', title]) => ({
-      kind,
-      text: title ?? code.replace(new RegExp(`^${indent}`, 'gm'), ''),
-    }),
-  );
-}
 
 /** The commands of a page. JavaScript without a file name is a program, and is run. */
 export function scriptOf(page: string, atHeading = (_title: string) => ''): string {
@@ -70,9 +61,7 @@ export function missingOutput(page: string, output: string, varying?: RegExp): s
   const missing = [...page.matchAll(/console\.log\(.*\); \/\/ (.*)/g)]
     .flatMap(([, comment = '']) => comment.split(', '))
     .filter((line) => !printed.includes(plain(line)));
-  const shown = blocksOf(page).flatMap(({ kind, text }) =>
-    kind === 'text' ? text.split('\n') : [],
-  );
+  const shown = codeOf(page, 'text').flatMap((text) => text.split('\n'));
   let next = 0;
   for (const line of shown.filter((one) => !['', '...'].includes(one.trim()))) {
     const index = printed.indexOf(plain(line), next);
@@ -110,7 +99,7 @@ export async function runScript(script: string, cwd: string): Promise<string> {
   const shell = spawn('bash', ['-c', commands], {
     cwd,
     detached: true,
-    // Before the test gives up, so that it can show how far the page came.
+    // Shorter than the test's timeout, so that the failure shows the last commands.
     timeout: PAGE_MS_MAX - 2 * END_MS_MAX,
     stdio: ['ignore', stdout.fd, stderr.fd],
   });
@@ -127,7 +116,7 @@ function lastLines(text: string): string {
   return text.split('\n').slice(-OUTPUT_LINES_SHOWN).join('\n');
 }
 
-/** Patroni, when it is asked to end, ends its PostgreSQL, which is in no group of ours. */
+/** Sends SIGTERM first, so that Patroni stops PostgreSQL, which has its own process group. */
 async function endGroup(group: number): Promise<void> {
   if (!signalGroup(group, 'SIGTERM')) return;
   for (let waited = 0; waited < END_MS_MAX; waited += END_POLL_MS) {
@@ -137,7 +126,7 @@ async function endGroup(group: number): Promise<void> {
   signalGroup(group, 'SIGKILL');
 }
 
-/** False when nobody is left in the group. */
+/** Returns false if the process group is empty. */
 function signalGroup(group: number, signal: NodeJS.Signals | 0): boolean {
   try {
     return process.kill(-group, signal);
