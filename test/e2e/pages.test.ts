@@ -83,7 +83,7 @@ describe('each command does what its page says', () => {
     const there = needed.every((name) => spawnSync(name, ['--version']).status === 0);
     it.runIf(there)(page, { timeout: PAGE_MS_MAX }, async () => {
       const directory = await pageDirectory();
-      for (const name of ['package.json', 'dist', 'node_modules']) {
+      for (const name of ['package.json', 'dist', 'proto', 'node_modules']) {
         symlinkSync(join(ROOT, name), join(directory, name));
       }
       await linkPrograms(join(directory, 'bin'));
