@@ -1,7 +1,7 @@
-// One project per test suite. A file's directory or suffix chooses its suite; see CONTRIBUTING.md.
+// One project per test suite. Only a file's suffix chooses its suite; see CONTRIBUTING.md.
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config';
 import { parseCLI } from 'vitest/node';
-import { Table } from './test/scale/support/table.ts';
+import { Table } from './test/server/scale/table.ts';
 import { BriefReporter } from './test/support/brief-reporter.ts';
 import { CACHE } from './test/support/cache.mjs';
 import { NoSkips } from './test/support/no-skips.ts';
@@ -11,25 +11,13 @@ type Options = NonNullable<TestProjectInlineConfiguration['test']>;
 // Some suites replace TMPDIR with a directory that is removed after the run.
 process.env['ETCD_TEST_CACHE'] = CACHE;
 
-const LONG = [
-  '{src,test}/**/*.long.test.ts',
-  'test/e2e/kubernetes.test.ts',
-  'test/sim/mutations.test.ts',
-];
-const SLOW = [
-  '{src,test}/**/*.slow.test.ts',
-  'test/kit/client-faults.test.ts',
-  'test/e2e/{disk-full,kill9,package,pages,patroni-lab,projects,space}.test.ts',
-  'test/sim/seeds.test.ts',
-];
-
 /** Files share a worker process, which takes longer to start than most of them take to run. */
 const SHARED_WORKERS: Options = {
   isolate: false,
   globalSetup: 'test/support/temporary-folder.ts',
   setupFiles: ['test/support/fresh-modules.ts', 'test/support/unexpected.ts'],
   sequence: { setupFiles: 'list' },
-  // Transforming a bundle of test/sim/bundle.mjs again would take longer than running it.
+  // Transforming a bundle of test/cluster/sim/bundle.mjs again would take longer than running it.
   server: { deps: { external: [/\/sim\.mjs$/] } },
   testTimeout: 30_000,
   hookTimeout: 30_000,
@@ -37,22 +25,35 @@ const SHARED_WORKERS: Options = {
 /** Each file starts real servers of its own, so files run one at a time. */
 const SERIAL: Options = { fileParallelism: false, testTimeout: 300_000, hookTimeout: 180_000 };
 
-/** The suites that are a directory under test/. */
-const DIRECTORIES: Readonly<Record<string, Options>> = {
+const UNIT: Options = {
+  ...SHARED_WORKERS,
+  // Many tests of the kit provoke these. Node still emits them, but does not print them.
+  execArgv: ['SEED_WITHOUT_CALLS', 'SPARED_CALL'].map(
+    (code) => `--disable-warning=ETCD_NODE_${code}`,
+  ),
+};
+
+/** `*.NAME.test.ts` is in the suite NAME, and any other test file is in `unit`. */
+const SUITES: Readonly<Record<string, Options>> = {
+  medium: SHARED_WORKERS,
+  // CI runs other suites at the same time.
+  slow: { ...SHARED_WORKERS, testTimeout: 300_000, hookTimeout: 180_000 },
+  long: { ...SHARED_WORKERS, ...SERIAL, isolate: true },
+  bench: SERIAL,
   cluster: SERIAL,
   compat: SERIAL,
   package: SERIAL,
   scale: SERIAL,
   ui: SERIAL,
 };
-const IN_DIRECTORIES = Object.keys(DIRECTORIES).map((name) => `test/${name}/**`);
 
-function suite(name: string, include: string[], exclude: string[], options: Options) {
+const filesOf = (name: string): string => `{src,test,bench}/**/*.${name}.test.ts`;
+
+function suite(name: string, include: string, exclude: string[], options: Options) {
   // The default of one second is too short for a busy machine.
   const expect = { poll: { timeout: 20_000, interval: 50 } };
-  return {
-    test: { name, expect, include, exclude: [...exclude, '**/node_modules/**'], ...options },
-  };
+  const files = { include: [include], exclude: [...exclude, '**/node_modules/**'] };
+  return { test: { name, expect, ...files, ...options } };
 }
 
 // Some suites need root and hours, so they run only if the command names a project or files.
@@ -73,23 +74,8 @@ export default defineConfig({
       reporter: ['text-summary', 'html'],
     },
     projects: [
-      suite(
-        'unit',
-        ['{src,test}/**/*.test.ts'],
-        [...SLOW, ...LONG, ...IN_DIRECTORIES],
-        SHARED_WORKERS,
-      ),
-      suite('slow', SLOW, IN_DIRECTORIES, {
-        ...SHARED_WORKERS,
-        // CI runs other suites at the same time.
-        testTimeout: 300_000,
-        hookTimeout: 180_000,
-      }),
-      suite('long', LONG, [], { ...SHARED_WORKERS, ...SERIAL, isolate: true }),
-      ...Object.entries(DIRECTORIES).map(([name, options]) =>
-        suite(name, [`test/${name}/**/*.test.ts`], LONG, options),
-      ),
-      suite('bench', ['bench/*.test.ts'], [], SERIAL),
+      suite('unit', '{src,test,bench}/**/*.test.ts', Object.keys(SUITES).map(filesOf), UNIT),
+      ...Object.entries(SUITES).map(([name, options]) => suite(name, filesOf(name), [], options)),
     ].filter(({ test }) => !isBare || test.name === 'unit'),
   },
 });

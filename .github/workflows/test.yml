@@ -1,11 +1,11 @@
-# The quick tests, lint and types, the comparison with etcd, and the release files of a tag.
+# The tests that need only Node, lint and types, the comparison with etcd, and the release files of a tag.
 # The full checks are .ci/run and .ci/long, which need root on Debian.
 name: test
 
 on:
   push:
     branches: [main]
-    tags: ['v*']
+    tags: ["v*"]
   pull_request:
   workflow_dispatch:
 
@@ -30,6 +30,7 @@ jobs:
           node-version: ${{ matrix.node }}
           cache: npm
       - run: npm ci && npm test
+      - run: npm run test:medium
       - run: npm run check
         if: matrix.os == 'ubuntu-latest'
 

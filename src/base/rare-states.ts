@@ -1,5 +1,5 @@
 /**
- * Names the rare states that the simulation of the server must reach (`test/sim`). Outside it,
+ * Names the rare states that the simulation of the server must reach (`test/cluster/sim`). Outside it,
  * reporting one is a test for `null`.
  */
 

@@ -1,4 +1,4 @@
-/** `changeMembers` replaces voters over the real peer protocol. `test/sim/aims.ts` adds crashes. */
+/** `changeMembers` replaces voters over the real peer protocol. `test/cluster/sim/aims.ts` adds crashes. */
 
 import { expect, it } from 'vitest';
 import { type Etcd, startCluster } from '../../src/index.ts';

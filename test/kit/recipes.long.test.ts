@@ -1,5 +1,5 @@
 // Each recipe of docs/recipes.md fails with a client that has the fault which it looks for.
-// test/e2e/pages.test.ts runs the recipes as they are printed.
+// test/project/pages.slow.test.ts runs the recipes as they are printed.
 import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { promisify } from 'node:util';

@@ -4,8 +4,8 @@ import { chown, readFile } from 'node:fs/promises';
 import { promisify } from 'node:util';
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest';
 import { parse } from 'yaml';
-import { runtime } from '../install/installation.ts';
 import type { Program } from '../support/program.ts';
+import { runtime } from './installation.ts';
 import { BASE, PODMAN_MS_MAX, Podman } from './podman.ts';
 
 const run = promisify(execFile);

@@ -57,7 +57,7 @@ it('links lead to existing files and headings', () => {
 it('pages in the package link only to files in the package', () => {
   const isShipped = (path: string): boolean =>
     MANIFEST.files.some((entry) => join(path, '/').startsWith(join(entry, '/')));
-  expect(['docs/README.md', 'test/sim/README.md'].map(isShipped)).toEqual([true, false]);
+  expect(['docs/README.md', 'test/cluster/sim/README.md'].map(isShipped)).toEqual([true, false]);
   const shipped = links.filter(({ page }) => isShipped(page));
   expect(shipped.filter(({ page, link }) => !isShipped(targetOf(page, link)))).toEqual([]);
 });
@@ -113,4 +113,10 @@ it('each difference from etcd has its own ID and names its tests', () => {
   expect(rows.length).toBeGreaterThan(10);
   expect(new Set(rows.map((row) => row.split('|')[1])).size).toBe(rows.length);
   for (const row of rows) expect(row).toMatch(/^\| [A-Z]\d+ \|.*\|( `\S+\.test\.ts`,?)+ \|$/);
+});
+
+it('CONTRIBUTING.md gives the subject of each directory in test/', () => {
+  const listed = captures(read('CONTRIBUTING.md'), /`test\/(\w+)`(?=.* \|$)/gm);
+  const found = readdirSync(join(ROOT, 'test')).filter((name) => !name.startsWith('.'));
+  expect(listed.sort()).toEqual(found.sort());
 });

@@ -1,5 +1,5 @@
 // The files of a sound cluster of two machines, and for each rule that fails a result by reading,
-// the changes that it must find. patroni-matrix-rules.long.test.ts runs them on a real Patroni.
+// the changes that it must find. matrix-rules.long.test.ts runs them on a real Patroni.
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { patched } from '../../src/cli/lab/check/cluster-files.ts';

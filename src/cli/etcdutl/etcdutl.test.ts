@@ -3,7 +3,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { utl } from '../../../test/etcdutl/support.ts';
+import { utl } from '../../../test/cli/etcdutl/support.ts';
 import { metaRows } from '../../base/buckets.ts';
 import { LevelEngine } from '../../storage/level-engine.ts';
 

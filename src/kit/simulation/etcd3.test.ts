@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import * as etcd3 from 'etcd3';
 import { expect, it } from 'vitest';
-import { failureOf, QUIET } from '../../../test/sim/quiet.ts';
+import { failureOf, QUIET } from '../../../test/cluster/sim/quiet.ts';
 import { startEtcd } from '../embed/member.ts';
 import type { SimulationOptions, SimulationWorker } from './options.ts';
 import { simulate } from './simulate.ts';

@@ -5,7 +5,7 @@ import { setTimeout as importedSetTimeout } from 'node:timers';
 import { scheduler, setTimeout as sleep, setInterval as ticks } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { failureOf, QUIET } from '../../../test/sim/quiet.ts';
+import { failureOf, QUIET } from '../../../test/cluster/sim/quiet.ts';
 import { connect } from '../../client/client.ts';
 import type { SimulationOptions, SimulationWorker } from './options.ts';
 import { simulate } from './simulate.ts';

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import zlib from 'node:zlib';
 import { expect, it } from 'vitest';
-import { failureOf, QUIET } from '../../../test/sim/quiet.ts';
+import { failureOf, QUIET } from '../../../test/cluster/sim/quiet.ts';
 import { simulate } from './simulate.ts';
 
 it('output through pino and the standard streams passes, and appears once', async () => {

@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto';
 import { describe, expect, it } from 'vitest';
-import { failureOf, QUIET } from '../../../test/sim/quiet.ts';
+import { failureOf, QUIET } from '../../../test/cluster/sim/quiet.ts';
 import type { SimulationWorker } from './options.ts';
 import { simulate } from './simulate.ts';
 

@@ -1,0 +1,408 @@
+// `Joiner` against a scripted cluster, with manual time. test/cluster/ext-join.cluster.test.ts runs real ones.
+
+import { describe, expect, it } from 'vitest';
+import { errors } from '../base/errors.ts';
+import type { Clock } from '../base/ports.ts';
+import type { ClusterId, MemberId } from '../base/types.ts';
+import { ClientError } from '../client/errors.ts';
+import type { Channel } from '../client/runtime.ts';
+import type { Occupant } from '../cluster/admission.ts';
+import { Cluster, KV, Maintenance } from '../codec/gen/methods.ts';
+import { decode, encode } from '../codec/wire.ts';
+import { defaultDraft, type Settings } from '../config/flags.ts';
+import { silentLog } from '../log/log.ts';
+import { MemoryDisk } from '../platform/memory-disk.ts';
+import { seededRandom } from '../platform/random.ts';
+import { makeMemberDirs } from '../replica/bootstrap.ts';
+import type { Member } from '../replica/members.ts';
+import type { Replica } from '../replica/replica.ts';
+import { Wal } from '../wal/wal.ts';
+import { JoinFiles } from './join-files.ts';
+import { Joiner } from './joiner.ts';
+import type { JoinerParts } from './ports.ts';
+
+const CLUSTER = 0xc1n as ClusterId;
+const OLD = 3n as MemberId;
+/** An endpoint of another cluster. */
+const FOREIGN = 'https://10.0.1.1:2379';
+const WAL_DIR = 'data/member/wal';
+const SEGMENT = '0000000000000000-0000000000000000.wal';
+const STOPS_AFTER_MS = 60_000;
+const SCHEMAS = Object.values({ ...Cluster, ...KV, ...Maintenance });
+const CHANGES = /Member(Add|Remove|Promote)/;
+
+function memberAt(number: number, more: Partial<Member> = {}): Member {
+  return {
+    id: BigInt(number) as MemberId,
+    name: `m${number}`,
+    peerUrls: [`https://10.0.0.${number}:2380`],
+    clientUrls: [`https://10.0.0.${number}:2379`],
+    isLearner: false,
+    ...more,
+  };
+}
+
+/** Skips to the next timer whenever nothing else can run. */
+class SkippingClock implements Clock {
+  #nowMs = 0;
+  readonly #timers = new Set<{ dueMs: number; readonly ms: number; readonly fn: () => void }>();
+  readonly now = (): number => this.#nowMs;
+  readonly monotonic = this.now;
+  readonly defer = (fn: () => void): void => void setImmediate(fn);
+
+  readonly every = (ms: number, fn: () => void): (() => void) => {
+    const timer = { dueMs: this.#nowMs + ms, ms, fn };
+    this.#timers.add(timer);
+    return () => this.#timers.delete(timer);
+  };
+
+  async run<T>(work: Promise<T>): Promise<T> {
+    let isSettled = false;
+    void Promise.allSettled([work]).then(() => {
+      isSettled = true;
+    });
+    for (;;) {
+      await new Promise((resolve) => setImmediate(resolve));
+      const [next] = [...this.#timers].sort((a, b) => a.dueMs - b.dueMs);
+      if (isSettled || next === undefined) return work;
+      this.#nowMs = next.dueMs;
+      next.dueMs += next.ms;
+      next.fn();
+    }
+  }
+}
+
+/** Member 3 with its disk, and the cluster as its endpoints show it. */
+class World {
+  readonly disk = new MemoryDisk();
+  members = [1, 2, 3].map((number) => memberAt(number));
+  version = '3.7.5';
+  clusterId = CLUSTER;
+  readonly calls: string[] = [];
+  readonly reasons: unknown[] = [];
+  config: Settings = {
+    ...defaultDraft(),
+    name: 'm3',
+    dataDir: 'data',
+    initialAdvertisePeerUrls: ['https://10.0.0.3:2380'],
+    advertiseClientUrls: ['https://10.0.0.3:2379'],
+    extJoin: ['https://10.0.0.2:2379', 'https://10.0.0.3:2379'],
+  };
+  probe = (url: string): Occupant =>
+    this.config.initialAdvertisePeerUrls.includes(url) ? 'self' : 'nobody';
+  /** Called before and after a call takes effect. What it throws fails the call. */
+  onCall: (method: string, isApplied: boolean, url: string) => void = () => {};
+  stopping = new AbortController();
+  #nextId = 100;
+
+  /** Gives the member a backend and a WAL under the ID `OLD`, which count as beyond repair. */
+  async damaged(): Promise<this> {
+    await makeMemberDirs(this.disk, this.config);
+    await this.disk.makeDir('data/member/snap/db');
+    await this.#createWal(OLD);
+    for (const dir of ['', 'data/member/snap']) await this.disk.syncDir(dir);
+    return this;
+  }
+
+  get changes(): readonly string[] {
+    return this.calls.filter((call) => CHANGES.test(call));
+  }
+
+  /** Starts the member as `assembleMember` does. It is stopped if it waits for a minute. */
+  async start(): Promise<void> {
+    const { disk, config } = this;
+    const clock = new SkippingClock();
+    const stopping = new AbortController();
+    this.stopping = stopping;
+    const { signal } = stopping;
+    clock.every(STOPS_AFTER_MS, () => stopping.abort(errors.stopped));
+    const version = async () => ({ server: '3.7.5', cluster: '3.7.0' });
+    const network = {
+      suspendClients() {},
+      suspendPeers() {},
+      openPeerClient: () => ({ version, downgradeEnabled: async () => false, close() {} }),
+    };
+    const log = { ...silentLog(), warn: (_: string, { reason = '' }) => this.reasons.push(reason) };
+    const directory = { disk, backends: null };
+    const parts = { config, clock, random: seededRandom(1n), log, signal, directory, network };
+    const joiner = new Joiner(parts as unknown as JoinerParts, {
+      openChannel: (url) => this.#channel(url),
+      credentials: () => ({}),
+      probe: async (url) => this.probe(url),
+    });
+    const identity = () => new JoinFiles(disk, config).walIdentity();
+    const steps = async (): Promise<void> => {
+      await makeMemberDirs(disk, config);
+      await disk.syncDir('');
+      await joiner.resume();
+      const hasOldBackend = (await disk.list('data/member/snap')).includes('db');
+      if (hasOldBackend || (await identity())?.memberId === OLD) {
+        await joiner.replace(new Error('the WAL is corrupt'));
+      }
+      if (!(await Wal.exists(disk, WAL_DIR))) {
+        const start = await joiner.start();
+        if (start.kind === 'existing') await this.#createWal(start.memberId);
+      }
+      const memberId = (await identity())?.memberId;
+      this.#change(memberId, { name: config.name });
+      const members = { get: (id: MemberId) => this.members.find((one) => one.id === id) ?? null };
+      const replica = {
+        memberId,
+        lead: 1n,
+        stopping: signal,
+        view: () => ({ members }),
+        flush: async () => this.calls.push('flush'),
+      };
+      await joiner.finish(replica as unknown as Replica);
+    };
+    await clock.run(steps()).finally(() => joiner.close());
+  }
+
+  async expectJoined(): Promise<void> {
+    const { memberId } = (await new JoinFiles(this.disk, this.config).walIdentity()) ?? {};
+    expect(memberId).toBeGreaterThanOrEqual(100n);
+    expect(this.members.map(({ id, isLearner }) => [id, isLearner])).toEqual(
+      [1n, 2n, memberId].map((id) => [id, false]),
+    );
+    expect(await this.disk.list('data/member')).not.toContain('joining');
+    expect(this.calls).toContain('flush');
+  }
+
+  async expectUnchanged(): Promise<void> {
+    expect(this.changes).toEqual([]);
+    expect(await this.disk.list('data')).toEqual(['member']);
+    expect(await this.disk.list('data/member')).not.toContain('joining');
+  }
+
+  async #createWal(memberId: MemberId): Promise<void> {
+    const options = { clock: { monotonic: () => 0 } };
+    await (await Wal.create(this.disk, WAL_DIR, { memberId, clusterId: CLUSTER }, options)).close();
+  }
+
+  #change(id: unknown, change: Partial<Member>): void {
+    this.members = this.members.map((one) => (one.id === id ? { ...one, ...change } : one));
+  }
+
+  #apply(method: string, url: string, { id, peerUrls = [] }: Partial<Member>): object {
+    if (method === 'MemberRemove') this.members = this.members.filter((one) => one.id !== id);
+    if (method === 'MemberPromote') this.#change(id, { isLearner: false });
+    if (method === 'MemberAdd') {
+      if (this.members.some((one) => one.peerUrls[0] === peerUrls[0])) throw errors.peerUrlExist;
+      this.members.push(
+        memberAt(this.#nextId++, { name: '', peerUrls, clientUrls: [], isLearner: true }),
+      );
+    }
+    const { members, version } = this;
+    const clusterId = url === FOREIGN ? 0xffn : this.clusterId;
+    const memberId = members.find(({ clientUrls }) => clientUrls.includes(url))?.id ?? 0n;
+    const header = { clusterId, memberId, revision: 0, raftTerm: 0 };
+    return { header, members, version, member: members.at(-1) };
+  }
+
+  #channel(url: string): Channel {
+    const respond = async (path: string, bytes: Uint8Array): Promise<Uint8Array> => {
+      await null;
+      const schema = SCHEMAS.find((one) => one.path === `/${path}`);
+      if (schema === undefined) throw new Error(`unexpected call of ${path}`);
+      const { name, request, response } = schema;
+      this.onCall(name, false, url);
+      const fields = this.#apply(name, url, decode<object>(request.decode, bytes));
+      this.calls.push(`${name} ${url}`);
+      this.onCall(name, true, url);
+      const defaults = decode<object>(response.decode, new Uint8Array(0));
+      return encode(response.encode as never, { ...defaults, ...fields });
+    };
+    return {
+      isConnected: true,
+      connect: async () => {},
+      unary(path, request, _metadata, resolve, reject) {
+        respond(path, request).then(resolve, ({ message: text }: Error) => {
+          const code = text === errors.timeout.message ? 'UNAVAILABLE' : 'FAILED_PRECONDITION';
+          reject(new ClientError({ code, text }));
+        });
+        return () => {};
+      },
+      stream() {
+        throw new Error('a join needs no stream');
+      },
+      close() {},
+    };
+  }
+}
+
+describe.each([
+  ['a new member', async () => Object.assign(new World(), { members: [memberAt(1), memberAt(2)] })],
+  ['an emptied member', async () => new World()],
+  ['a damaged member', () => new World().damaged()],
+])('%s', (kind, create) => {
+  it.each(['a kill', 'a power loss'])('continues after %s at every step', async (how) => {
+    let steps = 0;
+    for (let isInterrupted = true; isInterrupted; steps++) {
+      const world = await create();
+      let left = steps;
+      const step = (): void => {
+        if (left-- > 0) return;
+        world.stopping.abort(errors.stopped);
+        throw errors.stopped;
+      };
+      world.disk.setFault(step);
+      world.onCall = step;
+      isInterrupted = await world.start().then(
+        () => false,
+        (error) => error === errors.stopped || Promise.reject(error),
+      );
+      world.disk.setFault(null);
+      world.onCall = () => {};
+      if (how === 'a kill') world.disk.abandon();
+      else world.disk.crash(() => false);
+
+      await world.start();
+      await world.expectJoined();
+      if (kind !== 'a damaged member') continue;
+      expect(await world.disk.list('data')).toEqual(['member', 'set-aside-1']);
+      expect(await world.disk.list('data/set-aside-1/member/wal')).toContain(SEGMENT);
+      expect(await world.disk.list('data/set-aside-1/member/snap')).toContain('db');
+    }
+    expect(steps).toBeGreaterThan(30);
+  });
+
+  it('gets in although the first response to each change is lost', async () => {
+    const world = await create();
+    const lost = new Set<string>();
+    world.onCall = (method, isApplied) => {
+      if (!isApplied || !CHANGES.test(method) || lost.has(method)) return;
+      lost.add(method);
+      throw errors.timeout;
+    };
+    await world.start();
+    await world.expectJoined();
+    expect(lost.size).toBe(3);
+  });
+
+  it.each([
+    ['3.7.5', 'MemberList'],
+    ['3.4.23', 'Range'],
+  ])('changes nothing while etcd %s has no quorum', async (version, needsQuorum) => {
+    const world = Object.assign(await create(), { version });
+    world.onCall = (method) => {
+      if (method === needsQuorum) throw errors.timeout;
+    };
+    await expect(world.start()).rejects.toBe(errors.stopped);
+    await world.expectUnchanged();
+    expect(world.reasons).toEqual(Array(2).fill('no endpoint responds with a quorum'));
+  });
+});
+
+describe('a replacement', () => {
+  it('leaves the data in place if the removal is denied', async () => {
+    const world = await new World().damaged();
+    world.onCall = (method) => {
+      if (method === 'MemberRemove') throw errors.permissionDenied;
+    };
+    await expect(world.start()).rejects.toThrow(/needs the root role.*the WAL is corrupt/);
+    await world.expectUnchanged();
+  });
+
+  it('keeps to its cluster after the data was set aside', async () => {
+    const world = await new World().damaged();
+    world.onCall = (method) => {
+      if (method === 'MemberAdd') throw errors.unhealthy;
+    };
+    await expect(world.start()).rejects.toBe(errors.stopped);
+    expect(world.reasons).toContain('Cluster/MemberAdd failed: etcdserver: unhealthy cluster');
+    world.clusterId = 0xc2n as ClusterId;
+    await expect(world.start()).rejects.toThrow('this data directory belongs to cluster c1');
+  });
+
+  it('does not trust a WAL header that fails its checksum', async () => {
+    const world = await new World().damaged();
+    const file = await world.disk.open(`${WAL_DIR}/${SEGMENT}`, 'write');
+    const at = Buffer.from(await file.read(0, 64)).indexOf(Buffer.of(0x08, 3, 0x10, 0xc1));
+    file.write(at + 1, Buffer.of(1));
+    await world.start();
+    await world.expectJoined();
+  });
+
+  it('moves data within its own file system if it cannot leave it', async () => {
+    const world = await new World().damaged();
+    const rename = world.disk.rename.bind(world.disk);
+    world.disk.rename = (from, to) =>
+      from.startsWith(WAL_DIR) && !to.startsWith(WAL_DIR)
+        ? Promise.reject(Object.assign(new Error('cross-device link'), { code: 'EXDEV' }))
+        : rename(from, to);
+    await world.start();
+    await world.expectJoined();
+    expect(await world.disk.list(`${WAL_DIR}/set-aside-1`)).toEqual([SEGMENT]);
+  });
+
+  it.each([
+    ['its own URL does not lead to it', 3, () => 'nobody'],
+    ['the old address is silent', 4, () => 'unknown'],
+    ['the old address refuses only now and then', 4, (n) => (n % 5 === 0 ? 'unknown' : 'nobody')],
+  ] as [string, number, (probes: number) => Occupant][])('waits if %s', async (_, host, found) => {
+    const world = new World();
+    world.config = { ...world.config, initialAdvertisePeerUrls: memberAt(host).peerUrls };
+    let probes = 0;
+    world.probe = () => found(probes++);
+    await expect(world.start()).rejects.toBe(errors.stopped);
+    await world.expectUnchanged();
+    expect(world.reasons.join()).toContain('may only be cut off');
+  });
+
+  it.each([
+    [{ name: 'm1' }, 'several members have'],
+    [{ name: 'm4', initialAdvertisePeerUrls: ['http://localhost:2380'] }, 'cannot reach'],
+    [{ forceNewCluster: true }, 'there is no data'],
+    [{ extJoin: ['https://10.0.0.2:2379', FOREIGN] }, 'are in different clusters'],
+    // Member 3 refuses connections to its peer URL, but responds to clients.
+    [{ initialAdvertisePeerUrls: memberAt(4).peerUrls, advertiseClientUrls: [] }, 'is running'],
+  ])('is refused with %o', async (settings, reason) => {
+    const world = new World();
+    world.config = { ...world.config, ...settings };
+    await expect(world.start()).rejects.toThrow(reason);
+    await world.expectUnchanged();
+  });
+});
+
+describe('a new member', () => {
+  it('is not added while its peer URL leads nowhere, unless that is uncertain', async () => {
+    const world = Object.assign(new World(), { members: [memberAt(1), memberAt(2)] });
+    world.probe = () => 'nobody';
+    await expect(world.start()).rejects.toBe(errors.stopped);
+    await world.expectUnchanged();
+    expect(world.reasons).toContain('its peer URL does not lead to it');
+    world.probe = () => 'unknown';
+    await world.start();
+    await world.expectJoined();
+  });
+});
+
+describe('the promotion', () => {
+  const promotions = ({ calls }: World) => calls.filter((call) => call.includes('Promote'));
+
+  it('goes to the leader, and to the endpoints if that fails', async () => {
+    const [reachable, cutOff] = [new World(), new World()];
+    cutOff.onCall = (_method, _isApplied, url) => {
+      if (url.includes('10.0.0.1')) throw errors.timeout;
+    };
+    for (const world of [reachable, cutOff]) await world.start();
+    expect(promotions(reachable)).toEqual(['MemberPromote https://10.0.0.1:2379']);
+    expect(promotions(cutOff)).toEqual(['MemberPromote https://10.0.0.2:2379']);
+  });
+
+  it('does not send credentials to a leader without TLS', async () => {
+    const world = new World();
+    world.members[0] = memberAt(1, { clientUrls: ['http://10.0.0.1:2379'] });
+    await world.start();
+    expect(promotions(world)).toEqual(['MemberPromote https://10.0.0.2:2379']);
+  });
+
+  it('leaves alone a learner that an operator added and started', async () => {
+    const world = new World();
+    await world.start();
+    world.members = world.members.map((one) => ({ ...one, isLearner: one.name === 'm3' }));
+    world.calls.length = 0;
+    await world.start();
+    expect(world.calls).toEqual([]);
+  });
+});

@@ -1,0 +1,197 @@
+// `etcdutl verify`, and `snapshot restore` from a backend directory and at a revision.
+
+import { existsSync } from 'node:fs';
+import { cp, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { basename, join } from 'node:path';
+import { beforeAll, describe, expect, it } from 'vitest';
+import { execute } from '../../../src/cli/commands/command-line.ts';
+import { etcdutl } from '../../../src/cli/etcdutl/commands.ts';
+import { startEtcd } from '../../../src/index.ts';
+import { filesIn, flipBit, largeValue } from '../../support/damage.ts';
+import { appendToWal, putEntry } from '../../support/log-tail.ts';
+
+const VALUE = largeValue();
+const DB = 'member/snap/db';
+const COMPACTED = 4;
+const LEASED = 6;
+const LATEST = 8;
+/** By revision. */
+const dumps = new Map<number, Record<string, string>>();
+let root: string;
+let count = 0;
+
+beforeAll(async () => {
+  root = await mkdtemp(join(tmpdir(), 'etcd-verify-'));
+  const etcd = await startEtcd({ dataDir: join(root, 'origin') });
+  const { client } = etcd;
+  const lease = await client.lease(1000);
+  const changes = [
+    () => client.put('large', VALUE),
+    () => client.put('a', '1'),
+    () => client.delete('a'),
+    () => client.put('a', '2'),
+    () => client.put('leased', 'yes', { lease }),
+    () => lease.revoke(),
+    () => client.put('a', '3'),
+  ];
+  for (const [at, change] of changes.entries()) {
+    await change();
+    dumps.set(at + 2, await etcd.dump());
+  }
+  await client.rpc.compact({ revision: COMPACTED, physical: true });
+  await etcd.close();
+  return () => rm(root, { recursive: true, force: true });
+});
+
+async function copyOf(part = ''): Promise<string> {
+  const copy = join(root, `${++count}`);
+  await cp(join(root, 'origin', part), copy, { recursive: true });
+  return copy;
+}
+
+async function run(...words: string[]): Promise<{ code: number; text: string }> {
+  let text = '';
+  const out = (more: unknown): void => {
+    text += String(more);
+  };
+  const code = await execute(etcdutl, words, { out, err: out });
+  return { code, text };
+}
+
+async function restored(source: string, ...flags: string[]) {
+  const dataDir = join(root, `${++count}`);
+  const { code, text } = await run(
+    'snapshot',
+    'restore',
+    source,
+    `--data-dir=${dataDir}`,
+    ...flags,
+  );
+  expect(existsSync(dataDir)).toBe(code === 0);
+  if (code !== 0) throw new Error(text);
+  const etcd = await startEtcd({ dataDir });
+  try {
+    const { leases, header } = await etcd.client.rpc.leaseLeases({});
+    return { keys: await etcd.dump(), revision: header?.revision, leases: leases.length };
+  } finally {
+    await etcd.close();
+  }
+}
+
+describe('verify', () => {
+  it('passes an intact directory or backend, and changes no data', async () => {
+    const dir = await copyOf();
+    const files = () =>
+      [DB, 'member/wal'].map((part) =>
+        [...filesIn(join(dir, part))].map(([name, bytes]) => name + bytes.toString('base64')),
+      );
+    const before = files();
+    expect(await run('verify', dir)).toEqual({
+      code: 0,
+      text: expect.stringContaining('consistency: ok'),
+    });
+    expect(files()).toEqual(before);
+    const { text } = await run('verify', await copyOf(DB), '-w', 'json');
+    expect(JSON.parse(text)).toMatchObject([{ part: 'backend', ok: true }]);
+  });
+
+  it.each([DB, 'member/wal'])('names a damaged file in %s', async (part) => {
+    const dir = await copyOf();
+    const file = `${flipBit(join(dir, part), VALUE)}`;
+    const named = part === DB ? file : basename(file);
+    expect(await run('verify', dir)).toEqual({ code: 1, text: expect.stringContaining(named) });
+    await rm(join(dir, part), { recursive: true });
+    expect((await run('verify', dir)).code).toBe(1);
+  });
+
+  it('refuses a running member and an unrelated directory', async () => {
+    const dataDir = await copyOf();
+    const etcd = await startEtcd({ dataDir });
+    const { text } = await run('verify', dataDir, '--timeout=1ms').finally(() => etcd.close());
+    expect(text).toContain('stop the member first');
+    expect((await run('verify', join(dataDir, 'member/wal'))).text).toContain('neither');
+  });
+});
+
+describe('verify and migrate --to-etcd', () => {
+  async function expectRefusal(dir: string, reason: string) {
+    const refused = { code: 1, text: expect.stringContaining(reason) };
+    const names = await readdir(join(dir, 'member/snap'));
+    expect(await run('verify', dir)).toEqual(refused);
+    expect(await run('migrate', '--to-etcd', dir)).toEqual(refused);
+    expect(await readdir(join(dir, 'member/snap'))).toEqual(names);
+  }
+
+  it.each([
+    [DB, 'start the member, so that it rebuilds its backend'],
+    ['member/wal', 'is truncated or lost'],
+  ])('refuse a stale %s', async (part, reason) => {
+    const dataDir = await copyOf();
+    const etcd = await startEtcd({ dataDir, snapshotCount: 2 });
+    for (let i = 0; i < 10; i++) await etcd.client.put('later', `${i}`);
+    await etcd.close();
+    await rm(join(dataDir, part), { recursive: true });
+    await cp(join(root, 'origin', part), join(dataDir, part), { recursive: true });
+    await expectRefusal(dataDir, reason);
+  });
+
+  it('refuse a member that has lost its WAL and not caught up', async () => {
+    const dataDir = await copyOf();
+    await writeFile(join(dataDir, 'member/wal-lost'), '');
+    await expectRefusal(dataDir, 'has not caught up');
+  });
+});
+
+it('snapshot status points to verify for a backend directory', async () => {
+  expect((await run('snapshot', 'status', await copyOf(DB))).text).toContain('etcdutl verify');
+});
+
+describe('snapshot restore', () => {
+  it('accepts a copied backend, unless it is damaged', async () => {
+    const copy = await copyOf(DB);
+    expect((await restored(copy, '--skip-hash-check')).keys).toEqual(dumps.get(LATEST));
+    flipBit(copy, VALUE);
+    await expect(restored(copy, '--skip-hash-check')).rejects.toThrow('corrupt');
+  });
+
+  it('includes the writes that are only in the WAL of a data directory, or says why not', async () => {
+    const dataDir = await copyOf();
+    await appendToWal(dataDir, [putEntry('acknowledged', 'yes')]);
+    const target = () => `--data-dir=${join(root, `${++count}`)}`;
+    const restore = async (from: string) => (await run('snapshot', 'restore', from, target())).text;
+    expect((await restored(dataDir)).keys).toEqual({ ...dumps.get(LATEST), acknowledged: 'yes' });
+    expect(await restore(dataDir)).toMatch(/"entries": ?1, ?"not-known-to-be-committed": ?1/);
+    expect(await restore(dataDir)).not.toContain('are not included');
+    expect(await restore(join(dataDir, DB))).toMatch(/are not included.*pass the data directory/);
+    await rm(join(dataDir, 'member/wal'), { recursive: true });
+    expect(await restore(dataDir)).toMatch(/are not included.*there is no WAL/);
+    expect((await restored(dataDir)).keys).toEqual(dumps.get(LATEST));
+  });
+
+  it.each([COMPACTED, 5, LEASED, 7, LATEST])('restores revision %i', async (revision) => {
+    expect(await restored(await copyOf(DB), `--revision=${revision}`)).toEqual({
+      keys: dumps.get(revision),
+      revision,
+      leases: revision === LEASED ? 1 : 0,
+    });
+  });
+
+  it('rewinds a bbolt file, and bumps from the latest revision in it', async () => {
+    const dir = await copyOf();
+    await run('migrate', '--to-etcd', dir);
+    const flags = ['--skip-hash-check', '--revision=5', '--bump-revision=100', '--mark-compacted'];
+    expect(await restored(join(dir, DB), ...flags)).toMatchObject({
+      keys: dumps.get(5),
+      revision: LATEST + 100,
+    });
+  });
+
+  it.each([
+    [1, 'is compacted; the oldest is 4'],
+    [COMPACTED - 1, 'is compacted; the oldest is 4'],
+    [LATEST + 1, 'is in the future; the latest is 8'],
+  ])('refuses revision %i', async (revision, reason) => {
+    await expect(restored(await copyOf(DB), `--revision=${revision}`)).rejects.toThrow(reason);
+  });
+});

@@ -1,0 +1,21 @@
+/** The corrected programs of docs/simulation.md pass many seeds; SEEDS=2000 is the full run. */
+
+import { expect, it } from 'vitest';
+import { simulate } from '../../../src/kit/simulation/simulate.ts';
+import { missingOutput } from '../../support/page.ts';
+import { BUGS, optionsOf } from './guide.ts';
+
+const SEEDS = Number(process.env['SEEDS'] ?? 100);
+
+it('shrinks a failure to the schedule that the page shows', async () => {
+  expect.hasAssertions();
+  for (const { buggy, shown } of BUGS.filter((bug) => bug.shown.length > 0)) {
+    const output = await simulate(optionsOf(buggy)).then(() => 'every seed passed', String);
+    expect(missingOutput(shown.join(''), output), output).toEqual([]);
+  }
+});
+
+it.each(BUGS)('$title is fixed', { timeout: 3_600_000 }, async ({ fixed }) => {
+  const { faults } = await simulate({ ...optionsOf(fixed), seeds: SEEDS });
+  expect(Math.min(...Object.values(faults))).toBeGreaterThan(SEEDS / 10);
+});

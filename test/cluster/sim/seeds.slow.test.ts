@@ -1,0 +1,134 @@
+/** Whole clusters under seeded faults; `npm run sim -- --seed N` repeats one seed. */
+
+import { describe, expect, it } from 'vitest';
+import { RARE_STATES } from '../../../src/base/rare-states.ts';
+import { AIMED_SEEDS, CI_SEEDS, EMPTIED_SEEDS, LIVENESS_SEEDS } from './ci-seeds.ts';
+import { simulate } from './simulation.ts';
+
+const SEEDS_PER_TEST = 20;
+const TIMEOUT_MS = 300_000;
+
+const happened = new Map<string, number>();
+const batches = Array.from(
+  { length: Math.ceil((CI_SEEDS.last - CI_SEEDS.first + 1) / SEEDS_PER_TEST) },
+  (_, i) => CI_SEEDS.first + i * SEEDS_PER_TEST,
+);
+
+describe('no acknowledged write is lost, histories are linearizable, clusters recover', () => {
+  it.each(batches)(
+    `from seed %d on`,
+    async (first) => {
+      const last = Math.min(first + SEEDS_PER_TEST - 1, CI_SEEDS.last);
+      for (let seed = first; seed <= last; seed++) {
+        const { failure, counts } = await simulate(seed);
+        if (failure !== null) throw new Error(`seed ${seed}`, { cause: failure });
+        for (const [name, count] of counts) happened.set(name, (happened.get(name) ?? 0) + count);
+      }
+    },
+    TIMEOUT_MS,
+  );
+
+  // Faults that prevent everything, or do not come about, would show nothing.
+  it('with every kind of fault', () => {
+    for (const name of [
+      'heard ok',
+      'heard unknown',
+      'leaders',
+      'members joined',
+      'states installed',
+      'snapshots',
+      'leases kept alive',
+      'leases expired',
+      'watches compacted',
+      'messages repeated',
+      'fault: power loss during disk I/O',
+      'fault: kill, then power loss',
+      'fault: disk errors',
+      'fault: one-way cut',
+      'fault: pause of all members',
+      'fault: blocked event loop',
+      'fault: corrupt backend',
+      'fault: missing backend',
+      'fault: outdated backend',
+      'fault: damaged values',
+      'fault: damaged records',
+      'values from peers',
+      'fault: late proposal',
+      'messages held for 2 ms',
+      'messages held for 5 ms',
+      'fault: lost WAL',
+      'fault: lost disk',
+      'backends rebuilt from wal',
+      'backends rebuilt from peer',
+      'quota alarms disarmed',
+    ]) {
+      expect(happened.get(name) ?? 0, name).toBeGreaterThan(10);
+    }
+    // It happens about ten times, and any change of timing moves that number.
+    expect(happened.get('records from peers') ?? 0).toBeGreaterThan(3);
+  });
+});
+
+it('a quorum serves while all other members keep their faults', {
+  timeout: TIMEOUT_MS,
+}, async () => {
+  const seen = new Set<string>();
+  for (let seed: number = LIVENESS_SEEDS.first; seed <= LIVENESS_SEEDS.last; seed++) {
+    const { failure, counts } = await simulate(seed, { isLiveness: true });
+    if (failure !== null) throw new Error(`liveness seed ${seed}`, { cause: failure });
+    for (const name of counts.keys()) seen.add(name);
+  }
+  const expected = [
+    'liveness after first start',
+    'liveness after random faults',
+    'liveness after damaged leader',
+    'liveness after slow disks',
+    'writes cancelled without a leader',
+    'lasting fault: powered off',
+    'lasting fault: hung',
+    'lasting fault: stalled disk',
+    'lasting fault: cannot receive',
+    'lasting fault: cannot send',
+    'lasting fault: some one-way links',
+    'damaged leader: compacted',
+    'damaged leader: followers damaged too',
+    'damaged leader: restarted',
+    'values from peers',
+    'records from peers',
+  ];
+  expect(expected.filter((name) => !seen.has(name))).toEqual([]);
+});
+
+it('aimed faults reach every rare state, and clusters survive', {
+  timeout: TIMEOUT_MS,
+}, async () => {
+  const missing = new Set([
+    'joint changes made',
+    'joint changes that replace all voters',
+    'fault: during a joint change',
+    ...RARE_STATES.map((state) => `reached: ${state}`),
+  ]);
+  const { first, last, limit } = AIMED_SEEDS;
+  for (let seed: number = first; seed <= (missing.size > 0 ? limit : last); seed++) {
+    const { failure, counts } = await simulate(seed, { isAimed: true });
+    if (failure !== null) throw new Error(`aimed seed ${seed}`, { cause: failure });
+    for (const name of counts.keys()) missing.delete(name);
+  }
+  expect([...missing]).toEqual([]);
+});
+
+it('emptied disks lose no acknowledged write', { timeout: TIMEOUT_MS }, async () => {
+  const missing = new Set([
+    'disks emptied with cluster state new',
+    'disks emptied with cluster state existing',
+    'disks emptied with --ext-join',
+    'disks emptied during a recovery',
+    'disks emptied beside a deposed leader',
+  ]);
+  for (let seed: number = EMPTIED_SEEDS.first; seed <= EMPTIED_SEEDS.last; seed++) {
+    const { failure, counts } = await simulate(seed, { isEmptied: true });
+    if (failure !== null) throw new Error(`emptied seed ${seed}`, { cause: failure });
+    for (const name of counts.keys()) missing.delete(name);
+  }
+  expect([...missing]).toEqual([]);
+});

@@ -1,0 +1,194 @@
+/**
+ * Each difference that `behaveAs: '3.7'` turns off, with and without it. The loss of a leader is
+ * compared with Go's etcd in `test/compat/leader-loss.compat.test.ts`.
+ */
+
+import { describe, expect, it } from 'vitest';
+import { type Etcd, type EtcdCluster, startCluster, startEtcd } from '../../src/index.ts';
+
+const BOTH = ['etcd-node', '3.7'] as const;
+const KEY = btoa('k');
+
+/** A call of the JSON gateway, which no client library retries. */
+async function post({ clientUrls }: Etcd, path: string, body: object, init: RequestInit = {}) {
+  const request = { method: 'POST', body: JSON.stringify(body), ...init };
+  return JSON.parse(await (await fetch(`${clientUrls[0]}/v3/${path}`, request)).text());
+}
+
+async function rolesOf(cluster: EtcdCluster) {
+  const leader = await cluster.leader();
+  const follower = cluster.member(cluster.names.find((name) => name !== leader.name) ?? '');
+  return { leader, follower };
+}
+
+/** Starts a call, and resolves once the member has it. */
+async function begin(member: Etcd, path: string, body: object, init?: RequestInit) {
+  const pending = () => member.calls({ outcome: 'PENDING' }).length;
+  const before = pending();
+  const call = { response: post(member, path, body, init), hasEnded: false };
+  const end = () => Object.assign(call, { hasEnded: true });
+  call.response.then(end, end);
+  await expect.poll(pending).toBeGreaterThan(before);
+  return call;
+}
+
+/** One heartbeat at a time, because followers that time out in the same leap split their votes. */
+async function advanceInTicks(cluster: EtcdCluster, seconds: number) {
+  for (let ticks = 0; ticks < seconds * 10; ticks++) await cluster.advance('100ms');
+}
+
+it('rejects other values, and a contradicting setting', async () => {
+  await expect(startEtcd({ behaveAs: '3.5' as '3.7' })).rejects.toThrow(
+    'option behaveAs must be one of etcd-node, 3.7, not 3.5',
+  );
+  await expect(startEtcd({ behaveAs: 3.7 as never })).rejects.toThrow('not the number 3.7');
+  await expect(startEtcd({ extBehaveAs: '3.5' })).rejects.toThrow(
+    '--ext-behave-as must be etcd-node or 3.7 (set to "3.5")',
+  );
+  await expect(startEtcd({ behaveAs: '3.7', extBehaveAs: 'etcd-node' })).rejects.toThrow(
+    'contradict',
+  );
+});
+
+describe("as 3.7, when the leader is paused, a follower's", () => {
+  it('write and renewal wait out the request timeout, and its read fails at the election', async () => {
+    const timing = { heartbeatInterval: 100, electionTimeout: 1000 };
+    await using cluster = await startCluster(3, { behaveAs: '3.7', time: 'manual', ...timing });
+    const { leader, follower } = await rolesOf(cluster);
+    await post(leader, 'lease/grant', { ID: '1', TTL: 60 });
+    cluster.pause(leader.name);
+    const write = await begin(follower, 'kv/put', { key: KEY });
+    const read = await begin(follower, 'kv/range', { key: KEY });
+    const renewal = await begin(follower, 'lease/keepalive', { ID: '1' });
+    await advanceInTicks(cluster, 6.5);
+    expect(await read.response).toEqual({ code: 14, message: 'etcdserver: leader changed' });
+    await follower.client.put('other', 'works');
+    expect([write.hasEnded, renewal.hasEnded]).toEqual([false, false]);
+    await advanceInTicks(cluster, 1);
+    const timedOut = { code: 14, message: expect.stringContaining('request timed out') };
+    expect(await write.response).toEqual(timedOut);
+    expect(await renewal.response).toEqual({ error: timedOut });
+    expect(await follower.client.get('k')).toBeNull();
+  });
+
+  it('renewal goes on if the pause ends first', async () => {
+    await using cluster = await startCluster(3, { behaveAs: '3.7', time: 'manual' });
+    const { leader, follower } = await rolesOf(cluster);
+    await post(leader, 'lease/grant', { ID: '1', TTL: 60 });
+    const pause = cluster.pause(leader.name);
+    const renewal = await begin(follower, 'lease/keepalive', { ID: '1' });
+    pause.clear();
+    await cluster.advance('100ms');
+    expect(await renewal.response).toMatchObject({ result: { TTL: '60' } });
+  });
+});
+
+describe("while only the leader's disk is slow", () => {
+  const timing = { time: 'manual', heartbeatInterval: 100, electionTimeout: 1000 } as const;
+
+  it.each(BOTH)("as %s, a follower's write waits for it only in etcd", async (behaveAs) => {
+    await using cluster = await startCluster(3, { behaveAs, ...timing });
+    const { leader, follower } = await rolesOf(cluster);
+    const slow = leader.disturbDisk({ delay: '60s' });
+    const write = post(follower, 'kv/put', { key: KEY });
+    await expect.poll(() => slow.hits).toBeGreaterThan(0);
+    await cluster.advance('500ms');
+    const outcome = behaveAs === '3.7' ? 'PENDING' : 'OK';
+    expect(follower.calls({ method: 'put' })).toMatchObject([{ outcome }]);
+    slow.clear();
+    await cluster.advance('500ms');
+    expect(await write).toHaveProperty('header');
+  });
+
+  it('as 3.7, it falls silent, and renews no lease that its successor does not know of', async () => {
+    await using cluster = await startCluster(3, { behaveAs: '3.7', ...timing });
+    const { leader, follower } = await rolesOf(cluster);
+    await post(leader, 'lease/grant', { ID: '1', TTL: 60 });
+    leader.disturbDisk({ delay: '60s' });
+    const write = await begin(leader, 'kv/put', { key: KEY });
+    await advanceInTicks(cluster, 6.5);
+    const { leader: successor } = await follower.client.rpc.status();
+    expect(['0', leader.memberId]).not.toContain(successor.toString(16));
+    const renewal = await begin(leader, 'lease/keepalive', { ID: '1' });
+    await cluster.advance('15s');
+    expect(await renewal.response).toHaveProperty('error');
+    expect((await write.response).message).toContain('request timed out');
+  });
+});
+
+describe.each(BOTH)('with auth, as %s', (behaveAs) => {
+  const isEtcd = behaveAs === '3.7';
+  const auth = { users: { app: { password: 'secret', readWrite: ['k'] } } };
+  const login = async (etcd: Etcd) => {
+    const { token } = await post(etcd, 'auth/authenticate', { name: 'app', password: 'secret' });
+    return { Authorization: token };
+  };
+
+  it.each(['lock/lock', 'election/campaign'])(
+    `a cancelled %s ${isEtcd ? 'keeps' : 'leaves'} its place in the queue`,
+    async (path) => {
+      await using etcd = await startEtcd({ behaveAs, auth });
+      const headers = await login(etcd);
+      await post(etcd, path, { name: KEY }, { headers });
+      const cancel = new AbortController();
+      await begin(etcd, path, { name: KEY }, { headers, signal: cancel.signal });
+      await expect.poll(async () => Object.keys(await etcd.dump())).toHaveLength(2);
+      cancel.abort();
+      await expect.poll(() => etcd.calls({ outcome: 'PENDING' })).toEqual([]);
+      expect(Object.keys(await etcd.dump())).toHaveLength(isEtcd ? 2 : 1);
+    },
+  );
+
+  it(`a watch ${isEtcd ? 'outlives' : 'ends with'} its user's permission`, async () => {
+    await using etcd = await startEtcd({ behaveAs, auth });
+    const body = JSON.stringify({ create_request: { key: KEY } });
+    const request = { method: 'POST', body, headers: await login(etcd) };
+    const response = await fetch(`${etcd.clientUrls[0]}/v3/watch`, request);
+    const reader = (response.body as ReadableStream)
+      .pipeThrough(new TextDecoderStream())
+      .getReader();
+    expect((await reader.read()).value).toContain('"created":true');
+    await etcd.client.rpc.userRevokeRole({ name: 'app', role: 'app' });
+    await etcd.client.put('k', '1');
+    expect((await reader.read()).value).toContain(isEtcd ? '"events"' : 'permission denied');
+    await reader.cancel();
+  });
+});
+
+it.each(BOTH)(
+  'as %s, the gateway has the old field `error` only outside etcd',
+  async (behaveAs) => {
+    await using etcd = await startEtcd({ behaveAs });
+    const fields = behaveAs === '3.7' ? ['code', 'message'] : ['error', 'message', 'code'];
+    expect(Object.keys(await post(etcd, 'kv/put', {}))).toEqual(fields);
+  },
+);
+
+describe.each(['real', 'manual'] as const)('in %s time', (time) => {
+  it.each(BOTH)(
+    'as %s, an event can follow the response to its write only in etcd',
+    async (behaveAs) => {
+      await using etcd = await startEtcd({ behaveAs, time });
+      const watch = etcd.client.watch('k');
+      await watch.ready();
+      const events = watch[Symbol.asyncIterator]();
+      const firsts = new Set<string>();
+      for (let i = 0; i < 8; i++) {
+        const event = events.next();
+        const write = etcd.client.put('k', String(i));
+        firsts.add(await Promise.race([event.then(() => 'event'), write.then(() => 'response')]));
+        await write;
+        expect((await event).value).toMatchObject({ value: String(i) });
+      }
+      expect([...firsts]).toEqual(behaveAs === '3.7' ? ['response', 'event'] : ['event']);
+    },
+  );
+});
+
+it('a fork and a restarted member keep the behavior', async () => {
+  await using cluster = await startCluster(1, { behaveAs: '3.7' });
+  const restarted = await cluster.restart('m1');
+  await using fork = await restarted.fork();
+  for (const etcd of [restarted, fork])
+    expect(await post(etcd, 'kv/put', {})).not.toHaveProperty('error');
+});

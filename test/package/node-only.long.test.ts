@@ -1,0 +1,64 @@
+// The README's two commands in a container with only Node, npm and a shell, on the checkout's files
+// without git history, and as an ordinary user.
+import { execFile } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import { promisify } from 'node:util';
+import { afterAll, beforeAll, expect, it } from 'vitest';
+import { BASE, PODMAN_MS_MAX, Podman } from '../package/podman.ts';
+
+const readme = readFileSync('README.md', 'utf8');
+const START = /^npm ci && .*npm start\b/m.exec(readme)?.[0];
+const TEST = /^npm ci && npm test\b/m.exec(readme)?.[0];
+
+let podman: Podman;
+let cache: string;
+
+beforeAll(async () => {
+  podman = await Podman.open();
+  cache = await podman.npmCache();
+}, PODMAN_MS_MAX);
+afterAll(() => podman?.close());
+
+/** The arguments of `podman run` for `command` in a fresh copy of the tracked files. */
+async function inCopy(command: string | undefined): Promise<string[]> {
+  if (command === undefined) throw new Error('README.md does not have the command');
+  const copy = await podman.hostDirectory();
+  const script = 'git ls-files -z | xargs -0 cp --parents -t "$1"; chown -R 1000:1000 "$1"';
+  await promisify(execFile)('bash', ['-eo', 'pipefail', '-c', script, 'bash', copy]);
+  // The init reaps orphans, as a machine does.
+  const machine = ['--network=none', '--init', '--user=1000:1000', '--pids-limit=4096', cache];
+  return [...machine, `--volume=${copy}:/src`, '--workdir=/src', BASE, 'sh', '-c', command];
+}
+
+it('has no other toolchain', async () => {
+  const script =
+    'for name in node go python3 cc make git dpkg; do command -v $name; done; ls -d .g*';
+  const found = await podman.run('run', ...(await inCopy(script)));
+  expect(found.split('\n')).toEqual([
+    '/usr/local/bin/node',
+    '.gitattributes',
+    '.github',
+    '.gitignore',
+  ]);
+});
+
+it('builds and starts a member', { timeout: PODMAN_MS_MAX }, async () => {
+  const server = podman.start('server', ...(await inCopy(START)));
+  const isSettled = () => server.hasEnded || server.log.includes('ready to serve client requests');
+  await expect.poll(isSettled, { timeout: PODMAN_MS_MAX }).toBe(true);
+  expect(server.hasEnded, server.output + server.log).toBe(false);
+  const put = ['node', 'dist/etcdctl.js', '--command-timeout=60s', 'put', 'greeting', 'hello'];
+  expect(await podman.run('exec', 'server', ...put)).toBe('OK');
+  await podman.removeContainers();
+});
+
+it('passes the tests', { timeout: PODMAN_MS_MAX }, async () => {
+  const output = await podman.run('run', '--env=NO_COLOR=1', ...(await inCopy(TEST)));
+  expect(output).toMatch(/^ +Tests +\d{4,} passed/m);
+});
+
+it('passes the medium suite', { timeout: PODMAN_MS_MAX }, async () => {
+  const command = await inCopy('npm ci && npm run test:medium');
+  const output = await podman.run('run', '--env=NO_COLOR=1', ...command);
+  expect(output).toMatch(/^ +Tests +\d{3,} passed/m);
+});

@@ -1,0 +1,84 @@
+// With this build, the newest release's client and test kit tests pass, and every release's tests
+// compile and its doc examples run. slow-programs.long.test.ts runs the remaining tests.
+import { appendFile, readFile, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { it } from 'vitest';
+import { builtRelease, RELEASES } from '../../support/releases.mjs';
+import { CONTRADICTIONS } from './contradictions.ts';
+import { breaks } from './exceptions.ts';
+import { compile, projectOf, runExamples, runTests } from './project.ts';
+import { expectTestsToPass, SUITES } from './suites.ts';
+
+const TIMEOUT = { timeout: 1_200_000 };
+
+it.concurrent.for(RELEASES.slice(-1))('passes the tests of %s', TIMEOUT, (commit, { expect }) =>
+  expectTestsToPass(commit, expect),
+);
+
+it.concurrent('compiles and runs the programs of each release', TIMEOUT, async ({ expect }) => {
+  for (const commit of RELEASES) {
+    await using project = await projectOf(commit);
+    const compiled = await compile(project, SUITES[commit].files);
+    const programs = await runExamples(project);
+    expect.soft(breaks([...compiled, ...programs], []), commit).toEqual([]);
+    expect.soft(programs, commit).toHaveLength(SUITES[commit].programs);
+  }
+});
+
+it('reports a build that behaves or compiles differently', TIMEOUT, async ({ expect }) => {
+  await using project = await projectOf('eefdbee');
+  await appendFile(
+    join(project.dir, 'dist/index.mjs'),
+    `\nconst first = await startEtcd();
+    first.client.constructor.prototype.get = async () => 'planted';
+    await first.close();`,
+  );
+  const declarations = 'export declare function startEtcd(required: number): Promise<never>;';
+  await writeFile(join(project.dir, 'dist/esm/index.d.ts'), declarations);
+  await writeFile(
+    join(project.dir, 'test/idle.test.ts'),
+    `it.skip('skips'); it('leaks', () => void Promise.reject(new Error('planted')));`,
+  );
+  const files = ['test/stories.test.ts'];
+  const found = breaks(
+    [
+      ...(await compile(project, files)),
+      ...(await runExamples(project)),
+      ...(await runTests(project, [...files, 'test/idle.test.ts', 'test/missing.test.ts'])),
+    ],
+    [],
+  );
+  for (const expected of [
+    /^compiling the tests: test\/e2e\/projects\/stories.ts.* error TS/,
+    /^compiling the examples: examples\/README-1.mjs.* Expected 1 arguments/,
+    /^examples\/README-1.mjs: printed\nplanted\n/,
+    /^examples\/testing-3.mjs: Command failed.*AssertionError/s,
+    /^test\/stories.test.ts > .*planted/s,
+    /^test\/idle.test.ts > skips: skipped/,
+    /^outside a test: planted/,
+    /^test\/missing.test.ts: no test ran/,
+  ]) {
+    expect(found).toContainEqual(expect.stringMatching(expected));
+  }
+});
+
+it('replaces only texts on which the two releases disagree', TIMEOUT, async ({ expect }) => {
+  for (const [path, texts] of Object.entries(CONTRADICTIONS)) {
+    const before = await readFile(join(await builtRelease('50064bc'), path), 'utf8');
+    const after = await readFile(join(await builtRelease('eefdbee'), path), 'utf8');
+    for (const [old, text] of Object.entries(texts)) {
+      const found = [before.includes(old), after.includes(old), after.includes(text)];
+      expect(found, old).toEqual([true, false, true]);
+    }
+  }
+});
+
+it('allows only the listed failure, and only while it fails', ({ expect }) => {
+  const exceptions = [{ commit: '', reason: '', tests: { a: 'reworded' } }];
+  const after = (failure: string | null) => breaks([{ name: 'a', failure }], exceptions);
+  const unused = 'the exception for "a" matches no failure';
+  expect(after('reworded')).toEqual([]);
+  expect(after('lost')).toEqual(['a: lost', unused]);
+  expect(after(null)).toEqual([unused]);
+  expect(breaks([], [])).toEqual(['nothing ran']);
+});

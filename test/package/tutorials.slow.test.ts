@@ -1,0 +1,20 @@
+// The quick tutorials. test/patroni/check-tutorial.long.test.ts follows the third.
+import { dirname } from 'node:path';
+import { it } from 'vitest';
+import { referenceProgram } from '../support/go-programs.mjs';
+import { PAGE_MS_MAX } from '../support/page.ts';
+import { expectTutorial } from './tutorial.ts';
+
+const DURATION = /\([\d.]+ms\)/g;
+/** etcdctl pads an ID with spaces where it has leading zeros. */
+const ID = /\b[\da-f]{10,16}\b/g;
+
+it("tests a service's lease and failover", { timeout: PAGE_MS_MAX }, async () => {
+  await expectTutorial('test-a-service', DURATION);
+});
+
+it("adds a member to Go's etcd", { timeout: PAGE_MS_MAX }, async () => {
+  const go = dirname(await referenceProgram('etcd'));
+  // A cluster of two loses its leader if a busy machine stalls either member for an election timeout.
+  await expectTutorial('add-a-member', ID, `export PATH='${go}':$PATH ETCD_ELECTION_TIMEOUT=5000`);
+});

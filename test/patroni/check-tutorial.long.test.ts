@@ -1,0 +1,9 @@
+// The Patroni tutorial, with the installed tarball. Needs PostgreSQL, Patroni and a quiet machine.
+import { it } from 'vitest';
+import { expectTutorial } from '../package/tutorial.ts';
+import { PAGE_MS_MAX } from '../support/page.ts';
+import { CHECK_FIGURES } from '../support/patroni-matrix.ts';
+
+it('finds lost writes, and none after the advice', { timeout: PAGE_MS_MAX }, async () => {
+  await expectTutorial('check-patroni', CHECK_FIGURES);
+});

@@ -1,0 +1,117 @@
+// Runs the commands of README.md and docs/, in a directory that looks like a built clone and with
+// the programs on the PATH. test/package runs the tutorials. Needs bash, curl and openssl.
+import { spawnSync } from 'node:child_process';
+import { existsSync, readdirSync, readFileSync, symlinkSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, it } from 'vitest';
+import {
+  linkPrograms,
+  missingOutput,
+  PAGE_MS_MAX,
+  pageDirectory,
+  runScript,
+  scriptOf,
+} from '../support/page.ts';
+import { builtRelease } from '../support/releases.mjs';
+
+const ROOT = join(import.meta.dirname, '../..');
+const read = (path: string): string => readFileSync(join(ROOT, path), 'utf8');
+
+/** Pages that need another etcd, or a runner of tests; their own tests run them. */
+const ELSEWHERE = new Map([
+  ['docs/control.md', 'test/kit/serve.medium.test.ts'],
+  ['docs/migrating.md', 'test/cluster/takeover.cluster.test.ts'],
+  ['docs/simulation.md', 'test/cluster/sim/guide.medium.test.ts'],
+  ['docs/testing.md', 'test/project/guide.test.ts'],
+]);
+/** Programs that not every machine has; without them their page is left out. */
+const PROGRAMS = new Map([
+  ['README.md', ['patroni']],
+  ['docs/patroni-lab.md', ['patroni']],
+]);
+/** Pages whose sections are for a cluster in trouble, and the script that causes and checks it. */
+const STATES = new Map([['docs/operating.md', 'test/project/operating-states.sh']]);
+/** What differs from run to run in a page's output. */
+const VARYING = new Map([['docs/calls.md', /\d+\.\d+s/g]]);
+
+const pages = ['README.md', ...readdirSync(join(ROOT, 'docs')).map((name) => `docs/${name}`)];
+const withCommands = pages.filter(
+  (page) => page.endsWith('.md') && !ELSEWHERE.has(page) && scriptOf(read(page)) !== '',
+);
+
+/** Done before these tests, by the build or by `.ci/run`. */
+const DONE = /^npm ci && npm test.*$|^npm ci && npm run build && /gm;
+/** A server or a lab that goes on, for which a reader takes another terminal. */
+const IN_FOREGROUND =
+  /^(?=(?:npm start|(?:etcd-node|node dist\/etcd\.js)(?! lab \w+ \w))\b(?:.*\\\n)*.*(?<![&\\])$)/gm;
+
+const SURROUNDINGS = `
+PATH=$PWD/bin:$PATH
+unset NODE_EXTRA_CA_CERTS
+export ETCDCTL_ENDPOINTS=127.0.0.1:2379 ETCDCTL_COMMAND_TIMEOUT=60s ETCDCTL_DIAL_TIMEOUT=60s
+export ETCD_LISTEN_CLIENT_URLS=http://127.0.0.1:2379 ETCD_LISTEN_PEER_URLS=http://localhost:2380
+export ETCD_ADVERTISE_CLIENT_URLS=$ETCD_LISTEN_CLIENT_URLS
+export ETCD_INITIAL_ADVERTISE_PEER_URLS=$ETCD_LISTEN_PEER_URLS
+export ETCD_INITIAL_CLUSTER=default=$ETCD_LISTEN_PEER_URLS
+in_another_terminal() {
+  case "$*" in
+    *--listen-client-urls*) unset ETCD_LISTEN_CLIENT_URLS ETCD_ADVERTISE_CLIENT_URLS;;
+  esac
+  case "$*" in
+    *--listen-peer-urls*)
+      unset ETCD_LISTEN_PEER_URLS ETCD_INITIAL_ADVERTISE_PEER_URLS ETCD_INITIAL_CLUSTER;;
+  esac
+  local log=$(mktemp server-XXXXXX)
+  "$@" >$log 2>&1 &
+  until grep -qE 'ready to serve client requests|^Commands' $log; do
+    kill -0 $! || { cat $log; exit 1; }
+    sleep 0.1
+  done
+}
+`;
+
+async function commandsOf(page: string): Promise<string> {
+  const states = STATES.get(page);
+  if (states === undefined) return scriptOf(read(page));
+  const commands = scriptOf(read(page), (title) => `section "${title}"\n`);
+  return `RELEASE='${await builtRelease('50064bc')}'\n${read(states)}${commands}finish\n`;
+}
+
+describe('each command does what its page says', () => {
+  for (const page of withCommands) {
+    const needed = PROGRAMS.get(page) ?? [];
+    const there = needed.every((name) => spawnSync(name, ['--version']).status === 0);
+    it.runIf(there)(page, { timeout: PAGE_MS_MAX }, async () => {
+      const directory = await pageDirectory();
+      for (const name of ['package.json', 'dist', 'proto', 'node_modules']) {
+        symlinkSync(join(ROOT, name), join(directory, name));
+      }
+      await linkPrograms(join(directory, 'bin'));
+      const commands = (await commandsOf(page))
+        .replace(DONE, '')
+        .replace(IN_FOREGROUND, 'in_another_terminal ');
+      const output = await runScript(SURROUNDINGS + commands, directory);
+      expect(missingOutput(read(page), output, VARYING.get(page)), output).toEqual([]);
+    });
+  }
+});
+
+it('notices a failing step, and output that is wrong or out of order', async () => {
+  const step = (kind: string, text: string) =>
+    `1. A step\n\n   \`\`\`${kind}\n   ${text}\n   \`\`\`\n`;
+  for (const command of ['false', 'true # exits with code 1']) {
+    const script = scriptOf(step('sh', command) + step('sh', 'true'));
+    await expect(runScript(script, await pageDirectory())).rejects.toThrow('expected 1 to be');
+  }
+  const page = step('text', 'FAIL 1') + step('text', 'PASS 2');
+  expect(missingOutput(page, 'FAIL 3\nPASS 4', /\d/g)).toEqual([]);
+  expect(missingOutput(page, 'FAIL 3\nPASS 2')).toEqual(['FAIL 1']);
+  expect(missingOutput(page, 'PASS 2\nFAIL 1')).toEqual(['PASS 2']);
+});
+
+it('pages that are run elsewhere name a test that exists', () => {
+  const missing = [...ELSEWHERE].filter(
+    ([page, test]) => existsSync(join(ROOT, page)) && !existsSync(join(ROOT, test)),
+  );
+  expect(missing).toEqual([]);
+});
