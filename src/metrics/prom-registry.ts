@@ -4,10 +4,12 @@
  */
 
 import type { Metric, Registry } from 'prom-client';
-import type { Families, Family, Sample } from './instruments.ts';
+import { type Families, type Family, goFloat, type Sample } from './instruments.ts';
 
 /** As etcd sends it. */
 export const CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8; escaping=underscores';
+
+const SAMPLE_LINE = /^(\w.* )(-?\d[\d.e+-]*|Nan)$/gm;
 
 /** The package's index would block the event loop while it loads dozens of unused modules. */
 async function newRegistry(): Promise<Registry> {
@@ -24,8 +26,11 @@ export async function renderFamilies(families: Families): Promise<string> {
     .filter(({ samples }) => samples.length > 0);
   const registry = await newRegistry();
   for (const { family, samples } of shown) registry.registerMetric(metricOf(family, () => samples));
-  // etcd has no empty line between two families.
-  return (await registry.metrics()).replaceAll('\n\n', '\n');
+  // etcd has no empty line between two families, and writes large values with an exponent. Without
+  // it, a script that reads only digits would work here and misread etcd.
+  return (await registry.metrics())
+    .replaceAll('\n\n', '\n')
+    .replace(SAMPLE_LINE, (_, series: string, value: string) => series + goFloat(Number(value)));
 }
 
 /** `refresh` updates the gauges that are computed on demand. */

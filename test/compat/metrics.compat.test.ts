@@ -177,8 +177,7 @@ describe.runIf(exact && ctl !== undefined)('metrics', () => {
     for (const name of [...names].sort()) {
       if (NOT_COMPARED.test(name) || VARIES.test(name)) continue;
       const [a, b] = [ours.samples.get(name), etcds.samples.get(name)];
-      // As numbers, because the notation differs (O1 in docs/compat.md). A missing one is NaN.
-      if (Number(a) !== Number(b)) differences.push(`${name} ours ${a} etcd ${b}`);
+      if (a !== b) differences.push(`${name} ours ${a} etcd ${b}`);
     }
     expect(differences).toEqual([]);
   });

@@ -105,7 +105,7 @@ describe.runIf(exact)('backend space', { timeout: 240_000 }, () => {
         const body = { action: 'GET', alarm: 'NONE' };
         told.push(JSON.parse((await post(server, '/v3/maintenance/alarm', body)).slice(4)).alarms);
         const metrics = await httpRequest(server.port, { method: 'GET', path: '/metrics' });
-        told.push(Number(/^etcd_server_quota_backend_bytes (.*)$/m.exec(metrics.body)?.[1]));
+        told.push(/^etcd_server_quota_backend_bytes .*$/m.exec(metrics.body)?.[0]);
         told.push(/^etcd_disk_defrag_inflight .*$/m.exec(metrics.body)?.[0]);
       };
       await said();

@@ -362,7 +362,7 @@ step('23: shows what the dashboards and alerts ask for, in time for a scrape', a
   const text = await curl(`-m 8 https://${one.ip}:2379/metrics`);
   const names = new Set(text.split('\n').map((line) => /^[a-z_]+/.exec(line)?.[0] ?? ''));
   for (const name of METRICS) expect(names).toContain(name);
-  expect(text).toContain('etcd_server_quota_backend_bytes 8589934592\n');
+  expect(text).toContain('etcd_server_quota_backend_bytes 8.589934592e+09\n');
   expect(text).toContain('etcd_cluster_version{cluster_version="3.7"} 1\n');
 });
 
