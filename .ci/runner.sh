@@ -50,6 +50,13 @@ run_lane() {
 
 summarize() {
   local stage line failed=()
+  # Some CI systems keep only the end of the output.
+  for stage in $(selected "${PHASES[*]}"); do
+    line=$(cat "$LOGS/${stage//[:\/]/-}.result")
+    [[ $line != ok* ]] || continue
+    printf '\n==== the end of the log of %s\n' "$stage"
+    tail -n 40 "$LOGS/${stage//[:\/]/-}.log"
+  done
   printf '\n==== results after %d s\n' "$SECONDS"
   for stage in $(selected "${PHASES[*]}"); do
     line=$(cat "$LOGS/${stage//[:\/]/-}.result")
