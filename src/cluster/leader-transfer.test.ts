@@ -1,15 +1,16 @@
 import { beforeEach, describe, expect, it } from 'vitest';
 import { FakeCluster, memberId, recordedLog } from '../../test/support/fake-cluster.ts';
+import { HandClock } from '../../test/support/hand-clock.ts';
 import { errors } from '../base/errors.ts';
 import { createLeaderTransfer, type LeaderTransfer } from './leader.ts';
 
 let cluster: FakeCluster;
 let lines: Record<string, unknown>[];
-let nowMs: number;
+let clock: HandClock;
 
 beforeEach(async () => {
   cluster = await FakeCluster.of(3, 1);
-  nowMs = 1000;
+  clock = new HandClock();
 });
 
 function transfer(): LeaderTransfer {
@@ -17,17 +18,16 @@ function transfer(): LeaderTransfer {
   lines = recorded.lines;
   return createLeaderTransfer({
     replica: cluster,
-    clock: { monotonic: () => nowMs },
+    clock,
     log: recorded.log,
     electionTimeoutMs: 1000,
+    heartbeatMs: 100,
   });
 }
 
 describe('leadership transfer', () => {
   it('logs its start and finish', async () => {
-    cluster.transfer = async () => {
-      nowMs += 12;
-    };
+    cluster.transfer = () => clock.advance(12);
     await transfer().moveLeader(memberId(2));
     expect(cluster.transferred).toEqual([2n]);
     expect(lines).toEqual([
@@ -82,6 +82,24 @@ describe('leadership transfer at shutdown', () => {
     cluster.lead = memberId(1);
     cluster.active.delete(memberId(3));
     await expect(transfer().transferBeforeStop()).rejects.toBe(errors.unhealthy);
+  });
+
+  it("is followed by a wait for the late writes of Go's members, if one is connected", async () => {
+    cluster.runsEtcd.add(memberId(3));
+    let isDone = false;
+    const stopping = transfer()
+      .transferBeforeStop()
+      .then(() => (isDone = true));
+    await clock.settle();
+    await clock.advance(99);
+    expect([cluster.transferred, isDone]).toEqual([[2n], false]);
+    await clock.advance(1);
+    await stopping;
+
+    cluster.lead = memberId(1);
+    cluster.active.delete(memberId(3));
+    await transfer().transferBeforeStop();
+    expect(cluster.transferred).toEqual([2n, 2n]);
   });
 
   it('is skipped on a follower', async () => {

@@ -4,24 +4,26 @@
  */
 
 import { errors } from '../base/errors.ts';
-import type { Clock } from '../base/ports.ts';
+import { type Clock, pause } from '../base/ports.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import type { Log } from '../log/log.ts';
+import type { Peers } from '../raft/peers.ts';
 import type { Member } from '../replica/members.ts';
 import type { Replica } from '../replica/replica.ts';
 
 interface LeaderTransferDeps {
-  readonly replica: Pick<Replica, 'memberId' | 'lead' | 'transferLeadership'> & {
+  readonly replica: Pick<Replica, 'memberId' | 'lead' | 'stopping' | 'transferLeadership'> & {
     view(): {
       readonly members: { get(id: MemberId): Member | null; list(): readonly Member[] };
     };
-    readonly peers: { activeSinceMs(id: MemberId): number | null } | null;
+    readonly peers: Pick<Peers, 'activeSinceMs' | 'checksProposalTerms'> | null;
   };
-  readonly clock: Pick<Clock, 'monotonic'>;
+  readonly clock: Pick<Clock, 'monotonic' | 'every'>;
   readonly log: Log;
   /** Bounds the transfer at shutdown. After this long, an election would be just as fast. */
   readonly electionTimeoutMs: number;
+  readonly heartbeatMs: number;
 }
 
 export interface LeaderTransfer {
@@ -42,6 +44,7 @@ export function createLeaderTransfer({
   clock,
   log,
   electionTimeoutMs,
+  heartbeatMs,
 }: LeaderTransferDeps): LeaderTransfer {
   const self = hexId(replica.memberId);
 
@@ -80,6 +83,13 @@ export function createLeaderTransfer({
     return longest === null ? null : longest.id;
   }
 
+  /** Whether this peer may have sent us writes that it cannot propose again. */
+  function sendsUnboundWrites({ id }: Member): boolean {
+    const { peers } = replica;
+    if (peers === null || id === replica.memberId) return false;
+    return peers.activeSinceMs(id) !== null && !peers.checksProposalTerms(id);
+  }
+
   return {
     async moveLeader(to) {
       if (replica.lead !== replica.memberId) throw errors.notLeader;
@@ -96,6 +106,8 @@ export function createLeaderTransfer({
       const to = longestConnected(voters.filter(({ id }) => id !== replica.memberId));
       if (to === null) throw errors.unhealthy;
       await transfer(to, electionTimeoutMs);
+      // Stay to pass on the writes that followers sent before they heard of the election.
+      if (voters.some(sendsUnboundWrites)) await pause(clock, heartbeatMs, replica.stopping);
     },
   };
 }

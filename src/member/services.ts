@@ -88,7 +88,13 @@ export function createServices(options: ServiceOptions): Served {
   const { rechecksWatches, followsNewLeader, defragmentsOnline } = behavior;
   const access = new Access(replica, given.tokens, log, rechecksWatches);
   const serviceDeps: ServiceContext = { ...options, replica, space, access };
-  const leaderTransfer = createLeaderTransfer({ replica, clock, log, electionTimeoutMs });
+  const leaderTransfer = createLeaderTransfer({
+    replica,
+    clock,
+    log,
+    electionTimeoutMs,
+    heartbeatMs: config.heartbeatInterval,
+  });
   const callLeader = createLeaderCalls({
     replica,
     clock,

@@ -59,8 +59,10 @@ export class FakeCluster {
     this.#leaderListener();
   }
 
+  readonly runsEtcd = new Set<MemberId>();
   readonly peers = {
     activeSinceMs: (id: MemberId): number | null => this.active.get(id) ?? null,
+    checksProposalTerms: (id: MemberId): boolean => !this.runsEtcd.has(id),
   };
 
   /** Adds a member that has started and has always been connected. */
