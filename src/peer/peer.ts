@@ -68,8 +68,8 @@ export class Peer {
    * Whether the peer set `PROPOSAL_TERMS_HEADER` on its open message stream. False without a
    * stream, because a POST may reach a restarted peer that runs another implementation.
    */
-  get checksProposalTerms(): boolean {
-    return this.#writers.message.checksProposalTerms;
+  checksProposalTerms(): boolean {
+    return this.#writers.message.checksProposalTerms();
   }
 
   /** Aborted shortly after the member is removed, or when the transport closes. */

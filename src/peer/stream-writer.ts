@@ -32,6 +32,7 @@ export const STREAM_NAMES: Readonly<Record<StreamKind, string>> = {
 
 const HEARTBEAT_MS = SOCKET_TIMEOUT_MS / 3;
 const HEARTBEAT_BYTES_MAX = 16;
+const CLOSED = 'connection closed by the remote';
 
 interface Connection {
   readonly response: ServerResponse;
@@ -65,9 +66,13 @@ export class StreamWriter {
     return this.#connection?.socket.writable === true;
   }
 
-  /** Whether the peer set `PROPOSAL_TERMS_HEADER` when it opened the current connection. */
-  get checksProposalTerms(): boolean {
-    return this.isAttached && this.#connection?.checksProposalTerms === true;
+  /**
+   * Whether the peer set `PROPOSAL_TERMS_HEADER` when it opened the current connection. A closed
+   * connection is reported first, or the caller would post a write to a leader that has just died.
+   */
+  checksProposalTerms(): boolean {
+    if (this.#connection !== null && !this.isAttached) this.#fail('write', CLOSED);
+    return this.#connection?.checksProposalTerms === true;
   }
 
   /** Takes over a stream request whose response headers, and no body, have been sent. */
@@ -88,7 +93,7 @@ export class StreamWriter {
     const isReplaced = this.#close();
     socket.setNoDelay(true);
     response.on('close', () => {
-      if (connection === this.#connection) this.#fail('write', 'connection closed by the remote');
+      if (connection === this.#connection) this.#fail('write', CLOSED);
     });
     this.#connection = connection;
     this.#heartbeatMs = now;

@@ -1,6 +1,7 @@
 // Tests message delivery and failure detection between transports over loopback sockets. Tests that
 // depend on time use a manual clock.
-import { createServer } from 'node:http';
+import { once } from 'node:events';
+import { createServer, get } from 'node:http';
 import { type AddressInfo, connect, type Socket } from 'node:net';
 import { afterEach, describe, expect, it } from 'vitest';
 import { HandClock } from '../../test/support/hand-clock.ts';
@@ -21,6 +22,7 @@ import { limits } from '../base/limits.ts';
 import type { ClusterId, MemberId } from '../base/types.ts';
 import type { Message } from '../raft/messages.ts';
 import { type PeerObserver, silentObserver } from './context.ts';
+import { PROPOSAL_TERMS_HEADER, requestHeaders } from './headers.ts';
 import { Prober } from './prober.ts';
 
 afterEach(closeAll);
@@ -537,4 +539,34 @@ it('binds proposals to a term only while a stream leads to a member that checks 
   await eventually(() => a.transport.checksProposalTerms(b.id));
   await b.transport.close();
   await eventually(() => !a.transport.checksProposalTerms(b.id));
+});
+
+// In between, a follower would post a write to a dead leader, and could not propose it again.
+describe('reports a peer as unreachable before its stream stops binding proposals', () => {
+  async function stream() {
+    const [a, b] = [await start({ id: 0xa1n }), await start({ id: 0xb2n })];
+    a.knows(b);
+    const own = { 'X-Raft-To': 'a1', [PROPOSAL_TERMS_HEADER]: 'true' };
+    const headers = { ...requestHeaders(b.transport.context), ...own };
+    const [response] = await once(get(`${a.url}/raft/stream/message/b2`, { headers }), 'response');
+    response.on('error', () => undefined);
+    const state = () => [a.transport.checksProposalTerms(b.id), a.unreachable];
+    expect(state()).toEqual([true, []]);
+    return { a, b, socket: response.socket as Socket, state };
+  }
+
+  it.each(['destroy', 'resetAndDestroy'] as const)('when it reads of a %s', async (close) => {
+    const { a, b, socket, state } = await stream();
+    socket[close]();
+    await eventually(() => !a.transport.checksProposalTerms(b.id));
+    expect(state()).toEqual([false, [b.id]]);
+  });
+
+  it('when a write fails in the same turn', async () => {
+    const { a, b, socket, state } = await stream();
+    socket.resetAndDestroy();
+    // Nothing is read meanwhile, so only a write can meet the reset.
+    for (let i = 0; i < 10_000 && state()[0]; i++) a.transport.send([heartbeat(a, b, i)]);
+    expect(state()).toEqual([false, expect.arrayContaining([b.id])]);
+  });
 });

@@ -184,7 +184,9 @@ export class Transport implements Peers {
   }
 
   checksProposalTerms(id: MemberId): boolean {
-    return this.#peers.get(id)?.checksProposalTerms ?? false;
+    const checks = this.#peers.get(id)?.checksProposalTerms() ?? false;
+    if (!checks) this.#flushUnreachable();
+    return checks;
   }
 
   isRemoved(id: MemberId): boolean {
@@ -316,14 +318,15 @@ export class Transport implements Peers {
 
   /** Reports an unreachable peer in a microtask, once for all failures until then. */
   #reportUnreachable(id: MemberId): void {
-    if (this.#unreachableIds.size === 0) {
-      microtask(() => {
-        const lost = this.#unreachableIds;
-        this.#unreachableIds = new Set();
-        for (const one of lost) this.#events?.unreachable(one);
-      });
-    }
+    if (this.#unreachableIds.size === 0) microtask(() => this.#flushUnreachable());
     this.#unreachableIds.add(id);
+  }
+
+  #flushUnreachable(): void {
+    const lost = this.#unreachableIds;
+    if (lost.size === 0) return;
+    this.#unreachableIds = new Set();
+    for (const one of lost) this.#events?.unreachable(one);
   }
 
   #fields(id: MemberId, urls: readonly string[]) {

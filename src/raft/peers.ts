@@ -52,7 +52,8 @@ export interface Peers {
   activeSinceMs(id: MemberId): number | null;
   /**
    * Whether peer `id` is known to drop a forwarded proposal that is bound to a term other than its
-   * own (see `proposals.ts`). The result holds only for a proposal that is sent now.
+   * own (see `proposals.ts`). The result holds only for a proposal that is sent now. If it is false
+   * because a stream has closed, `unreachable` has been called by the time this returns.
    */
   checksProposalTerms(id: MemberId): boolean;
   close(): Promise<void>;
