@@ -108,6 +108,15 @@ describe.runIf(isInstalled).concurrent('a scenario', { timeout: LAB_MS_MAX }, ()
     expect(run.program.output).toContain('the watchdog has reset pg1');
   });
 
+  it('does not reboot a node into an outage of etcd, in which it would exit', async (test) => {
+    const steps = ['kill-patroni', 'lose-quorum', 'wait 45s', 'heal'];
+    const scenario = { steps, expect: ['replicas-rejoin'] };
+    const run = start(test, scenario, patroniFile({}, { watchdog: { mode: 'required' } }));
+    await run.expectExit(0);
+    expect(run.program.output).toContain('the watchdog has reset pg1');
+    expect(run.program.output).not.toContain('exited unexpectedly');
+  });
+
   it.for(['site-latency 3s', 'delay-wal 3s', 'hold-wal'])(
     'stalls synchronous commits with %s',
     async (fault, test) => {

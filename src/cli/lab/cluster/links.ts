@@ -63,6 +63,11 @@ export class Links {
     throw labError(`this fault needs "hosts" in ${node}.yml to be a list of 127.0.0.1:PORT`);
   }
 
+  /** The address of etcd that the node's Patroni tries at its start, if the lab chose it. */
+  firstHostOf(node: string): string | undefined {
+    return this.#dcs.get(node)?.[0]?.host;
+  }
+
   isProxied(name: string): boolean {
     return this.#proxied.has(name);
   }

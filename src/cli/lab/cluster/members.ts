@@ -42,8 +42,10 @@ export async function untilVersionIsDecided(
   }
 }
 
-export async function whyNotReady(lab: Lab, member: string): Promise<string | null> {
-  const { host } = new URL(endpointOf(lab, member));
+export const whyNotReady = (lab: Lab, member: string): Promise<string | null> =>
+  whyNotReadyAt(lab, new URL(endpointOf(lab, member)).host);
+
+export async function whyNotReadyAt(lab: Lab, host: string): Promise<string | null> {
   const version = await clusterVersionAt(lab, host, REQUEST_MS_MAX);
   const isDecided = /^\d/.test(version) && version !== MIN_CLUSTER_VERSION;
   return isDecided ? null : `its cluster version is ${version}`;

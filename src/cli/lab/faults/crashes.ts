@@ -4,7 +4,12 @@
  */
 
 import { type Lab, poll, sleep, until } from '../cluster/lab.ts';
-import { hasQuorum, untilVersionIsDecided, whyNotReady } from '../cluster/members.ts';
+import {
+  hasQuorum,
+  untilVersionIsDecided,
+  whyNotReady,
+  whyNotReadyAt,
+} from '../cluster/members.ts';
 import { failoverMsOf } from '../cluster/nodes.ts';
 import type { Rule } from '../cluster/peer-proxy.ts';
 import { startIfDown, stopProgram } from '../cluster/programs.ts';
@@ -17,6 +22,8 @@ import { checkProxied, checkStreams, slowReplication } from './replication.ts';
 
 const LAG_MS = CANCELLED_BY_MS + 500;
 const EFFECT_MS_MAX = 30_000;
+
+const quiet = (): void => undefined;
 
 /** Holds the WAL that a primary among `names` sends to other nodes, and then calls `strike`. */
 async function whileLagging<T>(
@@ -63,15 +70,7 @@ async function whileLagging<T>(
 async function reboot(lab: Lab, nodes: readonly string[]): Promise<void> {
   const running = hasQuorum(lab) ? lab.members.filter((name) => lab.processes.isActive(name)) : [];
   await Promise.all(
-    running.map((name) =>
-      poll(
-        lab,
-        () => undefined,
-        name,
-        () => whyNotReady(lab, name),
-        EFFECT_MS_MAX,
-      ),
-    ),
+    running.map((name) => poll(lab, quiet, name, () => whyNotReady(lab, name), EFFECT_MS_MAX)),
   );
   await startIfDown(lab, nodes);
 }
@@ -135,7 +134,10 @@ export const hangPostgres = (context: Context, node: string): Promise<Injected> 
     };
   });
 
-/** The machine is back after `heal`, or when the others have had time for a failover. */
+/**
+ * The machine is back after `heal`, or when the others have had time for a failover and it can
+ * reach etcd. Otherwise its Patroni would exit, because the lab sets `use_proxies`.
+ */
 export async function resetByWatchdog(lab: Lab, faults: Faults, node: string): Promise<void> {
   const rebootMs = failoverMsOf(lab);
   // A reset does not wait for another fault's turn, and no WAL leaves the node during it.
@@ -149,5 +151,10 @@ export async function resetByWatchdog(lab: Lab, faults: Faults, node: string): P
   };
   const injecting = faults.inject(WATCHDOG_RESET, () => killed.then(() => injected));
   const [span] = await Promise.all([injecting, killed]);
-  await faults.undoAfter(span, rebootMs);
+  await sleep(lab, rebootMs);
+  const host = lab.links.firstHostOf(node);
+  const obstacle = () =>
+    host !== undefined && faults.active.includes(span) ? whyNotReadyAt(lab, host) : null;
+  await poll(lab, quiet, 'etcd', obstacle, Number.POSITIVE_INFINITY);
+  await faults.undoAfter(span, 0);
 }
