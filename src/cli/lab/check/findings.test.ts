@@ -176,3 +176,16 @@ it('marks no cell for a note', () => {
   expect(before[0]?.cells.flatMap(({ marks }) => marks)).toEqual([]);
   expect(notes.join()).toContain('replication is asynchronous');
 });
+
+it('notes the rows that a cancelling client still loses with the change', () => {
+  const good = must(trialOf('node-crash', FAILOVER).verdict, 'it has a verdict');
+  const verdict = { ...good, clients: { cancelling: { ...good, lost: [7] } } };
+  const failures = [trialOf('node-crash', SPLIT)];
+  const reruns = [trialOf('node-crash', FAILOVER, { verdict })];
+  const change = { diff: '', prices: [], parts: [], command: null, files: [], unsafeBefore: [] };
+  const { after, notes } = tablesOf({ failures, advice: [{ ...change, reruns, priceRuns: [] }] });
+  expect(after[0]?.cells[0]?.text).toBe('none');
+  expect(notes.filter((note) => note.startsWith('with the change'))).toEqual([
+    'with the change, a client that cancels slow commits lost acknowledged rows',
+  ]);
+});

@@ -176,7 +176,10 @@ export function tablesOf({ failures, advice: [advice] }: Pick<Report, 'failures'
     ...new Set(trials.flatMap((trial) => trial.checks.flatMap(({ notes = [] }) => notes))),
   ];
   const head = ['failure', ...columns.map(([name]) => name)];
-  return { head, before, after, marks, notes: notesIn(failures) };
+  const notes = notesIn(failures);
+  const added = notesIn(changed).filter((note) => !notes.includes(note));
+  notes.push(...added.map((note) => `with the change, ${note}`));
+  return { head, before, after, marks, notes };
 }
 
 /** Whether to make the change, and what remains with it. */
