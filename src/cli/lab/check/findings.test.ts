@@ -183,7 +183,10 @@ it('notes the rows that a cancelling client still loses with the change', () => 
   const failures = [trialOf('node-crash', SPLIT)];
   const reruns = [trialOf('node-crash', FAILOVER, { verdict })];
   const change = { diff: '', prices: [], parts: [], command: null, files: [], unsafeBefore: [] };
-  const { after, notes } = tablesOf({ failures, advice: [{ ...change, reruns, priceRuns: [] }] });
+  const { after, notes } = tablesOf({
+    failures,
+    advice: [{ ...change, reruns, priceRuns: [], recommendedFor: [] }],
+  });
   expect(after[0]?.cells[0]?.text).toBe('none');
   expect(notes.filter((note) => note.startsWith('with the change'))).toEqual([
     'with the change, a client that cancels slow commits lost acknowledged rows',
