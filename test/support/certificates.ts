@@ -6,6 +6,8 @@
 import {
   constants,
   createHash,
+  createPrivateKey,
+  createPublicKey,
   generateKeyPairSync,
   type KeyObject,
   randomBytes,
@@ -65,9 +67,19 @@ export interface KeyPair {
   readonly privateKey: KeyObject;
 }
 
-export const ecKeys = (namedCurve = 'P-256'): KeyPair => generateKeyPairSync('ec', { namedCurve });
+export const ecKeys = (namedCurve = 'P-256'): KeyPair =>
+  copyOf(generateKeyPairSync('ec', { namedCurve }));
 export const rsaKeys = (modulusLength: number): KeyPair =>
-  generateKeyPairSync('rsa', { modulusLength });
+  copyOf(generateKeyPairSync('rsa', { modulusLength }));
+
+/**
+ * A generated key shares a mutex with the job that generated it. Node 20 deadlocks if it garbage
+ * collects that job during `asymmetricKeyDetails` or an export as JWK. A copy has its own mutex.
+ */
+function copyOf(generated: KeyPair): KeyPair {
+  const privateKey = createPrivateKey(keyPem(generated.privateKey));
+  return { privateKey, publicKey: createPublicKey(privateKey) };
+}
 
 export interface AuthorityOptions extends CertificateOptions {
   /** Makes it an intermediate CA. */
