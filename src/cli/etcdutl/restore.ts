@@ -10,7 +10,7 @@
 
 import { must } from '../../base/assert.ts';
 import { buckets, metaRows } from '../../base/buckets.ts';
-import type { Engine, StagedRows } from '../../base/ports.ts';
+import type { Disk, Engine, StagedRows } from '../../base/ports.ts';
 import { EMPTY_BYTES, hexId } from '../../base/types.ts';
 import { readInOrder } from '../../bbolt/in-order.ts';
 import type { BucketItems } from '../../bbolt/reader.ts';
@@ -146,7 +146,7 @@ interface NewCluster {
 }
 
 /** Rejects if the cluster flags are invalid. */
-async function newCluster(options: RestoreOptions): Promise<NewCluster> {
+export async function newCluster(options: RestoreOptions): Promise<NewCluster> {
   const { name, initialCluster, initialClusterToken } = options;
   const settings: InitialClusterSettings = {
     name,
@@ -185,7 +185,7 @@ async function createDataDir(
   } finally {
     await engine.close();
   }
-  await createWal(stagingWalDir(dataDir, walDir), cluster);
+  await createWal(systemDisk, stagingWalDir(dataDir, walDir), cluster);
   options.signal.throwIfAborted();
   await systemDisk.syncDir(snapDir);
   await systemDisk.syncDir(stagingDir);
@@ -193,7 +193,7 @@ async function createDataDir(
   await systemDisk.syncDir(dataDir);
 }
 
-async function fillRows(
+export async function fillRows(
   engine: Engine,
   items: Items,
   cluster: NewCluster,
@@ -273,10 +273,10 @@ function positionOf({ members, log }: NewCluster): SnapshotMetadata {
 }
 
 /** Creates the WAL. Its snapshot record makes later members get a snapshot, not just entries. */
-async function createWal(dir: string, cluster: NewCluster): Promise<void> {
+export async function createWal(disk: Disk, dir: string, cluster: NewCluster): Promise<void> {
   const { metadata, entries, hardState } = cluster.log;
   const options = { clock: systemClock };
-  const wal = await Wal.create(systemDisk, dir, metadata, options, { entries, hardState });
+  const wal = await Wal.create(disk, dir, metadata, options, { entries, hardState });
   try {
     await wal.saveSnapshot(positionOf(cluster));
   } finally {

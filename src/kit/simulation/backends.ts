@@ -53,10 +53,16 @@ export class SimulatedBackends {
   /** How many times a rebuilt backend has replaced the serving one. */
   replacements = 0;
 
-  constructor(files: MemoryDisk, config: Settings) {
+  /** With `original`, `files` must be a copy of its files. */
+  constructor(files: MemoryDisk, config: Settings, original?: SimulatedBackends) {
     this.#files = files;
     this.#snapDir = effective(config).snapDir;
     this.#hasRowFaults = config.extScrubInterval > 0;
+    if (original === undefined) return;
+    this.digest = original.digest;
+    for (const { engine, damages, ...rest } of original.#stored) {
+      this.#stored.push({ ...rest, engine: engine.copy(), damages: new Map(damages) });
+    }
   }
 
   /** Corrupts the backend so that it cannot be reopened, and notifies a running member at once. */
@@ -64,6 +70,11 @@ export class SimulatedBackends {
     const { stored, reportDamage } = must(this.#serving, 'a backend has been opened');
     stored.isCorrupt = true;
     reportDamage();
+  }
+
+  /** What a backup of the member would hold. */
+  copyOfServing(): MemoryEngine {
+    return must(this.#serving, 'a backend has been opened').stored.engine.copy();
   }
 
   /** The flushed rows of bucket `key`, oldest first. */
@@ -107,7 +118,7 @@ export class SimulatedBackends {
         const stored = await this.#find(disk, from);
         if (stored === undefined) throw corrupt(from, 'it is missing');
         if (stored.damages.size > 0) throw corrupt(from, 'injected damage');
-        await this.#create(to, stored.older.copy());
+        await this.create(to, stored.older.copy());
       },
       recordDigest: (digest) => {
         this.digest = digest;
@@ -120,7 +131,7 @@ export class SimulatedBackends {
   }
 
   async #open({ proc, disk, commit }: Access, path: string, onDamage?: (error: Error) => void) {
-    const stored = (await this.#find(disk, path)) ?? (await this.#create(path, new MemoryEngine()));
+    const stored = (await this.#find(disk, path)) ?? (await this.create(path, new MemoryEngine()));
     const damage = (): Error => corrupt(path, 'injected damage');
     if (stored.isCorrupt) throw damage();
     let writes = 0;
@@ -143,7 +154,7 @@ export class SimulatedBackends {
   }
 
   /** Creates a backend durably, without taking simulated time. */
-  async #create(path: string, engine: MemoryEngine): Promise<Stored> {
+  async create(path: string, engine: MemoryEngine): Promise<Stored> {
     const stored = { engine, older: engine.copy(), isCorrupt: false, damages: new Map() };
     await this.#files.makeDir(path);
     await this.#files.open(`${path}/${this.#stored.push(stored) - 1}`, 'create');

@@ -55,6 +55,7 @@ export class SimulatedCluster implements Environment {
   isInjectingFaults = true;
   isOver = false;
   toleratesStalls = false;
+  bootstrapsTogether = true;
   onElected: (machine: Machine) => void = () => {};
   explains: Environment['explains'] = () => false;
   #failure: unknown = null;

@@ -20,6 +20,11 @@ export class InjectedFault extends Error {
 /** An I/O error (EIO) from the device. It is reported once per file descriptor. */
 class DeviceFault extends InjectedFault {}
 
+export interface DiskContents {
+  readonly files: MemoryDisk;
+  readonly backends: SimulatedBackends;
+}
+
 export class MachineDisk {
   readonly #random: Random;
   /** The maximum extra time that a backend flush takes, on top of the disk's latency. */
@@ -83,10 +88,15 @@ export class MachineDisk {
     this.syncMs = 0;
   }
 
-  /** Replaces the disk with an empty one. */
-  replace(): void {
-    this.#files = new MemoryDisk();
-    this.backends = new SimulatedBackends(this.#files, this.#config);
+  /** The files and backends, for use outside any process. They take no simulated time. */
+  get contents(): DiskContents {
+    return { files: this.#files, backends: this.backends };
+  }
+
+  /** Replaces the disk with an empty one, or with a copy of `contents`. */
+  replace(contents?: DiskContents): void {
+    this.#files = contents?.files.copy() ?? new MemoryDisk();
+    this.backends = new SimulatedBackends(this.#files, this.#config, contents?.backends);
     this.#flushesInFlight.clear();
     this.heal();
   }

@@ -46,6 +46,8 @@ export interface Environment extends Wiring {
   readonly monitor: Monitor | null;
   /** Whether leases outlast a stall, as in the server program. In the test kit they do not. */
   readonly toleratesStalls: boolean;
+  /** Whether the members can have only one history, so that they skip the checks for another. */
+  readonly bootstrapsTogether: boolean;
   timerLateMs(): number;
   /** Whether an injected fault explains why a member refuses to run, or refuses a message. */
   explains(machine: Machine, problem: string): boolean;
@@ -63,6 +65,9 @@ export interface Running {
   readonly served: Served;
 }
 
+type BootstrapFlags = Pick<Settings, 'initialCluster' | 'initialClusterState'> &
+  Partial<Pick<Settings, 'initialClusterToken'>>;
+
 export class Machine {
   readonly number: number;
   readonly name: string;
@@ -75,7 +80,7 @@ export class Machine {
   #member: AssembledMember | null = null;
   #isStopping = false;
   /** The bootstrap flags, used on an empty disk. Null for a spare or removed machine. */
-  bootstrapFlags: Pick<Settings, 'initialCluster' | 'initialClusterState'> | null = null;
+  bootstrapFlags: BootstrapFlags | null = null;
   /** Whether to start with `--force-new-cluster`, until one such start has completed. */
   forcesNewCluster = false;
   /** The endpoints of `--ext-join`, and its implementation. Null without the flag. */
@@ -269,7 +274,7 @@ export class Machine {
       boundary,
       observation,
       probe: this.#probe(proc),
-      bootstrapsTogether: true,
+      bootstrapsTogether: this.#env.bootstrapsTogether,
       toleratesStalls: this.#env.toleratesStalls,
       stopping: new AbortController(),
       onRunning: (member) => {

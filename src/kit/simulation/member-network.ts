@@ -62,8 +62,16 @@ export function memberNetwork(
   return {
     clientUrls: [clientUrl],
     advertisedUrls: [clientUrl],
-    connect: ({ memberId: id }, onRemote) => ({
-      peers: new SimPeers(network, { id, machine: number, peerUrl, proc, boundary, onRemote }),
+    connect: ({ memberId: id, clusterId }, onRemote) => ({
+      peers: new SimPeers(network, {
+        id,
+        clusterId,
+        machine: number,
+        peerUrl,
+        proc,
+        boundary,
+        onRemote,
+      }),
       serve(api) {
         if (api !== null && !proc.hasExited) peerPorts.set(peerUrl, { machine: number, proc, api });
       },

@@ -6,7 +6,7 @@
 import { must } from '../../base/assert.ts';
 import type { Boundary } from '../../base/boundary.ts';
 import type { Random, SnapshotImage, Stop } from '../../base/ports.ts';
-import type { MemberId } from '../../base/types.ts';
+import type { ClusterId, MemberId } from '../../base/types.ts';
 import { decodeMessage, encodeMessage } from '../../codec/raftpb.ts';
 import type { OnRemote } from '../../member/ports.ts';
 import { Pacer } from '../../peer/pacer.ts';
@@ -172,6 +172,7 @@ export class Network {
 
 interface SimPeersOptions {
   readonly id: MemberId;
+  readonly clusterId: ClusterId;
   readonly machine: number;
   readonly peerUrl: string;
   readonly proc: SimProcess;
@@ -222,8 +223,14 @@ export class SimPeers implements Peers {
     });
   }
 
+  /** A member of another cluster refuses all traffic, even if it has the ID. */
+  #listener(id: MemberId): SimPeers | null {
+    const peers = this.#network.listener(id);
+    return peers !== null && peers.#options.clusterId === this.#options.clusterId ? peers : null;
+  }
+
   #dial(id: MemberId): void {
-    const target = this.#network.listener(id);
+    const target = this.#listener(id);
     if (target === null) {
       this.#activeSince.delete(id);
       return;
@@ -273,7 +280,7 @@ export class SimPeers implements Peers {
     if (this.proc.hasExited || this.isClosed) return;
     const { timeline, trace } = this.#network;
     const bytes = encodeMessage(message);
-    const target = this.#network.listener(message.to);
+    const target = this.#listener(message.to);
     if (message.type === 'vote-resp' && !message.reject) this.#network.onVote(this.machine);
     if (target === null) {
       this.#lost(message.to);
@@ -293,7 +300,7 @@ export class SimPeers implements Peers {
     const lagMs = this.proc.lagMs + (message.type === 'prop' ? this.#network.proposalDelayMs() : 0);
     for (let copy = 0; copy < copies; copy++) {
       timeline.after(lagMs + this.#network.travelMs(link), () => {
-        const listener = this.#network.listener(message.to);
+        const listener = this.#listener(message.to);
         if (listener === null || link.stops()) return;
         trace.count('messages');
         const line = (): string => `${this.machine}>${listener.machine} ${describe(message)}`;
@@ -340,7 +347,7 @@ export class SimPeers implements Peers {
     signal: AbortSignal,
   ): Promise<boolean> {
     const { trace, timeline } = this.#network;
-    const target = this.#network.listener(message.to);
+    const target = this.#listener(message.to);
     const { index } = message.snapshot.metadata;
     const name = `${this.machine}>${target?.machine ?? '?'} state ${index}`;
     trace.add(timeline.nowMs, `${name} begins`);

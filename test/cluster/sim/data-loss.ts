@@ -8,7 +8,7 @@ import { limits } from '../../../src/base/limits.ts';
 import type { Random } from '../../../src/base/ports.ts';
 import { effective } from '../../../src/config/start.ts';
 import { SimulatedChannel } from '../../../src/kit/simulation/channel.ts';
-import { oneOf } from '../../../src/kit/simulation/cluster.ts';
+import { oneOf, type SimulatedCluster } from '../../../src/kit/simulation/cluster.ts';
 import type { RowDamage } from '../../../src/kit/simulation/damageable-engine.ts';
 import type { Machine, Running } from '../../../src/kit/simulation/machine.ts';
 import { Joiner } from '../../../src/member/joiner.ts';
@@ -303,15 +303,16 @@ export class DataLoss {
   }
 }
 
-function selfJoinOf(cluster: Cluster, machine: Machine): Machine['selfJoin'] {
-  const { network, frontends, machines, plan } = cluster;
+export function selfJoinOf(
+  cluster: SimulatedCluster,
+  machine: Machine,
+  listed: readonly Machine[] = cluster.machines.slice(0, cluster.plan.initialMembers),
+): Machine['selfJoin'] {
+  const { network, frontends } = cluster;
   const ignore = (): void => {};
   const hooks = { note: ignore, onProgress: ignore, onCall: ignore, onSpared: ignore };
   return {
-    endpoints: machines
-      .slice(0, plan.initialMembers)
-      .filter((one) => one !== machine)
-      .map(({ clientUrl }) => clientUrl),
+    endpoints: listed.filter((one) => one !== machine).map(({ clientUrl }) => clientUrl),
     open(proc, parts) {
       const origin = {
         ...hooks,

@@ -1,7 +1,7 @@
 /**
  * The simulator's command line. `--seed N` runs one seed and prints its trace, `--seeds A-B` runs
- * many (every Nth with `--step N`) and prints statistics, and `--liveness`, `--aimed` or
- * `--emptied` selects that mode. Exits with 1 if a seed fails.
+ * many (every Nth with `--step N`) and prints statistics, and `--liveness`, `--aimed`,
+ * `--emptied` or `--operated` selects that mode. Exits with 1 if a seed fails.
  */
 
 import { parseArgs } from 'node:util';
@@ -19,10 +19,16 @@ export async function main(args: readonly string[]): Promise<number> {
       liveness: { type: 'boolean', default: false },
       aimed: { type: 'boolean', default: false },
       emptied: { type: 'boolean', default: false },
+      operated: { type: 'boolean', default: false },
       verbose: { type: 'boolean', default: false },
     },
   });
-  const mode = { isLiveness: values.liveness, isAimed: values.aimed, isEmptied: values.emptied };
+  const mode = {
+    isLiveness: values.liveness,
+    isAimed: values.aimed,
+    isEmptied: values.emptied,
+    isOperated: values.operated,
+  };
   if (values.seed !== undefined) return one(Number(values.seed), values.verbose, mode);
   const [first = 1, last = 100] = (values.seeds ?? '1-100').split('-').map(Number);
   const step = Number(values.step);

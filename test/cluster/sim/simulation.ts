@@ -18,6 +18,7 @@ import { DataLoss } from './data-loss.ts';
 import { Faults } from './faults.ts';
 import { LeaseHolder } from './lease-holders.ts';
 import { LIVENESS_PLAN, Liveness } from './liveness.ts';
+import { operate } from './operated/run.ts';
 import { Operator } from './operator.ts';
 import { useSmallLimits } from './small-limits.ts';
 import { WatchClient } from './watchers.ts';
@@ -30,6 +31,8 @@ export interface RunOptions {
   readonly isAimed?: boolean;
   /** Empties one disk after another: `data-loss.ts`. */
   readonly isEmptied?: boolean;
+  /** Does what operators do, right and wrong: `operated/run.ts`. */
+  readonly isOperated?: boolean;
 }
 
 export interface RunResult {
@@ -55,6 +58,7 @@ const CONVERGE_MS_MAX = 60_000;
 const POLL_MS = 250;
 
 export async function simulate(seed: number, options: RunOptions = {}): Promise<RunResult> {
+  if (options.isOperated === true) return operate(seed, options.isVerbose ?? false);
   const random = seededRandom(BigInt(seed) * 1000n);
   const { isVerbose = false, isLiveness = false, isEmptied = false } = options;
   const aim = options.isAimed === true ? aimOf(seed) : null;
