@@ -49,7 +49,15 @@ import {
 } from './record.ts';
 import type { ValueFile } from './value-files.ts';
 import { isValueOf, SequentialReader } from './value-reader.ts';
-import { ALL_ROWS, type LostValue, type OnLost, type Pace, View, type ViewFiles } from './view.ts';
+import {
+  ALL_ROWS,
+  type LostValue,
+  LostValueError,
+  type OnLost,
+  type Pace,
+  View,
+  type ViewFiles,
+} from './view.ts';
 
 /** Free disk space that garbage collection of value files must leave unused. */
 const SPARE_BYTES = 4 * 1024 * 1024;
@@ -198,7 +206,7 @@ export class Database implements DurableRows {
   #collect(file: ValueFile): Promise<void> {
     return this.#commit(async (batch) => {
       const damage = file.liveBytes === 0 ? null : await batch.collect(file);
-      if (damage !== null) this.#onDamage(damage);
+      if (damage !== null) this.#report(damage);
     });
   }
 
@@ -356,7 +364,11 @@ export class Database implements DurableRows {
     if (onLost !== undefined) await this.#serialized(() => this.#metadata.values.endTail());
     const { opening, close } = this.#openView();
     try {
-      await (await opening).verify(pace, onLost);
+      await (await opening).verify(pace, (error) => {
+        if (this.#isInGarbage(error)) return;
+        if (onLost === undefined) throw error;
+        onLost(error.lost);
+      });
       await readManifest(this.path);
     } catch (error) {
       throw error instanceof EngineError ? this.#report(error) : error;
@@ -369,12 +381,28 @@ export class Database implements DurableRows {
   async stillLost(lost: readonly LostValue[]): Promise<readonly LostValue[]> {
     const left: LostValue[] = [];
     for (const value of lost) {
-      const pointer = this.#pointerAt(value.key);
-      const { file, offset } = value.pointer;
-      if (pointer?.file === file && pointer.offset === offset) left.push(value);
+      if (this.#isInUse(value)) left.push(value);
       await yieldToLoop();
     }
     return left;
+  }
+
+  #isInUse({ key, pointer }: LostValue): boolean {
+    const current = this.#pointerAt(key);
+    return current?.file === pointer.file && current.offset === pointer.offset;
+  }
+
+  /**
+   * Whether a view found the damage in a value that has been deleted or rewritten since. Damage in
+   * a replaced table does not qualify, because LevelDB may have copied it into the current ones.
+   */
+  #isInGarbage(error: EngineError): boolean {
+    try {
+      return error instanceof LostValueError && !this.#isInUse(error.lost);
+    } catch {
+      // The current record is unreadable, so the value may still be in use.
+      return false;
+    }
   }
 
   /** Rewrites large values. Skips any that does not match its row's current pointer. */
@@ -462,7 +490,7 @@ export class Database implements DurableRows {
   #report(cause: unknown): Error {
     if (!this.#level.isOpen) return errors.stopped;
     const error = engineError(this.path, cause, 'failed');
-    if (isCorrupt(error) && !this.#isRetired) this.#onDamage(error);
+    if (isCorrupt(error) && !this.#isRetired && !this.#isInGarbage(error)) this.#onDamage(error);
     return error;
   }
 }

@@ -109,7 +109,7 @@ export class LevelEngine implements RepairableEngine {
 
   /**
    * Keeps a view's files on disk until `read` settles, so that another process can read them. If
-   * `read` throws a corruption error, it is passed to `onDamage` and rethrown.
+   * `read` throws a corruption error, it is reported like that of any view, and rethrown.
    */
   withView<T>(read: (files: ViewFiles) => Promise<T>): Promise<T> {
     return this.#current.database.withView(read);

@@ -10,7 +10,7 @@ import { commonPrefix, PackedRows } from '../base/packed-rows.ts';
 import type { Row, RowRange, WalkRange } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
 import { type Digest, DigestCheck, Digests, type KeyRange } from './digests.ts';
-import { corrupt, isCorrupt } from './errors.ts';
+import { corrupt, EngineError, isCorrupt } from './errors.ts';
 import type { Level, Pinned } from './level.ts';
 import { loggedEntries } from './level-log.ts';
 import { bisect, type Entries, newestEntries, type Run, verifyTable } from './level-tables.ts';
@@ -41,6 +41,16 @@ export interface LostValue {
 }
 
 export type OnLost = (value: LostValue) => void;
+
+/** A view found a damaged large value. The database may have stopped using that copy since. */
+export class LostValueError extends EngineError {
+  readonly lost: LostValue;
+
+  constructor(path: string, cause: unknown, lost: LostValue) {
+    super('corrupt', path, cause);
+    this.lost = lost;
+  }
+}
 
 /** Verified rows. `pointers` maps the position of each row with a large value to its pointer. */
 interface Chunk {
@@ -106,8 +116,9 @@ export class View {
         if (at > done) yield rows.part(done, at);
         const outline = rows.valueAt(at).subarray(0, -POINTER_BYTES);
         const isEnough = range.outlines === true && outline.length > 0;
-        const value = isEnough ? outline : await reader.value(pointer);
-        large.push({ key: rows.keyAt(at), value });
+        const key = rows.keyAt(at);
+        const value = isEnough ? outline : await readValue(reader, key, pointer);
+        large.push({ key, value });
         bytes += value.length;
         done = at + 1;
       }
@@ -135,10 +146,10 @@ export class View {
   }
 
   /**
-   * Verifies blocks, records, digests and large values, except values of the index checkpoint. If
-   * `onLost` is given, a damaged large value is passed to it and does not fail the check.
+   * Verifies blocks, records, digests and large values, except values of the index checkpoint. A
+   * damaged large value is passed to `onLost`, and fails the check only if that throws.
    */
-  async verify(pace: Pace, onLost?: OnLost): Promise<void> {
+  async verify(pace: Pace, onLost: (error: LostValueError) => void): Promise<void> {
     for (const table of this.#pinned.runs.flat()) await verifyTable(this.#path, table, pace);
     const reader = new SequentialReader(this.#path);
     for await (const { rows, pointers } of this.#chunks(ALL_ROWS)) {
@@ -146,9 +157,9 @@ export class View {
       for (const [at, pointer] of pointers) {
         const key = rows.keyAt(at);
         if (isDisposable(key)) continue;
-        await reader.value(pointer).catch((error: unknown) => {
-          if (onLost === undefined || !isCorrupt(error)) throw error;
-          onLost({ key, pointer });
+        await readValue(reader, key, pointer).catch((error: unknown) => {
+          if (!(error instanceof LostValueError)) throw error;
+          onLost(error);
         });
         bytes += pointer.length;
         if (bytes < BYTES_PER_STEP) continue;
@@ -212,4 +223,10 @@ export class View {
   close(): Promise<void> {
     return this.#pinned.release();
   }
+}
+
+function readValue(reader: SequentialReader, key: RowKey, pointer: Pointer): Promise<Buffer> {
+  return reader.value(pointer).catch((error: unknown) => {
+    throw isCorrupt(error) ? new LostValueError(error.path, error.cause, { key, pointer }) : error;
+  });
 }

@@ -11,7 +11,7 @@ import { memberClock } from '../platform/clock.ts';
 import { openImage, type Pace } from '../replica/snapshot-file.ts';
 import { corrupt, isCorrupt } from '../storage/errors.ts';
 import { LevelEngine } from '../storage/level-engine.ts';
-import { View, type ViewFiles } from '../storage/view.ts';
+import { type LostValue, LostValueError, View, type ViewFiles } from '../storage/view.ts';
 import { isIntactBackup, verifyBackup, writeBackup } from './backup-file.ts';
 
 export interface BackupJobs {
@@ -27,7 +27,9 @@ export interface Job {
 }
 
 /** Failures are results, because an error loses its class on its way between processes. */
-type JobResult = boolean | { readonly reason: string; readonly damaged?: string };
+type JobResult =
+  | boolean
+  | { readonly reason: string; readonly damaged?: string; readonly lost?: LostValue };
 
 /** Milliseconds of rest for each one of work, which leaves the CPU and the disk to clients. */
 const REST_PER_WORK = 3;
@@ -73,12 +75,18 @@ async function inChildProcess(job: Job, signal: AbortSignal): Promise<boolean> {
       child.channel?.unref();
       child.send(job);
     });
-    if (typeof result === 'boolean') return result;
-    const { damaged, reason } = result;
-    throw damaged === undefined ? new Error(reason) : corrupt(damaged, reason);
+    return unwrapResult(result);
   } finally {
     child.kill('SIGKILL');
   }
+}
+
+/** Throws a failure as the error that the child caught. */
+export function unwrapResult(result: JobResult): boolean {
+  if (typeof result === 'boolean') return result;
+  const { damaged, reason, lost } = result;
+  if (damaged === undefined) throw new Error(reason);
+  throw lost === undefined ? corrupt(damaged, reason) : new LostValueError(damaged, reason, lost);
 }
 
 /** Call right after the fork: on Linux, only threads started later inherit the priority. */
@@ -101,7 +109,9 @@ export async function runJob({ path, source }: Job): Promise<JobResult> {
   } catch (error) {
     if (!isCorrupt(error)) return { reason: (error as Error).message };
     const { cause } = error;
-    return { damaged: error.path, reason: cause instanceof Error ? cause.message : String(cause) };
+    const reason = cause instanceof Error ? cause.message : String(cause);
+    const failure = { damaged: error.path, reason };
+    return error instanceof LostValueError ? { ...failure, lost: error.lost } : failure;
   }
 }
 

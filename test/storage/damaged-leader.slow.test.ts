@@ -79,8 +79,7 @@ it('so does one that is still starting', { timeout: 90_000 }, async () => {
   await Promise.all([leader.start(OPTIONS), follower.start(OPTIONS)]);
   await expectValues(leader.etcd.client);
   expect(leader.lines.join()).toContain('replaced damaged values');
-  // A snapshot that began before the repair may still read the old copy, and report it once more.
-  await expect.poll(() => leader.get('/health')).toContain('"true"');
+  expect(await leader.get('/health')).toContain('"true"');
 });
 
 /** Both have lost the same record. The follower is a process, as it never finishes starting. */

@@ -43,7 +43,7 @@ export interface DamageableRows {
   damages: Damages;
 }
 
-type Report = (key: RowKey, kind: RowDamage) => Error;
+type Report = (key: RowKey, kind: RowDamage, foundIn: Damages) => Error;
 
 const EVERYTHING = { ...ALL_ROWS, limit: Number.POSITIVE_INFINITY } as RowRange;
 
@@ -57,8 +57,10 @@ export class DamageableEngine implements RepairableEngine {
   constructor(stored: DamageableRows, path: string, onDamage: (error: Error) => void) {
     this.#stored = stored;
     this.#engine = stored.engine;
-    this.#report = (key, kind) => {
+    this.#report = (key, kind, foundIn) => {
       const error = corrupt(kind === 'value' ? valueFilePath(path, 1) : path, 'injected damage');
+      // A view can outlive the replacement of all rows.
+      if (foundIn !== stored.damages) return error;
       const isFirst = this.#findings.size === 0;
       this.#findings.set(key, error);
       if (isFirst) onDamage(error);
@@ -103,7 +105,7 @@ export class DamageableEngine implements RepairableEngine {
     for (const { key, value } of await this.#engine.scan(EVERYTHING)) {
       const kind = this.#stored.damages.get(key);
       if (kind === 'value' && onLost !== undefined) onLost({ key, pointer: pointerTo(value, 0) });
-      else if (kind !== undefined) throw this.#report(key, kind);
+      else if (kind !== undefined) throw this.#report(key, kind, this.#stored.damages);
     }
   }
 
@@ -125,7 +127,7 @@ type CheckedRows = DurableRows & Required<Pick<DurableRows, 'describe'>>;
 function checked(rows: DurableRows, damages: Damages, report: Report): CheckedRows {
   const check = (key: RowKey, needsValue: boolean): void => {
     const kind = damages.get(key);
-    if (kind === 'record' || (kind === 'value' && needsValue)) throw report(key, kind);
+    if (kind === 'record' || (kind === 'value' && needsValue)) throw report(key, kind, damages);
   };
   const checkAll = <T extends Iterable<Row>>(found: T, needsValues = true): T => {
     if (damages.size > 0) for (const { key } of found) check(key, needsValues);
