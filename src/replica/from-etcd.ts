@@ -6,7 +6,7 @@
 import { clusterVersionRow, metaRows } from '../base/buckets.ts';
 import type { Disk, RuntimePorts, StagedRows } from '../base/ports.ts';
 import { finish } from '../base/steps.ts';
-import type { Index } from '../base/types.ts';
+import type { Index, MemberId } from '../base/types.ts';
 import { clusterVersionProblem } from '../base/version.ts';
 import { decodeConfChange } from '../codec/raftpb.ts';
 import { decodeSnapFile, snapFile } from '../codec/snappb.ts';
@@ -14,6 +14,7 @@ import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import { EMPTY_CONF_STATE } from '../raft/membership.ts';
 import type { ConfState, Entry, SnapshotMetadata } from '../raft/messages.ts';
+import { FOUNDING_TERM } from '../raft/recovery.ts';
 import type { RecoveredLog } from '../wal/recover.ts';
 import { decodeCommand } from './entry.ts';
 import { Members, type Membership, parseMembershipStore } from './members.ts';
@@ -83,12 +84,12 @@ function membersAt(
   applied: Index,
   table: Members,
   snapshotMembers: Pick<Membership, 'members' | 'removed'> | null,
-  { entries }: RecoveredLog,
+  log: RecoveredLog,
   v2: V2State | undefined,
 ): ConfState {
   const stored = table.list();
   table.replace(snapshotMembers?.members ?? [], snapshotMembers?.removed ?? new Set());
-  for (const entry of entries) {
+  for (const entry of log.entries) {
     if (entry.index > applied) break;
     if (entry.type === 'normal' && v2 !== undefined) replayV2(entry, v2, table);
     if (entry.type !== 'conf-change') continue;
@@ -97,10 +98,27 @@ function membersAt(
     table.apply(change);
     v2?.clusterChanged(change.type);
   }
-  for (const { id, name, clientUrls } of stored) table.publish(id, name, clientUrls);
+  const published = publishedSinceRestore(log);
+  for (const { id, name, clientUrls } of stored) {
+    table.publish(id, name, published?.has(id) === false ? [] : clientUrls);
+  }
   const ids = (learners: boolean) =>
     table.list().flatMap(({ id, isLearner }) => (isLearner === learners ? [id] : []));
   return { ...EMPTY_CONF_STATE, voters: ids(false), learners: ids(true) };
+}
+
+/**
+ * The members that have run since a restore, or `null` unless the log begins with one. etcdctl 3.4
+ * keeps the client URLs of the backup, by which a member would seem to have lost its WAL.
+ */
+function publishedSinceRestore({ snapshot, entries }: RecoveredLog): ReadonlySet<MemberId> | null {
+  if (snapshot.term !== FOUNDING_TERM) return null;
+  const ids = new Set<MemberId>();
+  for (const { type, data } of entries) {
+    const command = type === 'normal' ? decodeCommand(data).command : null;
+    if (command?.case === 'clusterMemberAttrSet') ids.add(command.value.memberId);
+  }
+  return ids;
 }
 
 function replayV2({ data, index }: Entry, v2: V2State, members: Members): void {
