@@ -45,6 +45,20 @@ groups:
         annotations:
           summary: "alarm {{ $labels.alarm_type }} of member {{ $labels.server_id }}"
           action: "NOSPACE: compact, defragment, disarm. CORRUPT: replace the member."
+      - alert: EtcdMembersHaveDifferentData
+        expr: etcd_ext_data_differing_peers{job=~".*etcd.*"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has other keys than {{ $value }} of its peers"
+          action: Its log names them. Start all members, and replace those with the wrong data.
+      - alert: EtcdDataNotCompared
+        expr: etcd_ext_data_uncompared{job=~".*etcd.*"} == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "No quorum has confirmed the keys of {{ $labels.instance }} since it started"
+          action: Its log gives the reason. Check that it can reach the peer URLs of the others.
       - alert: EtcdStorageDamaged
         expr: etcd_ext_storage_damaged{job=~".*etcd.*"} == 1
         for: 5m

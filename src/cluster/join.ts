@@ -37,8 +37,8 @@ import {
   type NewCluster,
   type Start,
 } from '../replica/bootstrap.ts';
-import { needsRecovery } from '../replica/lost-wal.ts';
 import type { Member } from '../replica/members.ts';
+import { verdictOn } from '../replica/standing.ts';
 import { isQuorum } from './quorum.ts';
 
 interface JoinDeps {
@@ -82,8 +82,10 @@ async function bootstrapNew(deps: JoinDeps, urls: PeerUrls): Promise<Start> {
   const bootstrap = bootstrapOf(config);
   const initialMembers = bootstrapMembers(bootstrap);
   const self = localMember(initialMembers, config);
-  if (deps.bootstrapsTogether !== true && (await isBootstrapped(deps, self, initialMembers))) {
-    throw new BootstrapError(`member ${hexId(self.id)} has already been bootstrapped`);
+  if (deps.bootstrapsTogether !== true) {
+    const list = await firstList(deps, otherUrls(initialMembers, self));
+    const verdict = verdictOn.listBeforeFounding(list, self.id);
+    if (verdict.action === 'stop') throw verdict.error;
   }
   checkLearners(config, []);
   if (config.discoveryEndpoints.length === 0) return { kind: 'new', ...bootstrap };
@@ -147,19 +149,14 @@ function otherUrls(members: readonly NamedMember[], self: NamedMember): readonly
     .sort();
 }
 
-/** Whether the first peer to return a member list shows `self` as started. False if none does. */
-async function isBootstrapped(
-  { peers }: JoinDeps,
-  self: NamedMember,
-  initialMembers: readonly NamedMember[],
-): Promise<boolean> {
-  const requests = otherUrls(initialMembers, self).map(async (url) => {
+/** The first member list that a peer returns. It is empty if none does. */
+function firstList({ peers }: JoinDeps, urls: readonly string[]): Promise<readonly Member[]> {
+  const requests = urls.map(async (url) => {
     const { members } = await peers.members(url, BOOTSTRAPPED_TIMEOUT_MS);
     if (members.length === 0) throw new Error('no members');
     return members;
   });
-  const members = await Promise.any(requests).catch(() => []);
-  return members.some(({ id, clientUrls }) => id === self.id && clientUrls.length > 0);
+  return Promise.any(requests).catch(() => []);
 }
 
 async function joinExisting(deps: JoinDeps, urls: PeerUrls): Promise<Start> {
@@ -176,7 +173,7 @@ async function joinExisting(deps: JoinDeps, urls: PeerUrls): Promise<Start> {
   checkLearners(config, existing.members);
   const remotes = existing.members.map(({ id, peerUrls }) => ({ id, peerUrls }));
   const start = { kind: 'existing', clusterId: existing.clusterId, memberId, remotes } as const;
-  if (!needsRecovery(existing.members, memberId)) return start;
+  if (verdictOn.listWhileBlank(existing.members, memberId).action === 'continue') return start;
   deps.log.warn('the member has run before but has no WAL; it will not vote until it catches up');
   return { ...start, hasLostWal: true };
 }

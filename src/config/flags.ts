@@ -486,6 +486,11 @@ export const extensionFlags = {
     '',
     'Path to a file with USER:PASSWORD of a user with the root role, for --ext-join.',
   ),
+  'ext-skip-data-check': bool(
+    false,
+    "Do not compare this member's keys with its peers' after a start, and start it even if they " +
+      'were found to differ.',
+  ),
   'ext-backup-dir': text(
     '',
     'Path to an existing directory for scheduled backups; empty disables them.',

@@ -20,6 +20,7 @@ import { isCompatible } from '../cluster/join.ts';
 import { JoinEndpoints } from '../cluster/join-endpoints.ts';
 import { effective } from '../config/start.ts';
 import { BootstrapError, type Start } from '../replica/bootstrap.ts';
+import { LostDataError } from '../replica/bootstrap-error.ts';
 import type { Member } from '../replica/members.ts';
 import type { Replica } from '../replica/replica.ts';
 import { JoinFiles, type JoinRecord } from './join-files.ts';
@@ -81,8 +82,7 @@ export class Joiner implements SelfJoin {
 
   async replace(loss: Error): Promise<void> {
     const { config, log } = this.#parts;
-    // The rest of the message is the procedure by hand.
-    const [evidence] = loss.message.split('. Nothing was deleted');
+    const evidence = loss instanceof LostDataError ? loss.evidence : loss.message;
     log.error("this member's data is beyond repair", { error: evidence });
     try {
       const { kept, next } = await this.#files.asides();

@@ -40,7 +40,7 @@ interface MemberOptions extends NetworkOptions {
   readonly pacesWatches?: boolean;
   /** Keeps stalls from expiring leases. Must be off if a test pauses the member or skips time. */
   readonly toleratesStalls?: boolean;
-  /** All initial members start together, so the "already bootstrapped" check is skipped. */
+  /** All initial members start together and empty, so none looks for an earlier history. */
   readonly bootstrapsTogether?: boolean;
   /** Called when a disk failure or a bug has stopped the replica. The member should be closed. */
   readonly onFatal: (error: unknown) => void;
@@ -98,7 +98,7 @@ export async function openMember(options: MemberOptions): Promise<OpenedMember> 
       // Imported lazily, because the client that it needs is slow to load.
       const join = resolved.extJoin.length > 0 ? await import('./join-ports.ts') : undefined;
       const member = await assembleMember({
-        config: resolved,
+        config: options.bootstrapsTogether ? { ...resolved, extSkipDataCheck: true } : resolved,
         clock,
         random: systemRandom,
         yieldToLoop,

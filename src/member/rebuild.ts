@@ -26,9 +26,9 @@ export interface Rebuilt extends Proof {
 
 export function unrepairable(damage: Error, reason: string): BootstrapError {
   return new LostDataError(
-    `${damage.message}. It cannot be repaired: ${reason}. Nothing was deleted. Restore a backup ` +
-      'with etcdutl snapshot restore, save what is readable with etcdutl salvage, or replace the ' +
-      'member if its cluster has a quorum',
+    `${damage.message}. It cannot be repaired: ${reason}`,
+    '. Nothing was deleted. Restore a backup with etcdutl snapshot restore, save what is ' +
+      'readable with etcdutl salvage, or replace the member if its cluster has a quorum',
     { cause: damage },
   );
 }

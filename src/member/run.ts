@@ -19,6 +19,7 @@ import type { Start } from '../replica/bootstrap.ts';
 import type { Replica } from '../replica/replica.ts';
 import { isRepairable } from '../storage/repairable.ts';
 import { Backups } from '../upkeep/backups.ts';
+import { DataCheck } from '../upkeep/data-check.ts';
 import { createMonitors, type Monitors } from '../upkeep/monitors.ts';
 import { createScrub } from '../upkeep/scrub.ts';
 import { v2Backend } from '../v2/backend.ts';
@@ -69,7 +70,11 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
   const parts = await openParts(options);
   const { storage, transport, served, monitors } = parts;
   const { replica } = storage;
-  transport.serve({ ...served.peerApi, v2Store: parts.v2.status });
+  const dataCheck = config.extSkipDataCheck
+    ? null
+    : new DataCheck({ ...options, replica, peers: parts.peerClient, metrics: observation.repair });
+  const requestComparison = (): void => dataCheck?.request();
+  transport.serve({ ...served.peerApi, v2Store: parts.v2.status, requestComparison });
   replica.start();
   options.probe?.started({ replica, served });
   const availability = new AvailabilityLog(replica, log, effective(config).electionTimeoutMs);
@@ -92,6 +97,7 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
     traces: (nowMs) => observation.tracer?.tick(nowMs),
     'v2 expiry': parts.v2.expire,
     ...monitors.upkeep,
+    'data comparison': (nowMs) => (options.isDamaged() ? undefined : dataCheck?.tick(nowMs)),
     backups: (nowMs) => parts.backups.tick(nowMs),
     scrub: (nowMs) => (options.isDamaged() ? undefined : parts.scrub?.tick(nowMs)),
   };
@@ -135,6 +141,10 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
     if (stopped !== null) throw errors.stopped;
     availability.isPublished = true;
     logPublished(options, replica);
+    if (dataCheck !== null) {
+      await dataCheck.caughtUp();
+      if (stopped !== null || replica.stopping.aborted) throw errors.stopped;
+    }
     if (options.joiner !== undefined) {
       // A learner would refuse most requests, so clients are served only after the promotion.
       await options.joiner.finish(replica);

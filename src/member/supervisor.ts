@@ -2,7 +2,7 @@
  * Decides what happens when a member fails. Damaged values are replaced while it runs. For other
  * damage to its backend, the current run is stopped, the backend is rebuilt, and a new run begins
  * with the same listeners and directory lock.
- * With `--ext-join`, data that is beyond repair is replaced in the same way.
+ * With `--ext-join`, data that is beyond repair, or is not the cluster's, is replaced in the same way.
  * Any other failure rejects the start or, later, goes to the member's owner.
  */
 
@@ -17,9 +17,9 @@ import type { RepairMetrics } from '../metrics/repair-families.ts';
 import type { KeyIndex } from '../repair/lost-rows.ts';
 import { isInValues, type OnlineRepair } from '../repair/online-repair.ts';
 import { walReach } from '../repair/wal-reach.ts';
-import { BootstrapError, LostDataError, StaleBackendError } from '../replica/bootstrap-error.ts';
-import { LOST_WAL_REMEDY } from '../replica/lost-wal.ts';
+import { BootstrapError, DivergedError, StaleBackendError } from '../replica/bootstrap-error.ts';
 import type { Replica } from '../replica/replica.ts';
+import { LOST_WAL_REMEDY, verdictOn } from '../replica/standing.ts';
 import { EngineError, isCorrupt } from '../storage/errors.ts';
 import { WalCorruptError } from '../wal/segment.ts';
 import { NO_SOURCE, type Rebuilt, unrepairable } from './rebuild.ts';
@@ -127,7 +127,7 @@ export class Supervisor<R extends Run> {
       this.#failure = { error };
       this.#noteDamage(error);
       if (!this.#isServing) return;
-      if (this.#mayBeDamage(error)) this.#beginRecovery();
+      if (this.#mayBeDamage(error) || error instanceof DivergedError) this.#beginRecovery();
       else onFatal(error);
     },
   };
@@ -162,20 +162,22 @@ export class Supervisor<R extends Run> {
         if (this.#damage !== null) await this.#repair(this.#damage);
         if (await this.#tryRun(this.#run === null ? onRunning : undefined)) return;
       } catch (error) {
-        if (!this.#callsForReplacement(error)) throw this.#withRemedy(error);
-        await this.#options.replace?.(error);
-        this.#forgetDamage();
+        await this.#replaceOrThrow(error);
       }
     }
+  }
+
+  async #replaceOrThrow(error: unknown): Promise<void> {
+    if (!this.#callsForReplacement(error)) throw this.#withRemedy(error);
+    await this.#options.replace?.(error);
+    this.#forgetDamage();
   }
 
   /** A disk that needed too many repairs is not given a new member to damage. */
   #callsForReplacement(error: unknown): error is Error {
     const { replace, config } = this.#options;
-    if (replace === undefined || config.forceNewCluster || this.#exceedsRepairLimit) return false;
-    // The conversion of a directory of Go's etcd reports a corrupt WAL as its cause.
-    const cause = error instanceof BootstrapError ? error.cause : error;
-    return error instanceof LostDataError || cause instanceof WalCorruptError;
+    if (replace === undefined || this.#exceedsRepairLimit) return false;
+    return verdictOn.failure(config, error).action === 'replace';
   }
 
   #withRemedy(error: unknown): unknown {
@@ -205,7 +207,7 @@ export class Supervisor<R extends Run> {
       await this.#run?.stop(continues ? 'repair' : 'alone');
       if (this.#startupRepair !== null) await this.#startupRepair;
       this.#startupRepair = null;
-      if (this.#damage === null) throw error;
+      if (this.#damage === null || error instanceof DivergedError) throw error;
       return false;
     }
   }
@@ -268,6 +270,10 @@ export class Supervisor<R extends Run> {
     const hasFailed = this.run.replica.stopping.aborted;
     await this.run.stop('repair');
     this.#isServing = false;
+    if (this.#failure?.error instanceof DivergedError) {
+      await this.#replaceOrThrow(this.#failure.error);
+      return this.#bringUp();
+    }
     const damage = this.#damage;
     if (damage === null) throw this.#failure?.error;
     try {

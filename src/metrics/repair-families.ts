@@ -1,4 +1,4 @@
-/** Metrics of the background scrub and of self-repair, which etcd does not have. */
+/** Metrics of the scrub, of self-repair and of the comparison with peers, which etcd does not have. */
 
 import type { Families } from './instruments.ts';
 
@@ -27,6 +27,14 @@ export function repairMetrics(make: Families) {
     damaged: make.gauge(
       'etcd_ext_storage_damaged',
       'Whether the backend is damaged and not repaired yet (1) or not (0).',
+    ),
+    uncompared: make.gauge(
+      'etcd_ext_data_uncompared',
+      "Whether a quorum has yet to confirm this member's keys since it started (1) or not (0).",
+    ),
+    differingPeers: make.gauge(
+      'etcd_ext_data_differing_peers',
+      "The number of running peers whose keys are known to differ from this member's.",
     ),
     scrubbedBytes: make.counter(
       'etcd_ext_storage_scrubbed_bytes_total',

@@ -22,6 +22,20 @@ export interface HashResult {
   readonly compactRevision: Revision;
   /** The store's revision when hashing began, after any earlier hashes had finished. */
   readonly currentRevision: Revision;
+  /**
+   * etcd: while no key exists, compacted records count until they are deleted. The hash then depends
+   * on the progress of the compaction, and on the tombstones that the version of etcd keeps.
+   */
+  readonly countsCompacted?: true;
+}
+
+type Comparable = Pick<HashResult, 'hash' | 'compactRevision' | 'countsCompacted'>;
+
+/** What two members' hashes of one revision say about their keys. */
+export function compareHash(own: Comparable, other: Comparable): 'same' | 'different' | 'unknown' {
+  if (own.compactRevision !== other.compactRevision) return 'unknown';
+  if (own.hash === other.hash) return 'same';
+  return own.countsCompacted === true ? 'unknown' : 'different';
 }
 
 /** etcd: HashKV at a negative revision succeeds, and returns the hash of no records. */

@@ -412,7 +412,8 @@ export class KvStore {
         hasher.add(rows);
         return this.#yieldToLoop();
       });
-      return { hash: hasher.sum(), hashRevision, compactRevision, currentRevision };
+      const result = { hash: hasher.sum(), hashRevision, compactRevision, currentRevision };
+      return kept === null && compactRevision > 0 ? { ...result, countsCompacted: true } : result;
     } finally {
       release();
     }

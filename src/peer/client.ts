@@ -225,6 +225,11 @@ export class PeerClient {
     };
   }
 
+  /** Asks the member to compare its data with its peers' again. Go's etcd rejects this. */
+  async requestComparison(url: string, timeoutMs: number): Promise<void> {
+    await this.#requestOk(url, '/ext/compare', { method: 'POST', timeoutMs });
+  }
+
   /** Closes the connections, and cancels every request that has no signal of its own. */
   close(): void {
     this.#closing.abort();

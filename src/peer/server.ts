@@ -85,6 +85,8 @@ export interface PeerApi {
   version(): string;
   /** The value of `V2_STORE_HEADER`. */
   v2Store?(): string;
+  /** Schedules a comparison of this member's data with its peers'. */
+  requestComparison?(): void;
   /**
    * Promotes a learner and returns the new member list as JSON. Rejects with `memberNotFound`,
    * `memberNotLearner`, `learnerNotReady`, or any other error of a promotion.
@@ -125,6 +127,7 @@ const ENDPOINTS: ReadonlyMap<string, Serve> = new Map<string, Serve>([
   ['/leases', serveKeepAlive],
   ['/leases/internal', serveTimeToLive],
   ['/downgrade/enabled', serveDowngradeEnabled],
+  ['/ext/compare', serveCompare],
 ]);
 const PROMOTE_PREFIX = '/members/promote/';
 
@@ -154,6 +157,12 @@ function serveVersion({ api }: ApiDeps, _request: IncomingMessage, response: Ser
   response.setHeader(JOINT_CHANGES_HEADER, 'true');
   if (api.v2Store !== undefined) response.setHeader(V2_STORE_HEADER, api.v2Store());
   respond(response, { status: 200, type: JSON_TYPE, body: api.version() });
+}
+
+function serveCompare({ api }: ApiDeps, _request: IncomingMessage, response: ServerResponse): void {
+  if (!allowMethod(response, 'POST')) return;
+  api.requestComparison?.();
+  respond(response, { status: 200, type: JSON_TYPE, body: '{}' });
 }
 
 // etcd sends peers the messages of its internal errors, which differ from those that clients get.

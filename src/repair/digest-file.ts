@@ -10,7 +10,7 @@ import { readFile, rm } from 'node:fs/promises';
 import type { Index } from '../base/types.ts';
 import type { Log } from '../log/log.ts';
 import { StaleBackendError } from '../replica/bootstrap-error.ts';
-import { lostWalError } from '../replica/lost-wal.ts';
+import { lostWalError } from '../replica/standing.ts';
 import { parseDigest, type StateDigest } from '../replica/state-digest.ts';
 import { FILE_MODE } from '../storage/files.ts';
 import type { RecoveredLog } from '../wal/recover.ts';

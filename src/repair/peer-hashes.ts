@@ -2,6 +2,7 @@
 
 import { EtcdError } from '../base/errors.ts';
 import { hexId, type MemberId, type Revision } from '../base/types.ts';
+import { compareHash } from '../mvcc/hash.ts';
 import type { PeerHash } from '../peer/client.ts';
 import type { Rebuilding } from '../replica/replay.ts';
 import type { Fetched } from '../replica/state-fetch.ts';
@@ -43,10 +44,10 @@ export async function compareHashes(
   const differing: MemberId[] = [];
   for (const [at, id] of queried.entries()) {
     const theirs = hashes[at];
-    if (theirs?.compactRevision !== own.compactRevision) continue;
-    if (theirs.hash === own.hash) agreeing.push(id);
+    const result = theirs ? compareHash(own, theirs) : 'unknown';
+    if (result === 'same') agreeing.push(id);
     // A member whose own snapshot was wrong is expected to differ.
-    else if (!peers.distrusted.has(id)) differing.push(id);
+    else if (result === 'different' && !peers.distrusted.has(id)) differing.push(id);
   }
   const nameOf = (ids: readonly MemberId[]): string =>
     `HashKV of ${ids.map(hexId).join(' and ')} at revision ${own.hashRevision}`;

@@ -9,4 +9,15 @@ export class BootstrapError extends Error {
 export class StaleBackendError extends BootstrapError {}
 
 /** The member's data is lost or damaged beyond repair. Only a replacement brings the member back. */
-export class LostDataError extends BootstrapError {}
+export class LostDataError extends BootstrapError {
+  /** The message without the remedy, which does not apply to a member that replaces itself. */
+  readonly evidence: string;
+
+  constructor(evidence: string, remedy: string, options?: ErrorOptions) {
+    super(evidence + remedy, options);
+    this.evidence = evidence;
+  }
+}
+
+/** The member's data is intact, but has another history than its cluster's. */
+export class DivergedError extends LostDataError {}

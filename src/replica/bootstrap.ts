@@ -23,15 +23,17 @@ import { EMPTY_CONF_STATE } from '../raft/membership.ts';
 import type { Entry, HardState, SnapshotMetadata } from '../raft/messages.ts';
 import type { PeerAddress } from '../raft/peers.ts';
 import { Raft, type RestoredState } from '../raft/raft.ts';
+import { FOUNDING_TERM } from '../raft/recovery.ts';
 import type { RecoveredLog } from '../wal/recover.ts';
 import { type Recovered, Wal, type WalObserver, type WalOptions } from '../wal/wal.ts';
 import { BootstrapError, StaleBackendError } from './bootstrap-error.ts';
 import { entryProblem } from './entry.ts';
 import { type Forced, forceSingleMember } from './force-new-cluster.ts';
-import { clearLostWal, hasLostWal, lostWalError, markLostWal } from './lost-wal.ts';
+import { clearMarker, type Marker, readMarkers, setMarker } from './markers.ts';
 import { bootstrapLog, type NewCluster } from './new-cluster.ts';
 import { openState, type StateOptions } from './open-state.ts';
 import { receivedIndex, storedPosition } from './position.ts';
+import { lostWalError, verdictOn } from './standing.ts';
 import type { StateMachine } from './state-machine.ts';
 
 export { BootstrapError } from './bootstrap-error.ts';
@@ -83,6 +85,8 @@ export interface Bootstrapped {
   readonly repaired: Recovered['repaired'];
   /** Set if this start applied `--force-new-cluster`. */
   readonly forced: Forced | null;
+  /** Whether the data must be compared with the peers' before it is served. */
+  readonly isUncompared: boolean;
 }
 
 /** Where `snapshot restore` builds the member directory. */
@@ -140,9 +144,17 @@ async function assemble(
     start === null && config.forceNewCluster
       ? await forceSingleMember(target, recovered, config.initialAdvertisePeerUrls)
       : { log: recovered, forced: null };
-  if (forced !== null) await clearLostWal(options);
+  let markers = await readMarkers(options);
+  // Forced data is the cluster's by decree, and a new WAL has nothing to do with earlier data.
+  const outdated = markers.filter((one) => forced !== null || (start && one !== 'wal-lost'));
+  for (const marker of outdated) await clearMarker(options, marker);
+  markers = markers.filter((marker) => !outdated.includes(marker));
   const { appliedIndex: applied, confState } = state;
-  const raft = await restoreRaft(options, memberId, { ...log, confState, applied });
+  const raft = restoreRaft(options, memberId, { ...log, confState, applied }, markers);
+  const founders = raft.termAt(raft.lastIndex) === FOUNDING_TERM ? raft.lastIndex : 0;
+  const isUncompared =
+    !config.extSkipDataCheck && verdictOn.origin(markers, founders).action === 'compare first';
+  if (isUncompared) await setMarker(options, 'uncompared');
   return {
     memberId,
     clusterId,
@@ -154,16 +166,21 @@ async function assemble(
     remotes: start?.kind === 'existing' ? start.remotes : [],
     repaired: log.repaired,
     forced,
+    isUncompared,
   };
 }
 
-export async function restoreRaft(
-  options: Pick<BootstrapOptions, 'config' | 'random' | 'disk'> &
+/** Throws if the markers do not allow the member to take part. */
+export function restoreRaft(
+  options: Pick<BootstrapOptions, 'config' | 'random'> &
     Partial<Pick<BootstrapOptions, 'observer'>>,
   id: MemberId,
   restored: RestoredState,
-): Promise<Raft> {
+  markers: readonly Marker[],
+): Raft {
   const { config } = options;
+  const verdict = verdictOn.markers(config, markers);
+  if (verdict.action === 'stop') throw verdict.error;
   return new Raft({
     id,
     electionTicks: effective(config).electionTicks,
@@ -179,7 +196,7 @@ export async function restoreRaft(
     entryProblem,
     onCampaignRefused: (reason, term) => options.observer?.campaignRefused?.(reason, term),
     onGaveWay: (successor) => options.observer?.gaveWay?.(successor),
-    abstains: await hasLostWal(options),
+    abstains: verdict.action === 'recover',
     restored,
   });
 }
@@ -265,7 +282,7 @@ async function createWal(options: BootstrapOptions, start: Start): Promise<Recov
   const { metadata, entries, hardState } =
     start.kind === 'new' ? bootstrapLog(start) : joiningLog(start);
   const { disk, config } = options;
-  if (start.kind === 'existing' && start.hasLostWal === true) await markLostWal(options);
+  if (start.kind === 'existing' && start.hasLostWal === true) await setMarker(options, 'wal-lost');
   const first = { entries, hardState };
   const wal = await Wal.create(
     disk,

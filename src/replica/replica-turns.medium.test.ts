@@ -22,7 +22,7 @@ import type { Message } from '../raft/messages.ts';
 import type { SnapMessage } from '../raft/peers.ts';
 import { Wal } from '../wal/wal.ts';
 import { checkPosition, writeSnapshotRecord } from './bootstrap.ts';
-import { hasLostWal, markLostWal } from './lost-wal.ts';
+import { hasMarker, setMarker } from './markers.ts';
 import { bootstrapMembers } from './new-cluster.ts';
 import { snapshotRequest } from './snapshot-request.ts';
 
@@ -637,12 +637,12 @@ describe('a start', () => {
     const { lone, peers, events, hear, append } = await follower();
     await hear('vote', { index: 4, logTerm: 2, term: 3, context: Buffer.from('CampaignTransfer') });
     const directory = { disk: lone.disk, config: lone.options.config };
-    await markLostWal(directory);
+    await setMarker(directory, 'wal-lost');
     await lone.restart({ peers });
     Object.assign(events, peers.events);
     await append([NO_OP]);
     await hear('heartbeat', { term: 4 });
-    expect([lone.replica.term, await hasLostWal(directory)]).toEqual([4, true]);
+    expect([lone.replica.term, await hasMarker(directory, 'wal-lost')]).toEqual([4, true]);
   });
 
   it('is refused in a cluster of a later version', async () => {
@@ -664,9 +664,9 @@ describe('a start', () => {
     async (forceNewCluster) => {
       const { lone } = await follower();
       const directory = { disk: lone.disk, config: lone.options.config };
-      await markLostWal(directory);
+      await setMarker(directory, 'wal-lost');
       await lone.restart({ settings: { forceNewCluster } });
-      expect([lone.started.raft.abstains, await hasLostWal(directory)]).toEqual([
+      expect([lone.started.raft.abstains, await hasMarker(directory, 'wal-lost')]).toEqual([
         !forceNewCluster,
         !forceNewCluster,
       ]);

@@ -148,7 +148,7 @@ export class Replica {
     this.clusterId = started.clusterId;
     const failed = (error: unknown): void => this.#fail(error);
     this.#walGuard = new WalGuard(options, started, {
-      members: () => this.view().members.list(),
+      view: () => this.view(),
       receive: (message) => this.#receive(message),
       fail: failed,
       stopping: this.stopping,
@@ -253,6 +253,11 @@ export class Replica {
   /** Set while this member has lost its WAL, or cannot find out whether it has. */
   get awaited(): Awaited | null {
     return this.#walGuard.awaited;
+  }
+
+  /** What the comparison of the data needs, to carry out its verdict. */
+  get guard(): Pick<WalGuard, 'isUncompared' | 'strangers' | 'compared' | 'stop'> {
+    return this.#walGuard;
   }
 
   /** Aborted when the member stops. */
@@ -592,7 +597,7 @@ export class Replica {
       return;
     }
     this.#options.observer.messageRefused(message, refusal);
-    if (refusal === LOST_LOG) this.#walGuard.logFellShort();
+    if (refusal === LOST_LOG) this.#walGuard.logFellShort(message.from);
   }
 
   /**

@@ -19,7 +19,7 @@ import type { Message } from '../raft/messages.ts';
 import { MemoryEngine } from '../storage/memory-engine.ts';
 import { RowTable } from '../storage/rows.ts';
 import { Wal } from '../wal/wal.ts';
-import { hasLostWal } from './lost-wal.ts';
+import { hasMarker } from './markers.ts';
 import { openState } from './open-state.ts';
 import { storedPosition } from './position.ts';
 import { requestedIndex } from './snapshot-request.ts';
@@ -171,8 +171,8 @@ describe('the fetch fails', () => {
   it('if the WAL lacks entries that were acknowledged', async () => {
     const { options, result, hear } = await fetching();
     await hear('heartbeat', { commit: 5 });
-    expect(String(result.value)).toContain('it lacks entries that were acknowledged');
-    expect(await hasLostWal(options)).toBe(true);
+    expect(String(result.value)).toContain('but more was acknowledged');
+    expect(await hasMarker(options, 'wal-lost')).toBe(true);
   });
 
   it('if the member was removed', async () => {

@@ -17,7 +17,6 @@ import { limits } from '../base/limits.ts';
 import { pause } from '../base/ports.ts';
 import { reached } from '../base/rare-states.ts';
 import { EMPTY_BYTES, type Index, type MemberId } from '../base/types.ts';
-import { effective } from '../config/start.ts';
 import { EMPTY_CONF_STATE } from '../raft/membership.ts';
 import type { Message } from '../raft/messages.ts';
 import type { Peers, SnapMessage } from '../raft/peers.ts';
@@ -27,10 +26,11 @@ import type { Recovered } from '../wal/wal.ts';
 import { restoreRaft } from './bootstrap.ts';
 import { BootstrapError } from './bootstrap-error.ts';
 import type { ReceivedSnapshot } from './durability.ts';
-import { lostWalError, markLostWal } from './lost-wal.ts';
+import { readMarkers, setMarker } from './markers.ts';
 import { flushState, type Rebuilding, replay } from './replay.ts';
 import { loadPeerSnapshot } from './snapshot.ts';
 import { snapshotRequest } from './snapshot-request.ts';
+import { verdictOn } from './standing.ts';
 import { hashIn } from './state-hash.ts';
 import type { StateMachine } from './state-machine.ts';
 
@@ -63,7 +63,8 @@ const ROUNDS = 3;
 export async function fetchState(options: FetchOptions): Promise<Fetched> {
   const { recovered } = options;
   const restored = { ...recovered, confState: EMPTY_CONF_STATE, applied: recovered.snapshot.index };
-  const raft = await restoreRaft(options, recovered.metadata.memberId, restored);
+  const markers = await readMarkers(options);
+  const raft = restoreRaft(options, recovered.metadata.memberId, restored, markers);
   return new StateFetch(options, raft).run();
 }
 
@@ -158,8 +159,9 @@ class StateFetch {
   async #step(message: Message): Promise<void> {
     const { peers, recovered, config } = this.#options;
     if (this.#raft.step(message) === LOST_LOG) {
-      await markLostWal(this.#options);
-      throw lostWalError(effective(config).walDir, 'it lacks entries that were acknowledged');
+      const { marker, error } = verdictOn.shortLog(config, this.#raft.lastIndex, null);
+      if (marker !== undefined) await setMarker(this.#options, marker);
+      throw error;
     }
     const { send, persist } = this.#raft.takeReady();
     if (persist !== null) {

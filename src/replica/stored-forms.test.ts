@@ -16,7 +16,7 @@ import type { ConfChange } from '../raft/messages.ts';
 import { MemoryEngine } from '../storage/memory-engine.ts';
 import { makeMemberDirs, RESTORING_DIR } from './bootstrap.ts';
 import { LeavingVoters, leavingVoterRows, withLeavingVoters } from './leaving-voters.ts';
-import { clearLostWal, hasLostWal, lostWalError, markLostWal } from './lost-wal.ts';
+import { clearMarker, hasMarker, setMarker } from './markers.ts';
 import {
   compareIds,
   Members,
@@ -34,6 +34,7 @@ import {
   storedPosition,
 } from './position.ts';
 import { requestedIndex, snapshotRequest } from './snapshot-request.ts';
+import { lostWalError } from './standing.ts';
 import { digestOf, digestRow, parseDigest, resumeSums } from './state-digest.ts';
 import { hashDatabase, hashIn, withHash } from './state-hash.ts';
 import { hasV2Data, V2BucketReader, writeV2Bucket } from './v2-bucket.ts';
@@ -385,14 +386,14 @@ describe('the data directory', () => {
     await makeMemberDirs(disk, config);
     for (const path of ['', 'data/member']) await disk.syncDir(path);
     for (const [change, files] of [
-      [markLostWal, ['snap', 'wal-lost']],
-      [clearLostWal, ['snap']],
+      [setMarker, ['snap', 'wal-lost']],
+      [clearMarker, ['snap']],
     ] as const) {
-      await change(directory);
-      await change(directory);
+      await change(directory, 'wal-lost');
+      await change(directory, 'wal-lost');
       disk.crash(() => false);
       expect(await disk.list('data/member')).toEqual(files);
-      expect(await hasLostWal(directory)).toBe(change === markLostWal);
+      expect(await hasMarker(directory, 'wal-lost')).toBe(change === setMarker);
     }
   });
 

@@ -1,6 +1,6 @@
 /**
- * Finds out whether a member has lost its WAL, and keeps the marker (`lost-wal.ts`) in step with
- * its recovery (`raft/recovery.ts`).
+ * Stands between the peers' messages and Raft. It gathers the evidence that a member has lost its
+ * WAL or has another history, and carries out the verdicts of `standing.ts` on a running replica.
  *
  * A member whose log has no entry from a leader is *blank*: it is either new or was emptied. Its
  * peers can tell, because a member publishes its client URLs when it first runs. So a blank member
@@ -17,14 +17,17 @@ import type { PeerAddress } from '../raft/peers.ts';
 import type { Raft } from '../raft/raft.ts';
 import { FOUNDING_TERM } from '../raft/recovery.ts';
 import type { Bootstrapped } from './bootstrap.ts';
-import { clearLostWal, lostWalError, markLostWal, needsRecovery } from './lost-wal.ts';
+import { clearMarker, setMarker } from './markers.ts';
+import type { Member } from './members.ts';
 import type { ReplicaOptions } from './options.ts';
+import { type StopVerdict, verdictOn } from './standing.ts';
+import type { View } from './state-machine.ts';
 
 /** How many of a peer's latest messages wait for its member list. Raft sends the others again. */
 const HELD_MAX = 8;
 
 interface GuardedReplica {
-  readonly members: () => readonly PeerAddress[];
+  readonly view: () => View;
   /** Queues a held message again. */
   readonly receive: (message: Message) => void;
   readonly fail: (error: unknown) => void;
@@ -46,7 +49,10 @@ export class WalGuard {
   /** Whether the log is known to have all entries that were committed before this start. */
   #isLogComplete: boolean;
   #hasMarker: boolean;
-  #markerWrite: Promise<void> | null = null;
+  #isUncompared: boolean;
+  /** Set while a verdict to stop is being carried out. Raft sees no more messages. */
+  #isStopping = false;
+  #markerWrites: Promise<void> = Promise.resolve();
   /** The URLs of callers that the member list lacks. The transport limits their number. */
   readonly #callers = new Map<MemberId, readonly string[]>();
   /** For each peer, the latest term in which it did not know this member. It may learn later. */
@@ -63,7 +69,22 @@ export class WalGuard {
     this.#replica = replica;
     this.#isLogComplete = started.forced !== null;
     this.#hasMarker = started.raft.abstains;
+    this.#isUncompared = started.isUncompared;
     this.#updateBlank();
+  }
+
+  /** Whether the member has founded or restored its data, and no quorum has confirmed it yet. */
+  get isUncompared(): boolean {
+    return this.#isUncompared;
+  }
+
+  /** Callers with this cluster's ID that this member has neither added nor removed. */
+  get strangers(): readonly PeerAddress[] {
+    const { members } = this.#replica.view();
+    for (const id of this.#callers.keys()) {
+      if (members.get(id) !== null || members.isRemoved(id)) this.#callers.delete(id);
+    }
+    return [...this.#callers].map(([id, peerUrls]) => ({ id, peerUrls }));
   }
 
   /** A single voter is exempt, because it asks nobody. */
@@ -83,11 +104,12 @@ export class WalGuard {
 
   /** Notes the URLs of an unknown member that has dialed this one. */
   calledBy(id: MemberId, peerUrls: readonly string[]): void {
-    if (this.#isBlank) this.#callers.set(id, peerUrls);
+    this.#callers.set(id, peerUrls);
   }
 
   /** Whether Raft may see the message now. If not, it is queued again later, or dropped. */
   admits(message: Message): boolean {
+    if (this.#isStopping || this.#isRival(message) || this.#contradictsLog(message)) return false;
     if (!this.#isBlank || this.#hasMarker || !('term' in message)) return true;
     if (this.#options.membersAt === undefined) return true;
     // The marker is being written.
@@ -114,12 +136,46 @@ export class WalGuard {
       default:
         return true;
     }
-    const known = [...this.#started.remotes, ...this.#replica.members()];
-    const peerUrls = this.#callers.get(from) ?? known.find(({ id }) => id === from)?.peerUrls;
+    const peerUrls = this.#addresses().get(from);
     if (peerUrls === undefined) return isUnaware;
     if (isUnaware) this.#unawareIn.set(from, term);
     else if (!this.#held.has(from)) this.#ask({ id: from, peerUrls }, term);
     return isUnaware || this.#hold(message);
+  }
+
+  /** Whether the sender leads or campaigns, although this member is the only voter. */
+  #isRival({ type, from }: Message): boolean {
+    const leads = type === 'app' || type === 'heartbeat';
+    if (!leads && type !== 'vote' && type !== 'pre-vote') return false;
+    if (!this.#isAlone || this.#replica.view().members.isRemoved(from)) return false;
+    // A candidate has no quorum, so either side may be the wrong one. The comparison reports it.
+    if (leads) void this.stop(verdictOn.anotherLeader(from));
+    return true;
+  }
+
+  /**
+   * Whether a leader lacks what this member knows to be committed. Either it has been deposed, and
+   * steps down by itself, or it has another history. It gets no response, and the comparison decides.
+   */
+  #contradictsLog(message: Message): boolean {
+    if (message.type !== 'app' && message.type !== 'heartbeat') return false;
+    if (this.#options.config.extSkipDataCheck) return false;
+    // A response would let the directory of an earlier cluster depose the leader of the present one.
+    if (!this.#isLogComplete && message.term < this.#replica.view().appliedTerm) return true;
+    // Rejections of a committed entry and acknowledgements of it would alternate without end.
+    const raft = this.#raft;
+    if (message.type !== 'app' || message.index !== raft.commit) return false;
+    return message.term >= raft.term && raft.termAt(raft.commit) !== message.logTerm;
+  }
+
+  /** Whether this member is the only voter by its whole log, and is not just replaying the past. */
+  get #isAlone(): boolean {
+    const raft = this.#raft;
+    if (!raft.isSingleVoter || raft.abstains || (raft.lead ?? raft.id) !== raft.id) return false;
+    for (let index = raft.appliedIndex + 1; index <= raft.lastIndex; index++) {
+      if (raft.entryAt(index)?.type !== 'normal') return false;
+    }
+    return true;
   }
 
   #hold(message: Message): false {
@@ -143,16 +199,27 @@ export class WalGuard {
       this.#asked = null;
       for (const message of held) this.#replica.receive(message);
     };
-    this.#isKnownAt(peerUrls).then(settle).catch(this.#replica.fail);
+    this.#mustRecover(id).then(settle).catch(this.#replica.fail);
   }
 
-  /** Whether the peer knows that this member has run before. `null` if it does not respond. */
-  async #isKnownAt(peerUrls: readonly string[]): Promise<boolean | null> {
+  /** Asks the peer or, if it cannot be dialed, all others. Returns `null` if nobody can tell. */
+  async #mustRecover(peer: MemberId): Promise<boolean | null> {
+    const { memberId } = this.#started;
+    const showsLoss = (list: readonly Member[] | null): boolean =>
+      list !== null && verdictOn.listWhileBlank(list, memberId).action === 'recover';
+    const first = await this.#listOf(peer);
+    if (first !== null) return showsLoss(first);
+    const others = [...this.#addresses().keys()].filter((id) => id !== peer);
+    const lists = await Promise.all(others.map((id) => this.#listOf(id)));
+    const isListed = lists.some((list) => list?.some(({ id }) => id === memberId));
+    return isListed ? lists.some(showsLoss) : null;
+  }
+
+  async #listOf(peer: MemberId): Promise<readonly Member[] | null> {
     const { membersAt, config } = this.#options;
-    const { clusterId, memberId } = this.#started;
-    for (const url of peerUrls) {
+    for (const url of this.#addresses().get(peer) ?? []) {
       const list = await membersAt?.(url, effective(config).requestTimeoutMs).catch(() => null);
-      if (list?.clusterId === clusterId) return needsRecovery(list.members, memberId);
+      if (list?.clusterId === this.#started.clusterId) return list.members;
     }
     return null;
   }
@@ -163,24 +230,44 @@ export class WalGuard {
     if (this.#isBlank && !this.#raft.abstains) {
       this.#raft.beginRecovery();
       this.#options.observer.walLost(witness);
-      this.#markerWrite = markLostWal(this.#options).then(() => {
+      this.#write(async () => {
+        await setMarker(this.#options, 'wal-lost');
         this.#hasMarker = true;
-      }, this.#replica.fail);
+      });
     }
-    await this.#markerWrite;
+    await this.#markerWrites;
   }
 
   /** Stops the member, because a leader has counted on entries that its log lacks. */
-  logFellShort(): void {
-    if (this.#isLogComplete || this.#raft.isSingleMember || this.#replica.stopping.aborted) return;
-    this.#markerWrite = markLostWal(this.#options).catch(this.#options.onFatal);
-    const evidence = `it ends at entry ${this.#raft.lastIndex}, but more was acknowledged`;
-    this.#replica.fail(lostWalError(effective(this.#options.config).walDir, evidence));
+  logFellShort(leader: MemberId): void {
+    if (this.#isLogComplete) return;
+    this.#isStopping = true;
+    const { lastIndex } = this.#raft;
+    this.#listOf(leader)
+      .then((list) => this.stop(verdictOn.shortLog(this.#options.config, lastIndex, list)))
+      .catch(this.#replica.fail);
+  }
+
+  /** Resolves once the replica has stopped. The marker comes first, since the process may exit. */
+  async stop({ marker, error }: StopVerdict): Promise<void> {
+    if (this.#replica.stopping.aborted) return;
+    this.#isStopping = true;
+    if (marker !== undefined) this.#write(() => setMarker(this.#options, marker));
+    await this.#markerWrites;
+    this.#replica.fail(error);
+  }
+
+  /** A quorum has the same data. */
+  compared(): void {
+    if (this.#isUncompared) this.#write(() => clearMarker(this.#options, 'uncompared'));
+    this.#isUncompared = false;
   }
 
   ownProposalApplied(): void {
     this.#isLogComplete = true;
     if (!this.#raft.abstains) return;
+    // After a crash just before the marker was removed, the vote is durable and is not written again.
+    if (this.#raft.vote !== null) this.#clearLostWal();
     this.#raft.resumeVoting();
     this.#options.observer.walRecovered();
   }
@@ -188,13 +275,31 @@ export class WalGuard {
   /** Called after each write. The marker stays until the vote of `resumeVoting` is durable. */
   persisted(hardState: HardState | null): void {
     if (this.#isBlank) this.#updateBlank();
-    if (!this.#hasMarker || !this.#isLogComplete || (hardState?.vote ?? null) === null) return;
+    if (this.#isLogComplete && (hardState?.vote ?? null) !== null) this.#clearLostWal();
+  }
+
+  #clearLostWal(): void {
+    if (!this.#hasMarker) return;
     this.#hasMarker = false;
-    this.#markerWrite = clearLostWal(this.#options).catch(this.#replica.fail);
+    this.#write(() => clearMarker(this.#options, 'wal-lost'));
   }
 
   async close(): Promise<void> {
-    await this.#markerWrite;
+    await this.#markerWrites;
+  }
+
+  #write(change: () => Promise<void>): void {
+    this.#markerWrites = this.#markerWrites.then(change).catch(this.#replica.fail);
+  }
+
+  /** The peer URLs of all other members and callers. */
+  #addresses(): ReadonlyMap<MemberId, readonly string[]> {
+    const known = [...this.#replica.view().members.list(), ...this.#started.remotes];
+    const others = known.filter(({ id }) => id !== this.#started.memberId);
+    return new Map([
+      ...others.map(({ id, peerUrls }) => [id, peerUrls] as const),
+      ...this.#callers,
+    ]);
   }
 
   #updateBlank(): void {
@@ -206,7 +311,7 @@ export class WalGuard {
   #others(): readonly string[] {
     const { remotes, memberId } = this.#started;
     const { initialCluster, name } = this.#options.config;
-    const known = remotes.length > 0 ? remotes : this.#replica.members();
+    const known = remotes.length > 0 ? remotes : this.#replica.view().members.list();
     if (known.length > 0) return known.filter(({ id }) => id !== memberId).map(describe);
     const listed = [...initialClusterUrls(initialCluster)].filter(([other]) => other !== name);
     return listed.map(([other, urls]) => `${other}=${urls.join()}`);

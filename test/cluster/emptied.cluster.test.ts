@@ -1,9 +1,7 @@
 // A member restarts with an empty data directory. Its two peers run this build, the previous
 // release or Go's etcd, none of which may lose a write or serve a stale read because of it.
 
-import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
-import { promisify } from 'node:util';
 import { describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { referenceProgram } from '../support/go-programs.mjs';
@@ -131,19 +129,7 @@ it.each([tested, ...others.slice(-1)])(
       await cluster.ctl(['snapshot', 'save', backup], [leader]);
       await Promise.all([leader.kill(), follower.kill()]);
       for (const member of cluster.members) {
-        await member.wipe();
-        await promisify(execFile)(await referenceProgram('etcdutl'), [
-          ...[
-            'snapshot',
-            'restore',
-            backup,
-            `--data-dir=${member.dataDir}`,
-            `--name=${member.name}`,
-          ],
-          `--initial-advertise-peer-urls=${member.peerUrl}`,
-          `--initial-cluster=${cluster.members.map(({ entry }) => entry).join()}`,
-          '--initial-cluster-token=cluster-test',
-        ]);
+        await cluster.restore(member, backup, [await referenceProgram('etcdutl')]);
         cluster.launch(member);
       }
       await Promise.all(cluster.members.map((member) => member.ready()));

@@ -263,6 +263,30 @@ describe.runIf(prometheus !== undefined)('Prometheus', () => {
     expect(String(execFileSync('promtool', ['test', 'rules', file]))).toContain('SUCCESS');
   });
 
+  it.each([
+    ['EtcdMembersHaveDifferentData', 'etcd_ext_data_differing_peers'],
+    ['EtcdDataNotCompared', 'etcd_ext_data_uncompared'],
+  ])('raises %s only while it lasts', async (alert, metric) => {
+    expect(await query(metric)).toEqual(['0', '0', '0']);
+    const test = {
+      interval: '1m',
+      input_series: Object.entries({ brief: '0x59 1', lasting: '1x60' }).map(([name, values]) => ({
+        series: `${metric}{job="etcd",instance="${name}"}`,
+        values,
+      })),
+      promql_expr_test: [
+        {
+          expr: `count by (instance) (ALERTS{alertname="${alert}",alertstate="firing"})`,
+          eval_time: '1h',
+          exp_samples: [{ labels: '{instance="lasting"}', value: 1 }],
+        },
+      ],
+    };
+    const file = join(dir, `${alert}.yml`);
+    await writeFile(file, JSON.stringify({ rule_files: ['rules.yml'], tests: [test] }));
+    expect(String(execFileSync('promtool', ['test', 'rules', file]))).toContain('SUCCESS');
+  });
+
   it('raises the alert for a member that is down', async () => {
     await cluster.stop('m3');
     const down = 'ALERTS{alertname="EtcdMemberDown", alertstate="pending", ins="etcd-3"}';

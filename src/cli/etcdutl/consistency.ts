@@ -7,8 +7,9 @@ import { effective } from '../../config/start.ts';
 import { checkReached, checkWalReaches, readDigest } from '../../repair/digest-file.ts';
 import { checkPosition } from '../../replica/bootstrap.ts';
 import { StaleBackendError } from '../../replica/bootstrap-error.ts';
-import { hasLostWal, lostWalError } from '../../replica/lost-wal.ts';
+import { hasMarker, readMarkers } from '../../replica/markers.ts';
 import { type GetRow, receivedIndex, storedPosition } from '../../replica/position.ts';
+import { lostWalError, verdictOn } from '../../replica/standing.ts';
 import { type RecoveredLog, recoverLog } from '../../wal/recover.ts';
 import { listSegments } from '../../wal/scan.ts';
 
@@ -39,13 +40,20 @@ export async function readWal({ disk, walDir }: StoppedMember): Promise<Recovere
   return recoverLog(disk, walDir, segments);
 }
 
+/** Throws if the member has found that its data is not its cluster's. It can still be restored. */
+export async function checkStanding({ disk, dataDir }: StoppedMember): Promise<void> {
+  const { config } = configFromOptions({ dataDir });
+  const verdict = verdictOn.markers(config, await readMarkers({ disk, config }));
+  if (verdict.action === 'stop') throw verdict.error;
+}
+
 export async function checkConsistency(
   { disk, dataDir, walDir }: StoppedMember,
   { applied, isReceived }: BackendPosition,
   log: RecoveredLog,
 ): Promise<void> {
   const { config } = configFromOptions({ dataDir });
-  if (await hasLostWal({ disk, config })) {
+  if (await hasMarker({ disk, config }, 'wal-lost')) {
     throw lostWalError(walDir, 'the member lost entries earlier and has not caught up');
   }
   // A received snapshot is installed before its record is written to the WAL.

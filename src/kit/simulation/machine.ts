@@ -46,7 +46,7 @@ export interface Environment extends Wiring {
   readonly monitor: Monitor | null;
   /** Whether leases outlast a stall, as in the server program. In the test kit they do not. */
   readonly toleratesStalls: boolean;
-  /** Whether the members can have only one history, so that they skip the checks for another. */
+  /** Whether founders skip the "already bootstrapped" check. */
   readonly bootstrapsTogether: boolean;
   timerLateMs(): number;
   /** Whether an injected fault explains why a member refuses to run, or refuses a message. */

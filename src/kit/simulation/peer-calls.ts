@@ -102,6 +102,7 @@ export function peerCalls(routes: Routes, from: number, proc: SimProcess): PeerR
         const { header, ...hashed } = await api.hashKv(revision);
         return { ...hashed, revision: header?.revision ?? 0 };
       }),
+    requestComparison: (url, ms) => within(url, ms, async (api) => api.requestComparison?.()),
     close() {},
   };
 }

@@ -14,11 +14,15 @@ export const AIMED_SEEDS = { first: 1, last: 40, limit: 200 } as const;
 /** The seeds of the mode that empties disks. Every third seed uses `--ext-join`. */
 export const EMPTIED_SEEDS = { first: 1, last: 14 } as const;
 
+/** The seeds of the operated mode. Each 40 have every mistake with every way to start. */
+export const OPERATED_SEEDS = { first: 1, last: 80 } as const;
+
 export const MODES = {
   random: { ...CI_SEEDS, options: {} },
   liveness: { ...LIVENESS_SEEDS, options: { isLiveness: true } },
   aimed: { ...AIMED_SEEDS, options: { isAimed: true } },
   emptied: { ...EMPTIED_SEEDS, options: { isEmptied: true } },
+  operated: { ...OPERATED_SEEDS, options: { isOperated: true } },
 } as const;
 
 export interface Expected {
@@ -132,6 +136,21 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
     mode: 'emptied',
     seed: 11,
     failure: LOST_WRITE,
+  },
+  'a member does not compare its data': {
+    mode: 'operated',
+    seed: 5,
+    failure: /is restored alone.* serve different data/,
+  },
+  'a lone founder follows another leader': {
+    mode: 'operated',
+    seed: 40,
+    failure: /^the lone founder .* is emptied.* serve different data/,
+  },
+  'one of two voters waits for a quorum of the others': {
+    mode: 'operated',
+    seed: 72,
+    failure: /of 2 is emptied.* does not serve/,
   },
   'an emptied member follows any leader': { mode: 'emptied', seed: 11, failure: LOST_WRITE },
 };

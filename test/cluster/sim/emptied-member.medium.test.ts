@@ -178,14 +178,17 @@ it('at worst, two members that could serve wait for the third', async () => {
 });
 
 describe('a member that has never run', () => {
-  function founded(): { cluster: Cluster; founders: [Machine, Machine, Machine] } {
+  function founded(extSkipDataCheck = false): {
+    cluster: Cluster;
+    founders: [Machine, Machine, Machine];
+  } {
     const plan = { initialMembers: 3, isStorm: false, isVerbose: false, lateMsMax: 0, flushMs: 0 };
-    const cluster = new Cluster(1, { ...plan, settings: { preVote: true } });
+    const cluster = new Cluster(1, { ...plan, settings: { preVote: true, extSkipDataCheck } });
     return { cluster, founders: cluster.machines.slice(0, 3) as [Machine, Machine, Machine] };
   }
 
-  it('founds a cluster without asking a peer', async () => {
-    const { cluster, founders } = founded();
+  it('founds a cluster without asking a peer whether it has run', async () => {
+    const { cluster, founders } = founded(true);
     for (const machine of founders) machine.boot();
     await cluster.until(1000, () => cluster.running.length === 3);
     const lists = [...cluster.peerPorts.values()].map(({ api }) => vi.spyOn(api, 'members'));
@@ -206,20 +209,35 @@ describe('a member that has never run', () => {
     expect(written(cluster)).toEqual(['early', 'late']);
   });
 
-  it('follows no leader that withholds its member list, and says so', async () => {
+  it('needs the member list of the leader or of another peer, and says so', async () => {
     const { cluster, founders } = founded();
     const [one, two, late] = founders;
     for (const machine of [one, two]) machine.boot();
     await cluster.until(5000);
     const leader = must(cluster.leader, 'there is a leader');
-    const port = must(cluster.peerPorts.get(leader.peerUrl), 'it listens');
-    cluster.peerPorts.delete(leader.peerUrl);
+    const { peerUrl } = leader === one ? two : one;
+    const port = must(cluster.peerPorts.get(peerUrl), 'it listens');
+    cluster.peerPorts.clear();
     late.boot();
     await cluster.until(5000);
     const { replica } = runningOn(late);
     expect([replica.lead, replica.awaited?.members]).toEqual([null, [addressOf(leader)]]);
-    cluster.peerPorts.set(leader.peerUrl, port);
+    cluster.peerPorts.set(peerUrl, port);
     expect(await cluster.until(2000, () => cluster.frontends.has(late.clientUrl))).toBe(true);
-    expect(replica.awaited).toBeNull();
+    expect([replica.awaited, cluster.leader]).toEqual([null, leader]);
   });
+});
+
+it('an emptied member that cannot dial the candidate learns of its loss from another peer', async () => {
+  const { cluster, leader, lagging, emptied } = await withLaggingMember();
+  leader.boot();
+  await cluster.until(1000, () => leader.running !== null);
+  vi.spyOn(runningOn(leader).replica.peers, 'send').mockImplementation(() => {});
+  cluster.peerPorts.delete(lagging.peerUrl);
+  restartEmpty(emptied, 'new');
+  await cluster.until(10_000);
+  expect([cluster.leader, runningOn(emptied).replica.awaited?.reason]).toEqual([
+    undefined,
+    LOST_WAL,
+  ]);
 });

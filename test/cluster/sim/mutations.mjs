@@ -248,6 +248,19 @@ export const mutations = {
       to: '',
     },
   ],
+  'a member does not compare its data': [
+    {
+      file: 'src/member/run.ts',
+      from: 'dataCheck = config.extSkipDataCheck',
+      to: 'dataCheck = true',
+    },
+  ],
+  'a lone founder follows another leader': [
+    { file: 'src/replica/wal-guard.ts', from: 'this.#isRival(message)', to: 'false' },
+  ],
+  'one of two voters waits for a quorum of the others': [
+    { file: 'src/replica/standing.ts', from: 'list !== null && !needsRecovery(list)', to: 'false' },
+  ],
   'an emptied member follows any leader': [
     { file: 'src/raft/step.ts', from: 'if (core.recovery !== null) {', to: 'if (false) {' },
     { file: 'src/raft/follower.ts', from: 'core.recovery === null ? index', to: 'true ? index' },

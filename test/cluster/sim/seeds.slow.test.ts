@@ -2,7 +2,15 @@
 
 import { describe, expect, it } from 'vitest';
 import { RARE_STATES } from '../../../src/base/rare-states.ts';
-import { AIMED_SEEDS, CI_SEEDS, EMPTIED_SEEDS, LIVENESS_SEEDS } from './ci-seeds.ts';
+import {
+  AIMED_SEEDS,
+  CI_SEEDS,
+  EMPTIED_SEEDS,
+  LIVENESS_SEEDS,
+  OPERATED_SEEDS,
+} from './ci-seeds.ts';
+import { MISTAKES, STARTS } from './operated/mistakes.ts';
+import { PROCEDURES } from './operated/procedures.ts';
 import { simulate } from './simulation.ts';
 
 const SEEDS_PER_TEST = 20;
@@ -128,6 +136,23 @@ it('emptied disks lose no acknowledged write', { timeout: TIMEOUT_MS }, async ()
   for (let seed: number = EMPTIED_SEEDS.first; seed <= EMPTIED_SEEDS.last; seed++) {
     const { failure, counts } = await simulate(seed, { isEmptied: true });
     if (failure !== null) throw new Error(`emptied seed ${seed}`, { cause: failure });
+    for (const name of counts.keys()) missing.delete(name);
+  }
+  expect([...missing]).toEqual([]);
+});
+
+it("an operator's procedures raise no alarm, and mistakes do", {
+  timeout: TIMEOUT_MS,
+}, async () => {
+  const steps = Object.keys({ ...PROCEDURES, ...MISTAKES, ...STARTS });
+  const missing = new Set([
+    ...steps.map((name) => `operator: ${name}`),
+    'odd members stopped',
+    'differences reported',
+  ]);
+  for (let seed: number = OPERATED_SEEDS.first; seed <= OPERATED_SEEDS.last; seed++) {
+    const { failure, counts } = await simulate(seed, { isOperated: true });
+    if (failure !== null) throw new Error(`operated seed ${seed}`, { cause: failure });
     for (const name of counts.keys()) missing.delete(name);
   }
   expect([...missing]).toEqual([]);

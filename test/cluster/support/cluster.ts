@@ -163,6 +163,17 @@ export class Cluster {
     await member.ready();
   }
 
+  /** Empties a stopped member, and restores `backup` for it under the cluster's own IDs. */
+  async restore(member: Member, backup: string, [tool = '', ...args]: readonly string[]) {
+    await member.wipe();
+    await run(tool, [
+      ...[...args, 'snapshot', 'restore', backup, TOKEN],
+      ...[`--data-dir=${member.dataDir}`, `--name=${member.name}`],
+      `--initial-advertise-peer-urls=${member.peerUrl}`,
+      `--initial-cluster=${this.members.map(({ entry }) => entry).join()}`,
+    ]);
+  }
+
   /** Member id in the form etcdctl takes. */
   async idOf(member: Member): Promise<string> {
     const { memberId } = headerOf(await member.api.must('Maintenance/Status', {}));

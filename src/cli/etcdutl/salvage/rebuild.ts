@@ -17,7 +17,7 @@ import { systemRandom } from '../../../platform/random.ts';
 import { memberIds } from '../../../raft/membership.ts';
 import { readDigest } from '../../../repair/digest-file.ts';
 import { entryProblem } from '../../../replica/entry.ts';
-import { hasLostWal } from '../../../replica/lost-wal.ts';
+import { hasMarker } from '../../../replica/markers.ts';
 import { openState } from '../../../replica/open-state.ts';
 import { flushState, type Rebuilding } from '../../../replica/replay.ts';
 import type { StateDigest } from '../../../replica/state-digest.ts';
@@ -142,7 +142,7 @@ async function applyTail(
     else losses.add(loss.kind, loss.name, loss.reason, loss.state);
   }
   if (tail.isTorn) losses.doubtEveryKind(TORN);
-  if (await hasLostWal(target)) problem = 'the member had lost entries';
+  if (await hasMarker(target, 'wal-lost')) problem = 'the member had lost entries';
   if (problem === null) return;
   for (const entry of tail.later) catchUp.skip(entry, problem);
   finish(

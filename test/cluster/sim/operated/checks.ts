@@ -22,7 +22,8 @@ export function read(site: Site, machine: Machine) {
     return {
       machine,
       clusterId: replica.clusterId,
-      peerUrls: members.flatMap(({ peerUrls }) => peerUrls),
+      memberId: replica.memberId,
+      memberIds: members.map(({ id }) => id),
       keys: new Set<string>(pairs.map(({ key }) => key)),
       data: `${header?.revision}: ${pairs.map(({ key, modRevision }) => `${key}@${modRevision}`)}`,
     };
@@ -53,7 +54,7 @@ async function difference(site: Site, mayDiffer: boolean): Promise<string | null
   const serving = states.filter((state) => state !== null);
   for (const a of serving) {
     for (const b of serving) {
-      const talk = a.clusterId === b.clusterId && a.peerUrls.includes(b.machine.peerUrl);
+      const talk = a.clusterId === b.clusterId && a.memberIds.includes(b.memberId);
       if (!talk || a.data === b.data) continue;
       if (mayDiffer && (saysSo(site, a.machine) || saysSo(site, b.machine))) continue;
       return `${a.machine.name} and ${b.machine.name} serve different data\n${a.data}\n${b.data}`;

@@ -38,7 +38,7 @@ export async function operate(seed: number, isVerbose: boolean) {
 async function play(site: Site, size: number): Promise<void> {
   const { random } = site;
   await (site.plan.seed % 2 === 0 ? grow : foundTogether)(site, size);
-  for (let left = random.below(4); ; left--) {
+  for (let left = oneOf(random, [0, 0, 1, 2, 4]); ; left--) {
     await site.write(oneOf(random, site.members), random.below(10));
     await checkServing(site, site.members);
     await site.until(3000);
@@ -61,7 +61,10 @@ function choose<T>(site: Site, table: Record<string, T>, at?: number): { name: s
 
 async function oneMistake(site: Site): Promise<void> {
   const { random, members } = site;
-  const victim = oneOf(random, [must(members[0], 'there are members'), oneOf(random, members)]);
+  const victim = must(
+    members[random.below(4) === 0 ? random.below(members.length) : 0],
+    'a member',
+  );
   const others = site.others(victim);
   // Any 40 consecutive seeds combine each mistake with each start and each way to found.
   const turn = site.plan.seed >> 1;

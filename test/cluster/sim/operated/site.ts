@@ -19,6 +19,7 @@ import { selfJoinOf } from '../data-loss.ts';
 const HOSTS = 5;
 const RESTART_MS = 3000;
 const CALL_MS = 8000;
+const EVENTS_MAX = 500_000;
 export const PATIENCE_MS = 60_000;
 
 /** An error that a member has logged, or with which it has exited. */
@@ -89,7 +90,10 @@ export class Site extends SimulatedCluster {
 
   /** Runs for at most `ms`, and returns whether `isReached` held. Throws if a member has crashed. */
   async until(ms: number, isReached = (): boolean => false): Promise<boolean> {
-    await this.timeline.run(this.timeline.nowMs + ms, () => this.isOver || isReached());
+    const { timeline } = this;
+    const isFlooded = (): boolean => timeline.step > EVENTS_MAX;
+    await timeline.run(timeline.nowMs + ms, () => this.isOver || isFlooded() || isReached());
+    if (isFlooded()) throw new Error('members exchange messages without end');
     if (this.failure !== null) throw this.failure;
     return isReached();
   }

@@ -1,0 +1,231 @@
+/**
+ * Compares this member's keys with its peers', through requests that Go's etcd serves too.
+ *
+ * Equal hashes are not enough: a member that has applied the log on top of a backup has the others'
+ * history, and then more. So the revisions are compared as well, after linearizable reads.
+ *
+ * Invariant: `different` is a contradiction between two committed states. A member that lags,
+ * compacts or does not respond gives `unknown` or `unreachable`.
+ */
+
+import { EtcdError, errors } from '../base/errors.ts';
+import { type Clock, isDamage } from '../base/ports.ts';
+import type { LeaseId, MemberId, Revision } from '../base/types.ts';
+import { compareHash, EMPTY_HASH, type HashResult } from '../mvcc/hash.ts';
+import type { PeerClient, PeerHash } from '../peer/client.ts';
+import { reasonOf } from '../peer/exchange.ts';
+import type { PeerAddress } from '../raft/peers.ts';
+import type { Replica } from '../replica/replica.ts';
+import { isQuorum } from './quorum.ts';
+
+export interface ComparisonDeps {
+  readonly replica: Pick<
+    Replica,
+    'clusterId' | 'lead' | 'term' | 'view' | 'hashKv' | 'readBarrier' | 'stopping'
+  >;
+  readonly peers: Pick<
+    PeerClient,
+    'members' | 'version' | 'downgradeEnabled' | 'leaseTimeToLive' | 'hashKv'
+  >;
+  readonly clock: Pick<Clock, 'monotonic'>;
+  /** The timeout of the requests that read no keys. */
+  readonly probeTimeoutMs: number;
+}
+
+export type Finding = { readonly id: MemberId; readonly detail: string } & (
+  | { readonly result: 'same' | 'different' | 'unknown'; readonly url: string }
+  | { readonly result: 'unreachable' }
+);
+
+/** A peer reads all of its keys and values for a hash. */
+const HASH_TIMEOUT_MS = 120_000;
+const NO_LEASE = 0n as LeaseId;
+
+/** One comparison, of the state at the time of its construction, with any number of peers. */
+export class Comparison {
+  readonly #deps: ComparisonDeps;
+  readonly #caughtUpAt: Revision | null;
+  readonly #revision: Revision;
+  readonly #requested: Revision;
+  readonly #ownHashes = new Map<Revision, Promise<HashResult | EtcdError>>();
+
+  /** `caughtUpAt` is the revision at which the member caught up. Before that, none is `same`. */
+  constructor(deps: ComparisonDeps, caughtUpAt: Revision | null) {
+    const { revision, compactRevision } = deps.replica.view().store;
+    this.#deps = deps;
+    this.#caughtUpAt = caughtUpAt;
+    this.#revision = revision;
+    // For the compacted revision, members that have not restarted since return a stored hash of the
+    // history before the compaction. All hash it afresh as 0, the current revision.
+    this.#requested = revision === compactRevision ? 0 : revision;
+  }
+
+  async with({ id, peerUrls }: PeerAddress): Promise<Finding> {
+    const { replica, peers, probeTimeoutMs } = this.#deps;
+    let detail = 'it is in another cluster';
+    for (const url of peerUrls) {
+      // Older versions of etcd hash for a member of any cluster.
+      const list = await peers.members(url, probeTimeoutMs).catch(reasonOf);
+      if (typeof list === 'string') detail = list;
+      else if (list.clusterId === replica.clusterId) {
+        return { id, url, ...(await this.#compare(id, url)) };
+      }
+    }
+    return { id, result: 'unreachable', detail };
+  }
+
+  async #compare(id: MemberId, url: string) {
+    const { replica } = this.#deps;
+    const { term } = replica;
+    const before = this.#revision;
+    const hasRead = await catchUp(this.#deps, url);
+    const isOld = !hasRead && (await this.#isOld(url));
+    if (typeof isOld === 'string') return { result: 'unknown', detail: isOld } as const;
+    const hasApplied = isOld && id === replica.lead && (await this.#catchUpOldLeader(url));
+    // Both begin together, so that a compaction rarely falls between them.
+    let [own, theirs] = await Promise.all([
+      this.#ownHash(this.#requested),
+      // With its default logger, etcd 3.4 does not respond if it lacks the revision.
+      this.#theirHash(url, isOld ? 0 : this.#requested),
+    ]);
+    if (typeof theirs === 'string') return { result: 'unknown', detail: theirs } as const;
+    const isCurrent = this.#caughtUpAt !== null && (await succeeds(replica.readBarrier()));
+    const after = replica.view().store.revision;
+    const isIdle = isCurrent && after === before && replica.term === term;
+
+    const lacks = theirs.revision < before && (hasRead || (hasApplied && isIdle));
+    const revisions = `it is at revision ${theirs.revision}, and this member at ${after}`;
+    if (lacks || (isCurrent && theirs.revision > after)) {
+      return { result: 'different', detail: revisions } as const;
+    }
+    const { hashRevision: at } = theirs;
+    if (own instanceof EtcdError || own.hashRevision !== at) own = await this.#ownHash(at);
+    if (own instanceof EtcdError) return { result: 'unknown', detail: own.message } as const;
+    const result = compareHash(own, theirs);
+    // Two histories may have the same beginning. They part at the first write after the catch-up.
+    const coversAll = isCurrent && (at === after || at > (this.#caughtUpAt ?? at));
+    if (result === 'same' && !coversAll) return { result: 'unknown', detail: revisions } as const;
+    const detail = `at revision ${at}, it has ${describe(theirs)}, and this member ${describe(own)}`;
+    return { result, detail };
+  }
+
+  /** Whether the peer runs etcd 3.4. A text says why that is not known. */
+  #isOld(url: string): Promise<boolean | string> {
+    const { peers, probeTimeoutMs } = this.#deps;
+    return peers
+      .version(url, probeTimeoutMs)
+      .then(({ server }) => /^3\.4\./.test(server), reasonOf);
+  }
+
+  /**
+   * The peer port of etcd 3.4 has no linearizable read. But its leader applies the committed entries
+   * before it looks up a lease, which is as good while the term stays and nothing is written.
+   */
+  #catchUpOldLeader(url: string): Promise<boolean> {
+    const { replica, peers } = this.#deps;
+    return peers.leaseTimeToLive(url, NO_LEASE, false, replica.stopping).then(
+      () => true,
+      (error: unknown) => error === errors.leaseNotFound,
+    );
+  }
+
+  /** A peer that does not have the revision hashes its current one. A text says why that failed. */
+  #theirHash(url: string, revision: Revision): Promise<PeerHash | string> {
+    return hashAt(this.#deps, url, revision)
+      .catch((error: unknown) => {
+        if (error !== errors.futureRev && error !== errors.compacted) throw error;
+        return hashAt(this.#deps, url, 0);
+      })
+      .catch(reasonOf);
+  }
+
+  #ownHash(revision: Revision): Promise<HashResult | EtcdError> {
+    const { replica } = this.#deps;
+    const hash =
+      this.#ownHashes.get(revision) ??
+      replica.hashKv(revision).catch((error: unknown) => {
+        if (replica.stopping.aborted) return errors.stopped;
+        // The backend has told the supervisor, which repairs it.
+        if (isDamage(error)) return errors.storageDamaged;
+        throw error;
+      });
+    this.#ownHashes.set(revision, hash);
+    return hash;
+  }
+}
+
+/** Returns a quorum of peers that have the same data, which is not this member's, or `null`. */
+export async function opposingQuorum(
+  deps: ComparisonDeps,
+  findings: readonly Finding[],
+): Promise<readonly MemberId[] | null> {
+  const members = deps.replica.view().members.list();
+  const opposes = (group: readonly Finding[]): boolean =>
+    group.some(({ result }) => result === 'different') &&
+    isQuorum(
+      members.filter((member) => group.some(({ id }) => id === member.id)),
+      members,
+    );
+  const hashAll = async (group: readonly Finding[], revision: Revision, ms?: number) => {
+    const requests = group.map(async (one) => {
+      if (one.result === 'unreachable') return [];
+      await catchUp(deps, one.url);
+      const hash = await hashAt(deps, one.url, revision, ms).catch(reasonOf);
+      return typeof hash === 'string' ? [] : [{ ...one, ...hash }];
+    });
+    return (await Promise.all(requests)).flat();
+  };
+  const quorumIn = (hashed: readonly (Finding & PeerHash)[]): readonly MemberId[] | undefined =>
+    hashed
+      .map((a) =>
+        hashed.filter((b) => a.hashRevision === b.hashRevision && compareHash(a, b) === 'same'),
+      )
+      .find(opposes)
+      ?.map(({ id }) => id);
+
+  const candidates = findings.filter(
+    ({ result }) => result === 'different' || result === 'unknown',
+  );
+  if (!opposes(candidates)) return null;
+  const beganMs = deps.clock.monotonic();
+  const current = await hashAll(candidates, 0);
+  // Short, for an etcd 3.4 that lacks the revision and stays silent.
+  const timeoutMs = deps.probeTimeoutMs + 2 * (deps.clock.monotonic() - beganMs);
+  let quorum = quorumIn(current);
+  // Under writes, each has hashed another revision. Only those that were behind are asked again,
+  // because a common beginning is no agreement.
+  for (const latest of current) {
+    const behind = current.filter((one) => one !== latest && one.revision <= latest.revision);
+    if (quorum !== undefined || !opposes([latest, ...behind])) continue;
+    quorum = quorumIn(await hashAll([latest, ...behind], latest.revision, timeoutMs));
+  }
+  return quorum ?? null;
+}
+
+/** Whether the peer has applied all that was committed: this status is a linearizable read. */
+function catchUp({ peers, probeTimeoutMs }: ComparisonDeps, url: string): Promise<boolean> {
+  return succeeds(peers.downgradeEnabled(url, probeTimeoutMs));
+}
+
+async function hashAt(
+  { replica, peers }: ComparisonDeps,
+  url: string,
+  revision: Revision,
+  timeoutMs = HASH_TIMEOUT_MS,
+) {
+  const { clusterId, stopping } = replica;
+  const hash = await peers.hashKv(url, revision, clusterId, timeoutMs, stopping);
+  // etcd: after a compaction to 0, revision 0 gets that compaction's hash. It equals no other.
+  const isStored = revision === 0 && hash.revision > 1 && hash.compactRevision < 0;
+  const compactRevision = isStored && hash.hash === EMPTY_HASH ? Number.NaN : hash.compactRevision;
+  // Before 3.6, etcd does not say which revision it has hashed.
+  return { ...hash, compactRevision, hashRevision: revision || hash.revision };
+}
+
+async function succeeds(request: Promise<unknown>): Promise<boolean> {
+  return (await request.then(() => null, reasonOf)) === null;
+}
+
+function describe({ hash, compactRevision }: HashResult | PeerHash): string {
+  return `hash ${hash}${compactRevision > 0 ? ` (compacted at ${compactRevision})` : ''}`;
+}

@@ -1,0 +1,138 @@
+// A member whose data has another history stops, beside this build and each Go etcd, and no other does.
+
+import { execFile } from 'node:child_process';
+import { existsSync } from 'node:fs';
+import { promisify } from 'node:util';
+import { describe, expect, it } from 'vitest';
+import { must } from '../../src/base/assert.ts';
+import { findBinaries } from '../compat/binaries.ts';
+import { type Cluster, withCluster } from './support/cluster.ts';
+import { damageNewestPair } from './support/damage.ts';
+import type { Member } from './support/member.ts';
+import { findPrograms, type Program } from './support/programs.ts';
+
+const { tested, others, ctl } = await findPrograms();
+const ETCDUTL = [process.execPath, 'dist/etcdutl.js'];
+const IS_ODD = "this member's data is not its cluster's";
+
+const put = (member: Member, key: string) =>
+  member.api.must('KV/Put', { key: Buffer.from(key), value: Buffer.from('v') });
+
+async function found(cluster: Cluster, peers: Program) {
+  await cluster.found([peers, peers, tested]);
+  const [one, two, odd] = cluster.members as [Member, Member, Member];
+  await cluster.moveLeader(one);
+  await put(one, 'lock');
+  await cluster.agree();
+  return { one, two, odd };
+}
+
+async function save(cluster: Cluster, at: Member): Promise<string> {
+  await cluster.ctl(['snapshot', 'save', `${at.dataDir}.db`], [at]);
+  return `${at.dataDir}.db`;
+}
+
+async function expectStop(cluster: Cluster, odd: Member, cause: string): Promise<void> {
+  expect(await odd.ended(30_000)).toMatchObject({ code: 1 });
+  expect(odd.log).toContain(IS_ODD);
+  expect(odd.log).toContain(cause);
+  for (const member of cluster.followersOf(odd)) await put(member, 'after');
+  expect(await cluster.ctl(['alarm', 'list'])).toBe('');
+  cluster.launch(odd);
+  expect(await odd.ended()).toMatchObject({ code: 1 });
+  expect(odd.log).toContain(IS_ODD);
+  expect(odd.log).not.toContain('now serving peer');
+}
+
+describe.each([tested, ...others])('beside $label', (peers) => {
+  it('a member that is restored alone never serves', () =>
+    withCluster({ ctl }, async (cluster) => {
+      const { one, two, odd } = await found(cluster, peers);
+      await odd.stop();
+      await cluster.restore(odd, await save(cluster, one), ETCDUTL);
+      await cluster.moveLeader(two);
+      cluster.launch(odd);
+      await odd.ended(30_000);
+      expect(odd.log).not.toContain('ready to serve client requests');
+      await expectStop(cluster, odd, 'the same backup');
+      const verify = promisify(execFile)('node', ['dist/etcdutl.js', 'verify', odd.dataDir]);
+      await expect(verify).rejects.toMatchObject({
+        code: 1,
+        stdout: expect.stringContaining(IS_ODD),
+      });
+    }));
+
+  it('a member with one wrong byte replaces itself with --ext-join', () =>
+    withCluster({ ctl }, async (cluster) => {
+      const { one, odd } = await found(cluster, peers);
+      await odd.stop();
+      await damageNewestPair(odd);
+      cluster.launch(odd, [`--ext-join=${one.url}`]);
+      await expect.poll(() => odd.log, { timeout: 60_000 }).toContain('as a voting member');
+      expect(existsSync(`${odd.dataDir}/set-aside-1/member/diverged`)).toBe(true);
+      await cluster.agree();
+    }));
+});
+
+it.each(['at once', 'before the others'])('an emptied founder stops if it starts %s', (when) =>
+  withCluster({ ctl, flags: ['--strict-reconfig-check=false'] }, async (cluster) => {
+    await cluster.found([tested]);
+    const [founder] = cluster.members as [Member];
+    await put(founder, 'old');
+    const leader = await cluster.join(must(others.at(-1), 'there is an etcd'), false);
+    const joined = [leader, await cluster.join(tested, false)];
+    await cluster.moveLeader(leader);
+    await founder.kill();
+    await founder.wipe();
+    if (when === 'at once') cluster.launch(founder);
+    else {
+      await Promise.all(joined.map((member) => member.kill()));
+      await cluster.restart(founder);
+      await put(founder, 'new');
+      await Promise.all(joined.map((member) => cluster.restart(member)));
+    }
+    await expectStop(cluster, founder, 'founded the cluster again');
+  }),
+);
+
+it('members that are restored from different backups say so', () =>
+  withCluster({ ctl }, async (cluster) => {
+    await found(cluster, tested);
+    for (const member of cluster.members) {
+      await put(member, 'more');
+      await save(cluster, member);
+    }
+    await Promise.all(cluster.members.map((member) => member.kill()));
+    for (const one of cluster.members) await cluster.restore(one, `${one.dataDir}.db`, ETCDUTL);
+    await Promise.all(cluster.members.map((member) => cluster.restart(member)));
+    for (const member of cluster.members) {
+      const metrics = async () => (await fetch(`${member.url}/metrics`)).text();
+      await expect.poll(metrics).toContain('\netcd_ext_data_differing_peers 2\n');
+      expect(await metrics()).toContain('\netcd_ext_data_uncompared 1\n');
+      expect(member.log).toContain('members have different data');
+    }
+  }));
+
+it.each((await findBinaries()).restorers)(
+  'a member that the tool of $version has restored counts at once, also if it starts late',
+  ({ path, version }) =>
+    withCluster({ ctl }, async (cluster) => {
+      const program = must(
+        others.find((one) => one.version === version),
+        'its etcd',
+      );
+      const { one, two, odd: late } = await found(cluster, program);
+      const backup = await save(cluster, one);
+      for (const member of cluster.members) {
+        await member.kill();
+        await cluster.restore(member, backup, [path]);
+        member.program = tested;
+      }
+      await Promise.all([cluster.restart(one), cluster.restart(two)]);
+      await one.stop();
+      await cluster.restart(late);
+      await put(late, 'after');
+      expect(late.log).toContain('this member has the same keys as a quorum');
+      expect(late.log).not.toContain('has run before');
+    }),
+);

@@ -1,0 +1,246 @@
+/** The comparison of members' data, on each kind of harm and on the innocent cases that resemble it. */
+
+import { describe, expect, it, vi } from 'vitest';
+import { must } from '../../../../src/base/assert.ts';
+import { deleteRequest } from '../../../../src/client/txn.ts';
+import type { Settings } from '../../../../src/config/flags.ts';
+import type { Machine } from '../../../../src/kit/simulation/machine.ts';
+import { LOCAL_CALLER } from '../../../../src/server/calls/access.ts';
+import { restore, save } from './backups.ts';
+import { checkNoAlarm, checkSameData, checkServing, IS_ODD, read, saysSo } from './checks.ts';
+import { MISTAKES, STARTS } from './mistakes.ts';
+import { foundTogether, grow, PROCEDURES, whenServing } from './procedures.ts';
+import { Site } from './site.ts';
+
+/** No snapshot replaces the wrong data by chance. */
+const LONG_LOG = { snapshotCount: 10_000, snapshotCatchupEntries: 5000 };
+
+async function running(found = foundTogether, size = 3, settings: Partial<Settings> = {}) {
+  const site = new Site(1, { ...LONG_LOG, ...settings });
+  const info = vi.fn();
+  Object.assign(site, { log: { ...site.log, info } });
+  await found(site, size);
+  const [a, b, c] = site.members as [Machine, Machine, Machine];
+  await site.write(a, 20);
+  await site.until(2000);
+  info.mockClear();
+  const hasLogged = (text: string) => info.mock.calls.some(([line]) => line.includes(text));
+  return { site, a, b, c, hasLogged };
+}
+
+const CONFIRMED = 'has the same keys as a quorum';
+const stopped = ({ complaints }: Site) => [
+  ...new Set(complaints.filter(({ text }) => IS_ODD.test(text)).map(({ machine }) => machine.name)),
+];
+const files = ({ disk }: Machine) => disk.list('data/member');
+const apiOf = (site: Site, { peerUrl }: Machine) =>
+  must(site.peerPorts.get(peerUrl), 'it runs').api;
+
+/** Leaves `machine` restored and stopped, under a leader that expects nothing of its log. */
+async function restoreAlone(site: Site, machine: Machine): Promise<void> {
+  const backup = must(await save(site, machine), 'it serves');
+  await site.empty(machine);
+  await restore(site, machine, backup);
+  await STARTS['after an election'](site, []);
+}
+
+/** Restores each member from a backup that has `writes` more keys than the one before. */
+async function restoreApart(site: Site, writes: readonly number[]): Promise<void> {
+  const backups = new Map();
+  for (const [i, machine] of site.members.entries()) {
+    await site.write(machine, writes[i]);
+    backups.set(machine, await save(site, machine));
+  }
+  await site.empty(...site.members);
+  for (const [machine, backup] of backups) await restore(site, machine, backup);
+  site.acknowledged.clear();
+}
+
+describe('the member from which a cluster grew loses its disk', () => {
+  it.each(Object.entries(STARTS))('and stops if it starts %s', async (_, start) => {
+    const { site, a, b, c } = await running(grow);
+    const acknowledged = new Map(site.acknowledged);
+    await site.empty(a);
+    await start(site, [a]);
+    await site.until(8000);
+    expect(stopped(site)).toEqual([a.name]);
+    site.acknowledged = acknowledged;
+    await checkServing(site, [b, c]);
+    await site.stop(b, c);
+    expect(await site.until(10_000, () => a.running !== null)).toBe(false);
+  });
+
+  it('and only reports a peer that has no quorum', async () => {
+    const { site, a, b } = await running(grow, 2);
+    await site.empty(a);
+    site.start(a);
+    await site.until(10_000);
+    expect([stopped(site), saysSo(site, a), saysSo(site, b)]).toEqual([[], true, true]);
+  });
+});
+
+it('a forced member does not stop for a leader that it has removed', async () => {
+  const { site, a } = await running();
+  await MISTAKES['forced beside the others'](site, a);
+  await STARTS['after an election'](site, [a]);
+  await site.until(5000);
+  await checkServing(site, [a]);
+  expect(stopped(site)).toEqual([]);
+});
+
+it('one of two voters recovers, although the leader has revealed its loss', async () => {
+  const { site } = await running(foundTogether, 2, { electionTimeout: 5000 });
+  const [follower] = site.others(must(site.leader, 'there is a leader')) as [Machine];
+  await MISTAKES['emptied, with the state existing'](site, follower);
+  site.start(follower);
+  await checkServing(site, site.members);
+  expect(site.complaints.map(({ text }) => text).join()).toContain('more was acknowledged');
+});
+
+describe('a member that is restored alone', () => {
+  it.each([false, true])('never serves, and keeps its data (writes: %s)', async (isBusy) => {
+    const { site, a, b, c } = await running();
+    await restoreAlone(site, a);
+    site.isBusy = isBusy;
+    site.start(a);
+    expect(await site.until(15_000, () => site.accepts(a))).toBe(false);
+    expect(stopped(site)).toEqual([a.name]);
+    expect(await files(a)).toEqual(expect.arrayContaining(['diverged', 'snap', 'wal']));
+    await site.write(b);
+    await checkServing(site, [b, c]);
+    expect(site.complaints.filter(({ machine }) => machine !== a)).toEqual([]);
+  });
+
+  it('does not serve after a crash between its catch-up and the comparison', async () => {
+    const { site, a, b } = await running();
+    await restoreAlone(site, a);
+    const asked = vi.spyOn(apiOf(site, b), 'hashKv');
+    site.start(a);
+    expect(await site.until(5000, () => asked.mock.calls.length > 0)).toBe(true);
+    a.losePower();
+    expect(await site.until(15_000, () => site.accepts(a))).toBe(false);
+    expect(stopped(site)).toEqual([a.name]);
+  });
+
+  it('replaces itself with --ext-join', async () => {
+    const { site, a } = await running();
+    await restoreAlone(site, a);
+    site.addExtJoin(a);
+    site.start(a);
+    await checkServing(site, site.members);
+    await checkSameData(site, false);
+    expect(await a.disk.list('data/set-aside-1/member')).toContain('diverged');
+  });
+
+  it.each(['extSkipDataCheck', 'forceNewCluster'])('can be started with %s', async (setting) => {
+    const { site, a } = await running();
+    await restoreAlone(site, a);
+    site.start(a);
+    expect(await site.until(5000, () => stopped(site).length > 0)).toBe(true);
+    if (setting === 'forceNewCluster') a.forcesNewCluster = true;
+    else Object.assign(site.config, { [setting]: true });
+    await checkServing(site, [a]);
+    expect((await files(a)).includes('diverged')).toBe(setting === 'extSkipDataCheck');
+  });
+
+  it('serves while it cannot be compared, and stops once it can', async () => {
+    const { site, a, b, c } = await running();
+    await restoreAlone(site, a);
+    for (const peer of [b, c]) vi.spyOn(apiOf(site, peer), 'hashKv').mockRejectedValue(new Error());
+    site.start(a);
+    await site.until(20_000);
+    expect([site.accepts(a), stopped(site)]).toEqual([true, []]);
+    expect(await files(a)).toContain('uncompared');
+    vi.restoreAllMocks();
+    await site.until(61_000);
+    expect(stopped(site)).toEqual([a.name]);
+  });
+});
+
+describe('members that are restored from different backups', () => {
+  it.each([false, true])('all say so, and none stops (writes: %s)', async (isBusy) => {
+    const { site } = await running();
+    await restoreApart(site, [0, 1, 1]);
+    site.isBusy = isBusy;
+    await site.startInAnyOrder();
+    await site.until(30_000);
+    expect(site.members.map((one) => saysSo(site, one))).toEqual([true, true, true]);
+    await checkServing(site, site.members);
+    expect(stopped(site)).toEqual([]);
+  });
+
+  it('lose the odd one when a quorum has started, and it replaces itself', async () => {
+    const { site, a, b, c, hasLogged } = await running();
+    await restoreApart(site, [0, 1, 0]);
+    site.addExtJoin(a);
+    await site.startInAnyOrder([a, b]);
+    await site.until(100_000);
+    await site.write(b, 3);
+    expect([saysSo(site, a), saysSo(site, b)]).toEqual([true, true]);
+    const { proc, memberId } = a;
+    site.start(c);
+    await site.until(15_000);
+    await checkServing(site, site.members);
+    await checkSameData(site, false);
+    expect([a.proc === proc, a.memberId === memberId]).toEqual([true, false]);
+    expect(hasLogged('no peer that responds has different data any more')).toBe(true);
+  });
+});
+
+it('the directory of an earlier deployment does not take over, despite its higher term', async () => {
+  const { site, a, b, c } = await running();
+  for (let i = 0; i < 5; i++) await STARTS['after an election'](site, []);
+  await PROCEDURES['deploy again with the same settings'](site);
+  const old = site.copies.get(a)?.at(-1);
+  await site.write(b, 30);
+  await site.stop(a);
+  await checkServing(site, [b, c]);
+  a.disk.replace(old);
+  site.start(a);
+  await site.until(10_000);
+  expect(stopped(site)).toEqual([a.name]);
+  await checkServing(site, [b, c]);
+});
+
+describe('an ordinary restart', () => {
+  it('serves before any hash, and is compared once', async () => {
+    const { site, a, b, hasLogged } = await running();
+    const asked = vi.spyOn(apiOf(site, b), 'hashKv');
+    await PROCEDURES['restart one'](site, a);
+    await whenServing(site);
+    expect(await read(site, a)).not.toBeNull();
+    expect([asked.mock.calls.length, hasLogged(CONFIRMED)]).toEqual([0, false]);
+    expect(await site.until(1000, () => hasLogged(CONFIRMED))).toBe(true);
+    await site.until(100_000);
+    expect(asked).toHaveBeenCalledOnce();
+  });
+
+  it.each([
+    ['at the current revision', 'k0', 0],
+    ['in progress, with no key left', { prefix: '' }, 20_000],
+  ])('is confirmed after a compaction %s', async (_, target, compactionSleepInterval) => {
+    const { site, a, b, hasLogged } = await running(foundTogether, 3, { compactionSleepInterval });
+    await site.call(b, async ({ served: { services }, replica }) => {
+      await services.kv.deleteRange(deleteRequest(target), LOCAL_CALLER);
+      await services.kv.compact({ revision: replica.view().store.revision, physical: false });
+    });
+    Object.assign(site.config, { compactionSleepInterval: 0 });
+    await PROCEDURES['restart one'](site, a);
+    expect(await site.until(10_000, () => hasLogged(CONFIRMED))).toBe(
+      compactionSleepInterval === 0,
+    );
+    expect(await site.until(300_000, () => hasLogged(CONFIRMED))).toBe(true);
+    checkNoAlarm(site);
+  });
+
+  it('does not take a peer that lags for one that differs', async () => {
+    const { site, a, b, c, hasLogged } = await running();
+    await PROCEDURES['move the leader'](site, b);
+    site.network.isIgnored = ({ to, type }) => to === c.memberId && type === 'app';
+    await site.write(b, 5);
+    await PROCEDURES['restart one'](site, a);
+    await site.until(30_000);
+    expect(hasLogged(CONFIRMED)).toBe(true);
+    checkNoAlarm(site);
+  });
+});
