@@ -158,4 +158,47 @@ const takeOver: Row = {
   },
 };
 
-export const OPERATIONS: readonly Row[] = [start, million, backup, etcdctl, takeOver];
+/** Longer than the pause before a comparison and its hashes together. */
+const COMPARED_MS = 4000;
+
+const compared = (name: string, peers: 'own' | 'etcd'): Row => ({
+  name,
+  group: 'other',
+  title: (scale) =>
+    `a follower of three with ${keysOf(scaled(MILLION, scale))}${peers === 'etcd' ? ', beside etcd' : ''}`,
+  lines: [
+    { figure: 'restartMs', what: 'restart after SIGKILL to first write, ms' },
+    { figure: 'usualP99', what: "p99 of the leader's puts, one every 2 ms, before it, ms" },
+    { figure: 'p99', what: 'the same in the 4 s after it, with the comparison, ms' },
+  ],
+  async measure({ cluster, side, scale }) {
+    const others = peers === 'etcd' ? await otherSide('etcd', '') : side;
+    const first = await cluster.start(3, [], [others, others]);
+    const [leader = first, , follower = first] = cluster.members;
+    const { header } = await leader.connection.call(unaryMethods.status, {});
+    if (header !== null)
+      await first.connection.call(unaryMethods.moveLeader, { targetId: header.memberId });
+    await fill(leader, scaled(MILLION, scale), VALUE_BYTES);
+    const p99 = async (): Promise<number> =>
+      percentile(await putsDuring(leader, sleep(COMPARED_MS)), 0.99);
+    await p99();
+    const usualP99 = await p99();
+    const comparisons = (): number => follower.log.split('same keys as a quorum').length - 1;
+    const atFounding = comparisons();
+    await follower.stop('SIGKILL');
+    const restartMs = await elapsedMs(() => follower.start(side));
+    const figures = { restartMs, usualP99, p99: await p99() };
+    check('comparisons', comparisons(), 2 * atFounding);
+    return figures;
+  },
+});
+
+export const OPERATIONS: readonly Row[] = [
+  start,
+  million,
+  backup,
+  etcdctl,
+  takeOver,
+  compared('compared', 'own'),
+  compared('compared-mixed', 'etcd'),
+];
