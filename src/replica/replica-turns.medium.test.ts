@@ -645,6 +645,17 @@ describe('a start', () => {
     expect([lone.replica.term, await hasMarker(directory, 'wal-lost')]).toEqual([4, true]);
   });
 
+  it('responds to an append only if it agrees with the last committed entry', async () => {
+    const { lone, hear, taken } = await follower();
+    const { commit: index, term } = lone.replica;
+    const logTerm = lone.started.raft.termAt(index) ?? 0;
+    taken('app-resp');
+    await hear('app', { term: term + 1, index, logTerm: term + 1, entries: [], commit: index });
+    expect(taken('app-resp')).toEqual([]);
+    await hear('app', { term: term + 1, index, logTerm, entries: [], commit: index });
+    expect(taken('app-resp')).toMatchObject([{ reject: false }]);
+  });
+
   it('is refused in a cluster of a later version', async () => {
     const { lone } = await follower();
     lone.rows.put(clusterVersionRow, Buffer.from('9.0.0'));

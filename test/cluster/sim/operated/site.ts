@@ -41,6 +41,7 @@ export class Site extends SimulatedCluster {
   /** The earlier data directories of each host. */
   readonly copies = new Map<Machine, DiskContents[]>(this.machines.map((one) => [one, []]));
   readonly #enabled = new Set<Machine>();
+  readonly #flags = new Map<Machine, Machine['bootstrapFlags']>();
   #writes = 0;
 
   constructor(seed: number, settings: Partial<Settings> = {}, isVerbose = false) {
@@ -129,6 +130,7 @@ export class Site extends SimulatedCluster {
   configure(machine: Machine, initialClusterState: 'new' | 'existing', token = 'first'): void {
     const initialCluster = initialClusterOf(this.members);
     machine.bootstrapFlags = { initialCluster, initialClusterState, initialClusterToken: token };
+    this.#flags.set(machine, machine.bootstrapFlags);
     machine.selfJoin = null;
   }
 
@@ -137,6 +139,8 @@ export class Site extends SimulatedCluster {
   }
 
   start(machine: Machine): void {
+    // The simulator drops the flags of a removed member, but its host still has them.
+    machine.bootstrapFlags ??= this.#flags.get(machine) ?? null;
     this.#enabled.add(machine);
     machine.boot();
   }
