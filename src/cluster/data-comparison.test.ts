@@ -13,6 +13,8 @@ interface Store {
   clusterId?: bigint;
   compactRevision?: number;
   isLearner?: boolean;
+  memberId?: bigint;
+  members?: readonly never[];
 }
 
 function hashOf({ writes, compactRevision = -1 }: Store, at: number) {
@@ -37,13 +39,13 @@ async function compare(stores: readonly Store[], overrides = {}) {
   const deps = {
     clock: { monotonic: () => 0 },
     replica: {
-      ...{ clusterId: 1n, lead: 1n, term: 2 },
+      ...{ memberId: 0n, clusterId: 1n, lead: 1n, term: 2 },
       view: () => ({ store: hashOf(own, 0), members: { list: () => members } }),
       hashKv: async (revision: number) => hashOf(own, revision),
       readBarrier: () => read(own),
     },
     peers: {
-      members: async (url: string) => ({ clusterId: at(url).clusterId ?? 1n }),
+      members: async (url: string) => ({ clusterId: 1n, members, ...at(url) }),
       version: async (url: string) => ({ server: at(url).version }),
       downgradeEnabled: (url: string) => (at(url).version ? Promise.reject('404') : read(at(url))),
       leaseTimeToLive: (url: string) => read(at(url)),
@@ -96,7 +98,8 @@ it.each<[string, Store, Store, string]>([
     { writes: 'ab' },
     'unknown',
   ],
-  ['another compact revision', { writes: 'ab' }, { writes: 'bb', compactRevision: 2 }, 'unknown'],
+  ['a compaction to 0', { writes: 'ab' }, { writes: 'ab', compactRevision: 0 }, 'unknown'],
+  ['a URL that leads back to it', { writes: 'a' }, { writes: 'a', memberId: 0n }, 'unreachable'],
   ['a member of another cluster', { writes: 'a' }, { writes: 'b', clusterId: 2n }, 'unreachable'],
 ])('draws no conclusion from %s', async (_, own, other, result) => {
   expect((await compare([own, other])).results).toEqual([result]);
@@ -115,4 +118,18 @@ it('draws no conclusion from the stored hash of a compaction to 0', async () => 
 it('does not count a learner towards a quorum', async () => {
   const stores = [{ writes: 'a' }, { writes: 'b' }, { writes: 'b', isLearner: true }];
   expect(await compare(stores)).toEqual({ results: ['different', 'different'], quorum: null });
+});
+
+it.each([
+  [2, 3],
+  [3, 2],
+])('finds the compact revisions %d and %d different', async (own, other) => {
+  const stores = [own, other, other].map((compactRevision) => ({ writes: 'ab', compactRevision }));
+  expect((await compare(stores)).quorum).toEqual([1n, 2n]);
+});
+
+it('lets a sole voter outvote only a learner that it knows', async () => {
+  const learner = { writes: 'a', isLearner: true };
+  expect((await compare([learner, { writes: '' }])).quorum).toEqual([1n]);
+  expect((await compare([learner, { writes: '', members: [] }])).quorum).toBeNull();
 });

@@ -21,7 +21,7 @@ import { isQuorum } from './quorum.ts';
 export interface ComparisonDeps {
   readonly replica: Pick<
     Replica,
-    'clusterId' | 'lead' | 'term' | 'view' | 'hashKv' | 'readBarrier' | 'stopping'
+    'memberId' | 'clusterId' | 'lead' | 'term' | 'view' | 'hashKv' | 'readBarrier' | 'stopping'
   >;
   readonly peers: Pick<
     PeerClient,
@@ -33,9 +33,15 @@ export interface ComparisonDeps {
 }
 
 export type Finding = { readonly id: MemberId; readonly detail: string } & (
-  | { readonly result: 'same' | 'different' | 'unknown'; readonly url: string }
+  | {
+      readonly result: 'same' | 'different' | 'unknown';
+      readonly url: string;
+      readonly knowsThisMember: boolean;
+    }
   | { readonly result: 'unreachable' }
 );
+
+type Position = Pick<PeerHash, 'revision' | 'compactRevision'>;
 
 /** A peer reads all of its keys and values for a hash. */
 const HASH_TIMEOUT_MS = 120_000;
@@ -45,7 +51,7 @@ const NO_LEASE = 0n as LeaseId;
 export class Comparison {
   readonly #deps: ComparisonDeps;
   readonly #caughtUpAt: Revision | null;
-  readonly #revision: Revision;
+  readonly #before: Position;
   readonly #requested: Revision;
   readonly #ownHashes = new Map<Revision, Promise<HashResult | EtcdError>>();
 
@@ -54,7 +60,7 @@ export class Comparison {
     const { revision, compactRevision } = deps.replica.view().store;
     this.#deps = deps;
     this.#caughtUpAt = caughtUpAt;
-    this.#revision = revision;
+    this.#before = { revision, compactRevision };
     // For the compacted revision, members that have not restarted since return a stored hash of the
     // history before the compaction. All hash it afresh as 0, the current revision.
     this.#requested = revision === compactRevision ? 0 : revision;
@@ -67,8 +73,10 @@ export class Comparison {
       // Older versions of etcd hash for a member of any cluster.
       const list = await peers.members(url, probeTimeoutMs).catch(reasonOf);
       if (typeof list === 'string') detail = list;
+      else if (list.memberId === replica.memberId) detail = `${url} leads to this member`;
       else if (list.clusterId === replica.clusterId) {
-        return { id, url, ...(await this.#compare(id, url)) };
+        const knowsThisMember = list.members.some((one) => one.id === replica.memberId);
+        return { id, url, knowsThisMember, ...(await this.#compare(id, url)) };
       }
     }
     return { id, result: 'unreachable', detail };
@@ -77,7 +85,7 @@ export class Comparison {
   async #compare(id: MemberId, url: string) {
     const { replica } = this.#deps;
     const { term } = replica;
-    const before = this.#revision;
+    const before = this.#before;
     const hasRead = await catchUp(this.#deps, url);
     const isOld = !hasRead && (await this.#isOld(url));
     if (typeof isOld === 'string') return { result: 'unknown', detail: isOld } as const;
@@ -89,13 +97,15 @@ export class Comparison {
       this.#theirHash(url, isOld ? 0 : this.#requested),
     ]);
     if (typeof theirs === 'string') return { result: 'unknown', detail: theirs } as const;
-    const isCurrent = this.#caughtUpAt !== null && (await succeeds(replica.readBarrier()));
-    const after = replica.view().store.revision;
-    const isIdle = isCurrent && after === before && replica.term === term;
+    const isCurrent =
+      this.#caughtUpAt !== null && replica.lead !== null && (await succeeds(replica.readBarrier()));
+    const { revision, compactRevision } = replica.view().store;
+    const after = { revision, compactRevision };
+    const isIdle = isCurrent && !isBehind(before, after) && replica.term === term;
 
-    const lacks = theirs.revision < before && (hasRead || (hasApplied && isIdle));
-    const revisions = `it is at revision ${theirs.revision}, and this member at ${after}`;
-    if (lacks || (isCurrent && theirs.revision > after)) {
+    const lacks = isBehind(theirs, before) && (hasRead || (hasApplied && isIdle));
+    const revisions = `it is at revision ${theirs.revision}${compacted(theirs)}, and this member at ${revision}${compacted(after)}`;
+    if (lacks || (isCurrent && isBehind(after, theirs))) {
       return { result: 'different', detail: revisions } as const;
     }
     const { hashRevision: at } = theirs;
@@ -103,9 +113,9 @@ export class Comparison {
     if (own instanceof EtcdError) return { result: 'unknown', detail: own.message } as const;
     const result = compareHash(own, theirs);
     // Two histories may have the same beginning. They part at the first write after the catch-up.
-    const coversAll = isCurrent && (at === after || at > (this.#caughtUpAt ?? at));
+    const coversAll = isCurrent && (at === revision || at > (this.#caughtUpAt ?? at));
     if (result === 'same' && !coversAll) return { result: 'unknown', detail: revisions } as const;
-    const detail = `at revision ${at}, it has ${describe(theirs)}, and this member ${describe(own)}`;
+    const detail = `at revision ${at}, it has hash ${theirs.hash}${compacted(theirs)}, and this member ${own.hash}${compacted(own)}`;
     return { result, detail };
   }
 
@@ -154,18 +164,22 @@ export class Comparison {
   }
 }
 
+/** Whether these peers would be a quorum against this member, if they had the same data. */
+export function mayOppose({ replica }: ComparisonDeps, group: readonly Finding[]): boolean {
+  const members = replica.view().members.list();
+  const among = members.filter((member) => group.some(({ id }) => id === member.id));
+  // A sole voter that does not know its learner has lost its own data.
+  const isWitness = (one: Finding): boolean =>
+    one.result === 'different' && (one.knowsThisMember || among.length > 1);
+  return group.some(isWitness) && isQuorum(among, members);
+}
+
 /** Returns a quorum of peers that have the same data, which is not this member's, or `null`. */
 export async function opposingQuorum(
   deps: ComparisonDeps,
   findings: readonly Finding[],
 ): Promise<readonly MemberId[] | null> {
-  const members = deps.replica.view().members.list();
-  const opposes = (group: readonly Finding[]): boolean =>
-    group.some(({ result }) => result === 'different') &&
-    isQuorum(
-      members.filter((member) => group.some(({ id }) => id === member.id)),
-      members,
-    );
+  const opposes = (group: readonly Finding[]): boolean => mayOppose(deps, group);
   const hashAll = async (group: readonly Finding[], revision: Revision, ms?: number) => {
     const requests = group.map(async (one) => {
       if (one.result === 'unreachable') return [];
@@ -226,6 +240,11 @@ async function succeeds(request: Promise<unknown>): Promise<boolean> {
   return (await request.then(() => null, reasonOf)) === null;
 }
 
-function describe({ hash, compactRevision }: HashResult | PeerHash): string {
-  return `hash ${hash}${compactRevision > 0 ? ` (compacted at ${compactRevision})` : ''}`;
+/** A compaction to 0 removes nothing, so it counts as none. */
+function isBehind(one: Position, other: Position): boolean {
+  return one.revision < other.revision || Math.max(one.compactRevision, 0) < other.compactRevision;
+}
+
+function compacted({ compactRevision }: Pick<Position, 'compactRevision'>): string {
+  return compactRevision > 0 ? ` (compacted at ${compactRevision})` : '';
 }

@@ -34,6 +34,7 @@ interface PeerApiDeps {
 export function createPeerApi(deps: PeerApiDeps): PeerApi {
   const { replica, access, cluster, primary, maintenance } = deps;
   return {
+    memberId: replica.memberId,
     clusterId: replica.clusterId,
 
     members: () => listText(replica.view().members.list()),

@@ -30,12 +30,16 @@ import {
   CLUSTER_ID_MISMATCH,
   headerOf,
   JOINT_CHANGES_HEADER,
+  MEMBER_ID_HEADER,
   parseClusterId,
+  parseHexId,
   V2_STORE_HEADER,
 } from './headers.ts';
 import type { LeaseTimes } from './server.ts';
 
 export interface PeerMembers {
+  /** The member that responded, if it says so. */
+  readonly memberId?: MemberId | undefined;
   readonly clusterId: ClusterId;
   readonly members: readonly Member[];
 }
@@ -118,7 +122,8 @@ export class PeerClient {
     const { headers, body } = await this.#requestOk(url, '/members', { timeoutMs });
     const clusterId = parseClusterId(headerOf(headers, 'x-etcd-cluster-id'));
     if (clusterId === null) throw new Error('response has no cluster ID');
-    return { clusterId, members: parseMembers(body.toString()) };
+    const memberId = parseHexId(headerOf(headers, MEMBER_ID_HEADER.toLowerCase())) ?? undefined;
+    return { memberId, clusterId, members: parseMembers(body.toString()) };
   }
 
   async version(url: string, timeoutMs: number): Promise<PeerVersions> {

@@ -91,3 +91,6 @@ export function parseClusterId(text: string): ClusterId | null {
 export function arePeerUrls(urls: readonly string[]): boolean {
   return urls.every((url) => /^(https?|unixs?):\/\/[^/\s]+$/.test(url) && URL.canParse(url));
 }
+
+/** On `/members`, etcd-node names itself, so that a member notices a URL that leads back to it. */
+export const MEMBER_ID_HEADER = 'X-Etcd-Member-ID';

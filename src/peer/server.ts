@@ -24,7 +24,13 @@ import { decodeLeaseInternalRequest, encodeLeaseInternalResponse } from '../code
 import { DecodeError, decode, encode, type Reader } from '../codec/wire.ts';
 import { type PeerLog, SOCKET_TIMEOUT_MS } from './context.ts';
 import { reasonOf } from './exchange.ts';
-import { CLUSTER_ID_MISMATCH, headerOf, JOINT_CHANGES_HEADER, V2_STORE_HEADER } from './headers.ts';
+import {
+  CLUSTER_ID_MISMATCH,
+  headerOf,
+  JOINT_CHANGES_HEADER,
+  MEMBER_ID_HEADER,
+  V2_STORE_HEADER,
+} from './headers.ts';
 import {
   allowMethod,
   IncomingBody,
@@ -78,6 +84,7 @@ export function createPeerServer(transport: Transport, api: PeerApi | null): Ser
 
 /** The member's implementation of the non-Raft endpoints. Failures are `EtcdError`s. */
 export interface PeerApi {
+  readonly memberId?: MemberId;
   readonly clusterId: ClusterId;
   /** Returns the member list in etcd's JSON format, including Go's trailing newline. */
   members(): string;
@@ -149,6 +156,7 @@ async function serveApi(
 function serveMembers({ api }: ApiDeps, _request: IncomingMessage, response: ServerResponse): void {
   if (!allowMethod(response, 'GET')) return;
   setClusterIdHeader(api, response);
+  if (api.memberId !== undefined) response.setHeader(MEMBER_ID_HEADER, hexId(api.memberId));
   respond(response, { status: 200, type: JSON_TYPE, body: api.members() });
 }
 

@@ -205,7 +205,8 @@ export class Transport implements Peers {
   }
 
   /** Logs and returns the reason to reject a message, or returns `null` to accept it. */
-  rejectionReason({ from, to }: Message): string | null {
+  rejectionReason(message: Message): string | null {
+    const { from, to } = message;
     const { log, memberId } = this.context;
     const local = hexId(memberId);
     if (this.#removed.has(from)) {
@@ -216,6 +217,7 @@ export class Transport implements Peers {
     if (to !== memberId) {
       const fields = { 'local-member-id': local, 'mismatch-member-id': hexId(to) };
       log.warn('rejected Raft message to mismatch member', fields);
+      this.#events?.misaddressed?.(message);
       return 'cannot process message to mismatch member';
     }
     return null;

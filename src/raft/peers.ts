@@ -9,6 +9,8 @@ export type SnapMessage = Extract<Message, { readonly type: 'snap' }>;
 /** Callbacks through which the transport delivers input from peers. */
 export interface PeerEvents {
   message(message: Message): void;
+  /** A message of this cluster has arrived for another member ID. Raft must not see it. */
+  misaddressed?(message: Message): void;
   /** Messages to peer `id` may have been lost. */
   unreachable(id: MemberId): void;
   /**

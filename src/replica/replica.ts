@@ -821,6 +821,7 @@ export class Replica {
   #startPeers(): void {
     this.peers.start({
       message: (message) => this.#receive(message),
+      misaddressed: (message) => this.#walGuard.noticeRival(message),
       unreachable: (id) => this.#guard(() => this.#unreachable(id)),
       snapshot: (message, body) =>
         this.#snapshots.receive(message, body, () => this.#stepSnapshot(message)),

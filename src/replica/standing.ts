@@ -95,7 +95,9 @@ export const verdictOn = {
     if (quorum === null || (isLeftToEtcd && !isUncompared)) return { action: 'report' };
     return diverged(
       `it differs from that of the quorum ${quorum.map(hexId).join(', ')}`,
-      isUncompared ? 'it was not restored from the same backup as they were' : OTHER_HISTORY,
+      isUncompared
+        ? 'it was restored alone, or did not get the same backup as the others'
+        : OTHER_HISTORY,
     );
   },
 

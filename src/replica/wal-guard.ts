@@ -109,7 +109,8 @@ export class WalGuard {
 
   /** Whether Raft may see the message now. If not, it is queued again later, or dropped. */
   admits(message: Message): boolean {
-    if (this.#isStopping || this.#isRival(message) || this.#contradictsLog(message)) return false;
+    if (this.#isStopping || this.noticeRival(message) || this.#contradictsLog(message))
+      return false;
     if (!this.#isBlank || this.#hasMarker || !('term' in message)) return true;
     if (this.#options.membersAt === undefined) return true;
     // The marker is being written.
@@ -143,13 +144,16 @@ export class WalGuard {
     return isUnaware || this.#hold(message);
   }
 
-  /** Whether the sender leads or campaigns, although this member is the only voter. */
-  #isRival({ type, from }: Message): boolean {
+  /**
+   * Whether the sender leads or campaigns, although this member is the only voter. A leader stops it,
+   * also with a message for the ID under which this member has rejoined since it founded the cluster.
+   */
+  noticeRival({ type, from }: Message): boolean {
     const leads = type === 'app' || type === 'heartbeat';
     if (!leads && type !== 'vote' && type !== 'pre-vote') return false;
     if (!this.#isAlone || this.#replica.view().members.isRemoved(from)) return false;
     // A candidate has no quorum, so either side may be the wrong one. The comparison reports it.
-    if (leads) void this.stop(verdictOn.anotherLeader(from));
+    if (leads && !this.#isStopping) void this.stop(verdictOn.anotherLeader(from));
     return true;
   }
 

@@ -10,6 +10,7 @@ import {
   Comparison,
   type ComparisonDeps,
   type Finding,
+  mayOppose,
   opposingQuorum,
 } from '../cluster/data-comparison.ts';
 import { isQuorum } from '../cluster/quorum.ts';
@@ -146,21 +147,31 @@ export class DataCheck {
     }
   }
 
-  /** Records each finding as it arrives, except a difference, which has to be found twice. */
+  /** Resolves early if a quorum differs, so that a peer that hangs does not delay the verdict. */
   #compare(peers: readonly PeerAddress[]): Promise<readonly Finding[]> {
     const comparison = new Comparison(this.#deps, this.#caughtUpAt);
-    const requests = peers.map(async (peer) => {
-      const finding = await comparison.with(peer);
-      const known = this.#findings.get(peer.id);
-      const isUndecided = finding.result === 'unknown' || finding.result === 'different';
-      if (!isUndecided) this.#findings.set(peer.id, finding);
-      else if (known?.result !== 'different') {
-        this.#findings.set(peer.id, { ...finding, result: 'unknown' });
-      }
-      this.#update();
-      return finding;
+    const findings: Finding[] = [];
+    return new Promise((resolve, reject) => {
+      const requests = peers.map(async (peer) => {
+        const finding = await comparison.with(peer);
+        findings.push(finding);
+        this.#record(finding);
+        // If that quorum has turned out to be divided, the remaining peers are needed.
+        if (this.#hasReported) return;
+        if (mayOppose(this.#deps, findings.filter(isDifferent))) resolve([...findings]);
+      });
+      Promise.all(requests).then(() => resolve(findings), reject);
     });
-    return Promise.all(requests);
+  }
+
+  /** A difference counts only in `#act`, when it was found twice. `unknown` does not clear it. */
+  #record(finding: Finding): void {
+    const { id, result } = finding;
+    if (result === 'same' || result === 'unreachable') this.#findings.set(id, finding);
+    else if (this.#findings.get(id)?.result !== 'different') {
+      this.#findings.set(id, { ...finding, result: 'unknown' });
+    }
+    this.#update();
   }
 
   async #act(findings: readonly Finding[]): Promise<void> {
@@ -180,7 +191,7 @@ export class DataCheck {
         'local-member-id': hexId(replica.memberId),
         differences,
         'agreeing-peers': this.#with('same').map(({ id }) => hexId(id)),
-        advice: 'start all members, find out which have the right data, and replace the others',
+        advice: 'start all members, and replace those whose keys are wrong, which may be this one',
       });
     }
     for (const finding of different) this.#findings.set(finding.id, finding);

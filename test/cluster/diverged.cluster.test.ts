@@ -74,25 +74,33 @@ describe.each([tested, ...others])('beside $label', (peers) => {
     }));
 });
 
-it.each(['at once', 'before the others'])('an emptied founder stops if it starts %s', (when) =>
-  withCluster({ ctl, flags: ['--strict-reconfig-check=false'] }, async (cluster) => {
-    await cluster.found([tested]);
-    const [founder] = cluster.members as [Member];
-    await put(founder, 'old');
-    const leader = await cluster.join(must(others.at(-1), 'there is an etcd'), false);
-    const joined = [leader, await cluster.join(tested, false)];
-    await cluster.moveLeader(leader);
-    await founder.kill();
-    await founder.wipe();
-    if (when === 'at once') cluster.launch(founder);
-    else {
-      await Promise.all(joined.map((member) => member.kill()));
-      await cluster.restart(founder);
-      await put(founder, 'new');
-      await Promise.all(joined.map((member) => cluster.restart(member)));
-    }
-    await expectStop(cluster, founder, 'founded the cluster again');
-  }),
+it.each(['at once', 'before the others', 'after a replacement'])(
+  'an emptied founder stops if it starts %s',
+  (when) =>
+    withCluster({ ctl, flags: ['--strict-reconfig-check=false'] }, async (cluster) => {
+      await cluster.found([tested]);
+      const [founder] = cluster.members as [Member];
+      await put(founder, 'old');
+      const leader = await cluster.join(must(others.at(-1), 'there is an etcd'), false);
+      const joined = [leader, await cluster.join(tested, false)];
+      await cluster.moveLeader(leader);
+      await founder.kill();
+      await founder.wipe();
+      if (when === 'after a replacement') {
+        cluster.launch(founder, [`--ext-join=${leader.url}`]);
+        await founder.ready();
+        await founder.kill();
+        await founder.wipe();
+      }
+      if (when !== 'before the others') cluster.launch(founder);
+      else {
+        await Promise.all(joined.map((member) => member.kill()));
+        await cluster.restart(founder);
+        await put(founder, 'new');
+        await Promise.all(joined.map((member) => cluster.restart(member)));
+      }
+      await expectStop(cluster, founder, 'founded the cluster again');
+    }),
 );
 
 it('members that are restored from different backups say so', () =>

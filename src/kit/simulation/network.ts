@@ -160,6 +160,12 @@ export class Network {
     return peers === undefined || peers.proc.hasExited || peers.isClosed ? null : peers;
   }
 
+  /** The running member that has this peer URL, whatever its ID. */
+  listenerAt(url: string | undefined): SimPeers | null {
+    const listeners = [...this.#listeners.keys()].map((id) => this.listener(id));
+    return listeners.find((peers) => peers !== null && peers.peerUrl === url) ?? null;
+  }
+
   travelMs(link: Link): number {
     link.carries();
     return link.delayMs + (link.jitterMs * this.random.below(1000)) / 1000;
@@ -183,11 +189,13 @@ interface SimPeersOptions {
 export class SimPeers implements Peers {
   readonly id: MemberId;
   readonly machine: number;
+  readonly peerUrl: string;
   readonly proc: SimProcess;
   isClosed = false;
   readonly #network: Network;
   readonly #options: SimPeersOptions;
   readonly #known = new Set<MemberId>();
+  readonly #urls = new Map<MemberId, string | undefined>();
   #removed: ReadonlySet<MemberId> = new Set();
   readonly #activeSince = new Map<MemberId, number>();
   readonly #pacer: Pacer;
@@ -200,6 +208,7 @@ export class SimPeers implements Peers {
     this.#network = network;
     this.id = options.id;
     this.machine = options.machine;
+    this.peerUrl = options.peerUrl;
     this.proc = options.proc;
     const { clock } = this.proc;
     const every: typeof clock.every = (ms, fn) =>
@@ -248,7 +257,10 @@ export class SimPeers implements Peers {
   }
 
   setMembers(members: readonly PeerAddress[], removed: ReadonlySet<MemberId>): void {
-    for (const { id } of members) this.#known.add(id);
+    for (const { id, peerUrls } of members) {
+      this.#known.add(id);
+      this.#urls.set(id, peerUrls[0]);
+    }
     for (const id of removed) this.#known.delete(id);
     this.#removed = new Set(removed);
     if (!this.#network.isPaced) return;
@@ -283,6 +295,7 @@ export class SimPeers implements Peers {
     const target = this.#listener(message.to);
     if (message.type === 'vote-resp' && !message.reject) this.#network.onVote(this.machine);
     if (target === null) {
+      this.#misdeliver(message);
       this.#lost(message.to);
       return;
     }
@@ -310,6 +323,15 @@ export class SimPeers implements Peers {
     }
   }
 
+  /** Shows a heartbeat to the member of this cluster that has taken over the receiver's address. */
+  #misdeliver(message: Message): void {
+    if (message.type !== 'heartbeat') return;
+    const other = this.#network.listenerAt(this.#urls.get(message.to));
+    if (other === null || this.#listener(other.id) === null) return;
+    const { isCut, delayMs } = this.#network.link(this.machine, other.machine);
+    if (!isCut) other.proc.after(delayMs, () => other.events.misaddressed?.(message));
+  }
+
   #lost(to: MemberId): void {
     this.#activeSince.delete(to);
     if (this.#network.random.below(2) === 0) return;
@@ -328,7 +350,7 @@ export class SimPeers implements Peers {
   #refuses(from: SimPeers): boolean {
     if (this.isClosed) return true;
     if (!this.#removed.has(from.id)) {
-      if (!this.#known.has(from.id)) this.#options.onRemote?.(from.id, [from.#options.peerUrl]);
+      if (!this.#known.has(from.id)) this.#options.onRemote?.(from.id, [from.peerUrl]);
       // etcd: accept unknown senders, since this member may not have applied their addition yet.
       this.#known.add(from.id);
       if (!this.#activeSince.has(from.id)) {

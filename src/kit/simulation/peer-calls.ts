@@ -88,6 +88,7 @@ export function peerCalls(routes: Routes, from: number, proc: SimProcess): PeerR
       forward(url, signal, async (api) => parseMembers(await api.promote(id, token))),
     members: (url, ms) =>
       within(url, ms, async (api) => ({
+        memberId: api.memberId,
         clusterId: api.clusterId,
         members: parseMembers(api.members()),
       })),

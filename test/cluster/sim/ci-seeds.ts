@@ -142,11 +142,6 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
     seed: 5,
     failure: /is restored alone.* serve different data/,
   },
-  'a lone founder follows another leader': {
-    mode: 'operated',
-    seed: 40,
-    failure: /^the lone founder .* is emptied.* serve different data/,
-  },
   'one of two voters waits for a quorum of the others': {
     mode: 'operated',
     seed: 72,

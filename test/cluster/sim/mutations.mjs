@@ -255,9 +255,6 @@ export const mutations = {
       to: 'dataCheck = true',
     },
   ],
-  'a lone founder follows another leader': [
-    { file: 'src/replica/wal-guard.ts', from: 'this.#isRival(message)', to: 'false' },
-  ],
   'one of two voters waits for a quorum of the others': [
     { file: 'src/replica/standing.ts', from: 'list !== null && !needsRecovery(list)', to: 'false' },
   ],

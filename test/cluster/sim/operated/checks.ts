@@ -23,6 +23,7 @@ export function read(site: Site, machine: Machine) {
       machine,
       clusterId: replica.clusterId,
       memberId: replica.memberId,
+      peerUrls: members.flatMap(({ peerUrls }) => peerUrls),
       memberIds: members.map(({ id }) => id),
       keys: new Set<string>(pairs.map(({ key }) => key)),
       data: `${header?.revision}: ${pairs.map(({ key, modRevision }) => `${key}@${modRevision}`)}`,
@@ -54,7 +55,11 @@ async function difference(site: Site, mayDiffer: boolean): Promise<string | null
   const serving = states.filter((state) => state !== null);
   for (const a of serving) {
     for (const b of serving) {
-      const talk = a.clusterId === b.clusterId && a.memberIds.includes(b.memberId);
+      // After several mistakes, a host may run a member that was removed and has removed the others.
+      const isListed = mayDiffer
+        ? a.memberIds.includes(b.memberId)
+        : a.peerUrls.includes(b.machine.peerUrl);
+      const talk = a.clusterId === b.clusterId && isListed;
       if (!talk || a.data === b.data) continue;
       if (mayDiffer && (saysSo(site, a.machine) || saysSo(site, b.machine))) continue;
       return `${a.machine.name} and ${b.machine.name} serve different data\n${a.data}\n${b.data}`;

@@ -70,6 +70,17 @@ describe('the member from which a cluster grew loses its disk', () => {
     expect(await site.until(10_000, () => a.running !== null)).toBe(false);
   });
 
+  it('and stops if it has been replaced under another ID before', async () => {
+    const { site, a } = await running(grow);
+    await PROCEDURES['replace a member with --ext-join'](site, a);
+    await checkServing(site, site.members);
+    await site.empty(a);
+    a.selfJoin = null;
+    site.start(a);
+    await site.until(3000);
+    expect(stopped(site)).toEqual([a.name]);
+  });
+
   it('and only reports a peer that has no quorum', async () => {
     const { site, a, b } = await running(grow, 2);
     await site.empty(a);
@@ -119,6 +130,15 @@ describe('a member that is restored alone', () => {
     expect(await site.until(5000, () => asked.mock.calls.length > 0)).toBe(true);
     a.losePower();
     expect(await site.until(15_000, () => site.accepts(a))).toBe(false);
+    expect(stopped(site)).toEqual([a.name]);
+  });
+
+  it('stops although one of its four peers hangs', async () => {
+    const { site, a, b } = await running(foundTogether, 5);
+    await restoreAlone(site, a);
+    vi.spyOn(apiOf(site, b), 'hashKv').mockReturnValue(new Promise(() => {}));
+    site.start(a);
+    await site.until(3000);
     expect(stopped(site)).toEqual([a.name]);
   });
 

@@ -8,7 +8,11 @@ import type { Site } from './site.ts';
 
 /** Each leaves the member stopped. */
 export const MISTAKES = {
-  emptied: (site, machine) => site.empty(machine),
+  async emptied(site, machine) {
+    await site.empty(machine);
+    // The flag may have been given for one start only.
+    if (site.random.below(2) === 0) machine.selfJoin = null;
+  },
   async 'emptied, with the state existing'(site, machine) {
     await site.empty(machine);
     site.configure(machine, 'existing', machine.bootstrapFlags?.initialClusterToken);
