@@ -170,26 +170,29 @@ const compared = (name: string, peers: 'own' | 'etcd'): Row => ({
     { figure: 'restartMs', what: 'restart after SIGKILL to first write, ms' },
     { figure: 'usualP99', what: "p99 of the leader's puts, one every 2 ms, before it, ms" },
     { figure: 'p99', what: 'the same in the 4 s after it, with the comparison, ms' },
+    { figure: 'peerP99', what: 'the same at the other follower, ms' },
   ],
   async measure({ cluster, side, scale }) {
     const others = peers === 'etcd' ? await otherSide('etcd', '') : side;
     const first = await cluster.start(3, [], [others, others]);
-    const [leader = first, , follower = first] = cluster.members;
+    const [leader = first, peer = first, follower = first] = cluster.members;
     const { header } = await leader.connection.call(unaryMethods.status, {});
     if (header !== null)
       await first.connection.call(unaryMethods.moveLeader, { targetId: header.memberId });
     await fill(leader, scaled(MILLION, scale), VALUE_BYTES);
-    const p99 = async (): Promise<number> =>
-      percentile(await putsDuring(leader, sleep(COMPARED_MS)), 0.99);
+    const p99 = async (at = leader): Promise<number> =>
+      percentile(await putsDuring(at, sleep(COMPARED_MS)), 0.99);
     await p99();
-    const usualP99 = await p99();
+    const [usualP99] = await Promise.all([p99(), p99(peer)]);
     const comparisons = (): number => follower.log.split('same keys as a quorum').length - 1;
     const atFounding = comparisons();
     await follower.stop('SIGKILL');
     const restartMs = await elapsedMs(() => follower.start(side));
-    const figures = { restartMs, usualP99, p99: await p99() };
+    const [atLeader, peerP99] = await Promise.all([p99(), p99(peer)]);
+    // A hash that outlasts the window has held up puts, and its result follows them.
+    if (comparisons() < 2 * atFounding) await sleep(COMPARED_MS);
     check('comparisons', comparisons(), 2 * atFounding);
-    return figures;
+    return { restartMs, usualP99, p99: atLeader, peerP99 };
   },
 });
 

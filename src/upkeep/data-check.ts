@@ -43,6 +43,9 @@ const PROBE_TIMEOUT_MS_MIN = 2000;
 /** After this many rounds without a result, the member warns, and its clients wait no longer. */
 const PATIENT_ROUNDS = 5;
 
+/** Go's etcd hashes about this many records in a tenth of a second. */
+const RECORDS_QUICKLY_HASHED = 100_000;
+
 export class DataCheck {
   readonly #deps: DataCheckDeps & ComparisonDeps;
   /** The latest finding for each peer, or `null` before the first. Later members have no entry. */
@@ -100,7 +103,7 @@ export class DataCheck {
       if (nowMs - this.#idleSinceMs < STUCK_MS) return;
       this.#addPeers();
     }
-    const open = this.#open();
+    const open = this.#open().filter(({ id }) => !this.#spares(id));
     if (this.#hasReported || !this.#isConfirmed) this.#update();
     // A peer that is down is tried again when it connects.
     const connected = open.filter(
@@ -242,6 +245,21 @@ export class DataCheck {
       const isLater = finding === undefined && this.#isConfirmed && members.get(id) !== null;
       return this.#isRequested || !(isLater || finding?.result === 'same');
     });
+  }
+
+  /**
+   * Go's etcd applies nothing while it hashes, and a leader's stall delays the lease calls of all
+   * members. So a Go leader with a large store is asked only if the others cannot confirm the data.
+   */
+  #spares(peer: MemberId): boolean {
+    const { replica } = this.#deps;
+    if (peer !== replica.lead || this.#isRequested || this.#hasReported) return false;
+    const { keyCount, revision, compactRevision } = replica.view().store;
+    if (keyCount + revision - compactRevision < RECORDS_QUICKLY_HASHED) return false;
+    // Only etcd-node checks the terms of proposals.
+    if (replica.peers.checksProposalTerms(peer)) return false;
+    const isUntried = ({ id }: PeerAddress): boolean => id !== peer && !this.#findings.get(id);
+    return this.#isConfirmed || this.#peers().some(isUntried);
   }
 
   #with(result: Finding['result']): readonly Finding[] {

@@ -1,6 +1,6 @@
 /** The seeds that CI runs on every change. Even seeds are election storms. */
 
-export const CI_SEEDS = { first: 1, last: 220 } as const;
+export const CI_SEEDS = { first: 1, last: 260 } as const;
 
 /** The seeds of the liveness mode. */
 export const LIVENESS_SEEDS = { first: 1, last: 60 } as const;
@@ -65,7 +65,7 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
   },
   'a candidate gives up while votes are being synced': {
     mode: 'liveness',
-    seed: 18,
+    seed: 19,
     failure: /^no quorum serves after slow disks/,
   },
   'a cancelled write is proposed once there is a leader': {
@@ -75,12 +75,12 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
   },
   'a proposal that its leader may pass on is proposed again': {
     mode: 'random',
-    seed: 37,
+    seed: 17,
     failure: /^once:/m,
   },
   'a leader appends a proposal of an earlier term': {
     mode: 'random',
-    seed: 161,
+    seed: 77,
     failure: /^once:/m,
   },
   'a joint change cuts off the voters that it removes': { mode: 'aimed', seed: 2, failure: STUCK },
@@ -139,7 +139,7 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
   },
   'a member does not compare its data': {
     mode: 'operated',
-    seed: 5,
+    seed: 35,
     failure: /is restored alone.* serve different data/,
   },
   'one of two voters waits for a quorum of the others': {

@@ -253,6 +253,20 @@ describe('an ordinary restart', () => {
     checkNoAlarm(site);
   });
 
+  it.each([true, false])('spares a large Go leader if the follower runs (%s)', async (runs) => {
+    const { site, a, b, c, hasLogged } = await running();
+    site.network.checksProposalTerms = () => false;
+    await PROCEDURES['move the leader'](site, b);
+    const asked = vi.spyOn(apiOf(site, b), 'hashKv');
+    await PROCEDURES['restart one'](site, a);
+    await whenServing(site);
+    const { store } = must(a.running, 'it runs').replica.view();
+    vi.spyOn(store, 'keyCount', 'get').mockReturnValue(1_000_000);
+    if (!runs) await site.stop(c);
+    await site.until(10_000);
+    expect([hasLogged(CONFIRMED), asked.mock.calls.length]).toEqual([true, runs ? 0 : 1]);
+  });
+
   it('does not take a peer that lags for one that differs', async () => {
     const { site, a, b, c, hasLogged } = await running();
     await PROCEDURES['move the leader'](site, b);
