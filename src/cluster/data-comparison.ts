@@ -104,7 +104,9 @@ export class Comparison {
     const isIdle = isCurrent && !isBehind(before, after) && replica.term === term;
 
     const lacks = isBehind(theirs, before) && (hasRead || (hasApplied && isIdle));
-    const revisions = `it is at revision ${theirs.revision}${compacted(theirs)}, and this member at ${revision}${compacted(after)}`;
+    const revisions =
+      `it is at revision ${theirs.revision}${compacted(theirs)}, ` +
+      `and this member at ${revision}${compacted(after)}`;
     if (lacks || (isCurrent && isBehind(after, theirs))) {
       return { result: 'different', detail: revisions } as const;
     }
@@ -115,7 +117,9 @@ export class Comparison {
     // Two histories may have the same beginning. They part at the first write after the catch-up.
     const coversAll = isCurrent && (at === revision || at > (this.#caughtUpAt ?? at));
     if (result === 'same' && !coversAll) return { result: 'unknown', detail: revisions } as const;
-    const detail = `at revision ${at}, it has hash ${theirs.hash}${compacted(theirs)}, and this member ${own.hash}${compacted(own)}`;
+    const detail =
+      `at revision ${at}, it has hash ${theirs.hash}${compacted(theirs)}, ` +
+      `and this member ${own.hash}${compacted(own)}`;
     return { result, detail };
   }
 

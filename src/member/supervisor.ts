@@ -2,7 +2,7 @@
  * Decides what happens when a member fails. Damaged values are replaced while it runs. For other
  * damage to its backend, the current run is stopped, the backend is rebuilt, and a new run begins
  * with the same listeners and directory lock.
- * With `--ext-join`, data that is beyond repair, or is not the cluster's, is replaced in the same way.
+ * With `--ext-join`, data that is beyond repair or not the cluster's is replaced likewise.
  * Any other failure rejects the start or, later, goes to the member's owner.
  */
 

@@ -1,4 +1,4 @@
-/** Metrics of the scrub, of self-repair and of the comparison with peers, which etcd does not have. */
+/** Metrics of the scrub, self-repair and the comparison with peers, which etcd does not have. */
 
 import type { Families } from './instruments.ts';
 

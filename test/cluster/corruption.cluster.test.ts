@@ -45,6 +45,8 @@ describe.each([tested, ...newest])('beside $label', (other) => {
     await clusterOf(COMPACT, async (cluster) => {
       const { victim, id, leader } = await damaged(cluster);
       await cluster.restart(victim);
+      // Its own comparison only reports, and its hashes would delay the peers' compactions.
+      await expect.poll(() => victim.log).toContain('members have different data');
       await leader.api.must('KV/Compact', { revision: `${PAIRS + 1}` });
       expect(await alarms(cluster)).toBe(`memberID:${BigInt(`0x${id}`)} alarm:CORRUPT`);
       expect((await cluster.leader()).log).toContain('Detected compaction hash mismatch');
