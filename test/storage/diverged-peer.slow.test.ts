@@ -6,7 +6,8 @@ import { spawnNode, tool } from './member.ts';
 import { damage, type Node, newNodes, pad, remove, restore, root, text } from './nodes.ts';
 
 const [RIGHT, WRONG] = [text('right', 80), text('wrong', 80)];
-const OPTIONS = { heartbeatInterval: 50, electionTimeout: 500 };
+// The comparison after a start would stop the diverged member, which these repairs must meet.
+const OPTIONS = { heartbeatInterval: 50, electionTimeout: 500, extSkipDataCheck: true };
 
 async function restoreWith(value: string, nodes: readonly Node[]): Promise<void> {
   await restore(nodes, (client) => client.put('key', value).then(() => pad(client)));
