@@ -8,6 +8,7 @@ import { withinMemory } from './memory-limit.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
+const SMALL_RESPONSE_BYTES = 32 * KIB;
 
 export const limits = {
   /** etcd: proposals are refused while more committed entries than this wait to be applied. */
@@ -101,18 +102,10 @@ export const limits = {
   leaseCheckpointsPerEntryMax: 1000,
   /** etcd: the interval of lease checkpoints. A lease with no more time than this gets none. */
   leaseCheckpointSeconds: 300,
-  /** Bytes buffered for one watch stream before its watchers pause and must catch up later. */
-  watchBytesBufferedMax: 4 * MIB,
   /** Distinct revisions in one catch-up response. */
   watchCatchUpRevisionsMax: 1000,
   /** Bytes of history after which one catch-up read stops at the next revision. */
   watchCatchUpBytesMax: 4 * MIB,
-  /**
-   * While the budget for unread responses is tight, the size of a watch stream's buffer and of a
-   * catch-up response. Events of over twice this size need room in the budget. Smaller ones stay
-   * within `socketBufferBytes`, even as JSON.
-   */
-  watchTightBytesMax: 4 * KIB,
   /** Milliseconds for which watchers are served before other work runs. */
   watchTurnMs: 10,
   /** A revision with more events is not delivered inline. Watchers get it by catching up. */
@@ -121,10 +114,12 @@ export const limits = {
   watchBatchBytesMax: 64 * KIB,
   /** Bytes of recent events kept for watchers that lag a little. */
   watchRecentBytesMax: withinMemory(8 * MIB, 1 / 64),
-  /** From this size on, the gateway converts a response once for all streams that send it. */
-  jsonSharedBytesMin: 4 * KIB,
+  /** From this size on, responses share a value or its JSON instead of copying it. */
+  sharedPieceBytesMin: 4 * KIB,
   /** Bytes of responses buffered for one stream before its producer waits. */
   streamBufferedBytesMax: 4 * MIB,
+  /** Replaces that, and `watchCatchUpBytesMax`, while the memory for responses is tight. */
+  streamTightBytesMax: 8 * KIB,
   /** Maximum number of keep-alive requests queued on one stream. */
   keepAlivesQueuedMax: 10_000,
   /** Requests queued on one watch stream while its auth token is being resolved. */
@@ -228,10 +223,27 @@ export const limits = {
   requestIdleMsMax: 60_000,
   /** A holder of a `MemoryBudget` counts as making progress each time it moves this many bytes. */
   memoryStepBytes: 16 * KIB,
-  /** Total bytes of responses that clients have not read yet. */
-  unreadResponseBytesMax: withinMemory(1024 * MIB, 1 / 8),
-  /** A buffered response must stall for this long before it can be evicted for another one. */
-  responseGraceMs: 5000,
+  smallResponseBytesMax: SMALL_RESPONSE_BYTES,
+  /** For each size class, its largest response and its budget for unread responses. */
+  responseClasses: [
+    [SMALL_RESPONSE_BYTES, withinMemory(128 * MIB, 1 / 32)],
+    [2 * MIB, withinMemory(256 * MIB, 1 / 16)],
+    [16 * MIB, withinMemory(512 * MIB, 1 / 8)],
+    [Number.POSITIVE_INFINITY, withinMemory(512 * MIB, 1 / 16)],
+  ],
+  /** The most that writes in flight may return, at worst, without having reserved room. */
+  unreservedWriteBytesMax: withinMemory(256 * MIB, 1 / 16),
+  /**
+   * A stream that keeps others waiting is reset once its client has taken nothing for this long.
+   * On a slow link, the kernel may ask for more only after it has sent over a megabyte.
+   */
+  responseStallMs: 30_000,
+  /** Replaces `responseStallMs` for small responses and for those to writes. */
+  responseAbandonedMs: 300_000,
+  /** For this long after a large response was written, a shutdown assumes that it is being read. */
+  responseInFlightMs: 10_000,
+  /** Sockets that are backed up divide this among them. Each may have `socketBufferBytes`. */
+  socketsBufferedBytes: withinMemory(32 * MIB, 1 / 64),
   /** A socket reports backpressure from this size on. Less is charged to no budget. */
   socketBufferBytes: 16 * KIB,
   /** etcd: idle time before TCP keepalive probes start. */
@@ -245,7 +257,7 @@ export const limits = {
    * A handshake that exceeds the limit aborts the oldest one.
    */
   tlsHandshakesMax: 2000,
-  /** How long in-flight requests may take to finish during shutdown. */
+  /** How long a shutdown waits for calls, unless a response is still being read. */
   closeGraceMs: 1000,
   /** etcd: milliseconds that a client may take to send the head of an HTTP request. */
   httpHeadersTimeoutMs: 300_000,

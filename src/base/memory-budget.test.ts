@@ -35,7 +35,7 @@ function holders(budget: MemoryBudget): {
 }
 
 describe('the request memory budget', () => {
-  const options = { bytesMax: 10 * STEP, progress: 'more' } as const;
+  const options = { bytesMax: 10 * STEP } as const;
 
   it('evicts only the holder that has stalled longest', () => {
     const budget = new MemoryBudget(options);
@@ -73,21 +73,6 @@ describe('the request memory budget', () => {
   });
 });
 
-it('the response budget evicts a new holder unless another one has stalled', () => {
-  const budget = new MemoryBudget({ bytesMax: 10 * STEP, progress: 'less', graceMs: 1000 });
-  const { hold, lost } = holders(budget);
-  hold('reads', 8 * STEP);
-  hold('sleeps', 8 * STEP);
-  hold('comes', 1);
-  expect(lost).toEqual(['comes']);
-  vi.advanceTimersByTime(1000);
-  hold('reads', 7 * STEP);
-  // A growing backlog does not count as progress.
-  hold('sleeps', 9 * STEP);
-  hold('comes', 1);
-  expect(lost).toEqual(['comes', 'sleeps']);
-});
-
 describe('the chunks of a request', () => {
   it('are reassembled, even from single bytes', () => {
     const parts = new ReassemblyBuffer(requestMemory);
@@ -99,7 +84,7 @@ describe('the chunks of a request', () => {
   });
 
   it('are dropped on eviction', () => {
-    const budget = new MemoryBudget({ bytesMax: 10, progress: 'more' });
+    const budget = new MemoryBudget({ bytesMax: 10 });
     const parts = [0, 1, 2].map(() => new ReassemblyBuffer(budget));
     for (const part of parts) part.add(Buffer.alloc(8));
     expect(parts.map(({ isEvicted, length }) => (isEvicted ? 'lost' : length))).toEqual([

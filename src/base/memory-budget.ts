@@ -1,46 +1,24 @@
 /**
- * Shared memory budgets for slow connections: partially received requests and unread responses.
+ * Memory budgets for requests. Those for responses are in `response-memory.ts`.
  *
- * A holder is one such transfer. When a holder needs room, holders that have stalled for at least
- * `graceMs` are evicted, starting with the one that has stalled longest. If that does not free
- * enough, the holder that needs the room is evicted itself.
- *
- * A producer that can wait, such as a watch, avoids that. It buffers little while the budget
- * `isTight`, and produces nothing large unless `makeRoom` succeeds.
+ * A holder is one partially received request. When it needs room, the holders that have stalled
+ * longest are evicted.
  */
 
 import { limits } from './limits.ts';
 
-/** The share of a budget from which it is tight. */
-const TIGHT_SHARE = 1 / 4;
-/** The share of a budget that producers who can wait may fill. The rest is for those who cannot. */
-const ROOM_SHARE = 3 / 4;
-/** Replaces `graceMs` for them, because a healthy reader may wait behind many rounds of others. */
-const ROOM_GRACE_MS = 1000;
-
 interface BudgetOptions {
   readonly bytesMax: number;
-  /** What counts as progress: holding more bytes (receiving) or fewer bytes (sending). */
-  readonly progress: 'more' | 'less';
-  /** A holder must stall for this long before it can be evicted for another one. */
-  readonly graceMs?: number;
   /** A holder that stalls for this long is evicted even if the budget is not exceeded. */
   readonly idleMsMax?: number;
 }
 
-/**
- * Reports the bytes now held, or 0 to release them. `moved` is the progress since the last call, for
- * a holder that keeps a whole message until its last byte has been sent.
- */
-export type Hold = (bytes: number, moved?: number) => void;
-
 interface Holder {
   bytes: number;
-  /** Bytes of progress since `lastProgressMs`. */
+  /** Bytes received since `lastProgressMs`. */
   progress: number;
   lastProgressMs: number;
   readonly onEvicted: () => void;
-  readonly mayExceed: boolean;
 }
 
 export class MemoryBudget {
@@ -48,8 +26,6 @@ export class MemoryBudget {
   #bytes = 0;
   /** Ordered by last progress, oldest first. */
   readonly #holders = new Set<Holder>();
-  /** Each is called once, by the first tick that can make room. */
-  readonly waitingForRoom = new Set<() => void>();
 
   constructor(options: BudgetOptions) {
     this.#options = options;
@@ -59,33 +35,17 @@ export class MemoryBudget {
     return this.#bytes;
   }
 
-  get isTight(): boolean {
-    return this.#bytes > TIGHT_SHARE * this.#options.bytesMax;
-  }
-
-  /** Evicts stalled holders as needed. Returns whether a producer that can wait may add more. */
-  makeRoom(): boolean {
-    const bytesMax = ROOM_SHARE * this.#options.bytesMax;
-    return this.#evictStalled(ROOM_GRACE_MS, () => this.#bytes <= bytesMax);
-  }
-
   /**
-   * Adds a holder. `onEvicted` is called on eviction, possibly from within the returned function.
-   *
-   * A holder that `mayExceed` the budget is evicted only once it has stalled. It must limit itself.
+   * Adds a holder, which reports the bytes it holds to the returned function, and 0 to release
+   * them. `onEvicted` is called on eviction, possibly from within that function.
    */
-  share(onEvicted: () => void, mayExceed = false): Hold {
-    const holder = { bytes: 0, progress: 0, lastProgressMs: 0, onEvicted, mayExceed };
-    return (bytes, moved) => this.#hold(holder, bytes, moved);
+  share(onEvicted: () => void): (bytes: number) => void {
+    const holder = { bytes: 0, progress: 0, lastProgressMs: 0, onEvicted };
+    return (bytes) => this.#hold(holder, bytes);
   }
 
-  /** Wakes those who wait, and evicts holders that have stalled for `idleMsMax`. Call it often. */
+  /** Evicts holders that have stalled for `idleMsMax`. Call it often. */
   tick(): void {
-    if (this.waitingForRoom.size > 0 && this.makeRoom()) {
-      const waiting = [...this.waitingForRoom];
-      this.waitingForRoom.clear();
-      for (const wake of waiting) wake();
-    }
     const { idleMsMax = Number.POSITIVE_INFINITY } = this.#options;
     const nowMs = performance.now();
     for (const holder of this.#holders) {
@@ -94,15 +54,13 @@ export class MemoryBudget {
     }
   }
 
-  #hold(holder: Holder, bytes: number, moved?: number): void {
+  #hold(holder: Holder, bytes: number): void {
     const more = bytes - holder.bytes;
     this.#bytes += more;
     holder.bytes = bytes;
-    if (bytes === 0) {
-      this.#holders.delete(holder);
-      return;
-    }
-    holder.progress += moved ?? Math.max(0, this.#options.progress === 'more' ? more : -more);
+    if (bytes === 0) this.#holders.delete(holder);
+    if (more <= 0) return;
+    holder.progress += more;
     if (holder.progress >= limits.memoryStepBytes || !this.#holders.has(holder)) {
       holder.progress = 0;
       holder.lastProgressMs = performance.now();
@@ -110,22 +68,10 @@ export class MemoryBudget {
       this.#holders.add(holder);
     }
     // A holder may cross the limit. Eviction starts when the other holders alone exceed it.
-    if (more > 0 && this.#bytes - bytes > this.#options.bytesMax) this.#evictFor(holder);
-  }
-
-  #evictFor(requester: Holder): void {
-    const { bytesMax, graceMs = 0 } = this.#options;
-    const isDone = (): boolean =>
-      requester.bytes === 0 || this.#bytes - requester.bytes <= bytesMax;
-    if (!this.#evictStalled(graceMs, isDone) && !requester.mayExceed) this.#evict(requester);
-  }
-
-  #evictStalled(graceMs: number, isDone: () => boolean): boolean {
-    for (const holder of this.#holders) {
-      if (isDone() || performance.now() - holder.lastProgressMs < graceMs) break;
-      this.#evict(holder);
+    for (const oldest of this.#holders) {
+      if (holder.bytes === 0 || this.#bytes - holder.bytes <= this.#options.bytesMax) return;
+      this.#evict(oldest);
     }
-    return isDone();
   }
 
   #evict(holder: Holder): void {
@@ -137,19 +83,11 @@ export class MemoryBudget {
 /** The process-wide budget for partially received client requests. */
 export const requestMemory = new MemoryBudget({
   bytesMax: limits.incompleteRequestBytesMax,
-  progress: 'more',
   idleMsMax: limits.requestIdleMsMax,
 });
 /** The process-wide budget for the buffered bodies of peer requests. */
 export const peerRequestMemory = new MemoryBudget({
   bytesMax: limits.peerPostsBytesMax,
-  progress: 'more',
-});
-/** The process-wide budget for responses that clients have not read yet. */
-export const responseMemory = new MemoryBudget({
-  bytesMax: limits.unreadResponseBytesMax,
-  progress: 'less',
-  graceMs: limits.responseGraceMs,
 });
 
 /** Requests up to this size bypass `RequestBudget`. Only their number is limited. */

@@ -1,10 +1,12 @@
 // The generated encoders and decoders against protobufjs, which shares nothing with them but the
 // .proto files: random messages of every type, and bytes that no encoder would write.
+
 import protobuf from 'protobufjs';
 import { describe, expect, it } from 'vitest';
 import { Prng } from '../../test/compat/random.ts';
 import { loadProtos } from '../../test/support/protos.ts';
 import { varint } from '../../test/support/varint.ts';
+import { contiguous } from '../base/message.ts';
 import * as authpb from './gen/authpb.ts';
 import * as etcdserverpb from './gen/etcdserverpb.ts';
 import * as leasepb from './gen/leasepb.ts';
@@ -455,12 +457,12 @@ it('encodes a large message in steps, with the same result', () => {
     responses: [{ response: { case: 'responseTxn', value: inner } }, ...responses],
   };
   const steps = encodeInSteps(encodeTxnResponse, message);
-  if (steps instanceof Uint8Array) throw new Error('it takes no steps');
+  if ('length' in steps) throw new Error('it takes no steps');
   let taken = 0;
   let step = steps.next();
   for (; step.done !== true; taken++) step = steps.next();
   expect(taken).toBeGreaterThan(10);
-  const bytes = Buffer.from(step.value);
+  const bytes = Buffer.from(contiguous(step.value));
   expect(encodedLength(encodeTxnResponse, message)).toBe(bytes.length);
   const type = root.lookupType('etcdserverpb.TxnResponse');
   expect(bytes.equals(type.encode(type.decode(bytes)).finish())).toBe(true);

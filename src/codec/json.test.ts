@@ -372,7 +372,9 @@ describe('a response', () => {
     for (const [name, message] of messages) {
       const found = type(name);
       const bytes = found.encode(found.fromObject(message)).finish();
-      const pieces = [...jsonChunks(`etcdserverpb.${name}`, bytes)];
+      const pieces = [
+        ...jsonChunks(`etcdserverpb.${name}`, { parts: [bytes], length: bytes.length }),
+      ];
       expect(pieces.join('') === print(name, message), name).toBe(true);
       expect(pieces.length > 1, name).toBe(bytes.length > 300_000);
     }

@@ -12,6 +12,7 @@ import { jsonSyntaxError } from '../go-forms/json-syntax.ts';
 import { enumSchemas, messageSchemas } from './gen/schema.ts';
 import { JsonScanner } from './json-scanner.ts';
 import { base64Text, integerFromText } from './json-values.ts';
+import { PieceReader } from './piece-reader.ts';
 import type { FieldSchema } from './schema.ts';
 import { DecodeError, Reader, Writer } from './wire.ts';
 
@@ -84,32 +85,48 @@ export function jsonFromWire(message: string, bytes: Uint8Array): string {
   return printMessage(planOf(message), new Reader(bytes));
 }
 
-/** The target length of one chunk of JSON output. */
-const CHUNK_LENGTH = 128 * 1024;
+/** The target length of one chunk of JSON output. It is a multiple of 3, for base64. */
+const CHUNK_LENGTH = 96 * 1024;
+
+/** Returns the JSON of a part that is a whole message, such as a pair, so that it can be reused. */
+type SharedJson = (message: string, part: Uint8Array) => Buffer;
 
 /**
- * Like `jsonFromWire`, but yields the text in chunks. The message must be canonically encoded,
- * because fields are printed in wire order.
+ * Like `jsonFromWire`, but takes the message in parts, and yields the text in chunks. The message
+ * must be canonically encoded, because fields are printed in wire order.
  */
-export function* jsonChunks(message: string, bytes: Uint8Array): Generator<string, void, void> {
+export function* jsonChunks(
+  message: string,
+  { parts, length }: { readonly parts: Iterable<Uint8Array>; readonly length: number },
+  shared?: SharedJson,
+): Generator<Buffer, void, void> {
   let text = '';
-  for (const part of printParts(planOf(message), new Reader(bytes))) {
-    text += part;
-    if (text.length < CHUNK_LENGTH) continue;
-    yield text;
+  for (const part of printParts(planOf(message), new PieceReader(parts), length, shared)) {
+    const isText = typeof part === 'string';
+    if (isText) text += part;
+    if (isText && text.length < CHUNK_LENGTH) continue;
+    const chunk = Buffer.from(text);
     text = '';
+    if (chunk.length > 0) yield chunk;
+    if (!isText) yield part;
   }
-  if (text !== '') yield text;
+  if (text !== '') yield Buffer.from(text);
 }
 
-function* printParts(plan: MessagePlan, r: Reader): Generator<string, void, void> {
+function* printParts(
+  plan: MessagePlan,
+  pieces: PieceReader,
+  end: number,
+  shared: SharedJson | undefined,
+): Generator<string | Buffer, void, void> {
   yield '{';
   let last: FieldPlan | null = null;
-  while (!r.done) {
+  while (pieces.offset < end) {
+    const r = pieces.current();
     const tag = r.tag();
     const field = plan.byNumber.get(tag >>> 3);
     if (field === undefined || tag !== field.tag) {
-      r.discard(tag);
+      pieces.discard(tag);
       continue;
     }
     if (field === last) yield ',';
@@ -118,13 +135,31 @@ function* printParts(plan: MessagePlan, r: Reader): Generator<string, void, void
       yield field.repeated ? `${field.quoted}[` : field.quoted;
     }
     last = field;
-    if (field.kind === 'message' && r.nextLength > CHUNK_LENGTH) {
-      const outer = r.enter();
-      yield* printParts(planOfField(field), r);
-      r.leave(outer);
-    } else yield printValue(field, r);
+    const mayBeLong = field.kind === 'message' || field.kind === 'bytes';
+    if (!mayBeLong || r.isNextWithin(CHUNK_LENGTH)) yield printValue(field, r);
+    else yield* printLong(field, pieces, r.uint32(), shared);
   }
   yield last?.repeated === true ? ']}' : '}';
+}
+
+function* printLong(
+  field: FieldPlan,
+  pieces: PieceReader,
+  length: number,
+  shared: SharedJson | undefined,
+): Generator<string | Buffer, void, void> {
+  if (field.kind === 'message') {
+    const part = shared && pieces.takePart(length);
+    if (shared && part) yield shared(field.type, part);
+    else yield* printParts(planOfField(field), pieces, pieces.offset + length, shared);
+    return;
+  }
+  const value = pieces.current().take(length);
+  yield '"';
+  for (let at = 0; at < length; at += CHUNK_LENGTH) {
+    yield value.toString('base64', at, at + CHUNK_LENGTH);
+  }
+  yield '"';
 }
 
 function printMessage(plan: MessagePlan, r: Reader): string {

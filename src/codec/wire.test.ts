@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { varint } from '../../test/support/varint.ts';
+import { Pieces } from '../base/message.ts';
 import { decodeTxnRequest } from './gen/etcdserverpb.ts';
 import { decodeHealthCheckRequest } from './gen/grpc.ts';
 import {
@@ -58,7 +59,7 @@ it('inserts deferred large values at the right offsets in nested messages', () =
   };
   expect(Buffer.compare(encode(write, null), expected)).toBe(0);
   expect(encodedLength(write, null)).toBe(expected.length);
-  expect(encodeInSteps(write, null)).toBeInstanceOf(Uint8Array);
+  expect(encodeInSteps(write, null)).toBeInstanceOf(Pieces);
 });
 
 describe('malformed bytes, with the messages of protobuf-go', () => {

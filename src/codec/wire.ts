@@ -10,6 +10,8 @@
 
 import { assert } from '../base/assert.ts';
 import { copyBytes, writeLatin1 } from '../base/bytes.ts';
+import { limits } from '../base/limits.ts';
+import { contiguous, type Message, Pieces } from '../base/message.ts';
 import { finish, type Steps } from '../base/steps.ts';
 import { EMPTY_BYTES, type Key } from '../base/types.ts';
 
@@ -55,12 +57,23 @@ export class Reader {
     return this.#pos >= this.#end;
   }
 
-  /** The length of the next length-delimited value. Reading this does not advance the reader. */
-  get nextLength(): number {
+  get remaining(): number {
+    return this.#end - this.#pos;
+  }
+
+  /** Whether the next length-delimited value is complete, and has at most `bytesMax` bytes. */
+  isNextWithin(bytesMax: number): boolean {
     const start = this.#pos;
-    const length = this.#length();
+    const isWithin = this.uint32() <= Math.min(bytesMax, this.remaining);
     this.#pos = start;
-    return length;
+    return isWithin;
+  }
+
+  /** A view of the next `length` bytes. */
+  take(length: number): Buffer {
+    if (length > this.remaining) throw new DecodeError(INVALID);
+    this.#pos += length;
+    return this.#buffer.subarray(this.#pos - length, this.#pos);
   }
 
   /** Narrows the reader to a length-delimited message; returns the end to restore with `leave`. */
@@ -282,12 +295,21 @@ export function encode<T>(encoder: (w: Writer, message: T) => void, message: T):
   return written(encoder, message, (writer) => writer.finish());
 }
 
-/** Like `encode`, but returns steps for a large message, so that the caller can yield. */
+/**
+ * Encodes a response, which refers to its long values instead of copying them. They must not change
+ * afterwards. For a long list it returns steps, so that the caller can yield.
+ */
 export function encodeInSteps<T>(
   encoder: (w: Writer, message: T) => void,
   message: T,
-): Uint8Array | Steps<Uint8Array> {
-  return written(encoder, message, (writer) => writer.finishInSteps());
+): Message | Steps<Message> {
+  return written(encoder, message, (writer) => writer.finishInSteps(), limits.sharedPieceBytesMin);
+}
+
+/** Like `encodeInSteps`, without yielding. */
+export function encodeInPieces<T>(encoder: (w: Writer, message: T) => void, message: T): Message {
+  const encoded = encodeInSteps(encoder, message);
+  return 'length' in encoded ? encoded : finish(encoded);
 }
 
 export function encodedLength<T>(encoder: (w: Writer, message: T) => void, message: T): number {
@@ -299,23 +321,25 @@ function written<T, R>(
   encoder: (w: Writer, message: T) => void,
   message: T,
   take: (writer: Writer) => R,
+  deferredBytesMin = DEFERRED_BYTES_MIN,
 ): R {
   const writer = scratch.writer ?? new Writer();
   scratch.writer = null;
-  encoder(writer.reset(), message);
+  encoder(writer.reset(deferredBytesMin), message);
   const taken = take(writer);
-  scratch.writer = writer;
+  // The reset lets go of the deferred values.
+  scratch.writer = writer.reset();
   return taken;
 }
 
 /** Once a message reaches this size, copying the remaining items of a list is deferred. */
-const WHOLE_BYTES_MAX = 1024 * 1024;
+const WHOLE_BYTES_MAX = 256 * 1024;
 const STEP_BYTES = 256 * 1024;
 
 /** Values of at least this size are deferred, so that they are copied only once. */
 const DEFERRED_BYTES_MIN = 64 * 1024;
 
-/** Items of a list, or a long value, that are copied when the message is complete. */
+/** Items of a list, or a long value, that are inserted when the message is complete. */
 interface Deferred {
   /** The offset in the writer's buffer at which the items belong. */
   at: number;
@@ -335,33 +359,44 @@ function varintBytes(value: number): number {
   return bytes;
 }
 
-/** Builds the final message by inserting the deferred items into `written`. */
-function* assembled(
-  written: Uint8Array,
-  deferred: readonly Deferred[],
-  length: number,
-): Steps<Uint8Array> {
-  // The writer reserves space for a maximal varint, so add slack to avoid a reallocation.
-  const message = new Writer(length + 10);
+/** Inserts the deferred items into `written`. */
+function* assembled(written: Uint8Array, deferred: readonly Deferred[]): Steps<Pieces> {
+  const parts: Uint8Array[] = [];
   let from = 0;
   for (const { at, tag, items, from: first } of deferred) {
-    message.raw(written.subarray(from, at));
+    parts.push(written.subarray(from, at));
     from = at;
-    let pauseAt = message.length + STEP_BYTES;
-    for (let i = first; i < items.length; i++) {
-      const item = items[i] as Uint8Array;
-      if (tag !== null) {
-        message.uint32(tag);
-        message.uint32(item.length);
-      }
-      message.raw(item);
-      if (message.length < pauseAt) continue;
-      yield;
-      pauseAt = message.length + STEP_BYTES;
-    }
+    if (tag === null) parts.push(detached(items[0] as Uint8Array));
+    else yield* listed(parts, tag, items.slice(first));
   }
-  message.raw(written.subarray(from));
-  return message.view();
+  parts.push(written.subarray(from));
+  return new Pieces(parts);
+}
+
+/** Adds the items of a list to `parts`. A long one is a part of its own, and the rest are packed. */
+function* listed(parts: Uint8Array[], tag: number, items: readonly Uint8Array[]): Steps<void> {
+  const packed = new Writer();
+  let stepBytes = 0;
+  for (const item of items) {
+    packed.uint32(tag);
+    packed.uint32(item.length);
+    const isLong = item.length >= limits.sharedPieceBytesMin;
+    if (!isLong) packed.raw(item);
+    stepBytes += item.length;
+    if (!isLong && stepBytes < STEP_BYTES) continue;
+    parts.push(packed.finish());
+    packed.reset();
+    if (isLong) parts.push(detached(item));
+    if (stepBytes < STEP_BYTES) continue;
+    stepBytes = 0;
+    yield;
+  }
+  parts.push(packed.finish());
+}
+
+/** Copies a value that would keep a much larger buffer alive. */
+function detached(value: Uint8Array): Uint8Array {
+  return value.buffer.byteLength > 2 * value.length + Buffer.poolSize ? Buffer.from(value) : value;
 }
 
 /** Scratch space to convert between a bigint and its halves, which beats bigint arithmetic. */
@@ -378,16 +413,20 @@ export class Writer {
   #pos = 0;
   /** Sorted by offset. */
   #deferred: Deferred[] = NONE_DEFERRED;
+  #deferredBytes = 0;
+  #deferredBytesMin = DEFERRED_BYTES_MIN;
 
   constructor(capacity = 512) {
     this.#buffer = Buffer.allocUnsafe(capacity);
   }
 
   get length(): number {
-    return this.#pos + this.#deferredBytes(0);
+    return this.#pos + this.#deferredBytes;
   }
 
-  reset(): this {
+  reset(deferredBytesMin = DEFERRED_BYTES_MIN): this {
+    this.#deferredBytesMin = deferredBytesMin;
+    this.#deferredBytes = 0;
     this.#pos = 0;
     this.#deferred = NONE_DEFERRED;
     return this;
@@ -413,15 +452,16 @@ export class Writer {
   /** Returns the encoded bytes in a new buffer. */
   finish(): Uint8Array {
     const steps = this.finishInSteps();
-    return ArrayBuffer.isView(steps) ? steps : finish(steps);
+    if (ArrayBuffer.isView(steps)) return steps;
+    return contiguous(steps instanceof Pieces ? steps : finish(steps));
   }
 
-  /** Like `finish`, but returns steps if list items were deferred. */
-  finishInSteps(): Uint8Array | Steps<Uint8Array> {
+  /** Returns pieces if values were deferred, and steps if list items were. */
+  finishInSteps(): Message | Steps<Message> {
     const bytes = Buffer.allocUnsafe(this.#pos);
     copyBytes(bytes, 0, this.#buffer, 0, this.#pos);
     if (this.#deferred.length === 0) return bytes;
-    const steps = assembled(bytes, this.#deferred, this.length);
+    const steps = assembled(bytes, this.#deferred);
     return this.#deferred.every(({ tag }) => tag === null) ? finish(steps) : steps;
   }
 
@@ -478,7 +518,7 @@ export class Writer {
   bytes(value: Uint8Array): void {
     const length = value.length;
     this.uint32(length);
-    if (length >= DEFERRED_BYTES_MIN) {
+    if (length >= this.#deferredBytesMin) {
       this.#defer({ at: this.#pos, tag: null, items: [value], from: 0, bytes: length });
       return;
     }
@@ -521,7 +561,7 @@ export class Writer {
   /** A repeated field of messages that are encoded already. */
   encoded(tag: number, items: readonly Uint8Array[]): void {
     for (let i = 0; i < items.length; i++) {
-      if (this.#pos >= WHOLE_BYTES_MAX) {
+      if (this.length >= WHOLE_BYTES_MAX) {
         this.#deferItems(tag, items, i);
         return;
       }
@@ -542,13 +582,7 @@ export class Writer {
   #defer(deferred: Deferred): void {
     if (this.#deferred === NONE_DEFERRED) this.#deferred = [];
     this.#deferred.push(deferred);
-  }
-
-  /** The total size of the deferred items at or after offset `start`. */
-  #deferredBytes(start: number): number {
-    let bytes = 0;
-    for (const deferred of this.#deferred) if (deferred.at >= start) bytes += deferred.bytes;
-    return bytes;
+    this.#deferredBytes += deferred.bytes;
   }
 
   /** Opens a length-delimited message; `close` with the returned position writes its length. */
@@ -563,10 +597,14 @@ export class Writer {
       this.#buffer[start - 1] = length;
       return;
     }
-    length += this.#deferredBytes(start);
+    const all = this.#deferred;
+    let first = all.length;
+    for (; first > 0 && (all[first - 1] as Deferred).at >= start; first--) {
+      length += (all[first - 1] as Deferred).bytes;
+    }
     // The length needs more than the one byte that `open` left free: move the body up.
     const extra = varintBytes(length) - 1;
-    for (const deferred of this.#deferred) if (deferred.at >= start) deferred.at += extra;
+    for (let i = first; i < all.length; i++) (all[i] as Deferred).at += extra;
     if (this.#pos + extra > this.#buffer.length) this.#grow(extra);
     this.#buffer.copyWithin(start + extra, start, this.#pos);
     const end = this.#pos + extra;

@@ -1,4 +1,5 @@
 // Real clients over loopback: grpc-js as an application uses it, node:http2 for its own HPACK.
+
 import { connect as connectHttp2 } from 'node:http2';
 import { type AddressInfo, createServer, type Server } from 'node:net';
 import {
@@ -13,6 +14,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { quietBoundary } from '../../test/support/unexpected.ts';
 import { Code } from '../base/errors.ts';
 import type { Flow } from '../base/fair-queue.ts';
+import { Accounts } from '../base/response-memory.ts';
 import { type Http2Connection, serveHttp2 } from './connection.ts';
 import { CLIENT_PREFACE } from './frames.ts';
 import type { GrpcCall } from './grpc-call.ts';
@@ -66,6 +68,7 @@ beforeAll(async () => {
   });
   let asked = 0;
   const options = {
+    accounts: new Accounts({ warn() {} }),
     // The time budget is usually spent. Clients must not notice that their input is queued.
     fairQueue: {
       waiting: 1,

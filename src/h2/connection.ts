@@ -12,7 +12,7 @@
 import type { Flow } from '../base/fair-queue.ts';
 import { afterPromises } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
-import { responseMemory } from '../base/memory-budget.ts';
+import { ConnectionAccount, responseMemory } from '../base/response-memory.ts';
 import { BandwidthPings } from './bandwidth-pings.ts';
 import { FrameReader, type FrameSink } from './frame-reader.ts';
 import {
@@ -74,6 +74,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   readonly peer: string;
   readonly commonName: string;
   readonly output: Output;
+  readonly account: ConnectionAccount;
   readonly encoder = new ResponseEncoder();
   readonly messageBytesMax: number;
   readonly callBufferedBytesMax: number;
@@ -98,6 +99,8 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   readonly #streams = new Map<number, Stream>();
   /** Streams that wait for the connection's window, send buffer or `turnBytes`, oldest first. */
   readonly #connectionBlocked = new Set<Stream>();
+  /** Those of them that have little to send. They go first, so that no renewal waits for a list. */
+  readonly #short = new Set<Stream>();
   /**
    * Streams that have run out of their own window. A WINDOW_UPDATE does not remove a stream from
    * this set. All are retried when SETTINGS raises the initial window size.
@@ -120,8 +123,6 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   /** True while received data waits for a time slice. */
   #hasQueuedInput = false;
   #awaitsTurn = false;
-  /** Charges the socket's backlog to `responseMemory`. Created on first use. */
-  #chargeBacklog: ((bytes: number) => void) | null = null;
 
   constructor(socket: Http2Socket, options: Http2Options, head: Uint8Array, commonName: string) {
     const nowMs = options.monotonic();
@@ -131,8 +132,9 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     this.callBufferedBytesMax = options.callBufferedBytesMax;
     this.peer = peerName(socket);
     this.commonName = commonName;
+    this.account = new ConnectionAccount(options.accounts, this);
     // Flush after pending promise callbacks, so that their responses share the write.
-    this.output = new Output(socket, () => afterPromises(this.#flush));
+    this.output = new Output(socket, this.account, () => afterPromises(this.#flush));
     this.#pings = new PingPolicy(options.keepalive.minTimeMs);
     this.#bandwidthPings = new BandwidthPings(this.output);
     this.#idle = new IdleMonitor(options.keepalive, nowMs);
@@ -175,7 +177,8 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
 
   tick(nowMs: number): void {
     if (this.#phase === 'closing' || (this.#phase === 'open' && !this.#established)) {
-      if (nowMs >= this.#phaseEndsMs) this.destroy();
+      // Closing the socket would discard what the kernel has yet to deliver of a response.
+      if (nowMs >= this.#phaseEndsMs && !this.account.isResponding) this.destroy();
       return;
     }
     if (this.#phase === 'closed') return;
@@ -190,8 +193,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   // --- StreamHost ---
 
   get congested(): boolean {
-    if (responseMemory.isTight && this.#socket.writableNeedDrain) return true;
-    return this.output.pendingBytes > limits.h2SendBufferBytesMax;
+    return this.output.exceeds(responseMemory.socketBytesMax);
   }
 
   onResponseFrame(): void {
@@ -200,6 +202,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
 
   awaitConnection(stream: Stream): void {
     this.#connectionBlocked.add(stream);
+    if (stream.bufferedBytes <= limits.smallResponseBytesMax) this.#short.add(stream);
     this.#awaitTurn();
   }
 
@@ -474,6 +477,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
       if (this.sendWindow > WINDOW_BYTES_MAX) {
         throw new ConnectionError(ErrorCode.FLOW_CONTROL_ERROR, 'connection window overflow');
       }
+      this.account.moved();
       this.#pumpWaiting();
       return;
     }
@@ -497,7 +501,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
 
   #remove(stream: Stream): void {
     if (!this.#streams.delete(stream.id)) return;
-    this.#connectionBlocked.delete(stream);
+    if (this.#connectionBlocked.delete(stream)) this.#short.delete(stream);
     this.#windowBlocked.delete(stream);
     if (stream.timeoutMs !== null) this.#deadlines--;
     if (this.#phase === 'refusing' && this.#streams.size === 0) this.#close();
@@ -518,10 +522,13 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
 
   /** Lets the blocked streams send, in order, until the connection is blocked again. */
   #pumpWaiting(): void {
-    for (const stream of this.#connectionBlocked) {
-      if (this.sendWindow <= 0 || this.congested || this.#awaitTurn()) return;
-      this.#connectionBlocked.delete(stream);
-      stream.pump();
+    for (const streams of [this.#short, this.#connectionBlocked]) {
+      for (const stream of streams) {
+        if (this.sendWindow <= 0 || this.congested || this.#awaitTurn()) return;
+        this.#short.delete(stream);
+        this.#connectionBlocked.delete(stream);
+        stream.pump();
+      }
     }
   }
 
@@ -606,7 +613,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
         this.#fail(ErrorCode.INTERNAL_ERROR, 'internal error');
       }
     }
-    if (this.output.pendingBytes > limits.h2UnreadBytesMax) this.#pauseReading();
+    if (this.#isUnread) this.#pauseReading();
     return left;
   }
 
@@ -624,17 +631,22 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     return chunk.subarray(bytes);
   }
 
+  get #isUnread(): boolean {
+    const { pendingBytes, pendingControlBytes } = this.output;
+    if (pendingBytes > limits.h2UnreadBytesMax) return true;
+    return pendingControlBytes > 4 * responseMemory.socketBytesMax;
+  }
+
   /** Stops reading from a peer that does not read its responses, which would otherwise pile up. */
   #pauseReading(): void {
     this.#flush();
-    if (this.#readingPaused || this.output.pendingBytes <= limits.h2UnreadBytesMax) return;
+    if (this.#readingPaused || !this.#isUnread) return;
     this.#readingPaused = true;
     this.#socket.pause();
   }
 
   #onDrain(): void {
     this.output.drained();
-    this.#chargeBacklog?.(0);
     if (this.#readingPaused) {
       this.#readingPaused = false;
       if (!this.#hasQueuedInput) this.#socket.resume();
@@ -646,10 +658,6 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     if (this.#finishedEarly.length > 0) this.#resetFinished();
     this.#bandwidthPings.releaseIfBusy();
     this.output.flush();
-    if (!this.#socket.writableNeedDrain || this.#phase === 'closed') return;
-    // A full budget resets single streams first. `congested` keeps the backlog small meanwhile.
-    this.#chargeBacklog ??= responseMemory.share(() => this.destroy(), true);
-    this.#chargeBacklog(this.#socket.writableLength);
   };
 
   /** As in etcd, sends RST_STREAM(NO_ERROR) on finished calls whose client is still sending. */
@@ -690,6 +698,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     const streams = [...this.#streams.values()];
     this.#streams.clear();
     this.#connectionBlocked.clear();
+    this.#short.clear();
     this.#windowBlocked.clear();
     this.#finishedEarly = [];
     this.#deadlines = 0;
@@ -704,7 +713,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   #onClosed(): void {
     if (this.#phase === 'closed') return;
     this.#phase = 'closed';
-    this.#chargeBacklog?.(0);
+    this.account.close();
     this.#abandonAll();
     this.#options.onClose(this);
   }

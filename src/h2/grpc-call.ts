@@ -1,6 +1,8 @@
 /** The transport's interface to gRPC handlers. Messages are opaque bytes at this level. */
 
 import type { Code } from '../base/errors.ts';
+import type { Message } from '../base/message.ts';
+import type { CallAccount } from '../base/response-memory.ts';
 
 /** Request headers by lower-case name. Immutable, since calls with equal headers may share them. */
 export interface Metadata {
@@ -27,6 +29,7 @@ export interface GrpcCall {
   /** From `grpc-timeout`. The transport cancels the call when the timeout expires. */
   readonly timeoutMs: number | null;
   readonly cancelled: boolean;
+  readonly account: CallAccount;
   /** Response bytes queued on this call and not yet written to the connection. */
   readonly bufferedBytes: number;
   /** The status of a truncated request. As in etcd it is Internal; unary handlers set Unknown. */
@@ -42,9 +45,9 @@ export interface GrpcCall {
   /** Called when messages that had to wait have all been sent, unless the call has ended. */
   onDrain: () => void;
   /** Sends a message. Returns false if cancelled, or if the caller should wait for `onDrain`. */
-  send(message: Uint8Array): boolean;
+  send(message: Message): boolean;
   /** Sends a unary response and ends the call with status OK. */
-  reply(message: Uint8Array): void;
+  reply(message: Message): void;
   /** Ends the call with this status, once the queued messages have been sent. */
   end(code: Code, message: string): void;
   /** Stops sending WINDOW_UPDATE for this stream. Data within the current window still arrives. */

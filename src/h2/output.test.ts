@@ -1,13 +1,16 @@
 // Output arrives complete and in order, whichever buffers it passed through.
+
 import { PassThrough } from 'node:stream';
 import { expect, it } from 'vitest';
+import { Accounts, ConnectionAccount } from '../base/response-memory.ts';
 import { Output } from './output.ts';
 
 it('keeps small frames that precede large ones, on many connections at once', () => {
   const bodies = [10, 900, 200, 16_000, 50, 16_000, 16_000, 16_000, 16_000, 1];
   const outputs = Array.from({ length: 40 }, (_, connection) => {
     const socket = new PassThrough({ highWaterMark: 1 << 20 });
-    const output = new Output(socket, () => undefined);
+    const account = new ConnectionAccount(new Accounts({ warn() {} }), { peer: '', destroy() {} });
+    const output = new Output(socket, account, () => undefined);
     // All connections buffer their output before any of them flushes.
     for (const [i, bytes] of bodies.entries()) {
       output.data(2 * i + 1, Buffer.alloc(bytes, connection + i), 0, 5 + bytes);

@@ -9,6 +9,7 @@
 import { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { copyBytes } from '../base/bytes.ts';
+import { type ConnectionAccount, responseMemory } from '../base/response-memory.ts';
 import {
   type ErrorCode,
   Flag,
@@ -39,8 +40,12 @@ export class Output {
   /** Bytes buffered in the socket after the last write. The socket may have sent some since. */
   #backlog = 0;
   #flushedBytes = 0;
+  /** `totalBytes` at the end of the last DATA frame. */
+  #dataEnd = 0;
+  readonly #account: ConnectionAccount;
 
-  constructor(socket: Duplex, onFirst: () => void) {
+  constructor(socket: Duplex, account: ConnectionAccount, onFirst: () => void) {
+    this.#account = account;
     this.#socket = socket;
     this.#onFirst = onFirst;
     this.#isNetSocket = socket instanceof Socket;
@@ -55,8 +60,22 @@ export class Output {
     return this.#flushedBytes + this.#length;
   }
 
+  /** The pending bytes that follow the last DATA frame. Flow control does not limit them. */
+  get pendingControlBytes(): number {
+    return Math.min(this.pendingBytes, this.totalBytes - this.#dataEnd);
+  }
+
+  /** Whether over `bytes` are pending that the kernel does not take. If so, 'drain' will follow. */
+  exceeds(bytes: number): boolean {
+    if (this.pendingBytes <= bytes) return false;
+    if (!this.#socket.writableNeedDrain) this.flush();
+    return this.pendingBytes > bytes && this.#socket.writableNeedDrain;
+  }
+
   drained(): void {
     this.#backlog = 0;
+    this.#account.setBackedUp(false);
+    this.#account.moved();
   }
 
   flush(): void {
@@ -71,7 +90,9 @@ export class Output {
       release(buffer);
       return;
     }
-    if (!this.#isNetSocket || (this.#backlog > 0 && used < BUFFER_BYTES / 2)) {
+    // A write that has to wait keeps its whole buffer.
+    const isScarce = this.#backlog > 0 || responseMemory.socketBytesMax < BUFFER_BYTES;
+    if (!this.#isNetSocket || (isScarce && used < BUFFER_BYTES / 2)) {
       socket.write(Buffer.from(buffer.subarray(0, used)));
       release(buffer);
     } else {
@@ -79,6 +100,7 @@ export class Output {
       if (socket.writableLength === 0) release(buffer);
     }
     this.#backlog = socket.writableLength;
+    if (this.#backlog > 0 && socket.writableNeedDrain) this.#account.setBackedUp(true);
   }
 
   /** Reserves `bytes` in the buffer and returns their offset. It may replace `#buffer`. */
@@ -167,15 +189,25 @@ export class Output {
     putHeader(this.#buffer, pos, 0, FrameType.DATA, Flag.END_STREAM, streamId);
   }
 
+  /** Begins a DATA frame, and returns the offset of its payload, which the caller must `fill`. */
+  openData(streamId: number, bytes: number): number {
+    const pos = this.#reserve(FRAME_HEADER_BYTES + bytes);
+    putHeader(this.#buffer, pos, bytes, FrameType.DATA, 0, streamId);
+    this.#dataEnd = this.totalBytes;
+    return pos + FRAME_HEADER_BYTES;
+  }
+
+  fill(pos: number, source: Uint8Array, from: number, to: number): void {
+    copyBytes(this.#buffer, pos, source, from, to);
+  }
+
   /**
    * Writes one DATA frame with `bytes` bytes of a gRPC message, starting at `offset`. Offsets
    * include the 5-byte message prefix, which is generated here.
    */
   data(streamId: number, message: Uint8Array, offset: number, bytes: number): void {
-    let pos = this.#reserve(FRAME_HEADER_BYTES + bytes);
+    let pos = this.openData(streamId, bytes);
     const buffer = this.#buffer;
-    putHeader(buffer, pos, bytes, FrameType.DATA, 0, streamId);
-    pos += FRAME_HEADER_BYTES;
     const end = offset + bytes;
     let i = offset;
     for (; i < GRPC_PREFIX_BYTES && i < end; i++) {

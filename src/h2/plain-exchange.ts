@@ -11,7 +11,7 @@ import type { PlainHead } from './request-head.ts';
 type Shared = 'peer' | 'commonName' | 'cancelled' | 'onHalfClose' | 'onCancel' | 'onDrain';
 
 export interface PlainExchange
-  extends Pick<GrpcCall, Shared | 'bufferedBytes' | 'send' | 'pause' | 'resume'> {
+  extends Pick<GrpcCall, Shared | 'account' | 'bufferedBytes' | 'send' | 'pause' | 'resume'> {
   readonly head: PlainHead;
   /** Called with each chunk of the request body. */
   onMessage: (data: Uint8Array) => void;

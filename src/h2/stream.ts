@@ -10,7 +10,8 @@
 import { assert, must } from '../base/assert.ts';
 import { Code, errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { type Hold, responseMemory } from '../base/memory-budget.ts';
+import { type Message, Pieces } from '../base/message.ts';
+import { CallAccount, type ConnectionAccount } from '../base/response-memory.ts';
 import { ErrorCode } from './frames.ts';
 import type { GrpcCall, Metadata } from './grpc-call.ts';
 import type { ResponseEncoder } from './hpack-encoder.ts';
@@ -18,10 +19,12 @@ import { MessageReader, type MessageSink } from './message-reader.ts';
 import { GRPC_PREFIX_BYTES, type Output } from './output.ts';
 import { BodyReader, type PlainExchange } from './plain-exchange.ts';
 import { type CallHead, CONTENT_TYPE, type PlainHead } from './request-head.ts';
+import { SendQueue } from './send-queue.ts';
 import { percentEncode } from './status-text.ts';
 
 export interface StreamHost {
   readonly output: Output;
+  readonly account: ConnectionAccount;
   readonly encoder: ResponseEncoder;
   readonly peer: string;
   readonly commonName: string;
@@ -60,6 +63,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
   readonly path: string;
   readonly metadata: Metadata;
   readonly timeoutMs: number | null;
+  readonly account: CallAccount;
   truncatedCode: Code = Code.INTERNAL;
   onMessage: (message: Uint8Array) => void = ignore;
   onHalfClose: () => void = ignore;
@@ -78,7 +82,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
   readonly #reader: Pick<MessageReader, 'insideMessage' | 'clear' | 'read'>;
   /** The headers of a plain HTTP request, or `null` for a gRPC call. */
   readonly #plain: PlainHead | null;
-  /** The initial value of `#sent` for each message. Plain responses start past the gRPC prefix. */
+  /** Where each message starts. Plain responses start past the gRPC prefix. */
   readonly #startOffset: number;
   #receiveWindow: number = limits.h2StreamWindowBytes;
   /** Bytes received and not yet returned to the peer in a WINDOW_UPDATE. */
@@ -89,12 +93,8 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
   /** The status set by `end` or `reply`. It is sent once the queue is empty. */
   #status: { readonly code: Code; readonly message: string } | null = null;
   #finished = false;
-  /** Unsent messages. `#sent` is the offset reached in the first one, counting its prefix. */
-  #queue: Uint8Array[] = [];
-  #sent: number;
-  #bufferedBytes = 0;
-  /** Reports the queued bytes to `responseMemory`. Created on first use. */
-  #chargeMemory: Hold | null = null;
+  /** `null` while there is nothing to send. */
+  #queue: SendQueue | null = null;
 
   constructor(host: StreamHost, id: number, head: CallHead | PlainHead, remoteClosed: boolean) {
     this.#host = host;
@@ -106,7 +106,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     this.#responseType = isCall ? head.responseType : '';
     this.#plain = isCall ? null : head;
     this.#startOffset = isCall ? 0 : GRPC_PREFIX_BYTES;
-    this.#sent = this.#startOffset;
+    this.account = new CallAccount(host.account, this, head.path);
     this.#reader = isCall
       ? new MessageReader(host.messageBytesMax, head.encoding, () =>
           this.onBadMessage(errors.overloaded.code, errors.overloaded.message),
@@ -137,7 +137,11 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
   }
 
   get bufferedBytes(): number {
-    return this.#bufferedBytes;
+    return this.#queue?.bytes ?? 0;
+  }
+
+  get isWindowClosed(): boolean {
+    return this.sendWindow <= 0;
   }
 
   /** True once the call has ended or been cancelled. Further request messages are ignored. */
@@ -221,29 +225,31 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     this.end(Code.OK, '');
   }
 
+  /** gRPC clients report this code as Internal, after which Go's client resumes its watches. */
   reset(): void {
     if (!this.#finished) this.#host.onReset(this, ErrorCode.INTERNAL_ERROR);
   }
 
-  send(message: Uint8Array): boolean {
+  send(message: Message): boolean {
     if (this.#cancelled) return false;
     assert(this.#status === null, 'nothing is sent after the end of a call');
     this.#sendHeaders();
     const bytes = message.length + GRPC_PREFIX_BYTES - this.#startOffset;
-    if (this.#queue.length === 0 && this.#fits(bytes)) {
+    const isFirst = this.#queue === null;
+    if (isFirst && !(message instanceof Pieces) && this.#fits(bytes)) {
       this.#sendWhole(message);
       return true;
     }
-    this.#queue.push(message);
-    this.#buffered(bytes);
-    // The memory budget may have evicted this stream.
+    this.#queue ??= new SendQueue(this.account);
+    this.#queue.add(message, this.#plain === null);
+    // An overflow of the memory for responses may have closed the connection.
     if (this.#finished) return false;
     // Earlier messages wait for `pump`. Sending them here would skip its `onDrain`.
-    if (this.#queue.length === 1) this.#sendQueued();
-    return this.#bufferedBytes <= this.#host.callBufferedBytesMax;
+    if (isFirst) this.#sendQueued(this.#queue);
+    return this.bufferedBytes <= this.#host.callBufferedBytesMax;
   }
 
-  reply(message: Uint8Array): void {
+  reply(message: Message): void {
     this.send(message);
     this.end(Code.OK, '');
   }
@@ -253,29 +259,24 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     assert(this.#status === null, 'a call ends once');
     this.#status = code === Code.OK && message === '' ? SUCCESS : { code, message };
     this.#reader.clear();
-    if (this.#queue.length === 0) this.#finish(this.#status);
+    if (this.#queue === null) this.#finish(this.#status);
   }
 
   /** Sends as much of the queue as flow control allows. */
   pump(): void {
-    if (this.#queue.length === 0 || this.#finished) return;
-    this.#sendQueued();
-    if (this.#queue.length > 0) return;
+    if (this.#queue === null) return;
+    this.#sendQueued(this.#queue);
+    if (this.#queue !== null) return;
     if (this.#status !== null) this.#finish(this.#status);
     else this.onDrain();
-  }
-
-  get pending(): boolean {
-    return this.#queue.length > 0;
   }
 
   /** Releases the stream after a reset, an expired deadline or the close of the connection. */
   abandon(): void {
     if (this.#finished) return;
     this.#finished = true;
-    this.#queue = [];
-    this.#sent = this.#startOffset;
-    this.#buffered(-this.#bufferedBytes);
+    this.#queue = null;
+    this.account.close();
     this.#reader.clear();
     if (this.#status !== null || this.#cancelled) return;
     this.#cancelled = true;
@@ -284,9 +285,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
 
   #fits(bytes: number): boolean {
     const host = this.#host;
-    const bytesMax = responseMemory.isTight
-      ? limits.socketBufferBytes
-      : limits.h2SendBufferBytesMax;
+    const bytesMax = limits.smallResponseBytesMax;
     return bytes <= Math.min(this.sendWindow, host.sendWindow, bytesMax) && !host.congested;
   }
 
@@ -301,12 +300,10 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     host.sendWindow -= total - this.#startOffset;
   }
 
-  #sendQueued(): void {
+  #sendQueued(queue: SendQueue): void {
     const host = this.#host;
-    let done = 0;
-    while (done < this.#queue.length) {
-      const message = this.#queue[done];
-      if (message === undefined) break;
+    const before = queue.bytes;
+    while (queue.bytes > 0) {
       if (this.sendWindow <= 0) {
         host.awaitStreamWindow(this);
         break;
@@ -315,30 +312,15 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
         host.awaitConnection(this);
         break;
       }
-      const left = message.length + GRPC_PREFIX_BYTES - this.#sent;
-      const bytes = Math.min(left, this.sendWindow, host.sendWindow, host.peerFrameBytesMax);
-      host.output.data(this.id, message, this.#sent, bytes);
+      const bytes = Math.min(queue.bytes, this.sendWindow, host.sendWindow, host.peerFrameBytesMax);
+      queue.sendFrame(host.output, this.id, bytes);
       host.onResponseFrame();
       this.credit -= bytes;
       host.sendWindow -= bytes;
       host.turnBytes -= Math.max(bytes, FRAME_COST_BYTES);
-      this.#sent += bytes;
-      if (bytes === left) {
-        this.#sent = this.#startOffset;
-        done++;
-      }
-      this.#buffered(-bytes);
     }
-    if (done > 0) this.#queue.splice(0, done);
-  }
-
-  #buffered(bytes: number): void {
-    this.#bufferedBytes += bytes;
-    this.#chargeMemory ??= responseMemory.share(() =>
-      this.#host.onReset(this, ErrorCode.ENHANCE_YOUR_CALM),
-    );
-    // A message stays in memory until its last byte has been sent.
-    this.#chargeMemory(this.#bufferedBytes + this.#sent - this.#startOffset, Math.max(0, -bytes));
+    if (queue.bytes === 0) this.#queue = null;
+    else if (queue.bytes < before) this.account.moved();
   }
 
   #sendHeaders(): void {
@@ -369,6 +351,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
       output.headers(this.id, encoder.fields(trailers), true);
     }
     this.#finished = true;
+    this.account.close();
     this.#host.onFinished(this);
   }
 }

@@ -4,7 +4,8 @@ import { createServer, type Server as HttpServer } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Boundary } from '../base/boundary.ts';
 import { limits } from '../base/limits.ts';
-import { requestMemory, responseMemory } from '../base/memory-budget.ts';
+import { requestMemory } from '../base/memory-budget.ts';
+import { type Accounts, responseMemory } from '../base/response-memory.ts';
 import { behaviorOf } from '../config/behavior.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective, listenerProblem } from '../config/start.ts';
@@ -77,8 +78,8 @@ export interface Frontend {
   /** Called once per heartbeat interval until the frontend is closed. */
   tick(nowMs: number): void;
   /**
-   * Stops accepting client connections and calls, closes client streams, and waits a bounded time
-   * for requests in flight. Peers are still served.
+   * Stops accepting client connections and calls, ends watches, and waits a bounded time for
+   * requests and responses in flight. Peers are still served.
    */
   drain(): Promise<void>;
   /** Simulates a network outage for clients, or ends it. Peers are not affected. */
@@ -198,6 +199,7 @@ function frontendOf(given: Opened): Frontend {
   let peerServer: HttpServer | null = null;
   let gateway: Gateway | null = null;
   let gate: RpcGate | null = null;
+  let accounts: Accounts | null = null;
   let v2: V2Api | null = null;
   let end: DrainDeadline | null = null;
   let areClientsSevered = false;
@@ -217,6 +219,7 @@ function frontendOf(given: Opened): Frontend {
     serve(served) {
       const { observation, monotonic } = served;
       gate = gateOf(given, served);
+      accounts = observation.accounts;
       const calls = { gate, observer: observation.calls, boundary, monotonic };
       v2 = served.v2(gate);
       const http = { ...httpDeps(config, served, calls), v2 };
@@ -234,8 +237,11 @@ function frontendOf(given: Opened): Frontend {
         served,
         http2Handler(config, { served, calls, connections, onPlain }),
       );
-      const onHttp1 = reported(served, pacedBy(clientHttp));
-      const metricsOnly = { onHttp2: null, onHttp1: reported(served, pacedBy(metricsHttp)) };
+      const onHttp1 = reported(served, pacedBy(clientHttp, accounts));
+      const metricsOnly = {
+        onHttp2: null,
+        onHttp1: reported(served, pacedBy(metricsHttp, accounts)),
+      };
       for (const listener of metrics) listener.serve(metricsOnly);
       for (const listener of httpOnly) listener.serve({ onHttp2: null, onHttp1 });
       const handlers: ListenerHandlers = { onHttp2, onHttp1: split ? null : onHttp1 };
@@ -262,12 +268,16 @@ function frontendOf(given: Opened): Frontend {
       gate?.tick(nowMs);
       gateway?.tick(nowMs);
       requestMemory.tick();
-      boundary.run('watch', () => responseMemory.tick());
+      boundary.run('responses', () => responseMemory.tick());
       if (end === null) return;
       // While draining, close the connections whose requests have finished.
       for (const http of https) http.closeIdleConnections();
-      end.deadlineMs ??= nowMs + limits.closeGraceMs;
-      if (nowMs >= end.deadlineMs) end.giveUp();
+      end.startMs ??= nowMs;
+      // As in etcd, a response gets the request timeout. Nothing else is worth that wait.
+      const graceMs = accounts?.isResponding
+        ? effective(config).requestTimeoutMs
+        : limits.closeGraceMs;
+      if (nowMs >= end.startMs + graceMs) end.giveUp();
     },
     suspendClients(status) {
       for (const http of https.splice(0, https.length, status)) http.close();
@@ -304,7 +314,7 @@ function frontendOf(given: Opened): Frontend {
       for (const connection of connections) connection.goaway();
       for (const http of https) http.close();
       await new Promise<void>((resolve, reject) => {
-        end = { deadlineMs: null, giveUp: resolve };
+        end = { startMs: null, giveUp: resolve };
         Promise.all(forClients.map((listener) => listener.whenEmpty())).then(
           () => resolve(),
           reject,
@@ -347,9 +357,9 @@ function addressOf({ url }: Listener): string {
   return url.replace(/^\w+:\/\//, '');
 }
 
-/** The grace period for requests in flight at shutdown. The next tick sets the deadline. */
+/** The grace period for requests in flight at shutdown. It starts at the next tick. */
 interface DrainDeadline {
-  deadlineMs: number | null;
+  startMs: number | null;
   readonly giveUp: () => void;
 }
 
@@ -390,6 +400,7 @@ function http2Handler(config: Settings, { served, calls, connections, onPlain }:
     monotonic: calls.monotonic,
     fairQueue,
     boundary: calls.boundary,
+    accounts: served.observation.accounts,
     onClose: (connection: Http2Connection) => connections.delete(connection),
     keepalive: {
       minTimeMs: config.grpcKeepaliveMinTime,

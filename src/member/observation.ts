@@ -5,6 +5,7 @@
 
 import type { Boundary } from '../base/boundary.ts';
 import { Code, EtcdError, errors } from '../base/errors.ts';
+import { Accounts, responseMemory } from '../base/response-memory.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import { SERVER_VERSION } from '../base/version.ts';
 import { AlarmType } from '../codec/gen/etcdserverpb.ts';
@@ -51,6 +52,7 @@ export class Observation {
   readonly replica: Omit<ReplicaObserver, 'compactions'>;
   readonly kv: KvObserver;
   readonly calls: CallObserver;
+  readonly accounts: Accounts;
   readonly health: HealthObserver;
   readonly maintenance: MaintenanceObserver;
   readonly watch: WatchObserver;
@@ -99,7 +101,13 @@ export class Observation {
     const path = `${effective(config).memberDir}/snap/db`;
     this.defragmentation = guard(defragmentationObserver(metrics, log, path));
     metrics.server.quotaBackendBytes.set(shownQuota(config));
+    this.accounts = new Accounts(log);
     metrics.onScrape(() => {
+      metrics.server.unreadResponseBytes.set(responseMemory.bytes);
+      metrics.server.waitingResponses.set(responseMemory.waiting);
+      for (const [reason, count] of Object.entries(this.accounts.resets)) {
+        metrics.server.responseResets.with({ reason }).value = count;
+      }
       for (const [where, count] of boundary.counts) {
         metrics.server.unexpectedErrors.with({ where }).value = count;
       }

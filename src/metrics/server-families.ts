@@ -111,6 +111,19 @@ function serverLabelled(make: Families) {
       'The total number of unexpected exceptions in requests and background tasks.',
       ['where'],
     ),
+    unreadResponseBytes: make.gauge(
+      'etcd_ext_responses_unread_bytes',
+      'The bytes of responses that are being built, or that clients have not read yet.',
+    ),
+    waitingResponses: make.gauge(
+      'etcd_ext_responses_waiting',
+      'The number of calls that wait for memory for a response.',
+    ),
+    responseResets: make.counterVec(
+      'etcd_ext_response_resets_total',
+      'The total number of streams and connections reset because the client did not read them.',
+      ['reason'],
+    ),
     droppedLogLines: make.counterVec(
       'etcd_ext_log_lines_dropped_total',
       'The total number of lines of the server or audit log that could not be written.',

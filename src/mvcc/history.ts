@@ -81,8 +81,8 @@ export class EventsByKey {
   }
 
   /**
-   * Returns the events in `range` at or after revision `from`, in revision order. They end with the
-   * revision that reaches `bytesMax`.
+   * Returns the events in `range` at or after revision `from`, in revision order. They end before
+   * a further revision whose first event would exceed `bytesMax`.
    */
   within(range: Interval, from: Revision, bytesMax = Number.POSITIVE_INFINITY): History {
     const last = this.#last;
@@ -95,12 +95,12 @@ export class EventsByKey {
     for (const position of positions) {
       const event = this.#events[position];
       if (event === undefined || event.revision < from) continue;
-      if (bytes >= bytesMax && event.revision !== events.at(-1)?.revision) {
+      bytes += eventBytes(event);
+      if (bytes > bytesMax && event.revision !== (events.at(-1) ?? event).revision) {
         next = event.revision;
         break;
       }
       events.push(event);
-      bytes += eventBytes(event);
     }
     this.#last = { range, from, bytesMax, found: { events, next } };
     return this.#last.found;

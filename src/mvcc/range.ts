@@ -94,6 +94,16 @@ export interface RangeSource {
   /** The revision at which the tree counts live keys. It may belong to an open transaction. */
   readonly newest: Revision;
   readonly rows: Rows;
+  /** The memory that all results so far have taken. Reads add to it. */
+  bytesRead: number;
+}
+
+/** What the object of a pair or a hit takes. */
+const PAIR_OVERHEAD_BYTES = 100;
+
+function tallied(source: RangeSource, kv: EncodedKeyValue): EncodedKeyValue {
+  source.bytesRead += kv.length + PAIR_OVERHEAD_BYTES;
+  return kv;
 }
 
 type Pairs = { readonly rows: Pick<Rows, 'get'> };
@@ -154,13 +164,14 @@ export function* readRange(
       if (plain) {
         const kv = pairAt(pairs, options, entry, at);
         bytes = kv.length;
-        kvs.push(kv);
+        kvs.push(tallied(source, kv));
       } else {
         const hit = hitAt(pairs, options, entry, at);
         bytes = hit.row?.length ?? 0;
         if (passes(options, hit)) {
           passed++;
           hits.push(hit);
+          if (limit <= 0) source.bytesRead += bytes + PAIR_OVERHEAD_BYTES;
         }
       }
     }
@@ -187,7 +198,7 @@ export function* readRange(
   let bytes = 0;
   for (const hit of selected) {
     const kv = pairOf(pairs, options, hit);
-    kvs.push(kv);
+    kvs.push(limit <= 0 && kv === hit.row ? kv : tallied(source, kv));
     bytes += kv.length;
     if (kvs.length % stepKeysMax !== 0 && bytes < limits.stepBytesMax) continue;
     bytes = 0;
@@ -266,7 +277,7 @@ export function readPoint(
   const entry = source.tree.get(options.key);
   const at = entry === null ? ABSENT : visibleAt(entry, pinned);
   if (entry === null || at === ABSENT) return { kvs: [], count: 0, more: false, revision: current };
-  const kvs = options.countOnly ? [] : [rowAt(source, entry, at)];
+  const kvs = options.countOnly ? [] : [tallied(source, rowAt(source, entry, at))];
   return { kvs, count: 1, more: false, revision: current };
 }
 

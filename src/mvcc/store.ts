@@ -48,6 +48,7 @@ import {
   isPointRead,
   type RangeChunk,
   type RangeResult,
+  type RangeSource,
   type ReadOptions,
   readChunk,
   readPoint,
@@ -88,7 +89,7 @@ const NEVER = -1;
 
 export class KvStore {
   readonly #rows: Rows;
-  readonly #source: { readonly tree: Tree; newest: Revision; readonly rows: Rows };
+  readonly #source: RangeSource & { newest: Revision };
   readonly #yieldToLoop: () => Promise<void>;
   readonly #exclusive = new Exclusive();
   readonly #hashes: CompactionHashes;
@@ -112,7 +113,7 @@ export class KvStore {
     // The compact revision may exceed all rows: older etcd versions delete a tombstone at that
     // revision, and a salvage may skip revisions.
     this.#revision = Math.max(this.#revision, this.#compactRevision, FIRST_REVISION);
-    this.#source = { tree: index.tree, newest: this.#revision, rows };
+    this.#source = { tree: index.tree, newest: this.#revision, rows, bytesRead: 0 };
     this.#compactor = new Compactor(
       {
         tree: index.tree,
@@ -158,6 +159,11 @@ export class KvStore {
   /** -1 when never compacted. */
   get compactRevision(): Revision {
     return this.#compactRevision;
+  }
+
+  /** The memory that all results of ranges have taken. A reader measures a step by its growth. */
+  get bytesRead(): number {
+    return this.#source.bytesRead;
   }
 
   /** The number of keys that are not deleted. */

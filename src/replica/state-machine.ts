@@ -95,6 +95,7 @@ export type StoreView = Pick<
   | 'revision'
   | 'compactRevision'
   | 'keyCount'
+  | 'bytesRead'
   | 'indexed'
   | 'range'
   | 'rangeSteps'

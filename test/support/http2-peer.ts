@@ -6,6 +6,7 @@
 import { Duplex } from 'node:stream';
 import { must } from '../../src/base/assert.ts';
 import { FairQueue } from '../../src/base/fair-queue.ts';
+import { Accounts } from '../../src/base/response-memory.ts';
 import { type Http2Connection, serveHttp2 } from '../../src/h2/connection.ts';
 import { CLIENT_PREFACE, Flag, FrameType } from '../../src/h2/frames.ts';
 import type { GrpcCall } from '../../src/h2/grpc-call.ts';
@@ -157,6 +158,7 @@ export class Http2Peer {
         onClose: () => {
           this.closed = true;
         },
+        accounts: new Accounts({ warn() {} }),
         monotonic: () => this.nowMs,
         defer: setImmediate,
         fairQueue: new FairQueue({ monotonic: () => 0, defer: setImmediate }),

@@ -2,6 +2,7 @@
 
 import { must } from '../../src/base/assert.ts';
 import { Boundary } from '../../src/base/boundary.ts';
+import { contiguous, type Message } from '../../src/base/message.ts';
 import type { Stop } from '../../src/base/ports.ts';
 import { decode, encode, type Reader, type Writer } from '../../src/codec/wire.ts';
 import { silentLog } from '../../src/log/log.ts';
@@ -42,7 +43,7 @@ export class FakeCaller implements Caller {
 }
 
 /** Collects a stream's responses. A test sets `bufferedBytes` to simulate backpressure. */
-export class FakeOutput<Res> implements Output<Uint8Array> {
+export class FakeOutput<Res> implements Output<Message> {
   readonly sent: Res[] = [];
   readonly bytes: number[] = [];
   bufferedBytes = 0;
@@ -55,9 +56,9 @@ export class FakeOutput<Res> implements Output<Uint8Array> {
     this.#decode = decoder;
   }
 
-  send(message: Uint8Array): void {
+  send(message: Message): void {
     this.bytes.push(message.length);
-    this.sent.push(decode(this.#decode, message));
+    this.sent.push(decode(this.#decode, contiguous(message)));
   }
 
   onDrain(fn: () => void): void {
@@ -180,7 +181,10 @@ function callsOf(methods: readonly Method[]) {
     ): Promise<Res> {
       const unary = method(name);
       if (unary.kind !== 'unary') throw new Error(`${name} is a stream`);
-      return decode(shape.decode, await unary.call(encode(shape.encode, request), caller));
+      return decode(
+        shape.decode,
+        contiguous(await unary.call(encode(shape.encode, request), caller)),
+      );
     },
   };
 }

@@ -1,8 +1,9 @@
 /** One client's call to the proxy: queues its requests, sends responses, and ends it only once. */
 
 import { Code, errors } from '../../base/errors.ts';
-import { limits } from '../../base/limits.ts';
 import { RequestBudget } from '../../base/memory-budget.ts';
+import type { Message } from '../../base/message.ts';
+import { responseMemory } from '../../base/response-memory.ts';
 import type { Metadata } from '../../client/runtime.ts';
 import type { GrpcCall } from '../../h2/grpc-call.ts';
 import { metadataOf, type Upstream } from './upstream.ts';
@@ -63,7 +64,7 @@ export class Downstream {
 
   /** Whether too many response bytes are buffered because the client reads too slowly. */
   get isFull(): boolean {
-    return this.#call.bufferedBytes > limits.watchBytesBufferedMax;
+    return this.#call.bufferedBytes > responseMemory.streamBytesMax;
   }
 
   /** Returns up to `count` requests, waiting while `isFull`. Returns none at the end of input. */
@@ -83,7 +84,11 @@ export class Downstream {
     return [];
   }
 
-  send(response: Uint8Array): void {
+  get account(): GrpcCall['account'] {
+    return this.#call.account;
+  }
+
+  send(response: Message): void {
     if (!this.signal.aborted) this.#call.send(response);
   }
 

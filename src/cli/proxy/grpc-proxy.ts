@@ -4,6 +4,7 @@ import { createServer } from 'node:http';
 import { Boundary } from '../../base/boundary.ts';
 import { limits } from '../../base/limits.ts';
 import { requestMemory } from '../../base/memory-budget.ts';
+import { Accounts, responseMemory } from '../../base/response-memory.ts';
 import { Connection } from '../../client/connection.ts';
 import { Namespace } from '../../client/namespace.ts';
 import { keyOf } from '../../client/pairs.ts';
@@ -152,6 +153,7 @@ async function serve(call: Call, served: Served): Promise<RunningProxy> {
         () => each.destroy(),
       );
     requestMemory.tick();
+    boundary.run('responses', () => responseMemory.tick());
   });
   return {
     url: main.url,
@@ -186,6 +188,7 @@ function http2Options(
     defer: systemClock.defer,
     fairQueue,
     boundary,
+    accounts: new Accounts(log),
     messageBytesMax: Math.max(MESSAGE_BYTES_MAX, Number(flag('max-send-bytes'))),
     maxConcurrentStreams: Math.min(Number(flag('max-concurrent-streams')) || 2 ** 32, 2 ** 32 - 1),
     headerBytesMax: limits.headerBytesMax,

@@ -90,9 +90,20 @@ export class Services {
     const { connection } = this.#upstream;
     const options = this.#upstream.failFast({ metadata, signal, timeoutMs });
     if (row.kind === 'unary') {
-      client.send(
-        await (this.#local(row, bytes, client) ?? connection.call(raw, { bytes }, options)),
-      );
+      const { account } = client;
+      if (row !== KV.Range) account.kind = 'write';
+      /** Returns 0, or the size of a range that has to wait for room and be read again. */
+      const forward = async (): Promise<number> => {
+        const local = this.#local(row, bytes, client);
+        const response = await (local ?? connection.call(raw, { bytes }, options));
+        if (row === KV.Range && !account.reserve(response.length)) return response.length;
+        client.send(response);
+        account.release();
+        return 0;
+      };
+      for (let size = await forward(); size > 0 && !signal.aborted; size = await forward()) {
+        await account.wait(size);
+      }
       return client.end(null);
     }
     const message = (response: Uint8Array): void => {

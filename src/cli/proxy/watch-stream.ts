@@ -15,7 +15,7 @@ import {
   type WatchCreateRequest,
   type WatchResponse,
 } from '../../codec/gen/etcdserverpb.ts';
-import { decode, encode } from '../../codec/wire.ts';
+import { decode, encodeInPieces } from '../../codec/wire.ts';
 import { yieldToLoop } from '../../platform/clock.ts';
 import { statusText } from '../commands/status-text.ts';
 import type { Downstream } from './downstream.ts';
@@ -49,10 +49,22 @@ export class WatchStream {
     client.signal.addEventListener('abort', () => {
       for (const id of this.#watchers.keys()) this.#forget(id);
     });
-    client.onDrain = () => {
-      for (const watcher of this.#blocked) groups.attach(watcher, watcher.next - 1);
-      this.#blocked.clear();
-    };
+    client.account.kind = 'watch';
+    client.onDrain = this.#resume;
+  }
+
+  readonly #resume = (): void => {
+    for (const watcher of this.#blocked) this.#groups.attach(watcher, watcher.next - 1);
+    this.#blocked.clear();
+  };
+
+  #admit(events: readonly Uint8Array[]): boolean {
+    const { account, isFull } = this.#client;
+    if (isFull) return false;
+    const bytes = events.reduce((sum, { length }) => sum + length, 0);
+    if (account.admit(bytes)) return true;
+    void account.wait(bytes)?.then(this.#resume);
+    return false;
   }
 
   /** Resolves after the last request. As on a member, the watches outlive a half-close. */
@@ -122,7 +134,7 @@ export class WatchStream {
     if (canceled) {
       this.#send({ ...response, watchId });
       this.#forget(watchId);
-    } else if (this.#client.isFull) {
+    } else if (!this.#admit(events)) {
       this.#blocked.add(watcher);
       return false;
     } else if (events.length > 0) {
@@ -145,7 +157,7 @@ export class WatchStream {
 
   #send(response: Partial<WatchResponse>): void {
     this.#client.send(
-      encode(encodeWatchResponse, { ...EMPTY_RESPONSE, header: this.#header, ...response }),
+      encodeInPieces(encodeWatchResponse, { ...EMPTY_RESPONSE, header: this.#header, ...response }),
     );
   }
 }

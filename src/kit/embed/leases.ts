@@ -4,6 +4,7 @@
  */
 
 import { errors } from '../../base/errors.ts';
+import { contiguous } from '../../base/message.ts';
 import type { Clock } from '../../base/ports.ts';
 import type { LeaseId } from '../../base/types.ts';
 import { keyTextOf } from '../../client/pairs.ts';
@@ -57,7 +58,7 @@ export class LeaseHolders {
         if (method.name !== 'LeaseGrant') return inner.unary(method, request, caller);
         const holder = holderOf(caller);
         return Promise.resolve(inner.unary(method, request, caller)).then((response) => {
-          this.#add(decode(decodeLeaseGrantResponse, response).id, holder);
+          this.#add(decode(decodeLeaseGrantResponse, contiguous(response)).id, holder);
           return response;
         });
       },
@@ -69,7 +70,7 @@ export class LeaseHolders {
             return output.bufferedBytes;
           },
           send: (response) => {
-            const { id, ttl } = decode(decodeLeaseKeepAliveResponse, response);
+            const { id, ttl } = decode(decodeLeaseKeepAliveResponse, contiguous(response));
             if (ttl > 0) this.#noteRenewal(id, holder);
             output.send(response);
           },

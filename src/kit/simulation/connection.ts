@@ -6,6 +6,7 @@
 import { must } from '../../base/assert.ts';
 import { crc32c } from '../../base/bytes.ts';
 import { EtcdError } from '../../base/errors.ts';
+import { type Message, partsOf } from '../../base/message.ts';
 import type { Stop } from '../../base/ports.ts';
 import { ClientError, codeName } from '../../client/errors.ts';
 import type {
@@ -163,9 +164,9 @@ export class Connection {
   /** Runs in the member's process. */
   #serve(method: Method, caller: Caller, receiver: StreamListener): UnaryCall | StreamCall {
     const { proc, calls } = this.#frontend;
-    const send = (response: Uint8Array): void => {
+    const send = (response: Message): void => {
       if (proc.hasExited || caller.cancelled) return;
-      const copy = Buffer.from(response);
+      const copy = Buffer.concat(partsOf(response));
       this.#origin.network.trace.mix(crc32c(copy));
       this.#toWorker(() => {
         receiver.message(copy);

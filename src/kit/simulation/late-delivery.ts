@@ -5,6 +5,7 @@
 
 import { must } from '../../base/assert.ts';
 import { EtcdError, errors } from '../../base/errors.ts';
+import { contiguous, type Message } from '../../base/message.ts';
 import { ClientError } from '../../client/errors.ts';
 import { UnaryCall } from '../../server/calls/calls.ts';
 import { requestText, responseText } from './call-text.ts';
@@ -38,13 +39,13 @@ export function deliverLate(
     const method = must(methods.get(path), 'members serve every client method');
     if (method.kind !== 'unary') throw new Error(`${rpc} is not a unary call`);
     const forget = proc.onExit(onOutcome);
-    const report = (outcome: Uint8Array | EtcdError): void => {
+    const report = (outcome: Message | EtcdError): void => {
       if (proc.hasExited) return;
       forget();
       onOutcome();
       const late = `late ${rpc} at ${machine.name}`;
       if (outcome instanceof EtcdError) worker.note(`${late} failed: ${outcome.message}`);
-      else worker.note(`${late} finished`, false, responseText(rpc, outcome));
+      else worker.note(`${late} finished`, false, responseText(rpc, contiguous(outcome)));
     };
     proc.run(() => new UnaryCall(calls, method, remoteCaller(metadata), report).message(bytes));
   };

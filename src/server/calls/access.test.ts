@@ -5,6 +5,7 @@ import { FakeCaller, FakeOutput } from '../../../test/support/services.ts';
 import { AuthStore } from '../../auth/auth-store.ts';
 import { ANONYMOUS_IDENTITY } from '../../auth/identity.ts';
 import { errors } from '../../base/errors.ts';
+import { contiguous } from '../../base/message.ts';
 import { Maintenance } from '../../codec/gen/methods.ts';
 import type { MethodSchema } from '../../codec/schema.ts';
 import { silentLog } from '../../log/log.ts';
@@ -147,7 +148,7 @@ describe('a method', () => {
     const functions = { [row.name.toLowerCase()]: async () => ({ header: null }) };
     const [method] = methodsOf({ [row.name]: row }, functions as never, access);
     if (method?.kind !== 'unary') throw new Error('it is unary');
-    return method.call(none, caller);
+    return contiguous(await method.call(none, caller));
   }
 
   it('that requires root denies other users', async () => {

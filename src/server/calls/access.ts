@@ -10,6 +10,7 @@ import { ANONYMOUS_IDENTITY, type Identity } from '../../auth/identity.ts';
 import type { TokenProvider } from '../../auth/token-provider.ts';
 import { type EtcdError, errors } from '../../base/errors.ts';
 import type { Cancellable, Stop } from '../../base/ports.ts';
+import type { CallAccount } from '../../base/response-memory.ts';
 import type { Index, Key } from '../../base/types.ts';
 import type { MethodSchema } from '../../codec/schema.ts';
 import { tokenFingerprint } from '../../credentials/auth-token.ts';
@@ -31,6 +32,8 @@ export interface Caller extends Cancellable {
   readonly overGateway: boolean;
   /** The client's `host:port`. Absent for embedded callers. */
   readonly address?: string | undefined;
+  /** Where to ask for room for a response. Absent for embedded callers, who never wait. */
+  readonly account?: CallAccount | undefined;
   /** True once the call is cancelled. Long tasks and queued writes check it. */
   readonly cancelled: boolean;
   /**

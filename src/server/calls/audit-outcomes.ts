@@ -1,6 +1,7 @@
 /** Derives the audited outcome of a request from its error or from its stream's responses. */
 
 import { Code, codeOf, EtcdError, errors } from '../../base/errors.ts';
+import { contiguous, type Message } from '../../base/message.ts';
 import {
   decodeLeaseKeepAliveResponse,
   decodeWatchRequest,
@@ -32,7 +33,7 @@ interface StreamProtocol {
   /** Whether this request gets a response that gives its outcome. Responses come in order. */
   awaitsResponse(request: Uint8Array): boolean;
   /** Returns a response's outcome, if any. `isReply` means it answers the oldest open request. */
-  read(response: Uint8Array): { readonly isReply: boolean; readonly outcome: Outcome } | null;
+  read(response: Message): { readonly isReply: boolean; readonly outcome: Outcome } | null;
 }
 
 const ACCEPTED = { isReply: true, outcome: OK };
@@ -41,7 +42,7 @@ const ANY_STREAM: StreamProtocol = { awaitsResponse: () => true, read: () => ACC
 const KEEP_ALIVE: StreamProtocol = {
   awaitsResponse: () => true,
   read(response) {
-    if (decode(decodeLeaseKeepAliveResponse, response).ttl > 0) return ACCEPTED;
+    if (decode(decodeLeaseKeepAliveResponse, contiguous(response)).ttl > 0) return ACCEPTED;
     return { isReply: true, outcome: outcomeOf(errors.leaseNotFound) };
   },
 };
@@ -63,7 +64,7 @@ const WATCH: StreamProtocol = {
     if (response.length > CONTROL_BYTES_MAX) return null;
     const { created, canceled, cancelReason, compactRevision, watchId } = decode(
       decodeWatchResponse,
-      response,
+      contiguous(response),
     );
     if (created)
       return { isReply: true, outcome: canceled ? refusal(cancelReason) : { ...OK, watchId } };

@@ -13,6 +13,7 @@
 import type { Boundary } from '../../base/boundary.ts';
 import { Code } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
+import type { Message } from '../../base/message.ts';
 import { messageSchemas } from '../../codec/gen/schema.ts';
 import { jsonFromWire } from '../../codec/json.ts';
 import { DecodeError } from '../../codec/wire.ts';
@@ -39,7 +40,7 @@ export function audited(gate: RpcGate, deps: AuditDeps): RpcGate {
     ...gate,
     unary(method, request, caller) {
       const record = recorderOf(deps, method, caller);
-      const succeed = (response: Uint8Array): Uint8Array | Promise<Uint8Array> => {
+      const succeed = (response: Message): Message | Promise<Message> => {
         record(fieldsOf(deps, method, request), OK);
         return deps.file.written()?.then(() => response) ?? response;
       };
@@ -69,7 +70,7 @@ function auditedStream(
   deps: AuditDeps,
   method: StreamMethod,
   caller: Caller,
-  output: Output<Uint8Array>,
+  output: Output<Message>,
 ): Input<Uint8Array> {
   const record = recorderOf(deps, method, caller);
   const protocol = protocolOf(method);
@@ -92,7 +93,7 @@ function auditedStream(
       throw error;
     }
   };
-  const seen: Output<Uint8Array> = {
+  const seen: Output<Message> = {
     send(response) {
       const found = deps.boundary.run('audit', () => protocol.read(response));
       const fields = found?.isReply ? waiting.shift() : {};

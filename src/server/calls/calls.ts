@@ -8,9 +8,11 @@
 
 import type { Boundary } from '../../base/boundary.ts';
 import { Code, codeOf, EtcdError } from '../../base/errors.ts';
+import type { Message } from '../../base/message.ts';
 import type { Caller } from './access.ts';
 import {
   type Input,
+  isDownload,
   MalformedRequest,
   type Method,
   type Output,
@@ -43,7 +45,7 @@ export interface CompletedCall {
   readonly method: UnaryMethod;
   readonly request: Uint8Array;
   /** `null` after an error. */
-  readonly response: Uint8Array | null;
+  readonly response: Message | null;
   readonly ms: number;
   readonly caller: Caller;
 }
@@ -54,7 +56,7 @@ export class UnaryCall {
   readonly #calls: Calls;
   readonly #method: UnaryMethod;
   readonly #caller: Caller;
-  readonly #respond: (outcome: Uint8Array | EtcdError) => void;
+  readonly #respond: (outcome: Message | EtcdError) => void;
   readonly #startedMs: number;
   #request: Uint8Array | null = null;
 
@@ -63,7 +65,7 @@ export class UnaryCall {
     calls: Calls,
     method: UnaryMethod,
     caller: Caller,
-    respond: (outcome: Uint8Array | EtcdError) => void,
+    respond: (outcome: Message | EtcdError) => void,
   ) {
     this.#calls = calls;
     this.#method = method;
@@ -78,7 +80,7 @@ export class UnaryCall {
     if (this.#request !== null) return;
     this.#request = request;
     this.#calls.observer.received(this.#method, request.length);
-    let response: Uint8Array | Promise<Uint8Array>;
+    let response: Message | Promise<Message>;
     try {
       response = this.#calls.gate.unary(this.#method, request, this.#caller);
     } catch (error) {
@@ -100,11 +102,13 @@ export class UnaryCall {
     this.#finish(this.#calls.boundary.toClientError(this.#method.path, error));
   }
 
-  #finish(outcome: Uint8Array | EtcdError): void {
+  #finish(outcome: Message | EtcdError): void {
     const { observer, monotonic } = this.#calls;
     const [method, request, caller] = [this.#method, this.#request, this.#caller];
     const isAwaited = !caller.cancelled;
     const reported = this.#deliver(outcome);
+    // From here on, the transport counts what it has not sent.
+    caller.account?.release();
     const response = reported instanceof EtcdError ? null : reported;
     if (response !== null && isAwaited) observer.sent(method, response.length);
     const ms = monotonic() - this.#startedMs;
@@ -114,7 +118,7 @@ export class UnaryCall {
   }
 
   /** Sends the outcome, or an error if sending throws. Returns the one that was sent. */
-  #deliver(outcome: Uint8Array | EtcdError): Uint8Array | EtcdError {
+  #deliver(outcome: Message | EtcdError): Message | EtcdError {
     const { boundary } = this.#calls;
     const { path } = this.#method;
     try {
@@ -128,7 +132,7 @@ export class UnaryCall {
   }
 }
 
-export interface ResponseSink extends Omit<Output<Uint8Array>, 'end'> {
+export interface ResponseSink extends Omit<Output<Message>, 'end'> {
   /** Ends the stream. `null` means OK. */
   end(error: EtcdError | null): void;
 }
@@ -137,12 +141,13 @@ export interface ResponseSink extends Omit<Output<Uint8Array>, 'end'> {
  * A streaming call. It is open until the service ends it or the caller cancels it. The service's
  * `Input` is then closed exactly once.
  */
-export class StreamCall implements Output<Uint8Array> {
+export class StreamCall implements Output<Message> {
   readonly #calls: Calls;
   readonly #method: StreamMethod;
   readonly #sink: ResponseSink;
   readonly #startedMs: number;
   readonly #removeCancelListener: () => void;
+  readonly #account: Caller['account'];
   #input: Input<Uint8Array> | null = null;
   #isClosed = false;
 
@@ -152,6 +157,8 @@ export class StreamCall implements Output<Uint8Array> {
     this.#sink = sink;
     this.#startedMs = calls.monotonic();
     calls.observer.started(method, caller.metadata('client-api-version'));
+    this.#account = caller.account;
+    if (this.#account !== undefined && !isDownload(method)) this.#account.kind = 'watch';
     this.#removeCancelListener = caller.onCancel(() => this.#close(Code.CANCELED));
     this.#step(() => {
       const input = calls.gate.stream(method, caller, this);
@@ -175,7 +182,7 @@ export class StreamCall implements Output<Uint8Array> {
     return this.#sink.bufferedBytes;
   }
 
-  send(message: Uint8Array): void {
+  send(message: Message): void {
     if (this.#isClosed) return;
     this.#calls.observer.sent(this.#method, message.length);
     try {
@@ -214,6 +221,7 @@ export class StreamCall implements Output<Uint8Array> {
     const { observer, boundary, monotonic } = this.#calls;
     observer.handled(this.#method, code, (monotonic() - this.#startedMs) / 1000);
     this.#removeCancelListener();
+    this.#account?.release();
     boundary.run(this.#method.path, () => this.#input?.close());
   }
 }

@@ -1,6 +1,7 @@
 /** Dispatches gRPC calls from the HTTP/2 transport to the service methods. */
 
 import { Code, EtcdError } from '../../base/errors.ts';
+import type { Message } from '../../base/message.ts';
 import type { GrpcCall } from '../../h2/grpc-call.ts';
 import type { Caller } from './access.ts';
 import { type Calls, type ResponseSink, StreamCall, UnaryCall } from './calls.ts';
@@ -53,7 +54,7 @@ class GrpcResponseSink implements ResponseSink {
     return this.#call.bufferedBytes;
   }
 
-  send(message: Uint8Array): void {
+  send(message: Message): void {
     if (!this.#call.cancelled) this.#call.send(message);
   }
 
@@ -77,6 +78,10 @@ class GrpcCaller implements Caller {
 
   get cancelled(): boolean {
     return this.#call.cancelled;
+  }
+
+  get account(): GrpcCall['account'] {
+    return this.#call.account;
   }
 
   get address(): string {

@@ -10,16 +10,24 @@ import { ROOT } from '../../auth/auth-store.ts';
 import { type EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { RequestBudget } from '../../base/memory-budget.ts';
+import type { Message } from '../../base/message.ts';
 import { TokenBucket } from '../../h2/token-bucket.ts';
 import type { Replica } from '../../replica/replica.ts';
 import type { Caller } from './access.ts';
-import { type Input, type Output, requestOf, type StreamMethod, type UnaryMethod } from './rpc.ts';
+import {
+  type Input,
+  isDownload,
+  type Output,
+  requestOf,
+  type StreamMethod,
+  type UnaryMethod,
+} from './rpc.ts';
 
 export interface RpcGate {
-  unary(method: UnaryMethod, request: Uint8Array, caller: Caller): Uint8Array | Promise<Uint8Array>;
-  stream(method: StreamMethod, caller: Caller, output: Output<Uint8Array>): Input<Uint8Array>;
+  unary(method: UnaryMethod, request: Uint8Array, caller: Caller): Message | Promise<Message>;
+  stream(method: StreamMethod, caller: Caller, output: Output<Message>): Input<Uint8Array>;
   tick(nowMs: number): void;
-  /** Ends every stream and refuses new calls. */
+  /** Refuses new calls, and ends the streams that would not end by themselves. */
   close(): void;
 }
 
@@ -27,7 +35,8 @@ export interface RpcGate {
 const LEADERLESS_TIMEOUTS_MAX = 3;
 
 interface OpenStream {
-  readonly output: Output<Uint8Array>;
+  readonly output: Output<Message>;
+  readonly method: StreamMethod;
   readonly requiresLeader: boolean;
 }
 
@@ -62,7 +71,7 @@ export function createRpcGate(
     },
     stream(method, caller, output) {
       admit(caller, () => method.learner === 'ALWAYS');
-      const stream = { output, requiresLeader: requiresLeader(caller) };
+      const stream = { output, method, requiresLeader: requiresLeader(caller) };
       const input = method.open(caller, output);
       streams.add(stream);
       return {
@@ -85,7 +94,7 @@ export function createRpcGate(
     },
     close() {
       closed = true;
-      endStreams(() => true, errors.stopped);
+      endStreams(({ method }) => !isDownload(method), errors.stopped);
     },
   };
 }
@@ -94,11 +103,11 @@ export function createRpcGate(
 function withinBudget(
   budget: RequestBudget,
   bytes: number,
-  call: () => Uint8Array | Promise<Uint8Array>,
-): Uint8Array | Promise<Uint8Array> {
+  call: () => Message | Promise<Message>,
+): Message | Promise<Message> {
   if (!budget.admit(bytes)) throw errors.overloaded;
   const release = (): void => budget.release(bytes);
-  let response: Uint8Array | Promise<Uint8Array> | undefined;
+  let response: Message | Promise<Message> | undefined;
   try {
     response = call();
     return response;

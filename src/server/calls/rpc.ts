@@ -7,11 +7,13 @@
 import { types } from 'node:util';
 import { must } from '../../base/assert.ts';
 import { Code, EtcdError, errors } from '../../base/errors.ts';
+import { limits } from '../../base/limits.ts';
+import { contiguous, type Message, Pieces } from '../../base/message.ts';
 import type { MethodSchema, ServiceSchema } from '../../codec/schema.ts';
 import {
   DecodeError,
   decode,
-  encode,
+  encodeInPieces,
   encodeInSteps,
   type Reader,
   type Writer,
@@ -21,7 +23,7 @@ import type { Access, Caller } from './access.ts';
 
 /** The response side of a stream. */
 export interface Output<Res> {
-  send(response: Res): void;
+  readonly send: (response: Res) => void;
   /** Bytes queued and not yet sent. A producer should pause while this is high. */
   readonly bufferedBytes: number;
   /** Calls `fn` once, when the buffered responses have drained. */
@@ -41,15 +43,20 @@ export interface Input<Req> {
 export interface UnaryMethod extends MethodSchema {
   readonly kind: 'unary';
   /** Fails with an `EtcdError`, which is a `MalformedRequest` if the bytes cannot be decoded. */
-  call(request: Uint8Array, caller: Caller): Uint8Array | Promise<Uint8Array>;
+  call(request: Uint8Array, caller: Caller): Message | Promise<Message>;
 }
 
 export interface StreamMethod extends MethodSchema {
   readonly kind: 'server-stream' | 'bidi';
-  open(caller: Caller, output: Output<Uint8Array>): Input<Uint8Array>;
+  open(caller: Caller, output: Output<Message>): Input<Uint8Array>;
 }
 
 export type Method = UnaryMethod | StreamMethod;
+
+/** Whether a stream carries one long response, and so ends by itself. */
+export function isDownload({ name }: StreamMethod): boolean {
+  return name === 'RangeStream' || name === 'Snapshot';
+}
 
 type RequestOf<M> = M extends { readonly request: { readonly decode: (r: Reader) => infer Req } }
   ? Req
@@ -137,7 +144,7 @@ function unary(
 ): UnaryMethod {
   const { request, response } = row;
   const encoded = (answer: never) => encodeYielding(response.encode, answer, pause);
-  const answer = (decoded: unknown, caller: Caller): Uint8Array | Promise<Uint8Array> => {
+  const answer = (decoded: unknown, caller: Caller): Message | Promise<Message> => {
     const result = run(decoded, caller);
     return result instanceof Promise ? result.then(encoded) : encoded(result);
   };
@@ -157,9 +164,11 @@ function encodeYielding<Res>(
   encoder: (w: Writer, response: Res) => void,
   response: Res,
   pause: Pause,
-): Uint8Array | Promise<Uint8Array> {
+): Message | Promise<Message> {
   const bytes = encodeInSteps(encoder, response);
-  return types.isUint8Array(bytes) ? bytes : inTurns(bytes, pause);
+  if (!('length' in bytes)) return inTurns(bytes, pause);
+  // Copying a small response costs less than keeping track of its pieces.
+  return bytes.length <= limits.smallResponseBytesMax ? contiguous(bytes) : bytes;
 }
 
 const noRequest = new EtcdError(
@@ -201,10 +210,12 @@ function serverStream(
         },
         halfClose() {
           if (decoded === null) throw noRequest;
-          answer(decoded.request).then(
-            () => output.end(null),
-            (error: unknown) => output.end(error),
-          );
+          const end = (error: unknown): void => {
+            // The handler may have reserved room after its stream had ended.
+            caller.account?.release();
+            output.end(error);
+          };
+          answer(decoded.request).then(() => end(null), end);
         },
         close() {},
       };
@@ -246,10 +257,10 @@ export function drained<Res>(output: Output<Res>, caller: Caller): Promise<void>
  * getter its own long-lived hidden class, which slows down all code that uses such objects.
  */
 class EncodedOutput<Res> implements Output<Res> {
-  readonly #output: Output<Uint8Array>;
+  readonly #output: Output<Message>;
   readonly #encoder: (w: Writer, response: Res) => void;
 
-  constructor(output: Output<Uint8Array>, encoder: (w: Writer, response: Res) => void) {
+  constructor(output: Output<Message>, encoder: (w: Writer, response: Res) => void) {
     this.#output = output;
     this.#encoder = encoder;
   }
@@ -259,10 +270,11 @@ class EncodedOutput<Res> implements Output<Res> {
   }
 
   send(response: Res): void {
-    let bytes: Uint8Array;
+    let bytes: Message;
     try {
       // A response shared by many streams arrives already encoded.
-      bytes = types.isUint8Array(response) ? response : encode(this.#encoder, response);
+      const isEncoded = types.isUint8Array(response) || response instanceof Pieces;
+      bytes = isEncoded ? response : encodeInPieces(this.#encoder, response);
     } catch (error) {
       // Fail only this stream: the sender may be in the middle of serving others.
       return this.#output.end(error);

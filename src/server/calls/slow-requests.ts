@@ -5,6 +5,7 @@
  */
 
 import { EtcdError, errors } from '../../base/errors.ts';
+import { type Message, partsOf } from '../../base/message.ts';
 import {
   decodePutRequest,
   decodeTxnRequest,
@@ -28,10 +29,11 @@ import {
   type ResponseHeader,
   type TxnRequest,
 } from '../../codec/gen/etcdserverpb.ts';
+import { PieceReader } from '../../codec/piece-reader.ts';
 import { putText, raftRequestText, txnText } from '../../codec/request-text.ts';
 import { textFromWire } from '../../codec/text.ts';
 import { isV2Request } from '../../codec/v2-request.ts';
-import { decode, encode, encodedLength, Reader, type Writer } from '../../codec/wire.ts';
+import { decode, encode, encodedLength, type Writer } from '../../codec/wire.ts';
 import { goDuration } from '../../go-forms/duration.ts';
 import { type Log, timestamp } from '../../log/log.ts';
 import type { RangeResult } from '../../mvcc/range.ts';
@@ -276,7 +278,7 @@ export class RequestStats {
 function statsOf(
   { work, request: { type, decode: decoder } }: UnaryMethod,
   request: Uint8Array,
-  response: Uint8Array | null,
+  response: Message | null,
 ): Stats | null {
   const plain = { requestCount: 0, requestSize: request.length, responseCount: 0 };
   switch (work) {
@@ -304,19 +306,20 @@ function statsOf(
 }
 
 /** Reads one integer field without decoding the whole response, which may be large. */
-function numberIn(response: Uint8Array | null, field: number): number {
+function numberIn(response: Message | null, field: number): number {
   if (response === null) return 0;
-  const r = new Reader(response);
-  while (!r.done) {
+  const pieces = new PieceReader(partsOf(response));
+  while (pieces.offset < response.length) {
+    const r = pieces.current();
     const tag = r.tag();
     if (tag === field << 3) return r.int64();
-    r.discard(tag);
+    pieces.discard(tag);
   }
   return 0;
 }
 
 /** As in etcd, the request count and size cover only the branch that was executed. */
-function txnStats(request: Uint8Array, response: Uint8Array | null): Stats {
+function txnStats(request: Uint8Array, response: Message | null): Stats {
   if (response === null) return { requestCount: 0, requestSize: 0, responseCount: 0, content: '' };
   const decoded = decode(decodeTxnRequest, request);
   const operations = numberIn(response, 2) === 1 ? decoded.success : decoded.failure;

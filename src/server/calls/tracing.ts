@@ -10,6 +10,7 @@ import type { Boundary } from '../../base/boundary.ts';
 import { bytesFromU64 } from '../../base/bytes.ts';
 import { Code, codeOf } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
+import type { Message } from '../../base/message.ts';
 import { EMPTY_KEY, type Key } from '../../base/types.ts';
 import {
   type Compare,
@@ -271,7 +272,7 @@ export function traced(gate: RpcGate, tracer: Tracer): RpcGate {
       if (span === null) return gate.stream(method, caller, output);
       // A keep-alive's span ends with its response. Other request spans end with the stream.
       const respondsToEach = method.name === 'LeaseKeepAlive';
-      const open = (seen: Output<Uint8Array>) => gate.stream(method, caller, seen);
+      const open = (seen: Output<Message>) => gate.stream(method, caller, seen);
       try {
         return tracedStream(span, { output, respondsToEach }, open);
       } catch (error) {
@@ -285,13 +286,13 @@ export function traced(gate: RpcGate, tracer: Tracer): RpcGate {
 function tracedUnary(
   span: CallSpan,
   endWork: (() => void) | null,
-  call: () => Uint8Array | Promise<Uint8Array>,
-): Uint8Array | Promise<Uint8Array> {
+  call: () => Message | Promise<Message>,
+): Message | Promise<Message> {
   const end = (code: Code, message: string): void => {
     endWork?.();
     span.end(code, message);
   };
-  const succeed = (response: Uint8Array): Uint8Array => {
+  const succeed = (response: Message): Message => {
     end(Code.OK, '');
     return response;
   };
@@ -316,8 +317,8 @@ function tracedStream(
   {
     output,
     respondsToEach,
-  }: { readonly output: Output<Uint8Array>; readonly respondsToEach: boolean },
-  open: (output: Output<Uint8Array>) => Input<Uint8Array>,
+  }: { readonly output: Output<Message>; readonly respondsToEach: boolean },
+  open: (output: Output<Message>) => Input<Uint8Array>,
 ): Input<Uint8Array> {
   const works: (() => void)[] = [];
   const end = (code: Code, message: string): void => {

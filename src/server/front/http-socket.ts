@@ -11,12 +11,19 @@ import type { Socket } from 'node:net';
 import { Duplex } from 'node:stream';
 import { assert } from '../../base/assert.ts';
 import { limits } from '../../base/limits.ts';
+import {
+  type Accounts,
+  CallAccount,
+  ConnectionAccount,
+  responseMemory,
+} from '../../base/response-memory.ts';
 import { peerName } from '../../h2/peer-name.ts';
 import { fairQueue, systemClock } from '../../platform/clock.ts';
 import type { OnConnection } from './listener.ts';
 
 /** If a chunk takes longer than this to process, the chunk size is halved. */
 const CHUNK_MS_MAX = 0.25;
+const SLICE_BYTES_MAX = 256 * 1024;
 
 /**
  * The sockets whose responses leave together at the end of this turn, or `null` before its first
@@ -47,6 +54,9 @@ export class HttpSocket extends Duplex {
   readonly isSecure: boolean;
   /** The common name of the client's certificate if it identifies a user, otherwise ''. */
   readonly commonName: string;
+  /** HTTP/1.1 has no flow control but that of the connection. */
+  readonly isWindowClosed = false;
+  readonly #account: ConnectionAccount;
   readonly #socket: Socket;
   /** Bytes received and not yet passed to the parser. The socket is paused while any remain. */
   #rest: Buffer;
@@ -63,13 +73,14 @@ export class HttpSocket extends Duplex {
   onInputEnd = (): void => void this.push(null);
 
   /** `head` holds the bytes already read from the socket. */
-  constructor(socket: Socket, head: Buffer, commonName: string) {
+  constructor(socket: Socket, head: Buffer, commonName: string, accounts: Accounts) {
     super({ decodeStrings: false });
     this.#socket = socket;
     this.#rest = head;
     this.peer = peerName(socket);
     this.isSecure = 'encrypted' in socket;
     this.commonName = commonName;
+    this.#account = new ConnectionAccount(accounts, this);
     socket.pause();
     socket.on('data', (chunk: Buffer) => {
       this.#rest = chunk;
@@ -78,7 +89,19 @@ export class HttpSocket extends Duplex {
     });
     socket.allowHalfOpen = true;
     socket.on('end', () => this.#onEnd());
-    socket.on('close', () => this.destroy());
+    socket.on('close', () => {
+      this.#account.close();
+      this.destroy();
+    });
+  }
+
+  newAccount(path: string): CallAccount {
+    return new CallAccount(this.#account, this, path);
+  }
+
+  reset(): void {
+    this.#socket.destroy();
+    this.destroy();
   }
 
   /** `node:http` expects its sockets to have this `net.Socket` method. */
@@ -106,6 +129,7 @@ export class HttpSocket extends Duplex {
   }
 
   override _write(chunk: string | Uint8Array, encoding: BufferEncoding, done: () => void): void {
+    if (chunk.length > limits.socketBufferBytes) return this._writev([{ chunk, encoding }], done);
     this.#gather();
     this.#written(this.#socket.write(chunk, encoding), done);
   }
@@ -114,12 +138,42 @@ export class HttpSocket extends Duplex {
     chunks: readonly { readonly chunk: string | Uint8Array; readonly encoding: BufferEncoding }[],
     done: () => void,
   ): void {
+    if (chunks.reduce((sum, { chunk }) => sum + chunk.length, 0) > limits.socketBufferBytes) {
+      const buffers = chunks.map(({ chunk, encoding }) =>
+        typeof chunk === 'string' ? Buffer.from(chunk, encoding) : chunk,
+      );
+      return this.#writeInSlices(buffers.reverse(), done);
+    }
     let canWrite = true;
     this.#gather();
     this.#socket.cork();
     for (const { chunk, encoding } of chunks) canWrite = this.#socket.write(chunk, encoding);
     this.#socket.uncork();
     this.#written(canWrite, done);
+  }
+
+  /**
+   * Writes `stack` from its end. TLS copies all that it is given, and only a completed write shows
+   * that the client is reading.
+   */
+  #writeInSlices(stack: Uint8Array[], done: () => void): void {
+    const next = (error?: Error | null): void => {
+      this.#account.setBackedUp(false);
+      this.#account.moved();
+      if (error) this.destroy();
+      else if (stack.length === 0) done();
+      else this.#writeInSlices(stack, done);
+    };
+    let left = Math.min(responseMemory.socketBytesMax, SLICE_BYTES_MAX);
+    this.#socket.cork();
+    for (let bytes = stack.pop(); bytes !== undefined; bytes = left > 0 ? stack.pop() : undefined) {
+      const slice = bytes.subarray(0, left);
+      if (bytes.length > left) stack.push(bytes.subarray(left));
+      left -= slice.length;
+      this.#socket.write(slice, left === 0 || stack.length === 0 ? next : undefined);
+    }
+    this.#socket.uncork();
+    this.#account.setBackedUp(this.#socket.writableLength > 0);
   }
 
   override _final(done: () => void): void {
@@ -129,7 +183,15 @@ export class HttpSocket extends Duplex {
   override _destroy(error: Error | null, done: (error: Error | null) => void): void {
     // `node:http` takes a gathered response for sent, and may close the connection as idle.
     while (this.#socket.writableCorked > 0) this.#socket.uncork();
-    this.#socket.destroy();
+    // The same goes for the last bytes of a large response, for which the kernel has no room yet.
+    if (
+      this.#socket.writableLength > 0 &&
+      this.writableLength === 0 &&
+      this.#account.isResponding
+    ) {
+      this.#socket.setTimeout(limits.halfClosedIdleMsMax, () => this.#socket.destroy());
+      this.#socket.destroySoon();
+    } else this.#socket.destroy();
     done(error);
   }
 
@@ -189,8 +251,8 @@ export function connectionOf({ socket }: Pick<IncomingMessage, 'socket'>): HttpS
   return socket;
 }
 
-export function pacedBy(http: HttpServer): OnConnection {
+export function pacedBy(http: HttpServer, accounts: Accounts): OnConnection {
   return (socket, head, commonName) => {
-    http.emit('connection', new HttpSocket(socket, head, commonName));
+    http.emit('connection', new HttpSocket(socket, head, commonName, accounts));
   };
 }

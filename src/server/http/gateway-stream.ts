@@ -3,10 +3,14 @@
  * response is one line, sent in its own HTTP chunk.
  */
 
-import { Code, EtcdError, errors } from '../../base/errors.ts';
+import { ServerResponse } from 'node:http';
+import type { Writable } from 'node:stream';
+import { type EtcdError, errors } from '../../base/errors.ts';
+import { afterPromises } from '../../base/host.ts';
 import { limits } from '../../base/limits.ts';
 import { ReassemblyBuffer, requestMemory } from '../../base/memory-budget.ts';
-import { jsonFromWire } from '../../codec/json.ts';
+import { type Message, Pieces, partsOf } from '../../base/message.ts';
+import { jsonChunks, jsonFromWire } from '../../codec/json.ts';
 import { JsonSplitter } from '../../codec/json-splitter.ts';
 import type { MethodSchema } from '../../codec/schema.ts';
 import { DecodeError } from '../../codec/wire.ts';
@@ -20,10 +24,11 @@ import { HttpCaller } from './http-caller.ts';
 import {
   closeWithClient,
   type Exchange,
+  endResponse,
   JSON_TYPE,
   readBody,
   sendError,
-  UnsentBytes,
+  UnsentLines,
 } from './http-exchange.ts';
 
 export interface StreamDeps {
@@ -35,8 +40,8 @@ export interface StreamDeps {
 
 /** The destination of a stream's response lines: an HTTP response or a WebSocket. */
 export interface LineSink {
-  /** `line` ends with a line break. */
-  send(line: string | Buffer): void;
+  /** `line` ends with a line break. A long one is in pieces, which streams may share. */
+  send(line: string | readonly Buffer[]): void;
   /** Bytes queued and not yet sent. */
   readonly bufferedBytes: number;
   onDrain(fn: () => void): void;
@@ -51,7 +56,7 @@ export function serveServerStream(
   exchange: Exchange,
   timeoutMs: number | null,
 ): void {
-  const caller = new HttpCaller(exchange.request, exchange.client, exchange.certificateUser);
+  const caller = new HttpCaller(exchange.request, exchange);
   const invoke = (body: Buffer | EtcdError): void => {
     const request = requestFromJson(deps, method, body);
     const stream = openStream(deps, method, caller, httpLines(exchange));
@@ -73,7 +78,7 @@ export function serveBidi(
   timeoutMs: number | null,
 ): void {
   const { request } = exchange;
-  const caller = new HttpCaller(request, exchange.client, exchange.certificateUser);
+  const caller = new HttpCaller(request, exchange);
   const stream = openStream(deps, method, caller, httpLines(exchange));
   deps.deadlines.add(timeoutMs, exchange.response, () => stream.end(errors.deadlineExceeded));
   const requests = new JsonRequests(deps, method, stream);
@@ -152,59 +157,85 @@ export function openStream(
     get bufferedBytes() {
       return sink.bufferedBytes;
     },
-    send: (message) => sink.send(sharedLine(method.response.type, message)),
+    send: (message) => sink.send(lineOf(method.response.type, message)),
     onDrain: (fn) => sink.onDrain(fn),
     end: (error) => sink.end(error),
   });
 }
 
-/** The lines of large messages. Watchers of the same events share a message, and so its line. */
-const sharedLines = new WeakMap<Uint8Array, Buffer>();
+/** Watchers of the same events share a message, and so its line. */
+const sharedLines = new WeakMap<Message, readonly Buffer[]>();
+/** Messages that differ may still share a long pair. Caches keep pairs, but not their JSON. */
+const sharedPairs = new WeakMap<Uint8Array, WeakRef<Buffer>>();
+const LINE_START = Buffer.from('{"result":');
+const LINE_END = Buffer.from('}\n');
 
-function sharedLine(type: string, message: Uint8Array): string | Buffer {
-  if (message.length < limits.jsonSharedBytesMin) return resultLine(type, message);
-  const line = sharedLines.get(message) ?? Buffer.from(resultLine(type, message));
+function lineOf(type: string, message: Message): string | readonly Buffer[] {
+  if (!(message instanceof Pieces) && message.length < limits.sharedPieceBytesMin) {
+    return `{"result":${jsonFromWire(type, message)}}\n`;
+  }
+  const pieces = { parts: partsOf(message), length: message.length };
+  const line = sharedLines.get(message) ?? [
+    LINE_START,
+    ...jsonChunks(type, pieces, sharedJson),
+    LINE_END,
+  ];
   sharedLines.set(message, line);
   return line;
 }
 
-/** Formats one response line. It must fit in one string, which V8 limits to 512 MiB. */
-function resultLine(type: string, message: Uint8Array): string {
-  try {
-    return `{"result":${jsonFromWire(type, message)}}\n`;
-  } catch (error) {
-    if (!(error instanceof RangeError)) throw error;
-    throw new EtcdError(
-      Code.RESOURCE_EXHAUSTED,
-      'etcdserver: response is too large for a JSON stream; use gRPC, or a watch with "fragment"',
-    );
-  }
+function sharedJson(type: string, part: Uint8Array): Buffer {
+  const known = sharedPairs.get(part)?.deref();
+  if (known !== undefined) return known;
+  const json = Buffer.from(jsonFromWire(type, part));
+  sharedPairs.set(part, new WeakRef(json));
+  return json;
+}
+
+function chunkOf(line: string | readonly Buffer[]): string | readonly (string | Buffer)[] {
+  if (typeof line === 'string') return `${Buffer.byteLength(line).toString(16)}\r\n${line}\r\n`;
+  const bytes = line.reduce((sum, { length }) => sum + length, 0);
+  return [`${bytes.toString(16)}\r\n`, ...line, '\r\n'];
 }
 
 /** As in etcd, headers are sent with the first line, and an empty response has no Content-Type. */
-function httpLines({ response, common, isStrict }: Exchange): LineSink {
-  const unsent = new UnsentBytes(response);
+function httpLines(exchange: Exchange): LineSink {
+  const { response, common, isStrict, account } = exchange;
+  // Some clients parse each chunk by itself. `node:http` would make a chunk of each piece of a line,
+  // so we write the chunks to the connection, and leave only the head and the end to it.
+  const isChunked = response instanceof ServerResponse && response.req.httpVersion === '1.1';
+  const target: Writable = isChunked ? response.req.socket : response;
+  const unsent = new UnsentLines(account, target);
+  const write = (piece: string | Buffer, done: () => void): unknown => target.write(piece, done);
+  const uncork = (): void => target.uncork();
   const start = (): void => {
     if (response.headersSent) return;
     const headers = ['Content-Type', JSON_TYPE, 'Grpc-Metadata-Content-Type', 'application/grpc'];
     response.writeHead(200, [...common, ...headers]);
+    if (isChunked) response.flushHeaders();
   };
   return {
     send(line) {
-      if (response.destroyed) return;
+      if (response.destroyed || !target.writable) return;
+      // Corking gathers the lines of this turn in one write, as `node:http` does.
+      if (target.writableCorked === 0) {
+        target.cork();
+        afterPromises(uncork);
+      }
       start();
-      response.write(line, unsent.count);
-      unsent.count();
+      const pieces = isChunked ? chunkOf(line) : line;
+      if (typeof pieces === 'string') unsent.write(pieces, write);
+      else for (const piece of pieces) unsent.write(piece, write);
     },
     get bufferedBytes() {
-      return response.writableLength;
+      return target.writableLength;
     },
     onDrain: (fn) => unsent.onDrain(fn),
     end(error) {
       if (response.destroyed) return;
       if (error === null) {
         if (!response.headersSent) response.writeHead(200, [...common]);
-        response.end();
+        endResponse(exchange, '');
         return;
       }
       if (!response.headersSent) {

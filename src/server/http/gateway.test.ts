@@ -4,7 +4,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { quietBoundary, takeUnexpected } from '../../../test/support/unexpected.ts';
 import { errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
-import { responseMemory } from '../../base/memory-budget.ts';
+import { Accounts, responseMemory } from '../../base/response-memory.ts';
 import { type ClusterId, keyFromText, type MemberId } from '../../base/types.ts';
 import type { WatchRequest, WatchResponse } from '../../codec/gen/etcdserverpb.ts';
 import { KV, Maintenance, Watch } from '../../codec/gen/methods.ts';
@@ -166,7 +166,7 @@ beforeEach(async () => {
   );
   server.emit('listening');
   listener = await listen('http://127.0.0.1:0');
-  const serve = pacedBy(server);
+  const serve = pacedBy(server, new Accounts({ warn() {} }));
   const onHttp1: OnConnection = (socket, head) => serve(socket, head, certificateUser);
   listener.serve({ onHttp2: null, onHttp1 });
   port = Number(new URL(listener.url).port);

@@ -85,7 +85,7 @@ function serveUnary(
   exchange: Exchange,
   timeoutMs: number | null,
 ): void {
-  const caller = new HttpCaller(exchange.request, exchange.client, exchange.certificateUser);
+  const caller = new HttpCaller(exchange.request, exchange);
   const refuse = (error: EtcdError): void => sendError(exchange, error);
   const cancel = (error: EtcdError): void => {
     refuse(error);

@@ -3,11 +3,12 @@
 import { Code, EtcdError } from '../../base/errors.ts';
 import type { Stop } from '../../base/ports.ts';
 import type { Caller } from '../calls/access.ts';
-import type { HttpClient, HttpRequest } from './http-exchange.ts';
+import type { Exchange, HttpClient, HttpRequest } from './http-exchange.ts';
 
 const GATEWAY_PREFIX = 'grpcgateway-';
 
 type RequestHead = Pick<HttpRequest, 'headers' | 'headersDistinct'>;
+type Origin = Pick<Exchange, 'client' | 'account' | 'certificateUser'>;
 
 /**
  * The caller of a gateway request. As in etcd, the header `Authorization` keeps its name in the
@@ -19,13 +20,14 @@ type RequestHead = Pick<HttpRequest, 'headers' | 'headersDistinct'>;
 export class HttpCaller implements Caller {
   readonly commonName: string;
   readonly overGateway = true;
+  readonly account: Exchange['account'];
   readonly #request: RequestHead;
   readonly #client: HttpClient;
   #cancelled = false;
   #onCancel: Set<() => void> | null = null;
 
-  /** `certificateUser` is given only with --ext-gateway-cert-auth. */
-  constructor(request: RequestHead, client: HttpClient, certificateUser = '') {
+  constructor(request: RequestHead, { client, account, certificateUser = '' }: Origin) {
+    this.account = account;
     this.commonName = certificateUser;
     this.#request = request;
     this.#client = client;

@@ -4,12 +4,9 @@ import type { IncomingMessage } from 'node:http';
 import type { Readable, Writable } from 'node:stream';
 import { Code, type EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
-import {
-  type Hold,
-  ReassemblyBuffer,
-  requestMemory,
-  responseMemory,
-} from '../../base/memory-budget.ts';
+import { ReassemblyBuffer, requestMemory } from '../../base/memory-budget.ts';
+import { contiguous, type Message, partsOf } from '../../base/message.ts';
+import type { CallAccount, Held } from '../../base/response-memory.ts';
 import { jsonChunks, jsonFromWire } from '../../codec/json.ts';
 import { yieldToLoop } from '../../platform/clock.ts';
 import { errorBody, httpStatus, oversized } from './gateway-errors.ts';
@@ -46,6 +43,7 @@ export interface Exchange {
   readonly request: HttpRequest;
   readonly response: HttpResponse;
   readonly client: HttpClient;
+  readonly account: CallAccount;
   /** Headers to add to any response, as alternating names and values. */
   readonly common: readonly string[];
   /** Errors have only the fields of etcd 3.7. */
@@ -59,10 +57,11 @@ export interface Exchange {
  * promise that resolves when writing is done, and otherwise `null`.
  */
 export function sendMessage(
-  { response, common }: Exchange,
+  exchange: Exchange,
   type: string,
-  message: Uint8Array,
+  message: Message,
 ): Promise<void> | null {
+  const { response, common, account } = exchange;
   if (response.destroyed || response.headersSent) return null;
   const headers = [
     ...common,
@@ -73,83 +72,103 @@ export function sendMessage(
   ];
   if (message.length > limits.jsonWholeBytesMax) {
     response.writeHead(200, headers);
-    return writeChunks(response, type, message);
+    const parts = droppedWhenRead(account, partsOf(message).map(account.hold, account));
+    return writeChunks(exchange, jsonChunks(type, { parts, length: message.length }));
   }
-  const text = jsonFromWire(type, message);
+  const text = jsonFromWire(type, contiguous(message));
   const bytes = Buffer.byteLength(text);
   response.writeHead(200, [...headers, 'Content-Length', String(bytes)]);
   // ASCII text can be written as latin1, which skips UTF-8 encoding.
-  endResponse(response, text, bytes === text.length ? 'latin1' : 'utf8');
+  endResponse(exchange, text, bytes === text.length ? 'latin1' : 'utf8');
   return null;
 }
 
-async function writeChunks(
-  response: HttpResponse,
-  type: string,
-  message: Uint8Array,
-): Promise<void> {
-  const hold = chargeUntilClosed(response, message.length);
-  for (const chunk of jsonChunks(type, message)) {
-    if (!response.write(chunk)) await drainedOrClosed(response);
+function* droppedWhenRead(account: CallAccount, pieces: Held[]): Generator<Uint8Array> {
+  pieces.reverse();
+  for (let held = pieces.pop(); held !== undefined; held = pieces.pop()) {
+    yield held.piece;
+    account.drop(held);
+  }
+}
+
+async function writeChunks(exchange: Exchange, chunks: Iterable<Buffer>): Promise<void> {
+  const { response, account } = exchange;
+  response.once('close', () => account.close());
+  for (const chunk of chunks) {
+    await written(exchange, chunk);
     // Always yield, because a fast client may never cause backpressure.
     await yieldToLoop();
     if (response.destroyed) return;
-    hold(message.length, chunk.length);
   }
   response.end();
 }
 
-function drainedOrClosed(response: HttpResponse): Promise<void> {
-  return new Promise((resolve) => {
-    const done = (): void => {
-      response.off('drain', done).off('close', done);
-      resolve();
-    };
-    response.on('drain', done).on('close', done);
+/** Writes `chunk`, and counts it in the call's account until it has been sent. */
+export function writeCounted(
+  { response, account }: Exchange,
+  chunk: Uint8Array,
+  onSent?: () => void,
+): void {
+  const held = account.hold(chunk);
+  response.write(chunk, () => {
+    account.drop(held);
+    onSent?.();
   });
 }
 
-/** Charges the response to `responseMemory` until it closes. Eviction destroys the response. */
-function chargeUntilClosed(response: HttpResponse, bytes: number): Hold {
-  const hold = responseMemory.share(() => response.destroy());
-  hold(bytes);
-  response.once('close', () => hold(0));
-  return hold;
+/** Like `writeCounted`. Resolves when the chunk has been sent, or the response has closed. */
+function written(exchange: Exchange, chunk: Uint8Array): Promise<void> {
+  return new Promise((resolve) => {
+    exchange.response.once('close', resolve);
+    writeCounted(exchange, chunk, () => {
+      exchange.response.off('close', resolve);
+      resolve();
+    });
+  });
 }
 
-/** Ends the response with `body`, and charges what the client has not read to `responseMemory`. */
 export function endResponse(
-  response: HttpResponse,
+  exchange: Exchange,
   body: string | Uint8Array,
   encoding: BufferEncoding = 'utf8',
 ): void {
-  response.end(body, encoding);
-  if (response.writableLength > 0) chargeUntilClosed(response, response.writableLength);
+  const { response } = exchange;
+  if (body.length <= limits.socketBufferBytes && response.writableLength === 0) {
+    response.end(body, encoding);
+    return;
+  }
+  // At shutdown, `node:http` closes the connection of a response that has ended, sent or not.
+  const bytes = typeof body === 'string' ? Buffer.from(body, encoding) : body;
+  writeCounted(exchange, bytes, () => response.end());
 }
 
-/** Charges the unsent bytes of a stream to `responseMemory`. Eviction destroys the stream. */
-export class UnsentBytes {
+/** Counts the unsent lines of a stream in its call's account, and tells when they have been sent. */
+export class UnsentLines {
+  readonly #account: CallAccount;
   readonly #stream: Writable;
-  readonly #hold: Hold;
-  #waiting: (() => void)[] = [];
-  #isClosed = false;
+  readonly #waiting: (() => void)[] = [];
 
-  constructor(stream: Writable) {
+  constructor(account: CallAccount, stream: Writable) {
+    this.#account = account;
     this.#stream = stream;
-    this.#hold = responseMemory.share(() => stream.destroy());
-    stream.on('drain', this.count).once('close', () => {
-      this.#isClosed = true;
-      this.#hold(0);
+  }
+
+  /** Calls `write` with the piece to send, and with the callback for when that is done. */
+  write(piece: string | Buffer, write: (piece: string | Buffer, done: () => void) => void): void {
+    const isCovered = this.#stream.writableLength + piece.length <= limits.socketBufferBytes;
+    if (isCovered) return write(piece, this.#onSent);
+    const bytes = typeof piece === 'string' ? Buffer.from(piece) : piece;
+    const held = this.#account.hold(bytes);
+    write(bytes, () => {
+      this.#account.drop(held);
+      this.#onSent();
     });
   }
 
-  /** Call it after each write, and when a write has completed. */
-  readonly count = (): void => {
-    if (this.#isClosed || this.#stream.destroyed) return;
-    const bytes = this.#stream.writableLength;
-    const isDrained = bytes < limits.socketBufferBytes;
-    this.#hold(isDrained ? 0 : bytes);
-    if (isDrained && this.#waiting.length > 0) for (const fn of this.#waiting.splice(0)) fn();
+  readonly #onSent = (): void => {
+    if (this.#waiting.length === 0 || this.#stream.destroyed) return;
+    if (this.#stream.writableLength > limits.streamTightBytesMax) return;
+    for (const fn of this.#waiting.splice(0)) fn();
   };
 
   /** Unlike the 'drain' event, this does not depend on the stream's high-water mark. */
@@ -158,14 +177,15 @@ export class UnsentBytes {
   }
 }
 
-export function sendError({ response, common, isStrict }: Exchange, error: EtcdError): void {
+export function sendError(exchange: Exchange, error: EtcdError): void {
+  const { response, common, isStrict } = exchange;
   if (response.destroyed || response.headersSent) return;
   const text = JSON.stringify(errorBody(error, isStrict));
   const headers = [...common, 'Content-Type', JSON_TYPE];
   if (error.code === Code.UNAUTHENTICATED) headers.push('WWW-Authenticate', error.message);
   headers.push('Content-Length', String(Buffer.byteLength(text)));
   response.writeHead(httpStatus(error.code), headers);
-  endResponse(response, text);
+  endResponse(exchange, text);
 }
 
 /**

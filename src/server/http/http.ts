@@ -73,7 +73,9 @@ export function createHttp(deps: HttpDeps, scope: HttpScope): Server {
   };
   const connections = new HttpConnections();
   const server = createServer(options, (request, response) => {
-    const bare = { request, response, client: connectionOf(request), common: [] };
+    const client = connectionOf(request);
+    const account = client.newAccount(request.url ?? '');
+    const bare = { request, response, client, account, common: [] };
     connections.inTurn(request, response, () => {
       if (hasTwoHosts(request)) respondText(bare, 400, BAD_REQUEST, ['Connection', 'close']);
       else serveGuarded(deps, scope, bare);
@@ -161,10 +163,14 @@ function openWebSocket(
   const token = webSocketToken(request);
   const headers = token === null ? {} : { authorization: token };
   const client = connectionOf(request);
-  const user = certificateUserOf(deps, client);
-  const caller = new HttpCaller({ headers, headersDistinct: {} }, client, user);
+  const certificateUser = certificateUserOf(deps, client);
+  const account = client.newAccount(path);
+  const caller = new HttpCaller(
+    { headers, headersDistinct: {} },
+    { client, account, certificateUser },
+  );
   const { boundary, isStrict = false } = deps;
-  const options = { messageBytesMax: gateway.textBytesMax, boundary, isStrict };
+  const options = { messageBytesMax: gateway.textBytesMax, boundary, isStrict, account };
   acceptWebSocket(request, socket, head, options, (sink) => {
     const requests = must(gateway.open(path, caller, sink), 'a stream that can be opened');
     return {
@@ -443,13 +449,14 @@ function redirect(exchange: Exchange, location: string): void {
 }
 
 function respond(
-  { response, common }: Exchange,
+  exchange: Exchange,
   status: number,
   headers: readonly string[],
   body: string | Uint8Array,
 ): void {
+  const { response, common } = exchange;
   if (response.destroyed || response.headersSent) return;
   const length = ['Content-Length', String(Buffer.byteLength(body))];
   response.writeHead(status, [...common, ...headers, ...length]);
-  endResponse(response, body);
+  endResponse(exchange, body);
 }

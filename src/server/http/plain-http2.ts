@@ -21,7 +21,7 @@ export function adaptExchange(stream: PlainExchange, serve: (exchange: Exchange)
   const begin = (): void => {
     if (isServed) return;
     isServed = true;
-    serve({ request, response, client: response, common: [] });
+    serve({ request, response, client: response, account: stream.account, common: [] });
   };
   stream.onMessage = (chunk) => {
     if (!request.push(chunk)) stream.pause();

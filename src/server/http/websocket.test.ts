@@ -5,11 +5,18 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { quietBoundary } from '../../../test/support/unexpected.ts';
 import { errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
+import { Accounts, CallAccount, ConnectionAccount } from '../../base/response-memory.ts';
 import type { LineSink } from './gateway-stream.ts';
 import { acceptWebSocket, isWebSocket, webSocketToken } from './websocket.ts';
 
 const BYTES_MAX = 100_000;
-const OPTIONS = { isStrict: false, messageBytesMax: BYTES_MAX, boundary: quietBoundary() };
+const connection = new ConnectionAccount(new Accounts({ warn() {} }), { peer: '', destroy() {} });
+const OPTIONS = {
+  account: new CallAccount(connection, { isWindowClosed: false, reset() {} }, ''),
+  isStrict: false,
+  messageBytesMax: BYTES_MAX,
+  boundary: quietBoundary(),
+};
 const TEXT = 1;
 const CONTINUATION = 0;
 

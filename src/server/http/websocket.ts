@@ -12,10 +12,11 @@ import type { Boundary } from '../../base/boundary.ts';
 import type { EtcdError } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { requestMemory } from '../../base/memory-budget.ts';
+import type { CallAccount } from '../../base/response-memory.ts';
 import { unsandboxed } from '../../base/unsandboxed.ts';
 import { streamErrorBody } from './gateway-errors.ts';
 import type { LineSink } from './gateway-stream.ts';
-import { UnsentBytes } from './http-exchange.ts';
+import { UnsentLines } from './http-exchange.ts';
 
 const CLOSE_NORMAL = 1000;
 /** The header size of a client's ping or pong frame, including the masking key. */
@@ -57,6 +58,7 @@ export function webSocketToken({ headers }: IncomingMessage): string | null {
 interface WebSocketOptions {
   readonly messageBytesMax: number;
   readonly boundary: Boundary;
+  readonly account: CallAccount;
   /** Errors have only the fields of etcd 3.7. */
   readonly isStrict: boolean;
 }
@@ -66,7 +68,7 @@ export function acceptWebSocket(
   request: IncomingMessage,
   socket: Duplex,
   head: Buffer,
-  { messageBytesMax, boundary, isStrict }: WebSocketOptions,
+  { messageBytesMax, boundary, isStrict, account }: WebSocketOptions,
   open: (sink: LineSink) => MessageTarget,
 ): void {
   const isBearer = request.headers['sec-websocket-protocol']?.startsWith('Bearer') === true;
@@ -82,7 +84,7 @@ export function acceptWebSocket(
     skipUTF8Validation: true,
   };
   const begin = (client: WebSocket): void => {
-    const target = open(linesOf(client, socket, isStrict));
+    const target = open(linesOf(client, new UnsentLines(account, socket), isStrict));
     // `ws` buffers a message until it is complete, so charge those bytes to the budget for partial
     // requests. Each chunk is counted before `ws` sees it.
     let unfinished = 0;
@@ -120,13 +122,21 @@ export function acceptWebSocket(
   boundary.call('websocket', upgrade, () => socket.destroy());
 }
 
-function linesOf(client: WebSocket, socket: Duplex, isStrict: boolean): LineSink {
-  const unsent = new UnsentBytes(socket);
-  const send = (line: string | Buffer): void => {
+function linesOf(client: WebSocket, unsent: UnsentLines, isStrict: boolean): LineSink {
+  const sendFrame = (text: string | Buffer, fin: boolean): void =>
+    unsent.write(text, (piece, done) => client.send(piece, { binary: false, fin }, done));
+  const send: LineSink['send'] = (line) => {
     if (client.readyState !== client.OPEN) return;
-    const text = typeof line === 'string' ? line.trimEnd() : line.subarray(0, -1);
-    client.send(text, { binary: false }, unsent.count);
-    unsent.count();
+    if (typeof line === 'string') return sendFrame(line.trimEnd(), true);
+    const bytes = line.reduce((sum, { length }) => sum + length, 0);
+    if (bytes <= limits.socketBufferBytes || line.length > FRAMES_MAX) {
+      return sendFrame(Buffer.concat(line, bytes - 1), true);
+    }
+    // Each piece is a fragment of the message, so that shared pieces need no copy.
+    for (const [i, piece] of line.entries()) {
+      const isLast = i === line.length - 1;
+      sendFrame(isLast ? piece.subarray(0, -1) : piece, isLast);
+    }
   };
   return {
     send,

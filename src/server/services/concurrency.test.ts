@@ -327,7 +327,7 @@ describe('Observe', () => {
     const { value } = await campaign(1, 'one');
     const stream = observe();
     await services.clock.settle();
-    stream.output.bufferedBytes = limits.watchBytesBufferedMax + 1;
+    stream.output.bufferedBytes = limits.streamBufferedBytesMax + 1;
     for (const text of ['a', 'b', 'c']) await proclaim(value?.leader ?? null, text);
     expect(seen(stream)).toEqual(['e/1=one@2']);
     stream.output.drain();
@@ -351,7 +351,7 @@ describe('Observe', () => {
     const { value } = await campaign(1, 'one');
     const stream = observe();
     await services.clock.settle();
-    stream.output.bufferedBytes = limits.watchBytesBufferedMax + 1;
+    stream.output.bufferedBytes = limits.streamBufferedBytesMax + 1;
     for (const text of ['a', 'b', 'c']) await proclaim(value?.leader ?? null, text);
     await services.run(services.kv.compact({ revision: 5, physical: false }));
     stream.output.drain();

@@ -6,8 +6,8 @@
 
 import { must } from '../../base/assert.ts';
 import { Code, EtcdError, errors, expectEtcdError } from '../../base/errors.ts';
-import { limits } from '../../base/limits.ts';
 import type { Stop } from '../../base/ports.ts';
+import { responseMemory } from '../../base/response-memory.ts';
 import {
   EMPTY_BYTES,
   EMPTY_KEY,
@@ -287,7 +287,7 @@ function followLeader(
   { header, key, from }: { header: ResponseHeader; key: Key; from: Revision },
 ): Promise<Event> {
   return follow(hub, caller, { key, rangeEnd: EMPTY_KEY, from }, (events, watcher) => {
-    if (output.bufferedBytes > limits.watchBytesBufferedMax) {
+    if (output.bufferedBytes > responseMemory.streamBytesMax) {
       output.onDrain(() => hub.resume(watcher));
       return 'later';
     }
@@ -378,6 +378,8 @@ async function waitDeletes(
   });
   for (;;) {
     const found = await kv.range(earlier, caller);
+    // The pair is not for the client, so it must not occupy room while the call waits.
+    caller.account?.release();
     const [last] = found.kvs;
     if (last === undefined) return;
     const where = { key: keyOf(last), rangeEnd: EMPTY_KEY, from: found.header?.revision ?? 0 };

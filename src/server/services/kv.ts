@@ -2,8 +2,7 @@
 
 import { ANONYMOUS_IDENTITY, type Identity } from '../../auth/identity.ts';
 import { EtcdError, errors } from '../../base/errors.ts';
-import { limits } from '../../base/limits.ts';
-import type { Steps } from '../../base/steps.ts';
+import { responseMemory } from '../../base/response-memory.ts';
 import type { Key, Revision } from '../../base/types.ts';
 import {
   type CompactionRequest,
@@ -20,14 +19,14 @@ import {
 import type { KV } from '../../codec/gen/methods.ts';
 import type { EncodedKeyValue } from '../../codec/key-value.ts';
 import { varintSize } from '../../codec/raftpb.ts';
-import type { RangeResult, ReadOptions } from '../../mvcc/range.ts';
+import { type RangeResult, type ReadOptions, readOptions } from '../../mvcc/range.ts';
 import { checkTxnAccess } from '../../replica/auth-apply.ts';
 import { putCost, txnCost } from '../../replica/entry.ts';
-import type { View } from '../../replica/state-machine.ts';
 import { readTxn } from '../../replica/txn.ts';
 import type { Caller } from '../calls/access.ts';
 import { drained, type Output, type Service } from '../calls/rpc.ts';
 import { headerAt, type ServiceContext } from './context.ts';
+import { hasRoom, readInSteps, returnedBy, WriteAdmission, waitForRoom } from './kv-admission.ts';
 import { checkDeleteRange, checkPut, checkRange, checkRangeStream, checkTxn } from './kv-checks.ts';
 
 /** The KV handlers. A long read stops when its caller cancels. */
@@ -35,6 +34,7 @@ export type Kv = Service<typeof KV, 'Range'>;
 
 export function createKv(context: ServiceContext): Kv {
   const { replica, access } = context;
+  const writes = new WriteAdmission(context);
   return {
     range(request, caller) {
       checkRange(request);
@@ -66,20 +66,25 @@ export function createKv(context: ServiceContext): Kv {
       if (!context.space.fits(putCost(request))) await context.space.refuse();
       checkPut(request);
       const who = access.enabled ? await access.identify(caller) : ANONYMOUS_IDENTITY;
-      const { revision, prevKv } = await replica.propose('put', request, who, { caller });
+      const reads = request.prevKv ? [readOptions(request.key)] : [];
+      const { revision, prevKv } = await writes.run(reads, who, caller, () =>
+        replica.propose('put', request, who, { caller }),
+      );
       return { header: headerAt(context, revision), prevKv };
     },
 
     async deleteRange(request, caller) {
       checkDeleteRange(request);
       const who = access.enabled ? await access.identify(caller) : ANONYMOUS_IDENTITY;
-      const outcome = await replica.propose('deleteRange', request, who, { caller });
-      const { revision, deleted, prevKvs } = outcome;
+      const reads = request.prevKv ? [readOptions(request.key, request.rangeEnd)] : [];
+      const { revision, deleted, prevKvs } = await writes.run(reads, who, caller, () =>
+        replica.propose('deleteRange', request, who, { caller }),
+      );
       return { header: headerAt(context, revision), deleted, prevKvs };
     },
 
     txn(request, caller) {
-      return txn(context, request, caller);
+      return txn(context, writes, request, caller);
     },
 
     compact(request, caller) {
@@ -105,53 +110,16 @@ function readRange(
     view.counts.ranges++;
     return rangeResponse(context, found);
   };
-  if (request.rangeEnd === '') return respond(view.store.range(request));
+  if (request.rangeEnd === '') {
+    const before = view.store.bytesRead;
+    const point = view.store.range(request);
+    if (hasRoom(call.caller, view.store.bytesRead - before)) return respond(point);
+  }
   const { revision } = request;
   const found = readInSteps(context, { revision, caller: call.caller }, ({ store }) =>
     store.rangeSteps(request),
   );
   return found instanceof Promise ? found.then(respond) : respond(found);
-}
-
-/** Runs a possibly long read. The first step runs synchronously, and completes most reads. */
-function readInSteps<T>(
-  context: ServiceContext,
-  call: { readonly revision: Revision; readonly caller: Caller | undefined },
-  begin: (view: View) => Steps<T>,
-): T | Promise<T | EtcdError> {
-  const view = context.replica.view();
-  const steps = begin(view);
-  const first = steps.next();
-  return first.done === true ? first.value : continueRead(context, call, begin, { view, steps });
-}
-
-/**
- * Continues a long read, yielding between steps. `revision` is pinned against compaction, but older
- * ones that a transaction reads are not. If a snapshot is installed meanwhile, the read restarts.
- */
-async function continueRead<T>(
-  { replica, yieldToLoop }: ServiceContext,
-  { revision, caller }: { readonly revision: Revision; readonly caller: Caller | undefined },
-  begin: (view: View) => Steps<T>,
-  begun: { readonly view: View; readonly steps: Steps<T> },
-): Promise<T | EtcdError> {
-  let { view, steps } = begun;
-  for (;;) {
-    const release = view.store.hold(revision);
-    try {
-      for (;;) {
-        await yieldToLoop();
-        if (caller?.cancelled === true) return errors.contextCanceled;
-        if (view !== replica.view()) break;
-        const step = steps.next();
-        if (step.done === true) return step.value;
-      }
-    } finally {
-      release();
-    }
-    view = replica.view();
-    steps = begin(view);
-  }
 }
 
 function rangeResponse(context: ServiceContext, found: RangeResult | EtcdError): RangeResponse {
@@ -162,6 +130,7 @@ function rangeResponse(context: ServiceContext, found: RangeResult | EtcdError):
 
 async function txn(
   context: ServiceContext,
+  writes: WriteAdmission,
   request: TxnRequest,
   caller: Caller | undefined,
 ): Promise<TxnResponse> {
@@ -169,14 +138,13 @@ async function txn(
   if (!context.space.fits(txnCost(request))) await context.space.refuse();
   checkTxn(request, context.config.maxTxnOps);
   const ops = [...request.success, ...request.failure];
+  const write = (who: Identity) =>
+    writes.run(returnedBy(ops), who, caller, () =>
+      replica.propose('txn', request, who, { caller }),
+    );
   const outcome = ops.every(isRange)
     ? await readOnlyTxn(context, request, ops, caller)
-    : await replica.propose(
-        'txn',
-        request,
-        access.enabled ? await access.identify(caller) : ANONYMOUS_IDENTITY,
-        { caller },
-      );
+    : await write(access.enabled ? await access.identify(caller) : ANONYMOUS_IDENTITY);
   const { revision, succeeded, responses } = outcome;
   return { header: headerAt(context, revision), succeeded, responses };
 }
@@ -321,10 +289,13 @@ async function streamChunks(
       const rest = next === null ? 0 : await countFrom(stream, range, next);
       return { rangeResponse: { header, kvs, more: rest > 0, count: delivered + rest } };
     }
-    output.send({ rangeResponse: { header: null, kvs, more: false, count: 0 } });
+    output.send({ rangeResponse: { header: null, kvs: [...kvs], more: false, count: 0 } });
+    caller.account?.release();
     from = next;
     keys = nextChunk(keys, { kvs, revision: header.revision }, context.config.maxRequestBytes);
-    await (output.bufferedBytes > limits.streamBufferedBytesMax
+    // A suspended function keeps its variables, and the transport has its own copy of short rows.
+    kvs.length = 0;
+    await (output.bufferedBytes > responseMemory.streamBytesMax
       ? drained(output, caller)
       : context.yieldToLoop());
   }
@@ -336,13 +307,21 @@ async function readChunk(
   { context, caller }: RangeStream,
   range: ReadOptions,
   keys: number,
-): Promise<{ kvs: readonly EncodedKeyValue[]; next: Key | null }> {
+): Promise<{ kvs: EncodedKeyValue[]; next: Key | null }> {
   const kvs: EncodedKeyValue[] = [];
-  let from = range.key;
+  let [from, bytes] = [range.key, 0];
   for (;;) {
     const found = context.replica.view().store.chunk({ ...range, key: from }, keys - kvs.length);
     if (found instanceof EtcdError) throw found;
-    for (const kv of found.kvs) kvs.push(kv);
+    bytes = found.kvs.reduce((sum, { length }) => sum + length, bytes);
+    kvs.push(...found.kvs);
+    found.kvs.length = 0;
+    if (!hasRoom(caller, bytes)) {
+      kvs.length = 0;
+      if (!(await waitForRoom(caller, bytes))) throw errors.contextCanceled;
+      [from, bytes] = [range.key, 0];
+      continue;
+    }
     if (found.next === null || found.isFull) return { kvs, next: found.next };
     from = found.next;
     await context.yieldToLoop();

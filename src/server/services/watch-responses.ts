@@ -1,10 +1,12 @@
 /** Encodes watch responses. Watchers that get the same events share the encoded bytes. */
 
 import { must } from '../../base/assert.ts';
+import { limits } from '../../base/limits.ts';
+import { contiguous, type Message, Pieces, partsOf } from '../../base/message.ts';
 import { EMPTY_BYTES, type Revision } from '../../base/types.ts';
 import { encodeWatchResponse, type WatchResponse } from '../../codec/gen/etcdserverpb.ts';
 import { EventType } from '../../codec/gen/mvccpb.ts';
-import { encode, type Writer } from '../../codec/wire.ts';
+import { encode, encodeInPieces, type Writer } from '../../codec/wire.ts';
 import type { Event } from '../../mvcc/event.ts';
 import type { StoreView } from '../../replica/state-machine.ts';
 import { headerAt, type ServiceContext } from './context.ts';
@@ -41,7 +43,7 @@ export interface EventBatch {
   readonly header: Uint8Array;
   readonly revision: Revision;
   /** The encoded `events` field of a response. */
-  readonly bytes: Uint8Array;
+  readonly bytes: Message;
   /** The end offset of each event in `bytes`. */
   readonly ends: readonly number[];
 }
@@ -53,9 +55,8 @@ interface Receiver {
 
 const EVENTS_TAG = 90;
 const WATCH_ID_TAG = 16;
-/** Limits of the response cache: the number of watch IDs, and the size of one response. */
+/** The number of watch IDs in the response cache. */
 const CACHED_IDS_MAX = 1000;
-const CACHED_BYTES_MAX = 4096;
 
 /** Caches the last batch, since the hub passes the same events to each watcher of a range. */
 export class EventEncoder {
@@ -66,7 +67,7 @@ export class EventEncoder {
     readonly term: number;
     readonly batch: EventBatch;
     /** Encoded responses by watch ID. IDs repeat, since each stream numbers its watches from 0. */
-    readonly responses: Map<number, Uint8Array>;
+    readonly responses: Map<number, Message>;
   } | null = null;
 
   constructor(context: Pick<ServiceContext, 'replica'>) {
@@ -84,56 +85,57 @@ export class EventEncoder {
     let headerEnd = 0;
     let eventsStart = 0;
     // The batch points into the first receiver's response, which saves a copy of every value.
-    const response = encode((w) => {
+    const response = encodeInPieces((w) => {
       encodeWatchResponse(w, { ...EMPTY_RESPONSE, header: headerAt(this.#context, revision) });
       headerEnd = w.length;
       writeWatchId(w, id);
       eventsStart = w.length;
       writeEvents(w, events, prevKv ? replica.view().store : null, ends);
     }, null);
-    const header = response.subarray(0, headerEnd);
-    const batch = { header, revision, bytes: response.subarray(eventsStart), ends };
+    const parts = partsOf(response);
+    const first = must(parts[0], 'a response has a header');
+    const start = first.subarray(eventsStart);
+    const bytes = parts.length === 1 ? start : new Pieces([start, ...parts.slice(1)]);
+    const batch = { header: first.subarray(0, headerEnd), revision, bytes, ends };
     this.#last = { events, prevKv, term, batch, responses: new Map([[id, response]]) };
     return batch;
   }
 
   /** One response with the events of all batches and the header of the last. */
-  response(batches: readonly EventBatch[], watchId: number): Uint8Array {
+  response(batches: readonly EventBatch[], watchId: number): Message {
     const last = this.#last;
     const cache = batches.length === 1 && batches[0] === last?.batch ? last?.responses : null;
     const known = cache?.get(watchId);
     if (known !== undefined) return known;
-    const response = encode((w) => {
-      w.raw(must(batches.at(-1), 'a response has events').header);
+    const { header, bytes } = must(batches.at(-1), 'a response has events');
+    const isShared = batches.length === 1 && bytes.length >= limits.sharedPieceBytesMin;
+    const own = encode((w) => {
+      w.raw(header);
       writeWatchId(w, watchId);
-      for (const { bytes } of batches) w.raw(bytes);
+      if (!isShared) for (const batch of batches) w.raw(contiguous(batch.bytes));
     }, null);
-    if (cache && cache.size < CACHED_IDS_MAX && response.length <= CACHED_BYTES_MAX) {
-      cache.set(watchId, response);
-    }
+    const response = isShared ? new Pieces([own, ...partsOf(bytes)]) : own;
+    if (cache && cache.size < CACHED_IDS_MAX) cache.set(watchId, response);
     return response;
   }
 
   /** Splits a batch into responses of less than `bytesMax`, unless a single event is larger. */
-  fragments(
-    { bytes, ends, revision }: EventBatch,
-    watchId: number,
-    bytesMax: number,
-  ): Uint8Array[] {
-    const whole = { header: headerAt(this.#context, revision), watchId };
+  fragments(batch: EventBatch, watchId: number, bytesMax: number): Message[] {
+    const whole = { header: headerAt(this.#context, batch.revision), watchId };
+    if (encodeResponse(whole).length + batch.bytes.length < bytesMax) {
+      return [this.response([batch], watchId)];
+    }
     const part = { ...whole, fragment: true };
+    const bytes = contiguous(batch.bytes);
+    const eventBytesMax = bytesMax - encodeResponse(part).length;
     const responses: Uint8Array[] = [];
-    let from = 0;
-    if (encodeResponse(whole).length + bytes.length >= bytesMax) {
-      const eventBytesMax = bytesMax - encodeResponse(part).length;
-      let to = 0;
-      for (const end of ends) {
-        if (to > from && end - from >= eventBytesMax) {
-          responses.push(encodeResponse({ ...part, encoded: bytes.subarray(from, to) }));
-          from = to;
-        }
-        to = end;
+    let [from, to] = [0, 0];
+    for (const end of batch.ends) {
+      if (to > from && end - from >= eventBytesMax) {
+        responses.push(encodeResponse({ ...part, encoded: bytes.subarray(from, to) }));
+        from = to;
       }
+      to = end;
     }
     responses.push(encodeResponse({ ...whole, encoded: bytes.subarray(from) }));
     return responses;

@@ -420,7 +420,7 @@ describe('a slow client', () => {
     create('a', { progressNotify: true });
     await put('a', '1');
     taken();
-    stream.output.bufferedBytes = limits.watchBytesBufferedMax + 1;
+    stream.output.bufferedBytes = limits.streamBufferedBytesMax + 1;
     for (let i = 0; i < 10; i++) await put('a', `${i}`);
     services.watch.tick(0);
     services.watch.tick(1_000_000);
@@ -437,7 +437,7 @@ describe('a slow client', () => {
   it('has its watch cancelled if compaction overtakes it', async () => {
     create('a');
     taken();
-    stream.output.bufferedBytes = limits.watchBytesBufferedMax + 1;
+    stream.output.bufferedBytes = limits.streamBufferedBytesMax + 1;
     for (let i = 0; i < 3; i++) await put('a');
     await compact(4);
     stream.output.drain();
@@ -447,7 +447,7 @@ describe('a slow client', () => {
 
   it('may disconnect while its buffer is full', async () => {
     create('a');
-    stream.output.bufferedBytes = limits.watchBytesBufferedMax + 1;
+    stream.output.bufferedBytes = limits.streamBufferedBytesMax + 1;
     await put('a');
     stream.input.close();
     stream.output.drain();
@@ -517,7 +517,7 @@ describe('a busy watch on a member that sends very many responses', () => {
 
   it('gets its events before a cancellation due to compaction', async () => {
     await hold();
-    stream.output.bufferedBytes = limits.watchBytesBufferedMax + 1;
+    stream.output.bufferedBytes = limits.streamBufferedBytesMax + 1;
     for (let i = 0; i < 2; i++) await put('a');
     await compact(7);
     stream.output.drain();

@@ -8,8 +8,10 @@
 import { ANONYMOUS_IDENTITY, type Identity } from '../../auth/identity.ts';
 import { Code, EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
-import { RequestBudget, responseMemory } from '../../base/memory-budget.ts';
+import { RequestBudget } from '../../base/memory-budget.ts';
+import { contiguous, type Message } from '../../base/message.ts';
 import type { Stop } from '../../base/ports.ts';
+import { responseMemory } from '../../base/response-memory.ts';
 import type { Key, Revision } from '../../base/types.ts';
 import {
   FilterType,
@@ -24,7 +26,6 @@ import { behaviorOf } from '../../config/behavior.ts';
 import { effective } from '../../config/start.ts';
 import type { Event } from '../../mvcc/event.ts';
 import { FROM_KEY } from '../../mvcc/key-range.ts';
-import { bytesOf } from '../../mvcc/recent-events.ts';
 import type { Watcher, WatchSink } from '../../mvcc/watch-hub.ts';
 import { after } from '../../platform/clock.ts';
 import { type Caller, effectiveAuthRevision, ReadPermission } from '../calls/access.ts';
@@ -44,7 +45,7 @@ export const WATCH = {
     ...watchRows.Watch,
     response: {
       ...watchRows.Watch.response,
-      encode: (w: Writer, response: Uint8Array): void => w.raw(response),
+      encode: (w: Writer, response: Message): void => w.raw(contiguous(response)),
     },
   },
 } as const;
@@ -111,7 +112,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   readonly #encoder: EventEncoder;
   readonly #pacer: WatchPacer;
   readonly #caller: Caller;
-  readonly #output: Output<Uint8Array>;
+  readonly #output: Output<Message>;
   readonly #onClose: () => void;
   readonly #watches = new Map<number, Watch>();
   readonly #byWatcher = new Map<Watcher, Watch>();
@@ -125,6 +126,8 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   #nextProgressMs: number;
   #stopProgressTimer: Stop | null = null;
   #waitsForDrain = false;
+  /** Requests served since the stream's buffer was last within its limit. */
+  #requestsWhileFull = 0;
   /** Requests queued while a create request waits for its token to resolve, otherwise `null`. */
   #held: WatchRequest[] | null = null;
   #closed = false;
@@ -133,7 +136,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     context: ServiceContext,
     { budget, encoder, pacer }: Shared,
     caller: Caller,
-    output: Output<Uint8Array>,
+    output: Output<Message>,
     onClose: () => void,
   ) {
     this.#context = context;
@@ -154,6 +157,11 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
 
   message(request: WatchRequest): void {
     const started = this.#context.clock.monotonic();
+    // The responses to requests cannot wait, so a client must not go on without reading them.
+    this.#requestsWhileFull = this.#isFull ? this.#requestsWhileFull + 1 : 0;
+    if (this.#requestsWhileFull > 2 * limits.watchesPerStreamMax) {
+      return this.#output.end(errors.tooManyRequests);
+    }
     this.#serve(request);
     this.#context.observation.watch.controlSent((this.#context.clock.monotonic() - started) / 1000);
   }
@@ -183,31 +191,39 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   close(): void {
     this.#closed = true;
     this.#stopProgressTimer?.();
-    responseMemory.waitingForRoom.delete(this.#resume);
     for (const watch of this.#watches.values()) this.#remove(watch);
     this.#onClose();
   }
 
   get catchUpBytesMax(): number | undefined {
-    return responseMemory.isTight ? limits.watchTightBytesMax : undefined;
+    return responseMemory.isTight ? limits.streamTightBytesMax : undefined;
   }
 
   deliver(watcher: Watcher, events: readonly Event[], revision: Revision): boolean {
     const watch = this.#byWatcher.get(watcher);
     if (watch === undefined || !this.#checkPermission(watch)) return true;
-    if (!this.#admit(events)) {
+    const { bufferedBytes } = this.#output;
+    if (bufferedBytes > 0 && bufferedBytes > responseMemory.streamBytesMax) {
       this.#blocked.add(watcher);
+      this.#resumeOnDrain();
       return false;
     }
-    // Making room may have evicted this stream.
-    if (this.#closed) return true;
     const wantsAll = watch.wantsPut && watch.wantsDelete;
     const wanted = wantsAll
       ? events
       : events.filter(({ type }) => (type === 'put' ? watch.wantsPut : watch.wantsDelete));
     if (wanted.length === 0) return true;
+    const batch = this.#encoder.batch(wanted, revision, watch);
+    if (this.#caller.account?.admit(batch.bytes.length) === false) {
+      this.#blocked.add(watcher);
+      // Catching up delivers revisions apart, so that small ones need not wait with the others.
+      const mayShrink = watcher.state === 'live' && wanted[0]?.revision !== revision;
+      if (mayShrink) this.#context.clock.defer(this.#resume);
+      else void this.#caller.account.wait(batch.bytes.length)?.then(this.#resume);
+      return false;
+    }
     watch.quiet = false;
-    this.#pacer.add(watch, this.#encoder.batch(wanted, revision, watch));
+    this.#pacer.add(watch, batch);
     return true;
   }
 
@@ -332,7 +348,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     const bytes = key.length + rangeEnd.length;
     if (!this.#budget.admit(bytes)) return this.#refuse(statusText(errors.overloaded));
     this.#send({ header: this.#header(), watchId: id, created: true });
-    // Sending closes the stream if the memory budget for responses is exhausted.
+    // Sending closes the stream if the memory for responses overflows.
     if (this.#closed) return this.#budget.release(bytes);
     const watch: Watch = {
       id,
@@ -377,7 +393,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
 
   #end(watch: Watch, cancelReason: string): void {
     this.#pacer.release(watch);
-    // Sending the held events closes the stream if the memory budget for responses is exhausted.
+    // Sending the held events closes the stream if the memory for responses overflows.
     if (this.#closed) return;
     this.#remove(watch);
     this.#send({ header: this.#header(), watchId: watch.id, canceled: true, cancelReason });
@@ -425,24 +441,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   }
 
   get #isFull(): boolean {
-    const { watchTightBytesMax, watchBytesBufferedMax } = limits;
-    const bytesMax = responseMemory.isTight ? watchTightBytesMax : watchBytesBufferedMax;
-    return this.#output.bufferedBytes > bytesMax;
-  }
-
-  /**
-   * Returns false if the events must wait, and then arranges for `#resume` to be called. A watcher
-   * that waits costs only its cursor, whereas a response beyond the budget would end the stream.
-   */
-  #admit(events: readonly Event[]): boolean {
-    if (this.#isFull) {
-      this.#resumeOnDrain();
-      return false;
-    }
-    const needsRoom = responseMemory.isTight && bytesOf(events) > 2 * limits.watchTightBytesMax;
-    if (!needsRoom || responseMemory.makeRoom() || this.#closed) return true;
-    responseMemory.waitingForRoom.add(this.#resume);
-    return false;
+    return this.#output.bufferedBytes > limits.streamBufferedBytesMax;
   }
 
   /** As in etcd, a watch that starts at a future revision does not count as synced. */

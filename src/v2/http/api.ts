@@ -28,9 +28,9 @@ export function createV2Api(context: Context): V2Api {
   const clusterId = hexId(context.replica.clusterId);
   return {
     close: () => polls.close(),
-    async serve({ request, response, client, common: shared }) {
+    async serve({ request, response, client, account, common: shared }) {
       const common = [...shared, 'X-Etcd-Cluster-Id', clusterId];
-      const exchange = { request, response, client, common };
+      const exchange = { request, response, client, account, common };
       const { method = '', url = '' } = request;
       const [rawPath = ''] = url.split('?', 1);
       const path = decodePath(rawPath);
@@ -53,7 +53,7 @@ export function createV2Api(context: Context): V2Api {
         const body =
           method === 'PUT' || method === 'POST' ? await bodyOf(context, exchange) : NO_BODY;
         const [rest, query] = [path.replace(prefix, ''), url.slice(rawPath.length + 1)];
-        await handle({ request, response, client, common, method, rest, query, body });
+        await handle({ request, response, client, account, common, method, rest, query, body });
       } catch (error) {
         respondError(exchange, toV2Error(context, error, prefix === KEYS_ROUTE));
       }

@@ -35,15 +35,16 @@ export function toJson(value: unknown): string {
 }
 
 export function respond(
-  { response, common }: Exchange,
+  exchange: Exchange,
   status: number,
   headers: readonly string[],
   body: string,
 ): void {
+  const { response, common } = exchange;
   if (response.destroyed || response.headersSent) return;
   const length = status === 204 ? [] : ['Content-Length', String(Buffer.byteLength(body))];
   response.writeHead(status, [...common, ...headers, ...length]);
-  endResponse(response, body);
+  endResponse(exchange, body);
 }
 
 export function respondJson(call: Exchange, status: number, value: unknown): void {

@@ -34,18 +34,18 @@ function tail({ modifiedIndex, createdIndex }: EventNode): string {
     : `,"modifiedIndex":${modifiedIndex},"createdIndex":${createdIndex}}`;
 }
 
-/** Whether the listing would be longer than about `bytesMax`. Stops as soon as it knows. */
-export function isLongerThan(top: Node, recursive: boolean, bytesMax: number): boolean {
-  let bytes = 0;
+/** Estimates the size of a listing. It stops counting beyond `bytesMax`. */
+export function listingBytes(top: Node, recursive: boolean, bytesMax: number): number {
+  let bytes = top.value.length;
   const directories = [top];
   for (const { children } of directories) {
     for (const child of children?.values() ?? []) {
       bytes += NODE_TEXT_BYTES + child.path.length + child.value.length;
-      if (bytes > bytesMax) return true;
+      if (bytes > bytesMax) return bytes;
       if (recursive && child.children !== null) directories.push(child);
     }
   }
-  return false;
+  return bytes;
 }
 
 /** Yields the response to a get in small parts, and '' after each step of sorting. */

@@ -1,7 +1,7 @@
 /** `/v2/keys`: reads and writes. Long polls are in `long-polls.ts`. */
 
 import { errors } from '../../base/errors.ts';
-import { UnsentBytes } from '../../server/http/http-exchange.ts';
+import { endResponse, writeCounted } from '../../server/http/http-exchange.ts';
 import type { Accounts } from '../accounts.ts';
 import { v2Limits } from '../limits.ts';
 import { KeyError } from '../store/errors.ts';
@@ -9,7 +9,7 @@ import { childrenOf } from '../store/tree.ts';
 import { mayAccessKey } from './auth.ts';
 import { type Call, isRead, respond } from './call.ts';
 import { type Context, indexHeaders } from './context.ts';
-import { eventJson, isLongerThan, listingJson } from './key-json.ts';
+import { eventJson, listingBytes, listingJson } from './key-json.ts';
 import { type KeyRequest, parseKeyRequest } from './key-request.ts';
 import type { LongPolls } from './long-polls.ts';
 
@@ -37,11 +37,16 @@ export class Keys {
     ) {
       throw new KeyError('unauthorized', 'Insufficient credentials');
     }
-    if (!isRead(call)) return this.#write(call, request);
-    // etcd: a quorum read ignores `wait`.
-    if (request.quorum) await replication.readBarrier();
-    else if (request.wait) return this.#polls.serve(call, request);
-    return this.#read(call, request);
+    try {
+      if (!isRead(call)) return await this.#write(call, request);
+      // etcd: a quorum read ignores `wait`.
+      if (request.quorum) await replication.readBarrier();
+      else if (request.wait) return await this.#polls.serve(call, request);
+      const reading = this.#read(call, request);
+      if (reading !== undefined) await reading;
+    } finally {
+      call.account.release();
+    }
   }
 
   async #write(call: Call, request: KeyRequest): Promise<void> {
@@ -52,8 +57,13 @@ export class Keys {
     ) {
       throw tooLarge(config.maxRequestBytes);
     }
-    const event = await replication.write(request);
     const isBare = request.noValueOnSuccess && call.method !== 'DELETE';
+    // The response has the new value and the previous one.
+    const previous = replication.store.tree.get(request.path)?.value ?? '';
+    const bytes = isBare ? 0 : request.value.length + previous.length;
+    call.account.kind = 'write';
+    if (!call.account.reserve(bytes)) await turn(call, bytes);
+    const event = await replication.write(request);
     const body = isBare ? `{"action":"${event.action}"}\n` : eventJson(event);
     const headers = indexHeaders(this.#context, event.node.modifiedIndex);
     respond(call, event.prevNode === undefined ? 201 : 200, headers, body);
@@ -62,53 +72,74 @@ export class Keys {
   #read(call: Call, request: KeyRequest): void | Promise<void> {
     const store = this.#context.replication.completeStore;
     const found = store.tree.get(request.path);
-    store.stats[found === undefined ? 'getsFail' : 'getsSuccess']++;
+    if (found === undefined) store.stats.getsFail++;
     const node = found ?? store.get(request.path);
-    if (isLongerThan(node, request.recursive, v2Limits.chunkBytes))
-      return this.#queueListing(call, request);
+    const bytes = listingBytes(node, request.recursive, v2Limits.chunkBytes);
+    const isLong = node.children !== null && bytes > v2Limits.chunkBytes;
+    if (!isLong && !call.account.reserve(bytes)) {
+      return turn(call, bytes).then(() => this.#read(call, request));
+    }
+    store.stats.getsSuccess++;
+    if (isLong) return this.#queueListing(call, request);
     let body = '';
     const nowMs = this.#context.clock.now();
     for (const part of listingJson(node, request, nowMs, childrenOf)) body += part;
     respond(call, 200, indexHeaders(this.#context, store.index), body);
   }
 
-  #queueListing(call: Call, request: KeyRequest): Promise<void> {
+  async #queueListing(call: Call, request: KeyRequest): Promise<void> {
     if (this.#listingsQueued >= v2Limits.listingsQueuedMax) throw errors.tooManyRequests;
     this.#listingsQueued++;
-    const listing = this.#listings.then(() => this.#writeListing(call, request));
-    this.#listings = Promise.allSettled([listing]).then(() => this.#listingsQueued--);
-    return listing;
+    try {
+      for (;;) {
+        const listing = this.#listings.then(() => this.#writeListing(call, request));
+        this.#listings = Promise.allSettled([listing]);
+        const neededBytes = await listing;
+        if (neededBytes === 0) return;
+        await turn(call, neededBytes);
+      }
+    } finally {
+      this.#listingsQueued--;
+    }
   }
 
-  async #writeListing({ response, common }: Call, request: KeyRequest): Promise<void> {
+  /** Returns 0, or the size of the listing if there is no room for it. */
+  async #writeListing(call: Call, request: KeyRequest): Promise<number> {
+    const { response, common, account } = call;
     const { replication, yieldToLoop, clock } = this.#context;
     await yieldToLoop();
-    if (response.destroyed) return;
+    if (response.destroyed) return 0;
     const store = replication.completeStore;
     const node = store.get(request.path);
+    const bytes = listingBytes(node, request.recursive, v2Limits.storeBytesMax);
+    if (!account.reserve(bytes)) return bytes;
     response.writeHead(200, [...common, ...indexHeaders(this.#context, store.index)]);
     await store.tree.withView((children) =>
-      this.#writeParts(response, listingJson(node, request, clock.now(), children)),
+      this.#writeParts(call, listingJson(node, request, clock.now(), children)),
     );
+    return 0;
   }
 
-  /** Does not wait for the client, which would hold up the queue. Unsent bytes have a budget. */
-  async #writeParts(response: Call['response'], parts: Iterable<string>): Promise<void> {
-    const { yieldToLoop } = this.#context;
-    const unsent = new UnsentBytes(response);
+  /** Does not wait for the client, which would hold up the queue. */
+  async #writeParts(call: Call, parts: Iterable<string>): Promise<void> {
     let text = '';
     for (const part of parts) {
       text += part;
       if (text.length >= v2Limits.chunkBytes) {
-        response.write(Buffer.from(text), unsent.count);
+        writeCounted(call, Buffer.from(text));
         text = '';
       }
-      if (text === '' || part === '') await yieldToLoop();
-      if (response.destroyed) return;
-      unsent.count();
+      if (text === '' || part === '') await this.#context.yieldToLoop();
+      if (call.response.destroyed) return;
     }
-    response.end(text);
+    endResponse(call, text);
   }
+}
+
+/** Waits until there is room for a response, or the client has left. */
+async function turn({ account }: Call, bytes: number): Promise<void> {
+  await account.wait(bytes);
+  if (account.isClosed) throw errors.contextCanceled;
 }
 
 export function tooLarge(bytesMax: number): KeyError {

@@ -5,9 +5,7 @@
 
 import { ServerResponse } from 'node:http';
 import { errors } from '../../base/errors.ts';
-import { limits } from '../../base/limits.ts';
-import { responseMemory } from '../../base/memory-budget.ts';
-import { UnsentBytes } from '../../server/http/http-exchange.ts';
+import { writeCounted } from '../../server/http/http-exchange.ts';
 import { v2Limits } from '../limits.ts';
 import { KeyError } from '../store/errors.ts';
 import type { KeyEvent } from '../store/node.ts';
@@ -45,7 +43,7 @@ export class LongPolls {
   }
 
   async serve(call: Call, request: KeyRequest): Promise<void> {
-    const { response, client, common } = call;
+    const { response, client, common, account } = call;
     const { index, history } = this.#context.replication.completeStore;
     const { path, recursive, stream } = request;
     const watched = { path, recursive, since: request.waitIndex || index + 1 };
@@ -61,11 +59,10 @@ export class LongPolls {
     if (client.destroyed || response.destroyed) return;
     response.writeHead(200, [...common, ...indexHeaders(this.#context, index)]);
     // Clients take the headers as the sign that the watch is open. HTTP/2 has already sent them.
-    const isHttp1 = response instanceof ServerResponse;
-    if (isHttp1) response.flushHeaders();
+    if (response instanceof ServerResponse) response.flushHeaders();
     const poll: Poll = { isOver: false, interrupt() {} };
     const onClose = (): void => cancel(poll);
-    const unsent = new UnsentBytes(response);
+    account.kind = 'watch';
     this.#open.add(poll);
     client.once('close', onClose);
     try {
@@ -74,23 +71,22 @@ export class LongPolls {
       event ??= await this.#next(poll, watched);
       while (event !== null && !poll.isOver) {
         const text = this.#textOf(event);
-        // HTTP/2 charges what exceeds a stream's window at once, even if the client keeps up.
-        const needsRoom = !isHttp1 && text.length > 2 * limits.watchTightBytesMax;
-        while (needsRoom && !poll.isOver && !responseMemory.makeRoom()) await room(poll);
-        if (poll.isOver) break;
+        if (!account.admit(text.length)) {
+          poll.interrupt = () => account.release();
+          await account.wait(text.length);
+          if (poll.isOver || !account.admit(text.length)) break;
+        }
         await new Promise<void>((resolve) => {
           poll.interrupt = resolve;
-          response.write(text, () => resolve());
-          // Count once the kernel has taken what it can, so that a reader is never evicted.
-          if (isHttp1) this.#context.clock.defer(unsent.count);
+          writeCounted(call, text, resolve);
           if (!stream) resolve();
         });
         if (!stream) break;
-        unsent.count();
         event = await this.#next(poll, { ...watched, since: event.node.modifiedIndex + 1 });
       }
       response.end();
     } finally {
+      account.release();
       this.#open.delete(poll);
       client.off('close', onClose);
     }
@@ -132,15 +128,6 @@ export class LongPolls {
     this.#turn = this.#turn.then(this.#context.yieldToLoop);
     return this.#turn;
   }
-}
-
-/** Like a v3 watch, a poll waits with a large event instead of being reset by a full budget. */
-async function room(poll: Poll): Promise<void> {
-  await new Promise<void>((resolve) => {
-    poll.interrupt = resolve;
-    responseMemory.waitingForRoom.add(resolve);
-  });
-  responseMemory.waitingForRoom.delete(poll.interrupt);
 }
 
 function cancel(poll: Poll): void {

@@ -5,6 +5,7 @@
 
 import { assert, must } from '../../base/assert.ts';
 import { Code, EtcdError, errors } from '../../base/errors.ts';
+import { contiguous } from '../../base/message.ts';
 import { hexId, type MemberId } from '../../base/types.ts';
 import {
   decodeMemberAddResponse,
@@ -123,7 +124,7 @@ async function callV3(
   const method = context.methods.find(({ path }) => path === `/etcdserverpb.Cluster/${name}`);
   assert(method?.kind === 'unary', 'the Cluster service has this method');
   try {
-    return await context.gate.unary(method, request, await callerOf(context, call));
+    return contiguous(await context.gate.unary(method, request, await callerOf(context, call)));
   } catch (error) {
     if (error === errors.peerUrlExist) throw new HttpError(409, 'membership: peerURL exists');
     if (error === errors.memberExist) throw new HttpError(409, 'membership: ID exists');

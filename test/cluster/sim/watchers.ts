@@ -1,6 +1,7 @@
 /** Clients that watch, fall behind, and resume on another member when theirs is down. */
 
 import { assert, must } from '../../../src/base/assert.ts';
+import { contiguous, type Message } from '../../../src/base/message.ts';
 import { isDamage, type Random } from '../../../src/base/ports.ts';
 import { EMPTY_KEY, keyFromText, type Revision } from '../../../src/base/types.ts';
 import { eventOf } from '../../../src/client/events.ts';
@@ -107,7 +108,7 @@ export class WatchClient {
       bufferedBytes: 0,
       send: (bytes) => {
         if (!isAttached) return;
-        this.#receive(streamMethods.watch.decode(bytes));
+        this.#receive(streamMethods.watch.decode(contiguous(bytes)));
         if (!this.#cluster.isInjectingFaults || this.#random.below(12) > 0) return;
         output.bufferedBytes = Number.POSITIVE_INFINITY;
         proc.after(this.#random.below(800), () => {
@@ -123,7 +124,7 @@ export class WatchClient {
         else if (isAttached)
           this.#cluster.failed(error ?? new Error('the server closed a watch stream'));
       },
-    } satisfies Output<Uint8Array>;
+    } satisfies Output<Message>;
     const value: WatchCreateRequest = {
       key: keyFromText(this.#key),
       rangeEnd: this.#rangeEnd === null ? EMPTY_KEY : keyFromText(this.#rangeEnd),

@@ -1,8 +1,10 @@
 // Every way in which a client can stall or end a connection, at every stage of a request, on every
 // transport. A client that still listens gets its response, and afterwards nothing is held.
+
 import { text } from 'node:stream/consumers';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { requestMemory, responseMemory } from '../../../src/base/memory-budget.ts';
+import { requestMemory } from '../../../src/base/memory-budget.ts';
+import { responseMemory } from '../../../src/base/response-memory.ts';
 import { Lock } from '../../../src/codec/gen/methods.ts';
 import { LARGE_BYTES, type Member, startMember, until, withLimits } from './member.ts';
 import { type Call, type Client, TRANSPORTS, type Transport } from './transports.ts';

@@ -1,18 +1,19 @@
 // Every limit of docs/hostile-clients.md, on every transport that can reach it. Most limits are
 // lowered, so that reaching them is quick. A refused client is told, and afterwards nothing is held.
+
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
-import { requestMemory, responseMemory } from '../../../src/base/memory-budget.ts';
+import { requestMemory } from '../../../src/base/memory-budget.ts';
+import { responseMemory } from '../../../src/base/response-memory.ts';
 import { Auth, KV, Maintenance, Watch } from '../../../src/codec/gen/methods.ts';
-import { LARGE_BYTES, type Member, SOON, startMember, until, withLimits } from './member.ts';
+import { later, type Member, SOON, startMember, until, withLimits } from './member.ts';
 import { type Call, type Client, TRANSPORTS, type Transport } from './transports.ts';
 
 const MIB = 1024 * 1024;
-const HOUR_MS = 3_600_000;
-// The budgets follow the memory limit: 32 MiB each for incomplete requests and for responses.
+// The budgets follow the memory limit: 32 MiB for incomplete requests.
 vi.hoisted(() => vi.spyOn(process, 'constrainedMemory').mockReturnValue(256 * 1024 * 1024));
 
 interface Limit {
@@ -48,24 +49,6 @@ function refusing(
       await saw(send(await member.client(transport).connect()), error);
     },
   };
-}
-
-/** Runs `work` as if `ms` had passed for the budgets. */
-function later(ms: number, work: () => void): void {
-  const spy = vi.spyOn(performance, 'now').mockReturnValue(performance.now() + ms);
-  try {
-    work();
-  } finally {
-    spy.mockRestore();
-  }
-}
-
-/** Stands in for other clients that hold `bytes` of responses, and will not stall for an hour. */
-function fill(bytes: number, onEvicted = (): void => undefined): (bytes: number) => void {
-  const hold = responseMemory.share(onEvicted);
-  onTestFinished(() => hold(0));
-  later(HOUR_MS, () => hold(bytes));
-  return hold;
 }
 
 /** Sends all but the end of a request of 1 MB, and waits until the member has charged it. */
@@ -251,35 +234,6 @@ const LIMITS: Record<string, Limit> = {
     (client) => client.rpc(Watch.Watch, watchOf('k'.repeat(2000))),
     TOO_MANY,
   ),
-  'Unread responses': {
-    on: withBody,
-    async test(member, transport) {
-      await member.putLarge();
-      const evicted = vi.fn();
-      const others = fill(33 * MIB, evicted);
-      const client = await member.client(transport).connect();
-      if (transport.api === 'WebSocket') {
-        // A watch waits for room, and gets it once the others have stalled for long enough.
-        const call = client.read();
-        await until(() => responseMemory.waitingForRoom.size === 1);
-        later(HOUR_MS + limits.responseGraceMs, () => responseMemory.tick());
-        expect(evicted).toHaveBeenCalledOnce();
-        await until(() => call.text.length > LARGE_BYTES);
-        return;
-      }
-      await until(() => member.sockets.size === 1);
-      const call = client.read();
-      if (!transport.isHttp2) {
-        client.wire.tcp.pause();
-        await until(() => member.sockets.size === 0);
-        client.wire.tcp.resume();
-      }
-      await saw(call, /^broken/);
-      expect(evicted).not.toHaveBeenCalled();
-      await saw((await member.client(transport).connect()).write(1), SUCCESS);
-      others(0);
-    },
-  },
   'Time without reading, after a client has closed its side of the connection': {
     on: withBody,
     lowered: { halfClosedIdleMsMax: 50 },
@@ -301,7 +255,7 @@ const LIMITS: Record<string, Limit> = {
   ),
   'Buffered watch events': {
     on: v3,
-    lowered: { watchBytesBufferedMax: MIB },
+    lowered: { streamBufferedBytesMax: MIB },
     async test(member, transport) {
       await stalledWatch(member, transport, 1);
       for (let i = 0; i < 24; i++) await member.put(transport, 'watched', 'v'.repeat(500_000));
@@ -351,19 +305,20 @@ const LIMITS: Record<string, Limit> = {
   },
 };
 
-/** Limits that do not depend on the transport, or exist in one parser, and the test of each. */
+/** Limits that have a test file of their own, or do not depend on the transport. */
 const TESTED_ELSEWHERE: Record<string, readonly [file: string, text: string]> = {
   'File descriptors that clients never get': [
     'src/server/front/listener.test.ts',
     'descriptorsReserved',
   ],
+  'Unread responses': ['test/server/clients/responses.slow.test.ts', 'Unread responses'],
   'WebSocket frames': ['src/server/http/websocket.test.ts', 'frames'],
   'HTTP/2 CONTINUATION frames': ['src/h2/protocol-errors.test.ts', 'CONTINUATION'],
   'Concurrent password checks': ['src/credentials/passwords.test.ts', 'concurrency'],
 };
 
 it('covers every limit that the manual lists', () => {
-  const page = readFileSync('docs/hostile-clients.md', 'utf8');
+  const [page = ''] = readFileSync('docs/hostile-clients.md', 'utf8').split('\n## ');
   const listed = [...page.matchAll(/^\| (.+?) \| .+ \|$/gm)].slice(1).map(([, name]) => name);
   expect(listed.sort()).toEqual(Object.keys({ ...LIMITS, ...TESTED_ELSEWHERE }).sort());
   for (const [file, text] of Object.values(TESTED_ELSEWHERE)) {
@@ -385,41 +340,3 @@ function check({ on, lowered = {}, test }: Limit): void {
 }
 
 describe.each(Object.entries(LIMITS))('%s', (_, limit) => check(limit));
-
-describe('While others fill the budget, a watcher that reads', () => {
-  const values = ({ text }: Call) =>
-    [...text.matchAll(/"value":"(.*?)"/g)].map(([, value]) => value);
-
-  describe('gets small events at once, and large ones when there is room', () =>
-    check({
-      on: v3,
-      async test(member, transport) {
-        const call = (await member.client(transport).connect()).watch();
-        await until(() => call.hasBegun);
-        const written = ['small', 'v'.repeat(300_000), 'last'];
-        const others = fill(33 * MIB);
-        for (const value of written) await member.put(transport, 'watched', value);
-        await until(() => responseMemory.waitingForRoom.size === 1 && values(call).length === 1);
-        others(0);
-        await until(() => values(call).length === 3);
-        expect(values(call)).toEqual(written.map((value) => btoa(value)));
-      },
-    }));
-
-  describe('catches up in small responses', () =>
-    check({
-      on: v3,
-      async test(member, transport) {
-        const written = Array.from({ length: 40 }, (_, i) => `${i}`.padEnd(1000));
-        for (const value of written) await member.put(transport, 'large/key', value);
-        const others = fill(33 * MIB);
-        const client = await member.client(transport).connect();
-        const watch = { key: btoa('large/key'), start_revision: 1 };
-        const call = client.rpc(Watch.Watch, { create_request: watch });
-        await until(() => values(call).length >= written.length);
-        expect(values(call)).toEqual(written.map((value) => btoa(value)));
-        expect(Math.max(...call.text.split('\n').map(({ length }) => length))).toBeLessThan(16_384);
-        others(0);
-      },
-    }));
-});

@@ -1,12 +1,14 @@
 // A member in this process that serves every transport on one port, so that a test can change its
 // limits and see what it holds.
+
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { once } from 'node:events';
 import { request } from 'node:http';
 import type { Socket } from 'node:net';
-import { expect, onTestFinished } from 'vitest';
+import { expect, onTestFinished, vi } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
-import { requestMemory, responseMemory } from '../../../src/base/memory-budget.ts';
+import { requestMemory } from '../../../src/base/memory-budget.ts';
+import { responseMemory } from '../../../src/base/response-memory.ts';
 import { type EtcdOptions, startEtcd } from '../../../src/index.ts';
 import { v2Limits } from '../../../src/v2/limits.ts';
 import { freePort } from '../../support/ports.ts';
@@ -20,6 +22,16 @@ export const SOON = { interval: 2 };
 
 export function until(condition: () => boolean | Promise<boolean>): Promise<void> {
   return expect.poll(condition, SOON).toBe(true);
+}
+
+/** Runs `work` as if `ms` had passed for the budgets. */
+export function later(ms: number, work: () => void): void {
+  const spy = vi.spyOn(performance, 'now').mockReturnValue(performance.now() + ms);
+  try {
+    work();
+  } finally {
+    spy.mockRestore();
+  }
 }
 
 export type Member = Awaited<ReturnType<typeof startMember>>;
@@ -57,6 +69,7 @@ export async function startMember(options: EtcdOptions = {}) {
     port,
     warnings,
     sockets,
+    ask,
 
     /** A client that is not connected yet, and is closed after the test. */
     client(transport: Transport): Client {
@@ -72,13 +85,15 @@ export async function startMember(options: EtcdOptions = {}) {
 
     async put({ api }: Pick<Transport, 'api'>, key: string, value: string): Promise<void> {
       if (api === 'v2') {
-        const { status } = await v2(url, `PUT /keys/${key}`, { body: `value=${value}` });
+        const { status } = await v2(url, `PUT /keys/${key}?noValueOnSuccess=true`, {
+          body: `value=${value}`,
+        });
         expect(status).toBeLessThan(300);
       } else await ask('POST /v3/kv/put', { key: btoa(key), value: btoa(value) });
     },
 
-    async putLarge(): Promise<void> {
-      for (const api of ['gateway', 'v2'] as const) {
+    async putLarge(apis: readonly Transport['api'][] = ['gateway', 'v2']): Promise<void> {
+      for (const api of apis) {
         for (let i = 0; i < LARGE_KEYS; i++)
           await member.put({ api }, `large/${i}`, 'v'.repeat(1e6));
       }
@@ -95,7 +110,7 @@ export async function startMember(options: EtcdOptions = {}) {
     async expectNothingHeld(): Promise<void> {
       const held = () => [sockets.size, requestMemory.bytes, responseMemory.bytes];
       await expect.poll(held, SOON).toEqual([0, 0, 0]);
-      expect(responseMemory.waitingForRoom.size).toBe(0);
+      expect(responseMemory.waiting).toBe(0);
       expect(await member.watchers()).toBe(0);
     },
 

@@ -6,6 +6,7 @@
 import { assert } from '../../../base/assert.ts';
 import { type EtcdError, errors } from '../../../base/errors.ts';
 import { type Fault, InjectedFault } from '../../../base/fault.ts';
+import type { Message } from '../../../base/message.ts';
 import { EMPTY_BYTES } from '../../../base/types.ts';
 import { BACKGROUND_HEADER, SINGLE_REQUEST_HEADER } from '../../../client/background.ts';
 import { type Caller, keepingWrites } from '../../../server/calls/access.ts';
@@ -33,7 +34,7 @@ interface Target {
   linkOf(caller: Caller): string | null;
 }
 
-type Response = Uint8Array | Promise<Uint8Array>;
+type Response = Message | Promise<Message>;
 
 /**
  * The errors that are the result of executing a request. They are lost or held like any other
@@ -126,7 +127,7 @@ export class Interceptor {
       noteOutcome?.(call, error);
       this.log.finish(call, error);
     };
-    const succeed = (bytes: Uint8Array): void => {
+    const succeed = (bytes: Message): void => {
       call.readResponse(bytes);
       finish(null);
     };
@@ -149,7 +150,7 @@ export class Interceptor {
     { gate, pause }: Target,
     method: UnaryMethod,
     caller: Caller,
-  ): Promise<Uint8Array> {
+  ): Promise<Message> {
     const { rules } = this;
     const released = (hold: Holding, bytes: number): Promise<void> =>
       new Promise((resolve, reject) =>
@@ -200,7 +201,7 @@ export class Interceptor {
     return failure === undefined ? executed : fail(failure);
   }
 
-  #stream(target: Target, method: StreamMethod, caller: Caller, output: Output<Uint8Array>) {
+  #stream(target: Target, method: StreamMethod, caller: Caller, output: Output<Message>) {
     const { log, rules } = this;
     const opening = recordOf(target, method, caller);
     const records = new StreamRecords(method, opening.origin, log);

@@ -5,6 +5,7 @@
  * the Auth service are never read, so a record cannot contain a password or a token.
  */
 
+import { type Message, partsOf } from '../../../base/message.ts';
 import { EMPTY_KEY, type Key } from '../../../base/types.ts';
 import { keyTextOf } from '../../../client/pairs.ts';
 import type { RequestOp, TxnRequest } from '../../../codec/gen/etcdserverpb.ts';
@@ -98,7 +99,9 @@ export class CallRecord {
   }
 
   /** Reads only the first fields, however long the response is. */
-  readResponse(bytes: Uint8Array): void {
+  readResponse(response: Message): void {
+    // The fields of interest precede any long value.
+    const [bytes = new Uint8Array()] = partsOf(response);
     // The first field of a streamed range is not a header.
     if (bytes[0] !== TAG_HEADER || this.method === 'rangeStream' || this.method === 'list') return;
     const reader = new Reader(bytes);

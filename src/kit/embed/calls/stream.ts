@@ -1,6 +1,7 @@
 /** Sits between a stream's transport and its service, to log, fail and hold its messages. */
 
 import { Code, EtcdError, errors } from '../../../base/errors.ts';
+import { contiguous, type Message as Encoded } from '../../../base/message.ts';
 import { EMPTY_BYTES } from '../../../base/types.ts';
 import { isMarkedAsBackground } from '../../../client/background.ts';
 import type { Input, Output } from '../../../server/calls/rpc.ts';
@@ -22,7 +23,7 @@ interface StreamParts {
   readonly records: StreamRecords;
   readonly rules: Rules;
   readonly pause: Pause;
-  readonly output: Output<Uint8Array>;
+  readonly output: Output<Encoded>;
   readonly noteOutcome: NoteOutcome | null;
 }
 
@@ -48,7 +49,7 @@ interface Lane {
 
 const CLIENT_GONE = new EtcdError(Code.CANCELED, 'the client closed the stream');
 
-export class InterceptedStream implements Output<Uint8Array> {
+export class InterceptedStream implements Output<Encoded> {
   readonly #parts: StreamParts;
   readonly #requests: Lane = { queue: [], bytes: 0 };
   readonly #responses: Lane = { queue: [], bytes: 0 };
@@ -93,8 +94,9 @@ export class InterceptedStream implements Output<Uint8Array> {
     return this.#parts.output.bufferedBytes + this.#responses.bytes;
   }
 
-  send(response: Uint8Array): void {
+  send(encoded: Encoded): void {
     if (this.#isOver) return;
+    const response = contiguous(encoded);
     const { opening, records, rules, output, noteOutcome } = this.#parts;
     noteOutcome?.(records.oldestRequest, null);
     const { call = null, error = null } = records.response(response) ?? {};
@@ -102,10 +104,10 @@ export class InterceptedStream implements Output<Uint8Array> {
     this.#isAwaited = !opening.isBackground;
     // A watch that is refused, for example for a stale token, was not executed.
     const isRefused = call?.method === 'watch' && error !== null;
-    const deliver: Deliver = (bytes) => {
+    const deliver: Deliver = () => {
       const failure = isRefused ? undefined : rules.failure(message, true);
       if (failure !== undefined) return this.#abort(failure.strike(), true);
-      output.send(bytes);
+      output.send(encoded);
       if (call !== null) records.finish(call, error);
     };
     const canHold = call !== null && call.method !== 'watchEnd' && !isRefused;

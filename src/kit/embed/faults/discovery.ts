@@ -1,5 +1,6 @@
 /** Rewrites member lists, so that a client that discovers members stays on its link. */
 
+import { contiguous } from '../../../base/message.ts';
 import {
   decodeMemberListResponse,
   encodeMemberListResponse,
@@ -18,7 +19,7 @@ export function advertisingLinks(gate: RpcGate, routesOf: RoutesOf): RpcGate {
       const response = gate.unary(method, request, caller);
       if (routes === undefined) return response;
       return Promise.resolve(response).then((bytes) => {
-        const list = decode(decodeMemberListResponse, bytes);
+        const list = decode(decodeMemberListResponse, contiguous(bytes));
         const members = list.members.map((member) => ({
           ...member,
           clientUrls: member.clientUrls.map((url) => routes.get(url) ?? url),

@@ -6,6 +6,7 @@
 import { must } from '../../../base/assert.ts';
 import { codeOf } from '../../../base/errors.ts';
 import { microtask } from '../../../base/host.ts';
+import { contiguous } from '../../../base/message.ts';
 import { connectWith, type EtcdClient } from '../../../client/client.ts';
 import { ClientError, codeName } from '../../../client/errors.ts';
 import { unaryMethods } from '../../../client/rpc.ts';
@@ -44,7 +45,10 @@ function channelTo(member: Member): Channel {
       const extra = path === range.path ? [range.encode({ serializable: true })] : [];
       const call = async () =>
         (methodAt(path) as UnaryMethod).call(Buffer.concat([request, ...extra]), ROOT);
-      call().then(resolve, (error: unknown) => reject(clientErrorOf(error)));
+      call().then(
+        (response) => resolve(contiguous(response)),
+        (error: unknown) => reject(clientErrorOf(error)),
+      );
       return () => undefined;
     },
     stream: (path, _metadata, listener) => openStream(methodAt(path) as StreamMethod, listener),
@@ -65,7 +69,7 @@ function openStream(method: StreamMethod, listener: StreamListener): ChannelStre
   const input = method.open(ROOT, {
     bufferedBytes: 0,
     send(response) {
-      if (isOpen) microtask(() => listener.message(response));
+      if (isOpen) microtask(() => listener.message(contiguous(response)));
     },
     onDrain: () => undefined,
     end,

@@ -1,0 +1,29 @@
+/**
+ * An encoded message on its way to a client. A large one stays in pieces, so that its values need
+ * no copy, calls can share them, and each piece is freed as soon as it has been sent.
+ */
+
+export type Message = Uint8Array | Pieces;
+
+/**
+ * Invariant: no part is empty, and a part ends only between two fields, or after the length of a
+ * field. A value of type `bytes` is never split.
+ */
+export class Pieces {
+  readonly parts: readonly Uint8Array[];
+  readonly length: number;
+
+  constructor(parts: readonly Uint8Array[]) {
+    this.parts = parts.filter(({ length }) => length > 0);
+    this.length = parts.reduce((sum, { length }) => sum + length, 0);
+  }
+}
+
+export function partsOf(message: Message): readonly Uint8Array[] {
+  return message instanceof Pieces ? message.parts : [message];
+}
+
+/** The message in one buffer. This copies a message that is in pieces. */
+export function contiguous(message: Message): Uint8Array {
+  return message instanceof Pieces ? Buffer.concat(message.parts, message.length) : message;
+}

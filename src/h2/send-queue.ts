@@ -1,0 +1,58 @@
+/** The bytes that one stream has yet to send. Each piece counts in its call's account until then. */
+
+import { must } from '../base/assert.ts';
+import { type Message, partsOf } from '../base/message.ts';
+import type { CallAccount, Held } from '../base/response-memory.ts';
+import { GRPC_PREFIX_BYTES, type Output } from './output.ts';
+
+/** A message up to this size is copied behind its prefix, which is cheaper than a second piece. */
+const JOINED_BYTES_MAX = 1024;
+
+export class SendQueue {
+  readonly #account: CallAccount;
+  /** The pieces from `#head` on. Of the first, `#sent` bytes have been sent. */
+  #pieces: (Held | null)[] = [];
+  #head = 0;
+  #sent = 0;
+  bytes = 0;
+
+  constructor(account: CallAccount) {
+    this.#account = account;
+  }
+
+  add(message: Message, hasPrefix: boolean): void {
+    const parts = partsOf(message);
+    if (hasPrefix) {
+      const prefix = Buffer.allocUnsafe(GRPC_PREFIX_BYTES);
+      prefix.writeUIntBE(message.length, 0, GRPC_PREFIX_BYTES);
+      if (message.length <= JOINED_BYTES_MAX) return this.#push(Buffer.concat([prefix, ...parts]));
+      this.#push(prefix);
+    }
+    for (const part of parts) if (part.length > 0) this.#push(part);
+  }
+
+  #push(piece: Uint8Array): void {
+    this.#pieces.push(this.#account.hold(piece));
+    this.bytes += piece.length;
+  }
+
+  /** Writes the next `bytes` as one DATA frame. */
+  sendFrame(output: Output, streamId: number, bytes: number): void {
+    let pos = output.openData(streamId, bytes);
+    for (const end = pos + bytes; pos < end; ) {
+      const held = must(this.#pieces[this.#head], 'a frame is no longer than the queue');
+      const taken = Math.min(held.piece.length - this.#sent, end - pos);
+      output.fill(pos, held.piece, this.#sent, this.#sent + taken);
+      pos += taken;
+      this.#sent += taken;
+      if (this.#sent < held.piece.length) break;
+      this.#sent = 0;
+      this.#pieces[this.#head++] = null;
+      this.#account.drop(held);
+    }
+    this.bytes -= bytes;
+    if (2 * this.#head < this.#pieces.length) return;
+    this.#pieces = this.#pieces.slice(this.#head);
+    this.#head = 0;
+  }
+}

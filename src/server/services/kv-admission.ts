@@ -1,0 +1,172 @@
+/**
+ * Runs reads within the memory for responses, and lets writes wait for room for what they return.
+ *
+ * Only reading a range tells its size. So a read reserves room step by step. If it is refused, it
+ * discards its rows, waits for its turn without holding anything, and begins again.
+ */
+
+import type { Identity } from '../../auth/identity.ts';
+import { EtcdError, errors } from '../../base/errors.ts';
+import { limits } from '../../base/limits.ts';
+import { responseMemory } from '../../base/response-memory.ts';
+import type { Steps } from '../../base/steps.ts';
+import type { Revision } from '../../base/types.ts';
+import type { RequestOp } from '../../codec/gen/etcdserverpb.ts';
+import { type ReadOptions, readOptions } from '../../mvcc/range.ts';
+import type { View } from '../../replica/state-machine.ts';
+import type { Caller } from '../calls/access.ts';
+import type { ServiceContext } from './context.ts';
+
+export function hasRoom(caller: Caller | undefined, bytes: number): boolean {
+  return caller?.account?.reserve(bytes) ?? true;
+}
+
+/** Resolves with false if the call was cancelled before its turn. */
+export async function waitForRoom(caller: Caller | undefined, bytes: number): Promise<boolean> {
+  const account = caller?.account;
+  if (caller === undefined || account === undefined) return true;
+  if (caller.cancelled) return false;
+  const stop = caller.onCancel(() => account.release());
+  await account.wait(bytes);
+  stop();
+  return !caller.cancelled && !account.isClosed;
+}
+
+interface ReadCall {
+  /** Pinned against compaction while the read runs. Older ones that a transaction reads are not. */
+  readonly revision: Revision;
+  readonly caller: Caller | undefined;
+}
+
+/** One attempt at a read. `steps` is `null` once it has been refused room. */
+interface Attempt<T> {
+  readonly view: View;
+  steps: Steps<T> | null;
+  bytes: number;
+}
+
+function advance<T>(attempt: Attempt<T>, caller: Caller | undefined): { value: T } | null {
+  const { store } = attempt.view;
+  const before = store.bytesRead;
+  const step = attempt.steps?.next();
+  attempt.bytes += store.bytesRead - before;
+  if (hasRoom(caller, attempt.bytes)) return step?.done === true ? step : null;
+  attempt.steps = null;
+  return null;
+}
+
+/** Runs a possibly long read. The first step runs synchronously, and completes most reads. */
+export function readInSteps<T>(
+  context: ServiceContext,
+  call: ReadCall,
+  begin: (view: View) => Steps<T>,
+): T | Promise<T | EtcdError> {
+  const view = context.replica.view();
+  const attempt = { view, steps: begin(view), bytes: 0 };
+  const done = advance(attempt, call.caller);
+  return done === null ? continueRead(context, call, begin, attempt) : done.value;
+}
+
+/** Yields between steps. The read also begins again if a snapshot is installed meanwhile. */
+async function continueRead<T>(
+  context: ServiceContext,
+  call: ReadCall,
+  begin: (view: View) => Steps<T>,
+  attempt: Attempt<T>,
+): Promise<T | EtcdError> {
+  const { replica, yieldToLoop } = context;
+  const { revision, caller } = call;
+  const release = attempt.view.store.hold(revision);
+  try {
+    while (attempt.steps !== null) {
+      await yieldToLoop();
+      if (caller?.cancelled === true) return errors.contextCanceled;
+      if (attempt.view !== replica.view()) break;
+      const done = advance(attempt, caller);
+      if (done !== null) return done.value;
+    }
+  } finally {
+    release();
+  }
+  if (attempt.steps === null) {
+    if (!(await waitForRoom(caller, attempt.bytes))) return errors.contextCanceled;
+    await yieldToLoop();
+  }
+  return readInSteps(context, call, begin);
+}
+
+/** The ranges whose pairs these operations may return. */
+export function returnedBy(ops: readonly RequestOp[], reads: ReadOptions[] = []): ReadOptions[] {
+  for (const { request } of ops) {
+    if (request?.case === 'requestRange') {
+      if (!request.value.countOnly) reads.push(request.value);
+    } else if (request?.case === 'requestTxn') {
+      returnedBy(request.value.failure, returnedBy(request.value.success, reads));
+    } else if (request?.case === 'requestPut') {
+      if (request.value.prevKv) reads.push(readOptions(request.value.key));
+    } else if (request?.value.prevKv === true) {
+      reads.push(readOptions(request.value.key, request.value.rangeEnd));
+    }
+  }
+  return reads;
+}
+
+/**
+ * The response to a write cannot wait once the write is applied. So a write that returns pairs
+ * reads them once beforehand, to reserve their size. Most are spared that: there is room for them
+ * even if every value has the largest size.
+ */
+export class WriteAdmission {
+  readonly #context: ServiceContext;
+  /** The most that the writes in flight without a reservation can return. */
+  #unreservedBytes = 0;
+
+  constructor(context: ServiceContext) {
+    this.#context = context;
+  }
+
+  run<T>(
+    reads: readonly ReadOptions[],
+    who: Identity,
+    caller: Caller | undefined,
+    propose: () => Promise<T>,
+  ): Promise<T> {
+    if (reads.length === 0 || caller?.account === undefined) return propose();
+    caller.account.kind = 'write';
+    const pairs = reads.reduce((sum, read) => sum + pairsMax(read), 0);
+    const bytes = pairs * this.#context.config.maxRequestBytes;
+    if (responseMemory.isTight || this.#unreservedBytes + bytes > limits.unreservedWriteBytesMax) {
+      return this.#reserve(reads, who, caller, propose);
+    }
+    const proposed = propose();
+    this.#unreservedBytes += bytes;
+    const settle = (): void => {
+      this.#unreservedBytes -= bytes;
+    };
+    proposed.then(settle, settle);
+    return proposed;
+  }
+
+  #reserve<T>(
+    reads: readonly ReadOptions[],
+    who: Identity,
+    caller: Caller,
+    propose: () => Promise<T>,
+  ): Promise<T> {
+    const { access } = this.#context;
+    // What a read finds or refuses does not matter here: the entry decides that when it is applied.
+    const measured = readInSteps(this.#context, { revision: 0, caller }, function* ({ store }) {
+      for (const read of reads) {
+        if (access.enabled && access.auth.check(who, 'read', read.key, read.rangeEnd)) continue;
+        yield* store.rangeSteps(read);
+      }
+    });
+    if (!(measured instanceof Promise)) return propose();
+    return measured.then((end) => (end instanceof EtcdError ? Promise.reject(end) : propose()));
+  }
+}
+
+function pairsMax({ rangeEnd, limit }: ReadOptions): number {
+  if (rangeEnd === '') return 1;
+  return limit > 0 ? limit : Number.POSITIVE_INFINITY;
+}

@@ -1,0 +1,356 @@
+// Unread responses, on every transport: who waits, who never does, and who is reset.
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { limits } from '../../../src/base/limits.ts';
+import {
+  Accounts,
+  CallAccount,
+  ConnectionAccount,
+  responseMemory,
+} from '../../../src/base/response-memory.ts';
+import { KV, Lease, Maintenance, Watch } from '../../../src/codec/gen/methods.ts';
+import { LARGE_BYTES, later, type Member, startMember, until, withLimits } from './member.ts';
+import { type Call, type Client, TRANSPORTS, type Transport } from './transports.ts';
+
+const MIB = 1024 * 1024;
+// The size classes then have 8, 16, 32 and 16 MiB.
+vi.hoisted(() => vi.spyOn(process, 'constrainedMemory').mockReturnValue(256 * 1024 * 1024));
+const [SMALL, VALUES, LISTS, HUGE] = [20_000, MIB, 8 * MIB, 70 * MIB];
+const FILLER = new Uint8Array(HUGE);
+const HOUR_MS = 3_600_000;
+const LARGE = { key: btoa('large/'), range_end: btoa('large0') };
+
+const unary = ({ api }: Transport) => api === 'gRPC' || api === 'gateway';
+const v3 = (transport: Transport) => unary(transport) || transport.api === 'WebSocket';
+const listing = (transport: Transport) => unary(transport) || transport.api === 'v2';
+const watching = ({ api }: Transport) => api !== 'plain';
+const grpc = ({ name }: Transport) => name === 'gRPC';
+
+/** Stands in for healthy clients that fill the classes of these sizes. Returns what frees them. */
+function fill(...sizes: number[]): () => void {
+  const accounts = new Accounts({ warn() {} });
+  for (const bytes of sizes) {
+    const [, budget = 0] = limits.responseClasses.find(([largest]) => bytes <= largest) ?? [];
+    for (let taken = 0; taken < budget; taken += bytes) {
+      const connection = new ConnectionAccount(accounts, { peer: '', destroy() {} });
+      const call = new CallAccount(connection, { isWindowClosed: false, reset() {} }, '');
+      later(HOUR_MS, () => call.hold(FILLER.subarray(0, bytes)));
+    }
+  }
+  const free = (): void => {
+    for (const connection of accounts.open) connection.close();
+  };
+  onTestFinished(free);
+  return free;
+}
+
+interface Setting {
+  readonly member: Member;
+  readonly transport: Transport;
+  readonly connect: () => Promise<Client>;
+}
+
+/** Has the values under `large/`. Tests that change much, or end the member, get their own. */
+let shared: Member;
+beforeAll(async () => {
+  shared = await startMember();
+  await shared.putLarge();
+});
+afterAll(() => shared[Symbol.asyncDispose]());
+
+function on(
+  which: (transport: Transport) => boolean,
+  name: string,
+  test: (setting: Setting) => Promise<void>,
+  isAlone = false,
+): void {
+  it.each(TRANSPORTS.filter(which))(`$name: ${name}`, async (transport) => {
+    await using own = isAlone ? await startMember() : null;
+    const member = own ?? shared;
+    member.warnings.length = 0;
+    await test({ member, transport, connect: () => member.client(transport).connect() });
+    member.closeClients();
+    await until(() => responseMemory.bytes + responseMemory.waiting + member.sockets.size === 0);
+  });
+}
+
+const alone: typeof on = (which, name, test) => on(which, name, test, true);
+
+async function expectWhole(call: Call, bytes: number): Promise<void> {
+  await until(() => call.outcome !== null);
+  expect(call.outcome).toMatch(/^20[01]$/);
+  expect(call.text.length).toBeGreaterThan(bytes);
+  for (const line of call.text.trim().split('\n')) expect(JSON.parse(line).error).toBeUndefined();
+}
+
+/** Starts a call, and stops reading early in its response. */
+async function stall(client: Client, start = () => client.read()): Promise<Call> {
+  client.wire.pauseAfter(10_000);
+  const call = start();
+  await until(() => client.wire.tcp.isPaused() && responseMemory.bytes > 0);
+  return call;
+}
+
+const waiting = (count: number) => until(() => responseMemory.waiting === count);
+const values = ({ text }: Call) =>
+  [...text.matchAll(/"value":"(.*?)".*?(?="kv"|$)/gm)].map(([, value]) => value);
+const resets = ({ warnings }: Member) =>
+  warnings.filter((line) => line.startsWith('reset a client'));
+const counted = async (member: Member) =>
+  Number(
+    /^etcd_ext_response_resets_total{reason="stalled"} (\d+)/m.exec(
+      await member.ask('GET /metrics'),
+    )?.[1] ?? -1,
+  );
+const pass = (ms: number) => later(ms, () => responseMemory.tick());
+
+describe('a large read', () => {
+  on(listing, 'waits for room, and holds nothing meanwhile', async ({ member, connect }) => {
+    const free = fill(LISTS);
+    const filled = responseMemory.bytes;
+    const [stays, leaves] = [await connect(), await connect()];
+    const call = stays.read();
+    leaves.read();
+    await waiting(2);
+    expect([responseMemory.bytes, call.hasBegun]).toEqual([filled, false]);
+    leaves.close();
+    await waiting(1);
+    free();
+    await expectWhole(call, LARGE_BYTES);
+  });
+
+  on(unary, 'waits until its deadline', async ({ member, connect, transport }) => {
+    await member.put(transport, 'k', 'v'.repeat(100_000));
+    const free = fill(VALUES);
+    const headers = { 'grpc-timeout': '100m', 'content-type': 'application/grpc' };
+    const client = await connect();
+    const call =
+      transport.api === 'gRPC'
+        ? client.http(`POST ${KV.Range.path}`, '\0\0\0\0\x03\n\x01k', headers)
+        : client.http('POST /v3/kv/range', '{"key":"aw=="}', { 'grpc-timeout': '100m' });
+    await until(() => call.outcome !== null);
+    expect([call.outcome, responseMemory.waiting]).toEqual([
+      transport.api === 'gRPC' ? 'broken' : '504',
+      0,
+    ]);
+    free();
+  });
+
+  on(grpc, 'waits in each of its forms', async ({ member, connect }) => {
+    const free = fill(LISTS);
+    const client = await connect();
+    const points = Array.from({ length: 7 }, (_, i) => ({
+      request_range: { key: btoa(`large/${i}`) },
+    }));
+    const calls = [
+      client.rpc(KV.Range, { ...LARGE, sort_target: 'VALUE', sort_order: 'DESCEND' }),
+      client.rpc(KV.Range, { ...LARGE, min_mod_revision: 1, limit: 100 }),
+      client.rpc(KV.RangeStream, LARGE),
+      client.rpc(KV.Txn, { success: [{ request_range: LARGE }] }),
+      client.rpc(KV.Txn, { success: points }),
+      client.rpc(KV.Txn, { success: [{ request_txn: { success: points } }] }),
+    ];
+    await waiting(calls.length);
+    free();
+    for (const call of calls) await expectWhole(call, LARGE_BYTES);
+  });
+
+  on(listing, 'does not wait behind a much larger one', async ({ member, connect }) => {
+    const free = fill(HUGE);
+    await expectWhole((await connect()).read(), LARGE_BYTES);
+    free();
+  });
+});
+
+describe('a write that returns pairs', () => {
+  alone(unary, 'waits before it is applied', async ({ member, connect, transport }) => {
+    await member.putLarge([transport.api]);
+    const free = fill(LISTS);
+    const call = (await connect()).rpc(KV.DeleteRange, { ...LARGE, prev_kv: true });
+    await waiting(1);
+    const count = () => member.ask('POST /v3/kv/range', { ...LARGE, count_only: true });
+    expect(await count()).toContain('"count":"7"');
+    free();
+    await expectWhole(call, LARGE_BYTES);
+    expect(await count()).not.toContain('count');
+  });
+
+  on(unary, 'keeps its response while others wait', async ({ member, connect }) => {
+    const client = await connect();
+    const success = [{ request_put: { key: 'aw==' } }, { request_range: LARGE }];
+    const write = await stall(client, () => client.rpc(KV.Txn, { success }));
+    const free = fill(LISTS);
+    (await connect()).read();
+    await waiting(1);
+    pass(5 * limits.responseStallMs);
+    client.wire.tcp.resume();
+    await expectWhole(write, LARGE_BYTES);
+    free();
+  });
+});
+
+describe('while others fill every class', () => {
+  alone(unary, 'small calls and a backup are served', async ({ member, connect, transport }) => {
+    await member.put(transport, 'k', 'v'.repeat(SMALL));
+    const ID = await member.lease();
+    const free = fill(SMALL, VALUES, LISTS, HUGE);
+    for (const [method, request, bytes] of [
+      [KV.Range, { key: 'aw==' }, SMALL],
+      [KV.Put, { key: 'aw==', prev_kv: true }, SMALL],
+      [Lease.LeaseKeepAlive, { ID }, 1],
+      [Maintenance.Snapshot, {}, SMALL],
+    ] as const) {
+      await expectWhole((await connect()).rpc(method, request), bytes);
+    }
+    free();
+  });
+
+  alone(
+    watching,
+    'only large events wait, and not for lists',
+    async ({ member, connect, transport }) => {
+      const call = (await connect()).watch();
+      await until(() => call.hasBegun);
+      const written = ['v'.repeat(SMALL), 'v'.repeat(300_000), 'last'];
+      const [freeValues, freeOthers] = [fill(VALUES), fill(SMALL, LISTS, HUGE)];
+      for (const value of written) await member.put(transport, 'watched', value);
+      await until(() => responseMemory.waiting === 1 && values(call).length === 1);
+      freeValues();
+      await until(() => values(call).length === 3);
+      expect(values(call)).toEqual(transport.api === 'v2' ? written : written.map(btoa));
+      freeOthers();
+    },
+  );
+
+  alone(v3, 'a watcher catches up in small responses', async ({ member, connect, transport }) => {
+    const written = Array.from({ length: 40 }, (_, i) => `${i}`.padEnd(1000));
+    for (const value of written) await member.put(transport, 'history', value);
+    const free = fill(SMALL, VALUES, LISTS, HUGE);
+    const watch = { key: btoa('history'), start_revision: 1 };
+    const call = (await connect()).rpc(Watch.Watch, { create_request: watch });
+    await until(() => values(call).length >= written.length);
+    expect(values(call)).toEqual(written.map(btoa));
+    expect(Math.max(...call.text.split('\n').map(({ length }) => length))).toBeLessThan(16_384);
+    free();
+  });
+});
+
+describe('a client that has stopped reading', () => {
+  on(
+    listing,
+    'is reset only after a long time, and only if others wait',
+    async ({ member, connect }) => {
+      const client = await connect();
+      const call = await stall(client);
+      pass(10 * limits.responseAbandonedMs);
+      const free = fill(LISTS);
+      (await connect()).read();
+      await waiting(1);
+      const before = await counted(member);
+      pass(10_000);
+      expect(resets(member)).toEqual([]);
+      pass(limits.responseStallMs);
+      expect(resets(member)).toEqual([
+        expect.stringMatching(/127\.0\.0\.1.*(range|large)","reason":"stalled"/i),
+      ]);
+      expect(await counted(member)).toBe(before + 1);
+      client.wire.tcp.resume();
+      await until(() => call.outcome === 'broken');
+      free();
+    },
+  );
+
+  on(v3, 'shares its events with other watchers', async ({ member, connect, transport }) => {
+    for (let id = 0; id < 8; id++) {
+      const client = await connect();
+      const call = client.watch(id);
+      await until(() => call.hasBegun);
+      client.wire.tcp.pause();
+    }
+    withLimits({ streamTightBytesMax: limits.streamBufferedBytesMax });
+    for (let i = 0; i < 10; i++) await member.put(transport, 'watched', `${i}`.repeat(1e6));
+    expect(responseMemory.bytes).toBeGreaterThan(3e6);
+    // Each watcher has about 4 MiB, and the JSON of all the values has 13 MiB.
+    expect(responseMemory.bytes).toBeLessThan(14 * MIB);
+    expect(responseMemory.waiting).toBe(0);
+  });
+
+  on(
+    grpc,
+    'loses its connection if it floods the member with responses that cannot wait',
+    async ({ member, connect }) => {
+      const ID = await member.lease();
+      await member.ask('POST /v3/kv/put', { key: btoa('k'.repeat(1e6)), lease: ID });
+      const [client, other] = [await connect(), await connect()];
+      const ask = (from: Client) => from.rpc(Lease.LeaseTimeToLive, { ID, keys: true });
+      const kept = await stall(other, () => ask(other));
+      client.wire.tcp.pause();
+      for (let i = 0; i < 50; i++) ask(client);
+      await until(() => resets(member).length > 0);
+      other.wire.tcp.resume();
+      await expectWhole(kept, 1e6);
+      expect(resets(member)).toEqual([expect.stringContaining('"reason":"overflow"')]);
+    },
+  );
+
+  on(grpc, 'cannot pile up the responses to its watch requests', async ({ connect }) => {
+    withLimits({ streamBufferedBytesMax: 0, watchesPerStreamMax: 10 });
+    const refused = { create_request: { start_revision: -1 } };
+    const call = (await connect()).rpc(Watch.Watch, ...Array(2000).fill(refused));
+    await until(() => call.outcome !== null);
+    expect(call.outcome).toContain('too many requests');
+  });
+});
+
+describe('a shutdown', () => {
+  /** Resolves when the member has been shutting down for several heartbeats. */
+  async function shutDown(member: Member) {
+    withLimits({ closeGraceMs: 0, h2LingerMs: 0 });
+    const closed = member.etcd.close();
+    const ticks = vi.spyOn(responseMemory, 'tick');
+    onTestFinished(() => ticks.mockRestore());
+    await Promise.race([closed, until(() => ticks.mock.calls.length > 4)]);
+    return { closed };
+  }
+
+  alone(listing, 'lets a client finish reading', async ({ member, connect, transport }) => {
+    await member.putLarge([transport.api]);
+    const client = await connect();
+    const call = await stall(client);
+    const { closed } = await shutDown(member);
+    client.wire.tcp.resume();
+    await expectWhole(call, LARGE_BYTES);
+    client.close();
+    await closed;
+  });
+
+  alone(unary, 'lets a backup finish', async ({ member, connect, transport }) => {
+    await member.putLarge([transport.api]);
+    const client = await connect();
+    const call = await stall(client, () => client.rpc(Maintenance.Snapshot, {}));
+    const { closed } = await shutDown(member);
+    client.wire.tcp.resume();
+    await expectWhole(call, LARGE_BYTES);
+    client.close();
+    await closed;
+  });
+
+  it('does not wait for idle connections, or for watches that are not read', async () => {
+    // The request timeout is 105 s.
+    await using member = await startMember({ electionTimeout: 50_000 });
+    for (const transport of TRANSPORTS.filter(watching)) {
+      const [idle, watcher] = [
+        await member.client(transport).connect(),
+        await member.client(transport).connect(),
+      ];
+      const call = watcher.watch();
+      await until(() => call.hasBegun);
+      for (const { wire } of [idle, watcher]) wire.tcp.pause();
+    }
+    for (const api of ['gateway', 'v2'] as const) {
+      for (let i = 0; i < 7; i++) await member.put({ api }, 'watched', 'v'.repeat(1e6));
+    }
+    expect(responseMemory.bytes).toBeGreaterThan(MIB);
+    void member.etcd.close();
+    await until(() => member.sockets.size + responseMemory.bytes === 0);
+  });
+});
