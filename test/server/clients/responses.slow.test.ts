@@ -104,7 +104,7 @@ const counted = async (member: Member) =>
 const pass = (ms: number) => later(ms, () => responseMemory.tick());
 
 describe('a large read', () => {
-  on(listing, 'waits for room, and holds nothing meanwhile', async ({ member, connect }) => {
+  on(listing, 'waits for room, and holds nothing meanwhile', async ({ connect }) => {
     const free = fill(LISTS);
     const filled = responseMemory.bytes;
     const [stays, leaves] = [await connect(), await connect()];
@@ -135,7 +135,7 @@ describe('a large read', () => {
     free();
   });
 
-  on(grpc, 'waits in each of its forms', async ({ member, connect }) => {
+  on(grpc, 'waits in each of its forms', async ({ connect }) => {
     const free = fill(LISTS);
     const client = await connect();
     const points = Array.from({ length: 7 }, (_, i) => ({
@@ -154,7 +154,7 @@ describe('a large read', () => {
     for (const call of calls) await expectWhole(call, LARGE_BYTES);
   });
 
-  on(listing, 'does not wait behind a much larger one', async ({ member, connect }) => {
+  on(listing, 'does not wait behind a much larger one', async ({ connect }) => {
     const free = fill(HUGE);
     await expectWhole((await connect()).read(), LARGE_BYTES);
     free();
@@ -174,7 +174,7 @@ describe('a write that returns pairs', () => {
     expect(await count()).not.toContain('count');
   });
 
-  on(unary, 'keeps its response while others wait', async ({ member, connect }) => {
+  on(unary, 'keeps its response while others wait', async ({ connect }) => {
     const client = await connect();
     const success = [{ request_put: { key: 'aw==' } }, { request_range: LARGE }];
     const write = await stall(client, () => client.rpc(KV.Txn, { success }));
