@@ -5,14 +5,7 @@
  */
 
 import { must } from '../base/assert.ts';
-import {
-  type Families,
-  Histogram,
-  histogramSamples,
-  type LabelValues,
-  type Sample,
-  zeros,
-} from './instruments.ts';
+import { type Families, Histogram, type LabelValues, type Sample, zeros } from './instruments.ts';
 
 export type GrpcType = 'unary' | 'client_stream' | 'server_stream' | 'bidi_stream';
 
@@ -85,6 +78,8 @@ export interface GrpcMetrics {
 interface Entry {
   readonly spec: GrpcMethod;
   readonly labels: LabelValues;
+  /** `labels` with each gRPC code, by its number. */
+  readonly codeLabels: readonly LabelValues[];
   readonly counts: GrpcMethodMetrics;
 }
 
@@ -103,11 +98,7 @@ export function grpcMetrics(
   const entries = (): readonly Entry[] => {
     sorted ??= [...methods]
       .sort((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1))
-      .map((spec) => ({
-        spec,
-        labels: { grpc_method: spec.method, grpc_service: spec.service, grpc_type: spec.type },
-        counts: countsOf(spec.service, spec.method),
-      }));
+      .map((spec) => entryOf(spec, countsOf(spec.service, spec.method)));
     return sorted;
   };
   addTotals(families, entries);
@@ -117,6 +108,12 @@ export function grpcMetrics(
 }
 
 type Entries = () => readonly Entry[];
+
+function entryOf(spec: GrpcMethod, counts: GrpcMethodMetrics): Entry {
+  const labels = { grpc_method: spec.method, grpc_service: spec.service, grpc_type: spec.type };
+  const codeLabels = codeTexts.map((text) => ({ grpc_code: text, ...labels }));
+  return { spec, labels, codeLabels, counts };
+}
 
 function sortKey({ method, service, type }: GrpcMethod): string {
   return `${method}\xff${service}\xff${type}`;
@@ -148,12 +145,14 @@ function addHandled(families: Families, entries: Entries): void {
   const codes = codeTexts.map((text, code) => ({ text, code }));
   codes.sort((a, b) => (a.text < b.text ? -1 : 1));
   const samples = (): Sample[] =>
-    codes.flatMap(({ text, code }) =>
-      shown(entries, ({ counts }) => counts.handledWith(code) > 0).map(({ labels, counts }) => ({
-        suffix: '',
-        labels: { grpc_code: text, ...labels },
-        value: counts.handledWith(code),
-      })),
+    codes.flatMap(({ code }) =>
+      shown(entries, ({ counts }) => counts.handledWith(code) > 0).map(
+        ({ codeLabels, counts }) => ({
+          suffix: '',
+          labels: must(codeLabels[code], 'every code has labels'),
+          value: counts.handledWith(code),
+        }),
+      ),
     );
   families.add({
     name: 'grpc_server_handled_total',
@@ -174,8 +173,7 @@ function addHandling(families: Families, entries: Entries): void {
     labelNames,
     samples: () =>
       shown(entries, ({ counts }) => (counts.handling?.count ?? 0) > 0).flatMap(
-        ({ labels, counts: { handling } }) =>
-          handling === null ? [] : histogramSamples(labels, handling),
+        ({ labels, counts }) => counts.handling?.samples(labels) ?? [],
       ),
   });
 }

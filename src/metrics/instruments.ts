@@ -15,6 +15,7 @@ export type LabelValues = Readonly<Record<string, string>>;
 export interface Sample {
   /** Added to the family's name: `_bucket`, `_sum`, `_count` or nothing. */
   readonly suffix: string;
+  /** A scrape is cheaper if this is the object of the last one, so it must never change. */
   readonly labels: LabelValues;
   readonly value: number;
 }
@@ -57,6 +58,7 @@ export class Histogram {
   sum = 0;
   readonly #bounds: readonly number[];
   readonly #counts: number[];
+  #bucketLabels: LabelValues[] | null = null;
 
   constructor(bounds: readonly number[]) {
     assert(bounds.length > 0, 'a histogram has buckets');
@@ -85,6 +87,18 @@ export class Histogram {
       return [bound, total] as const;
     });
   }
+
+  /** `labels` are those of this histogram's series, and the same at every call. */
+  samples(labels: LabelValues): Sample[] {
+    const buckets = this.buckets();
+    this.#bucketLabels ??= buckets.map(([bound]) => ({ ...labels, le: goFloat(bound) }));
+    const samples = this.#bucketLabels.map(
+      (labels, at): Sample => ({ suffix: '_bucket', labels, value: buckets[at]?.[1] ?? 0 }),
+    );
+    samples.push({ suffix: '_sum', labels, value: this.sum });
+    samples.push({ suffix: '_count', labels, value: this.count });
+    return samples;
+  }
 }
 
 /** Returns a plain array, because allocating hundreds of typed arrays would slow down startup. */
@@ -99,7 +113,7 @@ const SERIES_MAX = 2000;
 export class Vec<L extends string, I> {
   readonly #names: readonly L[];
   readonly #make: () => I;
-  readonly #series = new Map<string, { readonly values: readonly string[]; readonly item: I }>();
+  readonly #series = new Map<string, readonly [labels: LabelValues, item: I]>();
 
   constructor(names: readonly L[], make: () => I) {
     this.#names = names;
@@ -107,28 +121,29 @@ export class Vec<L extends string, I> {
   }
 
   with(labels: Readonly<Record<L, string>>): I {
-    const values = this.#names.map((name) => labels[name]);
-    const key = values.join('\xff');
+    const key = this.#keyOf(labels);
     const known = this.#series.get(key);
-    if (known !== undefined) return known.item;
+    if (known !== undefined) return known[1];
     const item = this.#make();
-    if (this.#series.size < SERIES_MAX) this.#series.set(key, { values, item });
+    if (this.#series.size < SERIES_MAX) {
+      const ordered = Object.fromEntries(this.#names.map((name) => [name, labels[name]]));
+      this.#series.set(key, [ordered, item]);
+    }
     return item;
   }
 
   /** Stops exporting the series with these labels. */
   remove(labels: Readonly<Record<L, string>>): void {
-    this.#series.delete(this.#names.map((name) => labels[name]).join('\xff'));
+    this.#series.delete(this.#keyOf(labels));
   }
 
   /** Ordered by label values. */
   entries(): readonly (readonly [labels: LabelValues, item: I])[] {
-    return [...this.#series]
-      .sort(([a], [b]) => (a < b ? -1 : 1))
-      .map(([, { values, item }]) => [
-        Object.fromEntries(this.#names.map((name, at) => [name, values[at] ?? ''])),
-        item,
-      ]);
+    return [...this.#series].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, entry]) => entry);
+  }
+
+  #keyOf(labels: Readonly<Record<L, string>>): string {
+    return this.#names.map((name) => labels[name]).join('\xff');
   }
 }
 
@@ -136,18 +151,8 @@ function cellSamples(labels: LabelValues, { value }: Counter | Gauge): Sample[] 
   return [{ suffix: '', labels, value }];
 }
 
-export function histogramSamples(labels: LabelValues, histogram: Histogram): Sample[] {
-  const buckets = histogram.buckets();
-  const samples = buckets.map(
-    ([bound, value]): Sample => ({
-      suffix: '_bucket',
-      labels: { ...labels, le: goFloat(bound) },
-      value,
-    }),
-  );
-  samples.push({ suffix: '_sum', labels, value: histogram.sum });
-  samples.push({ suffix: '_count', labels, value: buckets.at(-1)?.[1] ?? 0 });
-  return samples;
+function histogramSamples(labels: LabelValues, histogram: Histogram): Sample[] {
+  return histogram.samples(labels);
 }
 
 type Labels<N extends readonly string[]> = N[number];
@@ -180,7 +185,7 @@ export class Families {
 
   histogram(name: string, help: string, bounds: readonly number[]): Histogram {
     const item = new Histogram(bounds);
-    this.#single('histogram', name, help, () => histogramSamples({}, item));
+    this.#single('histogram', name, help, () => item.samples({}));
     return item;
   }
 

@@ -1,8 +1,9 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import type { GrpcMethod } from './grpc-families.ts';
-import { exponential, goFloat, Histogram, Vec } from './instruments.ts';
+import { exponential, Families, goFloat, Histogram, Vec } from './instruments.ts';
 import { createMetrics } from './metrics.ts';
+import { renderFamilies } from './prom-registry.ts';
 
 interface Shown {
   readonly name: string;
@@ -88,6 +89,36 @@ describe('a scrape of a fresh member', () => {
     const text = await metrics.render();
     metrics.close();
     expect(text).toContain(String.raw`etcd_network_known_peers{Local="1",Remote="x\"\n\n\\"} 1`);
+  });
+
+  it('writes every value as Go does, and leaves numbers in texts alone', async () => {
+    const families = new Families();
+    const gauges = families.gaugeVec('g', 'Up to 1000000', ['text']);
+    const gauge = gauges.with({ text: 'a 1000000\r' });
+    const sizes = [0, 1e-7, 1.5e-6, 0.000099, 0.0001, 0.10000001, 999_999.5, 1e6, 1e21, 2 ** 70];
+    for (const value of [...sizes, Infinity, NaN].flatMap((size) => [size, -size])) {
+      gauge.set(value);
+      expect(await renderFamilies(families)).toBe(
+        `# HELP g Up to 1000000\n# TYPE g gauge\ng{text="a 1000000\r"} ${goFloat(value)}\n`,
+      );
+    }
+  });
+
+  it('has new values and the same series at the next scrape', async () => {
+    const families = new Families();
+    const histograms = families.histogramVec('h', 'Help.', ['to'], [1]);
+    const labels = { to: 'a' };
+    histograms.with(labels).observe(2);
+    await renderFamilies(families);
+    histograms.with(labels).observe(1);
+    labels.to = 'b';
+    histograms.with(labels).observe(3);
+    expect((await renderFamilies(families)).match(/^h_bucket.*/gm)).toEqual([
+      'h_bucket{to="a",le="1"} 1',
+      'h_bucket{to="a",le="+Inf"} 2',
+      'h_bucket{to="b",le="1"} 0',
+      'h_bucket{to="b",le="+Inf"} 1',
+    ]);
   });
 
   it('counts itself', async () => {

@@ -4,12 +4,30 @@
  */
 
 import type { Metric, Registry } from 'prom-client';
-import { type Families, type Family, goFloat, type Sample } from './instruments.ts';
+import {
+  type Families,
+  type Family,
+  goFloat,
+  type LabelValues,
+  type Sample,
+} from './instruments.ts';
 
 /** As etcd sends it. */
 export const CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8; escaping=underscores';
 
-const SAMPLE_LINE = /^(\w.* )(-?\d[\d.e+-]*|Nan)$/gm;
+/**
+ * A value that Go writes differently: from 1e6 up, below 1e-4, or not a number. The lookbehind
+ * excludes comment lines, and comes last so that it rarely runs.
+ */
+const GO_DIFFERS = / (-?(?:\d{7}|0\.0000|[\d.]+e)[\d.e+-]*|Nan)(?=\n)(?<=\n\w[^\n]*)/g;
+
+/** A sample as a registry takes it. It formats each object in `sharedLabels` only once. */
+interface Value {
+  readonly metricName: string;
+  readonly labels?: LabelValues;
+  readonly sharedLabels?: LabelValues;
+  readonly value: number;
+}
 
 /** The package's index would block the event loop while it loads dozens of unused modules. */
 async function newRegistry(): Promise<Registry> {
@@ -25,12 +43,19 @@ export async function renderFamilies(families: Families): Promise<string> {
     .map((family) => ({ family, samples: family.samples() }))
     .filter(({ samples }) => samples.length > 0);
   const registry = await newRegistry();
-  for (const { family, samples } of shown) registry.registerMetric(metricOf(family, () => samples));
+  for (const { family, samples } of shown) {
+    const values = samples.map(({ suffix, labels, value }) => ({
+      metricName: family.name + suffix,
+      sharedLabels: labels,
+      value,
+    }));
+    registry.registerMetric(metricOf(family, () => values));
+  }
   // etcd has no empty line between two families, and writes large values with an exponent. Without
   // it, a script that reads only digits would work here and misread etcd.
   return (await registry.metrics())
     .replaceAll('\n\n', '\n')
-    .replace(SAMPLE_LINE, (_, series: string, value: string) => series + goFloat(Number(value)));
+    .replace(GO_DIFFERS, (_, value: string) => ` ${goFloat(Number(value))}`);
 }
 
 /** `refresh` updates the gauges that are computed on demand. */
@@ -57,10 +82,10 @@ function liveMetricOf(family: Family, refresh: () => void, refreshed: () => Prom
   const isCounter = family.type === 'counter';
   const seriesOf = ({ suffix, labels }: Sample): string => suffix + JSON.stringify(labels);
   let atReset = new Map<string, number>();
-  const metric = metricOf(family, async () => {
+  const metric = metricOf(family, async (name) => {
     await refreshed();
     return family.samples().map((sample) => ({
-      suffix: sample.suffix,
+      metricName: name + sample.suffix,
       // A copy, because the program may change what it gets.
       labels: { ...sample.labels },
       value: sample.value - (atReset.get(seriesOf(sample)) ?? 0),
@@ -76,20 +101,14 @@ function liveMetricOf(family: Family, refresh: () => void, refreshed: () => Prom
 }
 
 /** Read-only, because prom-client's own histograms cannot be set from bucket counts. */
-function metricOf(family: Family, read: () => Sample[] | Promise<Sample[]>): Metric {
+function metricOf(family: Family, read: (name: string) => Value[] | Promise<Value[]>): Metric {
   const { help, type, labelNames } = family;
   const metric = {
     ...{ name: family.name, help, type, labelNames, aggregator: 'sum' },
     async get() {
-      const samples = await read();
       // An OpenMetrics registry renames counters.
       const { name, aggregator } = this;
-      const values = samples.map(({ suffix, labels, value }) => ({
-        metricName: `${name}${suffix}`,
-        labels,
-        value,
-      }));
-      return { name, help, type, aggregator, values };
+      return { name, help, type, aggregator, values: await read(name) };
     },
   };
   return metric as unknown as Metric;
