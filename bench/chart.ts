@@ -1,6 +1,6 @@
 /** Draws an SVG chart of how many times better or worse than etcd's the main results are. */
 
-import { verdictOf } from './faults/verdict.ts';
+import { shortfallsOf } from './faults/verdict.ts';
 import { type Result, type Results, valuesOf } from './results.ts';
 import { ROWS } from './rows.ts';
 import { ratioOf } from './statistics.ts';
@@ -134,12 +134,12 @@ function tickLabel(tick: number): string {
 
 /** The chart has room for only a few faults, so this counts them all. */
 function faultSummary(results: Results): string {
-  const verdicts = ROWS.flatMap(({ name, group }) => {
+  const faults = ROWS.flatMap(({ name, group }) => {
     const result = results[name];
-    return group === 'faults' && result !== undefined ? verdictOf(name, result) : [];
+    return group === 'faults' && result !== undefined ? result : [];
   });
-  const worse = verdicts.filter(({ passed }) => !passed).length;
-  return `Of all ${verdicts.length} measured faults, etcd-node does worse in ${worse}.`;
+  const worse = faults.filter((result) => shortfallsOf(result).length > 0).length;
+  return `Of all ${faults.length} measured faults, etcd-node does worse in ${worse}.`;
 }
 
 export function chartOf(results: Results): string {

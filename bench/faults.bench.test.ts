@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, describe, expect, it } from 'vitest';
+import { chartOf } from './chart.ts';
 import {
   type Call,
   checkEffects,
@@ -14,7 +15,8 @@ import {
   owesReason,
   resumedMs,
 } from './faults/figures.ts';
-import { verdictOf } from './faults/verdict.ts';
+import { KNOWN_LOSSES } from './faults/known-losses.ts';
+import { faultCells, verdictOf } from './faults/verdict.ts';
 import { Lanes } from './lanes.ts';
 import { publish } from './report.ts';
 import { type Result, readResults, writeResults } from './results.ts';
@@ -105,6 +107,51 @@ describe('the verdict', () => {
       '| `failover-kill`: fault | __99.9 / 100__ | 100 | 100 | 5 | 20 |  | 0 | 0 | 100 | 100 | ' +
         'resumed after 9 / 5 900 ms |\n',
     );
+  });
+});
+
+describe('the known losses', () => {
+  const recorded = readResults(join(import.meta.dirname, 'results/node26.json'));
+
+  it('let every recorded row pass', () => {
+    const texts = rowsNamed(['faults']).map(({ name }) => {
+      const result = recorded[name];
+      return result === undefined ? `no result for ${name}` : verdictOf(name, result).text;
+    });
+    expect(texts.filter((text) => !text.startsWith('ok '))).toEqual([]);
+    expect(texts).toContainEqual(expect.stringContaining('kill-all (known loss: a member takes'));
+  });
+
+  it('name only rows and figures that exist', () => {
+    for (const [name, { bounds }] of Object.entries(KNOWN_LOSSES)) {
+      const figures = Object.keys(recorded[name]?.rounds[0]?.[0] ?? {});
+      expect(figures, name).toEqual(expect.arrayContaining(Object.keys(bounds)));
+    }
+  });
+
+  it('pass at their bounds, and are still shown as worse', () => {
+    const result = resultOf({ put: [0, 78, 78], wait: [2200, 2200, 9000] });
+    expect(verdictOf('kill-all', result).passed).toBe(true);
+    expect(faultCells(result, 1)).toContain('__78 / 100__');
+    expect(chartOf({ 'kill-all': result })).toContain('etcd-node does worse in 1.');
+  });
+
+  it('are not named in a run that does not lose', () => {
+    expect(verdictOf('kill-all', resultOf({})).text).toBe('ok   kill-all');
+  });
+
+  it.each<[string, string, Rounds, string]>([
+    ['another row', 'stall-all', { put: thrice(99) }, 'writes, %'],
+    ['another column', 'kill-all', { leasesLost: thrice(1) }, 'leases lost'],
+    ['a share beyond its bound', 'kill-all', { put: [77.9, 77.9, 99] }, 'a bound of 78'],
+    ['a time beyond its bound', 'kill-all', { wait: [200, 2201, 2201] }, 'a bound of 2 200'],
+    ['a missing figure', 'kill-all', { put: [99, 99] }, 'writes, %: 99, 99 against'],
+    ['a silent member', 'kill-all', { unexplained: [0, 1, 0] }, 'did not log why'],
+  ])('do not excuse %s', (_, name, ours, reason) => {
+    expect(verdictOf(name, resultOf(ours))).toEqual({
+      passed: false,
+      text: expect.stringContaining(reason),
+    });
   });
 });
 

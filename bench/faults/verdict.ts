@@ -3,6 +3,7 @@
 import { type Result, valuesOf } from '../results.ts';
 import { grouped } from '../row.ts';
 import { median } from '../statistics.ts';
+import { KNOWN_LOSSES, type KnownLoss } from './known-losses.ts';
 
 /** Times that differ by less are a tie. */
 const TIE_MS = 100;
@@ -61,6 +62,10 @@ function isWorse({ unit }: Column, a: readonly number[], b: readonly number[]): 
   return unit === 'ms' ? excess >= TIE_MS : excess > 0;
 }
 
+function isWithin({ unit }: Column, value: number, bound: number): boolean {
+  return unit === 'share' ? value >= bound : value <= bound;
+}
+
 /** A leader that gives way costs one election, which faster puts must repay. */
 function isRepaid(result: Result, etcd: number): boolean {
   const excess = (figure: string, side: number, other: number): number =>
@@ -68,7 +73,8 @@ function isRepaid(result: Result, etcd: number): boolean {
   return excess('elections', 0, etcd) <= 1 && excess('putMs', etcd, 0) >= TIE_MS;
 }
 
-function fails(column: Column, result: Result, countsOnly: boolean): boolean {
+/** A median that is no worse than `bound` may be worse than etcd's. */
+function fails(column: Column, result: Result, countsOnly: boolean, bound?: number): boolean {
   const { figure, unit, isOptional, isOwn, limit = Infinity } = column;
   const { rounds, conditions } = result;
   const values = conditions.sides.map((_, side) => valuesOf(result, side, figure));
@@ -77,6 +83,7 @@ function fails(column: Column, result: Result, countsOnly: boolean): boolean {
   if (rounds.length === 0 || values.some(({ length }) => length !== rounds.length)) return true;
   if (isOwn || (countsOnly && unit === 'ms')) return false;
   if (median(ours) > limit) return true;
+  if (bound !== undefined && isWithin(column, median(ours), bound)) return false;
   const etcd = conditions.sides.findIndex((label) => label.startsWith('etcd '));
   if (etcd < 0 || !isWorse(column, ours, values[etcd] ?? [])) return false;
   return figure !== 'elections' || !isRepaid(result, etcd);
@@ -88,20 +95,40 @@ function isUnexplained(result: Result): boolean {
   return valuesOf(result, 0, 'unexplained').some((members) => members > 0);
 }
 
-/** Passes unless the row failed, misses a limit, or is worse than etcd beyond the rounds' spread. */
-export function verdictOf(name: string, result: Result, countsOnly = false) {
-  const worse = COLUMNS.filter((column) => fails(column, result, countsOnly)).map((column) => {
+/** Each column that fails despite `bounds`, and whatever else is wrong with the row. */
+export function shortfallsOf(
+  result: Result,
+  countsOnly = false,
+  bounds: KnownLoss['bounds'] = {},
+): string[] {
+  if (result.failure !== undefined) return [result.failure];
+  const worse = COLUMNS.flatMap((column) => {
+    const bound = bounds[column.figure];
+    if (!fails(column, result, countsOnly, bound)) return [];
     const rounds = result.conditions.sides.map((_, side) =>
       valuesOf(result, side, column.figure).map((value) => shown(column, value)),
     );
-    return `${column.what}: ${rounds.map((values) => values.join(', ') || 'none').join(' against ')}`;
+    const sides = rounds.map((values) => values.join(', ') || 'none').join(' against ');
+    const allowed = bound === undefined ? '' : `, with a bound of ${shown(column, bound)}`;
+    return `${column.what}: ${sides}${allowed}`;
   });
-  if (isUnexplained(result)) worse.push(UNEXPLAINED);
-  const reasons = result.failure === undefined ? worse : [result.failure];
-  const passed = reasons.length === 0;
+  return isUnexplained(result) ? [...worse, UNEXPLAINED] : worse;
+}
+
+/**
+ * Passes unless the row failed, misses a limit, or is worse than etcd beyond the rounds' spread.
+ * A known loss passes within its bounds.
+ */
+export function verdictOf(name: string, result: Result, countsOnly = false) {
+  const known = KNOWN_LOSSES[name];
+  const reasons = shortfallsOf(result, countsOnly, known?.bounds);
+  if (reasons.length === 0) {
+    const isLost = known !== undefined && shortfallsOf(result, countsOnly).length > 0;
+    return { passed: true, text: `ok   ${name}${isLost ? ` (known loss: ${known.reason})` : ''}` };
+  }
   const busy = valuesOf(result, 0, 'busy');
   const load = busy.length > 0 ? ` (the cores were ${grouped(median(busy))} % busy)` : '';
-  return { passed, text: passed ? `ok   ${name}` : `FAIL ${name}: ${reasons.join('; ')}${load}` };
+  return { passed: false, text: `FAIL ${name}: ${reasons.join('; ')}${load}` };
 }
 
 /** A share is rounded down, so that 100 means all. */

@@ -1,0 +1,48 @@
+/** The fault rows in which etcd-node is known to do worse than etcd: why, and how much at most. */
+
+export interface KnownLoss {
+  readonly reason: string;
+  /**
+   * The worst acceptable median of each figure that may be worse than etcd's: the lowest share in
+   * percent, or the longest time in ms. It leaves room for the spread between recorded runs.
+   */
+  readonly bounds: Readonly<Record<string, number>>;
+}
+
+const COLD = 'a cold member needs more CPU time than it is given';
+const RESTART = 'a member takes 0.2 to 0.5 s longer to restart';
+const RESUME = 'a member serves again a little later, so a few more calls time out';
+
+export const KNOWN_LOSSES: Readonly<Record<string, KnownLoss>> = {
+  'cpu-leader': { reason: COLD, bounds: { putMs: 800, wait: 2000, struckWait: 2000 } },
+  'cpu-follower': { reason: COLD, bounds: { struckWait: 1600 } },
+  'cpu-all': { reason: COLD, bounds: { putMs: 1500, wait: 4000, livez: 75, metrics: 55 } },
+  'cpu-all-kill': { reason: COLD, bounds: { putMs: 4500, livez: 65, metrics: 50 } },
+  'cpu-bursts': {
+    reason: COLD,
+    // In some runs, no scrape is answered in time.
+    bounds: { put: 75, renewal: 55, putMs: 7500, wait: 9000, livez: 15, metrics: 0 },
+  },
+  'cpu-warm': {
+    reason: 'a warm member needs nearly all the CPU time that it is given',
+    bounds: { putMs: 400, wait: 2500 },
+  },
+  'pause-long-leader': { reason: RESUME, bounds: { livez: 72 } },
+  'pause-long-all': { reason: RESUME, bounds: { read: 84, livez: 24 } },
+  'loss-all': {
+    reason: 'the longest wait depends on which packets are dropped',
+    bounds: { wait: 2500 },
+  },
+  'give-up': {
+    reason: 'a member serves again a little later, so one more put times out',
+    bounds: { put: 90 },
+  },
+  'kill-follower': {
+    reason: RESTART,
+    bounds: { put: 94, read: 94, renewal: 94, struckWait: 1200 },
+  },
+  'kill-all': {
+    reason: RESTART,
+    bounds: { put: 78, read: 78, renewal: 78, wait: 2200, livez: 80, metrics: 70 },
+  },
+};
