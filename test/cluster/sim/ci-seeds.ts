@@ -89,7 +89,7 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
     seed: 2,
     failure: STUCK,
   },
-  'a restart forgets the addresses of outgoing voters': { mode: 'aimed', seed: 2, failure: STUCK },
+  'a restart forgets the addresses of outgoing voters': { mode: 'aimed', seed: 22, failure: STUCK },
   'votes do not tell that a joint change is committed': { mode: 'aimed', seed: 2, failure: STUCK },
   'a repair leaves the mark of the torn append in force': {
     mode: 'aimed',
