@@ -81,7 +81,7 @@ describe('every call ends within 300 ms of the election, and no write is applied
 });
 
 it('does not propose a write again that came back inside a snapshot', async () => {
-  const { cluster, leader } = await started(1, 5);
+  const { cluster, leader } = await started(1, { snapshotCatchupEntries: 5 });
   const [follower, other] = cluster.machines.filter((one) => one !== leader && one.running) as [
     Machine,
     Machine,

@@ -96,7 +96,7 @@ describe('when only the leader has a slow disk', () => {
   });
 
   it('it gives way if its disk hangs and the others need its snapshot to commit', async () => {
-    const { cluster, leader, followers } = await started(1, 5);
+    const { cluster, leader, followers } = await started(1, { snapshotCatchupEntries: 5 });
     const [current, lagging] = followers;
     cluster.downtimes.set(lagging, 60_000);
     lagging.kill();

@@ -50,6 +50,22 @@ it.each(['leader', 'follower'])(
   },
 );
 
+it('a checkpoint does not count a stall against a lease', async () => {
+  const set = new Map([['LeaseCheckpoint', true]] as const);
+  const featureGates = { set, text: 'LeaseCheckpoint=true' };
+  const { cluster, members, leader, followers } = await started(1, { featureGates });
+  await outcomeOf(cluster, leader, ({ lease }) => lease.leaseGrant({ id: ABANDONED, ttl: 1000 }));
+  for (const { proc } of members) proc?.pause();
+  await cluster.until(600_000);
+  for (const { proc } of members) proc?.resume();
+  const { lessor } = runningOn(followers[0]).replica.view();
+  const checkpoint = () => lessor.get(ABANDONED)?.remainingTtl ?? 0;
+  await cluster.until(300_000, () => checkpoint() !== 0);
+  // It is due 300 s after the election, which was up to 5 s before the grant.
+  expect(checkpoint()).toBeGreaterThanOrEqual(700);
+  expect(checkpoint()).toBeLessThanOrEqual(705);
+});
+
 // The worst case: Go's etcd would expire it after the TTL.
 it('an abandoned lease expires late on a leader that hardly runs, but it does', async () => {
   const { cluster, members, leases } = await withLeases();

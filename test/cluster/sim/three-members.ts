@@ -1,6 +1,7 @@
 /** A simulated cluster without random faults, for tests that inject one fault of their own. */
 
 import { must } from '../../../src/base/assert.ts';
+import type { Settings } from '../../../src/config/flags.ts';
 import type { Machine } from '../../../src/kit/simulation/machine.ts';
 import { Cluster } from './cluster.ts';
 
@@ -10,12 +11,13 @@ export const runningOn = ({ running }: Machine) => must(running, 'the member run
 export const written = ({ judge }: Cluster) =>
   judge.log.flatMap((event) => (event.type === 'put' ? event.value : []));
 
-export async function started(seed: number, snapshotCatchupEntries = 5000) {
+export async function started(seed: number, changed: Partial<Settings> = {}) {
   const settings = {
     preVote: true,
     quotaBackendBytes: 0,
     snapshotCount: 10_000,
-    snapshotCatchupEntries,
+    snapshotCatchupEntries: 5000,
+    ...changed,
   };
   const plan = { initialMembers: 3, isStorm: false, isVerbose: false, lateMsMax: 0, flushMs: 0 };
   const cluster = new Cluster(seed, { ...plan, settings });
