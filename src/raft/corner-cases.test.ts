@@ -356,6 +356,22 @@ describe('a leader', () => {
     expect(successors).toEqual([TWO]);
   });
 
+  test('with a hung disk gives way if a quorum of the others waits for its snapshot', () => {
+    const raft = elected({ checkQuorum: false });
+    hear(raft, 'app-resp', { index: 1 });
+    drain(raft);
+    raft.compactLog(1);
+    hear(raft, 'heartbeat-resp', { from: THREE });
+    raft.propose(context);
+    raft.takeReady();
+    hear(raft, 'app-resp', { index: 2 });
+    ticks(raft, 50);
+    expect(raft.state).toBe('leader');
+    raft.tick();
+    expect(raft.state).toBe('follower');
+    expect(raft.takeReady().send.at(-1)).toMatchObject({ type: 'timeout-now', to: TWO });
+  });
+
   test('sends no heartbeat in the tick in which it loses its quorum', () => {
     const raft = elected();
     ticks(raft, 9);

@@ -601,6 +601,14 @@ describe('the cluster', () => {
 describe('an entry', () => {
   const ATTRIBUTES = '/0/members/a/attributes';
 
+  it('is not applied without a header or without a request', async () => {
+    const headless = encode(encodeInternalRaftRequest, { id: 0n, header: null, request: grant });
+    for (const payload of [normal(headless), payloadOf(null)]) {
+      const { apply } = await machine();
+      expect(() => apply(payload)).toThrow('an entry holds a header and a request');
+    }
+  });
+
   it.each([
     [payloadOf(null), 'an entry holds no request'],
     [
@@ -791,6 +799,14 @@ describe('a takeover from etcd', () => {
     expect(await ambiguousEntry(options, rows, entries)).toBe(
       isAmbiguous ? state.appliedIndex + 4 : null,
     );
+  });
+
+  it('finds an ambiguous entry after a login', async () => {
+    const { state, options, rows } = await imported('3.5.0', ...WITH_AUTH);
+    const login = command('authenticate', { name: 'w', password: '', simpleToken: 'letters' });
+    const payloads = [payloadOf(login), payloadOf(withPrevKv, 'w', 1000)];
+    const entries = entriesOf(payloads, state.appliedIndex);
+    expect(await ambiguousEntry(options, rows, entries)).toBe(state.appliedIndex + 2);
   });
 
   const EMPTY_LOG = { index: 0, term: 0, confState: EMPTY_CONF_STATE };

@@ -1,6 +1,6 @@
 // One replica of three, whose peers the test plays.
 
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { Gate } from '../../test/support/gate.ts';
 import { type Payload, putEntry } from '../../test/support/log-tail.ts';
 import {
@@ -496,6 +496,15 @@ describe('a leader', () => {
     expect(replica.raftStatus().progress.find(({ id }) => id === B)?.state).toBe('probe');
   });
 
+  it('stops if sending a snapshot throws', async () => {
+    const { lone, peers, hear, clock } = await leader();
+    const error = new Error('EIO');
+    vi.spyOn(peers, 'sendSnapshot').mockRejectedValueOnce(error);
+    lone.started.raft.compactLog(5);
+    await hear('heartbeat-resp', { from: C });
+    await expect.poll(() => clock.settle().then(() => lone.fatal)).toEqual([error]);
+  });
+
   it.each([
     [true, 7],
     [false, 6],
@@ -513,6 +522,13 @@ describe('a leader', () => {
     expect(replica.raftStatus().last).toBe(last);
     expect(replica.raftStatus().progress.find(({ id }) => id === C)?.state).toBe('probe');
   });
+});
+
+it('a turn without messages does not make the transport flush', async () => {
+  const peers = new SilentPeers();
+  const send = vi.spyOn(peers, 'send');
+  await LoneReplica.start({ start, peers });
+  expect(send).not.toHaveBeenCalled();
 });
 
 describe('a request for a snapshot', () => {
