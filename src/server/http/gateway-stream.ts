@@ -3,9 +3,10 @@
  * response is one line, sent in its own HTTP chunk.
  */
 
+import { constants } from 'node:buffer';
 import { ServerResponse } from 'node:http';
 import type { Writable } from 'node:stream';
-import { type EtcdError, errors } from '../../base/errors.ts';
+import { Code, EtcdError, errors } from '../../base/errors.ts';
 import { afterPromises } from '../../base/host.ts';
 import { limits } from '../../base/limits.ts';
 import { ReassemblyBuffer, requestMemory } from '../../base/memory-budget.ts';
@@ -169,19 +170,32 @@ const sharedLines = new WeakMap<Message, readonly Buffer[]>();
 const sharedPairs = new WeakMap<Uint8Array, WeakRef<Buffer>>();
 const LINE_START = Buffer.from('{"result":');
 const LINE_END = Buffer.from('}\n');
+/** A line is built at once, and a client in JavaScript could not hold a longer one. */
+const LINE_BYTES_MAX = constants.MAX_STRING_LENGTH;
+const LINE_TOO_LONG = new EtcdError(
+  Code.RESOURCE_EXHAUSTED,
+  'etcdserver: response is too large for a JSON stream; use gRPC, or a watch with "fragment"',
+);
 
 function lineOf(type: string, message: Message): string | readonly Buffer[] {
   if (!(message instanceof Pieces) && message.length < limits.sharedPieceBytesMin) {
     return `{"result":${jsonFromWire(type, message)}}\n`;
   }
-  const pieces = { parts: partsOf(message), length: message.length };
-  const line = sharedLines.get(message) ?? [
-    LINE_START,
-    ...jsonChunks(type, pieces, sharedJson),
-    LINE_END,
-  ];
+  const line = sharedLines.get(message) ?? longLine(type, message);
   sharedLines.set(message, line);
   return line;
+}
+
+function longLine(type: string, message: Message): readonly Buffer[] {
+  const pieces = { parts: partsOf(message), length: message.length };
+  const line: Buffer[] = [LINE_START];
+  let bytes = 0;
+  for (const chunk of jsonChunks(type, pieces, sharedJson)) {
+    bytes += chunk.length;
+    if (bytes > LINE_BYTES_MAX) throw LINE_TOO_LONG;
+    line.push(chunk);
+  }
+  return [...line, LINE_END];
 }
 
 function sharedJson(type: string, part: Uint8Array): Buffer {

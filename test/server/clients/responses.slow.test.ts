@@ -1,4 +1,5 @@
 // Unread responses, on every transport: who waits, who never does, and who is reset.
+import { spawn } from 'node:child_process';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
 import {
@@ -8,6 +9,7 @@ import {
   responseMemory,
 } from '../../../src/base/response-memory.ts';
 import { KV, Lease, Maintenance, Watch } from '../../../src/codec/gen/methods.ts';
+import { referenceProgram } from '../../support/go-programs.mjs';
 import { LARGE_BYTES, later, type Member, startMember, until, withLimits } from './member.ts';
 import { type Call, type Client, TRANSPORTS, type Transport } from './transports.ts';
 
@@ -159,6 +161,87 @@ describe('a large read', () => {
     await expectWhole((await connect()).read(), LARGE_BYTES);
     free();
   });
+});
+
+describe('with real readers', () => {
+  alone(grpc, '24 clients list 5 MB at once', async ({ member, connect }) => {
+    // Responses cannot share values as short as these.
+    const value = btoa('v'.repeat(4000));
+    for (let batch = 0; batch < 10; batch++) {
+      const success = Array.from({ length: 125 }, (_, i) => ({
+        request_put: { key: btoa(`large/${batch}/${i}`), value },
+      }));
+      await member.ask('POST /v3/kv/txn', { success });
+    }
+    const clients = await Promise.all(Array.from({ length: 24 }, connect));
+    for (const { wire } of clients) wire.pauseAfter(10_000);
+    const calls = clients.map((client) => client.read());
+    await until(
+      () => responseMemory.waiting + calls.filter(({ hasBegun }) => hasBegun).length === 24,
+    );
+    expect(responseMemory.waiting).toBeGreaterThan(12);
+    await until(() => {
+      for (const { wire } of clients) wire.tcp.resume();
+      return calls.every(({ outcome }) => outcome !== null);
+    });
+    for (const call of calls) await expectWhole(call, 5e6);
+  });
+
+  alone(
+    grpc,
+    'a list beyond every budget holds up nobody, even on its connection',
+    async ({ member, connect, transport }) => {
+      for (let i = 0; i < 40; i++) await member.put(transport, `large/${i}`, 'v'.repeat(1e6));
+      const [lister, other] = [await connect(), await connect()];
+      const watches = [lister.watch(), other.watch()];
+      await until(() => watches.every(({ hasBegun }) => hasBegun));
+      const list = await stall(lister);
+      await member.put(transport, 'watched', 'v'.repeat(SMALL));
+      await until(() => values(watches[1] as Call).length === 1);
+      await expectWhole(other.rpc(KV.Range, { key: btoa('large/0') }), 1e6);
+      const put = lister.write(1);
+      lister.wire.pauseAfter(1e6);
+      await until(async () =>
+        (await member.ask('POST /v3/kv/range', { key: btoa('written') })).includes('kvs'),
+      );
+      lister.wire.tcp.resume();
+      await expectWhole(put, 1);
+      await until(() => lister.wire.tcp.isPaused());
+      expect([values(watches[0] as Call).length, list.outcome]).toEqual([1, null]);
+      lister.wire.tcp.resume();
+      await expectWhole(list, 40e6);
+    },
+  );
+
+  alone(
+    grpc,
+    "Go's client resumes its watch after a reset",
+    async ({ member, connect, transport }) => {
+      const flags = [`--endpoints=127.0.0.1:${member.port}`, '--keepalive-time=1h'];
+      const child = spawn(await referenceProgram('etcdctl'), [...flags, 'watch', 'watched']);
+      onTestFinished(() => void child.kill('SIGKILL'));
+      let output = '';
+      child.stdout.on('data', (data) => {
+        output += data;
+      });
+      await member.put(transport, 'other', 'v'.repeat(100_000));
+      await until(async () => (await member.watchers()) === 1);
+      await member.put(transport, 'watched', 'first');
+      await until(() => output.includes('first'));
+      child.kill('SIGSTOP');
+      for (let i = 0; i < 5; i++) await member.put(transport, 'watched', `${i}`.padEnd(1e6, 'v'));
+      const free = fill(VALUES);
+      (await connect()).rpc(KV.Range, { key: btoa('other') });
+      await waiting(1);
+      pass(limits.responseStallMs);
+      expect(resets(member)).toEqual([expect.stringContaining(Watch.Watch.path)]);
+      free();
+      child.kill('SIGCONT');
+      await until(() => output.length > 5e6 || child.exitCode !== null);
+      expect(output.match(/^\d/gm)).toEqual(['0', '1', '2', '3', '4']);
+      child.kill('SIGKILL');
+    },
+  );
 });
 
 describe('a write that returns pairs', () => {
