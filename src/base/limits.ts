@@ -231,8 +231,10 @@ export const limits = {
     [16 * MIB, withinMemory(512 * MIB, 1 / 8)],
     [Number.POSITIVE_INFINITY, withinMemory(512 * MIB, 1 / 16)],
   ],
+  /** Responses to writes have this class in place of the second. */
+  writeResponseClass: [2 * MIB, withinMemory(256 * MIB, 1 / 16)],
   /** The most that writes in flight may return, at worst, without having reserved room. */
-  unreservedWriteBytesMax: withinMemory(256 * MIB, 1 / 16),
+  unreservedWriteBytesMax: withinMemory(128 * MIB, 1 / 32),
   /**
    * A stream that keeps others waiting is reset once its client has taken nothing for this long.
    * On a slow link, the kernel may ask for more only after it has sent over a megabyte.

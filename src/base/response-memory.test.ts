@@ -1,7 +1,9 @@
 // Who is admitted, in which order, and who is reset. `test/server/clients` has the transports.
+
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 import { limits } from './limits.ts';
 import { Accounts, CallAccount, ConnectionAccount, responseMemory } from './response-memory.ts';
+import { WatcherQueue } from './watcher-queue.ts';
 
 const MIB = 1024 * 1024;
 // The size classes then have 4, 8, 16 and 8 MiB.
@@ -76,14 +78,52 @@ it.each([20_000, MIB, 4 * MIB])(
   },
 );
 
-it('passes on the turn of a watch that does not use it', () => {
-  const [watch, next] = [callOn(), callOn()];
-  watch.kind = 'watch';
-  for (const call of [watch, next]) void call.wait(20 * MIB);
-  pass(500);
-  expect(responseMemory.waiting).toBe(1);
-  pass(500);
-  expect(responseMemory.waiting).toBe(0);
+it('gives each turn of a stream to one watcher, in each class by itself', async () => {
+  const fill = (bytes: number) =>
+    Array.from({ length: 8 }, () => callOn()).filter((call) => call.reserve(bytes));
+  const [values, lists] = [fill(MIB), fill(4 * MIB)];
+  const [stream, resumed] = [callOn(), [] as string[]];
+  const queue = new WatcherQueue<string>(stream, (name) => resumed.push(name));
+  const next = () => new Promise(setImmediate).then(() => resumed.splice(0));
+  queue.wait('list', 3 * MIB);
+  for (const name of ['first', 'cancelled', 'second', 'third']) queue.wait(name, MIB);
+  expect([queue.leave('cancelled'), await next()]).toEqual([0, []]);
+  values[0]?.release();
+  expect(await next()).toEqual(['first']);
+  expect([stream.admit(MIB), stream.admit(MIB, queue.leave('first'))]).toEqual([false, true]);
+  expect(await next()).toEqual(['second']);
+  lists[0]?.release();
+  expect(await next()).toEqual(['list']);
+  for (const name of ['third', 'second', 'list']) queue.leave(name);
+  expect([await next(), responseMemory.waiting, responseMemory.bytes]).toEqual([[], 0, 19 * MIB]);
+});
+
+it('does not take a very large reservation for an overflow', () => {
+  const reader = callOn();
+  reader.admit(20 * MIB);
+  reader.hold(piece(MIB));
+  expect(callOn().reserve(100 * MIB)).toBe(true);
+  reader.hold(piece(MIB));
+  expect(lost).toEqual([]);
+});
+
+it('lets large requests wait only while they fill under half of their budget', async () => {
+  callOn().reserve(20 * MIB);
+  const wait = (requestBytes: number) => Object.assign(callOn(), { requestBytes }).wait(20 * MIB);
+  for (let i = 0; i < 8; i++) void wait(MIB);
+  await expect(wait(MIB)).rejects.toThrow('too many requests');
+  void wait(100);
+  expect(responseMemory.waiting).toBe(9);
+});
+
+it('counts a download as responding between its messages, and for a while after them', () => {
+  const end = callOn().download();
+  pass(limits.responseInFlightMs);
+  const seen = [accounts.isResponding];
+  end();
+  seen.push(accounts.isResponding);
+  pass(limits.responseInFlightMs);
+  expect([...seen, accounts.isResponding]).toEqual([true, true, false]);
 });
 
 it('resets only calls whose client takes nothing, and writes last', () => {
@@ -132,7 +172,7 @@ it.each([1, 2, 3, 4, 5])(
       for (let quarter = isWatch ? 4 : 1; quarter <= 4 && !call.isClosed; quarter++) {
         await pause();
         const built = Math.ceil((bytes * quarter) / 4);
-        if (isWatch ? call.admit(built) : call.reserve(built)) continue;
+        if (isWatch && !call.hasTurn ? call.admit(built) : call.reserve(built)) continue;
         waits++;
         await call.wait(built);
         quarter = isWatch ? 3 : 0;

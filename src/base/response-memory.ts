@@ -11,6 +11,7 @@
  */
 
 import { must } from './assert.ts';
+import { errors } from './errors.ts';
 import { limits } from './limits.ts';
 
 /** What the objects around a held piece take. */
@@ -19,8 +20,6 @@ const PIECE_OVERHEAD_BYTES = 128;
 const UNRESERVED_BYTES_MAX = 1024;
 /** The share of a budget from which streams buffer as little as they can. */
 const TIGHT_SHARE = 1 / 4;
-/** A watch's turn passes on after this long, because the watch may have been cancelled. */
-const WATCH_TURN_MS = 1000;
 const LOGGED_PATH_LENGTH_MAX = 200;
 
 type ResetReason = 'stalled' | 'overflow';
@@ -40,7 +39,7 @@ class SizeClass {
   readonly used = new Map<ConnectionAccount, number>();
   /** The connections in turn, each with its waiting calls in order. */
   readonly waiting = new Map<ConnectionAccount, Set<CallAccount>>();
-  /** The most that one call has held since the class last had room. */
+  /** The most that one call has held or reserved since the class last had room. */
   #largest = 0;
 
   constructor([responseBytesMax, bytesMax]: readonly [number, number]) {
@@ -90,12 +89,15 @@ class SizeClass {
     }
   }
 
+  noteSize(callBytes: number): void {
+    this.#largest = Math.max(this.#largest, callBytes);
+  }
+
   /**
    * The last resort against responses that cannot wait, such as a flood of unread member lists.
-   * Admission alone never gets here. `held` is what the call that has just grown holds.
+   * Admission alone never gets here.
    */
-  checkOverflow(held: number): void {
-    this.#largest = Math.max(this.#largest, held);
+  checkOverflow(): void {
     const allowed = this.#largest + this.used.size * 2 * SMALL.responseBytesMax;
     if (this.bytes <= allowed + 2 * this.bytesMax) return;
     const [connection, bytes] = [...this.used].reduce((a, b) => (b[1] > a[1] ? b : a));
@@ -103,17 +105,28 @@ class SizeClass {
   }
 }
 
-const CLASSES = limits.responseClasses.map((sizes) => new SizeClass(sizes));
-const SMALL = must(CLASSES[0], 'a class for small responses');
+const BY_SIZE = limits.responseClasses.map((sizes) => new SizeClass(sizes));
+const SMALL = must(BY_SIZE[0], 'a class for small responses');
+/** A conditional update reserves room for the value that it may return. It waits for no reader. */
+const WRITES = new SizeClass(limits.writeResponseClass);
+const CLASSES = [...BY_SIZE, WRITES];
 /** The connections whose sockets hold bytes that the kernel has not taken. */
 const backedUp = new Set<ConnectionAccount>();
-/** The watches that have not used their turn yet, and when it ends. */
-const watchTurns = new Map<CallAccount, number>();
+let waitingRequestBytes = 0;
 
-function classOf(bytes: number): SizeClass {
+/** A read can be repeated, and a write cannot. A watch is any stream that has no end. */
+type Kind = 'read' | 'write' | 'watch';
+
+function classOf(bytes: number, kind: Kind): SizeClass {
   if (bytes <= SMALL.responseBytesMax) return SMALL;
-  const found = CLASSES.find(({ responseBytesMax }) => bytes <= responseBytesMax);
+  if (kind === 'write' && bytes <= WRITES.responseBytesMax) return WRITES;
+  const found = BY_SIZE.find(({ responseBytesMax }) => bytes <= responseBytesMax);
   return must(found, 'the last class has no upper size');
+}
+
+/** The size of the largest response in the class of `bytes`. */
+export function classBytesMax(bytes: number): number {
+  return classOf(bytes, 'read').responseBytesMax;
 }
 
 /** The state of the process, whose members share the budgets. */
@@ -147,7 +160,6 @@ export const responseMemory = {
   /** Resets the stalled calls that keep others waiting. Call it often. */
   tick(): void {
     const nowMs = performance.now();
-    for (const [call, endMs] of watchTurns) if (nowMs >= endMs) call.release();
     for (const each of CLASSES) if (each.waiting.size > 0) each.resetStalled(nowMs);
   },
 };
@@ -182,8 +194,9 @@ export class ConnectionAccount {
   readonly calls = new Set<CallAccount>();
   /** When the client last took bytes, for any call. */
   movedMs = 0;
-  /** When a large response last left for the kernel, which may need seconds to deliver it. */
+  /** When a queued response last left for the kernel, which may need seconds to deliver it. */
   respondedMs = Number.NEGATIVE_INFINITY;
+  downloads = 0;
   isClosed = false;
 
   constructor(accounts: Accounts, connection: { readonly peer: string; destroy(): unknown }) {
@@ -195,7 +208,7 @@ export class ConnectionAccount {
   /** Whether the client may still be waiting for a response, or reading one. Watches do not count. */
   get isResponding(): boolean {
     if (performance.now() - this.respondedMs < limits.responseInFlightMs) return true;
-    return [...this.calls].some(({ kind }) => kind !== 'watch');
+    return this.downloads > 0 || [...this.calls].some(({ kind }) => kind !== 'watch');
   }
 
   moved(): void {
@@ -242,8 +255,9 @@ export interface Held {
 /** What one call reserves, waits for and holds. Producers and the transport share it. */
 export class CallAccount {
   readonly method: string;
-  /** A read can be repeated, and a write cannot. A watch is any stream that has no end. */
-  kind: 'read' | 'write' | 'watch' = 'read';
+  kind: Kind = 'read';
+  /** What the call keeps of its request while it waits. */
+  requestBytes = 0;
   readonly #connection: ConnectionAccount;
   readonly #target: ResponseTarget;
   /** The class of the response that was admitted last. Its pieces count there, in any encoding. */
@@ -268,20 +282,33 @@ export class CallAccount {
 
   // --- producers ---
 
-  /** Whether a response of this size may be sent now. It uses up a turn in its class. */
-  admit(bytes: number): boolean {
-    const sizeClass = classOf(bytes);
-    const hasTurn = this.#reserved?.sizeClass === sizeClass;
+  /** Another place in the queues for the same stream. */
+  sibling(): CallAccount {
+    const account = new CallAccount(this.#connection, this.#target, this.method);
+    account.kind = this.kind;
+    return account;
+  }
+
+  get hasTurn(): boolean {
+    return this.#reserved?.isTurn === true;
+  }
+
+  /** Whether a response that is complete may be sent now. A sibling's turn covers `turnBytes`. */
+  admit(bytes: number, turnBytes = 0): boolean {
+    const hasTurn = bytes <= turnBytes;
+    const sizeClass = classOf(Math.max(bytes, turnBytes), this.kind);
     if (!hasTurn && !sizeClass.admits(this.#connection)) return false;
     this.#admitted = sizeClass;
-    if (hasTurn) {
-      // The room passes to the next in line only after this response has been counted.
-      const turn = this.#reserved;
-      this.#reserved = null;
-      void Promise.resolve().then(() => sizeClass.charge(this.#connection, -(turn?.bytes ?? 0)));
-      this.#track();
-    }
     return true;
+  }
+
+  /** Marks a response of many messages, for which a shutdown waits. Returns what ends it. */
+  download(): () => void {
+    this.#connection.downloads++;
+    return () => {
+      this.#connection.downloads--;
+      this.#connection.respondedMs = performance.now();
+    };
   }
 
   /**
@@ -293,7 +320,7 @@ export class CallAccount {
     if (this.isClosed) return false;
     const old = this.#reserved;
     const hasTurn = old?.isTurn === true && bytes <= old.sizeClass.responseBytesMax;
-    const sizeClass = hasTurn ? old.sizeClass : classOf(bytes);
+    const sizeClass = hasTurn ? old.sizeClass : classOf(bytes, this.kind);
     const own = old?.sizeClass === sizeClass ? old : null;
     if (!hasTurn && !sizeClass.admits(this.#connection, own?.bytes)) return false;
     this.#admitted = sizeClass;
@@ -302,20 +329,23 @@ export class CallAccount {
       sizeClass.charge(this.#connection, bytes - own.bytes);
       own.bytes = bytes;
     }
+    sizeClass.noteSize(bytes);
     return true;
   }
 
   /**
-   * Resolves when it is this call's turn in the class of `bytes`, or the wait is given up. A call
-   * waits in one class at a time: of two, in the smaller. Returns `null` if it is waiting already.
+   * Resolves when it is this call's turn in the class of `bytes`, or the wait is given up. Rejects
+   * if the call's request is large, and too many such requests wait already.
    */
-  wait(bytes: number): Promise<void> | null {
-    const sizeClass = classOf(bytes);
-    const current = this.#waiting?.sizeClass;
-    if (current !== undefined && current.responseBytesMax <= sizeClass.responseBytesMax)
-      return null;
+  wait(bytes: number): Promise<void> {
+    const sizeClass = classOf(bytes, this.kind);
     this.release();
     if (this.isClosed) return Promise.resolve();
+    // Waiting calls must leave part of the budget for requests to those that need not wait.
+    const isCrowded = 2 * waitingRequestBytes >= limits.admittedRequestBytesMax;
+    if (isCrowded && this.requestBytes > UNRESERVED_BYTES_MAX)
+      return Promise.reject(errors.overloaded);
+    waitingRequestBytes += this.requestBytes;
     return new Promise((wake) => {
       const calls = sizeClass.waiting.get(this.#connection) ?? new Set();
       sizeClass.waiting.set(this.#connection, calls.add(this));
@@ -340,13 +370,13 @@ export class CallAccount {
     this.#endWait();
     const bytes = Math.min(sizeClass.responseBytesMax, sizeClass.bytesMax);
     this.#replaceReservation(sizeClass, bytes, true);
-    if (this.kind === 'watch') watchTurns.set(this, performance.now() + WATCH_TURN_MS);
   }
 
   #endWait(): void {
     if (this.#waiting === null) return;
     const { sizeClass, wake } = this.#waiting;
     this.#waiting = null;
+    waitingRequestBytes -= this.requestBytes;
     const calls = sizeClass.waiting.get(this.#connection);
     calls?.delete(this);
     if (calls?.size === 0) sizeClass.waiting.delete(this.#connection);
@@ -365,14 +395,15 @@ export class CallAccount {
 
   /** Counts `piece` until `drop`. An overflow may close the connection from within this call. */
   hold(piece: Uint8Array): Held {
-    const sizeClass = this.#admitted ?? classOf(piece.length);
+    const sizeClass = this.#admitted ?? classOf(piece.length, this.kind);
     const held = { piece, sizeClass };
     if (this.isClosed) return held;
     if (this.#heldBytes === 0) this.#movedMs = performance.now();
     this.#held ??= new Set();
     this.#held.add(held);
     this.#count(held, 1);
-    sizeClass.checkOverflow(this.#heldBytes + (this.#reserved?.bytes ?? 0));
+    sizeClass.noteSize(this.#heldBytes + (this.#reserved?.bytes ?? 0));
+    sizeClass.checkOverflow();
     return held;
   }
 
@@ -380,8 +411,7 @@ export class CallAccount {
   drop(held: Held): void {
     if (this.#held?.delete(held) !== true) return;
     this.moved();
-    const isLarge = held.sizeClass !== SMALL;
-    if (isLarge && this.kind !== 'watch') this.#connection.respondedMs = this.#movedMs;
+    if (this.kind !== 'watch') this.#connection.respondedMs = this.#movedMs;
     this.#count(held, -1);
   }
 
@@ -425,7 +455,6 @@ export class CallAccount {
   }
 
   #track(): void {
-    if (this.kind === 'watch' && this.#reserved === null) watchTurns.delete(this);
     const isActive = this.#heldBytes > 0 || this.#reserved !== null || this.#waiting !== null;
     if (isActive) this.#connection.calls.add(this);
     else this.#connection.calls.delete(this);

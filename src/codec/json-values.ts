@@ -60,6 +60,7 @@ const ALPHABETS = {
  */
 export function base64Text(text: string): string | null {
   const padded = text.length % 4 === 0;
+  if (padded && ALPHABETS.padded.test(text)) return text;
   const digits = /[\r\n]/.test(text) ? text.replace(/[\r\n]/g, '') : text;
   const isUrl = /[-_]/.test(digits);
   if (padded) {

@@ -96,10 +96,14 @@ export interface RangeSource {
   readonly rows: Rows;
   /** The memory that all results so far have taken. Reads add to it. */
   bytesRead: number;
+  /** Likewise, what long reads expected to take after their first step. */
+  bytesForecast: number;
 }
 
 /** What the object of a pair or a hit takes. */
 const PAIR_OVERHEAD_BYTES = 100;
+/** Keeps the sum of all forecasts a safe integer. */
+const FORECAST_BYTES_MAX = 4 * 1024 * 1024;
 
 function tallied(source: RangeSource, kv: EncodedKeyValue): EncodedKeyValue {
   source.bytesRead += kv.length + PAIR_OVERHEAD_BYTES;
@@ -184,7 +188,12 @@ export function* readRange(
     hits = [];
   };
   const scan = scanSteps(source, { from, to }, visit, stepKeysMax);
-  while (scan.next().done !== true) {
+  const before = source.bytesRead;
+  for (let step = 0; scan.next().done !== true; step++) {
+    if (step === 0 && fetched > 0) {
+      const bytes = ((source.bytesRead - before) / fetched) * Math.min(present, max);
+      source.bytesForecast += Math.min(Math.ceil(bytes), FORECAST_BYTES_MAX);
+    }
     // Sort after each step, so that hits beyond the limit release their rows early.
     sortHits();
     yield;

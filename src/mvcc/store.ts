@@ -113,7 +113,13 @@ export class KvStore {
     // The compact revision may exceed all rows: older etcd versions delete a tombstone at that
     // revision, and a salvage may skip revisions.
     this.#revision = Math.max(this.#revision, this.#compactRevision, FIRST_REVISION);
-    this.#source = { tree: index.tree, newest: this.#revision, rows, bytesRead: 0 };
+    this.#source = {
+      tree: index.tree,
+      newest: this.#revision,
+      rows,
+      bytesRead: 0,
+      bytesForecast: 0,
+    };
     this.#compactor = new Compactor(
       {
         tree: index.tree,
@@ -164,6 +170,11 @@ export class KvStore {
   /** The memory that all results of ranges have taken. A reader measures a step by its growth. */
   get bytesRead(): number {
     return this.#source.bytesRead;
+  }
+
+  /** Like `bytesRead`, for what long reads expect to take in all. */
+  get bytesForecast(): number {
+    return this.#source.bytesForecast;
   }
 
   /** The number of keys that are not deleted. */

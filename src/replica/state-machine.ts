@@ -96,6 +96,7 @@ export type StoreView = Pick<
   | 'compactRevision'
   | 'keyCount'
   | 'bytesRead'
+  | 'bytesForecast'
   | 'indexed'
   | 'range'
   | 'rangeSteps'

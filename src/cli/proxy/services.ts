@@ -1,6 +1,7 @@
 /** Routes the proxy's gRPC calls. What is not cached or coalesced is forwarded. */
 
 import { Code, EtcdError, errors } from '../../base/errors.ts';
+import { limits } from '../../base/limits.ts';
 import { expectClientError } from '../../client/errors.ts';
 import { type Method, methodOf, unaryMethods } from '../../client/rpc.ts';
 import * as pb from '../../codec/gen/etcdserverpb.ts';
@@ -89,14 +90,15 @@ export class Services {
     const bytes = this.#options.isOrdered ? linearizable(row, request) : request;
     const { connection } = this.#upstream;
     const options = this.#upstream.failFast({ metadata, signal, timeoutMs });
+    const { account } = client;
+    account.requestBytes = request.length;
     if (row.kind === 'unary') {
-      const { account } = client;
-      if (row !== KV.Range) account.kind = 'write';
-      /** Returns 0, or the size of a range that has to wait for room and be read again. */
+      /** Returns 0, or the size of a read that has to wait for room and be read again. */
       const forward = async (): Promise<number> => {
         const local = this.#local(row, bytes, client);
         const response = await (local ?? connection.call(raw, { bytes }, options));
-        if (row === KV.Range && !account.reserve(response.length)) return response.length;
+        if (!isRead(row, bytes)) account.kind = 'write';
+        else if (!account.reserve(response.length)) return response.length;
         client.send(response);
         account.release();
         return 0;
@@ -105,6 +107,11 @@ export class Services {
         await account.wait(size);
       }
       return client.end(null);
+    }
+    // Chunks cannot wait once they have arrived, so the stream keeps room for its buffer.
+    const bufferBytes = 2 * limits.streamBufferedBytesMax;
+    while (row === KV.RangeStream && !account.isClosed && !account.reserve(bufferBytes)) {
+      await account.wait(bufferBytes);
     }
     const message = (response: Uint8Array): void => {
       client.send(response);
@@ -191,4 +198,11 @@ function linearizable(row: MethodSchema, bytes: Uint8Array): Uint8Array {
     success: success.map(operation),
     failure: failure.map(operation),
   });
+}
+
+/** Whether a request that the member has accepted only reads keys. */
+function isRead(row: MethodSchema, request: Uint8Array): boolean {
+  if (row !== KV.Txn) return row === KV.Range;
+  const { success, failure } = decode(pb.decodeTxnRequest, request);
+  return [...success, ...failure].every((op) => op.request?.case === 'requestRange');
 }

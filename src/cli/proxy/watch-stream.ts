@@ -2,6 +2,7 @@
 
 import { errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
+import { WatcherQueue } from '../../base/watcher-queue.ts';
 import { ClientError } from '../../client/errors.ts';
 import { NO_END } from '../../client/pairs.ts';
 import { isInconclusive } from '../../client/retry.ts';
@@ -33,6 +34,7 @@ export class WatchStream {
   readonly #watchers = new Map<number, Watcher>();
   /** Watchers detached from their groups until the client has read its buffered responses. */
   readonly #blocked = new Set<Watcher>();
+  readonly #queue: WatcherQueue<Watcher>;
   readonly #progress: ProgressRequests;
   #header: ResponseHeader = decode(decodeResponseHeader, new Uint8Array(0));
   #nextId = 0;
@@ -50,21 +52,12 @@ export class WatchStream {
       for (const id of this.#watchers.keys()) this.#forget(id);
     });
     client.account.kind = 'watch';
-    client.onDrain = this.#resume;
-  }
-
-  readonly #resume = (): void => {
-    for (const watcher of this.#blocked) this.#groups.attach(watcher, watcher.next - 1);
-    this.#blocked.clear();
-  };
-
-  #admit(events: readonly Uint8Array[]): boolean {
-    const { account, isFull } = this.#client;
-    if (isFull) return false;
-    const bytes = events.reduce((sum, { length }) => sum + length, 0);
-    if (account.admit(bytes)) return true;
-    void account.wait(bytes)?.then(this.#resume);
-    return false;
+    const resume = (watcher: Watcher): void => groups.attach(watcher, watcher.next - 1);
+    this.#queue = new WatcherQueue(client.account, resume);
+    client.onDrain = () => {
+      for (const watcher of this.#blocked) resume(watcher);
+      this.#blocked.clear();
+    };
   }
 
   /** Resolves after the last request. As on a member, the watches outlive a half-close. */
@@ -131,11 +124,16 @@ export class WatchStream {
 
   #deliver(watcher: Watcher, watchId: number, response: WatchResponse): boolean {
     const { header, events, canceled } = response;
+    const turnBytes = this.#queue.leave(watcher);
+    const bytes = events.reduce((sum, { length }) => sum + length, 0);
     if (canceled) {
       this.#send({ ...response, watchId });
       this.#forget(watchId);
-    } else if (!this.#admit(events)) {
+    } else if (this.#client.isFull) {
       this.#blocked.add(watcher);
+      return false;
+    } else if (!this.#client.account.admit(bytes, turnBytes)) {
+      this.#queue.wait(watcher, bytes);
       return false;
     } else if (events.length > 0) {
       const parts = watcher.request.fragment ? fragmentsOf(events) : [events];
@@ -151,6 +149,7 @@ export class WatchStream {
     if (watcher === undefined) return;
     this.#groups.detach(watcher);
     this.#blocked.delete(watcher);
+    this.#queue.leave(watcher);
     this.#watchers.delete(id);
     this.#progress.remove(watcher);
   }

@@ -79,6 +79,8 @@ export class UnaryCall {
   message(request: Uint8Array): void {
     if (this.#request !== null) return;
     this.#request = request;
+    const { account } = this.#caller;
+    if (account !== undefined) account.requestBytes = request.length;
     this.#calls.observer.received(this.#method, request.length);
     let response: Message | Promise<Message>;
     try {
@@ -148,6 +150,7 @@ export class StreamCall implements Output<Message> {
   readonly #startedMs: number;
   readonly #removeCancelListener: () => void;
   readonly #account: Caller['account'];
+  readonly #endDownload: (() => void) | undefined;
   #input: Input<Uint8Array> | null = null;
   #isClosed = false;
 
@@ -158,7 +161,8 @@ export class StreamCall implements Output<Message> {
     this.#startedMs = calls.monotonic();
     calls.observer.started(method, caller.metadata('client-api-version'));
     this.#account = caller.account;
-    if (this.#account !== undefined && !isDownload(method)) this.#account.kind = 'watch';
+    if (isDownload(method)) this.#endDownload = this.#account?.download();
+    else if (this.#account !== undefined) this.#account.kind = 'watch';
     this.#removeCancelListener = caller.onCancel(() => this.#close(Code.CANCELED));
     this.#step(() => {
       const input = calls.gate.stream(method, caller, this);
@@ -222,6 +226,7 @@ export class StreamCall implements Output<Message> {
     observer.handled(this.#method, code, (monotonic() - this.#startedMs) / 1000);
     this.#removeCancelListener();
     this.#account?.release();
+    this.#endDownload?.();
     boundary.run(this.#method.path, () => this.#input?.close());
   }
 }

@@ -207,6 +207,7 @@ function serverStream(
           const request = requestOf(row.request.decode, bytes, STREAM_ERROR_PREFIX);
           if (decoded !== null) throw severalRequests;
           decoded = { request };
+          if (caller.account !== undefined) caller.account.requestBytes = bytes.length;
         },
         halfClose() {
           if (decoded === null) throw noRequest;

@@ -8,7 +8,7 @@
 import type { Identity } from '../../auth/identity.ts';
 import { EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
-import { responseMemory } from '../../base/response-memory.ts';
+import { classBytesMax, responseMemory } from '../../base/response-memory.ts';
 import type { Steps } from '../../base/steps.ts';
 import type { Revision } from '../../base/types.ts';
 import type { RequestOp } from '../../codec/gen/etcdserverpb.ts';
@@ -27,8 +27,7 @@ export async function waitForRoom(caller: Caller | undefined, bytes: number): Pr
   if (caller === undefined || account === undefined) return true;
   if (caller.cancelled) return false;
   const stop = caller.onCancel(() => account.release());
-  await account.wait(bytes);
-  stop();
+  await account.wait(bytes).finally(stop);
   return !caller.cancelled && !account.isClosed;
 }
 
@@ -43,14 +42,24 @@ interface Attempt<T> {
   readonly view: View;
   steps: Steps<T> | null;
   bytes: number;
+  /** The size that the read is expected to reach. */
+  forecast: number;
+}
+
+/** A forecast may be far off, so it only keeps a long list out of the class of single values. */
+const FORECAST_BYTES_MAX = classBytesMax(limits.stepBytesMax) + 1;
+
+function neededBy({ bytes, forecast }: Attempt<unknown>): number {
+  return Math.max(bytes, Math.min(forecast, FORECAST_BYTES_MAX));
 }
 
 function advance<T>(attempt: Attempt<T>, caller: Caller | undefined): { value: T } | null {
   const { store } = attempt.view;
-  const before = store.bytesRead;
+  const { bytesRead, bytesForecast } = store;
   const step = attempt.steps?.next();
-  attempt.bytes += store.bytesRead - before;
-  if (hasRoom(caller, attempt.bytes)) return step?.done === true ? step : null;
+  attempt.bytes += store.bytesRead - bytesRead;
+  attempt.forecast += store.bytesForecast - bytesForecast;
+  if (hasRoom(caller, neededBy(attempt))) return step?.done === true ? step : null;
   attempt.steps = null;
   return null;
 }
@@ -62,7 +71,7 @@ export function readInSteps<T>(
   begin: (view: View) => Steps<T>,
 ): T | Promise<T | EtcdError> {
   const view = context.replica.view();
-  const attempt = { view, steps: begin(view), bytes: 0 };
+  const attempt = { view, steps: begin(view), bytes: 0, forecast: 0 };
   const done = advance(attempt, call.caller);
   return done === null ? continueRead(context, call, begin, attempt) : done.value;
 }
@@ -89,7 +98,7 @@ async function continueRead<T>(
     release();
   }
   if (attempt.steps === null) {
-    if (!(await waitForRoom(caller, attempt.bytes))) return errors.contextCanceled;
+    if (!(await waitForRoom(caller, neededBy(attempt)))) return errors.contextCanceled;
     await yieldToLoop();
   }
   return readInSteps(context, call, begin);

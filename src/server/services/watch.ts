@@ -13,6 +13,7 @@ import { contiguous, type Message } from '../../base/message.ts';
 import type { Stop } from '../../base/ports.ts';
 import { responseMemory } from '../../base/response-memory.ts';
 import type { Key, Revision } from '../../base/types.ts';
+import { WatcherQueue } from '../../base/watcher-queue.ts';
 import {
   FilterType,
   type ResponseHeader,
@@ -116,7 +117,9 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   readonly #onClose: () => void;
   readonly #watches = new Map<number, Watch>();
   readonly #byWatcher = new Map<Watcher, Watch>();
+  /** Watchers that wait for this stream's buffer, and those that wait for memory. */
   readonly #blocked = new Set<Watcher>();
+  readonly #queue: WatcherQueue<Watcher> | undefined;
   /** Watches that have lost read permission. The next tick cancels them. */
   #denied: Watch[] = [];
   /** The auth revision at which the permissions of all watches were last checked. */
@@ -146,6 +149,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     this.#caller = caller;
     this.#output = output;
     this.#onClose = onClose;
+    this.#queue = caller.account && new WatcherQueue(caller.account, this.#resume);
     // As in etcd, add up to 10% of jitter, so that streams do not all report at once.
     const { progressNotifyMs } = effective(context.config);
     const jitterMs = Math.max(1, Math.floor(progressNotifyMs / 10));
@@ -200,6 +204,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   }
 
   deliver(watcher: Watcher, events: readonly Event[], revision: Revision): boolean {
+    const turnBytes = this.#queue?.leave(watcher) ?? 0;
     const watch = this.#byWatcher.get(watcher);
     if (watch === undefined || !this.#checkPermission(watch)) return true;
     const { bufferedBytes } = this.#output;
@@ -214,12 +219,11 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
       : events.filter(({ type }) => (type === 'put' ? watch.wantsPut : watch.wantsDelete));
     if (wanted.length === 0) return true;
     const batch = this.#encoder.batch(wanted, revision, watch);
-    if (this.#caller.account?.admit(batch.bytes.length) === false) {
-      this.#blocked.add(watcher);
+    if (this.#caller.account?.admit(batch.bytes.length, turnBytes) === false) {
       // Catching up delivers revisions apart, so that small ones need not wait with the others.
       const mayShrink = watcher.state === 'live' && wanted[0]?.revision !== revision;
-      if (mayShrink) this.#context.clock.defer(this.#resume);
-      else void this.#caller.account.wait(batch.bytes.length)?.then(this.#resume);
+      if (mayShrink) this.#context.clock.defer(() => this.#resume(watcher));
+      else this.#queue?.wait(watcher, batch.bytes.length);
       return false;
     }
     watch.quiet = false;
@@ -228,6 +232,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   }
 
   compacted(watcher: Watcher, compactRevision: Revision): void {
+    this.#queue?.leave(watcher);
     const watch = this.#byWatcher.get(watcher);
     if (watch === undefined) return;
     this.#byWatcher.delete(watcher);
@@ -407,6 +412,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     this.#watches.delete(id);
     this.#byWatcher.delete(watcher);
     this.#blocked.delete(watcher);
+    this.#queue?.leave(watcher);
   }
 
   /** Returns `wanted`, or `null` if that ID is in use. A `wanted` of 0 gets the next unused ID. */
@@ -482,15 +488,13 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     this.#waitsForDrain = true;
     this.#output.onDrain(() => {
       this.#waitsForDrain = false;
-      this.#resume();
+      const blocked = [...this.#blocked];
+      this.#blocked.clear();
+      for (const watcher of blocked) this.#resume(watcher);
     });
   }
 
-  readonly #resume = (): void => {
-    const blocked = [...this.#blocked];
-    this.#blocked.clear();
-    for (const watcher of blocked) this.#context.replica.view().hub.resume(watcher);
-  };
+  readonly #resume = (watcher: Watcher): void => this.#context.replica.view().hub.resume(watcher);
 }
 
 /** Auth errors that etcd reports as a watch's cancel reason. Others become `permissionDenied`. */

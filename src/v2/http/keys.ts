@@ -137,7 +137,9 @@ export class Keys {
 }
 
 /** Waits until there is room for a response, or the client has left. */
-async function turn({ account }: Call, bytes: number): Promise<void> {
+async function turn({ account, body, query }: Call, bytes: number): Promise<void> {
+  // The call keeps its request both as it came and parsed.
+  account.requestBytes = 2 * (body.length + query.length);
   await account.wait(bytes);
   if (account.isClosed) throw errors.contextCanceled;
 }

@@ -74,11 +74,12 @@ export class LongPolls {
         if (!account.admit(text.length)) {
           poll.interrupt = () => account.release();
           await account.wait(text.length);
-          if (poll.isOver || !account.admit(text.length)) break;
+          if (poll.isOver || !account.reserve(text.length)) break;
         }
         await new Promise<void>((resolve) => {
           poll.interrupt = resolve;
           writeCounted(call, text, resolve);
+          account.release();
           if (!stream) resolve();
         });
         if (!stream) break;

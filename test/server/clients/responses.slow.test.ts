@@ -156,8 +156,8 @@ describe('a large read', () => {
     for (const call of calls) await expectWhole(call, LARGE_BYTES);
   });
 
-  on(listing, 'does not wait behind a much larger one', async ({ connect }) => {
-    const free = fill(HUGE);
+  on(listing, 'does not wait behind much larger or smaller ones', async ({ connect }) => {
+    const free = fill(SMALL, VALUES, HUGE);
     await expectWhole((await connect()).read(), LARGE_BYTES);
     free();
   });
@@ -272,6 +272,14 @@ describe('a write that returns pairs', () => {
 });
 
 describe('while others fill every class', () => {
+  on(unary, 'a conditional update of a large value is served', async ({ connect }) => {
+    const free = fill(SMALL, VALUES, LISTS, HUGE);
+    const success = [{ request_put: { key: 'aw==' } }];
+    const failure = [{ request_range: { key: btoa('large/0') } }];
+    await expectWhole((await connect()).rpc(KV.Txn, { success, failure }), 1);
+    free();
+  });
+
   alone(unary, 'small calls and a backup are served', async ({ member, connect, transport }) => {
     await member.put(transport, 'k', 'v'.repeat(SMALL));
     const ID = await member.lease();

@@ -1,0 +1,71 @@
+/**
+ * The watchers of one stream that wait for room for their next events. The stream has one place in
+ * the queue of each size class, and each turn goes to one watcher.
+ *
+ * Invariant: a watcher that was resumed for a turn reaches `leave`, which ends the turn.
+ */
+
+import { type CallAccount, classBytesMax, responseMemory } from './response-memory.ts';
+
+interface Place<Watcher> {
+  readonly bytesMax: number;
+  /** Waits for the turn, and keeps its room. */
+  readonly account: CallAccount;
+  readonly waiting: Set<Watcher>;
+  turn: { readonly watcher: Watcher; readonly end: () => void } | null;
+}
+
+export class WatcherQueue<Watcher> {
+  readonly #account: CallAccount;
+  readonly #resume: (watcher: Watcher) => void;
+  #places: Place<Watcher>[] = [];
+
+  /** `resume` makes a watcher offer its events again, and must not throw. */
+  constructor(account: CallAccount, resume: (watcher: Watcher) => void) {
+    this.#account = account;
+    this.#resume = resume;
+  }
+
+  wait(watcher: Watcher, bytes: number): void {
+    const bytesMax = classBytesMax(bytes);
+    const known = this.#places.find((place) => place.bytesMax === bytesMax);
+    if (known !== undefined) return void known.waiting.add(watcher);
+    const account = this.#account.sibling();
+    const place = { bytesMax, account, waiting: new Set([watcher]), turn: null };
+    this.#places.push(place);
+    void this.#serve(place);
+  }
+
+  /** Called when a watcher offers events or ends. Returns the size that its turn covers, or 0. */
+  leave(watcher: Watcher): number {
+    let turnBytes = 0;
+    for (const { account, waiting, turn, bytesMax } of this.#places) {
+      if (waiting.delete(watcher) && waiting.size === 0 && turn === null) account.release();
+      if (turn?.watcher !== watcher) continue;
+      turn.end();
+      turnBytes = bytesMax;
+    }
+    return turnBytes;
+  }
+
+  async #serve(place: Place<Watcher>): Promise<void> {
+    const { account, waiting, bytesMax } = place;
+    while (waiting.size > 0 && !account.isClosed) {
+      await account.wait(bytesMax);
+      const [watcher] = waiting;
+      if (watcher === undefined || !account.hasTurn) continue;
+      waiting.delete(watcher);
+      // This resolves after the watcher's response has been counted.
+      await new Promise<void>((end) => {
+        place.turn = { watcher, end };
+        this.#resume(watcher);
+      });
+      place.turn = null;
+      account.release();
+      if (responseMemory.isTight) continue;
+      for (const other of [...waiting]) if (waiting.delete(other)) this.#resume(other);
+    }
+    account.release();
+    this.#places = this.#places.filter((other) => other !== place);
+  }
+}
