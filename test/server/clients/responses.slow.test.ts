@@ -1,4 +1,5 @@
 // Unread responses, on every transport: who waits, who never does, and who is reset.
+
 import { spawn } from 'node:child_process';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
@@ -10,8 +11,10 @@ import {
 } from '../../../src/base/response-memory.ts';
 import { KV, Lease, Maintenance, Watch } from '../../../src/codec/gen/methods.ts';
 import { referenceProgram } from '../../support/go-programs.mjs';
+import { startProxy } from '../../support/proxies.ts';
+import { testServer } from '../../support/server.ts';
 import { LARGE_BYTES, later, type Member, startMember, until, withLimits } from './member.ts';
-import { type Call, type Client, TRANSPORTS, type Transport } from './transports.ts';
+import { type Call, Client, TRANSPORTS, type Transport } from './transports.ts';
 
 const MIB = 1024 * 1024;
 // The size classes then have 8, 16, 32 and 16 MiB.
@@ -390,6 +393,33 @@ describe('a client that has stopped reading', () => {
     await until(() => call.outcome !== null);
     expect(call.outcome).toContain('too many requests');
   });
+});
+
+it('grpc-proxy lets reads and events wait too', async () => {
+  // In a process of its own, so that only the proxy is short of memory.
+  const server = await testServer();
+  await server.spawn().ready();
+  await using proxy = await startProxy('grpc-proxy', `--endpoints=${server.url}`);
+  const client = await new Client(
+    Number(new URL(proxy.url).port),
+    TRANSPORTS.find(grpc) as Transport,
+  ).connect();
+  onTestFinished(() => client.close());
+  const watch = client.watch();
+  await until(() => watch.hasBegun);
+  const free = fill(VALUES, LISTS);
+  const [key, written] = [btoa('watched'), ['a', 'b'].map((text) => btoa(text.repeat(100_000)))];
+  for (const value of written) await expectWhole(client.rpc(KV.Put, { key, value }), 1);
+  const reads = [
+    client.rpc(KV.Range, { key }),
+    client.rpc(KV.RangeStream, { key }),
+    client.rpc(KV.Txn, { success: [{ request_range: { key } }] }),
+  ];
+  await waiting(4);
+  free();
+  for (const read of reads) await expectWhole(read, 100_000);
+  await until(() => values(watch).length >= 2 && responseMemory.bytes === 0);
+  expect(values(watch)).toEqual(written);
 });
 
 describe('a shutdown', () => {

@@ -1,13 +1,15 @@
-// The server program under a memory limit, with 1 500 watchers that have stopped reading. The cgroup
+// The server program under a memory limit, with watchers or readers that have stalled. The cgroup
 // is made of plain files, so Node and the member size themselves by it, but nothing enforces it.
 // Expects a fresh build.
+
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
+import { KV } from '../../../src/codec/gen/methods.ts';
 import { THIS_BUILD, testServer } from '../../support/server.ts';
 import { v2 } from '../../support/v2.ts';
-import { Client, TRANSPORTS, type Transport } from './transports.ts';
+import { type Call, Client, TRANSPORTS, type Transport } from './transports.ts';
 
 /** The connections themselves are not budgeted, and with TLS they take about 50 KiB more each. */
 const limitMib = ({ isSecure }: Transport): number => (isSecure ? 384 : 256);
@@ -83,6 +85,70 @@ it.runIf(process.platform === 'linux' && process.getuid?.() === 0).each(CASES)(
     }
     await expect.poll(() => reader.outcome ?? numbers.length, WAIT).toBe(PUTS);
     expect(numbers).toEqual(Array.from({ length: PUTS }, (_, i) => i));
+    const peakKib = /VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1];
+    expect(Number(peakKib) / 1024).toBeLessThanOrEqual(limitMib(transport));
+  },
+);
+
+const LARGE = { key: btoa('large/'), range_end: btoa('large0') };
+const READS: Record<string, (client: Client) => Call> = {
+  list: (client) => client.read(),
+  page: (client) => client.rpc(KV.Range, { ...LARGE, limit: 900 }),
+  'sorted list': (client) => client.rpc(KV.Range, { ...LARGE, sort_target: 'VALUE' }),
+  'streamed list': (client) => client.rpc(KV.RangeStream, LARGE),
+  'write and list': (client) =>
+    client.rpc(KV.Txn, { success: [{ request_put: { key: 'aw==' } }, { request_range: LARGE }] }),
+};
+const READERS = 300;
+const READ_CASES = TRANSPORTS.filter(({ api }) => /gRPC|gateway|v2/.test(api)).flatMap(
+  (transport) =>
+    Object.entries(READS)
+      .filter(
+        ([name]) =>
+          name === 'list' ||
+          transport.name === 'gRPC' ||
+          (name === 'page' && transport.name === 'gateway'),
+      )
+      .map(([name, read]) => [transport.name, name, read, transport] as const),
+);
+
+it.runIf(process.platform === 'linux' && process.getuid?.() === 0).each(READ_CASES)(
+  '%s, %s: the member stays within its limit while 300 readers stall, and then serves the rest',
+  async (_, __, read, transport) => {
+    const { url, socket, pid } = await startLimited(transport);
+    const value = 'v'.repeat(1000);
+    for (let batch = 0; batch < 50; batch++) {
+      const success = Array.from({ length: 100 }, (_, i) => ({
+        request_put: { key: btoa(`large/${batch}/${i}`), value: btoa(value) },
+      }));
+      if (transport.api === 'v2')
+        await v2(url, `PUT /keys/large/${batch}`, { body: `value=${value.repeat(100)}` });
+      else
+        await (
+          await fetch(`${url}/v3/kv/txn`, { method: 'POST', body: JSON.stringify({ success }) })
+        ).text();
+    }
+    const clients = await Promise.all(
+      Array.from({ length: READERS }, () => new Client(socket, transport).connect()),
+    );
+    for (const client of clients) {
+      onTestFinished(() => client.close());
+      client.wire.tcp.pause();
+    }
+    const calls = clients.map(read);
+    const metric = async (name: string): Promise<number> => {
+      const lines = (await (await fetch(`${url}/metrics`)).text()).split('\n');
+      return Number(lines.find((line) => line.startsWith(`${name} `))?.split(' ')[1]);
+    };
+    await expect
+      .poll(() => metric('etcd_ext_responses_waiting'), { ...WAIT, interval: 200 })
+      .toBeGreaterThan(READERS / 5);
+    for (const { wire } of clients.slice(-40)) wire.tcp.resume();
+    for (const client of clients.slice(0, -40)) client.close();
+    await expect
+      .poll(() => calls.slice(-40).map(({ outcome }) => outcome), WAIT)
+      .toEqual(Array(40).fill('200'));
+    expect(await metric('etcd_ext_response_resets_total{reason="overflow"}')).toBe(0);
     const peakKib = /VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1];
     expect(Number(peakKib) / 1024).toBeLessThanOrEqual(limitMib(transport));
   },
