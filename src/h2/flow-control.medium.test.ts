@@ -80,6 +80,16 @@ describe('outgoing data', () => {
     expect([peer.dataBytes(1), peer.dataBytes(3)]).toEqual([100_000, 100_000]);
   });
 
+  it('lets a short response pass the long ones on its connection', async () => {
+    const peer = await Http2Peer.greeted(undefined, {}, [Setting.INITIAL_WINDOW_SIZE, 1_000_000]);
+    peer.send(request(1), request(3), request(5));
+    await peer.settled();
+    for (const [i, call] of peer.calls.entries()) call.reply(Buffer.alloc(i < 2 ? 500_000 : 95));
+    peer.send(windowUpdate(0, 100));
+    await peer.settled();
+    expect([1, 3, 5].map((id) => peer.dataBytes(id))).toEqual([65_535, 0, 100]);
+  });
+
   it('is split into frames of the default maximum size', async () => {
     const peer = await Http2Peer.greeted();
     peer.send(request(1));
