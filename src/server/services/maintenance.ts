@@ -33,10 +33,11 @@ import { openImage } from '../../replica/snapshot-file.ts';
 import { hashDatabase } from '../../replica/state-hash.ts';
 import { compactionsFinished, type Defragmentation } from '../../upkeep/defragmentation.ts';
 import type { DatabaseSize } from '../../upkeep/space.ts';
-import type { Caller } from '../calls/access.ts';
+import { type Caller, LOCAL_CALLER } from '../calls/access.ts';
 import { drained, type Output, type Service } from '../calls/rpc.ts';
 import { headerAt, type ServiceContext } from './context.ts';
 import { logServingStatus, type Serving } from './grpc-health.ts';
+import { Slots } from './slots.ts';
 
 interface Database {
   readonly engine: Engine;
@@ -61,21 +62,13 @@ export function createMaintenance(
   const { config, clock, yieldToLoop, log, replica, access } = context;
   const observer = context.observation.maintenance;
   const header = (revision?: Revision): ResponseHeader => headerAt(context, revision);
-  let hashes = 0;
-  const hashing = async <T>(
-    work: () => Promise<T>,
-    ended: (seconds: number) => void,
-  ): Promise<T> => {
-    if (hashes >= limits.hashesMax) throw errors.tooManyRequests;
-    hashes++;
+  const hashes = new Slots(limits.hashesMax);
+  const timed = async <T>(work: () => Promise<T>, ended: (seconds: number) => void): Promise<T> => {
+    if (replica.stopping.aborted) throw errors.stopped;
     const started = clock.monotonic();
-    try {
-      const result = await work();
-      ended((clock.monotonic() - started) / 1000);
-      return result;
-    } finally {
-      hashes--;
-    }
+    const result = await work();
+    ended((clock.monotonic() - started) / 1000);
+    return result;
   };
   /** Lists local damage as a CORRUPT alarm. Raising a real alarm would stop the whole cluster. */
   const withDamage = (alarms: readonly AlarmMember[]): readonly AlarmMember[] => {
@@ -124,15 +117,18 @@ export function createMaintenance(
       };
     },
 
-    async hash() {
-      await replica.flush();
-      const { revision } = replica.view().store;
-      const hash = await hashing(() => hashDatabase(engine, yieldToLoop), observer.hashed);
-      return { header: header(revision), hash };
-    },
+    hash: (_request, caller = LOCAL_CALLER) =>
+      hashes.run(caller, async () => {
+        await replica.flush();
+        const { revision } = replica.view().store;
+        const hash = await timed(() => hashDatabase(engine, yieldToLoop), observer.hashed);
+        return { header: header(revision), hash };
+      }),
 
-    async hashKV({ revision }) {
-      const result = await hashing(() => replica.hashKv(revision), observer.revisionHashed);
+    async hashKV({ revision }, caller = LOCAL_CALLER) {
+      const result = await hashes.run(caller, () =>
+        timed(() => replica.hashKv(revision), observer.revisionHashed),
+      );
       if (result instanceof EtcdError) throw result;
       const { hash, compactRevision, hashRevision, currentRevision } = result;
       return { header: header(currentRevision), hash, compactRevision, hashRevision };
@@ -174,15 +170,10 @@ export function createSnapshot(
   context: ServiceContext,
   engine: Engine,
 ): Service<typeof Rows, 'Status'>['snapshot'] {
-  let running = 0;
-  return (_request, caller, output) => {
-    // Limit concurrent snapshots: each one pins the disk space of rows deleted while it runs.
-    if (running >= limits.snapshotsMax) throw errors.tooManyRequests;
-    running++;
-    return streamSnapshot(context, engine, caller, output).finally(() => {
-      running--;
-    });
-  };
+  // Limit concurrent snapshots: each one pins the disk space of rows deleted while it runs.
+  const snapshots = new Slots(limits.snapshotsMax);
+  return (_request, caller, output) =>
+    snapshots.run(caller, () => streamSnapshot(context, engine, caller, output));
 }
 
 /**

@@ -233,12 +233,13 @@ it('fails when the member stops', async () => {
   expect(engine.views).toBe(0);
 });
 
-it('limits the number of concurrent snapshots', async () => {
-  const { take } = await setUp(large);
-  const outputs = Array.from({ length: limits.snapshotsMax }, () => take());
-  expect(() => take()).toThrow(errors.tooManyRequests);
-  await Promise.all(outputs.map(({ ended }) => ended));
-  expect(await take().ended).toBeNull();
+it('makes snapshots beyond its concurrency limit wait', async () => {
+  const { take, engine } = await setUp(large);
+  const outputs = Array.from({ length: limits.snapshotsMax + 2 }, () => take());
+  const views: number[] = [];
+  for (const output of outputs) output.onSend = () => views.push(engine.views);
+  for (const { ended } of outputs) expect(await ended).toBeNull();
+  expect(Math.max(...views)).toBe(limits.snapshotsMax);
 });
 
 it('fails when the engine fails', async () => {

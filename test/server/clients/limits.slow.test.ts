@@ -277,18 +277,14 @@ const LIMITS: Record<string, Limit> = {
     (client) => client.write(1),
     TOO_MANY,
   ),
-  'Concurrent snapshots': refusing(
-    unary,
-    { snapshotsMax: 0 },
-    (client) => client.rpc(Maintenance.Snapshot, {}),
-    TOO_MANY,
-  ),
-  'Concurrent hashes': refusing(
-    unary,
-    { hashesMax: 0 },
-    (client) => client.rpc(Maintenance.Hash, {}),
-    TOO_MANY,
-  ),
+  'Concurrent snapshots': {
+    ...refusing(unary, {}, (client) => client.rpc(Maintenance.Snapshot, {}), TOO_MANY),
+    lowered: { snapshotsMax: 0, scansQueuedMax: 0 },
+  },
+  'Concurrent hashes': {
+    ...refusing(unary, {}, (client) => client.rpc(Maintenance.Hash, {}), TOO_MANY),
+    lowered: { hashesMax: 0, scansQueuedMax: 0 },
+  },
   'Queued password checks': {
     on: (transport) => unary(transport) && transport.isHttp2,
     lowered: { passwordsQueuedMax: 1 },

@@ -1,0 +1,37 @@
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { expect, it } from 'vitest';
+import { FakeCaller } from '../../../test/support/services.ts';
+import { errors } from '../../base/errors.ts';
+import { limits } from '../../base/limits.ts';
+import { Slots } from './slots.ts';
+
+it('runs calls in order and two at a time, also if they fail', async () => {
+  const slots = new Slots(2);
+  // The second round shows that every slot has come back.
+  for (let round = 0; round < 2; round++) {
+    const steps: string[] = [];
+    const run = (name: string) =>
+      slots.run(new FakeCaller(), async () => {
+        steps.push(`+${name}`);
+        await nextTurn();
+        steps.push(`-${name}`);
+        throw errors.stopped;
+      });
+    await Promise.allSettled([...'abcd'].map(run));
+    expect(steps.join(' ')).toBe('+a +b -a +c -b +d -c -d');
+  }
+});
+
+it('refuses a call if the queue is full, and frees the places of those that cancel', async () => {
+  const slots = new Slots(1);
+  let runs = 0;
+  const run = (caller = new FakeCaller()) => slots.run(caller, () => nextTurn(++runs));
+  const leaving = new FakeCaller();
+  const first = run();
+  const queued = Array.from({ length: limits.scansQueuedMax }, () => run(leaving));
+  await expect(run()).rejects.toBe(errors.tooManyRequests);
+  leaving.cancel();
+  const failures = await Promise.all([...queued, run(leaving)].map((call) => call.catch((e) => e)));
+  expect(new Set(failures)).toEqual(new Set([errors.contextCanceled]));
+  expect(await Promise.all([first, run()])).toEqual([1, 2]);
+});
