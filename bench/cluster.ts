@@ -30,7 +30,7 @@ export interface Place {
   advertise?(peerUrl: string): Promise<string>;
 }
 
-const LOOPBACK: Place = { address: '127.0.0.1', pollMs: 2, within: (command) => command };
+export const LOOPBACK: Place = { address: '127.0.0.1', pollMs: 2, within: (command) => command };
 
 interface Addresses {
   readonly place: Place;

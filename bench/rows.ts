@@ -6,6 +6,7 @@ import { fileURLToPath, pathToFileURL } from 'node:url';
 import { firstCode } from '../test/support/markdown.ts';
 import { DCS } from './dcs.ts';
 import { MATRIX } from './faults/rows.ts';
+import { FLEET } from './fleet.ts';
 import { GATEWAY } from './gateway.ts';
 import { JOIN } from './join.ts';
 import { LAB } from './lab.ts';
@@ -77,6 +78,7 @@ export const ROWS: readonly Row[] = [
   ...MATRIX,
   ...DCS,
   PROGRESS,
+  FLEET,
   GATEWAY,
   ...V2,
   KIT,
