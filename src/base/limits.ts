@@ -53,7 +53,7 @@ export const limits = {
   stagedRowsFlush: 10_000,
   /** Staged bytes that trigger a flush. A larger flush would delay the WAL's fsyncs. */
   stagedBytesFlush: 4 * MIB,
-  /** Staged bytes beyond which proposals are refused until a flush has caught up. */
+  /** Staged bytes beyond which proposals wait until a flush has caught up. */
   stagedBytesMax: withinMemory(256 * MIB, 1 / 16),
   /** A Range of more keys than this adds no rows to a full row cache, so that hot rows stay. */
   rowsCachedPerReadMax: 20_000,
@@ -303,10 +303,7 @@ export const limits = {
   headerBytesMax: 16 * KIB,
 } as const;
 
-assert(
-  limits.stagedBytesFlush < limits.stagedBytesMax,
-  'a flush starts before proposals are refused',
-);
+assert(limits.stagedBytesFlush < limits.stagedBytesMax, 'a flush starts before proposals wait');
 assert(
   limits.appendsInflightBytesMax <= limits.peerStreamQueueBytesMax,
   'the appends in flight to a follower fit into the queue of its stream',

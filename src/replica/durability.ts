@@ -53,6 +53,8 @@ interface DurabilityOptions {
   readonly compaction: Pick<CompactionRunner, 'stop'>;
   readonly failed: (error: unknown) => void;
   readonly recordDigest?: ((digest: Uint8Array) => void) | undefined;
+  /** Called after each flush of the staged rows. */
+  readonly flushed?: () => void;
 }
 
 interface Install {
@@ -228,6 +230,7 @@ export class Durability {
     if (digest !== null) this.#options.recordDigest?.(digest.value);
     this.#flushedIndex = position.index;
     observer.rowsFlushed((clock.monotonic() - this.#flushedMs) / 1000);
+    this.#options.flushed?.();
     const needsSnapshotRecord = this.#flushWaiters
       .slice(0, waiterCount)
       .some(({ withSnapshotRecord }) => withSnapshotRecord);

@@ -134,10 +134,19 @@ describe('proposals', () => {
     await expect(lone.whileRunning(lone.put('a', 'x'.repeat(900)))).resolves.toBeTruthy();
   });
 
-  it('are rejected while too many bytes are unflushed (backpressure)', async () => {
+  it('wait while too many bytes are unflushed, and go on after the flush', async () => {
     const lone = await LoneReplica.start();
-    Object.defineProperty(lone.rows, 'stagedBytes', { value: limits.stagedBytesMax + 1 });
-    await expect(lone.put('a')).rejects.toBe(errors.tooManyRequests);
+    await lone.whileRunning(lone.put('first'));
+    let stagedBytes = limits.stagedBytesMax + 1;
+    Object.defineProperty(lone.rows, 'stagedBytes', { get: () => stagedBytes });
+    const { commit } = lone.replica;
+    const put = lone.put('a');
+    await lone.whileRunning(lone.replica.readBarrier());
+    await lone.whileRunning(lone.replica.flush());
+    expect(lone.replica.commit).toBe(commit);
+    stagedBytes = 0;
+    await lone.whileRunning(Promise.all([lone.replica.flush(), put]));
+    expect(lone.replica.commit).toBe(commit + 1);
   });
 
   it('reject with the error from apply', async () => {

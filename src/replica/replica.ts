@@ -83,6 +83,7 @@ export class Replica {
   readonly #behavior: Behavior;
   readonly #entryPool = new CopyPool();
   readonly #proposals: Proposals;
+  #proposalsAwaitFlush = false;
   readonly #reads: ReadBarriers;
   readonly #appliedWaiters = new Waiters<{ readonly index: Index }>();
   readonly #transfers = new Waiters<{ readonly to: MemberId }>();
@@ -190,6 +191,9 @@ export class Replica {
       observer,
       compaction: this.#compaction,
       recordDigest: options.recordDigest,
+      flushed: () => {
+        if (this.#proposalsAwaitFlush) this.#schedule();
+      },
       failed,
     });
     this.#snapshots = new Snapshots(options, peers, this.#durability, this.stopping);
@@ -307,8 +311,7 @@ export class Replica {
     if (this.#phase !== 'running') return Promise.reject(errors.stopped);
     if (
       this.commit - this.applied > limits.applyBacklogEntriesMax ||
-      this.#proposals.unaccepted > limits.proposalsQueuedMax ||
-      this.#durability.state.rows.stagedBytes > limits.stagedBytesMax
+      this.#proposals.unaccepted > limits.proposalsQueuedMax
     ) {
       return Promise.reject(errors.tooManyRequests);
     }
@@ -657,7 +660,8 @@ export class Replica {
 
   #submitProposals(): void {
     const { lead } = this;
-    if (lead === null || this.#walGuard.holdsProposals) return;
+    this.#proposalsAwaitFlush = this.#durability.state.rows.stagedBytes > limits.stagedBytesMax;
+    if (lead === null || this.#walGuard.holdsProposals || this.#proposalsAwaitFlush) return;
     if (!this.isLeader && this.#nowMs < this.#reconnectingUntilMs) return;
     if (!this.#behavior.rescuesWrites) return this.#proposals.submitTo(this.#raft, false);
     const isBound = !this.isLeader && this.peers.checksProposalTerms(lead);
