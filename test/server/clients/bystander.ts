@@ -17,6 +17,7 @@ const { put, range, leaseGrant, leaseKeepAlive } = unaryMethods;
 const { watch, snapshot } = streamMethods;
 
 export class Bystander {
+  openPuts = 0;
   readonly #connection: Connection;
   readonly #latenciesMs: number[] = [];
   readonly #rounds: Promise<unknown>[] = [];
@@ -35,7 +36,11 @@ export class Bystander {
     await versions.next();
     let puts = 0;
     this.#calls = {
-      put: () => connection.call(put, WRITTEN),
+      put: async () => {
+        this.openPuts++;
+        await connection.call(put, WRITTEN);
+        this.openPuts--;
+      },
       async watch() {
         const version = ++puts;
         deepStrictEqual((await versions.next()).value, version);
@@ -78,6 +83,11 @@ export class Bystander {
       last = snapshot.decode(message).blob;
     }
     ok(hash.digest().equals(last), 'the backup does not end with its digest');
+  }
+
+  /** From now on, it makes only the rounds that it is asked for. */
+  pause(): void {
+    clearInterval(this.#timer);
   }
 
   /** Makes a last round, and rejects if any has failed. */

@@ -1,0 +1,5 @@
+// The heavy cases of uses.ts.
+import { testUses } from './use-site.ts';
+import { USES } from './uses.ts';
+
+testUses(USES.filter(({ isHeavy }) => isHeavy));
