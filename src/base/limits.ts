@@ -277,6 +277,9 @@ export const limits = {
   httpHeaderBytesMax: 256 * KIB,
   /** Hard limit on open streams per connection, regardless of --max-concurrent-streams. */
   h2StreamsMax: 200_000,
+  /** Open streams in the process, beyond which a connection may have only `h2StreamsMin`. */
+  h2StreamsTotalMax: withinMemory(8192 * MIB, 1) / (8 * KIB),
+  h2StreamsMin: 100,
   h2StreamWindowBytes: 1 * MIB,
   h2ConnectionWindowBytes: 16 * MIB,
   /** Responses stay queued in their streams while a connection has more unsent bytes than this. */

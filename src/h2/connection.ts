@@ -70,6 +70,9 @@ const DECOMPRESSED_BYTES_PER_TURN = 1024 * 1024;
 const RESET_IDS_MAX = 256;
 const STREAMS_UNLIMITED = 0xffffffff;
 
+/** The weight of the open streams of all connections. */
+let openStreams = 0;
+
 class Connection implements Http2Connection, StreamHost, FrameSink {
   readonly peer: string;
   readonly commonName: string;
@@ -358,7 +361,9 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     }
     this.#lastStreamId = streamId;
     if (this.#phase === 'refusing') return;
-    if (this.#streams.size >= this.#streamsMax) {
+    const { size } = this.#streams;
+    const isCrowded = openStreams >= limits.h2StreamsTotalMax && size >= limits.h2StreamsMin;
+    if (size >= this.#streamsMax || isCrowded) {
       this.#refuseStream(streamId, ErrorCode.REFUSED_STREAM);
     } else if (head.kind === 'call') {
       this.#open(streamId, head, endStream);
@@ -381,6 +386,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   #open(streamId: number, head: CallHead | PlainHead, endStream: boolean): void {
     const stream = new Stream(this, streamId, head, endStream);
     this.#streams.set(streamId, stream);
+    openStreams += stream.weight;
     if (stream.timeoutMs !== null) {
       stream.deadlineMs = this.#options.monotonic() + stream.timeoutMs;
       this.#deadlines++;
@@ -501,6 +507,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
 
   #remove(stream: Stream): void {
     if (!this.#streams.delete(stream.id)) return;
+    openStreams -= stream.weight;
     if (this.#connectionBlocked.delete(stream)) this.#short.delete(stream);
     this.#windowBlocked.delete(stream);
     if (stream.timeoutMs !== null) this.#deadlines--;
@@ -696,6 +703,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
 
   #abandonAll(): void {
     const streams = [...this.#streams.values()];
+    for (const { weight } of streams) openStreams -= weight;
     this.#streams.clear();
     this.#connectionBlocked.clear();
     this.#short.clear();

@@ -115,6 +115,11 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     this.remoteClosed = remoteClosed;
   }
 
+  /** Its memory in gRPC calls. A plain request also has a readable and a writable stream of Node. */
+  get weight(): number {
+    return this.#plain === null ? 1 : 4;
+  }
+
   get head(): PlainHead {
     return must(this.#plain, 'a non-gRPC request');
   }

@@ -14,9 +14,7 @@ export function fleetProgram(): Promise<string> {
   const source = join(import.meta.dirname, 'fleet.go');
   const hash = createHash('sha256').update(readFileSync(source)).digest('hex').slice(0, 12);
   const name = `etcd-${REFERENCE_VERSION}-build/fleet-${hash}`;
-  const build: (...args: [string, string, string, modules: string[]]) => Promise<string> =
-    goProgram;
-  return build(name, source, REFERENCE_VERSION, ['go.etcd.io/etcd/client/v3']);
+  return goProgram(name, source, REFERENCE_VERSION, ['go.etcd.io/etcd/client/v3']);
 }
 
 /** Rejects if a client or the bystander fails. */

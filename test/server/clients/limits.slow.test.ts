@@ -336,3 +336,20 @@ function check({ on, lowered = {}, test }: Limit): void {
 }
 
 describe.each(Object.entries(LIMITS))('%s', (_, limit) => check(limit));
+
+describe('HTTP/2 streams in total', () =>
+  check({
+    on: (transport) => transport.isHttp2 && withBody(transport),
+    lowered: { h2StreamsMin: 1 },
+    async test(member, transport) {
+      withLimits({ h2StreamsTotalMax: transport.api === 'gRPC' ? 3 : 12 });
+      const client = await member.client(transport).connect();
+      const calls = [client.watch(), client.watch(), client.watch()];
+      await saw(client.watch(), /^broken/);
+      await until(() => calls.every(({ hasBegun }) => hasBegun));
+      await saw((await member.client(transport).connect()).write(1), SUCCESS);
+      calls[0]?.cancel();
+      await until(async () => (await member.watchers()) === 2);
+      await saw(client.write(1), SUCCESS);
+    },
+  }));

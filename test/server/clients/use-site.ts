@@ -22,8 +22,6 @@ export interface Use {
   /** Rows of the table in docs/hostile-clients.md. */
   readonly limits: readonly string[];
   readonly what: string;
-  /** It runs in the long suite. */
-  readonly isHeavy?: boolean;
   /** Default: gRPC. */
   readonly transport?: Transport;
   /** The memory that docs/containers.md asks for beyond `MEMORY_MIB`. */

@@ -1,5 +1,5 @@
-// The heavy cases of uses.ts.
+// The cases of uses.ts.
 import { testUses } from './use-site.ts';
 import { USES } from './uses.ts';
 
-testUses(USES.filter(({ isHeavy }) => isHeavy));
+testUses(USES);

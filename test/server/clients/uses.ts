@@ -131,7 +131,6 @@ function uploads(transport: Transport, count: number, bytes: number): Use {
   return {
     limits: ['Incomplete requests'],
     what: `${count} puts of 1 MiB share a link, and so all end together`,
-    isHeavy: true,
     transport,
     async run(site) {
       const clients = await site.clients(count, site.socket);
@@ -153,7 +152,6 @@ function uploads(transport: Transport, count: number, bytes: number): Use {
 function piledWrites({ large = 0, small = 0 }, limit: number): Omit<Use, 'limits'> {
   return {
     what: `${large + small} puts wait for the disk`,
-    isHeavy: true,
     hasSlowDisk: true,
     // This raises the request timeout to 45 s, and the shortest lease to 30 s.
     flags: ['--election-timeout=20000'],
@@ -213,7 +211,6 @@ export const USES: readonly Use[] = [
   {
     limits: ['Client connections'],
     what: '17500 clients watch',
-    isHeavy: true,
     descriptors: 20_000,
     ...connections(17_500, limits.connectionsMax),
   },
@@ -238,7 +235,6 @@ export const USES: readonly Use[] = [
   {
     limits: ['Concurrent TLS handshakes'],
     what: '1900 clients on a slow link reconnect at once',
-    isHeavy: true,
     transport: GRPC_TLS,
     async run(site) {
       // The limit would drop the oldest, so those finish. Whether all could finish within the 10 s of
@@ -258,7 +254,6 @@ export const USES: readonly Use[] = [
   {
     limits: ['Duration of a TLS handshake'],
     what: 'lost packets delay a handshake by 7.5 s',
-    isHeavy: true,
     transport: GRPC_TLS,
     async run(site) {
       const client = site.client();
@@ -336,7 +331,6 @@ export const USES: readonly Use[] = [
   {
     limits: ['HTTP/2 streams'],
     what: 'a proxy carries 150000 watch streams on one connection',
-    isHeavy: true,
     moreKib: 5 * 150_000,
     // This raises the shortest lease to 30 s. The bystander shares its process with these streams.
     flags: ['--election-timeout=20000'],
@@ -353,7 +347,6 @@ export const USES: readonly Use[] = [
   {
     limits: ['HTTP/2 stream resets'],
     what: 'a client cancels 9500 watch streams at once',
-    isHeavy: true,
     async run(site) {
       const client = await site.client().connect();
       const calls = await times(9500, () => client.watch());
@@ -374,7 +367,6 @@ export const USES: readonly Use[] = [
   {
     limits: ['Requests over 1 KiB that are in progress'],
     what: '60 clients each put 1 MiB four times',
-    isHeavy: true,
     async run(site) {
       const writers = await times(60, () => new Connection(site.member.url));
       const request = { key: keyFromText('key'), value: randomBytes(MIB) };
@@ -388,7 +380,6 @@ export const USES: readonly Use[] = [
   {
     limits: ['Slowest upload of a request'],
     what: 'a put arrives at 20 KiB a minute',
-    isHeavy: true,
     async run(site) {
       const client = await site.client().connect();
       client.wire.holdAfter(17 * KIB);
@@ -406,20 +397,17 @@ export const USES: readonly Use[] = [
   {
     limits: ['Watched keys over 1 KiB'],
     what: '15000 watches of keys of 4 KiB',
-    isHeavy: true,
     run: watches(15_000, 4 * KIB, 4 * KIB, BUDGET_BYTES),
   },
   {
     limits: ['Watches'],
     what: '100000 watches on one stream',
-    isHeavy: true,
     run: watches(100_000, 40, 1, limits.watchesPerStreamMax),
   },
   ...WITH_KEYS.map(
     (transport): Use => ({
       limits: ['Unread responses'],
       what: '24 clients ask for 5 MiB, and are busy for a moment',
-      isHeavy: transport.name !== 'gRPC',
       transport,
       async run(site) {
         const values = await fillLarge(site, 5);
@@ -440,7 +428,6 @@ export const USES: readonly Use[] = [
   {
     limits: ['Unread responses'],
     what: 'one client asks for 70 MiB, and is busy for a moment',
-    isHeavy: true,
     async run(site) {
       const values = await fillLarge(site, 70);
       const client = await site.client(site.socket).connect();
@@ -457,7 +444,6 @@ export const USES: readonly Use[] = [
     (transport): Use => ({
       limits: ['Buffered watch events'],
       what: '24 watchers are busy while 6 MiB of events arrive',
-      isHeavy: transport.name !== 'gRPC',
       transport,
       async run(site) {
         const clients = await site.clients(24, site.socket);
@@ -477,7 +463,6 @@ export const USES: readonly Use[] = [
   {
     limits: ['Time without reading, after a client has closed its side of the connection'],
     what: 'a client pipes 5 MiB into a program that reads after 8 s',
-    isHeavy: true,
     transport: GATEWAY,
     async run(site) {
       const values = await fillLarge(site, 5);
@@ -503,7 +488,6 @@ export const USES: readonly Use[] = [
   {
     limits: ['Queued password checks', 'Concurrent password checks'],
     what: 'a script adds 1000 users at once',
-    isHeavy: true,
     flags: ['--bcrypt-cost=8'],
     async run(site) {
       const client = await site.client().connect();

@@ -1,7 +1,6 @@
-// The quick cases of uses.ts.
+// uses.ts covers the manual. Its cases need a cgroup, and run in the long suite.
 import { readFileSync } from 'node:fs';
 import { expect, it } from 'vitest';
-import { testUses } from './use-site.ts';
 import { USES } from './uses.ts';
 
 it('has a use for every limit that the manual lists', () => {
@@ -9,5 +8,3 @@ it('has a use for every limit that the manual lists', () => {
   const listed = [...page.matchAll(/^\| (.+?) \| .+ \|$/gm)].slice(1).map(([, name]) => name);
   expect(new Set(USES.flatMap(({ limits }) => limits))).toEqual(new Set(listed));
 });
-
-testUses(USES.filter(({ isHeavy }) => !isHeavy));
