@@ -2,6 +2,7 @@
 
 import { describe, expect, it } from 'vitest';
 import { RARE_STATES } from '../../../src/base/rare-states.ts';
+import { load } from './bundle.mjs';
 import {
   AIMED_SEEDS,
   CI_SEEDS,
@@ -11,7 +12,9 @@ import {
 } from './ci-seeds.ts';
 import { MISTAKES, STARTS } from './operated/mistakes.ts';
 import { PROCEDURES } from './operated/procedures.ts';
-import { simulate } from './simulation.ts';
+
+// Bundled, because Vitest turns each use of an import into the call of a getter.
+const { simulate } = await load('simulation.ts');
 
 const SEEDS_PER_TEST = 20;
 const TIMEOUT_MS = 300_000;
