@@ -4,7 +4,7 @@ import { parseCLI } from 'vitest/node';
 import { Table } from './test/server/scale/table.ts';
 import { BriefReporter } from './test/support/brief-reporter.ts';
 import { CACHE } from './test/support/cache.mjs';
-import { NoSkips } from './test/support/no-skips.ts';
+import { CI_TAGS, NoSkips } from './test/support/no-skips.ts';
 
 type Options = NonNullable<TestProjectInlineConfiguration['test']>;
 
@@ -53,7 +53,7 @@ function suite(name: string, include: string, exclude: string[], options: Option
   // The default of one second is too short for a busy machine.
   const expect = { poll: { timeout: 20_000, interval: 50 } };
   const files = { include: [include], exclude: [...exclude, '**/node_modules/**'] };
-  return { test: { name, expect, ...files, ...options } };
+  return { test: { name, expect, tags: CI_TAGS, ...files, ...options } };
 }
 
 // Some suites need root and hours, so they run only if the command names a project or files.

@@ -9,6 +9,7 @@ const vitest = await startVitest(
   [],
   {
     config: false,
+    strictTags: false,
     watch: false,
     include: [file],
     testNamePattern: `^${test.replace(/[^\w ]/g, '\\$&')}$`,

@@ -29,6 +29,7 @@ const reporter = {
 await startVitest('test', [], {
   include: process.argv.slice(2),
   config: false,
+  strictTags: false,
   watch: false,
   cache: false,
   reporters: [reporter],
