@@ -19,7 +19,8 @@ if (probe.status !== 0) {
 }
 
 // The namespace cannot reach the Go module proxy or the npm registry.
-for (const commit of RELEASES) await builtRelease(commit);
+const releases = process.env['NEWEST_RELEASE_ONLY'] ? RELEASES.slice(-1) : RELEASES;
+for (const commit of releases) await builtRelease(commit);
 for (const name of ['etcd', 'etcdctl', 'etcdutl']) await referenceProgram(name);
 
 const { status } = spawnSync('unshare', [...UNSHARE, ...VITEST, ...process.argv.slice(2)], {

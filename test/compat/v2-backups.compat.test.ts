@@ -6,7 +6,7 @@ import { connect, startEtcd } from '../../src/index.ts';
 import { newPath, utl } from '../cli/etcdutl/support.ts';
 import { tool } from '../storage/member.ts';
 import { referenceProgram } from '../support/go-programs.mjs';
-import { builtRelease, RELEASES } from '../support/releases.mjs';
+import { builtRelease, NEWEST_RELEASE, RELEASES } from '../support/releases.mjs';
 import { testServer } from '../support/server.ts';
 import { v2 } from '../support/v2.ts';
 
@@ -52,13 +52,16 @@ async function restoredBy(commit: string): Promise<string> {
 
 const FIRST_WITH_V2 = RELEASES.indexOf('475e55d');
 
-it.each(RELEASES.slice(0, FIRST_WITH_V2))('%s restores it', async (commit) => {
+it.each(RELEASES.slice(0, FIRST_WITH_V2))('%s restores it', { tags: 'ci-long' }, async (commit) => {
   await expectOnlyV3(await restoredBy(commit));
 });
 
-it.each(RELEASES.slice(FIRST_WITH_V2))('%s restores it with the v2 data', async (commit) => {
-  await using etcd = await startEtcd({ enableV2: true, dataDir: await restoredBy(commit) });
-  expect(await etcd.dump()).toEqual({ three: '3' });
-  const { text } = await v2(etcd.clientUrls.join(), 'GET /keys/two');
-  expect(JSON.parse(text)).toMatchObject({ node: { value: 'only-in-v2' } });
-});
+for (const commit of RELEASES.slice(FIRST_WITH_V2)) {
+  const tags = commit === NEWEST_RELEASE ? [] : ['ci-long'];
+  it(`${commit} restores it with the v2 data`, { tags }, async () => {
+    await using etcd = await startEtcd({ enableV2: true, dataDir: await restoredBy(commit) });
+    expect(await etcd.dump()).toEqual({ three: '3' });
+    const { text } = await v2(etcd.clientUrls.join(), 'GET /keys/two');
+    expect(JSON.parse(text)).toMatchObject({ node: { value: 'only-in-v2' } });
+  });
+}

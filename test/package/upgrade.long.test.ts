@@ -71,7 +71,7 @@ describe.each(RELEASES)('from %s', (commit) => {
       ${RPM} --initdb`);
 
     await install(await packagesOf(commit));
-    expect(await machine.sh(manager.version)).toMatch(/\+node0\.[145]\.0-1$/);
+    expect(await machine.sh(manager.version)).toMatch(/\+node0\.[1456]\.0-1$/);
     await machine.sh(`echo '# mine' >>${CONFIG}`);
     await request(machine, 'put', { key: 'aw==', value: 'dg==' });
 

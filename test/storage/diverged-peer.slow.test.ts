@@ -44,7 +44,9 @@ it.each([
   expect(victim.lines.join()).toContain('it is unverified');
 });
 
-it('repairs a directory of 0.4.0 from a member of 0.4.0, and calls it unverified', async () => {
+it('repairs a directory of 0.4.0 from a member of 0.4.0, and calls it unverified', {
+  tags: 'ci-long',
+}, async () => {
   const release = await builtRelease('6dedf14');
   const [victim, peer] = (await newNodes(2)) as [Node, Node];
   await restoreWith(RIGHT, []);

@@ -3,11 +3,12 @@ import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { execute } from '../../src/cli/commands/command-line.ts';
 import { etcdutl } from '../../src/cli/etcdutl/commands.ts';
-import { builtRelease } from '../support/releases.mjs';
+import { digestOf, recordedData, WITH_DATA } from '../package/released/recordings.ts';
+import { builtRelease, NEWEST_RELEASE, RELEASES } from '../support/releases.mjs';
 import { fill, PROJECT, readAll, spawnMember, startMember, tool } from './member.ts';
 import { digestMatches, scratch } from './rows.ts';
 
-const TIMEOUT = { timeout: 600_000 };
+const OLD_BUILD = { timeout: 600_000, tags: 'ci-long' };
 
 /** The data must come from the backend, not from a repair out of the WAL. */
 async function expectWhole(dataDir: string, expected: unknown) {
@@ -21,6 +22,14 @@ async function expectRefusal(dataDir: string, release: string) {
   expect((await (await spawnMember(dataDir, release)).program.end()).code).not.toBe(0);
 }
 
+it.each(WITH_DATA)('opens the recorded directory of %s', async (commit) => {
+  const { dataDir, digest } = await recordedData(commit);
+  const { client, program, stop } = await startMember(dataDir);
+  expect(await digestOf(client)).toBe(digest);
+  await stop();
+  expect(program.log).not.toMatch(/corrupt in|damaged|rebuil/);
+});
+
 it.each([
   ['bc62f5b', 'SIGTERM', false],
   ['bc62f5b', 'SIGKILL', false],
@@ -28,7 +37,7 @@ it.each([
   ['50064bc', 'SIGKILL', true],
 ] as const)(
   'opens a directory of %s after %s (restored: %s)',
-  TIMEOUT,
+  OLD_BUILD,
   async (commit, signal, isRestored) => {
     const release = await builtRelease(commit);
     const work = await scratch(onTestFinished);
@@ -57,72 +66,75 @@ it.each([
   },
 );
 
-it.each([
-  ['eefdbee', ['same', 'same keys']],
-  ['6dedf14', ['same', 'same keys']],
-  ['475e55d', ['same']],
-])(
-  'shares a directory with %s, and adds any content sums that it lacks',
-  TIMEOUT,
-  async (commit, matchesOfRelease) => {
-    const release = await builtRelease(commit);
-    const dataDir = await scratch(onTestFinished);
-    const matches = () => digestMatches(join(dataDir, 'member/snap/db'));
-    let expected: unknown = null;
-    // In the second round, the release changes ranges that have content sums.
-    for (const round of [0, 2]) {
-      const old = await startMember(dataDir, release);
-      if (expected !== null) expect(await readAll(old.client)).toEqual(expected);
-      await fill(old.client, round);
-      expected = await readAll(old.client);
-      await old.stop();
-      expect(await matches()).toEqual(matchesOfRelease);
+async function expectSharing(commit: string) {
+  const matchesOfRelease = ['eefdbee', '6dedf14'].includes(commit)
+    ? ['same', 'same keys']
+    : ['same'];
+  const release = await builtRelease(commit);
+  const dataDir = await scratch(onTestFinished);
+  const matches = () => digestMatches(join(dataDir, 'member/snap/db'));
+  let expected: unknown = null;
+  // In the second round, the release changes ranges that have content sums.
+  for (const round of [0, 2]) {
+    const old = await startMember(dataDir, release);
+    if (expected !== null) expect(await readAll(old.client)).toEqual(expected);
+    await fill(old.client, round);
+    expected = await readAll(old.client);
+    await old.stop();
+    expect(await matches()).toEqual(matchesOfRelease);
 
-      const ours = await startMember(dataDir, PROJECT, ['--ext-scrub-interval=100ms']);
-      expect(await readAll(ours.client)).toEqual(expected);
-      const metrics = async () => (await fetch(`${ours.url}/metrics`)).text();
-      await expect.poll(metrics).toMatch(/^etcd_ext_storage_last_scrub_timestamp_seconds [1-9]/m);
-      await fill(ours.client, round + 1);
-      expected = await readAll(ours.client);
-      await ours.stop();
-      expect(await matches()).toEqual(['same']);
-      expect(old.program.log + ours.program.log).not.toMatch(/corrupt in|damaged|rebuil/);
+    const ours = await startMember(dataDir, PROJECT, ['--ext-scrub-interval=100ms']);
+    expect(await readAll(ours.client)).toEqual(expected);
+    const metrics = async () => (await fetch(`${ours.url}/metrics`)).text();
+    await expect.poll(metrics).toMatch(/^etcd_ext_storage_last_scrub_timestamp_seconds [1-9]/m);
+    await fill(ours.client, round + 1);
+    expected = await readAll(ours.client);
+    await ours.stop();
+    expect(await matches()).toEqual(['same']);
+    expect(old.program.log + ours.program.log).not.toMatch(/corrupt in|damaged|rebuil/);
+  }
+}
+
+const SHARES = 'shares a directory with %s, and adds any content sums that it lacks';
+it.each(RELEASES.slice(RELEASES.indexOf('eefdbee'), -1))(SHARES, OLD_BUILD, expectSharing);
+it.each([NEWEST_RELEASE])(SHARES, expectSharing);
+
+it(
+  'etcdutl leaves a directory of 50064bc to that release unless it writes',
+  OLD_BUILD,
+  async () => {
+    const release = await builtRelease('50064bc');
+    const work = await scratch(onTestFinished);
+    const dataDir = join(work, 'data');
+    const first = await startMember(dataDir, release);
+    await fill(first.client, 0);
+    const expected = await readAll(first.client);
+    const restore = ['snapshot', 'restore', dataDir, '--data-dir', join(work, 'restored')];
+    for (const args of [['verify', dataDir, '--timeout=1ms'], restore]) {
+      await expect(tool('etcdutl', args)).rejects.toThrow('another process uses');
     }
+    await first.stop();
+    const check = ['migrate', '--data-dir', dataDir, '--target-version=3.7'];
+    for (const args of [['verify', dataDir], ['hashkv', dataDir], check, restore]) {
+      await tool('etcdutl', args);
+    }
+    const second = await startMember(dataDir, release);
+    expect(await readAll(second.client)).toEqual(expected);
+    await second.stop();
+    let log = '';
+    const output = {
+      out() {},
+      err: (line: string) => {
+        log += line;
+      },
+    };
+    expect(await execute(etcdutl, ['defrag', '--data-dir', dataDir], output)).toBe(0);
+    expect(log).toContain('earlier releases cannot open it');
+    await expectWhole(dataDir, expected);
   },
 );
 
-it('etcdutl leaves a directory of 50064bc to that release unless it writes', TIMEOUT, async () => {
-  const release = await builtRelease('50064bc');
-  const work = await scratch(onTestFinished);
-  const dataDir = join(work, 'data');
-  const first = await startMember(dataDir, release);
-  await fill(first.client, 0);
-  const expected = await readAll(first.client);
-  const restore = ['snapshot', 'restore', dataDir, '--data-dir', join(work, 'restored')];
-  for (const args of [['verify', dataDir, '--timeout=1ms'], restore]) {
-    await expect(tool('etcdutl', args)).rejects.toThrow('another process uses');
-  }
-  await first.stop();
-  const check = ['migrate', '--data-dir', dataDir, '--target-version=3.7'];
-  for (const args of [['verify', dataDir], ['hashkv', dataDir], check, restore]) {
-    await tool('etcdutl', args);
-  }
-  const second = await startMember(dataDir, release);
-  expect(await readAll(second.client)).toEqual(expected);
-  await second.stop();
-  let log = '';
-  const output = {
-    out() {},
-    err: (line: string) => {
-      log += line;
-    },
-  };
-  expect(await execute(etcdutl, ['defrag', '--data-dir', dataDir], output)).toBe(0);
-  expect(log).toContain('earlier releases cannot open it');
-  await expectWhole(dataDir, expected);
-});
-
-it('a new directory survives a start of each release with an older format', TIMEOUT, async () => {
+it('a new directory survives a start of each release with an older format', OLD_BUILD, async () => {
   const dataDir = await scratch(onTestFinished);
   const { client, stop } = await startMember(dataDir, PROJECT);
   await fill(client, 0);

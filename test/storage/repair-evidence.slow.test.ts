@@ -244,7 +244,9 @@ it('refuses a WAL that ends before the recorded digest', async () => {
   await expect(node.start()).rejects.toThrow(/truncated or lost.*was applied/);
 });
 
-it('shares directories with eefdbee, and checks their repair against the backend', async () => {
+it('shares directories with eefdbee, and checks their repair against the backend', {
+  tags: 'ci-long',
+}, async () => {
   const node = await newNode();
   await node.start();
   await node.etcd.client.put('large', VALUE);

@@ -8,10 +8,14 @@ import { cached } from './cache.mjs';
 const run = promisify(execFile);
 const ROOT = join(import.meta.dirname, '../..');
 
-export const RELEASES = ['bc62f5b', '50064bc', 'eefdbee', '6dedf14', '475e55d'];
+export const RELEASES = ['bc62f5b', '50064bc', 'eefdbee', '6dedf14', '475e55d', '91097d9b'];
+export const NEWEST_RELEASE = RELEASES.at(-1);
 
 /** @param {string} commit */
 export function builtRelease(commit) {
+  if (process.env['NEWEST_RELEASE_ONLY'] && commit !== NEWEST_RELEASE) {
+    throw new Error(`.ci/run does not build ${commit}: use its recording, or tag the test ci-long`);
+  }
   return cached(`etcd-node-releases/${commit}`, async (path) => {
     const options = { cwd: path, timeout: 600_000, maxBuffer: 1 << 24 };
     await mkdir(path);

@@ -1,5 +1,5 @@
 // The package keeps every entry point, program, export, type and option that was released.
-import { execFileSync, spawnSync } from 'node:child_process';
+import { spawnSync } from 'node:child_process';
 import {
   copyFileSync,
   existsSync,
@@ -11,8 +11,10 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { describe, expect, it } from 'vitest';
-import { builtRelease, RELEASES } from '../../support/releases.mjs';
+import { expect, it } from 'vitest';
+import { RELEASES } from '../../support/releases.mjs';
+import { recordedSurface, unpack } from './recordings.ts';
+import { exportsOf, IMPORTS, manifestOf } from './surface.ts';
 
 const ROOT = join(import.meta.dirname, '../../..');
 const TIMEOUT = { timeout: 600_000 };
@@ -20,18 +22,6 @@ const TYPE_ARGUMENTS: Readonly<Record<string, string>> = {
   Operation: '<string>',
   Outcome: '<[], []>',
 };
-
-function manifestOf(checkout: string): { bin: Record<string, string>; exports: object } {
-  return JSON.parse(readFileSync(join(checkout, 'package.json'), 'utf8'));
-}
-
-/** The kind of each export, by name, as a program in the checkout gets it from `expression`. */
-function exportsOf(checkout: string, expression: string): object {
-  const script = `Promise.resolve(${expression}).then((all) => console.log(JSON.stringify(
-    Object.entries(all).map(([name, value]) => [name, typeof value]))))`;
-  const options = { cwd: checkout, encoding: 'utf8', timeout: 60_000 } as const;
-  return Object.fromEntries(JSON.parse(execFileSync(process.execPath, ['-e', script], options)));
-}
 
 /** What the compiler reports about lines in which `Old` is the release and `New` this build. */
 function compile(release: string, lines: readonly string[]): string {
@@ -54,19 +44,23 @@ function compile(release: string, lines: readonly string[]): string {
     .stdout;
 }
 
-describe.each(RELEASES)('since %s', TIMEOUT, (commit) => {
-  it('keeps its programs and entry points', async () => {
-    const [before, now] = [manifestOf(await builtRelease(commit)), manifestOf(ROOT)];
-    expect(now.bin).toMatchObject(before.bin);
-    expect(Object.values(now.bin).filter((path) => !existsSync(join(ROOT, path)))).toEqual([]);
-    expect(Object.keys(now.exports)).toEqual(expect.arrayContaining(Object.keys(before.exports)));
-  });
+const before = recordedSurface();
 
-  it.each([`import('etcd-node')`, `require('etcd-node')`])('keeps %s', async (expression) => {
-    const before = exportsOf(await builtRelease(commit), expression);
-    expect(before).toHaveProperty('startEtcd', 'function');
-    expect(exportsOf(ROOT, expression)).toMatchObject(before);
-  });
+it('has a recording of every release', () => {
+  expect(before.releases, 'npm run record-releases').toEqual(RELEASES);
+});
+
+it('keeps its programs and entry points', () => {
+  const now = manifestOf(ROOT);
+  expect(now.bin).toMatchObject(before.bin);
+  expect(Object.values(now.bin).filter((path) => !existsSync(join(ROOT, path)))).toEqual([]);
+  expect(Object.keys(now.exports)).toEqual(expect.arrayContaining([...before.entryPoints]));
+});
+
+it.each(IMPORTS)('keeps %s', (expression) => {
+  const released = before.exports[expression] ?? {};
+  expect(released).toHaveProperty('startEtcd', 'function');
+  expect(exportsOf(ROOT, expression)).toMatchObject(released);
 });
 
 // etcd-node/vitest loads only inside vitest: see test/package/projects.slow.test.ts.
@@ -80,7 +74,8 @@ it.each([
 });
 
 it('keeps the types and options of 50064bc', TIMEOUT, async () => {
-  const release = await builtRelease('50064bc');
+  const release = await unpack('declarations');
+  symlinkSync(join(ROOT, 'node_modules'), join(release, 'node_modules'));
   const reference = readFileSync(join(release, 'docs/api.md'), 'utf8');
   const names = reference.match(/(?<=^(?:interface|type|class) )\w+/gm) ?? [];
   expect(names).toHaveLength(50);

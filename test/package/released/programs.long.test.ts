@@ -1,5 +1,5 @@
-// With this build, the newest release's client and test kit tests pass, and every release's tests
-// compile and its doc examples run. slow-programs.long.test.ts runs the remaining tests.
+// With this build, the newest release's client and test kit tests compile and pass, and its doc
+// examples run. slow-programs.long.test.ts runs the remaining tests.
 import { appendFile, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { it } from 'vitest';
@@ -7,25 +7,22 @@ import { builtRelease, RELEASES } from '../../support/releases.mjs';
 import { CONTRADICTIONS } from './contradictions.ts';
 import { breaks } from './exceptions.ts';
 import { compile, projectOf, runExamples, runTests } from './project.ts';
-import { expectTestsToPass, SUITES } from './suites.ts';
+import { expectProgramsToRun, expectTestsToPass } from './suites.ts';
 
 const TIMEOUT = { timeout: 1_200_000 };
+const LONG = { ...TIMEOUT, tags: 'ci-long' };
 
-it.concurrent.for(RELEASES.slice(-1))('passes the tests of %s', TIMEOUT, (commit, { expect }) =>
+it.concurrent.for(RELEASES.slice(-1))('passes the tests of %s', LONG, (commit, { expect }) =>
   expectTestsToPass(commit, expect),
 );
 
-it.concurrent('compiles and runs the programs of each release', TIMEOUT, async ({ expect }) => {
-  for (const commit of RELEASES) {
-    await using project = await projectOf(commit);
-    const compiled = await compile(project, SUITES[commit].files);
-    const programs = await runExamples(project);
-    expect.soft(breaks([...compiled, ...programs], []), commit).toEqual([]);
-    expect.soft(programs, commit).toHaveLength(SUITES[commit].programs);
-  }
-});
+it.concurrent.for(RELEASES.slice(-1))(
+  'compiles and runs the programs of %s',
+  TIMEOUT,
+  (commit, { expect }) => expectProgramsToRun(commit, expect),
+);
 
-it('reports a build that behaves or compiles differently', TIMEOUT, async ({ expect }) => {
+it('reports a build that behaves or compiles differently', LONG, async ({ expect }) => {
   await using project = await projectOf('eefdbee');
   await appendFile(
     join(project.dir, 'dist/index.mjs'),
@@ -62,7 +59,7 @@ it('reports a build that behaves or compiles differently', TIMEOUT, async ({ exp
   }
 });
 
-it('replaces only texts on which the two releases disagree', TIMEOUT, async ({ expect }) => {
+it('replaces only texts on which the two releases disagree', LONG, async ({ expect }) => {
   for (const [path, texts] of Object.entries(CONTRADICTIONS)) {
     const before = await readFile(join(await builtRelease('50064bc'), path), 'utf8');
     const after = await readFile(join(await builtRelease('eefdbee'), path), 'utf8');

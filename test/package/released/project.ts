@@ -8,6 +8,7 @@ import { promisify } from 'node:util';
 import { codeOf } from '../../support/markdown.ts';
 import { builtRelease } from '../../support/releases.mjs';
 import { CONTRADICTIONS } from './contradictions.ts';
+import { movedIn91097d9b } from './moves.ts';
 
 const ROOT = join(import.meta.dirname, '../../..');
 const RUN_MS_MAX = 900_000;
@@ -76,6 +77,8 @@ const INTERNAL_PARTS: Readonly<Record<string, readonly RegExp[]>> = {
   'test/kit/rewind.test.ts': [
     /type EmbeddedEtcd, type Etcd, |, vi(?= \})|^const memberOf .*/gm,
     /^it\('compares again after a write.*?^\}\);/ms,
+    /^it\.each\(\[false, true\]\)\(\s*'compares again after a write.*?^\);/ms,
+    /^ {2}it\('leaves out a key whose lease expires on the way.*?^ {2}\}\);/ms,
     /^ {2}it\('of the store does not matter.*?^ {2}\}\);/ms,
   ],
 };
@@ -100,13 +103,13 @@ export async function projectOf(commit: string): Promise<Project> {
     cp(join(from, name), join(dir, name), { recursive: true });
   for (const name of ['src', 'test', 'docs', 'LICENSE', 'tsconfig.json']) await copy(release, name);
   // The package's manifest lets the project import it by name.
-  for (const name of ['dist', 'package.json']) await copy(ROOT, name);
+  for (const name of ['dist', 'proto', 'package.json']) await copy(ROOT, name);
   await symlink(join(ROOT, 'node_modules'), join(dir, 'node_modules'));
   for (const path of IMPLEMENTATION) {
     await rm(join(dir, 'src', path), { recursive: true, force: true });
   }
   const edit = async (path: string, old: RegExp | string, text: string): Promise<void> => {
-    const file = join(dir, path);
+    const file = join(dir, existsSync(join(dir, path)) ? path : movedIn91097d9b(path));
     if (existsSync(file)) await writeFile(file, (await readFile(file, 'utf8')).replace(old, text));
   };
   for (const [path, text] of Object.entries(PUBLIC_MODULES)) {
@@ -144,7 +147,8 @@ export async function projectOf(commit: string): Promise<Project> {
     /^ *expect\(missingOutput\(.*/m,
     'void [missingOutput, shown];',
   );
-  await writeFile(join(dir, 'test/stories.test.ts'), STORIES);
+  const stories = existsSync(join(dir, 'test/e2e')) ? STORIES : STORIES.replace('e2e', 'package');
+  await writeFile(join(dir, 'test/stories.test.ts'), stories);
   await mkdir(join(dir, 'bin'));
   const etcdctl = `#!/bin/sh\nexec node "$(dirname "$0")/../dist/etcdctl.js" "$@"\n`;
   await writeFile(join(dir, 'bin/etcdctl'), etcdctl, { mode: 0o755 });
@@ -168,7 +172,10 @@ async function examplesOf(release: string): Promise<Map<string, string>> {
         // Vitest stands in for Jest, which is not a dependency.
         .replace(`'@jest/globals'`, `'vitest'`)
         // Options in a variable need `as const`.
-        .replace(/^(const \w+ =) (\{.*\});$/gm, '$1 /** @type {const} */ ($2);');
+        .replace(/^(const \w+ =) (\{.*\});$/gm, '$1 /** @type {const} */ ($2);')
+        .replace(/(?<=const options of )\[.*\]/, '/** @type {const} */ ($&)')
+        // grpc-js has no types for a service that it loads at run time.
+        .replace(/loadPackageDefinition\(\w+\)/, '/** @type {any} */ ($&)');
       examples.set(`examples/${page.replace('.md', '')}-${i + 1}.${suffix}`, program);
     }
   }

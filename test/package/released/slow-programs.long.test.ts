@@ -13,8 +13,9 @@ import { expect, it } from 'vitest';
 import { referenceProgram } from '../../support/go-programs.mjs';
 import { RELEASES } from '../../support/releases.mjs';
 import { breaks } from './exceptions.ts';
+import { movedIn6dedf14, movedIn91097d9b } from './moves.ts';
 import { compile, projectOf, runTests } from './project.ts';
-import { expectTestsToPass, movedIn6dedf14 } from './suites.ts';
+import { expectProgramsToRun, expectTestsToPass } from './suites.ts';
 
 const CLIENT = [
   'test/compat/client-faults.test.ts',
@@ -32,6 +33,12 @@ it.for(RELEASES.slice(0, -1))('passes the tests of %s', { timeout: 1_200_000 }, 
   expectTestsToPass(commit, expect),
 );
 
+it.for(RELEASES.slice(0, -1))(
+  'compiles and runs the programs of %s',
+  { timeout: 1_200_000 },
+  (commit) => expectProgramsToRun(commit, expect),
+);
+
 it.for([
   { commit: '50064bc', part: 'client', files: CLIENT, tests: 54 },
   { commit: 'eefdbee', part: 'client', files: CLIENT, tests: 84 },
@@ -41,6 +48,8 @@ it.for([
   { commit: '6dedf14', part: 'test kit', files: FOURTH_KIT, tests: 60 },
   { commit: '475e55d', part: 'client', files: CLIENT, tests: 90 },
   { commit: '475e55d', part: 'test kit', files: FOURTH_KIT, tests: 60 },
+  { commit: '91097d9b', part: 'client', files: CLIENT.map(movedIn91097d9b), tests: 90 },
+  { commit: '91097d9b', part: 'test kit', files: FOURTH_KIT.map(movedIn91097d9b), tests: 60 },
 ])('keeps the $part of $commit', { timeout: 1_200_000 }, async ({ commit, files, tests }) => {
   await using project = await projectOf(commit);
   const env = {

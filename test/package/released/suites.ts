@@ -1,7 +1,8 @@
 // The quick client and test kit tests of each release. Each file has a successor in the next one.
 import type { ExpectStatic } from 'vitest';
 import { breaks, EXCEPTIONS } from './exceptions.ts';
-import { projectOf, runTests } from './project.ts';
+import { movedIn6dedf14, movedIn91097d9b } from './moves.ts';
+import { compile, projectOf, runExamples, runTests } from './project.ts';
 
 const FIRST = ['test/embed.test.ts', 'test/embed-cluster.test.ts', 'test/maintenance.test.ts'];
 const SECOND = [
@@ -48,12 +49,17 @@ const FIFTH = [
   'test/kit/reserved-ports.test.ts',
   'test/kit/rewind.test.ts',
 ];
-
-export function movedIn6dedf14(path: string): string {
-  return path
-    .replace(/^test\/(?=embed|runners|\w+-faults)/, 'test/kit/')
-    .replace('test/maintenance', 'test/member/maintenance');
-}
+const SIXTH = [
+  ...FIFTH.map(movedIn91097d9b),
+  'test/kit/behave-as.medium.test.ts',
+  'test/kit/call-hits.medium.test.ts',
+  'test/kit/call-spared.medium.test.ts',
+  'test/kit/cancelled-writes.test.ts',
+  'test/kit/embed-join.test.ts',
+  'test/kit/embed-leases.medium.test.ts',
+  'test/kit/embed-restart.medium.test.ts',
+  'test/kit/joint-changes.test.ts',
+];
 
 /** A release never changes, so the numbers of tests and of example programs are exact. */
 export const SUITES = {
@@ -62,6 +68,7 @@ export const SUITES = {
   eefdbee: { files: THIRD, tests: 271, programs: 4 },
   '6dedf14': { files: FOURTH, tests: 404, programs: 4 },
   '475e55d': { files: FIFTH, tests: 535, programs: 11 },
+  '91097d9b': { files: SIXTH, tests: 659, programs: 15 },
 };
 
 /** Runs the release's files and the examples that are tests. */
@@ -81,4 +88,16 @@ export async function expectTestsToPass(
   const exceptions = EXCEPTIONS.filter((exception) => exception.commit === commit);
   expect.soft(breaks(results, exceptions)).toEqual([]);
   expect(results).toHaveLength(tests);
+}
+
+/** Compiles the release's tests and examples, and runs the examples that are programs. */
+export async function expectProgramsToRun(
+  commit: keyof typeof SUITES,
+  expect: ExpectStatic,
+): Promise<void> {
+  await using project = await projectOf(commit);
+  const compiled = await compile(project, SUITES[commit].files);
+  const programs = await runExamples(project);
+  expect.soft(breaks([...compiled, ...programs], []), commit).toEqual([]);
+  expect.soft(programs, commit).toHaveLength(SUITES[commit].programs);
 }

@@ -1,0 +1,164 @@
+// The recordings agree with real builds of the releases. `npm run record-releases` sets UPDATE,
+// with which each test first writes its recording again.
+import { execFileSync } from 'node:child_process';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect, it, onTestFinished } from 'vitest';
+import { fill, startMember } from '../../storage/member.ts';
+import { scratch } from '../../storage/rows.ts';
+import { builtRelease, RELEASES } from '../../support/releases.mjs';
+import {
+  digestOf,
+  RECORDINGS,
+  recordedData,
+  recordedSurface,
+  type Surface,
+  unpack,
+  WITH_DATA,
+} from './recordings.ts';
+import {
+  commandsIn,
+  exportsOf,
+  helpOf,
+  IMPORTS,
+  type Method,
+  manifestOf,
+  namesIn,
+  statusesOf,
+} from './surface.ts';
+
+const IS_UPDATE = Boolean(process.env['UPDATE']);
+const TIMEOUT = { timeout: 1_200_000 };
+const NOT_FOUND = 404;
+const UNIMPLEMENTED = 12;
+/** Commands that their program's own help does not list. */
+const UNLISTED = [
+  ...['dev', 'run', 'lab'].map((name) => `etcd ${name}`),
+  ...['ls', 'history', 'diff', 'export', 'import', 'manual'].map((name) => `etcdctl ${name}`),
+];
+const PROXIES = ['etcd gateway', 'etcd grpc-proxy'];
+const SINCE_6DEDF14 = ['etcd serve', 'etcdctl du'];
+const FIRST = ['etcd', 'etcdutl'];
+const SECOND = [...FIRST, 'etcdctl', ...UNLISTED];
+const FOURTH = [...SECOND, ...PROXIES, ...SINCE_6DEDF14];
+/** Where the search for commands starts, and how many names it must find. */
+const COMMANDS = {
+  bc62f5b: [FIRST, 120],
+  '50064bc': [SECOND, 350],
+  eefdbee: [[...SECOND, ...PROXIES], 400],
+  '6dedf14': [FOURTH, 450],
+  '475e55d': [FOURTH, 450],
+  '91097d9b': [FOURTH, 450],
+} as const;
+
+const union = (a: readonly string[] | undefined, b: readonly string[]) => [
+  ...new Set([...(a ?? []), ...b]),
+];
+
+/** Safety: a later release must not overwrite what an earlier one promised. */
+function merge(earlier: object, later: object): object {
+  expect({ ...earlier, ...later }).toMatchObject(earlier);
+  return Object.assign(earlier, later);
+}
+
+function addExports(surface: Surface, release: string): void {
+  const { bin, exports } = manifestOf(release);
+  merge(surface.bin, bin);
+  surface.entryPoints = union(surface.entryPoints, Object.keys(exports));
+  for (const expression of IMPORTS) {
+    const found = exportsOf(release, expression);
+    expect(found).toHaveProperty('startEtcd', 'function');
+    surface.exports[expression] = merge(surface.exports[expression] ?? {}, found);
+  }
+}
+
+async function addCommands(surface: Surface, commit: keyof typeof COMMANDS): Promise<void> {
+  const [roots, namesMin] = COMMANDS[commit];
+  const commands = [...roots];
+  let names = 0;
+  for (const command of commands) {
+    const help = await helpOf(await builtRelease(commit), command);
+    names += namesIn(help).length;
+    surface.commands[command] = union(surface.commands[command], namesIn(help));
+    const children = commandsIn(help).filter((name) => name !== 'help');
+    commands.push(...children.map((name) => `${command} ${name}`));
+  }
+  expect(names, commit).toBeGreaterThan(namesMin);
+}
+
+async function addRoutes(surface: Surface, release: string): Promise<void> {
+  const methods: Method[] = (await import(join(release, 'src/codec/gen/methods.ts'))).methodSchemas;
+  const statuses = await statusesOf([process.execPath, join(release, 'dist/etcd.js')], methods);
+  const unknown = Object.entries(statuses).filter(([, status]) =>
+    [NOT_FOUND, UNIMPLEMENTED].includes(status),
+  );
+  expect(unknown.map(([path]) => path)).toEqual(['/v3/unknown', '/etcdserverpb.KV/Unknown']);
+  merge(surface.statuses, statuses);
+  for (const { path, post } of methods) surface.methods[path] = union(surface.methods[path], post);
+}
+
+function pack(name: string, cwd: string, files: readonly string[]): void {
+  const flags = ['--sparse', '--mtime=@0', '--owner=0', '--group=0', '--numeric-owner'];
+  execFileSync('tar', [...flags, '-cJf', join(RECORDINGS, `${name}.tar.xz`), ...files], { cwd });
+}
+
+it('has the surface of every release', TIMEOUT, async () => {
+  const surface: Surface = {
+    releases: RELEASES,
+    bin: {},
+    entryPoints: [],
+    exports: {},
+    commands: {},
+    methods: {},
+    statuses: {},
+  };
+  for (const commit of RELEASES) {
+    const release = await builtRelease(commit);
+    addExports(surface, release);
+    await addCommands(surface, commit);
+    if (commit !== RELEASES[0]) await addRoutes(surface, release);
+  }
+  if (IS_UPDATE) {
+    const text = JSON.stringify(surface, null, 1).replace(/\[[^\]]*\]/g, (list) =>
+      list.replace(/\n */g, ''),
+    );
+    writeFileSync(join(RECORDINGS, 'surface.json'), `${text}\n`);
+  }
+  expect(recordedSurface()).toEqual(surface);
+});
+
+it('has the declarations of 50064bc', TIMEOUT, async () => {
+  const release = await builtRelease('50064bc');
+  const declarations = readdirSync(join(release, 'dist/esm'), { recursive: true })
+    .map((path) => `dist/esm/${path}`)
+    .filter((path) => path.endsWith('.d.ts'));
+  expect(declarations).toContain('dist/esm/index.d.ts');
+  const files = ['docs/api.md', 'dist/esm/package.json', ...declarations.sort()];
+  if (IS_UPDATE) pack('declarations', release, files);
+  const textsIn = (root: string) => files.map((path) => readFileSync(join(root, path), 'utf8'));
+  expect(textsIn(await unpack('declarations'))).toEqual(textsIn(release));
+});
+
+/** Each directory has data from before a clean stop, and more from before a crash. */
+async function recordData(): Promise<void> {
+  const work = await scratch(onTestFinished);
+  for (const commit of WITH_DATA) {
+    for (const [round, signal] of (['SIGTERM', 'SIGKILL'] as const).entries()) {
+      const { client, stop } = await startMember(join(work, commit), await builtRelease(commit));
+      await fill(client, round);
+      writeFileSync(join(work, `${commit}.sha256`), await digestOf(client));
+      await stop(signal);
+    }
+  }
+  pack('data', work, readdirSync(work));
+}
+
+it('has data directories that their releases read as recorded', TIMEOUT, async () => {
+  if (IS_UPDATE) await recordData();
+  for (const commit of WITH_DATA) {
+    const { dataDir, digest } = await recordedData(commit);
+    const { client, stop } = await startMember(dataDir, await builtRelease(commit));
+    expect(await digestOf(client), commit).toBe(digest);
+    await stop();
+  }
+});
