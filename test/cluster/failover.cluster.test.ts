@@ -10,15 +10,12 @@ import { connect } from '../../src/index.ts';
 import { builtRelease } from '../support/releases.mjs';
 import { type Cluster, withCluster } from './support/cluster.ts';
 import type { Member } from './support/member.ts';
-import { findPrograms } from './support/programs.ts';
+import { findPrograms, type Program } from './support/programs.ts';
 
 const { tested, others, ctl } = await findPrograms();
 const go = must(others.at(-1), 'an etcd is installed');
-const released = {
-  ...tested,
-  label: 'etcd-node 0.4.0',
-  command: [process.execPath, `${await builtRelease('6dedf14')}/dist/etcd.js`],
-};
+/** On a busy machine, an election can outlast the timeout of a request. */
+const ALONE = { tags: 'ci-alone' };
 const UNKNOWN_OUTCOME = errors.timeoutDueToLeaderFail.message;
 const KEY = btoa('k');
 
@@ -90,7 +87,7 @@ async function errorsDuring(cluster: Cluster, fault: Fault): Promise<string[]> {
   return [...new Set(failures)];
 }
 
-describe('the clients of followers', () => {
+describe('the clients of followers', ALONE, () => {
   it.each(Object.keys(FAULTS) as Fault[])('see no error when the leader %s', (fault) =>
     withCluster({ ctl }, async (cluster) => {
       await cluster.found([tested, tested, tested]);
@@ -98,13 +95,19 @@ describe('the clients of followers', () => {
     }),
   );
 
-  it.each([go, released])('get an unknown outcome for writes that $label had', (program) =>
+  const expectUnknownOutcome = (program: Program) =>
     withCluster({ ctl }, async (cluster) => {
       await cluster.found([program, tested, tested]);
       const failures = await errorsDuring(cluster, 'drops off the network');
       expect(failures).toEqual([`kv/put: ${UNKNOWN_OUTCOME}`]);
-    }),
-  );
+    });
+
+  it(`get an unknown outcome for writes that ${go.label} had`, () => expectUnknownOutcome(go));
+
+  it('get an unknown outcome for writes that 0.4.0 had', { tags: 'ci-long' }, async () => {
+    const command = [process.execPath, `${await builtRelease('6dedf14')}/dist/etcd.js`];
+    await expectUnknownOutcome({ ...tested, label: 'etcd-node 0.4.0', command });
+  });
 
   it("lose no write through Go's etcd when the leader stops on SIGTERM", () =>
     withCluster({ ctl }, async (cluster) => {
@@ -120,7 +123,7 @@ from patroni.dcs.etcd3 import _raise_for_data
 try: _raise_for_data(json.loads(sys.argv[1]))
 except Exception as error: print(type(error).__name__)`;
 
-it("Go's client, ours and Patroni do not take an unknown outcome for a refusal", () =>
+it("Go's client, ours and Patroni do not take an unknown outcome for a refusal", ALONE, () =>
   // Time for the clients to send their writes before the followers miss the leader.
   withCluster({ ctl, flags: ['--election-timeout=3000'] }, async (cluster) => {
     await cluster.found([go, tested, tested]);
@@ -141,25 +144,30 @@ it("Go's client, ours and Patroni do not take an unknown outcome for a refusal",
     // Patroni handles it as any request that timed out.
     const name = execFileSync('/usr/bin/python3', ['-c', PATRONI_CLASS, JSON.stringify(json)]);
     expect(name.toString().trim()).toBe('Unavailable');
-  }));
+  }),
+);
 
-it('writes that waited at a stopped follower succeed, although its streams have timed out', () =>
-  withCluster({ ctl }, async (cluster) => {
-    await cluster.found([tested, tested, tested]);
-    const leader = await cluster.leader();
-    const follower = must(cluster.followersOf(leader)[0], 'there is a follower');
-    // On an open gRPC connection, the member reads the writes before the ends of its streams.
-    await using client = connect(follower.endpoint, { timeoutMs: 30_000 });
-    await client.put('k', 'first');
-    const timeouts = (): number =>
-      leader.log.split(/reader-type":"stream Message".*timeout/).length;
-    const before = timeouts();
-    follower.freeze();
-    const puts = Promise.all(['a', 'b', 'c'].map((key) => client.put(key, 'v')));
-    await expect.poll(timeouts).toBeGreaterThan(before);
-    follower.thaw();
-    expect(await puts).toHaveLength(3);
-  }));
+it(
+  'writes that waited at a stopped follower succeed, although its streams have timed out',
+  ALONE,
+  () =>
+    withCluster({ ctl }, async (cluster) => {
+      await cluster.found([tested, tested, tested]);
+      const leader = await cluster.leader();
+      const follower = must(cluster.followersOf(leader)[0], 'there is a follower');
+      // On an open gRPC connection, the member reads the writes before the ends of its streams.
+      await using client = connect(follower.endpoint, { timeoutMs: 30_000 });
+      await client.put('k', 'first');
+      const timeouts = (): number =>
+        leader.log.split(/reader-type":"stream Message".*timeout/).length;
+      const before = timeouts();
+      follower.freeze();
+      const puts = Promise.all(['a', 'b', 'c'].map((key) => client.put(key, 'v')));
+      await expect.poll(timeouts).toBeGreaterThan(before);
+      follower.thaw();
+      expect(await puts).toHaveLength(3);
+    }),
+);
 
 describe('a silent host', () => {
   async function founders(cluster: Cluster) {

@@ -46,6 +46,7 @@ it('keeps serving while certificates and CAs are rotated', async () => {
     peerCertFile: certFile,
     peerKeyFile: keyFile,
     peerTrustedCaFile: files.trustedCaFile,
+    time: 'manual',
     heartbeatInterval: 100,
     electionTimeout: 1000,
   });
@@ -67,5 +68,6 @@ it('keeps serving while certificates and CAs are rotated', async () => {
 
   // A member that comes back dials and is dialled with nothing but what is there now.
   await cluster.restart('m1');
+  await cluster.leader();
   await put(urls[0] ?? '', next, next.issue());
 });

@@ -1,5 +1,6 @@
 // Plays a leader's crash, silence, isolation and handover on Go's etcd and on this server. With
 // `behaveAs: '3.7'` the same calls must meet the same kinds of error, and without it they do not.
+/** @module-tag ci-long */
 import { expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { startCluster } from '../../src/index.ts';

@@ -37,7 +37,7 @@ describe('a cluster of three in memory', () => {
   });
 
   it('goes on without its leader, which catches up when it comes back', async () => {
-    await using cluster = await startCluster(3, FAST);
+    await using cluster = await startCluster(3, { ...FAST, time: 'manual' });
     const first = await cluster.leader();
     await put(first, 'k/a');
     await cluster.stop(first.name);

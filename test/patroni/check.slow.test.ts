@@ -1,4 +1,4 @@
-// One short `lab patroni check`, and its refusals. Nothing here depends on the machine's speed.
+// One short `lab patroni check`, and its refusals. A check cannot judge on a busy machine.
 import { expect, it } from 'vitest';
 import { treatmentOf } from '../../src/cli/lab/check/settings-table.ts';
 import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
@@ -7,6 +7,7 @@ import { patroniFile, startCheck } from '../support/patroni-scenario.ts';
 
 it.runIf(isInstalled)(
   'checks one failure of a production file, and names what it could not test',
+  { timeout: LAB_MS_MAX, tags: 'ci-alone' },
   async () => {
     const parameters = { fsync: 'off', shared_preload_libraries: 'absent', max_connections: 77 };
     const dcs = { ttl: 120, loop_wait: 1, retry_timeout: 50 };
@@ -15,11 +16,9 @@ it.runIf(isInstalled)(
     await run.program.end(LAB_MS_MAX);
     const { output } = run.program;
     const [trial] = run.result.failures;
-    // A machine that was too busy must say so, and must not pass.
-    await run.expectExit(trial?.wasTooBusy ? 2 : 0);
+    expect(trial?.wasTooBusy, `the machine was too busy for a verdict:\n${output}`).toBe(false);
+    await run.expectExit(0);
     expect(run.file('lab1.pg1.log')).toContain('initialized a new cluster');
-    if (trial?.wasTooBusy)
-      return expect(output).toMatch(/^Findings:.*too busy.*^ERROR +postgres-crash/ms);
     expect(output).toMatch(/^PASS +postgres-crash +none .* yes/m);
     expect(trial?.verdict).toMatchObject({ lost: [], primary: 'pg1' });
     for (const text of [output, run.file('json'), run.file('xml'), run.file('html')]) {
@@ -28,7 +27,6 @@ it.runIf(isInstalled)(
       expect(text).toContain('PostgreSQL runs with 100');
     }
   },
-  LAB_MS_MAX,
 );
 
 it.runIf(isInstalled)('has each setting of the installed Patroni in its table', () => {

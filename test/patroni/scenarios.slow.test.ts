@@ -1,26 +1,26 @@
-// `lab patroni run` with each exit code. No expectation here depends on the machine's speed.
+// `lab patroni run` with each exit code. A lab that is starved of CPU cannot judge.
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
 import { ScenarioRun, shipped } from '../support/patroni-scenario.ts';
 
-/** A lab that was starved of CPU for seconds must not rule out a second primary. */
 async function expectStatuses(run: ScenarioRun, statuses: Record<string, string>): Promise<void> {
   await run.program.end(LAB_MS_MAX);
   const { record, checks, error } = run.result;
   expect(error).toBe(null);
-  const wasStarved = record?.blind.some(({ node }) => node === null) === true;
-  const expected = Object.entries(statuses).map(([text, status]) => ({
-    text,
-    status: wasStarved && /one-primary|same-leader/.test(text) ? 'unknown' : status,
-  }));
+  expect(
+    record?.blind.filter(({ node }) => node === null),
+    'times without CPU',
+  ).toEqual([]);
+  const expected = Object.entries(statuses).map(([text, status]) => ({ text, status }));
   expect(checks, run.program.output).toMatchObject(expected);
-  await run.expectExit(Object.values(statuses).includes('failed') ? 1 : wasStarved ? 2 : 0);
+  await run.expectExit(Object.values(statuses).includes('failed') ? 1 : 0);
 }
 
 it.runIf(isInstalled)(
   'a shipped scenario passes',
+  { timeout: LAB_MS_MAX, tags: 'ci-long' },
   async () => {
     const run = new ScenarioRun(['switchover', '--members', '1']);
     await expectStatuses(run, {
@@ -31,11 +31,11 @@ it.runIf(isInstalled)(
     expect(run.file('xml')).toContain('tests="4" failures="0"');
     expect(run.file('html')).toMatch(/ttl 60, loop_wait 2.*<td>pg2<td>promoted self/s);
   },
-  LAB_MS_MAX,
 );
 
 it.runIf(isInstalled)(
   'a scenario fails if it expects a failover where Patroni restarts PostgreSQL',
+  { timeout: LAB_MS_MAX, tags: 'ci-long' },
   async () => {
     const files = { 'crash.yml': `${shipped('postgres-crash')}  - new-leader\n` };
     const run = new ScenarioRun(['crash.yml', '--members', '1'], files);
@@ -46,7 +46,6 @@ it.runIf(isInstalled)(
     expect(run.program.output).toMatch(/^FAIL +new-leader: the primary was pg1 .* and pg1/m);
     expect(run.file('xml')).toContain('tests="5" failures="1"');
   },
-  LAB_MS_MAX,
 );
 
 it('a misspelt step is refused before anything starts, and replaces earlier results', async () => {
