@@ -45,9 +45,15 @@ describe.each([tested, ...newest])('beside $label', (other) => {
     await clusterOf(COMPACT, async (cluster) => {
       const { victim, id, leader } = await damaged(cluster);
       await cluster.restart(victim);
-      // Its own comparison only reports, and its hashes would delay the peers' compactions.
+      // Its own comparison only reports.
       await expect.poll(() => victim.log).toContain('members have different data');
+      // The alarm names no member if the victim has its hash before the sound follower does.
+      await victim.stop();
       await leader.api.must('KV/Compact', { revision: `${PAIRS + 1}` });
+      for (const member of cluster.members.filter((one) => one !== victim)) {
+        await expect.poll(() => member.log).toContain('finished scheduled compaction');
+      }
+      await cluster.restart(victim);
       expect(await alarms(cluster)).toBe(`memberID:${BigInt(`0x${id}`)} alarm:CORRUPT`);
       expect((await cluster.leader()).log).toContain('Detected compaction hash mismatch');
     });
