@@ -372,6 +372,12 @@ step(
     const hosts = [one, two, three];
     const leads = async (host: Host): Promise<boolean> =>
       (await curl(`https://${host.ip}:2379/metrics`)).includes('\netcd_server_is_leader 1\n');
+    // The stream of point 22 goes through the first host, which must therefore stay up.
+    if (await leads(one)) {
+      const id = (await machineMembers()).members.find(({ name }) => name === two.name)?.ID;
+      await operate(`etcdctl move-leader ${BigInt(id ?? 0).toString(16)}`);
+      await until('the new leader', async () => (await leads(two)) || null);
+    }
     const leader = (await Promise.all(hosts.map(leads))).indexOf(true);
     const host = hosts[leader] ?? one;
     const before = serviceOf(host);
@@ -387,11 +393,6 @@ step(
     await expectReady(await start(host), host);
     const { members } = await machineMembers();
     expect(members).toHaveLength(hosts.length);
-    // Only a host that the stream of point 22 does not go through may have been away meanwhile.
-    if (host === one) {
-      await watch?.close();
-      watch = null;
-    }
   },
 );
 
@@ -413,7 +414,7 @@ step('19: ends with success when it has removed itself', async () => {
 
 step('22, at the end: the stream has seen every event', async () => {
   const program = watch;
-  if (program === null) return;
+  if (program === null) throw new Error('the stream was not begun');
   for (let i = 0; i < COUNTED; i++) await operate(`etcdctl put /pg/pg-test/leader pg-test-${i}`);
   await program.saw(`pg-test-${COUNTED - 1}\n`);
   expect(program.output.match(/pg-test-\d/g)).toEqual(

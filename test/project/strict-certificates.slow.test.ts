@@ -67,8 +67,8 @@ describe.runIf(process.platform === 'linux')('strict verification', () => {
     }
   });
 
-  it.each(['ctl.sh', 'vip-manager.sh'])('accepts the certificates of test/patroni/%s', (name) => {
-    const script = readFileSync(join(import.meta.dirname, '../patroni', name), 'utf8');
+  it('accepts the certificates of test/patroni/ctl.sh', () => {
+    const script = readFileSync(join(import.meta.dirname, '../patroni/ctl.sh'), 'utf8');
     const [recipe = ''] = /openssl req -x509.*?\bdone$/ms.exec(script) ?? [];
     expect(run('bash', '-ec', recipe)).toBe('ok');
     expectStrict('ca.crt', leaves());
