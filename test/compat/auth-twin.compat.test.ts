@@ -29,7 +29,8 @@ describe.runIf(exact)('differential auth test', () => {
   afterAll(() => rm(dir, { recursive: true, force: true }));
 
   for (const tokens of ['simple', 'signed'] as const) {
-    it(`responds as etcd does with ${tokens} tokens`, { timeout: 3_600_000 }, async () => {
+    const tags = tokens === 'signed' ? ['ci-long'] : [];
+    it(`responds as etcd does with ${tokens} tokens`, { timeout: 3_600_000, tags }, async () => {
       const signed = tokens === 'signed';
       const kind = signed ? `jwt,sign-method=HS256,priv-key=${join(dir, 'secret')}` : 'simple';
       const flags = ['--bcrypt-cost=4', `--auth-token=${kind}`];

@@ -1,5 +1,6 @@
 // Runs the client's scenarios for members that crash mid-call against real processes: this server,
 // etcd, and an older etcd if one is on the PATH, with one member and with three.
+/** @module-tag ci-long */
 import { must } from '../../src/base/assert.ts';
 import { connect } from '../../src/index.ts';
 import { faultStories } from '../support/fault-stories.ts';

@@ -12,6 +12,8 @@ import { GrpcClient } from './client.ts';
 import { type CtlLine, SCRIPT } from './etcdctl-script.ts';
 
 const COMMAND_MS_MAX = 20_000;
+/** Many commands log in, and no output depends on the cost. */
+const FLAGS = ['--bcrypt-cost=4'];
 const { node, go, exact, ctls } = await findBinaries();
 
 /** Two programs with a server each, or one program with two servers. */
@@ -47,13 +49,15 @@ if (theirCtl !== undefined) {
 }
 
 function compare(name: string, sides: readonly [Side, Side]): void {
-  describe.runIf(exact)(name, { timeout: 600_000 }, () => {
+  // .ci/run drives this server with our etcdctl and with that of the reference etcd.
+  const tags = sides[0].command === node && sides[1].ctl === theirCtl ? [] : ['ci-long'];
+  describe.runIf(exact)(name, { timeout: 600_000, tags }, () => {
     const servers: Server[] = [];
 
     beforeAll(async () => {
       for (const { label, command } of sides) {
         if (command === null) throw new Error('no etcd to compare with: set ETCD_GO_CMD');
-        const server = await Server.start({ label, command, advertiseSelf: true });
+        const server = await Server.start({ label, command, advertiseSelf: true, flags: FLAGS });
         servers.push(server);
         const client = new GrpcClient(server.endpoint);
         await client.unary('Lease/LeaseGrant', { ID: '6699', TTL: '100000' });

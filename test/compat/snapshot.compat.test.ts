@@ -1,5 +1,6 @@
 // Checks this server's snapshots with etcd's tools: every etcdctl saves one, and it is inspected,
 // restored, and served by etcd with the same keys, leases and hash.
+/** @module-tag ci-long */
 import { execFile } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { mkdir, mkdtemp, readdir, readFile, rm } from 'node:fs/promises';

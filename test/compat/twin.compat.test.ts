@@ -10,7 +10,10 @@ const SEED = Number(process.env['SEED'] ?? 1);
 const OPERATIONS = Number(process.env['OPS'] ?? 20_000);
 const BUILD_MS_MAX = 400_000;
 
-describe('differential test', () => {
+describe('differential test', { tags: 'ci-long' }, () => compare(OPERATIONS));
+describe('short differential test', () => compare(5000));
+
+function compare(operations: number): void {
   const servers: Server[] = [];
 
   beforeAll(async () => {
@@ -28,11 +31,11 @@ describe('differential test', () => {
     const [ours, etcd] = servers;
     if (ours === undefined || etcd === undefined) throw new Error('servers are missing');
     const sides = [new Side(ours), new Side(etcd)] as const;
-    console.log(`seed ${SEED}, ${OPERATIONS} operations, ${ours.version} and ${etcd.version}`);
+    console.log(`seed ${SEED}, ${operations} operations, ${ours.version} and ${etcd.version}`);
     try {
-      const report = await new Twin({ sides, seed: SEED, operations: OPERATIONS }).run();
+      const report = await new Twin({ sides, seed: SEED, operations }).run();
       console.log(`revision ${report.revision}`, report.byMethod, report.allowed);
-      expect(report.operations).toBe(OPERATIONS);
+      expect(report.operations).toBe(operations);
     } catch (error) {
       for (const { label, running, log } of servers) {
         if (!running) console.error(`${label} has ended:\n${log.slice(-4000)}`);
@@ -42,4 +45,4 @@ describe('differential test', () => {
       for (const side of sides) side.close();
     }
   });
-});
+}

@@ -1,5 +1,6 @@
 /** Random test kit operations in every combination. `SEED` and `OPS` choose and lengthen a run. */
 
+/** @module-tag ci-long */
 import { it } from 'vitest';
 import { COMBINATIONS, runKitModel } from '../support/kit-model.ts';
 

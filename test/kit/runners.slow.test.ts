@@ -1,5 +1,6 @@
 /** The built package under real Jest and Vitest, with fake timers and DOM environments. */
 
+/** @module-tag ci-long */
 import { execFile } from 'node:child_process';
 import { mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';

@@ -1,5 +1,6 @@
 // The quick part of matrix.long.test.ts: the last commit, installed from its git URL and so built
 // by this Node, works on the oldest supported Node.
+/** @module-tag ci-long */
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

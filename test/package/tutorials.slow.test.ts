@@ -1,4 +1,5 @@
 // The quick tutorials. test/patroni/check-tutorial.long.test.ts follows the third.
+/** @module-tag ci-long */
 import { dirname } from 'node:path';
 import { it } from 'vitest';
 import { referenceProgram } from '../support/go-programs.mjs';

@@ -33,6 +33,8 @@ const PROGRAMS = new Map([
 const STATES = new Map([['docs/operating.md', 'test/project/operating-states.sh']]);
 /** What differs from run to run in a page's output. */
 const VARYING = new Map([['docs/calls.md', /\d+\.\d+s/g]]);
+/** Pages that take about a minute. */
+const LONG = ['docs/operating.md', 'docs/patroni-lab.md'];
 
 const pages = ['README.md', ...readdirSync(join(ROOT, 'docs')).map((name) => `docs/${name}`)];
 const withCommands = pages.filter(
@@ -81,7 +83,8 @@ describe('each command does what its page says', () => {
   for (const page of withCommands) {
     const needed = PROGRAMS.get(page) ?? [];
     const there = needed.every((name) => spawnSync(name, ['--version']).status === 0);
-    it.runIf(there)(page, { timeout: PAGE_MS_MAX }, async () => {
+    const tags = LONG.includes(page) ? ['ci-long'] : [];
+    it.runIf(there)(page, { timeout: PAGE_MS_MAX, tags }, async () => {
       const directory = await pageDirectory();
       for (const name of ['package.json', 'dist', 'proto', 'node_modules']) {
         symlinkSync(join(ROOT, name), join(directory, name));

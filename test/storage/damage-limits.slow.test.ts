@@ -1,5 +1,6 @@
 // Damage costs only what was damaged: members keep serving the rest, and heal from each other.
 // HEAL_SEEDS is the number of random cases for three members.
+/** @module-tag ci-long */
 import { rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterEach, describe, expect, it, vi } from 'vitest';

@@ -1,5 +1,6 @@
 // Each planted bug fails its test at the expected assertion. Without a patch, those tests are part
 // of the unit and slow suites.
+/** @module-tag ci-long */
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';
 import { promisify } from 'node:util';

@@ -1,4 +1,5 @@
 // Power loss on the real backend at every point of a recorded run. Needs Linux and strace.
+/** @module-tag ci-long */
 import { execFile } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { mkdir, readFile, rm, symlink } from 'node:fs/promises';

@@ -1,4 +1,4 @@
-/** The seeds that CI runs on every change. Even seeds are election storms. */
+/** The seeds that CI runs. Even seeds are election storms. */
 
 export const CI_SEEDS = { first: 1, last: 260 } as const;
 
@@ -40,7 +40,7 @@ const LOST_WRITE =
   /^((revision \d+ is|entry \d+ did) .* on another|a new leader has all|an index and a term name)/m;
 const EARLY = /^lease \d+ expired after/m;
 
-/** The planted bugs that CI checks on every change, with the failure that each must cause. */
+/** The planted bugs that the slow suite checks, with the failure that each must cause. */
 export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
   'a silent founder outlasts each attempt to publish': {
     mode: 'liveness',

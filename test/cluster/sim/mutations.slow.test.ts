@@ -1,4 +1,5 @@
 // The CI seeds must find these planted bugs, and for the right reason.
+/** @module-tag ci-long */
 import { it } from 'vitest';
 import { CI_MUTATIONS } from './ci-seeds.ts';
 import { findBug } from './find-bug.ts';

@@ -8,6 +8,7 @@ import {
   CI_SEEDS,
   EMPTIED_SEEDS,
   LIVENESS_SEEDS,
+  MODES,
   OPERATED_SEEDS,
 } from './ci-seeds.ts';
 import { MISTAKES, STARTS } from './operated/mistakes.ts';
@@ -25,7 +26,9 @@ const batches = Array.from(
   (_, i) => CI_SEEDS.first + i * SEEDS_PER_TEST,
 );
 
-describe('no acknowledged write is lost, histories are linearizable, clusters recover', () => {
+describe('no acknowledged write is lost, histories are linearizable, clusters recover', {
+  tags: 'ci-long',
+}, () => {
   it.each(batches)(
     `from seed %d on`,
     async (first) => {
@@ -80,6 +83,17 @@ describe('no acknowledged write is lost, histories are linearizable, clusters re
   });
 });
 
+it.each([
+  ['random', 60],
+  ['aimed', 10],
+  ['operated', 10],
+] as const)('the first %s seeds pass', async (mode, last) => {
+  for (let seed = 1; seed <= last; seed++) {
+    const { failure } = await simulate(seed, MODES[mode].options);
+    if (failure !== null) throw new Error(`${mode} seed ${seed}`, { cause: failure });
+  }
+});
+
 it('a quorum serves while all other members keep their faults', {
   timeout: TIMEOUT_MS,
 }, async () => {
@@ -111,6 +125,7 @@ it('a quorum serves while all other members keep their faults', {
 });
 
 it('aimed faults reach every rare state, and clusters survive', {
+  tags: 'ci-long',
   timeout: TIMEOUT_MS,
 }, async () => {
   const missing = new Set([
@@ -145,6 +160,7 @@ it('emptied disks lose no acknowledged write', { timeout: TIMEOUT_MS }, async ()
 });
 
 it("an operator's procedures raise no alarm, and mistakes do", {
+  tags: 'ci-long',
   timeout: TIMEOUT_MS,
 }, async () => {
   const steps = Object.keys({ ...PROCEDURES, ...MISTAKES, ...STARTS });
