@@ -5,17 +5,18 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 
 STAGE_SECONDS_MAX=${STAGE_SECONDS_MAX:-2700}
 PHASES=()
+# Shared by all worktrees.
+STATE=$(git rev-parse --path-format=absolute --git-common-dir)/ci || exit 1
+# If a script sets this, it does not repeat a stage that passed on the same commit.
+REMEMBER=
+. .ci/passed.sh
 
 # phase LANE...: phases run in order, and the lanes of one phase at the same time (in order with
 # SERIAL=1). A lane is a comma-separated sequence of stages, each NAME or NAME:ARGUMENT.
 phase() { PHASES+=("$*"); }
 
-# queue LANES STAGE...: a phase in which each lane takes the next stage that has not started.
-queue() {
-  local i lanes=() stages="${*:2}"
-  for ((i = 0; i < $1; i++)); do lanes+=("${stages// /,}"); done
-  phase "${lanes[@]}"
-}
+# queue STAGE...: prints a lane. A stage may be in several lanes: the first to reach it runs it.
+queue() { local IFS=,; echo "$*"; }
 
 # selected STAGES: those that the command line asks for, one per line.
 selected() {
@@ -27,24 +28,50 @@ selected() {
   done | awk '!seen[$0]++'
 }
 
+# Runs a stage, and writes its CPU time to the file $0. After a signal it waits for the stage's
+# cleanup and fails, whatever the stage's own status.
+TIMED='trap "exit 143" INT TERM HUP
+  bash .ci/stage "$@"
+  status=$?
+  LC_ALL=C; times >"$0"
+  exit $status'
+
 run_stage() {
-  local stage=$1 file=$LOGS/${1//[:\/]/-} started=$SECONDS result=ok
+  local stage=$1 file=$LOGS/${1//[:\/]/-} started=$SECONDS result=ok job cpu
   # mkdir is atomic, so only one lane of a queue gets the stage.
   mkdir "$file.taken" 2>/dev/null || return 0
+  if [ -z "${AGAIN:-}" ] && has_passed "$stage"; then
+    printf '%-6s %-20s earlier\n' ok "$stage" >"$file.result"
+    return
+  fi
+  forget "$stage"
   echo "==== $stage started at $SECONDS s"
-  timeout --verbose --kill-after 30 "$STAGE_SECONDS_MAX" bash .ci/stage ${stage/:/ } \
-    >"$file.log" 2>&1 </dev/null &
-  wait $! || result=FAILED
-  printf '%-6s %-16s %4d s\n' "$result" "$stage" $((SECONDS - started)) >"$file.result"
+  : >"$file.cpu"
+  # No stage outlives a SIGKILL, which would disturb the next run: setpriv notices the end of the
+  # lane, and the loop that of the runner.
+  setpriv --pdeathsig TERM timeout --verbose --kill-after 30 "$STAGE_SECONDS_MAX" \
+    bash -c "$TIMED" "$file.cpu" ${stage/:/ } >"$file.log" 2>&1 </dev/null &
+  job=$!
+  while kill -0 $job 2>/dev/null; do
+    kill -0 $$ 2>/dev/null || exit 130
+    sleep 0.2
+  done
+  wait $job || result=FAILED
+  [ $result != ok ] || remember "$stage" "$file.taken" >>"$file.log" || result=FAILED
+  cpu=$(awk -F '[ms ]+' '{ sum += 60 * ($1 + $3) + $2 + $4 } END { print int(sum) }' "$file.cpu")
+  local row=($result $((SECONDS - started)) "$cpu")
+  printf '%-6s %-20s %4d s, %4d s of CPU\n' $result "$stage" "${row[@]:1}" >"$file.result"
+  printf '%s\t%s\t%s\t%s\t%d\t%d\n' "$BEGAN" "$VERSION" "$stage" "${row[@]}" >>"$STATE/times.tsv"
   # The lock keeps the output of two stages apart.
   flock "$LOGS" cat "$file.log" - <<<"==== $(<"$file.result")"
 }
 
-stop_jobs_on_signal() { trap 'kill $(jobs -p) 2>/dev/null; wait; exit 130' INT TERM HUP; }
+stop_jobs() { kill $(jobs -p) 2>/dev/null; wait; }
+report_owed() { [ -z "$REMEMBER" ] || print_owed $(WANTED= selected "${PHASES[*]}"); }
 
 run_lane() {
   local stage
-  stop_jobs_on_signal
+  trap 'stop_jobs; exit 130' INT TERM HUP
   for stage in $(selected "$1"); do run_stage "$stage"; done
 }
 
@@ -63,6 +90,7 @@ summarize() {
     echo "$line"
     [[ $line == ok* ]] || failed+=("$stage")
   done
+  report_owed
   if [ ${#failed[@]} -gt 0 ]; then
     echo "FAILED: ${failed[*]} (logs in $LOGS)"
     return 1
@@ -71,18 +99,27 @@ summarize() {
   echo 'all stages passed'
 }
 
-# run_phases [STAGE...]
+# run_phases [--owed | STAGE...]
 run_phases() {
   local name lanes lane
+  if [ -n "$REMEMBER" ]; then
+    open_records || return
+    [ "$*" != --owed ] || { report_owed; return; }
+  fi
   for name in "$@"; do
     [ -z "$(WANTED=$name selected "${PHASES[*]}")" ] || continue
     echo "unknown stage $name; the stages are:" $(WANTED= selected "${PHASES[*]}") >&2
     return 2
   done
   WANTED=$*
+  # A result counts only on the commit's own build.
+  [ -z "$PASSED" ] || has_passed build || WANTED=${WANTED:+build $WANTED}
+  BEGAN=$(date -u +%FT%TZ) VERSION=$(git describe --always --dirty --exclude '*')
+  mkdir -p "$STATE" || return
   LOGS=$(mktemp -d -t etcd-ci-logs.XXXXXX) || return
   echo "Node $(node --version); running stages log to $LOGS"
-  stop_jobs_on_signal
+  report_owed
+  trap 'stop_jobs; report_owed; exit 130' INT TERM HUP
   for lanes in "${PHASES[@]}"; do
     for lane in $lanes; do
       run_lane "$lane" &

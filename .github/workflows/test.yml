@@ -53,7 +53,8 @@ jobs:
           cache: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: npm ci && npm run build
-      - run: .ci/run programs references compat etcdctl
+      - run: .ci/run programs references compat
+      - run: .ci/stage tagged compat
 
   release-files:
     if: github.ref_type == 'tag'
