@@ -137,8 +137,8 @@ export const limits = {
   snapshotsMax: 4,
   /** Most Hash and HashKV requests of clients that run at once. Each may scan the whole backend. */
   hashesMax: 16,
-  /** Snapshots, and separately hashes, that wait for their turn. Further ones are refused. */
-  scansQueuedMax: 1000,
+  /** Snapshots that wait for their turn. Further ones are refused. */
+  snapshotsQueuedMax: 1000,
   /** etcd: maximum number of snapshots in flight to peers. */
   snapshotsInflightMax: 16,
   /** Peer messages queued for the replica. Further ones are dropped, which Raft tolerates. */

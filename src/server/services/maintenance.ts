@@ -33,7 +33,7 @@ import { openImage } from '../../replica/snapshot-file.ts';
 import { hashDatabase } from '../../replica/state-hash.ts';
 import { compactionsFinished, type Defragmentation } from '../../upkeep/defragmentation.ts';
 import type { DatabaseSize } from '../../upkeep/space.ts';
-import { type Caller, LOCAL_CALLER } from '../calls/access.ts';
+import type { Caller } from '../calls/access.ts';
 import { drained, type Output, type Service } from '../calls/rpc.ts';
 import { headerAt, type ServiceContext } from './context.ts';
 import { logServingStatus, type Serving } from './grpc-health.ts';
@@ -62,13 +62,21 @@ export function createMaintenance(
   const { config, clock, yieldToLoop, log, replica, access } = context;
   const observer = context.observation.maintenance;
   const header = (revision?: Revision): ResponseHeader => headerAt(context, revision);
-  const hashes = new Slots(limits.hashesMax);
-  const timed = async <T>(work: () => Promise<T>, ended: (seconds: number) => void): Promise<T> => {
-    if (replica.stopping.aborted) throw errors.stopped;
+  let hashes = 0;
+  const hashing = async <T>(
+    work: () => Promise<T>,
+    ended: (seconds: number) => void,
+  ): Promise<T> => {
+    if (hashes >= limits.hashesMax) throw errors.tooManyRequests;
+    hashes++;
     const started = clock.monotonic();
-    const result = await work();
-    ended((clock.monotonic() - started) / 1000);
-    return result;
+    try {
+      const result = await work();
+      ended((clock.monotonic() - started) / 1000);
+      return result;
+    } finally {
+      hashes--;
+    }
   };
   /** Lists local damage as a CORRUPT alarm. Raising a real alarm would stop the whole cluster. */
   const withDamage = (alarms: readonly AlarmMember[]): readonly AlarmMember[] => {
@@ -117,18 +125,15 @@ export function createMaintenance(
       };
     },
 
-    hash: (_request, caller = LOCAL_CALLER) =>
-      hashes.run(caller, async () => {
-        await replica.flush();
-        const { revision } = replica.view().store;
-        const hash = await timed(() => hashDatabase(engine, yieldToLoop), observer.hashed);
-        return { header: header(revision), hash };
-      }),
+    async hash() {
+      await replica.flush();
+      const { revision } = replica.view().store;
+      const hash = await hashing(() => hashDatabase(engine, yieldToLoop), observer.hashed);
+      return { header: header(revision), hash };
+    },
 
-    async hashKV({ revision }, caller = LOCAL_CALLER) {
-      const result = await hashes.run(caller, () =>
-        timed(() => replica.hashKv(revision), observer.revisionHashed),
-      );
+    async hashKV({ revision }) {
+      const result = await hashing(() => replica.hashKv(revision), observer.revisionHashed);
       if (result instanceof EtcdError) throw result;
       const { hash, compactRevision, hashRevision, currentRevision } = result;
       return { header: header(currentRevision), hash, compactRevision, hashRevision };

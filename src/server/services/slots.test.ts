@@ -28,7 +28,7 @@ it('refuses a call if the queue is full, and frees the places of those that canc
   const run = (caller = new FakeCaller()) => slots.run(caller, () => nextTurn(++runs));
   const leaving = new FakeCaller();
   const first = run();
-  const queued = Array.from({ length: limits.scansQueuedMax }, () => run(leaving));
+  const queued = Array.from({ length: limits.snapshotsQueuedMax }, () => run(leaving));
   await expect(run()).rejects.toBe(errors.tooManyRequests);
   leaving.cancel();
   const failures = await Promise.all([...queued, run(leaving)].map((call) => call.catch((e) => e)));

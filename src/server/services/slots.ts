@@ -27,7 +27,7 @@ export class Slots {
 
   #wait(caller: Caller): Promise<void> {
     if (caller.cancelled) throw errors.contextCanceled;
-    if (this.#waiting.size >= limits.scansQueuedMax) throw errors.tooManyRequests;
+    if (this.#waiting.size >= limits.snapshotsQueuedMax) throw errors.tooManyRequests;
     return new Promise((resolve, reject) => {
       const start = (): void => {
         this.#waiting.delete(start);

@@ -279,11 +279,11 @@ const LIMITS: Record<string, Limit> = {
   ),
   'Concurrent snapshots': {
     ...refusing(unary, {}, (client) => client.rpc(Maintenance.Snapshot, {}), TOO_MANY),
-    lowered: { snapshotsMax: 0, scansQueuedMax: 0 },
+    lowered: { snapshotsMax: 0, snapshotsQueuedMax: 0 },
   },
   'Concurrent hashes': {
     ...refusing(unary, {}, (client) => client.rpc(Maintenance.Hash, {}), TOO_MANY),
-    lowered: { hashesMax: 0, scansQueuedMax: 0 },
+    lowered: { hashesMax: 0 },
   },
   'Queued password checks': {
     on: (transport) => unary(transport) && transport.isHttp2,

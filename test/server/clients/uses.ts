@@ -514,11 +514,11 @@ export const USES: readonly Use[] = [
   },
   {
     limits: ['Concurrent hashes'],
-    what: '48 requests for a hash arrive in one write',
+    what: '16 requests for a hash arrive in one write',
     async run(site) {
       await fillLarge(site, 4);
       const client = await site.client().connect();
-      const calls = await times(48, () => client.rpc(Maintenance.HashKV, { revision: 16 }));
+      const calls = await times(16, () => client.rpc(Maintenance.HashKV, { revision: 16 }));
       await site.atPeak(calls.length, limits.hashesMax);
       await succeed(calls);
       expect(new Set(calls.map(({ text }) => JSON.parse(text).hash)).size).toBe(1);
