@@ -9,4 +9,9 @@ export function benchmarkTool(): Promise<string>;
 export function pemFilesProgram(): Promise<string>;
 export function h2spec(): Promise<string>;
 /** The path of a Go main package at a version such as 1.2.3, built and cached under `name`. */
-export function goProgram(name: string, goPackage: string, version: string, modules?: readonly string[]): Promise<string>;
+export function goProgram(
+  name: string,
+  goPackage: string,
+  version: string,
+  modules?: readonly string[],
+): Promise<string>;
