@@ -148,6 +148,7 @@ async function run(config: Settings, launched: Launched, log: Log): Promise<void
     memory: null,
     pacesWatches: true,
     toleratesStalls: true,
+    failsOverFast: true,
     holdsCommits: true,
     wrapPeers: (peers) => peers,
     // etcdctl's transport loads much faster than grpc-js.

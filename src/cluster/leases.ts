@@ -15,7 +15,8 @@ import type { View } from '../replica/state-machine.ts';
 type Checkpointer = Pick<Replica, 'propose' | 'term'> & { view(): Pick<View, 'lessor'> };
 
 interface PrimaryLeasesDeps {
-  readonly replica: Checkpointer & Pick<Replica, 'commit' | 'isQuorumOverdue' | 'whenApplied'>;
+  readonly replica: Checkpointer &
+    Pick<Replica, 'commit' | 'isQuorumOverdue' | 'isUnconfirmed' | 'readBarrier' | 'whenApplied'>;
   /** The replica's `leaseClock`. */
   readonly clock: Pick<Clock, 'monotonic'>;
   /** Whether remaining TTLs are replicated (feature gate `LeaseCheckpoint`). */
@@ -51,14 +52,20 @@ export function createPrimaryLeases({
   checkpoints,
 }: PrimaryLeasesDeps): PrimaryLeases {
   const caughtUp = (): Promise<void> => replica.whenApplied(replica.commit);
+  const extend = (id: LeaseId): void => replica.view().lessor.extend(id, clock.monotonic());
   return {
     caughtUp,
-
-    extend: (id) => replica.view().lessor.extend(id, clock.monotonic()),
+    extend,
 
     async renew(id) {
       // Safety: a successor would not know of this renewal.
       if (replica.isQuorumOverdue) throw errors.notPrimaryLessor;
+      // Safety: a successor adds only one election timeout to each lease. After the barrier, none
+      // was elected before this request.
+      if (replica.isUnconfirmed) {
+        extend(id);
+        await replica.readBarrier().catch(asNotPrimary);
+      }
       const { lessor } = replica.view();
       // Check before renewing: the renewal clears the checkpoint, though only on this member.
       const isCheckpointed = checkpoints && mayHaveCheckpoint(lessor.get(id));
@@ -70,7 +77,7 @@ export function createPrimaryLeases({
     },
 
     renewNow(id) {
-      if (replica.isQuorumOverdue) return null;
+      if (replica.isQuorumOverdue || replica.isUnconfirmed) return null;
       const { lessor } = replica.view();
       // Clearing a checkpoint on the other members takes a proposal, so `renew` is needed.
       if (mayHaveCheckpoint(lessor.get(id))) return null;
@@ -111,8 +118,12 @@ async function clearCheckpoint(replica: Checkpointer, id: LeaseId): Promise<void
   try {
     await proposeCheckpoints(replica, [{ id, remainingTtl: 0 }]);
   } catch (error) {
-    throw error instanceof EtcdError ? errors.notPrimaryLessor : error;
+    asNotPrimary(error);
   }
+}
+
+function asNotPrimary(error: unknown): never {
+  throw error instanceof EtcdError ? errors.notPrimaryLessor : error;
 }
 
 async function proposeCheckpoints(

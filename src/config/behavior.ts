@@ -20,6 +20,8 @@ export interface Behavior {
   readonly toleratesStalls: boolean;
   /** A45: Raft keeps running while the WAL syncs. */
   readonly runsDuringSync: boolean;
+  /** A51: a leader that refuses connections is replaced before the election timeout. */
+  readonly failsOverFast: boolean;
   /** A3: a defragmentation waits for compactions, and blocks no call. */
   readonly defragmentsOnline: boolean;
   /** A18: a failed `Lock` or `Campaign` always removes its key. */
@@ -38,6 +40,7 @@ function allSwitches(isOn: boolean): Behavior {
     rescuesWrites: isOn,
     toleratesStalls: isOn,
     runsDuringSync: isOn,
+    failsOverFast: isOn,
     defragmentsOnline: isOn,
     leavesLockQueue: isOn,
     rechecksWatches: isOn,

@@ -501,6 +501,11 @@ export const extensionFlags = {
     0,
     'Time between background checks of all data on disk; 0 means 1h, negative disables them.',
   ),
+  'ext-disable-fast-failover': bool(
+    false,
+    'Wait for the election timeout, as etcd does, even if the leader has closed its connections ' +
+      'and refuses new ones.',
+  ),
   'ext-wal-sync-in-pool': bool(
     false,
     'Never sync the WAL on the event loop, so that /livez and /metrics respond even if the disk ' +

@@ -40,6 +40,8 @@ interface MemberOptions extends NetworkOptions {
   readonly pacesWatches?: boolean;
   /** Keeps stalls from expiring leases. Must be off if a test pauses the member or skips time. */
   readonly toleratesStalls?: boolean;
+  /** Replaces a dead leader before the election timeout, if the settings allow it. */
+  readonly failsOverFast?: boolean;
   /** All initial members start together and empty, so none looks for an earlier history. */
   readonly bootstrapsTogether?: boolean;
   /** Called when a disk failure or a bug has stopped the replica. The member should be closed. */
@@ -112,6 +114,7 @@ export async function openMember(options: MemberOptions): Promise<OpenedMember> 
         bootstrapsTogether: options.bootstrapsTogether ?? false,
         pacesWatches: options.pacesWatches ?? false,
         toleratesStalls: options.toleratesStalls,
+        failsOverFast: options.failsOverFast,
         openJoiner:
           join && ((parts) => join.systemJoiner(parts, frontend, security, options.openChannel)),
         stopping,

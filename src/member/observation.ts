@@ -356,9 +356,16 @@ function replicaObserver(
       server.proposalsFailedTotal.inc();
     },
     campaignRefused: (reason, term) => log.info('cannot campaign', { term, reason }),
-    gaveWay(successor) {
-      log.warn('giving up leadership, because the followers sync faster than the local disk', {
-        'successor-id': hexId(successor),
+    gaveWay(successor, reason) {
+      const cause =
+        reason === 'slower'
+          ? 'the followers sync faster than the local disk'
+          : 'writes are stuck, and the other members may be a quorum';
+      log.warn(`giving up leadership, because ${cause}`, { 'successor-id': hexId(successor) });
+    },
+    leaderForgotten(leader) {
+      log.warn('seeking a new leader, because the current one refuses connections', {
+        'leader-id': hexId(leader),
       });
     },
     messageRefused({ type, from }, error) {

@@ -32,6 +32,7 @@ export interface MemberPorts extends RuntimePorts {
   readonly observation: Observation;
   readonly pacesWatches?: boolean;
   readonly toleratesStalls?: boolean | undefined;
+  readonly failsOverFast?: boolean | undefined;
   readonly probe?: Probe;
   /** Set for `--ext-join`. It is passed in, so that other members do not load the client. */
   readonly openJoiner?: ((parts: JoinerParts) => SelfJoin) | undefined;

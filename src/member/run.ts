@@ -199,6 +199,7 @@ async function openParts(options: RunOptions): Promise<Parts> {
     },
     checkpointSizes: probe?.checkpointSizes,
     toleratesStalls: options.toleratesStalls && behaviorOf(options.config).toleratesStalls,
+    failsOverFast: options.failsOverFast && allowsFastFailover(options.config),
     auth,
     v2: v2Backend,
     start: () => options.joiner?.start() ?? startOf(options, peerClient),
@@ -356,4 +357,9 @@ async function tryTransferLeadership(leaderTransfer: LeaderTransfer, log: Log): 
     if (!(error instanceof EtcdError)) throw error;
     log.warn('leadership transfer failed', { error: error.message });
   }
+}
+
+/** Without pre-vote, one member's broken link would cause an election. */
+function allowsFastFailover(config: Settings): boolean {
+  return config.preVote && !config.extDisableFastFailover && behaviorOf(config).failsOverFast;
 }

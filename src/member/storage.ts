@@ -37,6 +37,7 @@ export interface StorageOptions
       | 'v2'
       | 'checkpointSizes'
       | 'toleratesStalls'
+      | 'failsOverFast'
       | 'onFatal'
       | 'onRemoved'
     > {

@@ -31,6 +31,8 @@ export interface PeerContext {
   readonly unreachable: (id: MemberId) => void;
   /** Called when an inbound stream or its dial ends. The transport then ticks faster to redial. */
   readonly streamEnded: () => void;
+  /** Called when a peer turns a connection away. */
+  readonly refused: () => void;
   /** Called when a peer responds that this member was removed from the cluster. */
   readonly removed: () => void;
   readonly boundary: Boundary;

@@ -15,6 +15,7 @@
 
 import type { Index, MemberId } from '../base/types.ts';
 import type { Message } from '../raft/messages.ts';
+import { withoutStamp } from '../raft/stamps.ts';
 import type { PeerContext } from './context.ts';
 import { HeldMessages, type Outlet } from './held-messages.ts';
 
@@ -198,7 +199,7 @@ export class Pacer {
 
 function isRound(message: Message): message is Round {
   if (message.type === 'app') return message.entries.length > 0;
-  return message.type === 'heartbeat' && message.context.length > 0;
+  return message.type === 'heartbeat' && withoutStamp(message.context).length > 0;
 }
 
 /**

@@ -9,7 +9,7 @@ import { limits } from '../base/limits.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import { encodeMessage } from '../codec/raftpb.ts';
 import type { Message } from '../raft/messages.ts';
-import type { SnapMessage } from '../raft/peers.ts';
+import type { LinkState, SnapMessage } from '../raft/peers.ts';
 import {
   type Failure,
   type PeerContext,
@@ -42,6 +42,8 @@ export class Peer {
   readonly #pipeline: Pipeline;
   readonly #closing = new AbortController();
   #prober: Prober;
+  /** The state of the link while the peer has no message stream open. */
+  #streamless: LinkState = 'closed';
 
   constructor(context: PeerContext, id: MemberId, urls: readonly string[]) {
     this.id = id;
@@ -57,7 +59,7 @@ export class Peer {
       new StreamReader(context, this, 'message'),
     ];
     const status: PostStatus = {
-      activate: () => this.status.activate(),
+      activate: () => this.#postSucceeded(),
       deactivate: (failure) => this.#postFailed(failure),
     };
     this.#pipeline = new Pipeline(context, { id, picker: this.picker, status });
@@ -70,6 +72,18 @@ export class Peer {
    */
   checksProposalTerms(): boolean {
     return this.#writers.message.checksProposalTerms();
+  }
+
+  get link(): LinkState {
+    return this.#writers.message.isAttached ? 'open' : this.#streamless;
+  }
+
+  /** Records whether the peer has responded to a dial, or turned it away. */
+  dialed(isRefused: boolean): void {
+    if (isRefused) {
+      this.#streamless = 'refused';
+      this.#context.refused();
+    } else if (this.#streamless === 'refused') this.#streamless = 'closed';
   }
 
   /** Aborted shortly after the member is removed, or when the transport closes. */
@@ -159,11 +173,18 @@ export class Peer {
    */
   #postFailed(failure: Failure): void {
     if (!this.#writers.message.isAttached) this.status.deactivate(failure);
+    if (this.#streamless === 'open') this.#streamless = 'closed';
+  }
+
+  #postSucceeded(): void {
+    this.status.activate();
+    if (!this.#writers.message.isAttached) this.#streamless = 'open';
   }
 
   attach(kind: StreamKind, response: ServerResponse, socket: Socket): void {
     this.#writers[kind].attach(response, socket);
     if (kind !== 'message') return;
+    this.#streamless = 'closed';
     // The pipeline's connections may hang, and newer messages would overtake those that wait.
     for (const message of this.#pipeline.takeQueued()) this.send(message);
     this.flush();

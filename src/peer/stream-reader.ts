@@ -42,7 +42,15 @@ interface Attempt {
   disconnect: Stop | null;
   /** The attempt times out unless it connects or receives data by this time. */
   deadlineMs: number;
+  hasResponse: boolean;
   isEstablished: boolean;
+}
+
+interface DialedPeer {
+  readonly id: MemberId;
+  readonly picker: UrlPicker;
+  readonly status: PeerStatus;
+  dialed(isRefused: boolean): void;
 }
 
 type Body = Pick<ResponseEvents, 'body' | 'end'>;
@@ -53,20 +61,18 @@ export class StreamReader {
   readonly #peer: MemberId;
   readonly #picker: UrlPicker;
   readonly #status: PeerStatus;
+  readonly #dialed: DialedPeer['dialed'];
   #attempt: Attempt | null = null;
   #dialledMs = Number.NEGATIVE_INFINITY;
   #isClosed = false;
 
-  constructor(
-    context: PeerContext,
-    peer: { readonly id: MemberId; readonly picker: UrlPicker; readonly status: PeerStatus },
-    kind: StreamKind,
-  ) {
+  constructor(context: PeerContext, peer: DialedPeer, kind: StreamKind) {
     this.kind = kind;
     this.#context = context;
     this.#peer = peer.id;
     this.#picker = peer.picker;
     this.#status = peer.status;
+    this.#dialed = (isRefused) => peer.dialed(isRefused);
   }
 
   needsTickBefore(untilMs: number): boolean {
@@ -98,7 +104,13 @@ export class StreamReader {
     const { dialer, clock, memberId, dialTimeoutMs, boundary } = this.#context;
     const url = this.#picker.pick();
     const deadlineMs = nowMs + dialTimeoutMs;
-    const attempt: Attempt = { url, disconnect: null, deadlineMs, isEstablished: false };
+    const attempt: Attempt = {
+      url,
+      disconnect: null,
+      deadlineMs,
+      hasResponse: false,
+      isEstablished: false,
+    };
     this.#attempt = attempt;
     let body: Body | null = null;
     const parser = new ResponseParser({
@@ -127,7 +139,11 @@ export class StreamReader {
           data: (bytes) =>
             boundary.call('peers', () => this.#onBytes(attempt, parser, bytes), onError),
           end: () => boundary.call('peers', () => parser.close(), onError),
-          failed: (reason) => this.#fail(attempt, reason),
+          failed: (reason, isByPeer) => {
+            // A proxy in front of a dead member accepts the connection, and then closes it.
+            if (isByPeer && attempt === this.#attempt && !attempt.hasResponse) this.#dialed(true);
+            this.#fail(attempt, reason);
+          },
         },
       );
     } catch (error) {
@@ -149,6 +165,8 @@ export class StreamReader {
   /** Returns the handler for the response body, or `null` to ignore the body. */
   #onHead(attempt: Attempt, head: ResponseHead): Body | null {
     attempt.deadlineMs = this.#context.clock.monotonic() + SOCKET_TIMEOUT_MS;
+    attempt.hasResponse = true;
+    this.#dialed(false);
     if (hasStreams(head.headers)) {
       return head.status === 200 ? this.#read(attempt) : this.#readErrorResponse(attempt, head);
     }

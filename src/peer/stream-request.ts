@@ -16,8 +16,8 @@ interface StreamEvents {
   data(bytes: Buffer): void;
   /** The peer has closed the connection. `failed` follows. */
   end(): void;
-  /** May be called more than once. */
-  failed(reason: string): void;
+  /** May be called more than once. `isByPeer`: the other end refused, reset or closed it. */
+  failed(reason: string, isByPeer: boolean): void;
 }
 
 const READ_BYTES = 64 * 1024;
@@ -44,11 +44,11 @@ export function requestStream(
   let isStopped = false;
   const begin = (opened: Socket): void => {
     socket = opened;
-    const fail = (reason: string, isClosed: boolean): void => {
-      const isRejected = secure && isClosed && opened.bytesRead === 0;
-      events.failed(isRejected ? reason + CLOSED_AFTER_HANDSHAKE : reason);
+    const fail = (reason: string, isByPeer: boolean): void => {
+      const isRejected = secure && isByPeer && opened.bytesRead === 0;
+      events.failed(isRejected ? reason + CLOSED_AFTER_HANDSHAKE : reason, isByPeer);
     };
-    opened.on('error', (error) => fail(error.message, isReset(error)));
+    opened.on('error', (error) => fail(error.message, isTurnedAway(error)));
     opened.on('end', () => events.end());
     opened.on('close', () => fail('connection closed', true));
     // An outgoing connection must not keep the process alive. The listening sockets do that.
@@ -58,7 +58,11 @@ export function requestStream(
   };
   if (secure) {
     const onSecured = (error: Error | null, opened: Socket | null): void => {
-      if (opened === null) return events.failed(error?.message ?? 'connection closed');
+      if (opened === null)
+        return events.failed(
+          error?.message ?? 'connection closed',
+          error === null || isTurnedAway(error),
+        );
       if (isStopped) return void opened.destroy();
       begin(opened);
       events.connected();
@@ -81,6 +85,12 @@ export function requestStream(
     isStopped = true;
     socket?.destroy();
   };
+}
+
+/** Node reports the errors of a name with several addresses together. */
+function isTurnedAway(error: NodeJS.ErrnoException): boolean {
+  if (error instanceof AggregateError) return error.errors.some(isTurnedAway);
+  return error.code === 'ECONNREFUSED' || isReset(error);
 }
 
 function requestHead(path: string, headers: DialOptions['headers']): string {

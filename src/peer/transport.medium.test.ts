@@ -570,3 +570,45 @@ describe('reports a peer as unreachable before its stream stops binding proposal
     expect(state()).toEqual([false, expect.arrayContaining([b.id])]);
   });
 });
+
+describe('the link to a peer', () => {
+  const dialFailures = ({ lines }: TransportNode) =>
+    lines.filter(({ fields }) => String(fields['error']).includes('failed to dial')).length;
+
+  it('is refused while its process is gone', async () => {
+    const [a, b] = await two();
+    expect(a.transport.linkTo(b.id)).toBe('open');
+    await b.close();
+    await eventually(() => a.transport.linkTo(b.id) === 'refused');
+    await meet(a, await start({ id: b.id, port: b.port }));
+    await eventually(() => a.transport.linkTo(b.id) === 'open');
+  });
+
+  it('is refused by a proxy that closes each connection', async () => {
+    const [a, b] = [await start({ id: 0xa1n }), await start({ id: 0xb2n })];
+    b.server.on('connection', (socket) => socket.destroy());
+    a.knows(b);
+    await eventually(() => dialFailures(a) > 0);
+    expect(a.transport.linkTo(b.id)).toBe('refused');
+  });
+
+  it('is open while only the peer can dial', async () => {
+    const [a, b] = [await start({ id: 0xa1n }), await start({ id: 0xb2n })];
+    b.server.on('connection', (socket) => socket.destroy());
+    a.knows(b);
+    b.knows(a);
+    await eventually(() => a.streamsTo(b) === 2);
+    const before = dialFailures(a);
+    await eventually(() => dialFailures(a) > before);
+    expect(a.transport.linkTo(b.id)).toBe('open');
+  });
+
+  it('is closed while the peer does not dial, until a message reaches it', async () => {
+    const [a, b] = [await start({ id: 0xa1n }), await start({ id: 0xb2n })];
+    a.knows(b);
+    await eventually(() => dialFailures(a) > 0);
+    expect(a.transport.linkTo(b.id)).toBe('closed');
+    a.transport.send([heartbeat(a, b, 1)]);
+    await eventually(() => a.transport.linkTo(b.id) === 'open');
+  });
+});

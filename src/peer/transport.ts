@@ -18,7 +18,7 @@ import { type ClusterId, hexId, type MemberId, type Term } from '../base/types.t
 import { MIN_CLUSTER_VERSION, SERVER_VERSION } from '../base/version.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import type { Message } from '../raft/messages.ts';
-import type { PeerAddress, PeerEvents, Peers, SnapMessage } from '../raft/peers.ts';
+import type { LinkState, PeerAddress, PeerEvents, Peers, SnapMessage } from '../raft/peers.ts';
 import { REQUEST_TERM } from '../replica/snapshot-request.ts';
 import { type PeerContext, type PeerLog, type PeerObserver, silentObserver } from './context.ts';
 import { Dialer } from './dialer.ts';
@@ -88,6 +88,7 @@ export class Transport implements Peers {
       deliver: (message) => this.#deliver(message),
       unreachable: (id) => this.#reportUnreachable(id),
       streamEnded: () => this.#tickEvery(TICK_MS),
+      refused: () => this.#events?.refused?.(),
       removed: () => this.#events?.removed(),
     };
     this.#pacer = new Pacer(this.context);
@@ -187,6 +188,10 @@ export class Transport implements Peers {
     const checks = this.#peers.get(id)?.checksProposalTerms() ?? false;
     if (!checks) this.#flushUnreachable();
     return checks;
+  }
+
+  linkTo(id: MemberId): LinkState {
+    return this.#peers.get(id)?.link ?? 'open';
   }
 
   isRemoved(id: MemberId): boolean {

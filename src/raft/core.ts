@@ -17,7 +17,13 @@ import { newProgress, type Progress } from './progress.ts';
 import type { RaftLog } from './raft-log.ts';
 import type { ReadQueue } from './reads.ts';
 
+const HUNG_ELECTIONS = 5;
+/** The most messages that wait for one write. A hung disk would otherwise collect them forever. */
+export const AFTER_PERSIST_MAX = 1024;
+
 export type StateName = 'follower' | 'pre-candidate' | 'candidate' | 'leader';
+
+export type GiveWayReason = 'slower' | 'stuck';
 
 export interface Role {
   readonly state: StateName;
@@ -46,7 +52,7 @@ interface Settings {
   /** Returns the reason to reject an entry received from a peer, or `null` if it is valid. */
   readonly entryProblem: (entry: Entry) => string | null;
   readonly onCampaignRefused: (reason: string, term: Term) => void;
-  readonly onGaveWay: (successor: MemberId) => void;
+  readonly onGaveWay: (successor: MemberId, reason: GiveWayReason) => void;
 }
 
 interface Outbox {
@@ -92,6 +98,13 @@ export interface Recovery {
   doubtsFounding: boolean;
 }
 
+/** A member that asks for votes, and the end of its log. */
+export interface Candidate {
+  readonly from: MemberId;
+  readonly index: Index;
+  readonly logTerm: Term;
+}
+
 export interface Core {
   readonly id: MemberId;
   readonly settings: Settings;
@@ -119,6 +132,14 @@ export interface Core {
   /** Random in [electionTicks, 2 * electionTicks). `resetForTerm` draws a new value. */
   electionTimeout: number;
   commitTimer: CommitTimer;
+  /** The caller's time at the last tick, or `null` if heartbeats get no stamps (`stamps.ts`). */
+  stamp: number | null;
+  /** Whether the leader of this term has sent a stamp. */
+  isTermStamped: boolean;
+  /** The latest stamp that each follower has returned to this leader. */
+  readonly returnedStamps: Map<MemberId, number>;
+  /** Set from `forgetLeader` until that leader's lease would have ended (`succession.ts`). */
+  favorite: Candidate | null;
   transferee: MemberId | null;
   /** The leader accepts no conf change until this index is applied. */
   pendingConfIndex: Index;
@@ -135,7 +156,8 @@ export function sendNow(core: Core, message: Message): void {
 /** Queues a message that is sent once the current term, vote and log are durable. */
 export function sendAfterPersist(core: Core, message: Message): void {
   assert(message.to !== core.id, 'a member does not write to itself');
-  core.outbox.afterPersist.push(message);
+  const waiting = core.outbox.afterPersist;
+  if (waiting.push(message) > AFTER_PERSIST_MAX) waiting.shift();
 }
 
 export function ownProgress(core: Core): Progress | null {
@@ -164,6 +186,11 @@ export function diskStalled(core: Core): boolean {
   return core.durability.inFlightTicks > core.settings.electionTicks;
 }
 
+/** After this many ticks, a write counts as hung rather than slow. */
+export function hungTicks(core: Core): number {
+  return HUNG_ELECTIONS * core.settings.electionTicks;
+}
+
 /** Updates the progress map to match the configuration. Remaining members keep their progress. */
 export function syncProgress(core: Core): void {
   core.members = memberIds(core.config);
@@ -190,6 +217,7 @@ export function resetForTerm(core: Core, term: Term): void {
   if (core.term !== term) {
     core.term = term;
     core.vote = null;
+    core.isTermStamped = false;
   }
   core.lead = null;
   resetElectionTimer(core);
@@ -198,6 +226,7 @@ export function resetForTerm(core: Core, term: Term): void {
   core.commitTimer = { index: null, ticks: 0, lastTicks: 0 };
   core.transferee = null;
   core.votes.clear();
+  core.returnedStamps.clear();
   for (const [id, progress] of core.progress) {
     const match = id === core.id ? core.log.durable : 0;
     core.progress.set(
@@ -220,6 +249,12 @@ export function resetForTerm(core: Core, term: Term): void {
 export function resetElectionTimer(core: Core): void {
   core.electionElapsed = 0;
   core.electionDiskTicks = 0;
+  core.favorite = null;
+}
+
+/** Whether the election timer has run for `ticks`, not counting syncs. */
+export function hasWaited(core: Core, ticks: number): boolean {
+  return core.electionElapsed - core.electionDiskTicks >= ticks;
 }
 
 function resetRandomizedElectionTimeout(core: Core): void {

@@ -4,10 +4,12 @@ import { describe, expect, test } from 'vitest';
 import { limits } from '../base/limits.ts';
 import { EMPTY_BYTES, type MemberId } from '../base/types.ts';
 import { decodeConfChangeV2, encodeConfChangeV2 } from '../codec/raftpb.ts';
+import { AFTER_PERSIST_MAX } from './core.ts';
 import { changeMembership, EMPTY_CONF_STATE } from './membership.ts';
 import type { ConfChangeV2, ConfState, Entry, Message } from './messages.ts';
 import { Raft, type RaftOptions } from './raft.ts';
 import { isIdle } from './ready.ts';
+import { stampOf, withStamp } from './stamps.ts';
 
 const [ONE, TWO, THREE, FOUR] = [1n, 2n, 3n, 4n] as [MemberId, MemberId, MemberId, MemberId];
 const THREE_VOTERS = { ...EMPTY_CONF_STATE, voters: [ONE, TWO, THREE] };
@@ -365,11 +367,31 @@ describe('a leader', () => {
     raft.propose(context);
     raft.takeReady();
     hear(raft, 'app-resp', { index: 2 });
-    ticks(raft, 50);
+    ticks(raft, 59);
     expect(raft.state).toBe('leader');
     raft.tick();
     expect(raft.state).toBe('follower');
     expect(raft.takeReady().send.at(-1)).toMatchObject({ type: 'timeout-now', to: TWO });
+  });
+
+  test.each([
+    ['gives way', true, 'follower'],
+    ['stays, if it has committed nothing yet,', false, 'leader'],
+  ])('of five %s when only one follower takes entries for long', (_, hasCommitted, state) => {
+    const raft = elected({ config: { voters: [ONE, TWO, THREE, FOUR, 5n as MemberId] } });
+    hear(raft, 'vote-resp', { from: THREE });
+    drain(raft);
+    if (hasCommitted) for (const from of [TWO, THREE]) hear(raft, 'app-resp', { from, index: 1 });
+    raft.propose(context);
+    drain(raft);
+    hear(raft, 'app-resp', { index: 2 });
+    for (let i = 0; i < 110; i++) {
+      expect(raft.state).toBe('leader');
+      for (const from of [TWO, THREE]) hear(raft, 'heartbeat-resp', { from });
+      raft.tick();
+      drain(raft);
+    }
+    expect(raft.state).toBe(state);
   });
 
   test('sends no heartbeat in the tick in which it loses its quorum', () => {
@@ -611,4 +633,116 @@ test.each<[string | null, Message['type'], object]>([
 ])('the reason to refuse a message is: %s', (reason, type, fields) => {
   const raft = member({ entryProblem: ({ data }) => (data.length > 1 ? 'too long' : null) });
   expect(hear(raft, type, fields)).toBe(reason);
+});
+
+test('a hung disk collects a limited number of messages', () => {
+  const raft = follower();
+  hear(raft, 'app', { entries: [entry(1, 1)] });
+  raft.takeReady();
+  for (let i = 0; i < 2 * AFTER_PERSIST_MAX; i++) hear(raft, 'app', { index: 5 + i, logTerm: 1 });
+  raft.persisted();
+  const sent = drain(raft);
+  expect(sent).toHaveLength(AFTER_PERSIST_MAX);
+  expect(sent.at(-1)).toMatchObject({ index: 4 + 2 * AFTER_PERSIST_MAX });
+});
+
+describe('stamps', () => {
+  const heartbeatOf = (raft: Raft) => drain(raft).find((message) => message.type === 'heartbeat');
+
+  test('tell when the heartbeat left that a quorum has responded to, and not when it did', () => {
+    const raft = leader({ config: { learners: [FOUR] } });
+    const [first, second, third] = [100, 200.5, 300].map((time) => {
+      raft.tick(1, time);
+      return heartbeatOf(raft)?.context;
+    });
+    hear(raft, 'heartbeat-resp', { from: FOUR, context: third });
+    hear(raft, 'heartbeat-resp', { term: 1, context: third });
+    expect(raft.quorumStamp).toBe(Number.NEGATIVE_INFINITY);
+    for (const returned of [second, first]) hear(raft, 'heartbeat-resp', { context: returned });
+    expect(raft.quorumStamp).toBe(200);
+  });
+
+  test('share a heartbeat with reads', () => {
+    const raft = leader();
+    raft.requestRead(Buffer.from('read'));
+    drain(raft);
+    raft.tick(1, 100);
+    hear(raft, 'heartbeat-resp', { context: heartbeatOf(raft)?.context });
+    expect([raft.quorumStamp, raft.takeReady().reads.length]).toEqual([100, 1]);
+  });
+
+  test("are not found in other leaders' contexts", () => {
+    const contexts = [context, Buffer.alloc(8, 0xff), Buffer.from('recovery 123456')];
+    expect(contexts.map(stampOf)).toEqual([null, null, null]);
+  });
+});
+
+describe('a follower whose leader seems dead', () => {
+  /** Member 2, with one entry of the leader 4. */
+  function orphan(options: Options = {}, stamped = withStamp(context, 1)) {
+    const config = { voters: [ONE, TWO, THREE, FOUR] };
+    const raft = member({
+      id: TWO,
+      preVote: true,
+      config,
+      random: { below: () => 5, u64: () => 0n },
+      ...options,
+    });
+    hear(raft, 'app', { from: FOUR, to: TWO, entries: [entry(1, 1)] });
+    hear(raft, 'heartbeat', { from: FOUR, to: TWO, context: stamped });
+    drain(raft);
+    const hasForgotten = raft.forgetLeader();
+    const sent = () => [...new Set(drain(raft).map(({ type }) => type))];
+    const askedBy = (from: MemberId, index = 1, logTerm = 1) => {
+      drain(raft);
+      hear(raft, 'pre-vote', { from, to: TWO, term: 2, index, logTerm });
+      return sent();
+    };
+    return { raft, hasForgotten, sent, askedBy };
+  }
+
+  test.each<[string, Options, Uint8Array?]>([
+    ['its leader sends no stamps', {}, context],
+    ['pre-vote is off', { preVote: false }],
+    ['it is a learner', { config: { voters: [ONE, THREE, FOUR], learners: [TWO] } }],
+    ['it is recovering', { abstains: true }],
+  ])('waits if %s', (_, options, stamped) => {
+    const { raft, hasForgotten, askedBy } = orphan(options, stamped);
+    expect([hasForgotten, raft.lead, askedBy(ONE)]).toEqual([false, FOUR, []]);
+  });
+
+  test('needs a stamp from each new leader', () => {
+    const { raft } = orphan();
+    hear(raft, 'heartbeat', { from: THREE, to: TWO, term: 2 });
+    expect(raft.forgetLeader()).toBe(false);
+  });
+
+  test.each([
+    [ONE, 1, 1, 'pre-vote-resp', 'follower'],
+    [THREE, 2, 1, 'pre-vote-resp', 'follower'],
+    [THREE, 1, 1, 'pre-vote', 'pre-candidate'],
+    [ONE, 0, 0, 'pre-vote', 'pre-candidate'],
+  ])('responds to member %d at %d/%d with a %s, as %s', (from, index, logTerm, type, state) => {
+    const { raft, askedBy } = orphan();
+    expect([askedBy(from, index, logTerm), raft.state]).toEqual([[type], state]);
+  });
+
+  test("keeps to its favorite until the leader's lease would have ended", () => {
+    const { raft, askedBy } = orphan();
+    askedBy(ONE);
+    ticks(raft, 9);
+    expect([askedBy(THREE), askedBy(ONE)]).toEqual([[], ['pre-vote-resp']]);
+    raft.tick();
+    expect(askedBy(THREE)).toEqual(['pre-vote-resp']);
+  });
+
+  test('asks with each tick, until it hears the leader again', () => {
+    const { raft, sent } = orphan();
+    expect(sent()).toEqual(['pre-vote']);
+    raft.tick();
+    expect(sent()).toEqual(['pre-vote']);
+    hear(raft, 'heartbeat', { from: FOUR, to: TWO });
+    raft.tick();
+    expect([sent(), raft.lead, raft.term]).toEqual([['heartbeat-resp'], FOUR, 1]);
+  });
 });

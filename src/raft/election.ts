@@ -16,6 +16,7 @@ import {
   becomePreCandidate,
   type Core,
   hasHeardFromLeader,
+  hungTicks,
   ownProgress,
   resetElectionTimer,
   resetForTerm,
@@ -116,8 +117,9 @@ export function countOwnVote(core: Core): void {
   const { term, vote } = core.durability.durable;
   if (core.state !== 'candidate' || term !== core.term || vote !== core.id) return;
   if (core.votes.has(core.id)) return;
-  // The requests leave only now. Allow the voters as long for their syncs as ours has taken.
-  core.electionDiskTicks *= 2;
+  // The requests leave only now. Allow the voters as long for their syncs as ours has taken, but
+  // with a limit, so that a long hang does not delay the next campaign as long again.
+  core.electionDiskTicks += Math.min(core.electionDiskTicks, hungTicks(core));
   recordVote(core, core.id, true);
 }
 

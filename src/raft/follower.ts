@@ -16,6 +16,7 @@ import {
 } from './core.ts';
 import { normalize } from './membership.ts';
 import type { Message, Snapshot } from './messages.ts';
+import { stampOf } from './stamps.ts';
 
 type App = Extract<Message, { type: 'app' }>;
 type Heartbeat = Extract<Message, { type: 'heartbeat' }>;
@@ -79,6 +80,7 @@ export function acknowledge(core: Core, to: MemberId, index: Index): void {
 
 export function handleHeartbeat(core: Core, message: Heartbeat): void {
   core.log.commitTo(message.commit);
+  core.isTermStamped ||= stampOf(message.context) !== null;
   sendNow(core, {
     type: 'heartbeat-resp',
     from: core.id,

@@ -6,6 +6,12 @@ import type { Message } from './messages.ts';
 
 export type SnapMessage = Extract<Message, { readonly type: 'snap' }>;
 
+/**
+ * Whether messages get to a peer. `closed`: its stream to take them has ended, and no request has
+ * reached it since. `refused`: it also turns new connections away, as the host of a dead process does.
+ */
+export type LinkState = 'open' | 'closed' | 'refused';
+
 /** Callbacks through which the transport delivers input from peers. */
 export interface PeerEvents {
   message(message: Message): void;
@@ -13,6 +19,8 @@ export interface PeerEvents {
   misaddressed?(message: Message): void;
   /** Messages to peer `id` may have been lost. */
   unreachable(id: MemberId): void;
+  /** A peer has turned a connection away, so `linkTo` may have a new result. */
+  refused?(): void;
   /**
    * Delivers a snapshot, whose `body` is a bbolt file. Resolves once the file is validated and
    * offered to Raft, and does not wait for it to replace the member's state. Rejects without
@@ -58,5 +66,7 @@ export interface Peers {
    * because a stream has closed, `unreachable` has been called by the time this returns.
    */
   checksProposalTerms(id: MemberId): boolean;
+  /** `open` for an unknown peer. */
+  linkTo(id: MemberId): LinkState;
   close(): Promise<void>;
 }

@@ -346,12 +346,12 @@ describe('slow disks', () => {
   });
 
   test.each([
-    ['no follower has synced', []],
-    ['its own disk is needed for a quorum', [TWO]],
-  ])('a leader stays if %s', (_, synced) => {
+    ['no follower has synced', [], 100],
+    ['its own disk is needed for a quorum, and does not hang yet', [TWO], 59],
+  ])('a leader stays if %s', (_, synced, ticks) => {
     const raft = writingLeader();
     for (const id of synced) acknowledge(raft, id);
-    pass(raft, 100, respond(raft));
+    pass(raft, ticks, respond(raft));
     expect(raft.state).toBe('leader');
     expect(raft.isQuorumOverdue).toBe(false);
   });

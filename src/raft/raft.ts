@@ -20,6 +20,7 @@ import {
   becomeFollower,
   type Core,
   diskStalled,
+  type GiveWayReason,
   type Role,
   type StateName,
   syncProgress,
@@ -43,13 +44,15 @@ import { ReadQueue } from './reads.ts';
 import { hasReady, persisted, type Ready, takeReady } from './ready.ts';
 import { beginRecovery } from './recovery.ts';
 import { maybeCommit } from './replication.ts';
+import { quorumStamp } from './stamps.ts';
 import { type RaftStatus, statusOf } from './status.ts';
 import { step } from './step.ts';
+import { forgetLeader } from './succession.ts';
 import { isQuorumCheckDue, tick } from './timers.ts';
 import { abortTransferToNonVoter, transferLeadership } from './transfer.ts';
 import { validateMessage } from './validation.ts';
 
-export type { Role, StateName } from './core.ts';
+export type { GiveWayReason, Role, StateName } from './core.ts';
 export type { Persist, Ready } from './ready.ts';
 export type { RaftStatus } from './status.ts';
 
@@ -76,8 +79,8 @@ export interface RaftOptions {
   readonly entryProblem?: (entry: Entry) => string | null;
   /** Reports why this member did not campaign. Consecutive repeats within a term are omitted. */
   readonly onCampaignRefused?: (reason: string, term: Term) => void;
-  /** Reports that this leader has stepped down, because its disk is slower than its followers'. */
-  readonly onGaveWay?: (successor: MemberId) => void;
+  /** Reports that this leader has stepped down, because it is `slower` than the others or `stuck`. */
+  readonly onGaveWay?: (successor: MemberId, reason: GiveWayReason) => void;
   /** If set, the member starts as after `beginRecovery`. */
   readonly abstains?: boolean;
   readonly restored: RestoredState;
@@ -156,6 +159,11 @@ export class Raft {
     return isQuorumCheckDue(this.#core);
   }
 
+  /** For a leader, a time before which no successor was elected. See `stamps.ts`. */
+  get quorumStamp(): number {
+    return quorumStamp(this.#core);
+  }
+
   /** Whether the write in flight has taken longer than an election timeout. */
   get isDiskStalled(): boolean {
     return diskStalled(this.#core);
@@ -225,9 +233,12 @@ export class Raft {
    * One call advances it by at most half an election timeout, however long the process was paused.
    * A timer that was reset just before the pause therefore does not expire, and delayed messages
    * can still arrive in time to prevent an election or a failed quorum check.
+   *
+   * With `stamp`, a monotonic time, the caller makes the promise of `stamps.ts`.
    */
-  tick(ticks = 1): void {
+  tick(ticks = 1, stamp: number | null = this.#core.stamp): void {
     const core = this.#core;
+    core.stamp = stamp;
     tick(core, Math.min(ticks, Math.max(1, core.settings.electionTicks >> 1)));
     maybeLeaveJoint(core);
   }
@@ -276,6 +287,11 @@ export class Raft {
   /** Starts an election. Returns false if this member is the leader or may not campaign now. */
   campaign(): boolean {
     return maybeCampaign(this.#core, this.#core.settings.preVote ? 'pre-election' : 'election');
+  }
+
+  /** Reports that the leader seems dead. Returns whether this member now seeks to replace it. */
+  forgetLeader(): boolean {
+    return forgetLeader(this.#core);
   }
 
   transferLeadership(to: MemberId): void {
@@ -415,6 +431,10 @@ function createCore(options: RaftOptions): Core {
     heartbeatElapsed: 0,
     electionTimeout: electionTicks,
     commitTimer: { index: null, ticks: 0, lastTicks: 0 },
+    stamp: null,
+    isTermStamped: false,
+    returnedStamps: new Map(),
+    favorite: null,
     transferee: null,
     pendingConfIndex: 0,
     uncommittedBytes: 0,

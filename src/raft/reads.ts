@@ -12,6 +12,8 @@
 import { EMPTY_BYTES, type Index, type MemberId } from '../base/types.ts';
 import { jointIndex } from './quorum.ts';
 
+export const READ_COUNT_BYTES = 8;
+
 export interface PendingRead {
   /** The member that requested the read: the leader itself or a follower. */
   readonly from: MemberId;
@@ -94,9 +96,9 @@ export class ReadQueue {
 }
 
 function encodeCount(count: number): Uint8Array {
-  const bytes = new Uint8Array(8);
+  const bytes = new Uint8Array(READ_COUNT_BYTES);
   let rest = count;
-  for (let i = 0; i < 8; i++) {
+  for (let i = 0; i < READ_COUNT_BYTES; i++) {
     bytes[i] = rest % 256;
     rest = Math.floor(rest / 256);
   }
@@ -105,8 +107,8 @@ function encodeCount(count: number): Uint8Array {
 
 /** Returns 0, which confirms nothing, if the context is malformed. */
 function decodeCount(bytes: Uint8Array): number {
-  if (bytes.length !== 8) return 0;
+  if (bytes.length !== READ_COUNT_BYTES) return 0;
   let count = 0;
-  for (let i = 7; i >= 0; i--) count = count * 256 + (bytes[i] ?? 0);
+  for (let i = READ_COUNT_BYTES - 1; i >= 0; i--) count = count * 256 + (bytes[i] ?? 0);
   return Number.isSafeInteger(count) ? count : 0;
 }

@@ -27,6 +27,7 @@ import {
 import { jointIndex } from './quorum.ts';
 import { entryBytes } from './raft-log.ts';
 import { releasePostponedReads, respondToConfirmedReads } from './read-index.ts';
+import { stampOf, withoutStamp, withStamp } from './stamps.ts';
 
 type AppResp = Extract<Message, { type: 'app-resp' }>;
 type HeartbeatResp = Extract<Message, { type: 'heartbeat-resp' }>;
@@ -58,6 +59,8 @@ export function maybeCommit(core: Core): boolean {
   }
   core.outbox.appendsDue = true;
   releasePostponedReads(core);
+  // Renewals and a fast failover should not have to wait for a new leader's first tick.
+  if (core.stamp !== null && !core.isTermStamped) broadcastHeartbeat(core, core.stamp);
   return true;
 }
 
@@ -138,8 +141,10 @@ function appliedMetadata(core: Core): SnapshotMetadata {
  * Safety: the commit index is capped at the follower's `match`, because a heartbeat, unlike an
  * append, does not check that the logs match.
  */
-export function broadcastHeartbeat(core: Core): void {
-  const context = core.reads.heartbeatContext();
+export function broadcastHeartbeat(core: Core, stamp: number | null = null): void {
+  const reads = core.reads.heartbeatContext();
+  const context = stamp === null ? reads : withStamp(reads, stamp);
+  core.isTermStamped ||= stamp !== null;
   for (const id of core.members) {
     if (id === core.id) continue;
     const progress = progressOf(core, id);
@@ -203,8 +208,13 @@ export function handleHeartbeatResp(core: Core, message: HeartbeatResp): void {
   if (progress.match < core.log.last || progress.flow.kind === 'probe') {
     sendAppend(core, message.from, progress);
   }
-  if (message.context.length === 0) return;
-  core.reads.recordAck(message.from, message.context);
+  const { from, context } = message;
+  const stamp = stampOf(context);
+  if (stamp !== null)
+    core.returnedStamps.set(from, Math.max(stamp, core.returnedStamps.get(from) ?? 0));
+  const reads = withoutStamp(context);
+  if (reads.length === 0) return;
+  core.reads.recordAck(from, reads);
   respondToConfirmedReads(core);
 }
 

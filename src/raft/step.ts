@@ -28,6 +28,7 @@ import { handleProp } from './proposals.ts';
 import { requestRead } from './read-index.ts';
 import { stepRecovering } from './recovery.ts';
 import { handleAppResp, handleHeartbeatResp } from './replication.ts';
+import { yieldsTo } from './succession.ts';
 import { transferLeadership } from './transfer.ts';
 
 export function step(core: Core, message: Message): void {
@@ -86,7 +87,7 @@ function handleHigherTerm(core: Core, message: Message, term: Term): boolean {
   switch (message.type) {
     case 'pre-vote':
       // A pre-vote request carries a future term, and does not change ours.
-      return !inLeaderLease(core, message);
+      return !inLeaderLease(core, message) && yieldsTo(core, message);
     case 'pre-vote-resp':
       // A grant echoes the future term that we requested. A rejection carries the sender's term.
       if (message.reject) becomeFollower(core, term, null);

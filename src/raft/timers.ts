@@ -1,6 +1,6 @@
 /**
  * What happens as time passes: a follower campaigns, and a leader sends heartbeats, checks its
- * quorum, and gives way if its disk is much slower than those of its followers.
+ * quorum, and gives way if the others can do better without it.
  *
  * Time that a member waits for its own disk does not count against its peers, whose disks may be
  * just as slow, and which send nothing during a sync if they run Go's etcd. etcd has the same
@@ -12,6 +12,9 @@ import {
   becomeFollower,
   type Core,
   diskStalled,
+  type GiveWayReason,
+  hasWaited,
+  hungTicks,
   progressOf,
   resetElectionTimer,
   unpromotableReason,
@@ -21,11 +24,10 @@ import type { Progress } from './progress.ts';
 import { jointVote } from './quorum.ts';
 import { tickRecovery } from './recovery.ts';
 import { broadcastHeartbeat, sendTimeoutNow } from './replication.ts';
+import { pursueSuccession } from './succession.ts';
 
 /** A leader gives way if its write has taken this many times as long as a commit without it. */
 const SLOWER_FACTOR = 2;
-/** After this many election timeouts, a write counts as hung rather than slow. */
-const HUNG_ELECTIONS = 5;
 
 export function tick(core: Core, ticks: number): void {
   const { durability } = core;
@@ -41,11 +43,8 @@ export function tick(core: Core, ticks: number): void {
   else tickElection(core);
 }
 
-function hasWaited(core: Core, ticks: number): boolean {
-  return core.electionElapsed - core.electionDiskTicks >= ticks;
-}
-
 function tickElection(core: Core): void {
+  pursueSuccession(core);
   if (!hasWaited(core, core.electionTimeout)) return;
   if (unpromotableReason(core) === null) resetElectionTimer(core);
   maybeCampaign(core, core.settings.preVote ? 'pre-election' : 'election');
@@ -54,14 +53,14 @@ function tickElection(core: Core): void {
 function tickLeader(core: Core, ticks: number): void {
   core.heartbeatElapsed += ticks;
   if (core.commitTimer.index !== null) core.commitTimer.ticks += ticks;
-  if (isSlowerThanFollowers(core) || withholdsSnapshot(core)) {
-    giveWay(core);
-    return;
+  if (isSlowerThanFollowers(core)) return giveWay(core, 'slower');
+  if (isQuorumCheckDue(core)) {
+    if (isInTheWay(core)) return giveWay(core, 'stuck');
+    checkQuorum(core);
   }
-  if (isQuorumCheckDue(core)) checkQuorum(core);
   if (core.state === 'leader' && core.heartbeatElapsed >= core.settings.heartbeatTicks) {
     core.heartbeatElapsed = 0;
-    broadcastHeartbeat(core);
+    broadcastHeartbeat(core, core.stamp);
   }
 }
 
@@ -72,12 +71,14 @@ export function isQuorumCheckDue(core: Core): boolean {
 
 /**
  * Steps down if no quorum has responded since the last check (thesis 6.2), and aborts a leadership
- * transfer that has not finished. Both wait for an election timeout beyond this member's own syncs.
+ * transfer that has not finished. Both wait for an election timeout beyond this member's own syncs,
+ * up to `hungTicks` in all.
  */
 function checkQuorum(core: Core): void {
   const hasQuorum = !core.settings.checkQuorum || hasActiveQuorum(core);
   const isWaiting = !hasQuorum || core.transferee !== null;
-  if (isWaiting && !hasWaited(core, core.settings.electionTicks)) return;
+  const mayWait = core.electionElapsed <= hungTicks(core);
+  if (isWaiting && mayWait && !hasWaited(core, core.settings.electionTicks)) return;
   if (!hasQuorum) {
     becomeFollower(core, core.term, null);
     return;
@@ -106,32 +107,36 @@ function isSlowerThanFollowers(core: Core): boolean {
 }
 
 /**
- * Whether this leader's disk hangs, and the other voters would commit without it if some of them
- * got their snapshot. Sending one takes that disk.
+ * Whether this leader is stuck, and the other voters may be a working quorum, which its heartbeats
+ * keep from electing another. A silent voter may be just cut off from this member. One that
+ * responds and gets no further is stuck itself, unless it waits for a snapshot from our disk.
  */
-function withholdsSnapshot(core: Core): boolean {
-  const { config, durability, log, progress, settings } = core;
-  if (durability.inFlightTicks <= HUNG_ELECTIONS * settings.electionTicks) return false;
-  const others = [...progress].filter(([id]) => id !== core.id);
-  const isQuorum = (counts: (one: Progress) => boolean): boolean => {
-    const votes = new Map(others.map(([id, one]) => [id, counts(one)]));
-    return jointVote(config.voters, config.votersOutgoing, votes) === 'won';
-  };
-  const isAhead = ({ match }: Progress): boolean => match > log.durable;
-  const isWaiting = ({ flow, recentActive }: Progress): boolean =>
-    flow.kind === 'snapshot' && recentActive;
-  return !isQuorum(isAhead) && isQuorum((one) => isAhead(one) || isWaiting(one));
+function isInTheWay(core: Core): boolean {
+  const { config, durability, log, commitTimer } = core;
+  // A commit may wait for two syncs. The first of a term has no limit, or leaders would take turns
+  // while a voter that they all need receives a large snapshot.
+  const isCommitHung =
+    commitTimer.ticks > 2 * hungTicks(core) && log.termAt(log.commit) === core.term;
+  if (durability.inFlightTicks <= hungTicks(core) && !isCommitHung) return false;
+  const mayWork = ({ recentActive, match, flow }: Progress): boolean =>
+    !recentActive ||
+    match > Math.min(log.commit, log.durable) ||
+    (flow.kind === 'snapshot' && diskStalled(core));
+  const votes = new Map(
+    [...core.progress].map(([id, one]) => [id, id !== core.id && mayWork(one)]),
+  );
+  return jointVote(config.voters, config.votersOutgoing, votes) === 'won';
 }
 
 /**
  * Steps down, and tells the voter with the longest log to campaign at once. If that fails, the
  * followers' election timers expire, which they would not after an aborted transfer.
  */
-function giveWay(core: Core): void {
+function giveWay(core: Core, reason: GiveWayReason): void {
   const match = (id: MemberId): number => progressOf(core, id).match;
   const others = voterIds(core).filter((id) => id !== core.id);
   const successor = others.reduce((best, id) => (match(id) > match(best) ? id : best));
   sendTimeoutNow(core, successor);
   becomeFollower(core, core.term, null);
-  core.settings.onGaveWay(successor);
+  core.settings.onGaveWay(successor, reason);
 }

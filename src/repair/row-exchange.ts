@@ -74,6 +74,7 @@ export class RowExchange implements Donors {
       sendSnapshot: (message, image, signal) => peers.sendSnapshot(message, image, signal),
       setMembers: (members, removed) => peers.setMembers(members, removed),
       activeSinceMs: (id) => peers.activeSinceMs(id),
+      linkTo: (id) => peers.linkTo(id),
       checksProposalTerms: (id) => peers.checksProposalTerms(id),
       close: () => peers.close(),
     };

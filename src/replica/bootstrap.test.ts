@@ -104,6 +104,7 @@ const silent: Peers = {
   sendSnapshot: () => Promise.resolve(false),
   setMembers() {},
   activeSinceMs: () => null,
+  linkTo: () => 'open',
   checksProposalTerms: () => false,
   close: () => Promise.resolve(),
 };

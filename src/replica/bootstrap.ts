@@ -22,7 +22,7 @@ import type { Index as KeyIndex } from '../mvcc/build-index.ts';
 import { EMPTY_CONF_STATE } from '../raft/membership.ts';
 import type { Entry, HardState, SnapshotMetadata } from '../raft/messages.ts';
 import type { PeerAddress } from '../raft/peers.ts';
-import { Raft, type RestoredState } from '../raft/raft.ts';
+import { type GiveWayReason, Raft, type RestoredState } from '../raft/raft.ts';
 import { FOUNDING_TERM } from '../raft/recovery.ts';
 import type { RecoveredLog } from '../wal/recover.ts';
 import { type Recovered, Wal, type WalObserver, type WalOptions } from '../wal/wal.ts';
@@ -67,7 +67,7 @@ export interface BootstrapOptions extends StateOptions {
   readonly observer: {
     readonly wal: WalObserver;
     campaignRefused?(reason: string, term: number): void;
-    gaveWay?(successor: MemberId): void;
+    gaveWay?(successor: MemberId, reason: GiveWayReason): void;
   };
 }
 
@@ -195,7 +195,7 @@ export function restoreRaft(
       type === 'conf-change' ? decodeConfChange(data) : decodeConfChangeV2(data),
     entryProblem,
     onCampaignRefused: (reason, term) => options.observer?.campaignRefused?.(reason, term),
-    onGaveWay: (successor) => options.observer?.gaveWay?.(successor),
+    onGaveWay: (successor, reason) => options.observer?.gaveWay?.(successor, reason),
     abstains: verdict.action === 'recover',
     restored,
   });

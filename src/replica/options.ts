@@ -3,7 +3,7 @@
 import type { ClusterId, Index, MemberId, Term } from '../base/types.ts';
 import type { Entry, Message } from '../raft/messages.ts';
 import type { Peers } from '../raft/peers.ts';
-import type { Role } from '../raft/raft.ts';
+import type { GiveWayReason, Role } from '../raft/raft.ts';
 import type { WalObserver } from '../wal/wal.ts';
 import type { BootstrapOptions, Bootstrapped } from './bootstrap.ts';
 import type { CompactionObserver } from './compaction-runner.ts';
@@ -24,8 +24,10 @@ export interface ReplicaObserver extends ReadObserver, DurabilityObserver {
   proposalFailed(): void;
   /** Raft did not start an election, for the given reason. */
   campaignRefused(reason: string, term: Term): void;
-  /** This leader has stepped down, because its disk is much slower than its followers'. */
-  gaveWay(successor: MemberId): void;
+  /** This leader has stepped down, because the others can do better without it. */
+  gaveWay(successor: MemberId, reason: GiveWayReason): void;
+  /** This follower does not wait for the election timeout, because its leader seems dead. */
+  leaderForgotten(leader: MemberId): void;
   /** Raft dropped an invalid message from a peer. */
   messageRefused(message: Message, reason: string): void;
   /** The peer `witness` has shown that this member has run before, so it has lost its WAL. */
@@ -58,6 +60,8 @@ export interface ReplicaOptions extends BootstrapOptions {
   readonly onRemoved: () => void;
   /** If set, a gap between turns is a stall: it does not count against leases, and writes outlast it. */
   readonly toleratesStalls?: boolean | undefined;
+  /** If set, this member replaces a dead leader early, and lets others do so with it. */
+  readonly failsOverFast?: boolean | undefined;
   /** Called with the encoded state digest (`state-digest.ts`) at startup and after each flush. */
   readonly recordDigest?: ((digest: Uint8Array) => void) | undefined;
 }

@@ -224,6 +224,19 @@ describe('a proposal at a follower', () => {
     expect(taken('prop')).toHaveLength(count);
   });
 
+  it('stays withheld after a late message, until the leader can be reached', async () => {
+    const { lone, peers, events, hear, taken, clock } = await follower();
+    const link = vi.spyOn(peers, 'linkTo');
+    events.unreachable(B);
+    outcomeOf(lone.put('k'));
+    await clock.advance(4 * TICK_MS);
+    for (const state of ['closed', 'refused', 'open'] as const) {
+      link.mockReturnValue(state);
+      await hear('heartbeat');
+      expect(taken('prop')).toHaveLength(state === 'open' ? 1 : 0);
+    }
+  });
+
   it('that was withheld goes to the next leader at once', async () => {
     const { lone, events, hear, taken } = await follower();
     events.unreachable(B);

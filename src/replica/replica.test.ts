@@ -43,6 +43,9 @@ class SilentPeers implements Peers {
   activeSinceMs(): number {
     return 0;
   }
+  linkTo(): 'open' {
+    return 'open';
+  }
   checksProposalTerms(): boolean {
     return false;
   }

@@ -51,6 +51,7 @@ import { CompactionRunner } from './compaction-runner.ts';
 import { Durability } from './durability.ts';
 import type { CommandOf, Outcomes, ProposalKind, Result } from './entry.ts';
 import { FirstElection } from './first-election.ts';
+import { LeaderLink } from './leader-link.ts';
 import { LeaseClock, LeaseKeeper, STALL_HEARTBEATS } from './lease-keeper.ts';
 import type { ReplicaOptions } from './options.ts';
 import { type Conditions, lostProposalError, Proposals, type QueuedProposal } from './proposals.ts';
@@ -64,8 +65,6 @@ import { type Awaited, WalGuard } from './wal-guard.ts';
 
 /** The timeout of `whenApplied`. It equals etcd's `applyTimeout`, which lease requests use. */
 const WAIT_APPLIED_MS = 1000;
-/** After a stall this long, peers may have closed their streams, which time out after 5 s. */
-const LONG_STALL_MS = 4000;
 
 export class Replica {
   readonly memberId: MemberId;
@@ -111,12 +110,9 @@ export class Replica {
   #tickedMs: number;
   #lead: MemberId | null = null;
   #leadElectedMs = Number.NEGATIVE_INFINITY;
-  /** When the leader became unreachable. Cleared if it is heard from at least a tick later. */
-  #leadUnreachableMs: number | null = null;
+  readonly #link: LeaderLink;
   /** Without `runsDuringSync`, when the WAL write began that Raft waits for. Otherwise infinite. */
   #blockedSinceMs = Number.POSITIVE_INFINITY;
-  /** Until then a follower forwards no proposal, because a dead stream would lose it. */
-  #reconnectingUntilMs = Number.NEGATIVE_INFINITY;
   readonly #stopping = new AbortController();
   #stopTicking: Stop | null = null;
   #phase: 'running' | 'closing' | 'failed' = 'running';
@@ -158,6 +154,7 @@ export class Replica {
     this.peers = peers;
     this.requestIds = new RequestIds(this.memberId, clock.now());
     this.#raft = started.raft;
+    this.#link = new LeaderLink(options, started.raft, peers);
     this.#nowMs = clock.monotonic();
     this.#tickedMs = this.#nowMs;
     const { rescuesWrites, followsNewLeader } = this.#behavior;
@@ -227,6 +224,13 @@ export class Replica {
   get isQuorumOverdue(): boolean {
     const stallMs = STALL_HEARTBEATS * this.#options.config.heartbeatInterval;
     return this.#raft.isQuorumOverdue || this.#nowMs - this.#blockedSinceMs >= stallMs;
+  }
+
+  /** Whether a successor may have been elected over an election timeout ago (`raft/stamps.ts`). */
+  get isUnconfirmed(): boolean {
+    const { failsOverFast, clock } = this.#options;
+    if (!failsOverFast || !this.isLeader) return false;
+    return clock.monotonic() - this.#raft.quorumStamp >= this.#times.electionTimeoutMs;
   }
 
   get isDiskStalled(): boolean {
@@ -487,12 +491,7 @@ export class Replica {
 
   /** Queues a message for the next turn. Drops it if the queue is full, which Raft tolerates. */
   #receive(message: Message): void {
-    if (this.#leadUnreachableMs !== null && message.from === this.lead) {
-      // The last messages of a dead leader may arrive just after its stream has closed.
-      const { clock, config } = this.#options;
-      const isAlive = clock.monotonic() - this.#leadUnreachableMs >= config.heartbeatInterval;
-      if (isAlive) this.#leadUnreachableMs = null;
-    }
+    this.#link.heardFrom(message.from);
     if (this.#messages.length >= limits.messagesQueuedMax) return;
     this.#messages.push(message);
     this.#schedule();
@@ -533,12 +532,10 @@ export class Replica {
 
   #turn(): void {
     if (this.#phase !== 'running') return;
-    const { clock, config, toleratesStalls } = this.#options;
+    const { clock, config } = this.#options;
     const previousMs = this.#nowMs;
     this.#nowMs = clock.monotonic();
-    if (toleratesStalls && this.#nowMs - previousMs >= LONG_STALL_MS) {
-      this.#reconnectingUntilMs = this.#nowMs + config.heartbeatInterval;
-    }
+    this.#link.turnBegan(this.#nowMs, previousMs);
     if (this.#blockedSinceMs <= this.#nowMs && this.#committed.length === 0) {
       // As in etcd, Raft stands still during the sync, and keeps only one tick.
       this.#tickedMs = Math.max(this.#tickedMs, this.#nowMs - config.heartbeatInterval);
@@ -549,6 +546,7 @@ export class Replica {
     for (const message of messages) this.#step(message);
     if (this.stopping.aborted) return;
     this.#tick();
+    this.#link.forgetDeadLeader();
     if (this.#heldProposals.length > 0 && !this.#isTransferringLeadership) {
       for (const message of this.#heldProposals.splice(0)) this.#step(message);
     }
@@ -572,7 +570,7 @@ export class Replica {
     const ticks = Math.floor((this.#nowMs - this.#tickedMs) / tickMs);
     if (ticks === 0) return;
     this.#tickedMs += ticks * tickMs;
-    this.#raft.tick(ticks);
+    this.#raft.tick(ticks, this.#options.failsOverFast ? this.#nowMs : null);
     this.#firstElection?.maybeAdvanceTicks(this.#raft, this.peers, this.confState.voters);
   }
 
@@ -662,18 +660,19 @@ export class Replica {
     const { lead } = this;
     this.#proposalsAwaitFlush = this.#durability.state.rows.stagedBytes > limits.stagedBytesMax;
     if (lead === null || this.#walGuard.holdsProposals || this.#proposalsAwaitFlush) return;
-    if (!this.isLeader && this.#nowMs < this.#reconnectingUntilMs) return;
+    if (!this.isLeader && this.#link.isReconnecting(this.#nowMs)) return;
     if (!this.#behavior.rescuesWrites) return this.#proposals.submitTo(this.#raft, false);
     const isBound = !this.isLeader && this.peers.checksProposalTerms(lead);
     // A proposal that is not bound to a term cannot be retried (`proposals.ts`), so withhold it
     // from an unreachable leader.
-    if (isBound || this.#leadUnreachableMs === null) this.#proposals.submitTo(this.#raft, isBound);
+    if (isBound || !this.#link.isLost) this.#proposals.submitTo(this.#raft, isBound);
     else this.#proposals.withhold(this.#nowMs, this.term);
   }
 
   #unreachable(id: MemberId): void {
     this.#raft.unreachable(id);
-    if (id === this.lead) this.#leadUnreachableMs ??= this.#options.clock.monotonic();
+    this.#link.unreachable(id);
+    if (this.#link.seemsDead) this.#schedule();
   }
 
   #send(messages: readonly Message[]): void {
@@ -827,6 +826,7 @@ export class Replica {
       message: (message) => this.#receive(message),
       misaddressed: (message) => this.#walGuard.noticeRival(message),
       unreachable: (id) => this.#guard(() => this.#unreachable(id)),
+      refused: () => this.#link.seemsDead && this.#schedule(),
       snapshot: (message, body) =>
         this.#snapshots.receive(message, body, () => this.#stepSnapshot(message)),
       removed: () => this.#roster.removed(),
@@ -846,7 +846,7 @@ export class Replica {
       for (const listener of this.#leaderListeners) listener();
     }
     this.#lead = role.lead;
-    this.#leadUnreachableMs = null;
+    this.#link.leaderChanged();
     if (role.state !== 'leader') this.#leases.demote();
     for (const wait of this.#transfers.all()) {
       if (wait.to === role.lead) this.#transfers.resolve(wait);

@@ -16,6 +16,7 @@ export const DEAF: ReplicaObserver = {
   proposalFailed() {},
   campaignRefused() {},
   gaveWay() {},
+  leaderForgotten() {},
   walLost() {},
   walRecovered() {},
   messageRefused() {},

@@ -9,7 +9,7 @@ import { silentLog } from '../../src/log/log.ts';
 import { openStorage, type Storage, type StorageOptions } from '../../src/member/storage.ts';
 import { MemoryDisk } from '../../src/platform/memory-disk.ts';
 import { seededRandom } from '../../src/platform/random.ts';
-import type { PeerEvents, Peers } from '../../src/raft/peers.ts';
+import type { LinkState, PeerEvents, Peers } from '../../src/raft/peers.ts';
 import { type Bootstrapped, makeMemberDirs, type Start } from '../../src/replica/bootstrap.ts';
 import type { ReplicaObserver, ReplicaOptions } from '../../src/replica/options.ts';
 import type { Replica } from '../../src/replica/replica.ts';
@@ -40,6 +40,9 @@ export class SilentPeers implements Peers {
   }
   send(): void {}
   setMembers(): void {}
+  linkTo(): LinkState {
+    return 'open';
+  }
   checksProposalTerms(): boolean {
     return false;
   }

@@ -55,6 +55,7 @@ export class SimulatedCluster implements Environment {
   isInjectingFaults = true;
   isOver = false;
   toleratesStalls = false;
+  failsOverFast = false;
   bootstrapsTogether = true;
   onElected: (machine: Machine) => void = () => {};
   explains: Environment['explains'] = () => false;

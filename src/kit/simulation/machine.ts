@@ -46,6 +46,8 @@ export interface Environment extends Wiring {
   readonly monitor: Monitor | null;
   /** Whether leases outlast a stall, as in the server program. In the test kit they do not. */
   readonly toleratesStalls: boolean;
+  /** Whether a dead leader is replaced early, as in the server program. */
+  readonly failsOverFast: boolean;
   /** Whether founders skip the "already bootstrapped" check. */
   readonly bootstrapsTogether: boolean;
   timerLateMs(): number;
@@ -276,6 +278,7 @@ export class Machine {
       probe: this.#probe(proc),
       bootstrapsTogether: this.#env.bootstrapsTogether,
       toleratesStalls: this.#env.toleratesStalls,
+      failsOverFast: this.#env.failsOverFast,
       stopping: new AbortController(),
       onRunning: (member) => {
         if (!proc.hasExited) this.#member = member;

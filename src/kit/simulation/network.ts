@@ -12,7 +12,7 @@ import type { OnRemote } from '../../member/ports.ts';
 import { Pacer } from '../../peer/pacer.ts';
 import type { Timeline } from '../../platform/timeline.ts';
 import type { Message } from '../../raft/messages.ts';
-import type { PeerAddress, PeerEvents, Peers, SnapMessage } from '../../raft/peers.ts';
+import type { LinkState, PeerAddress, PeerEvents, Peers, SnapMessage } from '../../raft/peers.ts';
 import { Lifetimes, type OnEffect } from './lifetimes.ts';
 import type { SimProcess } from './process.ts';
 import type { Trace } from './trace.ts';
@@ -110,6 +110,8 @@ export class Network {
   isIgnored: (message: Message) => boolean = () => false;
   /** If set, a peer request that cannot get a response times out instead of failing early. */
   isSilent = false;
+  /** Whether the member on machine `from` finds its connections to member `to` refused. */
+  isRefused: (from: number, to: MemberId) => boolean = () => false;
   /** Whether members send through the `Pacer`, as they do in production. */
   isPaced = false;
 
@@ -279,6 +281,10 @@ export class SimPeers implements Peers {
 
   checksProposalTerms(id: MemberId): boolean {
     return this.#network.checksProposalTerms(id);
+  }
+
+  linkTo(id: MemberId): LinkState {
+    return this.#network.isRefused(this.machine, id) ? 'refused' : 'open';
   }
 
   send(messages: readonly Message[]): void {

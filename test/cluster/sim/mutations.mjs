@@ -57,13 +57,19 @@ export const mutations = {
   'a leader steps down after any slow sync': [
     {
       file: 'src/raft/timers.ts',
-      from: 'if (isSlowerThanFollowers(core) ||',
-      to: 'if (diskStalled(core) ||',
+      from: 'if (isSlowerThanFollowers(core))',
+      to: 'if (diskStalled(core))',
     },
   ],
   'a candidate gives up while votes are being synced': [
-    { file: 'src/raft/timers.ts', from: ' - core.electionDiskTicks', to: '' },
+    { file: 'src/raft/core.ts', from: ' - core.electionDiskTicks', to: '' },
     { file: 'src/raft/step.ts', from: ' || core.votes.has(core.id)', to: '' },
+  ],
+  'a leader with a hung disk stays in office': [
+    { file: 'src/raft/core.ts', from: 'HUNG_ELECTIONS = 5', to: 'HUNG_ELECTIONS = Infinity' },
+  ],
+  'a leader renews leases until its quorum check fails': [
+    { file: 'src/cluster/leases.ts', from: 'if (replica.isUnconfirmed) {', to: 'if (false) {' },
   ],
   'a cancelled write is proposed once there is a leader': [
     { file: 'src/replica/proposals.ts', from: 'if (isAbandoned(offer)) {', to: 'if (false) {' },

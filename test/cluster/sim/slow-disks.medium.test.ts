@@ -107,6 +107,15 @@ describe('when only the leader has a slow disk', () => {
     expect(runningOn(current).replica.isLeader).toBe(true);
   });
 
+  it('it gives way if its disk hangs and its link to one follower is down', async () => {
+    const { cluster, leader, followers } = await started(1);
+    const [near, far] = followers;
+    cluster.network.change(leader.number, far.number, { isCut: true }, 60_000);
+    leader.disk.stallUntil(cluster.timeline.nowMs + 60_000);
+    expect(await put(cluster, near)).toHaveProperty('header');
+    expect(await put(cluster, far)).toHaveProperty('header');
+  });
+
   // The worst case of giving way: the followers need the former leader's vote.
   it('the cluster serves after giving way if the followers cannot reach each other', async () => {
     const { cluster, leader, followers } = await started(1);

@@ -123,8 +123,9 @@ it('an isolated leader that stays in office on a hung disk renews nothing', asyn
   Promise.resolve(kv.put(putRequest('k', 'v', {}), LOCAL_CALLER)).catch(() => {});
   await cluster.until(2100);
   keepRenewing(leader);
-  await cluster.until(15_000);
+  await cluster.until(2500);
   expect(runningOn(leader).replica.isLeader).toBe(true);
+  await cluster.until(12_500);
   expect(runningOn(followers[0]).replica.view().lessor.leases()).toEqual([]);
   expect(ttls.length).toBeGreaterThan(0);
   expect(ttls.filter((ttl) => typeof ttl === 'number')).toEqual([]);

@@ -112,6 +112,7 @@ export class PeerNetwork {
           removed,
         );
       },
+      linkTo: (id) => inner.linkTo(id),
       checksProposalTerms: (id) => inner.checksProposalTerms(id),
       activeSinceMs: (id) => (this.connects(self, this.#node(id)) ? inner.activeSinceMs(id) : null),
       close: () => inner.close(),
