@@ -50,6 +50,12 @@ function resultOf(ours: Rounds, etcd: Rounds = {}): Result {
 const thrice = (value: number): number[] => [value, value, value];
 
 describe('the verdict', () => {
+  it("limits the wait after a leader's death, however long etcd's is", () => {
+    const passes = (ms: number) =>
+      verdictOf('failover-kill', resultOf({ wait: thrice(ms) }, { wait: thrice(7000) })).passed;
+    expect([passes(250), passes(251)]).toEqual([true, false]);
+  });
+
   it.each<[string, Rounds, Rounds]>([
     ['writes, %: 90, 99, 95 against 100, 100, 100', { put: [90, 99, 95] }, {}],
     ['reads, %', { read: thrice(99.9) }, {}],

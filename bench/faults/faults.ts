@@ -282,13 +282,30 @@ const FAILOVER = [
     ({ name, signal, what, windowMs, everyMs }): Fault => ({
       ...{ name: `failover-${name}${suffix}`, title: `${leader} ${what}`, struck: [LEADER] },
       ...{ tls: suffix === '-tls', besideGo: suffix === '-go', also: 'resumed' },
-      ...{ windowMs, schedule: { everyMs }, isHeavy: suffix === '-tls' },
+      ...{ windowMs, schedule: { everyMs }, isHeavy: suffix === '-tls' || name === 'kill' },
       strike: (testbed) => testbed.lose(LEADER, signal),
     }),
   ),
 );
 
+/** Followers take these leaders for dead: one is not, and the other is soon back. */
+const REFUSALS: Fault[] = [
+  {
+    ...{ name: 'reject-leader', title: "a firewall rejects the leader's peer connections" },
+    ...{ struck: [LEADER], equipment: 'hosts', windowMs: SHORT_MS, also: 'resumed' },
+    async strike(testbed) {
+      await testbed.refuseConnections([...outOf(LEADER), ...into(LEADER)]);
+      await testbed.resetConnections([BYSTANDER, FOLLOWER], [LEADER]);
+    },
+  },
+  {
+    ...{ name: 'kill-leader', title: 'a kill of the leader, and a restart at once' },
+    ...{ struck: [LEADER], windowMs: SHORT_MS, isHeavy: true },
+    strike: (testbed) => testbed.restart([LEADER], 0),
+  },
+];
+
 export const FAULTS: readonly Fault[] = [
   ...[...SLOW, ...SLOW_QUORUM, ...STALLS, ...CPU, ...PAUSES],
-  ...[...NETWORK, ...KILLS, ...FAILOVER],
+  ...[...NETWORK, ...REFUSALS, ...KILLS, ...FAILOVER],
 ];

@@ -136,9 +136,9 @@ export class Testbed {
   }
 
   /** Resets all connections between these members and the others. */
-  async resetConnections(members: readonly number[]): Promise<void> {
+  async resetConnections(members: readonly number[], others = ALL): Promise<void> {
     const resets = members.map((i) => {
-      const peers = ALL.filter((n) => n !== i).map((n) => `dst ${this.#host(n).address}`);
+      const peers = others.filter((n) => n !== i).map((n) => `dst ${this.#host(n).address}`);
       return this.#destroySockets(i, peers.join(' or '));
     });
     const count = (await Promise.all(resets)).reduce((sum, one) => sum + one);

@@ -8,6 +8,12 @@ import { KNOWN_LOSSES, type KnownLoss } from './known-losses.ts';
 /** Times that differ by less are a tie. */
 const TIE_MS = 100;
 
+/** The highest acceptable median of the longest wait, in the rows that have one. */
+const WAIT_MS_MAX: Readonly<Record<string, number>> = {
+  'failover-kill': 250,
+  'failover-kill-tls': 250,
+};
+
 interface Column {
   readonly figure: string;
   readonly what: string;
@@ -122,6 +128,10 @@ export function shortfallsOf(
 export function verdictOf(name: string, result: Result, countsOnly = false) {
   const known = KNOWN_LOSSES[name];
   const reasons = shortfallsOf(result, countsOnly, known?.bounds);
+  const [waits, waitMsMax = Infinity] = [valuesOf(result, 0, 'wait'), WAIT_MS_MAX[name]];
+  if (!countsOnly && waits.length > 0 && median(waits) > waitMsMax) {
+    reasons.push(`the longest wait is ${grouped(median(waits))} ms, with a limit of ${waitMsMax}`);
+  }
   if (reasons.length === 0) {
     const isLost = known !== undefined && shortfallsOf(result, countsOnly).length > 0;
     return { passed: true, text: `ok   ${name}${isLost ? ` (known loss: ${known.reason})` : ''}` };
