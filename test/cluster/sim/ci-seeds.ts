@@ -68,6 +68,16 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
     seed: 19,
     failure: /^no quorum serves after slow disks/,
   },
+  'a leader with a hung disk stays in office': {
+    mode: 'liveness',
+    seed: 1,
+    failure: /^no quorum serves/,
+  },
+  'a leader renews leases until its quorum check fails': {
+    mode: 'random',
+    seed: 1,
+    failure: EARLY,
+  },
   'a cancelled write is proposed once there is a leader': {
     mode: 'liveness',
     seed: 2,

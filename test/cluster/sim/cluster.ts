@@ -33,7 +33,7 @@ export class Cluster extends SimulatedCluster {
       maxWals: 2,
       snapshotCount: oneOf(random, [10, 30, 100, 1_000_000]),
       snapshotCatchupEntries: oneOf(random, [5, 20, 200]),
-      preVote: !options.isStorm && random.below(3) > 0,
+      preVote: random.below(options.isStorm ? 2 : 3) > 0,
       strictReconfigCheck: random.below(3) > 0,
       quotaBackendBytes: options.isStorm ? 0 : oneOf(random, [0, 0, 0, 40 * 1024]),
       ...options.settings,
@@ -44,6 +44,7 @@ export class Cluster extends SimulatedCluster {
     this.monitor = this.judge;
     this.network.isPaced = true;
     this.toleratesStalls = true;
+    this.failsOverFast = true;
   }
 
   /**

@@ -1,6 +1,6 @@
 /**
- * The liveness mode. Only a quorum, the core, is healed. Every other member keeps a fault for as
- * long as the check lasts, and no connection is ever refused. A quorum must then serve, also if
+ * The liveness mode. Only a quorum, the core, is healed. Every other member keeps one or two faults
+ * for as long as the check lasts, and no connection is refused. A quorum must then serve, also if
  * the syncs of all members take longer than an election timeout.
  */
 
@@ -31,7 +31,13 @@ const ROUNDS_IN_A_ROW = 5;
 /** How long each operation of a stalled disk takes. */
 const STALL_MS = 45_000;
 
-const HISTORIES = ['first start', 'random faults', 'damaged leader', 'slow disks'] as const;
+const HISTORIES = [
+  'first start',
+  'random faults',
+  'damaged leader',
+  'slow disks',
+  'a calm start',
+] as const;
 const SLOW_SYNCS_MS = [800, 1300, 2000];
 /** On slow disks, a round gets this many syncs more. Each of its calls may wait for two. */
 const SYNCS_PER_ROUND = 8;
@@ -76,11 +82,16 @@ export class Liveness {
     );
     if (this.hasRandomFaults) await cluster.until(this.#random.below(15_000));
     if (this.#history === 'slow disks') await cluster.until(3000);
-    while (core.size < this.#quorum) core.add(oneOf(this.#random, this.#members));
+    if (this.#history === 'a calm start')
+      await cluster.until(10_000, () => cluster.frontends.size === this.#members.length);
+    // After a calm start the leader is struck, because it can do the most harm.
+    const leader = this.#history === 'a calm start' ? cluster.leader : undefined;
+    const candidates = this.#members.filter((one) => one !== leader);
+    while (core.size < this.#quorum) core.add(oneOf(this.#random, candidates));
     cluster.isInjectingFaults = false;
     cluster.heal();
     if (this.#history === 'slow disks') await this.#slowDown();
-    for (const machine of this.#members) if (!core.has(machine)) this.#injectLastingFault(machine);
+    for (const machine of this.#members) if (!core.has(machine)) this.#injectLastingFaults(machine);
     await this.#expectService(core);
     this.#isOver = true;
     for (const [machine, flags] of savedFlags) machine.bootstrapFlags = flags;
@@ -99,7 +110,7 @@ export class Liveness {
     if (term() > before) throw new Error(`syncs of ${syncMs} ms on all members cause an election`);
   }
 
-  #injectLastingFault(machine: Machine): void {
+  #injectLastingFaults(machine: Machine): void {
     const { network, timeline, trace } = this.#cluster;
     const cut = (isCut: (inwards: boolean) => boolean) => (): void => {
       for (const { number } of this.#members) {
@@ -113,21 +124,38 @@ export class Liveness {
       inject();
       timeline.after(50, keep(inject));
     };
-    const faults = {
+    const ofProcess = {
       'powered off': () => {
         machine.bootstrapFlags = null;
         machine.losePower();
       },
       hung: keep(() => machine.proc?.pause()),
+    };
+    const ofDisk = {
       'stalled disk': keep(() => machine.disk.stallUntil(timeline.nowMs + STALL_MS)),
+    };
+    const ofLinks = {
       'cannot receive': cut((inwards) => inwards),
       'cannot send': cut((inwards) => !inwards),
       'some one-way links': cut(() => this.#random.below(2) === 0),
     };
-    const [name, inject] = oneOf(this.#random, Object.entries(faults));
-    machine.note(`lasting fault: ${name}`);
-    trace.count(`lasting fault: ${name}`);
-    inject();
+    const both = [ofDisk, ofLinks];
+    const kinds = oneOf<Record<string, () => void>[]>(this.#random, [
+      [ofProcess],
+      [ofProcess],
+      [ofDisk],
+      [ofLinks],
+      both,
+      both,
+      both,
+    ]);
+    if (kinds === both) trace.count('lasting faults of both the disk and the links');
+    for (const faults of kinds) {
+      const [name, inject] = oneOf(this.#random, Object.entries(faults));
+      machine.note(`lasting fault: ${name}`);
+      trace.count(`lasting fault: ${name}`);
+      inject();
+    }
   }
 
   /** Accepts any quorum, because a leader outside the core may still have one. */

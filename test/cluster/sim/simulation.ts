@@ -20,6 +20,7 @@ import { LeaseHolder } from './lease-holders.ts';
 import { LIVENESS_PLAN, Liveness } from './liveness.ts';
 import { operate } from './operated/run.ts';
 import { Operator } from './operator.ts';
+import { Refusals } from './refusals.ts';
 import { useSmallLimits } from './small-limits.ts';
 import { WatchClient } from './watchers.ts';
 
@@ -133,12 +134,14 @@ class Run {
     for (const machine of cluster.machines) cluster.timeline.after(0, () => machine.boot());
     for (const actor of [...clients, ...holders, ...this.#watchers]) actor.start();
     if (!cluster.plan.isStorm) new Client('burst', cluster, own()).burst();
+    const refusals = new Refusals(cluster);
     if (liveness?.hasRandomFaults === false) return;
     this.#operator.start();
     aim?.start({ cluster, operator: this.#operator, random: own() });
     if ((aim === null && !isEmptied) || random.below(3) === 0) this.#faults.start();
     // A member without its WAL does not vote, so it could not be part of the healed quorum.
     if (liveness === null && aim === null) loss.start();
+    if (aim === null && !isEmptied && random.below(2) === 0) refusals.start(own());
   }
 
   async play(): Promise<void> {

@@ -11,7 +11,7 @@ export const runningOn = ({ running }: Machine) => must(running, 'the member run
 export const written = ({ judge }: Cluster) =>
   judge.log.flatMap((event) => (event.type === 'put' ? event.value : []));
 
-export async function started(seed: number, changed: Partial<Settings> = {}) {
+export async function started(seed: number, changed: Partial<Settings> = {}, initialMembers = 3) {
   const settings = {
     preVote: true,
     quotaBackendBytes: 0,
@@ -19,7 +19,7 @@ export async function started(seed: number, changed: Partial<Settings> = {}) {
     snapshotCatchupEntries: 5000,
     ...changed,
   };
-  const plan = { initialMembers: 3, isStorm: false, isVerbose: false, lateMsMax: 0, flushMs: 0 };
+  const plan = { initialMembers, isStorm: false, isVerbose: false, lateMsMax: 0, flushMs: 0 };
   const cluster = new Cluster(seed, { ...plan, settings });
   for (const machine of cluster.machines) machine.boot();
   await cluster.until(5000);

@@ -81,6 +81,8 @@ export class Network {
       'add set ip faults cut { type ipv4_addr; }',
       'add chain ip faults inbound { type filter hook input priority 0; }',
       'add rule ip faults inbound ip saddr @cut drop',
+      'add set ip faults rejected { type ipv4_addr; }',
+      'add rule ip faults inbound ip saddr @rejected tcp flags & rst == 0 reject with tcp reset',
     ]);
     return host;
   }
@@ -100,9 +102,20 @@ export class Network {
     }
   }
 
+  /** Resets the connections between `one` and `others`, and refuses new ones in both directions. */
+  async reject(one: Host, others: readonly Host[]): Promise<void> {
+    if (!this.canCut) throw new Error('cutting links needs a namespace: use npm run cluster');
+    const rejectAt = (host: Host, peers: readonly Host[]) =>
+      nft(host, [`add element ip faults rejected { ${peers.map(({ address }) => address)} }`]);
+    await Promise.all([rejectAt(one, others), ...others.map((other) => rejectAt(other, [one]))]);
+    const reset = ['ss', '--kill', '--tcp', '--numeric', 'dst', one.address];
+    await Promise.all(others.map((other) => execute(reset, other)));
+  }
+
   /** Undoes all cuts. */
   async heal(): Promise<void> {
-    for (const host of this.#holders.keys()) await nft(host, ['flush set ip faults cut']);
+    for (const host of this.#holders.keys())
+      await nft(host, ['flush set ip faults cut', 'flush set ip faults rejected']);
   }
 
   async close(): Promise<void> {

@@ -1,0 +1,123 @@
+// Real processes replace a leader that refuses connections. Where the election timeout is 50 s, no
+// other election could end in time. The benchmark measures how long it takes.
+
+import { setTimeout as sleep } from 'node:timers/promises';
+import { expect, it } from 'vitest';
+import { must } from '../../src/base/assert.ts';
+import { type Cluster, withCluster } from './support/cluster.ts';
+import type { Member } from './support/member.ts';
+import { findPrograms } from './support/programs.ts';
+
+const { tested, others, ctl } = await findPrograms();
+const go = must(others.at(-1), 'an etcd is installed');
+const KILLS = Number(process.env['KILLS'] ?? 20);
+const KEY = btoa('k');
+const FORGOT = 'seeking a new leader';
+
+type Three = [Member, Member, Member];
+
+async function post({ endpoint }: Member, path: string, body: object = {}) {
+  const init = { method: 'POST', body: JSON.stringify(body), signal: AbortSignal.timeout(30_000) };
+  const json = JSON.parse(await (await fetch(`http://${endpoint}/v3/${path}`, init)).text());
+  return json.result ?? json;
+}
+
+const termAt = async (member: Member) =>
+  Number((await post(member, 'maintenance/status')).raftTerm);
+
+async function expectWrite(member: Member): Promise<void> {
+  expect(await post(member, 'kv/put', { key: KEY })).toHaveProperty('header');
+}
+
+/** Makes the first member the leader. */
+async function led(cluster: Cluster): Promise<Three> {
+  const members = cluster.members as Three;
+  await cluster.moveLeader(members[0]);
+  for (const member of members) await expectWrite(member);
+  return members;
+}
+
+it.each([3, 5])(
+  'at least 19 in 20 kills among %d members under writes take one term',
+  { timeout: 900_000 },
+  (size) =>
+    withCluster({ ctl }, async (cluster) => {
+      await cluster.found(Array(size).fill(tested));
+      const terms: number[] = [];
+      while (terms.length < KILLS) {
+        const leader = await cluster.leader();
+        const followers = cluster.followersOf(leader);
+        const before = await termAt(leader);
+        let isKilled = false;
+        const writers = followers.map(async (member) => {
+          while (!isKilled) await expectWrite(member);
+          await expectWrite(member);
+        });
+        for (let i = 0; i < 20; i++) await expectWrite(leader);
+        await leader.kill();
+        isKilled = true;
+        await Promise.all(writers);
+        terms.push(Math.max(...(await Promise.all(followers.map(termAt)))) - before);
+        await cluster.restart(leader);
+      }
+      const single = terms.filter((count) => count === 1).length;
+      console.info(`${single} of ${KILLS} kills among ${size} members took one term`);
+      expect(single).toBeGreaterThanOrEqual(0.95 * KILLS);
+    }),
+);
+
+it('a killed leader is replaced long before the election timeout', { tags: 'ci-alone' }, () =>
+  withCluster({ ctl, flags: ['--election-timeout=50000'] }, async (cluster) => {
+    await cluster.found([tested, tested, tested]);
+    const [leader, follower] = await led(cluster);
+    await leader.kill();
+    await expectWrite(follower);
+  }),
+);
+
+it("one follower's rejected link causes no election", () =>
+  withCluster({ ctl, flags: ['--election-timeout=3000'] }, async (cluster) => {
+    await cluster.found([tested, tested, tested]);
+    const [leader, near, far] = await led(cluster);
+    const before = await termAt(leader);
+    await cluster.network.reject(leader.host, [far.host]);
+    await expect.poll(() => far.log).toContain(FORGOT);
+    for (let i = 0; i < 50; i++) await expectWrite(near);
+    await cluster.network.heal();
+    await expectWrite(far);
+    expect(await termAt(far)).toBe(before);
+  }));
+
+it.each([
+  ['ours', [tested, tested, tested], true],
+  ['ours, beside Go', [tested, tested, go], true],
+  ["Go's, which is waited for", [go, tested, tested], false],
+])(
+  'a lease outlasts its last renewal by a leader behind a firewall: %s',
+  (_, programs, isForgotten) =>
+    withCluster({ ctl }, async (cluster) => {
+      await cluster.found(programs);
+      const [leader, one, other] = await led(cluster);
+      const TTL = 3;
+      const { ID } = await post(leader, 'lease/grant', { TTL });
+      await post(leader, 'kv/put', { key: btoa('leased'), lease: ID });
+      let renewedMs = Number.NaN;
+      const renewing = (async () => {
+        for (; ; await sleep(10)) {
+          const sentMs = performance.now();
+          if (!((await post(leader, 'lease/keepalive', { ID })).TTL > 0)) return;
+          renewedMs = sentMs;
+        }
+      })();
+      const cutMs = performance.now();
+      await cluster.network.reject(leader.host, [one.host, other.host]);
+      const count = async () =>
+        (await post(one, 'kv/range', { key: btoa('leased'), serializable: true })).count;
+      await expect.poll(count, { interval: 10 }).toBeUndefined();
+      expect(performance.now() - renewedMs).toBeGreaterThan(1000 * TTL);
+      expect(renewedMs).toBeGreaterThan(cutMs);
+      expect(one.log.includes(FORGOT)).toBe(isForgotten);
+      await cluster.network.heal();
+      await renewing;
+    }),
+);

@@ -1,0 +1,105 @@
+/** A leader that refuses connections is replaced at once, and no lease pays for it. */
+
+import { describe, expect, it } from 'vitest';
+import type { LeaseId } from '../../../src/base/types.ts';
+import { putRequest } from '../../../src/client/txn.ts';
+import type { Machine } from '../../../src/kit/simulation/machine.ts';
+import { LOCAL_CALLER } from '../../../src/server/calls/access.ts';
+import type { Cluster } from './cluster.ts';
+import { FIREWALL_MS, Refusals } from './refusals.ts';
+import { outcomeOf, runningOn, started } from './three-members.ts';
+
+type Started = Awaited<ReturnType<typeof started>>;
+
+const SEEDS = [1, 2, 3, 4];
+const termAt = (machine: Machine) => runningOn(machine).replica.term;
+const put = (cluster: Cluster, at: Machine) =>
+  outcomeOf(cluster, at, ({ kv }) => kv.put(putRequest('k', 'v', {}), LOCAL_CALLER));
+
+/** Kills the leader. Returns the time until a write has succeeded, and the terms that it took. */
+async function failover({ cluster, leader, followers: [at] }: Started) {
+  new Refusals(cluster);
+  const [fromMs, term] = [cluster.timeline.nowMs, termAt(leader)];
+  leader.bootstrapFlags = null;
+  leader.kill();
+  expect(await put(cluster, at)).toHaveProperty('header');
+  return { ms: cluster.timeline.nowMs - fromMs, terms: termAt(at) - term };
+}
+
+describe('a dead leader', () => {
+  it.each([3, 5])('of %d is replaced within 250 ms and one term', async (size) => {
+    for (const seed of SEEDS) {
+      const { ms, terms } = await failover(await started(seed, {}, size));
+      expect(ms).toBeLessThan(250);
+      expect(terms).toBe(1);
+    }
+  });
+
+  it.each([{ preVote: false }, { extDisableFastFailover: true }, { extBehaveAs: '3.7' }])(
+    'is waited for with %j',
+    async (settings) => {
+      const { cluster, leader, followers } = await started(1, settings);
+      new Refusals(cluster);
+      const id = runningOn(leader).replica.memberId;
+      leader.bootstrapFlags = null;
+      leader.kill();
+      await cluster.until(800);
+      expect(followers.map((one) => runningOn(one).replica.lead)).toEqual([id, id]);
+    },
+  );
+
+  it('on a silent host is waited for', async () => {
+    const three = await started(1);
+    three.cluster.network.isSilent = true;
+    expect((await failover(three)).ms).toBeGreaterThan(800);
+  });
+});
+
+it.each([3, 5])('a minority of %d that is refused causes no election', async (size) => {
+  const { cluster, members, leader, followers } = await started(1, {}, size);
+  const term = termAt(leader);
+  new Refusals(cluster).refuse(followers.slice(0, size >> 1), leader, 5000);
+  await cluster.until(200);
+  expect(runningOn(followers[0]).replica.lead).toBeNull();
+  await cluster.until(5000);
+  expect(await put(cluster, followers[0])).toHaveProperty('header');
+  expect(new Set(members.map(termAt))).toEqual(new Set([term]));
+});
+
+// The judge fails the run if a lease expires early.
+it.each([
+  ['the leader', 3, 0],
+  ['its follower', 5, 1],
+])('a lease that is renewed at %s behind a firewall lasts for its TTL', async (_, size, others) => {
+  for (const seed of SEEDS) {
+    const { cluster, leader, followers } = await started(seed, {}, size);
+    // The leader's quorum check may be due at any time.
+    await cluster.until(250 * seed);
+    new Refusals(cluster).firewall([leader, ...followers.slice(0, others)]);
+    await cluster.until(FIREWALL_MS);
+    expect(cluster.trace.counts.get('renewals by a replaced leader')).toBeGreaterThan(2);
+    expect(cluster.trace.counts.get('leases expired')).toBe(1);
+  }
+});
+
+it.each([
+  [400, 0],
+  [650, 1300],
+])('with a latency of %d ms, a renewal at the leader takes %d ms', async (delayMs, expectedMs) => {
+  const { cluster, members, leader } = await started(1);
+  const id = 1n as LeaseId;
+  await outcomeOf(cluster, leader, ({ lease }) => lease.leaseGrant({ id, ttl: 60 }));
+  // In two steps, because a gap of an election timeout would cause an election.
+  for (const ms of [delayMs / 2, delayMs]) {
+    for (const a of members)
+      for (const b of members) cluster.network.link(a.number, b.number).delayMs = ms;
+    await cluster.until(3000);
+  }
+  const outcome = await outcomeOf(cluster, leader, async ({ lease }) => {
+    await runningOn(leader).proc.sleep(1);
+    const fromMs = cluster.timeline.nowMs;
+    const { ttl } = await lease.renew({ id });
+    return [ttl, cluster.timeline.nowMs - fromMs];
+  });
+  expect(outcome).toEqual([60, expect.closeTo(expectedMs, -1)]);
+});
