@@ -16,7 +16,7 @@ type Checkpointer = Pick<Replica, 'propose' | 'term'> & { view(): Pick<View, 'le
 
 interface PrimaryLeasesDeps {
   readonly replica: Checkpointer &
-    Pick<Replica, 'commit' | 'isQuorumOverdue' | 'isUnconfirmed' | 'readBarrier' | 'whenApplied'>;
+    Pick<Replica, 'commit' | 'isQuorumOverdue' | 'tenure' | 'readBarrier' | 'whenApplied'>;
   /** The replica's `leaseClock`. */
   readonly clock: Pick<Clock, 'monotonic'>;
   /** Whether remaining TTLs are replicated (feature gate `LeaseCheckpoint`). */
@@ -37,9 +37,10 @@ export interface PrimaryLeases {
   extend(id: LeaseId): void;
   /**
    * Renews the lease and returns its granted TTL. Returns 0 for a missing lease, and for an expired
-   * one after it has been revoked. Rejects with `notPrimaryLessor`.
+   * one after it has been revoked. Rejects with `notPrimaryLessor`. `arrivedMs` is for a request
+   * that has been queued, by the member's monotonic clock.
    */
-  renew(id: LeaseId): Promise<number>;
+  renew(id: LeaseId, arrivedMs?: number): Promise<number>;
   /** The synchronous fast path of `renew`. Returns `null`, with no effect, if `renew` is needed. */
   renewNow(id: LeaseId): number | null;
   /** `null` for a missing lease. Rejects with `notPrimaryLessor`, or as `caughtUp` does. */
@@ -53,19 +54,24 @@ export function createPrimaryLeases({
 }: PrimaryLeasesDeps): PrimaryLeases {
   const caughtUp = (): Promise<void> => replica.whenApplied(replica.commit);
   const extend = (id: LeaseId): void => replica.view().lessor.extend(id, clock.monotonic());
+  /** Whether a successor that was elected early may have granted a lease that is missing here. */
+  const mayBeElsewhere = (id: LeaseId): boolean => {
+    const { lessor } = replica.view();
+    return replica.tenure.mayEndEarly && lessor.isPrimary && !lessor.has(id);
+  };
   return {
     caughtUp,
     extend,
 
-    async renew(id) {
+    async renew(id, arrivedMs) {
       // Safety: a successor would not know of this renewal.
       if (replica.isQuorumOverdue) throw errors.notPrimaryLessor;
-      // Safety: a successor adds only one election timeout to each lease. After the barrier, none
-      // was elected before this request.
-      if (replica.isUnconfirmed) {
+      // Safety: a successor adds only one election timeout to each lease.
+      if (!replica.tenure.covers(arrivedMs)) {
         extend(id);
-        await replica.readBarrier().catch(asNotPrimary);
+        await replica.tenure.whenCovers(arrivedMs);
       }
+      if (mayBeElsewhere(id)) await replica.readBarrier();
       const { lessor } = replica.view();
       // Check before renewing: the renewal clears the checkpoint, though only on this member.
       const isCheckpointed = checkpoints && mayHaveCheckpoint(lessor.get(id));
@@ -77,7 +83,7 @@ export function createPrimaryLeases({
     },
 
     renewNow(id) {
-      if (replica.isQuorumOverdue || replica.isUnconfirmed) return null;
+      if (replica.isQuorumOverdue || !replica.tenure.covers()) return null;
       const { lessor } = replica.view();
       // Clearing a checkpoint on the other members takes a proposal, so `renew` is needed.
       if (mayHaveCheckpoint(lessor.get(id))) return null;
@@ -87,6 +93,7 @@ export function createPrimaryLeases({
 
     async timeToLive(id) {
       await caughtUp();
+      if (mayBeElsewhere(id)) await replica.readBarrier();
       const { lessor } = replica.view();
       // A lessor that is not primary may lack the latest grants, so it cannot call a lease missing.
       if (!lessor.isPrimary) throw errors.notPrimaryLessor;
@@ -118,12 +125,8 @@ async function clearCheckpoint(replica: Checkpointer, id: LeaseId): Promise<void
   try {
     await proposeCheckpoints(replica, [{ id, remainingTtl: 0 }]);
   } catch (error) {
-    asNotPrimary(error);
+    throw error instanceof EtcdError ? errors.notPrimaryLessor : error;
   }
-}
-
-function asNotPrimary(error: unknown): never {
-  throw error instanceof EtcdError ? errors.notPrimaryLessor : error;
 }
 
 async function proposeCheckpoints(

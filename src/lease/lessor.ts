@@ -350,7 +350,7 @@ function newLease(id: LeaseId, storedTtl: number, ttlSeconds: number, remainingT
 }
 
 function extend(lease: Lease, nowMs: number): void {
-  // `promote` may already have set a later expiry.
+  // Safety: `promote` may have set a later expiry, which covers renewals by the previous leader.
   lease.expiryMs = Math.max(lease.expiryMs, nowMs + lease.ttlSeconds * 1000);
 }
 

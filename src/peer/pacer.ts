@@ -15,7 +15,7 @@
 
 import type { Index, MemberId } from '../base/types.ts';
 import type { Message } from '../raft/messages.ts';
-import { withoutStamp } from '../raft/stamps.ts';
+import { stampOf } from '../raft/stamps.ts';
 import type { PeerContext } from './context.ts';
 import { HeldMessages, type Outlet } from './held-messages.ts';
 
@@ -199,7 +199,10 @@ export class Pacer {
 
 function isRound(message: Message): message is Round {
   if (message.type === 'app') return message.entries.length > 0;
-  return message.type === 'heartbeat' && withoutStamp(message.context).length > 0;
+  // A held heartbeat may be replaced, and its stamp would be lost.
+  return (
+    message.type === 'heartbeat' && message.context.length > 0 && stampOf(message.context) === null
+  );
 }
 
 /**

@@ -374,17 +374,31 @@ describe('a leader', () => {
     expect(raft.takeReady().send.at(-1)).toMatchObject({ type: 'timeout-now', to: TWO });
   });
 
+  test('with a hung disk stays if its followers hang one entry later', () => {
+    const raft = leader();
+    raft.propose(context);
+    raft.takeReady();
+    for (const from of [TWO, THREE]) hear(raft, 'app-resp', { from, index: 2 });
+    raft.propose(context);
+    for (let i = 0; i < 200; i++) {
+      for (const from of [TWO, THREE]) hear(raft, 'heartbeat-resp', { from });
+      raft.tick();
+    }
+    expect(raft.state).toBe('leader');
+  });
+
   test.each([
-    ['gives way', true, 'follower'],
-    ['stays, if it has committed nothing yet,', false, 'leader'],
-  ])('of five %s when only one follower takes entries for long', (_, hasCommitted, state) => {
-    const raft = elected({ config: { voters: [ONE, TWO, THREE, FOUR, 5n as MemberId] } });
+    ['gives way if the second follower hangs', false, 'follower'],
+    ['stays while the second follower gets a snapshot', true, 'leader'],
+  ])('that is new and reaches two of four followers %s', (_, needsSnapshot, state) => {
+    const confState = { ...EMPTY_CONF_STATE, voters: [ONE, TWO, THREE, FOUR, 5n as MemberId] };
+    const hardState = { term: 1, vote: null, commit: 5 };
+    const snapshot = { index: 5, term: 1, confState };
+    const raft = elected({ restored: { hardState, snapshot, confState, entries: [], applied: 5 } });
     hear(raft, 'vote-resp', { from: THREE });
     drain(raft);
-    if (hasCommitted) for (const from of [TWO, THREE]) hear(raft, 'app-resp', { from, index: 1 });
-    raft.propose(context);
-    drain(raft);
-    hear(raft, 'app-resp', { index: 2 });
+    hear(raft, 'app-resp', { index: 6 });
+    if (needsSnapshot) hear(raft, 'app-resp', { from: THREE, index: 5, reject: true });
     for (let i = 0; i < 110; i++) {
       expect(raft.state).toBe('leader');
       for (const from of [TWO, THREE]) hear(raft, 'heartbeat-resp', { from });

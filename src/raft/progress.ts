@@ -1,6 +1,6 @@
 /**
  * The leader's view of one member's replication progress, and its state transitions. Other files
- * assign only to `recentActive` and `learner`.
+ * assign only to `recentActive`, `checkedMatch` and `learner`.
  *
  * - probe: the last matching index is unknown. The leader sends one append at a time to find it.
  * - replicate: appends are pipelined, up to the inflight window.
@@ -28,6 +28,8 @@ export interface Progress {
   sentCommit: Index;
   /** Whether the follower has responded since the last quorum check. */
   recentActive: boolean;
+  /** `match` at the last quorum check. */
+  checkedMatch: Index;
   learner: boolean;
   flow: Flow;
 }
@@ -39,7 +41,7 @@ export function newProgress(options: {
   readonly recentActive: boolean;
 }): Progress {
   assert(options.match < options.next, 'match stays below next');
-  return { ...options, sentCommit: 0, flow: { kind: 'probe', paused: false } };
+  return { ...options, sentCommit: 0, checkedMatch: 0, flow: { kind: 'probe', paused: false } };
 }
 
 /** Starts probing at the entry after `match` or after the pending snapshot, whichever is later. */

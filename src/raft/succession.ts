@@ -4,8 +4,8 @@
  * ignore that, so it takes a quorum to begin an election.
  *
  * All followers notice the death at once, and would split the vote. So each has a favorite, at first
- * itself, and gives its pre-vote only to a candidate that ranks at least as high. This lasts while
- * the old leader's lease would have made it ignore every candidate, so no election comes later for it.
+ * itself, and gives its pre-vote only to a candidate that ranks at least as high. This lasts for
+ * the shortest election timeout, so the usual election follows if this one fails.
  */
 
 import { type Candidate, type Core, hasWaited } from './core.ts';

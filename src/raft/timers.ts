@@ -85,6 +85,7 @@ function checkQuorum(core: Core): void {
   }
   resetElectionTimer(core);
   core.transferee = null;
+  for (const progress of core.progress.values()) progress.checkedMatch = progress.match;
   if (!core.settings.checkQuorum) return;
   for (const [id, progress] of core.progress) if (id !== core.id) progress.recentActive = false;
 }
@@ -112,20 +113,30 @@ function isSlowerThanFollowers(core: Core): boolean {
  * responds and gets no further is stuck itself, unless it waits for a snapshot from our disk.
  */
 function isInTheWay(core: Core): boolean {
-  const { config, durability, log, commitTimer } = core;
-  // A commit may wait for two syncs. The first of a term has no limit, or leaders would take turns
-  // while a voter that they all need receives a large snapshot.
-  const isCommitHung =
-    commitTimer.ticks > 2 * hungTicks(core) && log.termAt(log.commit) === core.term;
-  if (durability.inFlightTicks <= hungTicks(core) && !isCommitHung) return false;
-  const mayWork = ({ recentActive, match, flow }: Progress): boolean =>
-    !recentActive ||
-    match > Math.min(log.commit, log.durable) ||
-    (flow.kind === 'snapshot' && diskStalled(core));
+  const { config, log } = core;
+  if (core.durability.inFlightTicks <= hungTicks(core) && !isCommitHung(core)) return false;
+  const isAhead = ({ match, checkedMatch }: Progress): boolean =>
+    match > Math.min(log.commit, log.durable) && (match > checkedMatch || match === log.last);
+  const mayWork = (one: Progress): boolean =>
+    !one.recentActive || isAhead(one) || (awaitsSnapshot(one) && diskStalled(core));
   const votes = new Map(
     [...core.progress].map(([id, one]) => [id, id !== core.id && mayWork(one)]),
   );
   return jointVote(config.voters, config.votersOutgoing, votes) === 'won';
+}
+
+/**
+ * A commit may wait for two syncs. The first of a term may also wait for a snapshot, or leaders would
+ * take turns, and each would begin it again.
+ */
+function isCommitHung(core: Core): boolean {
+  const { commitTimer, log, progress } = core;
+  if (commitTimer.ticks <= 2 * hungTicks(core)) return false;
+  return log.termAt(log.commit) === core.term || ![...progress.values()].some(awaitsSnapshot);
+}
+
+function awaitsSnapshot({ flow, recentActive }: Progress): boolean {
+  return flow.kind === 'snapshot' && recentActive;
 }
 
 /**

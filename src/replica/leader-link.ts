@@ -14,6 +14,8 @@ export class LeaderLink {
   readonly #clock: Clock;
   readonly #raft: Raft;
   readonly #peers: Peers;
+  /** The voters that ran etcd-node when they were last connected. */
+  #ownKind: readonly MemberId[] = [];
   /** When the leader became unreachable. */
   #lostMs: number | null = null;
   #reconnectingUntilMs = Number.NEGATIVE_INFINITY;
@@ -61,10 +63,28 @@ export class LeaderLink {
     return this.#options.failsOverFast === true && this.#state === 'refused';
   }
 
+  /** Called with each tick, so that a voter is still known when it is down. */
+  notePeers(): void {
+    if (!this.#options.failsOverFast) return;
+    this.#ownKind = this.#otherVoters.filter((id) =>
+      this.#peers.linkTo(id) === 'open'
+        ? this.#peers.checksProposalTerms(id)
+        : this.#ownKind.includes(id),
+    );
+  }
+
   forgetDeadLeader(): void {
     const { lead } = this.#raft;
     if (lead === null || !this.seemsDead) return;
+    // Safety: a renewal at a Go successor would drop the time that covers the old leader's renewals.
+    this.notePeers();
+    if (this.#otherVoters.some((id) => id !== lead && !this.#ownKind.includes(id))) return;
     if (this.#raft.forgetLeader()) this.#options.observer.leaderForgotten(lead);
+  }
+
+  get #otherVoters(): readonly MemberId[] {
+    const { voters, votersOutgoing } = this.#raft.confState;
+    return [...voters, ...votersOutgoing].filter((id) => id !== this.#raft.id);
   }
 
   get #state(): LinkState {

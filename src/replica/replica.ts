@@ -60,6 +60,7 @@ import { Roster } from './roster.ts';
 import { removeReceived, Snapshots } from './snapshot.ts';
 import { REQUEST_TERM, requestedIndex } from './snapshot-request.ts';
 import type { Applied, StateMachine, View } from './state-machine.ts';
+import { Tenure } from './tenure.ts';
 import { RequestIds, Waiters } from './waiting.ts';
 import { type Awaited, WalGuard } from './wal-guard.ts';
 
@@ -73,6 +74,7 @@ export class Replica {
   readonly peers: Peers;
   /** The clock for every time that is passed to the lessor. */
   readonly leaseClock: Pick<Clock, 'monotonic'>;
+  readonly tenure: Tenure;
   /** Set by the test kit. Called when the revocation of an expired lease has been proposed. */
   onLeaseExpiry?: (id: LeaseId, revoked: Promise<Outcomes['leaseRevoke']>) => void;
   readonly #options: ReplicaOptions;
@@ -165,7 +167,9 @@ export class Replica {
     const stepMsMax = options.toleratesStalls
       ? STALL_HEARTBEATS * config.heartbeatInterval
       : Number.POSITIVE_INFINITY;
-    this.leaseClock = new LeaseClock(clock, stepMsMax, () => this.#raft.isQuorumOverdue);
+    this.tenure = new Tenure(options, this.#raft, this.#times.electionTimeoutMs);
+    const isStopped = (): boolean => this.#raft.isQuorumOverdue || this.tenure.isLapsed;
+    this.leaseClock = new LeaseClock(clock, stepMsMax, isStopped);
     this.#leases = new LeaseKeeper(this.leaseClock, this.#times.electionTimeoutMs, async (id) => {
       // Propose only in this term, because a later leader may have renewed the lease.
       const inTerm = { onlyInTerm: this.term };
@@ -224,13 +228,6 @@ export class Replica {
   get isQuorumOverdue(): boolean {
     const stallMs = STALL_HEARTBEATS * this.#options.config.heartbeatInterval;
     return this.#raft.isQuorumOverdue || this.#nowMs - this.#blockedSinceMs >= stallMs;
-  }
-
-  /** Whether a successor may have been elected over an election timeout ago (`raft/stamps.ts`). */
-  get isUnconfirmed(): boolean {
-    const { failsOverFast, clock } = this.#options;
-    if (!failsOverFast || !this.isLeader) return false;
-    return clock.monotonic() - this.#raft.quorumStamp >= this.#times.electionTimeoutMs;
   }
 
   get isDiskStalled(): boolean {
@@ -486,6 +483,7 @@ export class Replica {
     this.#appliedWaiters.rejectAll(errors.stopped);
     this.#transfers.rejectAll(errors.stopped);
     this.#roster.stop();
+    this.tenure.stop();
     this.#leases.demote();
   }
 
@@ -570,7 +568,9 @@ export class Replica {
     const ticks = Math.floor((this.#nowMs - this.#tickedMs) / tickMs);
     if (ticks === 0) return;
     this.#tickedMs += ticks * tickMs;
-    this.#raft.tick(ticks, this.#options.failsOverFast ? this.#nowMs : null);
+    this.#raft.tick(ticks, this.tenure.mayEndEarly ? this.#nowMs : null);
+    this.tenure.tick(this.#nowMs, this.leaseClock.monotonic());
+    this.#link.notePeers();
     this.#firstElection?.maybeAdvanceTicks(this.#raft, this.peers, this.confState.voters);
   }
 
@@ -582,6 +582,7 @@ export class Replica {
     this.#appliedWaiters.expire(nowMs, () => errors.timeoutWaitAppliedIndex);
     this.#transfers.expire(nowMs, () => errors.timeoutLeaderTransfer);
     this.#roster.expire(nowMs);
+    this.tenure.release(nowMs);
   }
 
   #step(message: Message): void {

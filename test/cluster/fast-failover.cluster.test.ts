@@ -48,6 +48,7 @@ it.each([3, 5])(
         const leader = await cluster.leader();
         const followers = cluster.followersOf(leader);
         const before = await termAt(leader);
+        const logged = followers.map(({ log }) => log.length);
         let isKilled = false;
         const writers = followers.map(async (member) => {
           while (!isKilled) await expectWrite(member);
@@ -59,6 +60,10 @@ it.each([3, 5])(
         await Promise.all(writers);
         terms.push(Math.max(...(await Promise.all(followers.map(termAt)))) - before);
         await cluster.restart(leader);
+        const forgetful = followers.filter(({ log }, i) => log.includes(FORGOT, logged[i]));
+        expect(forgetful.length).toBeGreaterThan(size / 2);
+        // It must have heard a stamp, and the others must know what it runs.
+        await cluster.agree();
       }
       const single = terms.filter((count) => count === 1).length;
       console.info(`${single} of ${KILLS} kills among ${size} members took one term`);
@@ -90,7 +95,7 @@ it("one follower's rejected link causes no election", () =>
 
 it.each([
   ['ours', [tested, tested, tested], true],
-  ['ours, beside Go', [tested, tested, go], true],
+  ['ours beside Go, which is waited for', [tested, tested, go], false],
   ["Go's, which is waited for", [go, tested, tested], false],
 ])(
   'a lease outlasts its last renewal by a leader behind a firewall: %s',

@@ -39,7 +39,11 @@ export interface LeasePeers {
 
 export interface LeaseService extends Service<typeof Lease> {
   /** Handles one keep-alive request, forwarding it to the leader if necessary. */
-  renew(request: LeaseKeepAliveRequest, caller?: Caller): Promise<LeaseKeepAliveResponse>;
+  renew(
+    request: LeaseKeepAliveRequest,
+    caller?: Caller,
+    arrivedMs?: number,
+  ): Promise<LeaseKeepAliveResponse>;
   /** The synchronous fast path of `renew`. Returns `null` if the caller must use `renew`. */
   renewNow(request: LeaseKeepAliveRequest): LeaseKeepAliveResponse | null;
   /** Called once per heartbeat interval. */
@@ -89,11 +93,15 @@ export function createLease(
     return stalls !== confirmedStall || clock.monotonic() - tickedMs >= stallMsMax;
   }
 
-  async function renewLocally(id: LeaseId, check: () => Promise<void>): Promise<number> {
+  async function renewLocally(
+    id: LeaseId,
+    check: () => Promise<void>,
+    arrivedMs: number,
+  ): Promise<number> {
     // A missing lease may have a grant that is committed but not yet applied.
     if (!renewsFast || leaseOf(id) === null) await primary.caughtUp();
     await check();
-    return primary.renew(id);
+    return primary.renew(id, arrivedMs);
   }
 
   const service: LeaseService = {
@@ -118,7 +126,7 @@ export function createLease(
       return { header: header(revision) };
     },
 
-    leaseKeepAlive: (caller, output) => keepAlive(service, caller, output),
+    leaseKeepAlive: (caller, output) => keepAlive(service, clock, caller, output),
 
     renewNow({ id }) {
       if (!renewsFast || access.enabled || replica.stopping.aborted) return null;
@@ -127,7 +135,7 @@ export function createLease(
       return ttl === null ? null : { header: header(), id, ttl };
     },
 
-    async renew({ id }, caller) {
+    async renew({ id }, caller, arrivedMs = clock.monotonic()) {
       const check = () => checkLeases(access, caller, 'write', () => [leaseOf(id)]);
       // As in etcd, take the header before renewing, so that its revision cannot exceed that of a
       // concurrent revocation.
@@ -136,7 +144,7 @@ export function createLease(
       // The peer port does not know the caller, so a renewal is authorized before it is forwarded.
       if (replica.lead !== replica.memberId) await check();
       const ttl = await callLeader({
-        runLocal: () => renewLocally(id, check),
+        runLocal: () => renewLocally(id, check, arrivedMs),
         notLeaderError: errors.notPrimaryLessor,
         forward: (url, signal) => peers.leaseKeepAlive(url, id, signal),
         finalErrors: [errors.leaseNotFound],
@@ -196,10 +204,11 @@ function missingAs<T>(value: T): (error: unknown) => T {
 /** Sends one response per request, in order. After a half-close, ends once all are sent. */
 function keepAlive(
   lease: LeaseService,
+  clock: ServiceContext['clock'],
   caller: Caller,
   output: Output<LeaseKeepAliveResponse>,
 ): Input<LeaseKeepAliveRequest> {
-  const waiting: LeaseKeepAliveRequest[] = [];
+  const waiting: { readonly request: LeaseKeepAliveRequest; readonly arrivedMs: number }[] = [];
   let working = false;
   let halfClosed = false;
   let isClosed = false;
@@ -211,7 +220,7 @@ function keepAlive(
   const work = async (): Promise<void> => {
     working = true;
     for (let next = waiting.shift(); next !== undefined && !isClosed; next = waiting.shift()) {
-      const renewed = await lease.renew(next, caller);
+      const renewed = await lease.renew(next.request, caller, next.arrivedMs);
       if (isClosed) return;
       output.send(renewed);
       if (output.bufferedBytes > limits.streamBufferedBytesMax) await drained(output, caller);
@@ -226,7 +235,7 @@ function keepAlive(
       const renewed = working || !hasRoom ? null : lease.renewNow(request);
       if (renewed !== null) return output.send(renewed);
       if (waiting.length >= limits.keepAlivesQueuedMax) return finish(errors.tooManyRequests);
-      waiting.push(request);
+      waiting.push({ request, arrivedMs: clock.monotonic() });
       if (!working) work().catch(finish);
     },
     halfClose() {

@@ -70,7 +70,7 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
   },
   'a leader with a hung disk stays in office': {
     mode: 'liveness',
-    seed: 1,
+    seed: 28,
     failure: /^no quorum serves/,
   },
   'a leader renews leases until its quorum check fails': {

@@ -1,6 +1,7 @@
 /** A leader that refuses connections is replaced at once, and no lease pays for it. */
 
 import { describe, expect, it } from 'vitest';
+import { errors } from '../../../src/base/errors.ts';
 import type { LeaseId } from '../../../src/base/types.ts';
 import { putRequest } from '../../../src/client/txn.ts';
 import type { Machine } from '../../../src/kit/simulation/machine.ts';
@@ -11,6 +12,7 @@ import { outcomeOf, runningOn, started } from './three-members.ts';
 
 type Started = Awaited<ReturnType<typeof started>>;
 
+const ID = 1n as LeaseId;
 const SEEDS = [1, 2, 3, 4];
 const termAt = (machine: Machine) => runningOn(machine).replica.term;
 const put = (cluster: Cluster, at: Machine) =>
@@ -48,6 +50,23 @@ describe('a dead leader', () => {
     },
   );
 
+  it('is waited for if a Go member could win', async () => {
+    const five = await started(1, {}, 5);
+    const go = runningOn(five.followers[1]).replica.memberId;
+    five.cluster.network.checksProposalTerms = (id) => id !== go;
+    expect((await failover(five)).ms).toBeGreaterThan(800);
+  });
+
+  it('is replaced early although another member is down', async () => {
+    const five = await started(1, {}, 5);
+    five.followers[1].bootstrapFlags = null;
+    five.followers[1].kill();
+    five.cluster.network.checksProposalTerms = (id) =>
+      id === leaderId || five.cluster.network.listener(id) !== null;
+    const leaderId = runningOn(five.leader).replica.memberId;
+    expect((await failover(five)).ms).toBeLessThan(250);
+  });
+
   it('on a silent host is waited for', async () => {
     const three = await started(1);
     three.cluster.network.isSilent = true;
@@ -82,24 +101,54 @@ it.each([
   }
 });
 
-it.each([
-  [400, 0],
-  [650, 1300],
-])('with a latency of %d ms, a renewal at the leader takes %d ms', async (delayMs, expectedMs) => {
-  const { cluster, members, leader } = await started(1);
-  const id = 1n as LeaseId;
-  await outcomeOf(cluster, leader, ({ lease }) => lease.leaseGrant({ id, ttl: 60 }));
-  // In two steps, because a gap of an election timeout would cause an election.
-  for (const ms of [delayMs / 2, delayMs]) {
-    for (const a of members)
-      for (const b of members) cluster.network.link(a.number, b.number).delayMs = ms;
-    await cluster.until(3000);
-  }
-  const outcome = await outcomeOf(cluster, leader, async ({ lease }) => {
-    await runningOn(leader).proc.sleep(1);
-    const fromMs = cluster.timeline.nowMs;
-    const { ttl } = await lease.renew({ id });
-    return [ttl, cluster.timeline.nowMs - fromMs];
-  });
-  expect(outcome).toEqual([60, expect.closeTo(expectedMs, -1)]);
+it("a replaced leader does not call its successor's lease missing", async () => {
+  const { cluster, leader, followers } = await started(1);
+  new Refusals(cluster).firewall([leader]);
+  await cluster.until(300);
+  await outcomeOf(cluster, followers[0], ({ lease }) => lease.leaseGrant({ id: ID, ttl: 60 }));
+  expect(runningOn(leader).replica.isLeader).toBe(true);
+  const responses = await outcomeOf(cluster, leader, ({ lease }) =>
+    Promise.all([lease.renew({ id: ID }), lease.leaseTimeToLive({ id: ID, keys: false })]),
+  );
+  expect(responses).toMatchObject([{ ttl: 60 }, { grantedTtl: 60 }]);
 });
+
+it('a lease waits while the quorum responds without stamps, as a recovering member does', async () => {
+  const { cluster, leader } = await started(1);
+  await outcomeOf(cluster, leader, ({ lease }) => lease.leaseGrant({ id: ID, ttl: 3 }));
+  cluster.network.isIgnored = (message) => {
+    if (message.type === 'heartbeat-resp') Object.assign(message, { context: new Uint8Array() });
+    return false;
+  };
+  await cluster.until(1500);
+  const renew = () => outcomeOf(cluster, leader, ({ lease }) => lease.renew({ id: ID }));
+  expect(await renew()).toBe(errors.timeout);
+  cluster.network.isIgnored = () => false;
+  expect(await renew()).toMatchObject({ ttl: 3 });
+});
+
+it.each([
+  [400, 1],
+  [650, 500],
+])(
+  'with a latency of %d ms, 20 renewals take under %d ms, and leases expire',
+  async (delayMs, msMax) => {
+    const { cluster, members, leader } = await started(1);
+    await outcomeOf(cluster, leader, ({ lease }) => lease.leaseGrant({ id: ID, ttl: 10 }));
+    // In two steps, because a gap of an election timeout would cause an election.
+    for (const ms of [delayMs / 2, delayMs]) {
+      for (const a of members)
+        for (const b of members) cluster.network.link(a.number, b.number).delayMs = ms;
+      await cluster.until(3000);
+    }
+    const { served, replica } = runningOn(leader);
+    const ttls: number[] = [];
+    const output = { bufferedBytes: 0, send: ({ ttl }: { ttl: number }) => ttls.push(ttl) };
+    const stream = served.services.lease.leaseKeepAlive(LOCAL_CALLER, output as never);
+    for (let i = 0; i < 20; i++) stream.message({ id: ID });
+    await cluster.until(msMax);
+    expect(ttls).toEqual(Array(20).fill(10));
+    await cluster.until(12_000);
+    expect(replica.view().lessor.leases()).toEqual([]);
+  },
+);

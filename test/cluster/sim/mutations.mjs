@@ -69,7 +69,11 @@ export const mutations = {
     { file: 'src/raft/core.ts', from: 'HUNG_ELECTIONS = 5', to: 'HUNG_ELECTIONS = Infinity' },
   ],
   'a leader renews leases until its quorum check fails': [
-    { file: 'src/cluster/leases.ts', from: 'if (replica.isUnconfirmed) {', to: 'if (false) {' },
+    {
+      file: 'src/cluster/leases.ts',
+      from: 'if (!replica.tenure.covers(arrivedMs)) {',
+      to: 'if (false) {',
+    },
   ],
   'a cancelled write is proposed once there is a leader': [
     { file: 'src/replica/proposals.ts', from: 'if (isAbandoned(offer)) {', to: 'if (false) {' },

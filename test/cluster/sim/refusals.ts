@@ -64,13 +64,13 @@ export class Refusals {
   /** Strikes the leader at random, for as long as faults are injected. */
   start(random: Random): void {
     const cluster = this.#cluster;
-    cluster.timeline.after(1000 + random.below(15_000), () => {
+    cluster.timeline.after(1000 + random.below(cluster.plan.isStorm ? 30_000 : 12_000), () => {
       if (!cluster.isInjectingFaults) return;
       this.start(random);
       const { leader, machines, trace } = cluster;
       if (leader === undefined) return;
       const some = (percent: number) =>
-        machines.filter((one) => one !== leader && random.below(100) < percent);
+        machines.filter((one) => one !== leader && one.running && random.below(100) < percent);
       if (random.below(2) === 0) return this.firewall([leader, ...some(10)]);
       trace.count('fault: false refusals');
       leader.note('seems to refuse connections');
