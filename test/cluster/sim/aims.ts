@@ -18,10 +18,12 @@ import { Client } from './clients.ts';
 import type { Cluster } from './cluster.ts';
 import { REPAIRING } from './data-loss.ts';
 import type { Operator } from './operator.ts';
+import { FIREWALL_MS, type Refusals } from './refusals.ts';
 
 interface Stage {
   readonly cluster: Cluster;
   readonly operator: Operator;
+  readonly refusals: Refusals;
   readonly random: Random;
 }
 
@@ -420,7 +422,7 @@ const AUTH_AND_V2: Aim = {
   },
 };
 
-/** The leader changes or stalls just as a lease expires, or as its checkpoint is proposed. */
+/** The leader changes or stalls just as a lease expires, is renewed, or gets a checkpoint. */
 const EXPIRING_LEASES: Aim = {
   plan() {
     Object.assign(limits, { leaseRevokesInflightMax: 1, leaseCheckpointSeconds: 1 });
@@ -440,7 +442,7 @@ const EXPIRING_LEASES: Aim = {
         if (ttl > 0 && !at.proc.hasExited) judge.promised(id, ttl, began);
       });
     let leases = 0n;
-    const firstFault = BigInt(random.below(3));
+    const firstFault = BigInt(random.below(4));
     let busyUntilMs = 0;
     repeat(stage, 1000, (leader) => {
       if (timeline.nowMs < busyUntilMs) return;
@@ -466,8 +468,13 @@ const EXPIRING_LEASES: Aim = {
           }
         },
       ];
-      // The three faults take turns, because each would spoil the others.
-      const fault = atExpiry[Number(leases + firstFault) % 3];
+      // The four faults take turns, because each would spoil the others.
+      const turn = Number(leases + firstFault) % 4;
+      if (turn === 3) {
+        busyUntilMs = timeline.nowMs + FIREWALL_MS;
+        return later(cluster, random.below(1000), () => stage.refusals.firewall([from]));
+      }
+      const fault = atExpiry[turn];
       const ttl = fault === undefined ? 6 : 2;
       busyUntilMs = timeline.nowMs + (fault === atExpiry[0] ? 4000 : 9000);
       operator.run(leader, async () => {

@@ -44,28 +44,28 @@ const EARLY = /^lease \d+ expired after/m;
 export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
   'a silent founder outlasts each attempt to publish': {
     mode: 'liveness',
-    seed: 5,
+    seed: 4,
     failure: /^no quorum serves after first start/,
   },
   'a failed snapshot leaves its receiver inactive': {
     mode: 'liveness',
-    seed: 7,
+    seed: 22,
     failure: /^no quorum serves after damaged leader/,
   },
   'a member replaces damaged values only once it serves': {
     mode: 'liveness',
-    seed: 7,
+    seed: 22,
     failure: /^no quorum serves after damaged leader/,
   },
   'a leader steps down after any slow sync': {
     mode: 'liveness',
-    seed: 18,
+    seed: 2,
     failure:
       /^(no quorum serves after slow disks|syncs of \d+ ms on all members cause an election)/,
   },
   'a candidate gives up while votes are being synced': {
     mode: 'liveness',
-    seed: 19,
+    seed: 7,
     failure: /^no quorum serves after slow disks/,
   },
   'a leader with a hung disk stays in office': {
@@ -74,13 +74,13 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
     failure: /^no quorum serves/,
   },
   'a leader renews leases until its quorum check fails': {
-    mode: 'random',
-    seed: 1,
+    mode: 'aimed',
+    seed: 24,
     failure: EARLY,
   },
   'a cancelled write is proposed once there is a leader': {
     mode: 'liveness',
-    seed: 2,
+    seed: 3,
     failure: /^a cancelled write was proposed later/,
   },
   'a proposal that its leader may pass on is proposed again': {
@@ -90,7 +90,7 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
   },
   'a leader appends a proposal of an earlier term': {
     mode: 'random',
-    seed: 77,
+    seed: 7,
     failure: /^once:/m,
   },
   'a joint change cuts off the voters that it removes': { mode: 'aimed', seed: 2, failure: STUCK },
@@ -99,7 +99,7 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
     seed: 2,
     failure: STUCK,
   },
-  'a restart forgets the addresses of outgoing voters': { mode: 'aimed', seed: 22, failure: STUCK },
+  'a restart forgets the addresses of outgoing voters': { mode: 'aimed', seed: 30, failure: STUCK },
   'votes do not tell that a joint change is committed': { mode: 'aimed', seed: 2, failure: STUCK },
   'a repair leaves the mark of the torn append in force': {
     mode: 'aimed',
@@ -139,7 +139,7 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
   'a renewal leaves the checkpoint in place': { mode: 'aimed', seed: 24, failure: EARLY },
   'a failed revocation keeps its slot': {
     mode: 'aimed',
-    seed: 24,
+    seed: 74,
     failure: /abandoned lease \d+ has not expired/,
   },
   'an emptied member does not ask whether it has run before': {

@@ -70,7 +70,6 @@ describe('no acknowledged write is lost, histories are linearizable, clusters re
       'fault: late proposal',
       'fault: false refusals',
       'fault: firewall that rejects',
-      'renewals by a replaced leader',
       'messages held for 2 ms',
       'messages held for 5 ms',
       'fault: lost WAL',
@@ -134,6 +133,7 @@ it('aimed faults reach every rare state, and clusters survive', {
   timeout: TIMEOUT_MS,
 }, async () => {
   const missing = new Set([
+    'renewals by a replaced leader',
     'joint changes made',
     'joint changes that replace all voters',
     'fault: during a joint change',

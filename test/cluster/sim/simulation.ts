@@ -137,7 +137,7 @@ class Run {
     const refusals = new Refusals(cluster);
     if (liveness?.hasRandomFaults === false) return;
     this.#operator.start();
-    aim?.start({ cluster, operator: this.#operator, random: own() });
+    aim?.start({ cluster, operator: this.#operator, refusals, random: own() });
     if ((aim === null && !isEmptied) || random.below(3) === 0) this.#faults.start();
     // A member without its WAL does not vote, so it could not be part of the healed quorum.
     if (liveness === null && aim === null) loss.start();
