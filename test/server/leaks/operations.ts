@@ -260,6 +260,8 @@ export const OPERATIONS = {
   },
   'snapshots for peers, and their new connections': {
     members: 3,
+    // Memory levels off only after some fifty snapshots.
+    warmUp: 60,
     repetitions: 10,
     parallel: 1,
     async run(cluster) {
