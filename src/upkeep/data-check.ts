@@ -56,6 +56,8 @@ export class DataCheck {
   #isRequested = false;
   #hasReported = false;
   #running = 0;
+  /** The peers whose response a round is waiting for. */
+  readonly #awaited = new Set<MemberId>();
   /** The rounds since the last change that could give another result. */
   #rounds = 0;
   #idleSinceMs: number;
@@ -96,7 +98,8 @@ export class DataCheck {
 
   tick(nowMs: number): Promise<void> | undefined {
     const { replica } = this.#deps;
-    if (this.#running > 0 || replica.stopping.aborted) return;
+    if (replica.stopping.aborted) return;
+    if (this.#running > 0) return this.#passSlowPeers(nowMs);
     if (this.#caughtUpAt === null) {
       if (replica.applied !== this.#applied) this.#idleSinceMs = nowMs;
       this.#applied = replica.applied;
@@ -114,9 +117,21 @@ export class DataCheck {
     const ids = connected.map(({ id }) => id).join();
     if (ids !== this.#connected || this.#isRequested) this.#rounds = 0;
     this.#connected = ids;
-    const pauseMs = Math.min(PAUSE_MS_MIN * 2 ** this.#rounds, PAUSE_MS_MAX);
-    if (connected.length === 0 || nowMs - this.#idleSinceMs < pauseMs + this.#roundMs) return;
+    if (connected.length === 0 || !this.#hasPaused(nowMs)) return;
     return this.#round(open);
+  }
+
+  #hasPaused(nowMs: number): boolean {
+    const pauseMs = Math.min(PAUSE_MS_MIN * 2 ** this.#rounds, PAUSE_MS_MAX);
+    return nowMs - this.#idleSinceMs >= pauseMs + this.#roundMs;
+  }
+
+  /** While clients wait, a peer that hangs must not keep the others from being asked again. */
+  #passSlowPeers(nowMs: number): Promise<void> | undefined {
+    if (this.#onConfirmed === null || this.#isConfirmed || this.#running > 1) return;
+    const others = this.#open().filter(({ id }) => !this.#awaited.has(id));
+    if (this.#awaited.size === 0 || others.length === 0 || !this.#hasPaused(nowMs)) return;
+    return this.#round(others);
   }
 
   async #roundsBeforeServing(): Promise<void> {
@@ -156,7 +171,9 @@ export class DataCheck {
     const findings: Finding[] = [];
     return new Promise((resolve, reject) => {
       const requests = peers.map(async (peer) => {
+        this.#awaited.add(peer.id);
         const finding = await comparison.with(peer);
+        this.#awaited.delete(peer.id);
         findings.push(finding);
         this.#record(finding);
         // If that quorum has turned out to be divided, the remaining peers are needed.

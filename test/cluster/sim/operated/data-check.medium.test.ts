@@ -267,6 +267,20 @@ describe('an ordinary restart', () => {
     expect([hasLogged(CONFIRMED), asked.mock.calls.length]).toEqual([true, runs ? 0 : 1]);
   });
 
+  it('serves as a late founder, although one peer hangs and the other must be asked again', async () => {
+    const site = new Site(1, LONG_LOG);
+    site.members = site.machines.slice(0, 3);
+    const [a, b, c] = site.members as [Machine, Machine, Machine];
+    for (const machine of site.members) site.configure(machine, 'new');
+    for (const machine of [a, b]) site.start(machine);
+    await site.until(10_000);
+    vi.spyOn(apiOf(site, a), 'hashKv').mockReturnValue(new Promise(() => {}));
+    const asked = vi.spyOn(apiOf(site, b), 'hashKv').mockRejectedValueOnce(new Error('busy'));
+    site.start(c);
+    expect(await site.until(10_000, () => site.frontends.has(c.clientUrl))).toBe(true);
+    expect(asked).toHaveBeenCalledTimes(2);
+  });
+
   it('does not take a peer that lags for one that differs', async () => {
     const { site, a, b, c, hasLogged } = await running();
     await PROCEDURES['move the leader'](site, b);
