@@ -19,6 +19,7 @@ import { defaultHost } from './platform/hosts.ts';
 import { memberProxies } from './platform/http-proxy.ts';
 import { honorNohup } from './platform/nohup.ts';
 import {
+  extendStart,
   type Launched,
   notifyReady,
   prepareForSignals,
@@ -114,6 +115,10 @@ const START_HINTS: readonly (readonly [error: RegExp, hint: string])[] = [
     /^open .*: no such file or directory$/,
     'correct the setting that names this file; a relative path starts at the working directory',
   ],
+  [
+    /has already been bootstrapped/,
+    'this member has lost its data; start it with --ext-join and the client URLs of the others',
+  ],
   [/member count is unequal/, 'set --initial-cluster to the list that "etcdctl member add" prints'],
 ];
 
@@ -141,6 +146,7 @@ async function run(config: Settings, launched: Launched, log: Log): Promise<void
   announceStart(config, log);
   memberProxies.env = process.env;
   let running: Member | null = null;
+  const extension = extendStart(launched.notify, log);
   const member = await startMember({
     config,
     log,
@@ -155,6 +161,7 @@ async function run(config: Settings, launched: Launched, log: Log): Promise<void
       const { SocketChannel } = await import('./cli/etcdctl/transport/channel.ts');
       return new SocketChannel(url, options, log);
     },
+    onJoining: extension.begin,
     onFatal: (error) => log.fatal('member failed', { error: textOf(error) }),
     onRemoved() {
       log.warn('server error', {
@@ -169,6 +176,7 @@ async function run(config: Settings, launched: Launched, log: Log): Promise<void
       );
     },
   });
+  extension.end();
   running = member;
   stopOnSignals((signal) => {
     log.info('received signal; shutting down', { signal });

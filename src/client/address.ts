@@ -19,7 +19,12 @@ export interface Address {
 }
 
 /** As in etcd, `//` after `unix:` is optional, and a URL without a scheme uses TLS if `hasTls`. */
-export function addressOf(url: string, hasTls: boolean, proxyEnv: ProxyEnv): Address {
+export function addressOf(
+  url: string,
+  hasTls: boolean,
+  proxyEnv: ProxyEnv,
+  address?: string,
+): Address {
   const [, name = '', rest = url] = /^(https?|unixs?):(?:\/\/)?(.*?)\/?$/.exec(url) ?? [];
   const isSecure = usesTls(url, hasTls);
   if (name.startsWith('unix')) {
@@ -38,7 +43,7 @@ export function addressOf(url: string, hasTls: boolean, proxyEnv: ProxyEnv): Add
   const host = bracketed ?? plain;
   const port = Number(/:(\d+)$/.exec(rest)?.[1] ?? (isSecure ? 443 : 80));
   const proxy = proxyFor(proxyEnv, 'grpc', { host, port });
-  const firstHop = proxy ?? { host, port };
+  const firstHop = proxy ?? { host: address ?? host, port };
   const dialPrefix = `dial tcp ${addressText(firstHop.host, firstHop.port)}`;
   return { firstHop, authority: addressText(host, port), dialPrefix, host, isSecure, proxy };
 }

@@ -49,8 +49,9 @@ class GrpcChannel implements Channel {
   #socket: Socket | null = null;
   peer: Peer | null = null;
 
-  constructor(url: string, { tls, keepAlive, answerBytesMax = -1, proxyEnv = {} }: ChannelOptions) {
-    this.#address = addressOf(url, tls !== undefined, proxyEnv);
+  constructor(url: string, options: ChannelOptions) {
+    const { tls, keepAlive, answerBytesMax = -1, proxyEnv = {}, address } = options;
+    this.#address = addressOf(url, tls !== undefined, proxyEnv, address);
     const { authority, host, isSecure, proxy } = this.#address;
     this.#mistake = isSecure && tls ? mistakeIn(tls) : null;
     const secure = (socket: Socket): Promise<Socket> =>
@@ -77,7 +78,7 @@ class GrpcChannel implements Channel {
       'grpc.enable_retries': 0,
       // The proxy rules of grpc-js differ from Go's, and it always reads them from `process.env`.
       'grpc.enable_http_proxy': 0,
-      ...(proxy === null ? {} : { 'grpc.default_authority': authority }),
+      ...(proxy === null && address === undefined ? {} : { 'grpc.default_authority': authority }),
       'grpc.service_config_disable_resolution': 1,
       'grpc.enable_channelz': 0,
     });

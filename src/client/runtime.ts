@@ -43,6 +43,8 @@ export interface ChannelOptions {
   readonly tls: TlsOptions | undefined;
   readonly keepAlive: KeepAlive;
   readonly answerBytesMax: number | undefined;
+  /** The address to dial instead of the URL's host, which TLS still verifies. */
+  readonly address?: string | undefined;
   readonly proxyEnv?: Readonly<Record<string, string | undefined>> | undefined;
 }
 

@@ -3,30 +3,46 @@
  * promoting it. Each round reads the member list again and takes the step that the list calls for,
  * so a lost response or a restart needs no special handling.
  *
- * Safety: an empty member never takes over an existing ID, not even that of a learner. Whatever was
- * acknowledged or voted under that ID may be lost.
+ * Safety: an empty member never takes over an ID that has started. Whatever was acknowledged or voted
+ * under that ID may be lost. It takes any ID only once the voters are seen to dial this process.
  */
 
-import { errorMessage, errors } from '../base/errors.ts';
-import { type Clock, pause } from '../base/ports.ts';
+import { assert } from '../base/assert.ts';
+import { errors } from '../base/errors.ts';
+import { pause } from '../base/ports.ts';
 import { type ClusterId, hexId, type MemberId } from '../base/types.ts';
 import { ClientError } from '../client/errors.ts';
 import { isInconclusive } from '../client/retry.ts';
-import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import { splitUrl } from '../config/url.ts';
-import type { Log, LogFields } from '../log/log.ts';
-import { BootstrapError, type Start } from '../replica/bootstrap.ts';
+import type { PeerMembers, PeerRequests, PeerVersions } from '../peer/client.ts';
+import type { Start } from '../replica/bootstrap.ts';
 import type { Member } from '../replica/members.ts';
 import type { Replica } from '../replica/replica.ts';
-import { isDenied, type JoinEndpoints, type MemberList } from './join-endpoints.ts';
+import { isCompatible } from './join.ts';
+import type { Callers } from './join-callers.ts';
+import { type Endpoint, isDenied, type JoinEndpoints, type MemberList } from './join-endpoints.ts';
+import {
+  CREDENTIALS_ADVICE,
+  describe,
+  inRounds,
+  NotYet,
+  otherCluster,
+  PEER_TIMEOUT_MS,
+  type RoundDeps,
+  refusal,
+  resultsWithin,
+  textOf,
+} from './join-rounds.ts';
+import { isOwnSeat, listWithSeat, sharesUrl } from './join-seat.ts';
 import { normalUrls } from './member-changes.ts';
 
 /**
- * Who listens at a peer URL. `nobody` means that its host refused the connection. After a timeout
- * it is `unknown`, since a dead host cannot be told from one that is cut off.
+ * Who listens at a peer URL. `nobody` means that its host refused the connection, and `nobody here`
+ * that its host name led to this machine, which did. After a timeout it is `unknown`, since a dead
+ * host cannot be told from one that is cut off.
  */
-export type Occupant = 'self' | 'other' | 'nobody' | 'unknown';
+export type Occupant = 'self' | 'other' | 'nobody' | 'nobody here' | 'unknown';
 
 /** What damaged data says about its member. A field is `null` if it cannot be read. */
 export interface OldIdentity {
@@ -34,15 +50,12 @@ export interface OldIdentity {
   readonly memberId: MemberId | null;
 }
 
-interface AdmissionDeps {
-  readonly config: Settings;
-  readonly clock: Pick<Clock, 'every' | 'monotonic'>;
-  readonly log: Log;
-  readonly signal: AbortSignal;
+interface AdmissionDeps extends RoundDeps {
   readonly endpoints: JoinEndpoints;
+  readonly callers: Callers;
+  readonly peers: PeerRequests;
+  readonly resolve: (host: string) => Promise<string>;
   readonly probe: (peerUrl: string) => Promise<Occupant>;
-  /** Whether one of `members` responds on its peer URL, with a version that this one supports. */
-  readonly isCompatible: (members: readonly Member[]) => Promise<boolean>;
 }
 
 /** Makes the intention to remove an ID durable, and withdraws it if the cluster refuses. */
@@ -57,35 +70,21 @@ type Learner = Pick<Replica, 'memberId' | 'lead' | 'stopping'> & {
   view(): { readonly members: { get(id: MemberId): Member | null } };
 };
 
-/** Ends a round that cannot take its step yet. */
-class NotYet extends Error {
-  readonly fields: LogFields;
-
-  constructor(reason: string, fields: LogFields = {}) {
-    super(reason);
-    this.fields = fields;
-  }
-}
-
-/** The pause between rounds doubles from the first of these to the second. */
-const RETRY_MS_MIN = 25;
-const RETRY_MS_MAX = 1000;
-const REMINDER_MS = 30_000;
 const APPLY_POLL_MS = 5;
 /** After the first endpoint, the others get this long to show that they are in another cluster. */
 const OTHER_LISTS_MS = 1000;
 const CLIENT_PROBE_MS = 2000;
 
+/** No member has this ID. */
+const NOBODY = 0n as MemberId;
+
 const NO_QUORUM_ADVICE =
-  'this member changes nothing without a quorum of the others, and never founds a cluster. ' +
-  'Start the members that are down. To found a cluster, start without --ext-join. If half of the ' +
+  'this member changes nothing without a quorum of the others. Start the members that are down. ' +
+  'To found a cluster, set --ext-join-may-found on all members. If half of the ' +
   'voters are lost, as one of two is, start a survivor with --force-new-cluster; if all are, ' +
   'restore a backup. An endpoint that sends no server preface is a peer URL, or is itself joining';
-const CREDENTIALS_ADVICE =
-  'changing the membership needs the root role: set --ext-join-user-file, or --ext-join-cert and ' +
-  '--ext-join-key';
 
-/** The methods wait until they succeed, and reject with a `BootstrapError` if waiting cannot help. */
+/** The methods reject with a `BootstrapError` if waiting cannot help. */
 export class Admission {
   readonly #deps: AdmissionDeps;
   readonly #peerUrls: readonly string[];
@@ -101,7 +100,7 @@ export class Admission {
   retire(old: OldIdentity, record: RemovalRecord): Promise<ClusterId> {
     let mayBeRemoved = record.isBegun;
     let { clusterId, memberId } = old;
-    return this.#inRounds(async () => {
+    return inRounds(this.#deps, async () => {
       const list = await this.#list(clusterId);
       const member =
         memberId === null
@@ -129,36 +128,47 @@ export class Admission {
   }
 
   /**
-   * Adds this member as a learner, in place of any member that has its name or a peer URL of it.
-   * `expected` is the only cluster that it may join, if any. `onFound` precedes the first change.
+   * One round, in which this member takes its seat. If it has none, it adds a learner, in place of
+   * any member that has its name or a peer URL of it. `expected` is the only cluster that it may
+   * join, if any. `begin` records that it is to be promoted, and precedes the first change.
    */
-  admit(expected: ClusterId | null, onFound: (id: ClusterId) => Promise<void>): Promise<Start> {
-    const { config, log, endpoints } = this.#deps;
-    let pinned = expected;
-    return this.#inRounds(async () => {
-      const list = await this.#list(pinned);
-      const { clusterId, endpoint } = list;
-      const old = this.#predecessor(list);
-      await this.#checkJoinable(list, old);
-      pinned = clusterId;
-      await onFound(clusterId);
-      if (old !== undefined) await this.#remove(list, old);
-      // The leader may allow more learners, but this member would then refuse its own addition.
-      const learners = list.members.filter((member) => member.isLearner && member !== old);
-      if (learners.length >= config.maxLearners) {
-        throw new NotYet('the cluster has as many learners as --max-learners allows', {
-          learners: learners.map(describe),
-          advice: 'this member continues once one of them is promoted or removed',
-        });
-      }
-      const { memberId, members } = await endpoints.addLearner(endpoint, this.#peerUrls);
-      log.info('added this member as a learner; catching up', {
-        'cluster-id': hexId(clusterId),
-        'local-member-id': hexId(memberId),
-      });
-      const remotes = members.map(({ id, peerUrls }) => ({ id, peerUrls }));
-      return { kind: 'existing', clusterId, memberId, remotes };
+  async admit(expected: ClusterId | null, begin: (id: ClusterId) => Promise<void>): Promise<Start> {
+    const { config, log, endpoints, callers } = this.#deps;
+    const list = await this.#list(expected, async (urls, signal) => {
+      const { clusterId, members } = await listWithSeat(this.#deps, urls, signal);
+      return { clusterId, members, endpoint: null };
     });
+    const { clusterId } = list;
+    const old = this.#predecessor(list);
+    await this.#checkJoinable(list, old);
+    if (old !== undefined && isOwnSeat(config, old)) {
+      // An operator who follows etcd's procedure sets `existing`, and promotes the learner later.
+      const staysLearner =
+        old.isLearner && expected === null && config.initialClusterState === 'existing';
+      if (!staysLearner) await begin(clusterId);
+      log.info('took the seat that was added for this member; catching up', {
+        ...idFields(clusterId, old),
+        advice: staysLearner
+          ? `to make it a voter, run: etcdctl member promote ${hexId(old.id)}`
+          : undefined,
+      });
+      return startAs(old, list);
+    }
+    assert(list.endpoint !== null, 'a list without a quorum has a seat');
+    await begin(clusterId);
+    if (old !== undefined) await this.#remove(list, old);
+    // The leader may allow more learners, but this member would then refuse its own addition.
+    const learners = list.members.filter((member) => member.isLearner && member !== old);
+    if (learners.length >= config.maxLearners) {
+      throw new NotYet('the cluster has as many learners as --max-learners allows', {
+        learners: learners.map(describe),
+        advice: 'this member continues once one of them is promoted or removed',
+      });
+    }
+    const { member, members } = await endpoints.addLearner(list.endpoint, this.#peerUrls);
+    log.info('added this member as a learner; catching up', idFields(clusterId, member));
+    await callers.expect(clusterId, members, member);
+    return startAs(member, { clusterId, members });
   }
 
   /** Resolves once the member, which has caught up, has applied its own promotion. */
@@ -171,8 +181,9 @@ export class Admission {
       if (!isLearner()) return;
       // Only the leader accepts a certificate's user, which a follower cannot forward.
       const leader = replica.lead === null ? null : replica.view().members.get(replica.lead);
-      const urls = [...new Set([...this.#clientUrlsOf(leader), ...this.#others])];
-      const endpoint = urls[failures % urls.length];
+      const urls = [...new Set([...this.#clientUrlsOf(leader), ...(await endpoints.others())])];
+      const all = await endpoints.all(urls);
+      const endpoint = all[failures % all.length];
       if (endpoint === undefined) throw new NotYet('no leader is known');
       try {
         await endpoints.promote(endpoint, memberId, stopping);
@@ -184,7 +195,7 @@ export class Admission {
           const needsFiles = !(error instanceof ClientError) || isDenied(error);
           if (needsFiles) endpoints.close();
           throw new NotYet(`the promotion failed: ${textOf(error)}`, {
-            endpoint,
+            endpoint: endpoint.url,
             advice: needsFiles ? CREDENTIALS_ADVICE : undefined,
           });
         }
@@ -192,15 +203,8 @@ export class Admission {
       while (isLearner() && !stopping.aborted) await pause(clock, APPLY_POLL_MS, stopping);
       if (isLearner()) throw errors.stopped;
     };
-    await this.#inRounds(round, stopping);
+    await inRounds({ ...this.#deps, signal: stopping }, round);
     log.info('joined the cluster as a voting member', { 'local-member-id': hexId(memberId) });
-  }
-
-  /** The endpoints, without this member's own. */
-  get #others(): readonly string[] {
-    const { extJoin, advertiseClientUrls } = this.#deps.config;
-    const own = advertiseClientUrls.flatMap((url) => [url, splitUrl(url).address]);
-    return extJoin.filter((url) => !own.includes(url.replace(/\/$/, '')));
   }
 
   /** Leaves out URLs that would carry the credentials without the TLS that the operator chose. */
@@ -214,70 +218,47 @@ export class Admission {
       );
   }
 
-  /** The results of those `requests` that succeed within `ms`. */
-  async #resultsWithin<T>(ms: number, requests: readonly Promise<T>[]): Promise<readonly T[]> {
-    const results: T[] = [];
-    const settled = new AbortController();
-    const collecting = requests.map(async (request) => results.push(await request));
-    void Promise.allSettled(collecting).then(() => settled.abort());
-    await pause(this.#deps.clock, ms, settled.signal);
-    return [...results];
-  }
-
-  async #inRounds<T>(round: () => Promise<T>, signal = this.#deps.signal): Promise<T> {
-    const { clock, log } = this.#deps;
-    let logged = { reason: '', atMs: 0 };
-    for (let waitMs = RETRY_MS_MIN; ; waitMs = Math.min(2 * waitMs, RETRY_MS_MAX)) {
-      if (signal.aborted) throw errors.stopped;
-      try {
-        return await round();
-      } catch (error) {
-        if (signal.aborted) throw errors.stopped;
-        const { message: reason, fields } = obstacleOf(error);
-        const nowMs = clock.monotonic();
-        if (reason !== logged.reason || nowMs - logged.atMs >= REMINDER_MS) {
-          logged = { reason, atMs: nowMs };
-          log.warn('waiting to join the cluster', { reason, ...fields });
-        }
-      }
-      await pause(clock, waitMs, signal);
-    }
-  }
-
-  /** Asks all endpoints at once, and returns the first list that is of the `expected` cluster. */
-  async #list(expected: ClusterId | null): Promise<MemberList> {
+  /**
+   * Asks all endpoints at once, and returns the first list that is of the `expected` cluster.
+   * `otherwise` is another source, whose failure is ignored.
+   */
+  async #list<T extends PeerMembers = never>(
+    expected: ClusterId | null,
+    otherwise?: (urls: readonly string[], signal: AbortSignal) => Promise<T>,
+  ): Promise<MemberList | T> {
     const { endpoints, signal } = this.#deps;
-    const urls = this.#others;
+    const urls = await endpoints.others();
     if (urls.length === 0) {
       throw refusal(
-        '--ext-join names only this member, and never founds a cluster. Name the other members, ' +
-          'or start without it to found a cluster',
+        '--ext-join names only this member, and never founds a cluster. Name the other members ' +
+          'or, if there are none, set --ext-join-may-found',
       );
     }
     const ended = new AbortController();
     const either = AbortSignal.any([signal, ended.signal]);
-    const ask = async (url: string): Promise<MemberList> => {
-      const list = await endpoints.list(url, either);
-      if (expected === null || list.clusterId === expected) return list;
-      throw refusal(
-        `${url} is in cluster ${hexId(list.clusterId)}, but this data directory belongs to ` +
-          `cluster ${hexId(expected)}. Correct --ext-join, or move the data directory away`,
-      );
+    const checked = <L extends PeerMembers>(source: string, list: L) => {
+      if (expected === null || list.clusterId === expected) return { source, list };
+      throw refusal(otherCluster(source, list.clusterId, expected));
     };
-    const requests = urls.map(ask);
+    const ask = async (endpoint: Endpoint) =>
+      checked(endpoint.url, await endpoints.list(endpoint, either));
+    const requests = urls.map((url) => endpoints.any(url, ask));
+    const more = otherwise?.(urls, either).then((list) => checked("this member's seat", list));
     try {
-      const first = await Promise.any(requests);
-      if (expected !== null) return first;
-      const lists = await this.#resultsWithin(OTHER_LISTS_MS, requests);
-      const other = lists.find(({ clusterId }) => clusterId !== first.clusterId);
-      if (other === undefined) return first;
+      const first = await Promise.any([...requests, ...(more === undefined ? [] : [more])]);
+      if (expected !== null) return first.list;
+      const lists = await resultsWithin(this.#deps, OTHER_LISTS_MS, () => requests);
+      const other = lists.find(({ list }) => list.clusterId !== first.list.clusterId);
+      if (other === undefined) return (lists[0] ?? first).list;
       throw refusal(
-        `${first.endpoint} and ${other.endpoint} are in different clusters. Correct --ext-join`,
+        `${first.source} and ${other.source} are in different clusters. Correct --ext-join`,
       );
     } catch (error) {
       if (!(error instanceof AggregateError)) throw error;
-      const failures: readonly unknown[] = error.errors;
-      const final = failures.find((one) => !(one instanceof ClientError) || isDenied(one));
+      const failures: readonly AggregateError[] = error.errors.slice(0, urls.length);
+      const final = failures
+        .flatMap((one): unknown[] => one.errors)
+        .find((one) => !(one instanceof ClientError) || isDenied(one));
       if (final !== undefined) throw final;
       this.#refusing = null;
       throw new NotYet('no endpoint responds with a quorum', {
@@ -290,9 +271,11 @@ export class Admission {
   }
 
   /** The member that has this member's name or one of its peer URLs. */
-  #predecessor({ members }: MemberList): Member | undefined {
-    const { name } = this.#deps.config;
-    const found = members.filter((member) => member.name === name || this.#sharesUrl(member));
+  #predecessor({ members }: PeerMembers): Member | undefined {
+    const { config } = this.#deps;
+    const found = members.filter(
+      (member) => member.name === config.name || sharesUrl(config, member),
+    );
     if (found.length <= 1) return found[0];
     throw refusal(
       `several members have this member's name or peer URL: ${found.map(describe).join(' and ')}. ` +
@@ -300,21 +283,27 @@ export class Admission {
     );
   }
 
-  #sharesUrl({ peerUrls }: Member): boolean {
-    return peerUrls.some((url) => this.#peerUrls.includes(url));
-  }
-
   /** Throws unless this member can take the place of `old`, so that no change is made in vain. */
-  async #checkJoinable({ members }: MemberList, old: Member | undefined): Promise<void> {
-    if (old !== undefined) await this.#checkGone(old);
-    const others = members.filter((member) => member !== old);
+  async #checkJoinable(list: PeerMembers, old: Member | undefined): Promise<void> {
+    if (old !== undefined) await this.#checkGone(list, old);
+    const others = list.members.filter((member) => member !== old);
     if (this.#peerUrls.every(isLoopback) && !others.some((one) => one.peerUrls.some(isLoopback))) {
       throw refusal(
         `the other members cannot reach ${this.#peerUrls.join()}. Set --initial-advertise-peer-urls`,
       );
     }
     await this.#checkOwnUrls();
-    if (await this.#deps.isCompatible(others)) return;
+    await this.#checkVersions(list.members, old?.id ?? NOBODY);
+  }
+
+  async #checkVersions(members: readonly Member[], self: MemberId): Promise<void> {
+    const deps = { ...this.#deps, requestTimeoutMs: PEER_TIMEOUT_MS };
+    const refuseOld = ({ server, cluster }: PeerVersions): void => {
+      // Any cluster has the version 3.0 until all its members have responded once.
+      const old = /^3\.[0-3]\./.test(server) ? server : /^3\.[1-3]\./.test(cluster) && cluster;
+      if (old) throw refusal(`etcd ${old} has no learners. Upgrade all members to 3.4 or later`);
+    };
+    if (await isCompatible(deps, members, self, refuseOld)) return;
     throw new NotYet('no member responds on its peer URL with a supported cluster version', {
       advice: 'check the peer certificates and the firewall; the preceding lines have the errors',
     });
@@ -335,19 +324,17 @@ export class Admission {
 
   /** A member with a wrong peer URL still works, since it dials its peers itself. */
   async #servesClients(member: Member): Promise<boolean> {
-    const { endpoints, signal } = this.#deps;
-    const ended = new AbortController();
-    const either = AbortSignal.any([signal, ended.signal]);
-    const requests = this.#clientUrlsOf(member).map((url) => endpoints.memberAt(url, either));
-    const ids = await this.#resultsWithin(CLIENT_PROBE_MS, requests);
-    ended.abort();
-    signal.throwIfAborted();
-    return ids.includes(member.id);
+    const { endpoints } = this.#deps;
+    const all = await endpoints.all(this.#clientUrlsOf(member));
+    const found = await resultsWithin(this.#deps, CLIENT_PROBE_MS, (signal) =>
+      all.map((endpoint) => endpoints.identity(endpoint, signal)),
+    );
+    return found.some(({ memberId }) => memberId === member.id);
   }
 
   /** Safety: throws unless there is evidence that `old` is not running. */
-  async #checkGone(old: Member): Promise<void> {
-    const { config, clock, probe } = this.#deps;
+  async #checkGone({ clusterId, members }: PeerMembers, old: Member): Promise<void> {
+    const { config, clock, probe, callers } = this.#deps;
     const found = await Promise.all(old.peerUrls.map(probe));
     const before = this.#refusing;
     this.#refusing = null;
@@ -357,10 +344,10 @@ export class Admission {
           'empty data directory, and its own --name and --initial-advertise-peer-urls',
       );
     }
-    // A learner without a name has never caught up. It is what an interrupted join leaves behind.
-    if (found.includes('self') || (old.isLearner && old.name === '')) return;
-    // If this member's own URL does not lead to it, it may be the copy of a machine that restarts.
-    if (found.includes('unknown') || this.#sharesUrl(old)) {
+    // On a copy of a machine, the original's name leads to the copy. Only the peers can tell.
+    if (found.includes('self') || sharesUrl(config, old))
+      return callers.expect(clusterId, members, old);
+    if (found.some((occupant) => occupant !== 'nobody')) {
       throw new NotYet(`member ${describe(old)} does not respond, and may only be cut off`, {
         advice: `if it is gone for good, run: etcdctl member remove ${hexId(old.id)}`,
       });
@@ -381,28 +368,13 @@ export class Admission {
   }
 }
 
-/** Returns why a round must be repeated. Throws if repeating it cannot help. */
-function obstacleOf(error: unknown): NotYet {
-  if (error instanceof NotYet) return error;
-  if (!(error instanceof ClientError)) throw error;
-  if (isDenied(error)) throw refusal(`${error.text}; ${CREDENTIALS_ADVICE}`);
-  const advice = error.is(errors.unhealthy)
-    ? 'the strict reconfiguration check needs the voters to have been connected for 5s; if this ' +
-      'lasts, start or remove the members that are down'
-    : undefined;
-  return new NotYet(`${error.method} failed: ${error.text}`, { advice });
+function startAs({ id: memberId }: Member, { clusterId, members }: PeerMembers): Start {
+  const remotes = members.map(({ id, peerUrls }) => ({ id, peerUrls }));
+  return { kind: 'existing', clusterId, memberId, remotes };
 }
 
-export function refusal(reason: string): BootstrapError {
-  return new BootstrapError(`cannot join the cluster: ${reason}`);
-}
-
-function textOf(error: unknown): string {
-  return error instanceof ClientError ? error.text : errorMessage(error);
-}
-
-function describe({ id, name, peerUrls }: Member): string {
-  return `${hexId(id)} (${name || 'not started'}, ${peerUrls.join()})`;
+function idFields(clusterId: ClusterId, { id }: Member) {
+  return { 'cluster-id': hexId(clusterId), 'local-member-id': hexId(id) };
 }
 
 function isLoopback(url: string): boolean {

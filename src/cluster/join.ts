@@ -29,7 +29,7 @@ import {
 } from '../config/start.ts';
 import { checkUrl, splitUrl } from '../config/url.ts';
 import type { Log } from '../log/log.ts';
-import type { PeerMembers, PeerRequests } from '../peer/client.ts';
+import type { PeerMembers, PeerRequests, PeerVersions } from '../peer/client.ts';
 import {
   BootstrapError,
   bootstrapMembers,
@@ -246,11 +246,13 @@ async function assignedId(
 /**
  * As in etcd, at least one peer must report a cluster version, and all reported versions must be
  * supported. During a downgrade, only the minor version just above this server's is supported.
+ * `check` may throw to refuse what a peer reports.
  */
 export async function isCompatible(
   deps: JoinDeps,
   members: readonly Member[],
   self: MemberId,
+  check?: (reported: PeerVersions) => void,
 ): Promise<boolean> {
   const { peers, log, requestTimeoutMs } = deps;
   const others = members.filter(({ id }) => id !== self);
@@ -259,6 +261,7 @@ export async function isCompatible(
       firstResponse(deps, member, (url) => peers.version(url, requestTimeoutMs)),
     ),
   );
+  for (const reported of versions) if (reported !== null) check?.(reported);
   const own = must(parseVersion(SERVER_VERSION), 'the local version is valid');
   let [low, high] = [must(parseVersion(MIN_CLUSTER_VERSION), 'a version'), own];
   // Skip unresponsive members, each of which would cost another timeout.

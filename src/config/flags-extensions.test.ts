@@ -81,6 +81,10 @@ describe('settings that etcd does not have', () => {
       expect(refused(`--ext-join=${url}`)).toContain('--ext-join must list client URLs');
     }
     expect(refused('--ext-join-cert=a.crt')).toContain('must be set together');
+    expect(refused('--ext-join-may-found')).toContain('needs --ext-join');
+    expect(refused('--ext-join-may-found', '--ext-join=a:1', '--discovery-srv=a.test')).toContain(
+      'not from discovery',
+    );
   });
 
   it('reject --ext-gateway-cert-auth if the gateway would never see a certificate', () => {

@@ -471,7 +471,7 @@ export const extensionFlags = {
     endpointsKind,
     [],
     'Client URLs of a running cluster. A member without data adds itself to it, and one whose ' +
-      'data is lost or beyond repair replaces itself. It never founds a cluster.',
+      'data is lost or beyond repair replaces itself. By itself, it never founds a cluster.',
   ),
   'ext-join-cacert': text(
     '',
@@ -482,6 +482,11 @@ export const extensionFlags = {
     'Path to the client certificate for --ext-join; --client-cert-file or --cert-file if empty.',
   ),
   'ext-join-key': text('', 'Path to the key of --ext-join-cert.'),
+  'ext-join-may-found': bool(
+    false,
+    'With --ext-join, found the cluster if every member of --initial-cluster says that it is ' +
+      'empty and waiting. Losing all their disks looks like a first start.',
+  ),
   'ext-join-user-file': text(
     '',
     'Path to a file with USER:PASSWORD of a user with the root role, for --ext-join.',
@@ -551,6 +556,9 @@ interface JoinSettings {
   readonly extJoin: readonly string[];
   readonly extJoinCert: string;
   readonly extJoinKey: string;
+  readonly extJoinMayFound: boolean;
+  readonly discoverySrv: string;
+  readonly discoveryEndpoints: readonly string[];
 }
 
 const ENDPOINT = /^(unixs?:\S+|(https?:\/\/)?([^\s/:=@[\]]+|\[[^\s\]]+\]):(?<port>\d+)\/?)$/;
@@ -567,6 +575,11 @@ export function joinError(config: JoinSettings): string | null {
   }
   if ((extJoinCert === '') !== (extJoinKey === '')) {
     return '--ext-join-cert and --ext-join-key must be set together';
+  }
+  if (!config.extJoinMayFound) return null;
+  if (extJoin.length === 0) return '--ext-join-may-found needs --ext-join';
+  if (config.discoverySrv !== '' || config.discoveryEndpoints.length > 0) {
+    return '--ext-join-may-found takes the founders from --initial-cluster, not from discovery';
   }
   return null;
 }

@@ -1,12 +1,13 @@
 /**
  * What `--ext-join` reads and writes in the data directory: the record of a join in progress, the
- * identity of damaged data, and the directories in which that data is set aside.
+ * token of a founding, the identity of damaged data, and the directories in which that is set aside.
  */
 
 import { bucketRange, buckets, keyInBucket } from '../base/buckets.ts';
 import { crc32c } from '../base/bytes.ts';
 import type { Disk } from '../base/ports.ts';
 import { type ClusterId, hexId, type MemberId } from '../base/types.ts';
+import { FOUNDING_TOKEN } from '../cluster/founding.ts';
 import { decodeWalMetadata, type WalMetadata } from '../codec/walpb.ts';
 import { DecodeError } from '../codec/wire.ts';
 import type { Settings } from '../config/flags.ts';
@@ -23,6 +24,7 @@ export interface JoinRecord {
   readonly replacing: { readonly memberId: MemberId; readonly aside: string } | null;
 }
 
+const TOKEN = 'founding';
 const RECORD = 'joining';
 const RECORD_FORMAT = /^cluster ([\da-f]{1,16})(?: replacing ([\da-f]{1,16}) (set-aside-\d+))?\n$/;
 const ASIDE = /^set-aside-(\d+)$/;
@@ -42,9 +44,7 @@ export class JoinFiles {
 
   /** Returns `null` if there is no record, or if it is damaged. */
   async readRecord(): Promise<JoinRecord | null> {
-    if (!(await this.#disk.list(this.#memberDir)).includes(RECORD)) return null;
-    const text = (await this.#head(`${this.#memberDir}/${RECORD}`)).toString();
-    const [, cluster, member, aside] = RECORD_FORMAT.exec(text) ?? [];
+    const [, cluster, member, aside] = RECORD_FORMAT.exec(await this.#read(RECORD)) ?? [];
     if (cluster === undefined) return null;
     return {
       clusterId: BigInt(`0x${cluster}`) as ClusterId,
@@ -53,17 +53,35 @@ export class JoinFiles {
     };
   }
 
-  /** Replaces the record atomically and durably. `null` removes it. */
-  async writeRecord(record: JoinRecord | null): Promise<void> {
-    const path = `${this.#memberDir}/${RECORD}`;
-    if (record === null) await this.#disk.remove(path);
+  writeRecord(record: JoinRecord | null): Promise<void> {
+    const old = record?.replacing;
+    const rest = old ? ` replacing ${hexId(old.memberId)} ${old.aside}` : '';
+    return this.#write(RECORD, record && `cluster ${hexId(record.clusterId)}${rest}\n`);
+  }
+
+  /** Returns `null` if there is no token, or if it is damaged. */
+  async readToken(): Promise<string | null> {
+    return FOUNDING_TOKEN.exec(await this.#read(TOKEN))?.[0] ?? null;
+  }
+
+  writeToken(token: string | null): Promise<void> {
+    return this.#write(TOKEN, token);
+  }
+
+  async #read(name: string): Promise<string> {
+    if (!(await this.#disk.list(this.#memberDir)).includes(name)) return '';
+    return (await this.#head(`${this.#memberDir}/${name}`)).toString();
+  }
+
+  /** Replaces the file atomically and durably. `null` removes it. */
+  async #write(name: string, text: string | null): Promise<void> {
+    const path = `${this.#memberDir}/${name}`;
+    if (text === null) await this.#disk.remove(path);
     else {
-      const { clusterId, replacing: old } = record;
-      const rest = old === null ? '' : ` replacing ${hexId(old.memberId)} ${old.aside}`;
       await this.#disk.remove(`${path}.tmp`);
       const file = await this.#disk.open(`${path}.tmp`, 'create');
       try {
-        file.write(0, Buffer.from(`cluster ${hexId(clusterId)}${rest}\n`));
+        file.write(0, Buffer.from(text));
         await file.sync();
       } finally {
         await file.close();

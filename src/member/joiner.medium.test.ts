@@ -2,12 +2,12 @@
 
 import { describe, expect, it } from 'vitest';
 import { errors } from '../base/errors.ts';
-import type { Clock } from '../base/ports.ts';
+import { type Clock, pause } from '../base/ports.ts';
 import type { ClusterId, MemberId } from '../base/types.ts';
 import { ClientError } from '../client/errors.ts';
 import type { Channel } from '../client/runtime.ts';
 import type { Occupant } from '../cluster/admission.ts';
-import { Cluster, KV, Maintenance } from '../codec/gen/methods.ts';
+import { Auth, Cluster, KV, Maintenance } from '../codec/gen/methods.ts';
 import { decode, encode } from '../codec/wire.ts';
 import { defaultDraft, type Settings } from '../config/flags.ts';
 import { silentLog } from '../log/log.ts';
@@ -18,7 +18,7 @@ import type { Member } from '../replica/members.ts';
 import type { Replica } from '../replica/replica.ts';
 import { Wal } from '../wal/wal.ts';
 import { JoinFiles } from './join-files.ts';
-import { Joiner } from './joiner.ts';
+import { Joiner, type Reception } from './joiner.ts';
 import type { JoinerParts } from './ports.ts';
 
 const CLUSTER = 0xc1n as ClusterId;
@@ -28,7 +28,7 @@ const FOREIGN = 'https://10.0.1.1:2379';
 const WAL_DIR = 'data/member/wal';
 const SEGMENT = '0000000000000000-0000000000000000.wal';
 const STOPS_AFTER_MS = 60_000;
-const SCHEMAS = Object.values({ ...Cluster, ...KV, ...Maintenance });
+const SCHEMAS = Object.values({ ...Auth, ...Cluster, ...KV, ...Maintenance });
 const CHANGES = /Member(Add|Remove|Promote)/;
 
 function memberAt(number: number, more: Partial<Member> = {}): Member {
@@ -77,6 +77,7 @@ class World {
   readonly disk = new MemoryDisk();
   members = [1, 2, 3].map((number) => memberAt(number));
   version = '3.7.5';
+  clusterVersion = '3.7.0';
   clusterId = CLUSTER;
   readonly calls: string[] = [];
   readonly reasons: unknown[] = [];
@@ -90,6 +91,12 @@ class World {
   };
   probe = (url: string): Occupant =>
     this.config.initialAdvertisePeerUrls.includes(url) ? 'self' : 'nobody';
+  /** Whether a member finds this process at its peer URL. */
+  reaches = (_caller: Member): boolean => true;
+  /** What the peer at `url` lists. It throws if that peer is down. */
+  listAt = (_url: string): readonly Member[] => this.members;
+  addresses = (host: string): readonly string[] => [host];
+  readonly warnings: string[] = [];
   /** Called before and after a call takes effect. What it throws fails the call. */
   onCall: (method: string, isApplied: boolean, url: string) => void = () => {};
   stopping = new AbortController();
@@ -109,24 +116,35 @@ class World {
   }
 
   /** Starts the member as `assembleMember` does. It is stopped if it waits for a minute. */
-  async start(): Promise<void> {
+  async start(thenRunMs = 0): Promise<void> {
     const { disk, config } = this;
     const clock = new SkippingClock();
     const stopping = new AbortController();
     this.stopping = stopping;
     const { signal } = stopping;
-    clock.every(STOPS_AFTER_MS, () => stopping.abort(errors.stopped));
-    const version = async () => ({ server: '3.7.5', cluster: '3.7.0' });
+    clock.every(STOPS_AFTER_MS + thenRunMs, () => stopping.abort(errors.stopped));
+    const version = async () => ({ server: this.version, cluster: this.clusterVersion });
+    const members = async (url: string) => ({
+      clusterId: this.clusterId,
+      members: this.listAt(url),
+    });
     const network = {
       suspendClients() {},
-      suspendPeers() {},
-      openPeerClient: () => ({ version, downgradeEnabled: async () => false, close() {} }),
+      openPeerClient: () => ({ version, members, downgradeEnabled: async () => false, close() {} }),
     };
-    const log = { ...silentLog(), warn: (_: string, { reason = '' }) => this.reasons.push(reason) };
+    const warn = (message: string, { reason = '', error = '' }): void => {
+      this.reasons.push(reason);
+      if (message.includes('could not replace')) this.warnings.push(error);
+    };
+    const log = { ...silentLog(), warn };
+    const boundary = { run: (_: string, work: () => unknown) => work() };
     const directory = { disk, backends: null };
     const parts = { config, clock, random: seededRandom(1n), log, signal, directory, network };
-    const joiner = new Joiner(parts as unknown as JoinerParts, {
-      openChannel: (url) => this.#channel(url),
+    const joiner = new Joiner({ ...parts, boundary } as unknown as JoinerParts, {
+      openChannel: (url, { address }) => this.#channel(address ? `https://${address}:2379` : url),
+      addresses: async (host) => this.addresses(host),
+      listen: (reception) => clock.every(100, () => this.#dial(reception)),
+      greetingAt: () => Promise.reject(new Error('refused')),
       credentials: () => ({}),
       probe: async (url) => this.probe(url),
     });
@@ -148,12 +166,15 @@ class World {
       const members = { get: (id: MemberId) => this.members.find((one) => one.id === id) ?? null };
       const replica = {
         memberId,
+        clusterId: CLUSTER,
         lead: 1n,
         stopping: signal,
         view: () => ({ members }),
         flush: async () => this.calls.push('flush'),
       };
+      await joiner.opened(replica as unknown as Replica);
       await joiner.finish(replica as unknown as Replica);
+      await pause(clock, thenRunMs, signal);
     };
     await clock.run(steps()).finally(() => joiner.close());
   }
@@ -172,6 +193,15 @@ class World {
     expect(this.changes).toEqual([]);
     expect(await this.disk.list('data')).toEqual(['member']);
     expect(await this.disk.list('data/member')).not.toContain('joining');
+  }
+
+  #dial(reception: Reception): void {
+    const [own = ''] = this.config.initialAdvertisePeerUrls;
+    const to = this.members.find(({ peerUrls }) => peerUrls.includes(own))?.id;
+    if (to === undefined) return;
+    for (const { id: from } of this.members.filter((one) => one.id !== to && this.reaches(one))) {
+      reception.called({ clusterId: this.clusterId, from, to });
+    }
   }
 
   async #createWal(memberId: MemberId): Promise<void> {
@@ -276,8 +306,47 @@ describe.each([
     };
     await world.start();
     await world.expectJoined();
-    expect(lost.size).toBe(3);
+    expect(lost.size).toBe(kind === 'a new member' ? 2 : 3);
   });
+
+  it.each([
+    ['3.3.15', '3.0.0'],
+    ['3.4.23', '3.3.0'],
+  ])('refuses etcd %s with the cluster version %s', async (version, clusterVersion) => {
+    const world = Object.assign(await create(), { version, clusterVersion });
+    await expect(world.start()).rejects.toThrow(/etcd 3\.3\.\d+ has no learners/);
+    await world.expectUnchanged();
+  });
+
+  it.each([0n, 1n])(
+    'removes nobody and gets no vote while %i of two voters reach it',
+    async (last) => {
+      const world = await create();
+      world.reaches = ({ id }) => id <= last;
+      await expect(world.start()).rejects.toBe(errors.stopped);
+      expect(world.reasons.join()).toContain('do not reach this process');
+      if (kind === 'a new member')
+        expect(world.changes).toEqual(['MemberAdd https://10.0.0.2:2379']);
+      else await world.expectUnchanged();
+      world.reaches = () => true;
+      await world.start();
+      await world.expectJoined();
+    },
+  );
+
+  it.each([[[]], [['https://etcd:2379']]])(
+    'tries every address of a name, and advertises %j',
+    async (advertiseClientUrls) => {
+      const world = await create();
+      world.config = { ...world.config, extJoin: ['https://etcd:2379'], advertiseClientUrls };
+      world.addresses = (host) => (host === 'etcd' ? ['10.0.0.3', '10.0.0.1', '10.0.0.2'] : [host]);
+      world.onCall = (_method, _isApplied, url) => {
+        if (!url.includes('10.0.0.2')) throw errors.timeout;
+      };
+      await world.start();
+      await world.expectJoined();
+    },
+  );
 
   it.each([
     ['3.7.5', 'MemberList'],
@@ -301,6 +370,15 @@ describe('a replacement', () => {
     };
     await expect(world.start()).rejects.toThrow(/needs the root role.*the WAL is corrupt/);
     await world.expectUnchanged();
+  });
+
+  it('goes ahead behind NAT, while one of four other voters is down', async () => {
+    const world = new World();
+    world.members.push(memberAt(4), memberAt(5));
+    world.probe = () => 'unknown';
+    world.reaches = ({ id }) => id !== 5n;
+    await world.start();
+    expect(world.members.at(-1)).toMatchObject({ id: 100n, name: 'm3', isLearner: false });
   });
 
   it('keeps to its cluster after the data was set aside', async () => {
@@ -336,7 +414,7 @@ describe('a replacement', () => {
   });
 
   it.each([
-    ['its own URL does not lead to it', 3, () => 'nobody'],
+    ['the old name leads to this machine, which refuses', 4, () => 'nobody here'],
     ['the old address is silent', 4, () => 'unknown'],
     ['the old address refuses only now and then', 4, (n) => (n % 5 === 0 ? 'unknown' : 'nobody')],
   ] as [string, number, (probes: number) => Occupant][])('waits if %s', async (_, host, found) => {
@@ -404,5 +482,98 @@ describe('the promotion', () => {
     world.calls.length = 0;
     await world.start();
     expect(world.calls).toEqual([]);
+  });
+});
+
+describe('a seat that an operator has added', () => {
+  function seated(isLearner: boolean, initialClusterState: 'new' | 'existing'): World {
+    const world = new World();
+    world.members[2] = memberAt(3, { id: 100n as MemberId, name: '', clientUrls: [], isLearner });
+    world.config = {
+      ...world.config,
+      initialClusterState,
+      initialCluster: 'm1=https://10.0.0.1:2380',
+    };
+    return world;
+  }
+  const noQuorum = (): never => {
+    throw errors.timeout;
+  };
+
+  it.each([
+    ['voter', 'new', 'voter'],
+    ['voter', 'existing', 'voter'],
+    ['learner', 'new', 'voter'],
+    ['learner', 'existing', 'learner'],
+  ] as const)(
+    'for a %s is taken with the state %s, and ends as a %s',
+    async (added, state, end) => {
+      const world = seated(added === 'learner', state);
+      await world.start();
+      expect(world.members[2]).toMatchObject({
+        id: 100n,
+        name: 'm3',
+        isLearner: end === 'learner',
+      });
+      expect(world.changes).toHaveLength(added === end ? 0 : 1);
+    },
+  );
+
+  it('is taken although no endpoint responds', async () => {
+    const world = Object.assign(seated(false, 'existing'), { onCall: noQuorum });
+    await world.start();
+    await world.expectJoined();
+  });
+
+  it.each([
+    ['is down', noQuorum],
+    ['has seen it start', () => [memberAt(1), memberAt(2), memberAt(3, { id: 100n as MemberId })]],
+  ])('is not taken without a quorum if a voter %s', async (_, list) => {
+    const world = Object.assign(seated(false, 'existing'), { onCall: noQuorum });
+    world.listAt = (url) => (url.includes('10.0.0.2') ? list() : world.members);
+    await expect(world.start()).rejects.toBe(errors.stopped);
+    expect(await Wal.exists(world.disk, WAL_DIR)).toBe(false);
+  });
+
+  it('is not taken by a copy, which the peers do not reach', async () => {
+    const world = Object.assign(seated(false, 'existing'), { reaches: () => false });
+    await expect(world.start()).rejects.toBe(errors.stopped);
+    expect(await Wal.exists(world.disk, WAL_DIR)).toBe(false);
+  });
+});
+
+describe('an intact member', () => {
+  async function warnings(second: string, onCall: World['onCall'], ms = 30_000) {
+    const world = new World();
+    await world.start();
+    world.calls.length = 0;
+    world.config = { ...world.config, extJoin: ['https://10.0.0.1:2379', second] };
+    world.onCall = onCall;
+    await world.start(ms);
+    expect(world.changes).toEqual([]);
+    return world.warnings.join('\n');
+  }
+  const SECOND = 'https://10.0.0.2:2379';
+
+  it('warns of an endpoint in another cluster', async () => {
+    expect(await warnings(FOREIGN, () => {})).toMatch(/^https:..10.0.1.1:2379 is in cluster ff/);
+  });
+
+  it('warns within about an hour after its user has lost the root role', async () => {
+    let left = 2;
+    const onCall: World['onCall'] = (method, isApplied) => {
+      if (method === 'RoleList' && !isApplied && left-- <= 0) throw errors.permissionDenied;
+    };
+    expect(await warnings(SECOND, onCall, 3_610_000)).toContain('needs the root role');
+  });
+
+  it('warns if no endpoint responds, but not if one does', async () => {
+    const downAt =
+      (text: string): World['onCall'] =>
+      (_method, _isApplied, url) => {
+        if (url.includes(text)) throw errors.timeout;
+      };
+    expect(await warnings(SECOND, downAt('10.0.0.'))).toContain('no endpoint responds');
+    expect(await warnings(SECOND, downAt(SECOND))).toBe('');
   });
 });

@@ -8,38 +8,54 @@
  * 4. Record the cluster alone.
  * 5. Add a learner, and start it with a new WAL.
  * 6. Promote it once it has caught up, and delete the record.
+ *
+ * With `--ext-join-may-found`, a member without data or a record first tries `cluster/founding.ts`.
  */
 
 import { errorMessage } from '../base/errors.ts';
-
-import { hexId, type MemberId } from '../base/types.ts';
+import type { Stop } from '../base/ports.ts';
+import { type ClusterId, hexId } from '../base/types.ts';
 import type { ConnectOptions } from '../client/options.ts';
 import type { ClientRuntime } from '../client/runtime.ts';
-import { Admission, type Occupant, type OldIdentity, refusal } from '../cluster/admission.ts';
-import { isCompatible } from '../cluster/join.ts';
+import { Admission, type Occupant, type OldIdentity } from '../cluster/admission.ts';
+import { Founding } from '../cluster/founding.ts';
+import { type Call, Callers } from '../cluster/join-callers.ts';
+import {
+  COULD_NOT_REPLACE,
+  checkNoSuccessor,
+  keepCheckingEndpoints,
+} from '../cluster/join-checks.ts';
 import { JoinEndpoints } from '../cluster/join-endpoints.ts';
+import { inRounds, refusal } from '../cluster/join-rounds.ts';
 import { effective } from '../config/start.ts';
 import { BootstrapError, type Start } from '../replica/bootstrap.ts';
 import { LostDataError } from '../replica/bootstrap-error.ts';
-import type { Member } from '../replica/members.ts';
 import type { Replica } from '../replica/replica.ts';
 import { JoinFiles, type JoinRecord } from './join-files.ts';
-import type { JoinerParts, SelfJoin } from './ports.ts';
+import type { JoinerParts, PeerRequester, SelfJoin } from './ports.ts';
 
 /** What a joining member needs beyond its other ports. */
 export interface JoinPorts {
   readonly openChannel: ClientRuntime['openChannel'];
   /** The TLS options and the user for the endpoints. Throws if their files cannot be used. */
   readonly credentials: () => ConnectOptions;
+  readonly addresses: (host: string) => Promise<readonly string[]>;
+  /** Serves the peer port while the member has no Raft. */
+  readonly listen: (reception: Reception) => Stop;
   readonly probe: (peerUrl: string) => Promise<Occupant>;
+  /** Rejects unless the member at that URL has a greeting. */
+  readonly greetingAt: (peerUrl: string) => Promise<string>;
+}
+
+export interface Reception {
+  /** A member has asked for a Raft stream. */
+  called(call: Call): void;
+  /** `null` unless this member is empty, and waits to found a cluster. */
+  greeting(): string | null;
 }
 
 /** Limit: a disk that keeps destroying data needs an operator. This also bounds the space used. */
 const ASIDES_MAX = 3;
-/** Short, because each member that is down costs this much, and one response is enough. */
-const VERSION_TIMEOUT_MS = 2000;
-/** No member has this ID. */
-const NOBODY = 0n as MemberId;
 
 export class Joiner implements SelfJoin {
   readonly #parts: JoinerParts;
@@ -47,23 +63,21 @@ export class Joiner implements SelfJoin {
   readonly #files: JoinFiles;
   readonly #endpoints: JoinEndpoints;
   readonly #admission: Admission;
+  readonly #callers: Callers;
+  readonly #peers: PeerRequester;
   #record: JoinRecord | null = null;
+  #hasCaughtUp = false;
 
   constructor(parts: JoinerParts, ports: JoinPorts) {
-    const { config, clock, random, log, signal, directory } = parts;
+    const { config, signal, directory, network } = parts;
     this.#parts = parts;
     this.#ports = ports;
     this.#files = new JoinFiles(directory.disk, config);
-    this.#endpoints = new JoinEndpoints({
-      runtime: { clock, random, openChannel: ports.openChannel, checkCaller: undefined },
-      credentials: ports.credentials,
-      timeoutMs: effective(config).requestTimeoutMs,
-      signal,
-    });
-    this.#admission = new Admission({
-      ...{ config, clock, log, signal, endpoints: this.#endpoints, probe: ports.probe },
-      isCompatible: (members) => this.#isCompatible(members),
-    });
+    this.#endpoints = this.#openEndpoints(signal);
+    this.#callers = new Callers(parts);
+    this.#peers = network.openPeerClient();
+    signal.addEventListener('abort', () => this.#peers.close());
+    this.#admission = new Admission(this.#deps);
   }
 
   async resume(): Promise<void> {
@@ -104,19 +118,40 @@ export class Joiner implements SelfJoin {
     if (config.forceNewCluster) throw refusal('--force-new-cluster is set, but there is no data');
     log.info('this member has no data; joining the cluster', { endpoints: config.extJoin });
     network.suspendClients('joining');
-    try {
-      return await this.#admission.admit(this.#record?.clusterId ?? null, async (clusterId) => {
-        if (this.#record === null) await this.#write({ clusterId, replacing: null });
-      });
-    } finally {
-      network.suspendPeers();
-    }
+    const store = (token: string): Promise<void> => this.#files.writeToken(token);
+    // Safety: a member with a record belongs to a cluster, and so is never counted as empty.
+    let founding =
+      config.extJoinMayFound && config.initialClusterState === 'new' && this.#record === null
+        ? new Founding({ ...this.#deps, store }, await this.#files.readToken())
+        : null;
+    const begin = async (clusterId: ClusterId): Promise<void> => {
+      founding = null;
+      if (this.#record === null) await this.#write({ clusterId, replacing: null });
+    };
+    const round = async (): Promise<Start> =>
+      (await founding?.round()) ?? this.#admission.admit(this.#record?.clusterId ?? null, begin);
+    const stopListening = this.#listen(() => founding?.greeting ?? null);
+    return inRounds(this.#parts, round).finally(stopListening);
+  }
+
+  async opened(replica: Replica): Promise<void> {
+    // Safety: the token says that this member has never voted, and could outlast a lost WAL.
+    if ((await this.#files.readToken()) !== null) await this.#files.writeToken(null);
+    const { stopping: signal } = replica;
+    this.#parts.boundary.run('join check', () =>
+      keepCheckingEndpoints({ ...this.#parts, signal }, this.#openEndpoints(signal), replica),
+    );
+  }
+
+  async removed(replica: Replica): Promise<void> {
+    if (!this.#hasCaughtUp) await checkNoSuccessor(this.#parts.config, this.#peers, replica);
   }
 
   async finish(replica: Replica): Promise<void> {
-    if (this.#record === null) return this.#checkCredentials();
-    await this.#admission.promote(replica);
+    this.#hasCaughtUp = true;
+    if (this.#record !== null) await this.#admission.promote(replica);
     this.close();
+    if (this.#record === null) return this.#checkCredentials();
     // From now on the backend must say whose data this is, in case the WAL is lost.
     await replica.flush();
     await this.#write(null);
@@ -126,15 +161,36 @@ export class Joiner implements SelfJoin {
     this.#endpoints.close();
   }
 
+  get #deps() {
+    const { resolve } = this.#parts.network;
+    const shared = { endpoints: this.#endpoints, callers: this.#callers, peers: this.#peers };
+    return { ...this.#parts, ...this.#ports, ...shared, resolve };
+  }
+
+  #openEndpoints(signal: AbortSignal): JoinEndpoints {
+    const { config, clock, random } = this.#parts;
+    const { openChannel, credentials, addresses } = this.#ports;
+    const runtime = { clock, random, openChannel, checkCaller: undefined };
+    const timeoutMs = effective(config).requestTimeoutMs;
+    return new JoinEndpoints({ config, runtime, credentials, addresses, timeoutMs, signal });
+  }
+
+  #listen(greeting: Reception['greeting']): Stop {
+    return this.#ports.listen({ called: (call) => this.#callers.note(call), greeting });
+  }
+
   async #replace(old: OldIdentity, aside: string): Promise<void> {
     const { log, network } = this.#parts;
     const before = this.#record;
     network.suspendClients('joining');
-    const clusterId = await this.#admission.retire(old, {
-      isBegun: Boolean(before?.replacing),
-      begin: (id, memberId) => this.#write({ clusterId: id, replacing: { memberId, aside } }),
-      withdraw: () => this.#write(before),
-    });
+    const stopListening = this.#listen(() => null);
+    const clusterId = await this.#admission
+      .retire(old, {
+        isBegun: Boolean(before?.replacing),
+        begin: (id, memberId) => this.#write({ clusterId: id, replacing: { memberId, aside } }),
+        withdraw: () => this.#write(before),
+      })
+      .finally(stopListening);
     const paths = await this.#files.setAside(aside);
     log.warn('set the old data aside; it is kept until you delete it', { paths });
     await this.#write({ clusterId, replacing: null });
@@ -159,28 +215,12 @@ export class Joiner implements SelfJoin {
     return { clusterId: this.#record?.clusterId ?? null, memberId: own?.id ?? null };
   }
 
-  async #isCompatible(members: readonly Member[]): Promise<boolean> {
-    const { network, signal } = this.#parts;
-    const peers = network.openPeerClient();
-    const cancel = (): void => peers.close();
-    signal.addEventListener('abort', cancel);
-    try {
-      const deps = { ...this.#parts, peers, resolve: network.resolve };
-      return await isCompatible({ ...deps, requestTimeoutMs: VERSION_TIMEOUT_MS }, members, NOBODY);
-    } finally {
-      signal.removeEventListener('abort', cancel);
-      cancel();
-    }
-  }
-
   /** An intact member needs no credentials, but a mistake should show before a disk is lost. */
   #checkCredentials(): void {
     try {
       this.#ports.credentials();
     } catch (error) {
-      this.#parts.log.warn('--ext-join could not replace this member', {
-        error: errorMessage(error),
-      });
+      this.#parts.log.warn(COULD_NOT_REPLACE, { error: errorMessage(error) });
     }
   }
 

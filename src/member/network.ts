@@ -34,6 +34,8 @@ export interface NetworkOptions {
   readonly aroundRequest?: AroundRequest | undefined;
   /** Called with each client connection, after any TLS handshake and before it is served. */
   readonly onClient?: (socket: Socket) => void;
+  /** Called, perhaps repeatedly, when `--ext-join` has work to do before the member serves. */
+  readonly onJoining?: () => void;
   /** Lets `Pacer` delay messages. Must be off if the clock can be paused. */
   readonly holdsCommits?: boolean;
 }
@@ -91,8 +93,10 @@ export function systemNetwork(options: NetworkOptions, listening: Listening): Me
       }),
     resolve: resolveHost,
     serve: (served) => frontend.serve({ ...served, monotonic, before, onClient }),
-    suspendClients: (reason) =>
-      frontend.suspendClients(createRepairStatus(() => observation.renderMetrics(), reason)),
+    suspendClients(reason) {
+      if (reason === 'joining') options.onJoining?.();
+      frontend.suspendClients(createRepairStatus(() => observation.renderMetrics(), reason));
+    },
     tick: () => frontend.tick(monotonic()),
   };
 }

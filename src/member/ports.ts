@@ -38,7 +38,7 @@ export interface MemberPorts extends RuntimePorts {
 }
 
 export interface JoinerParts
-  extends Pick<MemberPorts, 'clock' | 'random' | 'log' | 'directory' | 'network'> {
+  extends Pick<MemberPorts, 'clock' | 'random' | 'log' | 'boundary' | 'directory' | 'network'> {
   readonly config: Settings;
   /** Aborted when the member stops. */
   readonly signal: AbortSignal;
@@ -50,8 +50,12 @@ export interface SelfJoin {
   resume(): Promise<void>;
   /** Removes the member from its cluster and empties its directory. The data must be closed. */
   replace(loss: Error): Promise<void>;
-  /** Adds a member without data to the cluster, as a learner. */
+  /** Adds a member without data to the cluster, or agrees with the others to found it. */
   start(): Promise<Start>;
+  /** Called when the member has a WAL, before its replica starts. */
+  opened(replica: Replica): Promise<void>;
+  /** Called when the member learns of its removal. Rejects if that is no reason for a clean exit. */
+  removed(replica: Replica): Promise<void>;
   /** Called when the member has caught up. Promotes it, if it is in the middle of a join. */
   finish(replica: Replica): Promise<void>;
   close(): void;

@@ -223,7 +223,14 @@ async function openParts(options: RunOptions): Promise<Parts> {
       probe?.failed(error);
       options.onFatal(error);
     },
-    onRemoved: options.onRemoved,
+    onRemoved() {
+      if (options.joiner === undefined) return options.onRemoved();
+      options.joiner.removed(storage.replica).then(options.onRemoved, (error: unknown) => {
+        options.onFatal(error);
+        // This ends the start's wait for a quorum.
+        storage.replica.abandon();
+      });
+    },
   });
   const { replica, size } = storage;
   const services = { ...runtimePorts, config, log, storage, auth, observation, peers: peerClient };
@@ -270,6 +277,7 @@ async function openParts(options: RunOptions): Promise<Parts> {
     ...rest,
   };
   try {
+    if (options.joiner !== undefined) await options.joiner.opened(replica);
     await untilStopped(
       options.signal,
       () => void monitors.close(),

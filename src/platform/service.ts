@@ -6,6 +6,7 @@ import { execFile } from 'node:child_process';
 import { closeSync, writeFileSync, writeSync } from 'node:fs';
 import { basename } from 'node:path';
 import { promisify } from 'node:util';
+import { errorMessage } from '../base/errors.ts';
 import type { Log } from '../log/log.ts';
 import { drainQueues } from '../log/write-queue.ts';
 
@@ -94,7 +95,8 @@ const SENDER_MS_MAX = 10_000;
 export async function notifyReady(socket: number | null, log: Log): Promise<void> {
   log.info('notifying init daemon');
   try {
-    await send(socket);
+    await send(socket, READY, '--ready');
+    if (socket !== null) closeSync(socket);
   } catch (error) {
     const reason = error instanceof Error ? error.message : String(error);
     log.error('failed to notify systemd for readiness', { error: reason });
@@ -103,12 +105,36 @@ export async function notifyReady(socket: number | null, log: Log): Promise<void
   log.info('successfully notified init daemon');
 }
 
-async function send(socket: number | null): Promise<void> {
+/** A member that stops renewing the extension is killed a minute later. */
+const EXTEND = 'EXTEND_TIMEOUT_USEC=60000000';
+const EXTEND_EVERY_MS = 5000;
+
+/** Keeps systemd's start timeout from expiring between the first `begin` and `end`. */
+export function extendStart(socket: number | null, log: Log): Record<'begin' | 'end', () => void> {
+  let timer: NodeJS.Timeout | undefined;
+  let hasEnded = false;
+  const extend = (): void => {
+    send(socket, EXTEND).catch((error: unknown) =>
+      log.warn('failed to ask systemd for more time', { error: errorMessage(error) }),
+    );
+  };
+  return {
+    begin() {
+      if (hasEnded || timer !== undefined) return;
+      timer = setInterval(extend, EXTEND_EVERY_MS).unref();
+      extend();
+    },
+    end() {
+      hasEnded = true;
+      clearInterval(timer);
+    },
+  };
+}
+
+async function send(socket: number | null, message: string, argument = message): Promise<void> {
   const { NOTIFY_SOCKET: address = '' } = process.env;
-  if (socket !== null) {
-    writeSync(socket, READY);
-    closeSync(socket);
-  } else if (address !== '') {
-    await promisify(execFile)('systemd-notify', ['--ready'], { timeout: SENDER_MS_MAX });
+  if (socket !== null) writeSync(socket, message);
+  else if (address !== '') {
+    await promisify(execFile)('systemd-notify', [argument], { timeout: SENDER_MS_MAX });
   }
 }

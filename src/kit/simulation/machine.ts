@@ -66,7 +66,7 @@ export interface Running {
 }
 
 type BootstrapFlags = Pick<Settings, 'initialCluster' | 'initialClusterState'> &
-  Partial<Pick<Settings, 'initialClusterToken'>>;
+  Partial<Pick<Settings, 'initialClusterToken' | 'extJoinMayFound'>>;
 
 export class Machine {
   readonly number: number;

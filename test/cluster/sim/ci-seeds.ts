@@ -15,7 +15,7 @@ export const AIMED_SEEDS = { first: 1, last: 40, limit: 200 } as const;
 export const EMPTIED_SEEDS = { first: 1, last: 14 } as const;
 
 /** The seeds of the operated mode. Each 40 have every mistake with every way to start. */
-export const OPERATED_SEEDS = { first: 1, last: 80 } as const;
+export const OPERATED_SEEDS = { first: 1, last: 120 } as const;
 
 export const MODES = {
   random: { ...CI_SEEDS, options: {} },

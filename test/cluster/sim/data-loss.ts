@@ -7,13 +7,12 @@ import { dirname } from 'node:path/posix';
 import { limits } from '../../../src/base/limits.ts';
 import type { Random } from '../../../src/base/ports.ts';
 import { effective } from '../../../src/config/start.ts';
-import { SimulatedChannel } from '../../../src/kit/simulation/channel.ts';
-import { oneOf, type SimulatedCluster } from '../../../src/kit/simulation/cluster.ts';
+import { oneOf } from '../../../src/kit/simulation/cluster.ts';
 import type { RowDamage } from '../../../src/kit/simulation/damageable-engine.ts';
 import type { Machine, Running } from '../../../src/kit/simulation/machine.ts';
-import { Joiner } from '../../../src/member/joiner.ts';
 import { LOST_LOG } from '../../../src/raft/validation.ts';
 import type { Cluster } from './cluster.ts';
+import { selfJoinOf } from './self-join.ts';
 
 const RETRY_MS = 200;
 const LAG_SECONDS_MAX = 5;
@@ -301,34 +300,4 @@ export class DataLoss {
       if (this.#cluster.isInjectingFaults) fn();
     });
   }
-}
-
-export function selfJoinOf(
-  cluster: SimulatedCluster,
-  machine: Machine,
-  listed: readonly Machine[] = cluster.machines.slice(0, cluster.plan.initialMembers),
-): Machine['selfJoin'] {
-  const { network, frontends } = cluster;
-  const ignore = (): void => {};
-  const hooks = { note: ignore, onProgress: ignore, onCall: ignore, onSpared: ignore };
-  return {
-    endpoints: listed.filter((one) => one !== machine).map(({ clientUrl }) => clientUrl),
-    open(proc, parts) {
-      const origin = {
-        ...hooks,
-        network,
-        number: machine.number,
-        proc,
-        connections: new Set<never>(),
-        onRequest: () => false,
-      };
-      return new Joiner(parts, {
-        openChannel: (url, options) =>
-          new SimulatedChannel(origin, () => frontends.get(url), options),
-        credentials: () => ({}),
-        // The member keeps its address.
-        probe: async (url) => (url === machine.peerUrl ? 'self' : 'unknown'),
-      });
-    },
-  };
 }

@@ -166,6 +166,7 @@ it("an operator's procedures raise no alarm, and mistakes do", {
   const steps = Object.keys({ ...PROCEDURES, ...MISTAKES, ...STARTS });
   const missing = new Set([
     ...steps.map((name) => `operator: ${name}`),
+    'operator: has --ext-join-may-found in its template',
     'odd members stopped',
     'differences reported',
   ]);

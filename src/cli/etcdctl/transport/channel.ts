@@ -39,7 +39,8 @@ export class SocketChannel implements Channel {
   peer: Peer | null = null;
 
   constructor(url: string, options: ChannelOptions, log: Pick<ShortLog, 'warn'>) {
-    this.#address = addressOf(url, options.tls !== undefined, options.proxyEnv ?? {});
+    const { tls, proxyEnv = {}, address } = options;
+    this.#address = addressOf(url, tls !== undefined, proxyEnv, address);
     this.#options = options;
     this.#log = log;
     this.#keepAlive = options.keepAlive;

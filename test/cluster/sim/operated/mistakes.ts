@@ -16,6 +16,7 @@ export const MISTAKES = {
   async 'emptied, with the state existing'(site, machine) {
     await site.empty(machine);
     site.configure(machine, 'existing', machine.bootstrapFlags?.initialClusterToken);
+    machine.selfJoin = null;
   },
   async 'restored alone'(site, machine) {
     const backup = await save(site, oneOf(site.random, site.members));

@@ -19,6 +19,8 @@ export async function operate(seed: number, isVerbose: boolean) {
   useRealSyncLimits();
   const site = new Site(seed);
   const { random, trace, timeline } = site;
+  site.mayFound = Math.ceil(seed / 40) % 3 === 0;
+  if (site.mayFound) site.note('has --ext-join-may-found in its template');
   const initialMembers = oneOf(random, [2, 3, 3, 3, 5]);
   const failure = await play(site, initialMembers).then(
     () => null,

@@ -14,7 +14,7 @@ import type { Machine, Running } from '../../../../src/kit/simulation/machine.ts
 import type { SimProcess } from '../../../../src/kit/simulation/process.ts';
 import { seededRandom } from '../../../../src/platform/random.ts';
 import { LOCAL_CALLER } from '../../../../src/server/calls/access.ts';
-import { selfJoinOf } from '../data-loss.ts';
+import { selfJoinOf } from '../self-join.ts';
 
 const HOSTS = 5;
 const RESTART_MS = 3000;
@@ -38,6 +38,8 @@ export class Site extends SimulatedCluster {
   readonly complaints: Complaint[] = [];
   /** Whether a client writes and compacts in the background. */
   isBusy = false;
+  /** Whether every configuration has `--ext-join` and `--ext-join-may-found`. */
+  mayFound = false;
   /** The earlier data directories of each host. */
   readonly copies = new Map<Machine, DiskContents[]>(this.machines.map((one) => [one, []]));
   readonly #enabled = new Set<Machine>();
@@ -129,9 +131,14 @@ export class Site extends SimulatedCluster {
 
   configure(machine: Machine, initialClusterState: 'new' | 'existing', token = 'first'): void {
     const initialCluster = initialClusterOf(this.members);
-    machine.bootstrapFlags = { initialCluster, initialClusterState, initialClusterToken: token };
+    machine.bootstrapFlags = {
+      initialCluster,
+      initialClusterState,
+      initialClusterToken: token,
+      extJoinMayFound: this.mayFound,
+    };
     this.#flags.set(machine, machine.bootstrapFlags);
-    machine.selfJoin = null;
+    machine.selfJoin = this.mayFound ? selfJoinOf(this, machine, this.members) : null;
   }
 
   addExtJoin(machine: Machine): void {

@@ -1,0 +1,90 @@
+/** What `--ext-join` checks for a member whose data is intact. The checks change nothing. */
+
+import { pause } from '../base/ports.ts';
+import { hexId } from '../base/types.ts';
+import { ClientError } from '../client/errors.ts';
+import type { Settings } from '../config/flags.ts';
+import type { PeerRequests } from '../peer/client.ts';
+import { BootstrapError } from '../replica/bootstrap.ts';
+import type { Replica } from '../replica/replica.ts';
+import { type Endpoint, isDenied, type JoinEndpoints } from './join-endpoints.ts';
+import {
+  CREDENTIALS_ADVICE,
+  describe,
+  otherCluster,
+  type RoundDeps,
+  textOf,
+} from './join-rounds.ts';
+import { listAt, sharesUrl } from './join-seat.ts';
+
+/** Members that start together need a moment until they serve. */
+const FIRST_CHECK_MS = 5000;
+const FAILED_CHECK_MS = 60_000;
+/** Long, because a check adds a login and a request for each endpoint to the Raft log. */
+const CHECK_MS = 3_600_000;
+
+export const COULD_NOT_REPLACE = '--ext-join could not replace this member';
+
+/** Warns of what would fail once the disk is lost, until the signal is aborted. */
+export async function keepCheckingEndpoints(
+  { clock, log, signal }: RoundDeps,
+  endpoints: JoinEndpoints,
+  replica: Pick<Replica, 'clusterId' | 'lead'>,
+): Promise<void> {
+  const warn = (error: string): void => {
+    if (!signal.aborted) log.warn(COULD_NOT_REPLACE, { error });
+  };
+  /** Returns whether the endpoint is in order, or why it gave no answer. */
+  const check = async (endpoint: Endpoint): Promise<boolean | string> => {
+    try {
+      const { clusterId } = await endpoints.identity(endpoint, signal);
+      if (clusterId === replica.clusterId)
+        return await endpoints.checkRoot(endpoint).then(() => true);
+      warn(otherCluster(endpoint.url, clusterId, replica.clusterId));
+    } catch (error) {
+      if (!(error instanceof ClientError)) warn(textOf(error));
+      else if (isDenied(error)) warn(`${endpoint.url}: ${error.text}; ${CREDENTIALS_ADVICE}`);
+      else return `${endpoint.url}: ${error.text}`;
+    }
+    return false;
+  };
+  await pause(clock, FIRST_CHECK_MS, signal);
+  while (!signal.aborted) {
+    const hadLeader = replica.lead !== null;
+    const all = await endpoints.all(await endpoints.others());
+    const results = await Promise.all(all.map(check));
+    // The next check reads the credential files again, and logs in anew.
+    endpoints.close();
+    const isSilent = all.length > 0 && results.every((result) => typeof result === 'string');
+    // Without a leader, the others are probably down, which is no mistake in the settings.
+    if (isSilent && hadLeader && replica.lead !== null) {
+      warn(`no endpoint responds: ${results.join('; ')}`);
+    }
+    await pause(clock, isSilent || results.includes(false) ? FAILED_CHECK_MS : CHECK_MS, signal);
+  }
+}
+
+/**
+ * For a member that learns at its start that it was removed. Throws if the cluster has a successor
+ * at its peer URL, since a clean exit would leave that member down without anyone noticing.
+ */
+export async function checkNoSuccessor(
+  config: Settings,
+  peers: PeerRequests,
+  replica: Pick<Replica, 'clusterId' | 'memberId' | 'remotes' | 'view'>,
+): Promise<void> {
+  const { clusterId, memberId, remotes } = replica;
+  const others = [...replica.view().members.list(), ...remotes].filter(({ id }) => id !== memberId);
+  const lists = await Promise.all(
+    others.map(({ peerUrls }) => listAt(peers, peerUrls).catch(() => null)),
+  );
+  const successor = lists
+    .flatMap((list) => (list?.clusterId === clusterId ? list.members : []))
+    .find((one) => one.id !== memberId && sharesUrl(config, one));
+  if (successor === undefined) return;
+  throw new BootstrapError(
+    `this data directory belongs to the removed member ${hexId(memberId)}, and the cluster now has ` +
+      `${describe(successor)} in its place, as after a start without the disk. Check the mounts. ` +
+      `Then move the contents of ${config.dataDir} and of any --wal-dir away, and the member joins again`,
+  );
+}

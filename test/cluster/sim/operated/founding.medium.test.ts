@@ -1,0 +1,117 @@
+/** `--ext-join-may-found` on simulated hosts. `founding.long.test.ts` has all interruptions. */
+
+import { describe, expect, it } from 'vitest';
+import { must } from '../../../../src/base/assert.ts';
+import type { Machine } from '../../../../src/kit/simulation/machine.ts';
+import { checkServing } from './checks.ts';
+import { founders, interruptEachStep } from './founding.ts';
+
+const WAIT_MS = 20_000;
+
+function change(machine: Machine, flags: Partial<NonNullable<Machine['bootstrapFlags']>>): void {
+  machine.bootstrapFlags = { ...must(machine.bootstrapFlags, 'it is configured'), ...flags };
+}
+
+/** Three founders, and `more` members that have joined with the same settings. */
+async function running(more = 0) {
+  const all = founders(3);
+  const { site, a } = all;
+  const added = site.machines.slice(3, 3 + more);
+  for (const machine of added) site.configure(machine, 'new');
+  site.members.push(...added);
+  await site.startInAnyOrder();
+  await checkServing(site, site.members);
+  await site.write(a, 5);
+  expect(site.acknowledged.size).toBe(5);
+  return { ...all, added };
+}
+
+it('two founders form one cluster after a power loss at any step', async () => {
+  expect(await interruptEachStep('a power loss', 2, 0)).toBeGreaterThan(30);
+});
+
+describe('no cluster is founded', () => {
+  it.each([
+    ['lacks the setting', { extJoinMayFound: false }],
+    ['has the state existing', { initialClusterState: 'existing' }],
+    ['has another token', { initialClusterToken: 'other' }],
+    ['lists only itself', { initialCluster: 'm3=http://10.0.0.3:2380' }],
+    ['lists fewer', { initialCluster: 'm2=http://10.0.0.2:2380,m3=http://10.0.0.3:2380' }],
+  ] as const)('while a founder %s, or is down', async (_, flags) => {
+    const { site, clusterIds, c } = founders(3);
+    change(c, flags);
+    await site.startInAnyOrder();
+    await site.until(WAIT_MS);
+    await site.stop(c);
+    await site.until(WAIT_MS);
+    expect(clusterIds.size).toBe(0);
+    site.configure(c, 'new');
+    site.start(c);
+    await checkServing(site, site.members);
+  });
+
+  it.each(['runs', 'is down'])('by two emptied members while the third %s', async (state) => {
+    const { site, memberIds, a, b, c } = await running();
+    await site.empty(a, b);
+    if (state === 'is down') await site.stop(c);
+    await site.startInAnyOrder([a, b]);
+    await site.until(WAIT_MS);
+    expect([a.running, b.running, memberIds.size]).toEqual([null, null, 3]);
+  });
+
+  it('by all founders while a later member calls them', async () => {
+    const { site, clusterIds, a, b, c } = await running(1);
+    await site.empty(a, b, c);
+    await site.startInAnyOrder();
+    await site.until(WAIT_MS);
+    expect(clusterIds.size).toBe(1);
+  });
+
+  it('by all founders while an endpoint serves a cluster that has forgotten them', async () => {
+    const { site, clusterIds, a, b, c, added } = await running(1);
+    await site.stop(...added);
+    await site.empty(a, b, c);
+    for (const machine of added) machine.forcesNewCluster = true;
+    await site.startInAnyOrder(added);
+    await checkServing(site, added);
+    for (const machine of [a, b, c]) site.addExtJoin(machine);
+    for (const machine of [a, b, c]) site.start(machine);
+    await checkServing(site, site.members);
+    expect(clusterIds.size).toBe(1);
+  });
+});
+
+it('an emptied founder forms no quorum with one that has never seen it run', async () => {
+  const { site, a, b, c } = founders(3);
+  for (const machine of site.members) site.start(machine);
+  expect(await site.until(WAIT_MS, () => a.running !== null)).toBe(true);
+  a.kill();
+  await site.stop(a);
+  await checkServing(site, [b, c]);
+  await site.write(b, 5);
+  await site.stop(c);
+  await site.empty(b);
+  await site.startInAnyOrder([a, b]);
+  await site.until(WAIT_MS);
+  expect([b.running, site.acknowledged.size]).toEqual([null, 5]);
+  site.start(c);
+  await checkServing(site, site.members);
+});
+
+it('the loss of all disks founds a cluster that an old disk cannot take part in', async () => {
+  const { site, clusterIds, a, b, c } = await running();
+  await site.empty(a, b, c);
+  site.acknowledged.clear();
+  await site.startInAnyOrder();
+  await checkServing(site, site.members);
+  expect(clusterIds.size).toBe(2);
+  await site.write(a, 1);
+  await site.stop(a, b, c);
+  c.disk.replace(site.copies.get(c)?.[0]);
+  await site.startInAnyOrder([b, c]);
+  await site.until(WAIT_MS);
+  expect(c.running).not.toBeNull();
+  expect(site.leader).toBeUndefined();
+  site.start(a);
+  await checkServing(site, [a, b]);
+});
