@@ -4,7 +4,8 @@
  * so a lost response or a restart needs no special handling.
  *
  * Safety: an empty member never takes over an ID that has started. Whatever was acknowledged or voted
- * under that ID may be lost. It takes any ID only once the voters are seen to dial this process.
+ * under that ID may be lost. Before it removes the member at its own URL, takes a seat or has
+ * itself promoted, it must see the voters dial this process.
  */
 
 import { assert } from '../base/assert.ts';
@@ -65,10 +66,6 @@ interface RemovalRecord {
   begin(clusterId: ClusterId, memberId: MemberId): Promise<void>;
   withdraw(): Promise<void>;
 }
-
-type Learner = Pick<Replica, 'memberId' | 'lead' | 'stopping'> & {
-  view(): { readonly members: { get(id: MemberId): Member | null } };
-};
 
 const APPLY_POLL_MS = 5;
 /** After the first endpoint, the others get this long to show that they are in another cluster. */
@@ -133,7 +130,7 @@ export class Admission {
    * join, if any. `begin` records that it is to be promoted, and precedes the first change.
    */
   async admit(expected: ClusterId | null, begin: (id: ClusterId) => Promise<void>): Promise<Start> {
-    const { config, log, endpoints, callers } = this.#deps;
+    const { config, log, endpoints } = this.#deps;
     const list = await this.#list(expected, async (urls, signal) => {
       const { clusterId, members } = await listWithSeat(this.#deps, urls, signal);
       return { clusterId, members, endpoint: null };
@@ -167,18 +164,22 @@ export class Admission {
     }
     const { member, members } = await endpoints.addLearner(list.endpoint, this.#peerUrls);
     log.info('added this member as a learner; catching up', idFields(clusterId, member));
-    await callers.expect(clusterId, members, member);
     return startAs(member, { clusterId, members });
   }
 
   /** Resolves once the member, which has caught up, has applied its own promotion. */
-  async promote(replica: Learner): Promise<void> {
-    const { clock, log, endpoints } = this.#deps;
-    const { memberId, stopping } = replica;
+  async promote(replica: Replica): Promise<void> {
+    const { clock, log, endpoints, callers } = this.#deps;
+    const { clusterId, memberId, stopping } = replica;
     const isLearner = (): boolean => replica.view().members.get(memberId)?.isLearner !== false;
     let failures = 0;
     const round = async (): Promise<void> => {
       if (!isLearner()) return;
+      const members = replica.view().members.list();
+      const own = members.find(({ id }) => id === memberId);
+      if (own === undefined) throw new NotYet('the cluster does not list this member');
+      // A peer that has got its stream does not call again.
+      await callers.expect({ clusterId, members }, own, Number.POSITIVE_INFINITY);
       // Only the leader accepts a certificate's user, which a follower cannot forward.
       const leader = replica.lead === null ? null : replica.view().members.get(replica.lead);
       const urls = [...new Set([...this.#clientUrlsOf(leader), ...(await endpoints.others())])];
@@ -333,7 +334,7 @@ export class Admission {
   }
 
   /** Safety: throws unless there is evidence that `old` is not running. */
-  async #checkGone({ clusterId, members }: PeerMembers, old: Member): Promise<void> {
+  async #checkGone(list: PeerMembers, old: Member): Promise<void> {
     const { config, clock, probe, callers } = this.#deps;
     const found = await Promise.all(old.peerUrls.map(probe));
     const before = this.#refusing;
@@ -345,8 +346,7 @@ export class Admission {
       );
     }
     // On a copy of a machine, the original's name leads to the copy. Only the peers can tell.
-    if (found.includes('self') || sharesUrl(config, old))
-      return callers.expect(clusterId, members, old);
+    if (found.includes('self') || sharesUrl(config, old)) return callers.expect(list, old);
     if (found.some((occupant) => occupant !== 'nobody')) {
       throw new NotYet(`member ${describe(old)} does not respond, and may only be cut off`, {
         advice: `if it is gone for good, run: etcdctl member remove ${hexId(old.id)}`,

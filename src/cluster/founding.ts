@@ -99,7 +99,7 @@ export class Founding {
       return this.#found();
     const running = found.find(({ list }) => list !== undefined && list.members.length > 0);
     if (running !== undefined) return this.#join(`${running.name} has data`);
-    const call = callers.recent.find(({ clusterId }) => this.#isOther(clusterId));
+    const call = callers.recent().find(({ clusterId }) => this.#isOther(clusterId));
     if (call !== undefined) return this.#join(`a member of cluster ${hexId(call.clusterId)} calls`);
 
     const isComplete = greetings.length === others.length;

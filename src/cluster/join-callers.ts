@@ -5,16 +5,11 @@
  */
 
 import { type Clock, pause } from '../base/ports.ts';
-import type { ClusterId, MemberId } from '../base/types.ts';
+import type { PeerMembers } from '../peer/client.ts';
+import type { Call } from '../peer/headers.ts';
 import type { Member } from '../replica/members.ts';
 import { describe, NotYet, type RoundDeps } from './join-rounds.ts';
 import { isQuorum } from './quorum.ts';
-
-export interface Call {
-  readonly clusterId: ClusterId;
-  readonly from: MemberId;
-  readonly to: MemberId;
-}
 
 /** A caller that stops for this long may have found the member elsewhere. */
 const FRESH_MS = 3000;
@@ -40,16 +35,24 @@ export class Callers {
     if (this.#calls.size > CALLS_MAX) this.#calls.delete(oldest);
   }
 
-  get recent(): readonly Call[] {
-    const sinceMs = this.#clock.monotonic() - FRESH_MS;
+  clear(): void {
+    this.#calls.clear();
+  }
+
+  recent(ageMsMax: number = FRESH_MS): readonly Call[] {
+    const sinceMs = this.#clock.monotonic() - ageMsMax;
     return [...this.#calls.values()].filter(({ atMs }) => atMs >= sinceMs);
   }
 
   /** Throws `NotYet` unless most other voters that have started soon call for `member`. */
-  async expect(clusterId: ClusterId, members: readonly Member[], member: Member): Promise<void> {
+  async expect(
+    { clusterId, members }: PeerMembers,
+    member: Member,
+    ageMsMax?: number,
+  ): Promise<void> {
     const voters = members.filter((one) => one.id !== member.id && isStartedVoter(one));
     const calls = ({ id }: Member): boolean =>
-      this.recent.some(
+      this.recent(ageMsMax).some(
         (call) => call.clusterId === clusterId && call.from === id && call.to === member.id,
       );
     const endMs = this.#clock.monotonic() + FRESH_MS;

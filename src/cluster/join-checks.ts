@@ -1,7 +1,7 @@
 /** What `--ext-join` checks for a member whose data is intact. The checks change nothing. */
 
 import { pause } from '../base/ports.ts';
-import { hexId } from '../base/types.ts';
+import { hexId, type MemberId } from '../base/types.ts';
 import { ClientError } from '../client/errors.ts';
 import type { Settings } from '../config/flags.ts';
 import type { PeerRequests } from '../peer/client.ts';
@@ -78,9 +78,12 @@ export async function checkNoSuccessor(
   const lists = await Promise.all(
     others.map(({ peerUrls }) => listAt(peers, peerUrls).catch(() => null)),
   );
+  // A peer that lags may still list a predecessor.
+  const isNewer = (id: MemberId): boolean =>
+    id !== memberId && !replica.view().members.isRemoved(id);
   const successor = lists
     .flatMap((list) => (list?.clusterId === clusterId ? list.members : []))
-    .find((one) => one.id !== memberId && sharesUrl(config, one));
+    .find((one) => isNewer(one.id) && sharesUrl(config, one));
   if (successor === undefined) return;
   throw new BootstrapError(
     `this data directory belongs to the removed member ${hexId(memberId)}, and the cluster now has ` +

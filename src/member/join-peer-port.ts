@@ -1,18 +1,17 @@
 /** The peer port of a member that is joining, and its requests to the peer ports of others. */
 
 import { randomUUID } from 'node:crypto';
-import { createServer, type IncomingHttpHeaders } from 'node:http';
+import { createServer } from 'node:http';
 import { isIP } from 'node:net';
 import { networkInterfaces } from 'node:os';
 import { limits } from '../base/limits.ts';
 import { EMPTY_BYTES } from '../base/types.ts';
 import type { Occupant } from '../cluster/admission.ts';
-import type { Call } from '../cluster/join-callers.ts';
 import { localAddress } from '../config/start.ts';
 import { splitUrl } from '../config/url.ts';
 import { Dialer } from '../peer/dialer.ts';
 import { exchange, type PeerResponse } from '../peer/exchange.ts';
-import { headerOf, parseClusterId, parseHexId } from '../peer/headers.ts';
+import { callOf } from '../peer/headers.ts';
 import { nameLookup } from '../platform/name-lookup.ts';
 import type { Frontend } from './frontend.ts';
 import type { JoinPorts } from './joiner.ts';
@@ -72,14 +71,6 @@ export function joinPeerPort(
       throw new Error(`it is not waiting to found a cluster (status ${status})`);
     },
   };
-}
-
-/** Only a request for a stream names its target. */
-function callOf(headers: IncomingHttpHeaders): Call | null {
-  const clusterId = parseClusterId(headerOf(headers, 'x-etcd-cluster-id'));
-  const from = parseHexId(headerOf(headers, 'x-server-from'));
-  const to = parseHexId(headerOf(headers, 'x-raft-to'));
-  return clusterId === null || from === null || to === null ? null : { clusterId, from, to };
 }
 
 /** Whether the URL has a host name that leads here, and may lead elsewhere on other machines. */

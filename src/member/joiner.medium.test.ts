@@ -18,7 +18,7 @@ import type { Member } from '../replica/members.ts';
 import type { Replica } from '../replica/replica.ts';
 import { Wal } from '../wal/wal.ts';
 import { JoinFiles } from './join-files.ts';
-import { Joiner, type Reception } from './joiner.ts';
+import { Joiner } from './joiner.ts';
 import type { JoinerParts } from './ports.ts';
 
 const CLUSTER = 0xc1n as ClusterId;
@@ -143,11 +143,12 @@ class World {
     const joiner = new Joiner({ ...parts, boundary } as unknown as JoinerParts, {
       openChannel: (url, { address }) => this.#channel(address ? `https://${address}:2379` : url),
       addresses: async (host) => this.addresses(host),
-      listen: (reception) => clock.every(100, () => this.#dial(reception)),
+      listen: () => () => {},
       greetingAt: () => Promise.reject(new Error('refused')),
       credentials: () => ({}),
       probe: async (url) => this.probe(url),
     });
+    const stopDialing = clock.every(100, () => this.#dial(joiner));
     const identity = () => new JoinFiles(disk, config).walIdentity();
     const steps = async (): Promise<void> => {
       await makeMemberDirs(disk, config);
@@ -163,7 +164,10 @@ class World {
       }
       const memberId = (await identity())?.memberId;
       this.#change(memberId, { name: config.name });
-      const members = { get: (id: MemberId) => this.members.find((one) => one.id === id) ?? null };
+      const members = {
+        list: () => this.members,
+        get: (id: MemberId) => this.members.find((one) => one.id === id) ?? null,
+      };
       const replica = {
         memberId,
         clusterId: CLUSTER,
@@ -174,6 +178,7 @@ class World {
       };
       await joiner.opened(replica as unknown as Replica);
       await joiner.finish(replica as unknown as Replica);
+      stopDialing();
       await pause(clock, thenRunMs, signal);
     };
     await clock.run(steps()).finally(() => joiner.close());
@@ -195,12 +200,12 @@ class World {
     expect(await this.disk.list('data/member')).not.toContain('joining');
   }
 
-  #dial(reception: Reception): void {
+  #dial(joiner: Joiner): void {
     const [own = ''] = this.config.initialAdvertisePeerUrls;
     const to = this.members.find(({ peerUrls }) => peerUrls.includes(own))?.id;
     if (to === undefined) return;
     for (const { id: from } of this.members.filter((one) => one.id !== to && this.reaches(one))) {
-      reception.called({ clusterId: this.clusterId, from, to });
+      joiner.called({ clusterId: this.clusterId, from, to });
     }
   }
 

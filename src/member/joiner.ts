@@ -19,7 +19,7 @@ import type { ConnectOptions } from '../client/options.ts';
 import type { ClientRuntime } from '../client/runtime.ts';
 import { Admission, type Occupant, type OldIdentity } from '../cluster/admission.ts';
 import { Founding } from '../cluster/founding.ts';
-import { type Call, Callers } from '../cluster/join-callers.ts';
+import { Callers } from '../cluster/join-callers.ts';
 import {
   COULD_NOT_REPLACE,
   checkNoSuccessor,
@@ -28,6 +28,7 @@ import {
 import { JoinEndpoints } from '../cluster/join-endpoints.ts';
 import { inRounds, refusal } from '../cluster/join-rounds.ts';
 import { effective } from '../config/start.ts';
+import type { Call } from '../peer/headers.ts';
 import { BootstrapError, type Start } from '../replica/bootstrap.ts';
 import { LostDataError } from '../replica/bootstrap-error.ts';
 import type { Replica } from '../replica/replica.ts';
@@ -47,9 +48,7 @@ export interface JoinPorts {
   readonly greetingAt: (peerUrl: string) => Promise<string>;
 }
 
-export interface Reception {
-  /** A member has asked for a Raft stream. */
-  called(call: Call): void;
+export interface Reception extends Pick<SelfJoin, 'called'> {
   /** `null` unless this member is empty, and waits to found a cluster. */
   greeting(): string | null;
 }
@@ -143,6 +142,8 @@ export class Joiner implements SelfJoin {
     );
   }
 
+  readonly called = (call: Call): void => this.#callers.note(call);
+
   async removed(replica: Replica): Promise<void> {
     if (!this.#hasCaughtUp) await checkNoSuccessor(this.#parts.config, this.#peers, replica);
   }
@@ -176,7 +177,9 @@ export class Joiner implements SelfJoin {
   }
 
   #listen(greeting: Reception['greeting']): Stop {
-    return this.#ports.listen({ called: (call) => this.#callers.note(call), greeting });
+    // Calls that a Raft of this process has answered say nothing about the present.
+    this.#callers.clear();
+    return this.#ports.listen({ called: this.called, greeting });
   }
 
   async #replace(old: OldIdentity, aside: string): Promise<void> {

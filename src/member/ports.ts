@@ -7,6 +7,7 @@ import type { WalMetadata } from '../codec/walpb.ts';
 import type { Settings } from '../config/flags.ts';
 import type { Log } from '../log/log.ts';
 import type { PeerClient } from '../peer/client.ts';
+import type { Call } from '../peer/headers.ts';
 import type { PeerApi } from '../peer/server.ts';
 import type { Peers } from '../raft/peers.ts';
 import type { PreloadedState, Start } from '../replica/bootstrap.ts';
@@ -54,6 +55,8 @@ export interface SelfJoin {
   start(): Promise<Start>;
   /** Called when the member has a WAL, before its replica starts. */
   opened(replica: Replica): Promise<void>;
+  /** Called when a peer asks this process for a Raft stream. */
+  readonly called: (call: Call) => void;
   /** Called when the member learns of its removal. Rejects if that is no reason for a clean exit. */
   removed(replica: Replica): Promise<void>;
   /** Called when the member has caught up. Promotes it, if it is in the middle of a join. */

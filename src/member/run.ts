@@ -74,7 +74,8 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
     ? null
     : new DataCheck({ ...options, replica, peers: parts.peerClient, metrics: observation.repair });
   const requestComparison = (): void => dataCheck?.request();
-  transport.serve({ ...served.peerApi, v2Store: parts.v2.status, requestComparison });
+  const called = options.joiner?.called;
+  transport.serve({ ...served.peerApi, v2Store: parts.v2.status, requestComparison, called });
   replica.start();
   options.probe?.started({ replica, served });
   const availability = new AvailabilityLog(replica, log, effective(config).electionTimeoutMs);

@@ -87,6 +87,21 @@ export function parseClusterId(text: string): ClusterId | null {
   return parseHexId(text) as bigint | null as ClusterId | null;
 }
 
+/** A member's request for a Raft stream from the member `to`. */
+export interface Call {
+  readonly clusterId: ClusterId;
+  readonly from: MemberId;
+  readonly to: MemberId;
+}
+
+/** Returns `null` for any other request, since those do not name their target. */
+export function callOf(headers: IncomingHttpHeaders): Call | null {
+  const clusterId = parseClusterId(headerOf(headers, 'x-etcd-cluster-id'));
+  const from = parseHexId(headerOf(headers, 'x-server-from'));
+  const to = parseHexId(headerOf(headers, 'x-raft-to'));
+  return clusterId === null || from === null || to === null ? null : { clusterId, from, to };
+}
+
 /** Whether every URL is valid, has a supported scheme and has no path. */
 export function arePeerUrls(urls: readonly string[]): boolean {
   return urls.every((url) => /^(https?|unixs?):\/\/[^/\s]+$/.test(url) && URL.canParse(url));

@@ -25,7 +25,9 @@ import { DecodeError, decode, encode, type Reader } from '../codec/wire.ts';
 import { type PeerLog, SOCKET_TIMEOUT_MS } from './context.ts';
 import { reasonOf } from './exchange.ts';
 import {
+  type Call,
   CLUSTER_ID_MISMATCH,
+  callOf,
   headerOf,
   JOINT_CHANGES_HEADER,
   MEMBER_ID_HEADER,
@@ -64,6 +66,8 @@ export function createPeerServer(transport: Transport, api: PeerApi | null): Ser
       response.once('finish', () => socket.setTimeout(SOCKET_TIMEOUT_MS));
       const path = (request.url ?? '/').replace(/[?#].*$/s, '');
       const serve = (): Promise<void> | void => {
+        const call = api?.called && callOf(request.headers);
+        if (call) api.called?.(call);
         if (path === '/raft' || path.startsWith('/raft/'))
           return serveRaft(transport, path, request, response);
         if (api === null) return respondAndClose(response, 503, 'member is repairing its storage');
@@ -92,6 +96,8 @@ export interface PeerApi {
   version(): string;
   /** The value of `V2_STORE_HEADER`. */
   v2Store?(): string;
+  /** Notes a request for a Raft stream, whether or not it is granted. */
+  readonly called?: ((call: Call) => void) | undefined;
   /** Schedules a comparison of this member's data with its peers'. */
   requestComparison?(): void;
   /**

@@ -20,7 +20,7 @@ export function selfJoinOf(
   const hooks = { note: ignore, onProgress: ignore, onCall: ignore, onSpared: ignore };
   const isConnected = (other: Machine): boolean =>
     !network.link(number, other.number).stops() && !network.link(other.number, number).stops();
-  const dial = (reception: Reception): void => {
+  const dial = (joiner: Joiner): void => {
     for (const other of machines) {
       const replica = other.running?.replica;
       const wanted = replica
@@ -28,7 +28,7 @@ export function selfJoinOf(
         .members.list()
         .find(({ peerUrls }) => peerUrls.includes(peerUrl));
       if (replica === undefined || wanted === undefined || !isConnected(other)) continue;
-      reception.called({ clusterId: replica.clusterId, from: replica.memberId, to: wanted.id });
+      joiner.called({ clusterId: replica.clusterId, from: replica.memberId, to: wanted.id });
     }
   };
   return {
@@ -38,7 +38,14 @@ export function selfJoinOf(
       const origin = { ...hooks, network, number, proc, connections, onRequest: () => false };
       const travel = (from: number, to: number) =>
         new Promise<void>((done) => proc.after(network.travelMs(network.link(from, to)), done));
-      return new Joiner(parts, {
+      const dialUntilServed = (): void => {
+        const stopDialing = proc.clock.every(DIAL_MS, () => {
+          dial(joiner);
+          if (frontends.has(machine.clientUrl)) stopDialing();
+        });
+      };
+      dialUntilServed();
+      const joiner: Joiner = new Joiner(parts, {
         openChannel: (url, options) =>
           new SimulatedChannel(origin, () => frontends.get(url), options),
         credentials: () => ({}),
@@ -46,11 +53,8 @@ export function selfJoinOf(
         probe: async (url) => (url === peerUrl ? 'self' : 'unknown'),
         listen(reception) {
           receptions.set(proc, reception);
-          const stop = proc.clock.every(DIAL_MS, () => dial(reception));
-          return () => {
-            stop();
-            receptions.delete(proc);
-          };
+          dialUntilServed();
+          return () => receptions.delete(proc);
         },
         async greetingAt(url) {
           const other = machines.find((one) => one.peerUrl === url) ?? machine;
@@ -62,6 +66,7 @@ export function selfJoinOf(
           return greeting;
         },
       });
+      return joiner;
     },
   };
 }
