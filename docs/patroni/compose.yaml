@@ -4,7 +4,9 @@
 #   docker compose exec pg1 patronictl list
 #   docker compose kill pg1       if pg1 is the leader, a replica takes over
 #   docker compose start pg1      it rejoins as a replica
-#   docker compose down
+#   docker compose up --detach --force-recreate etcd2    it loses its data, and replaces itself
+#   docker compose --profile five up --detach            two more members join
+#   docker compose --profile five down
 #
 # Connect to the current leader:
 #   docker compose exec pg2 psql \
@@ -26,6 +28,9 @@ services:
       ETCD_LISTEN_PEER_URLS: http://0.0.0.0:2380
       ETCD_INITIAL_CLUSTER: etcd1=http://etcd1:2380,etcd2=http://etcd2:2380,etcd3=http://etcd3:2380
       ETCD_INITIAL_CLUSTER_TOKEN: lab
+      # Those three found the cluster if all of them are empty. Otherwise an empty member joins it.
+      ETCD_EXT_JOIN: http://etcd1:2379,http://etcd2:2379,http://etcd3:2379
+      ETCD_EXT_JOIN_MAY_FOUND: "true"
       ETCD_AUTO_COMPACTION_RETENTION: 1h
   etcd2:
     <<: *etcd
@@ -41,6 +46,22 @@ services:
       ETCD_NAME: etcd3
       ETCD_ADVERTISE_CLIENT_URLS: http://etcd3:2379
       ETCD_INITIAL_ADVERTISE_PEER_URLS: http://etcd3:2380
+  etcd4:
+    <<: *etcd
+    profiles: [five]
+    environment:
+      <<: *member
+      ETCD_NAME: etcd4
+      ETCD_ADVERTISE_CLIENT_URLS: http://etcd4:2379
+      ETCD_INITIAL_ADVERTISE_PEER_URLS: http://etcd4:2380
+  etcd5:
+    <<: *etcd
+    profiles: [five]
+    environment:
+      <<: *member
+      ETCD_NAME: etcd5
+      ETCD_ADVERTISE_CLIENT_URLS: http://etcd5:2379
+      ETCD_INITIAL_ADVERTISE_PEER_URLS: http://etcd5:2380
 
   # Patroni runs PostgreSQL. The variables add each node's own settings to the file below.
   pg1: &postgres

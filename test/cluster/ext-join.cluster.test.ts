@@ -1,18 +1,25 @@
-// `--ext-join` with real processes, in clusters of this build and of each available etcd.
+// `--ext-join` with real processes, in clusters of this build, the last release and each available etcd.
 // `src/member/joiner.medium.test.ts` interrupts each step, and covers the refusals that need no network.
 
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { cp, rm } from 'node:fs/promises';
+import { cp, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { filesIn } from '../support/damage.ts';
+import { builtRelease, NEWEST_RELEASE } from '../support/releases.mjs';
 import { until } from '../support/until.ts';
 import { type Cluster, withCluster } from './support/cluster.ts';
+import { withHostsFile } from './support/hosts-file.ts';
 import type { Member } from './support/member.ts';
 import { findPrograms } from './support/programs.ts';
 
 const { tested, others, ctl } = await findPrograms();
+const released = {
+  ...tested,
+  label: 'the last release',
+  command: [process.execPath, join(await builtRelease(NEWEST_RELEASE), 'dist/etcd.js')],
+};
 const NO_QUORUM = 'no endpoint responds with a quorum';
 
 /** Starts `member` with the same command line, whatever its state. It names itself too. */
@@ -92,7 +99,55 @@ function post({ endpoint }: Member, path: string, body: object, token?: string):
 
 const walOf = ({ dataDir }: Member): string => join(dataDir, 'member/wal');
 
-describe.each([tested, ...others])('in a cluster of $label', (program) => {
+/** From its next start on, `name` leads the member to the hosts of `targets`. */
+function resolve(member: Member, name: string, targets: readonly Member[]): void {
+  const file = `${member.dataDir}.hosts`;
+  writeFileSync(file, targets.map(({ host }) => `${host.address} ${name}\n`).join(''));
+  const command = [...withHostsFile(file), ...member.program.command];
+  member.program = { ...member.program, command };
+}
+
+describe.each([tested, released, ...others])('in a cluster of $label', (program) => {
+  it('takes the seat of a voter that the quorum needs', () =>
+    withCluster({ ctl }, async (cluster) => {
+      await cluster.found([program]);
+      const member = await cluster.newMember(tested);
+      const added = await cluster.ctl(['member', 'add', 'new', `--peer-urls=${member.peerUrl}`]);
+      await joined(cluster, member);
+      await expectVoters(cluster);
+      expect(added).toContain(`${await cluster.idOf(member)} added`);
+    }));
+
+  it('a copy on which the name of its original leads to itself removes nobody', () =>
+    withCluster({ ctl }, async (cluster) => {
+      const founder = await cluster.newMember(program);
+      const [original, copy] = [await cluster.newMember(tested), await cluster.newMember(tested)];
+      for (const member of [founder, original]) resolve(member, 'db', [original]);
+      resolve(copy, 'db', [copy]);
+      founder.launch(founder.entry, 'new');
+      cluster.members.push(founder);
+      const flags = [
+        '--name=db',
+        '--initial-advertise-peer-urls=http://db:2380',
+        '--advertise-client-urls=http://db:2379',
+      ];
+      await joined(cluster, original, flags);
+      const before = await listed(cluster);
+
+      launch(cluster, copy, flags);
+      await logs(copy, 'do not reach this process');
+      await copy.kill();
+      // Now it has a peer URL of its own, and its host refuses connections to the original's.
+      const url = copy.peerUrl.replace('2380', '2381');
+      launch(cluster, copy, [
+        ...flags,
+        `--listen-peer-urls=${url}`,
+        `--initial-advertise-peer-urls=${url}`,
+      ]);
+      await logs(copy, 'may only be cut off');
+      expect(await listed(cluster)).toEqual(before);
+    }));
+
   it('two members join at once, and one then replaces its lost disk', () =>
     withCluster({ ctl }, async (cluster) => {
       await cluster.found([program]);
@@ -179,6 +234,12 @@ describe.each([tested, ...others])('in a cluster of $label', (program) => {
           await expect.poll(status, { message: `${issuer.name} to ${other.name}` }).toBe(200);
         }
       }
+
+      // An intact member finds out that its user could not replace it.
+      writeFileSync(file, 'app:app');
+      await member.stop();
+      await joined(cluster, member, [`--ext-join-user-file=${file}`]);
+      await logs(member, 'permission denied; changing the membership needs the root role');
     }));
 });
 
@@ -203,6 +264,63 @@ describe('a member with --ext-join', () => {
       await logs(member, NO_QUORUM);
       await member.stop();
       expect(existsSync(walOf(member))).toBe(false);
+    }));
+
+  it('tries every address of a name, and warns on the directory of another cluster', () =>
+    withCluster({ ctl }, async (cluster) => {
+      await cluster.found([tested]);
+      const member = await cluster.newMember(tested);
+      resolve(member, 'etcd', [member, ...cluster.members]);
+      member.launch(member.entry, 'new');
+      await member.ready();
+      await member.stop();
+      member.launch(member.entry, 'new', ['--ext-join=http://etcd:2379']);
+      await logs(member, 'but this data directory belongs to cluster');
+
+      await member.stop();
+      await member.wipe();
+      member.launch(member.entry, 'new', ['--ext-join=http://etcd:2379']);
+      await member.ready();
+      cluster.members.push(member);
+      await expectVoters(cluster);
+    }));
+
+  it('fails on a disk that returns after the member was replaced', () =>
+    withCluster({ ctl }, async (cluster) => {
+      const [, , member] = await foundThree(cluster);
+      await member.stop();
+      await rename(member.dataDir, `${member.dataDir}.disk`);
+      await joined(cluster, member);
+      const successor = await cluster.idOf(member);
+      await member.kill();
+      await member.wipe();
+      await rename(`${member.dataDir}.disk`, member.dataDir);
+      launch(cluster, member);
+      await expectRefusal(member, `and the cluster now has ${successor}`);
+
+      await member.wipe();
+      await joined(cluster, member);
+      await expectVoters(cluster);
+    }));
+
+  it('founds a cluster with the other founders, but not as the copy of one', () =>
+    withCluster({ ctl }, async (cluster) => {
+      for (const _ of [1, 2]) cluster.members.push(await cluster.newMember(tested));
+      const [first, second] = cluster.members as [Member, Member];
+      const copy = await cluster.newMember(tested);
+      const flags = ['--ext-join-may-found', `--initial-cluster=${first.entry},${second.entry}`];
+      launch(cluster, first, flags);
+      launch(cluster, copy, [
+        ...flags,
+        `--name=${second.name}`,
+        `--initial-advertise-peer-urls=${second.peerUrl}`,
+      ]);
+      await logs(copy, `"not-calling":["${first.name}"]`);
+      await joined(cluster, second, flags);
+      await expectVoters(cluster);
+      await expectRefusal(copy, 'is running');
+      expect(readdirSync(join(copy.dataDir, 'member'))).not.toContain('founding');
+      expect(existsSync(walOf(copy))).toBe(false);
     }));
 
   it('gets in although it is killed after each step', () =>

@@ -74,6 +74,8 @@ describe.each([tested, ...others])('$label', (program) => {
       await follower.wipe();
       cluster.launch(follower);
       await expectEnd(follower, 1, /member [0-9a-f]+ has already been bootstrapped/);
+      if (follower.program.label === 'ours')
+        expect(follower.log).toMatch(/"hint":"[^"]*--ext-join/);
     }),
   );
 

@@ -117,6 +117,18 @@ describe.runIf(hasKubernetes)('Kubernetes', { timeout: TEST_MS_MAX }, () => {
     expect(names(await first.ok('GET', fruits))).toEqual([]);
   });
 
+  it('accepts the StatefulSet example, and the pods that the controller makes of it', async () => {
+    const controllers = await first.startControllers();
+    onTestFinished(() => controllers.close());
+    await createNamespace('store');
+    const kubectl = (...args: readonly string[]) => first.kubectl('--namespace=store', ...args);
+    await kubectl('apply', '--validate=strict', '--filename=examples/statefulset/etcd.yaml');
+    // Without a kubelet no pod becomes ready, so this also shows that they start in parallel.
+    await expect
+      .poll(() => kubectl('get', 'pods', '-o=name'), { timeout: 90_000, interval: 500 })
+      .toBe('pod/etcd-0\npod/etcd-1\npod/etcd-2\n');
+  });
+
   it("each apiserver reports every change in order, and lists the other's writes", async () => {
     const path = await createNamespace('changes');
     const { resourceVersion } = (await first.ok('GET', path)).metadata;

@@ -1,0 +1,164 @@
+// Pigsty's procedures with `ext-join-may-found` in its template, under mutual TLS and authentication.
+// The steps are those of its playbooks. Neither Ansible nor systemd runs them.
+import { mkdtemp, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, beforeAll, expect, it } from 'vitest';
+import { must } from '../../src/base/assert.ts';
+import { referenceProgram } from '../support/go-programs.mjs';
+import { until } from '../support/until.ts';
+import {
+  Authority,
+  asOperator,
+  configuration,
+  type Host,
+  openHosts,
+  prepareHost,
+  put,
+  ROOT_PASSWORD,
+  type Service,
+  startService,
+} from './pigsty-hosts.ts';
+import { buildPackages } from './staged.ts';
+
+const PREPARE_MS_MAX = 600_000;
+/** The unit's `TimeoutStartSec`. */
+const START_MS_MAX = 60_000;
+
+let folder: string;
+let one: Host;
+let two: Host;
+let three: Host;
+let inventory: readonly Host[] = [];
+const services = new Map<Host, Service>();
+
+beforeAll(async () => {
+  folder = await mkdtemp(join(tmpdir(), 'etcd-pigsty-'));
+  const [deb = ''] = await buildPackages(folder, 'deb');
+  const etcdctl = await referenceProgram('etcdctl');
+  const authority = await Authority.create(join(folder, 'ca'), 'pigsty-ca');
+  const hosts = await openHosts(folder, ['10.10.10.10', '10.10.10.11', '10.10.10.12']);
+  [one, two, three] = hosts as [Host, Host, Host];
+  for (const host of hosts) {
+    await prepareHost(host, { deb, etcdctl, authority, initialCluster: '', state: 'new' });
+    await put(host.machine, '/etc/etcd/join-user', `root:${ROOT_PASSWORD}`);
+  }
+}, PREPARE_MS_MAX);
+
+afterAll(async () => {
+  for (const service of services.values()) await service.close();
+  for (const host of [one, two, three]) await host?.machine.close();
+  if (folder !== undefined) await rm(folder, { recursive: true, force: true });
+}, PREPARE_MS_MAX);
+
+const operate = (script: string, { machine } = one) => machine.sh(asOperator(script));
+const serviceOf = (host: Host) => must(services.get(host), 'it was started');
+
+/** The cluster refuses a change until its members have been connected for five seconds. */
+function change(command: string): Promise<string> {
+  return until(command, async () => {
+    const said = await operate(`etcdctl member ${command} 2>&1 || true`);
+    return said.includes('unhealthy cluster') ? null : said;
+  });
+}
+
+/** The member's ID and whether it is a learner. */
+async function listed({ name }: Host): Promise<string[]> {
+  return (await operate(`etcdctl member list | grep ', ${name},' | cut -d, -f1,6`)).split(', ');
+}
+
+/** The tasks etcd_conf and etcd_launch. */
+async function launch(host: Host, state: 'new' | 'existing' = 'new'): Promise<void> {
+  const initialCluster = inventory.map(({ name, ip }) => `${name}=https://${ip}:2380`).join();
+  const lines = [
+    configuration({ ...host, initialCluster, state }),
+    `ext-join: ${inventory.map(({ ip }) => `https://${ip}:2379`)}`,
+    'ext-join-may-found: true',
+    'ext-join-user-file: /etc/etcd/join-user',
+  ];
+  await put(host.machine, '/etc/etcd/etcd.conf', lines.join('\n'));
+  await stop(host);
+  services.set(host, await startService(host));
+  await serviceOf(host).program.saw('successfully notified init daemon', START_MS_MAX);
+}
+
+async function stop(host: Host): Promise<void> {
+  await services.get(host)?.program.stop();
+  await services.get(host)?.close();
+}
+
+async function purge(host: Host): Promise<void> {
+  await stop(host);
+  await host.machine.sh('rm -r /data/etcd/*');
+}
+
+async function deploy(...hosts: readonly Host[]): Promise<void> {
+  inventory = hosts;
+  await Promise.all(hosts.map((host) => launch(host)));
+  const auth = `etcdctl user add root --new-user-password='${ROOT_PASSWORD}' && etcdctl auth enable`;
+  await one.machine.sh(asOperator(auth, null));
+  expect(await operate('etcdctl get kept')).toBe('');
+  await operate('etcdctl put kept yes');
+}
+
+async function add(host: Host, isLearner: boolean): Promise<string> {
+  inventory = [...inventory, host];
+  const flags = `--learner=${isLearner} --peer-urls=https://${host.ip}:2380`;
+  const [, id = ''] = /Member +(\w+) added/.exec(await change(`add ${host.name} ${flags}`)) ?? [];
+  await launch(host, 'existing');
+  expect(await listed(host)).toEqual([id, `${isLearner}`]);
+  return id;
+}
+
+async function expectWhole(): Promise<void> {
+  expect(await operate('etcdctl member list | cut -d, -f2,6 | sort | uniq -c | xargs')).toBe(
+    `${inventory.length} started, false`,
+  );
+  for (const host of inventory) expect(await operate('etcdctl get kept', host)).toBe('kept\nyes');
+}
+
+it('deploys one member, and adds a voter that the quorum needs', async () => {
+  await deploy(one);
+  await add(two, false);
+  await expectWhole();
+});
+
+it('adds a learner for the operator to promote, and restarts the others', async () => {
+  expect(await change(`promote ${await add(three, true)}`)).toContain('promoted');
+  for (const host of [one, two]) await launch(host);
+  await expectWhole();
+});
+
+it('removes a member, which exits with 0, and adds it again', async () => {
+  expect(await change(`remove ${(await listed(three))[0]}`)).toContain('removed');
+  expect(await serviceOf(three).program.end()).toEqual({ code: 0, signal: null });
+  await purge(three);
+  inventory = [one, two];
+  await expectWhole();
+  await add(three, false);
+  await expectWhole();
+});
+
+it('purges all members, and deploys them again', async () => {
+  await Promise.all(inventory.map(purge));
+  await deploy(one, two, three);
+  await expectWhole();
+});
+
+it('replaces a lost disk, and asks systemd for more time until it is ready', async () => {
+  const [before] = await listed(two);
+  await purge(two);
+  await stop(three);
+  const launched = launch(two);
+  const { program: old } = serviceOf(two);
+  await expect.poll(() => serviceOf(two).program.pid).not.toBe(old.pid);
+  const { receiver, program } = serviceOf(two);
+  await expect.poll(() => receiver.received.length).toBeGreaterThan(1);
+  await Promise.all([launched, launch(three)]);
+  await expect.poll(() => receiver.received.at(-1)?.text).toBe('READY=1');
+  for (const message of receiver.received.slice(0, -1)) {
+    expect(message).toMatchObject({ text: 'EXTEND_TIMEOUT_USEC=60000000', pid: program.pid });
+  }
+  expect((await listed(two))[0]).not.toBe(before);
+  await expectWhole();
+});
