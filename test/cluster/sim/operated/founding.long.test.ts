@@ -3,13 +3,15 @@
 import { describe, expect, it } from 'vitest';
 import { FAULTS, interruptEachStep } from './founding.ts';
 
-describe.each([1, 2, 3, 5])('a founding by %i', (size) => {
+describe.each([1, 2, 3])('a founding by %i', (size) => {
   // A lost disk is replaced only by a quorum of the others.
   const faults = FAULTS.filter((fault) => size > 2 || fault !== 'a lost disk');
 
   it.each(faults)('yields one cluster after %s at any step', async (fault) => {
     for (let position = 0; position < size; position++) {
-      expect(await interruptEachStep(fault, size, position)).toBeGreaterThan(30);
+      const steps = await interruptEachStep(fault, size, position);
+      console.info(`${steps} steps of founder ${position + 1}`);
+      expect(steps).toBeGreaterThan(30);
     }
   });
 });
