@@ -27,7 +27,7 @@ async function running(more = 0) {
 }
 
 it('two founders form one cluster after a power loss at any step', async () => {
-  expect(await interruptEachStep('a power loss', 2, 0)).toBeGreaterThan(30);
+  expect(await interruptEachStep('a power loss', 2, 1)).toBeGreaterThan(30);
 });
 
 describe('no cluster is founded', () => {
