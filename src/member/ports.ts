@@ -7,6 +7,7 @@ import type { WalMetadata } from '../codec/walpb.ts';
 import type { Settings } from '../config/flags.ts';
 import type { Log } from '../log/log.ts';
 import type { PeerClient } from '../peer/client.ts';
+import type { Call } from '../peer/headers.ts';
 import type { PeerApi } from '../peer/server.ts';
 import type { Peers } from '../raft/peers.ts';
 import type { PreloadedState, Start } from '../replica/bootstrap.ts';
@@ -39,7 +40,7 @@ export interface MemberPorts extends RuntimePorts {
 }
 
 export interface JoinerParts
-  extends Pick<MemberPorts, 'clock' | 'random' | 'log' | 'directory' | 'network'> {
+  extends Pick<MemberPorts, 'clock' | 'random' | 'log' | 'boundary' | 'directory' | 'network'> {
   readonly config: Settings;
   /** Aborted when the member stops. */
   readonly signal: AbortSignal;
@@ -51,8 +52,14 @@ export interface SelfJoin {
   resume(): Promise<void>;
   /** Removes the member from its cluster and empties its directory. The data must be closed. */
   replace(loss: Error): Promise<void>;
-  /** Adds a member without data to the cluster, as a learner. */
+  /** Adds a member without data to the cluster, or agrees with the others to found it. */
   start(): Promise<Start>;
+  /** Called when the member has a WAL, before its replica starts. */
+  opened(replica: Replica): Promise<void>;
+  /** Called when a peer asks this process for a Raft stream. */
+  readonly called: (call: Call) => void;
+  /** Called when the member learns of its removal. Rejects if that is no reason for a clean exit. */
+  removed(replica: Replica): Promise<void>;
   /** Called when the member has caught up. Promotes it, if it is in the middle of a join. */
   finish(replica: Replica): Promise<void>;
   close(): void;

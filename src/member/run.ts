@@ -74,7 +74,8 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
     ? null
     : new DataCheck({ ...options, replica, peers: parts.peerClient, metrics: observation.repair });
   const requestComparison = (): void => dataCheck?.request();
-  transport.serve({ ...served.peerApi, v2Store: parts.v2.status, requestComparison });
+  const called = options.joiner?.called;
+  transport.serve({ ...served.peerApi, v2Store: parts.v2.status, requestComparison, called });
   replica.start();
   options.probe?.started({ replica, served });
   const availability = new AvailabilityLog(replica, log, effective(config).electionTimeoutMs);
@@ -224,7 +225,14 @@ async function openParts(options: RunOptions): Promise<Parts> {
       probe?.failed(error);
       options.onFatal(error);
     },
-    onRemoved: options.onRemoved,
+    onRemoved() {
+      if (options.joiner === undefined) return options.onRemoved();
+      options.joiner.removed(storage.replica).then(options.onRemoved, (error: unknown) => {
+        options.onFatal(error);
+        // This ends the start's wait for a quorum.
+        storage.replica.abandon();
+      });
+    },
   });
   const { replica, size } = storage;
   const services = { ...runtimePorts, config, log, storage, auth, observation, peers: peerClient };
@@ -271,6 +279,7 @@ async function openParts(options: RunOptions): Promise<Parts> {
     ...rest,
   };
   try {
+    if (options.joiner !== undefined) await options.joiner.opened(replica);
     await untilStopped(
       options.signal,
       () => void monitors.close(),
