@@ -21,7 +21,7 @@ import type { Start } from '../replica/bootstrap.ts';
 import type { Member } from '../replica/members.ts';
 import type { Replica } from '../replica/replica.ts';
 import { isCompatible } from './join.ts';
-import type { Callers } from './join-callers.ts';
+import { type Callers, isLoopback } from './join-callers.ts';
 import { type Endpoint, isDenied, type JoinEndpoints, type MemberList } from './join-endpoints.ts';
 import {
   CREDENTIALS_ADVICE,
@@ -77,7 +77,8 @@ const NOBODY = 0n as MemberId;
 
 const NO_QUORUM_ADVICE =
   'this member changes nothing without a quorum of the others. Start the members that are down. ' +
-  'To found a cluster, set --ext-join-may-found on all members. If half of the ' +
+  'To found a cluster, stop and empty all members, and start them with --ext-join-may-found. ' +
+  'If half of the ' +
   'voters are lost, as one of two is, start a survivor with --force-new-cluster; if all are, ' +
   'restore a backup. An endpoint that sends no server preface is a peer URL, or is itself joining';
 
@@ -140,15 +141,22 @@ export class Admission {
     await this.#checkJoinable(list, old);
     if (old !== undefined && isOwnSeat(config, old)) {
       // An operator who follows etcd's procedure sets `existing`, and promotes the learner later.
+      // With `--ext-join` alone, a member ends as a voter whatever its state.
       const staysLearner =
-        old.isLearner && expected === null && config.initialClusterState === 'existing';
+        config.extJoinMayFound &&
+        old.isLearner &&
+        expected === null &&
+        config.initialClusterState === 'existing';
       if (!staysLearner) await begin(clusterId);
-      log.info('took the seat that was added for this member; catching up', {
-        ...idFields(clusterId, old),
-        advice: staysLearner
-          ? `to make it a voter, run: etcdctl member promote ${hexId(old.id)}`
-          : undefined,
-      });
+      log[staysLearner ? 'warn' : 'info'](
+        'took the seat that was added for this member; catching up',
+        {
+          ...idFields(clusterId, old),
+          advice: staysLearner
+            ? `to make it a voter, run: etcdctl member promote ${hexId(old.id)}`
+            : undefined,
+        },
+      );
       return startAs(old, list);
     }
     assert(list.endpoint !== null, 'a list without a quorum has a seat');
@@ -232,7 +240,7 @@ export class Admission {
     if (urls.length === 0) {
       throw refusal(
         '--ext-join names only this member, and never founds a cluster. Name the other members ' +
-          'or, if there are none, set --ext-join-may-found',
+          'or, if there are none, set --ext-join-may-found and use the host of the peer URL',
       );
     }
     const ended = new AbortController();
@@ -375,8 +383,4 @@ function startAs({ id: memberId }: Member, { clusterId, members }: PeerMembers):
 
 function idFields(clusterId: ClusterId, { id }: Member) {
   return { 'cluster-id': hexId(clusterId), 'local-member-id': hexId(id) };
-}
-
-function isLoopback(url: string): boolean {
-  return /^https?:\/\/(localhost|127(\.\d+){3}|\[::1\]):/.test(url);
 }

@@ -14,11 +14,12 @@ import type { Random } from '../base/ports.ts';
 import { type ClusterId, hexId } from '../base/types.ts';
 import { ClientError } from '../client/errors.ts';
 import { effective } from '../config/start.ts';
+import { splitUrl } from '../config/url.ts';
 import type { PeerMembers, PeerRequests } from '../peer/client.ts';
 import type { BootstrapMember, NewCluster, Start } from '../replica/bootstrap.ts';
 import { bootstrapLog } from '../replica/new-cluster.ts';
 import { bootstrapOf, initialClusterProblem, PeerUrls } from './join.ts';
-import type { Callers } from './join-callers.ts';
+import { type Callers, isLoopback } from './join-callers.ts';
 import { isDenied, type JoinEndpoints } from './join-endpoints.ts';
 import { NotYet, type RoundDeps, refusal, resultsWithin, textOf } from './join-rounds.ts';
 import { listAt } from './join-seat.ts';
@@ -83,13 +84,13 @@ export class Founding {
 
   /** Returns `null` if the member has to join instead. Throws `NotYet` while neither is possible. */
   async round(): Promise<Start | null> {
-    const { config, callers, endpoints, clock } = this.#deps;
+    const { config, callers, clock } = this.#deps;
     const others = this.#cluster.initialCluster.filter(({ name }) => name !== config.name);
     if (others.length === this.#cluster.initialCluster.length) {
       return this.#join('--initial-cluster does not list this member');
     }
     // Safety: `--initial-cluster` defaults to the member alone, so each would found its own cluster.
-    if (others.length === 0 && (await endpoints.others()).length > 0) {
+    if (others.length === 0 && !(await this.#namesOnlyItself())) {
       return this.#join('--initial-cluster lists only this member, but --ext-join names others');
     }
     const found = await Promise.all(others.map((one) => this.#ask(one)));
@@ -120,6 +121,15 @@ export class Founding {
       'not-calling': blind.map(({ name }) => name),
       advice: "if this lasts, read the other founders' logs",
     });
+  }
+
+  /** All members may advertise one client URL, of a service. Only a peer URL is this member's alone. */
+  async #namesOnlyItself(): Promise<boolean> {
+    const { config, endpoints } = this.#deps;
+    const hosts = config.initialAdvertisePeerUrls.map((url) => splitUrl(url).host);
+    const isOwn = (url: string): boolean => isLoopback(url) || hosts.includes(splitUrl(url).host);
+    const urls = config.extJoin.map((url) => (url.includes('://') ? url : `http://${url}`));
+    return (await endpoints.others()).length === 0 && urls.every(isOwn);
   }
 
   async #ask({ name, peerUrls }: BootstrapMember): Promise<Finding> {

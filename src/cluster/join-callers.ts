@@ -50,6 +50,8 @@ export class Callers {
     member: Member,
     ageMsMax?: number,
   ): Promise<void> {
+    // Such a URL leads to the same process for all of them. Under manual time, they would not redial.
+    if (members.every(({ peerUrls }) => peerUrls.every(isLoopback))) return;
     const voters = members.filter((one) => one.id !== member.id && isStartedVoter(one));
     const calls = ({ id }: Member): boolean =>
       this.recent(ageMsMax).some(
@@ -74,4 +76,8 @@ export class Callers {
 /** A member that was added has no name until it has started. */
 export function isStartedVoter({ name, isLearner }: Member): boolean {
   return name !== '' && !isLearner;
+}
+
+export function isLoopback(url: string): boolean {
+  return /^https?:\/\/(localhost|127(\.\d+){3}|\[::1\]):/.test(url);
 }

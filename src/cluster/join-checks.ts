@@ -4,8 +4,10 @@ import { pause } from '../base/ports.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import { ClientError } from '../client/errors.ts';
 import type { Settings } from '../config/flags.ts';
+import { initialClusterUrls } from '../config/start.ts';
 import type { PeerRequests } from '../peer/client.ts';
 import { BootstrapError } from '../replica/bootstrap.ts';
+import type { Member } from '../replica/members.ts';
 import type { Replica } from '../replica/replica.ts';
 import { type Endpoint, isDenied, type JoinEndpoints } from './join-endpoints.ts';
 import {
@@ -16,6 +18,7 @@ import {
   textOf,
 } from './join-rounds.ts';
 import { listAt, sharesUrl } from './join-seat.ts';
+import { isQuorum } from './quorum.ts';
 
 /** Members that start together need a moment until they serve. */
 const FIRST_CHECK_MS = 5000;
@@ -27,9 +30,9 @@ export const COULD_NOT_REPLACE = '--ext-join could not replace this member';
 
 /** Warns of what would fail once the disk is lost, until the signal is aborted. */
 export async function keepCheckingEndpoints(
-  { clock, log, signal }: RoundDeps,
+  { config, clock, log, signal }: RoundDeps,
   endpoints: JoinEndpoints,
-  replica: Pick<Replica, 'clusterId' | 'lead'>,
+  replica: Pick<Replica, 'clusterId' | 'lead' | 'view'>,
 ): Promise<void> {
   const warn = (error: string): void => {
     if (!signal.aborted) log.warn(COULD_NOT_REPLACE, { error });
@@ -50,6 +53,11 @@ export async function keepCheckingEndpoints(
   };
   await pause(clock, FIRST_CHECK_MS, signal);
   while (!signal.aborted) {
+    if (couldFoundBeside(config, replica.view().members.list())) {
+      log.warn('the founders could found a second cluster if they lose their disks', {
+        advice: 'list at least half of the voters in --initial-cluster, on all members',
+      });
+    }
     const hadLeader = replica.lead !== null;
     const all = await endpoints.all(await endpoints.others());
     const results = await Promise.all(all.map(check));
@@ -62,6 +70,16 @@ export async function keepCheckingEndpoints(
     }
     await pause(clock, isSilent || results.includes(false) ? FAILED_CHECK_MS : CHECK_MS, signal);
   }
+}
+
+/** Whether the voters that are no founders would keep their quorum during another founding. */
+function couldFoundBeside(config: Settings, members: readonly Member[]): boolean {
+  if (!config.extJoinMayFound || config.initialClusterState !== 'new') return false;
+  const founders = initialClusterUrls(config.initialCluster);
+  return isQuorum(
+    members.filter(({ name }) => !founders.has(name)),
+    members,
+  );
 }
 
 /**

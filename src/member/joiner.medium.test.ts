@@ -135,6 +135,7 @@ class World {
     const warn = (message: string, { reason = '', error = '' }): void => {
       this.reasons.push(reason);
       if (message.includes('could not replace')) this.warnings.push(error);
+      if (message.includes('second cluster')) this.warnings.push(message);
     };
     const log = { ...silentLog(), warn };
     const boundary = { run: (_: string, work: () => unknown) => work() };
@@ -514,6 +515,7 @@ describe('a seat that an operator has added', () => {
     'for a %s is taken with the state %s, and ends as a %s',
     async (added, state, end) => {
       const world = seated(added === 'learner', state);
+      world.config = { ...world.config, extJoinMayFound: true };
       await world.start();
       expect(world.members[2]).toMatchObject({
         id: 100n,
@@ -523,6 +525,12 @@ describe('a seat that an operator has added', () => {
       expect(world.changes).toHaveLength(added === end ? 0 : 1);
     },
   );
+
+  it('ends as a voter under --ext-join alone, also with the state existing', async () => {
+    const world = seated(true, 'existing');
+    await world.start();
+    await world.expectJoined();
+  });
 
   it('is taken although no endpoint responds', async () => {
     const world = Object.assign(seated(false, 'existing'), { onCall: noQuorum });
@@ -560,6 +568,18 @@ describe('an intact member', () => {
   }
   const SECOND = 'https://10.0.0.2:2379';
 
+  it.each([
+    [[3], 1],
+    [[2, 3], 0],
+  ])('with the founders %j of three warns of a second cluster %d times', async (numbers, count) => {
+    const world = new World();
+    await world.start();
+    const initialCluster = numbers.map((n) => `m${n}=https://10.0.0.${n}:2380`).join();
+    world.config = { ...world.config, extJoinMayFound: true, initialCluster };
+    await world.start(30_000);
+    expect(world.warnings).toHaveLength(count);
+  });
+
   it('warns of an endpoint in another cluster', async () => {
     expect(await warnings(FOREIGN, () => {})).toMatch(/^https:..10.0.1.1:2379 is in cluster ff/);
   });
@@ -581,4 +601,22 @@ describe('an intact member', () => {
     expect(await warnings(SECOND, downAt('10.0.0.'))).toContain('no endpoint responds');
     expect(await warnings(SECOND, downAt(SECOND))).toBe('');
   });
+});
+
+it('a sole founder does not take the name of a service for its own', async () => {
+  const world = new World();
+  const urls = ['https://etcd:2379'];
+  const alone = { extJoinMayFound: true, initialCluster: 'm3=https://10.0.0.3:2380' };
+  world.config = { ...world.config, ...alone, extJoin: urls, advertiseClientUrls: urls };
+  await expect(world.start()).rejects.toThrow('names only this member');
+  expect(await Wal.exists(world.disk, WAL_DIR)).toBe(false);
+});
+
+it('a member on loopback is replaced although no peer dials, as under manual time', async () => {
+  const world = Object.assign(new World(), { reaches: () => false });
+  const urlsOf = (n: number) => [`https://127.0.0.1:238${n}`];
+  world.members = [1, 2, 3].map((n) => memberAt(n, { peerUrls: urlsOf(n) }));
+  world.config = { ...world.config, initialAdvertisePeerUrls: urlsOf(3) };
+  await world.start();
+  expect(world.members.at(-1)).toMatchObject({ id: 100n, name: 'm3', isLearner: false });
 });

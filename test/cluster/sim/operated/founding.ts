@@ -30,7 +30,7 @@ export async function interruptEachStep(
   position: number,
 ): Promise<number> {
   for (let step = 0; ; step++) {
-    const { site, clusterIds, memberIds } = founders(size, 1 + position);
+    const { site, clusterIds, memberIds } = founders(size);
     const victim = must(site.members[position], 'a founder');
     site.isBusy = true;
     for (const machine of site.members) site.start(machine);
