@@ -28,6 +28,7 @@ export const KNOWN_LOSSES: Readonly<Record<string, KnownLoss>> = {
     bounds: { putMs: 400, wait: 2500 },
   },
   'pause-long-leader': { reason: RESUME, bounds: { livez: 72 } },
+  'pause-long-follower': { reason: RESUME, bounds: { put: 95 } },
   'pause-long-all': { reason: RESUME, bounds: { read: 84, livez: 24 } },
   'loss-all': {
     reason: 'the longest wait depends on which packets are dropped',
@@ -37,6 +38,11 @@ export const KNOWN_LOSSES: Readonly<Record<string, KnownLoss>> = {
     reason: 'a member serves again a little later, so one more put times out',
     bounds: { put: 90 },
   },
+  'reject-leader': {
+    reason: 'a leader that may have been replaced stops renewing leases up to a second sooner',
+    bounds: { renewal: 70 },
+  },
+  'kill-leader': { reason: RESTART, bounds: { put: 94, read: 94, renewal: 94 } },
   'kill-follower': {
     reason: RESTART,
     bounds: { put: 94, read: 94, renewal: 94, struckWait: 1200 },
