@@ -171,6 +171,10 @@ describe.each(TRANSPORTS.map((one) => [one.name, one] as const))(
         it(`${way} ${stage}`, async () => {
           await member.expectNothingHeld();
           await until(() => member.sockets.size === 0);
+          // Node takes a reset that overtakes the end of the handshake for an ordinary end, and
+          // frees the socket only after twice this limit.
+          const mayOvertake = transport.isSecure && /in the headers|right after/.test(stage);
+          if (mayOvertake && /^(closes|resets)$/.test(way)) withLimits({ halfClosedIdleMsMax: 50 });
           const client = member.client(transport);
           await act(client, await reach(client), stage);
           await member.expectNothingHeld();
