@@ -129,6 +129,7 @@ export class DataLoss {
     trace.count(`fault: ${name}`);
     trace.count(`disks emptied with ${flags}`);
     machine.kill();
+    if (machine.memberId !== null) this.#cluster.judge.emptied(machine.memberId);
     if (this.#joins) {
       machine.selfJoin = selfJoinOf(this.#cluster, machine);
       machine.memberId = null;

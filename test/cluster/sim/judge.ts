@@ -114,6 +114,11 @@ export class Judge {
       .catch((error: unknown) => this.#cluster.failed(error));
   }
 
+  /** Its next start may create a WAL and be killed before `joined`, so a restart is no sign of a vote. */
+  emptied(id: MemberId): void {
+    this.#votes.delete(id);
+  }
+
   /** A member that has kept its WAL must remember its term and vote. */
   #checkVote({ memberId, raft, restarted }: Bootstrapped): void {
     if (!restarted) this.#votes.delete(memberId);
