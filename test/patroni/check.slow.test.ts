@@ -48,6 +48,14 @@ it.each([
   expect(run.file('xml')).toContain(`failures="${code === 1 ? 1 : 0}" errors="1"`);
 });
 
+it('lists the commands and warns before --allow-commands runs them', async () => {
+  const parameters = { archive_mode: 'on', archive_command: 'cp %p /archive/%f' };
+  const flags = ['--allow-commands', '--postgres-bin', '/absent'];
+  const run = startCheck(patroniFile({}, { postgresql: { parameters } }), flags);
+  await run.expectExit(2);
+  expect(run.program.output).toMatch(/overwrite your real WAL archive.*\n- .*: cp %p .*\nChecking/);
+});
+
 it.each([
   [['--only', 'crash'], {}, /unknown failure "crash"; expected one of switchover/],
   [['--sites', 'a=pg1,etcd1/b=pg1'], {}, /pg1 must be in exactly one site/],

@@ -7,6 +7,7 @@ import { basename, dirname, parse, resolve } from 'node:path';
 import { errorMessage } from '../../../base/errors.ts';
 import { parseDuration } from '../../../go-forms/duration.ts';
 import type { Call, Command } from '../../commands/command.ts';
+import { COMMANDS_WARNING, describeCommands } from '../config/commands.ts';
 import { checkOptions, flag, LAB_FLAGS, namesOf, optionsOf } from '../config/options.ts';
 import { exitWith, OUT_FLAG, removeLogs, untilEnded } from '../scenario/reporting.ts';
 import { type Check, EXIT_CODES, junitOf } from '../scenario/result.ts';
@@ -130,6 +131,8 @@ async function check(call: Call, base: string, into: Progress, signal: AbortSign
     (one) => `${one.status === 'failed' ? 'FAIL' : 'CONDITIONAL'} ${sentenceOf(one)}`,
   );
   call.out(`${listOf('Found by reading', lines) || 'Reading found no defect and no condition.'}\n`);
+  if (options.allowCommands) call.out(describeCommands(cluster.optionsFor(options.nodes ?? 3)));
+  else if (into.readings.some(({ rule }) => rule === 'command')) call.out(`${COMMANDS_WARNING}\n`);
   if (!call.isSet('run')) return;
 
   setMaxListeners(0, signal);
@@ -220,5 +223,5 @@ function* notTested(subject: Subject, skipped: readonly string[]): Generator<str
   yield 'Other pairs of failures, and other moments of a failure: each ran once.';
   if (sites.size === 0) yield 'The loss of a site or of one etcd member among several (--sites).';
   if (!options.haproxy) yield 'Clients behind a load balancer (--haproxy).';
-  if (!options.allowCommands) yield 'Callbacks, fencing scripts and archives (--allow-commands).';
+  if (!options.allowCommands) yield `Callbacks, fencing scripts and archives. ${COMMANDS_WARNING}`;
 }

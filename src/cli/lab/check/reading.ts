@@ -480,7 +480,7 @@ function* onNode(file: NodeFile, { isPerNode, names }: ClusterFiles): Generator<
 
 function* onCommands(file: NodeFile): Generator<Reading> {
   const command = (affects: Reading['affects'], text: string): Reading =>
-    onlyIf('command', affects, `${text} (--allow-commands runs it)`);
+    onlyIf('command', affects, `${text} (--allow-commands runs it, against production)`);
   if (postgresqlOf(file, 'pre_promote')) {
     yield command(
       PROMOTION,

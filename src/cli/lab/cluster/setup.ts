@@ -16,6 +16,7 @@ import {
 import { createServer, type Server } from 'node:net';
 import { delimiter, dirname, join, resolve } from 'node:path';
 import type { Call, CommandError } from '../../commands/command.ts';
+import { describeCommands } from '../config/commands.ts';
 import {
   configOf,
   type Directory,
@@ -29,7 +30,12 @@ import { type Plan, portsOf, writeFiles } from '../config/files.ts';
 import { inspectMachine } from '../config/machine.ts';
 import { checkOptions, type LabOptions, namesOf } from '../config/options.ts';
 import { parseSites, type Sites } from '../config/sites.ts';
-import { type ConfigChange, describeChanges, UserConfig } from '../config/user-config.ts';
+import {
+  type ConfigChange,
+  describeChanges,
+  readConfig,
+  UserConfig,
+} from '../config/user-config.ts';
 import { findHaproxy } from './haproxy.ts';
 import type { Lab, Print, Programs } from './lab.ts';
 import { asUser, type User } from './processes.ts';
@@ -60,6 +66,10 @@ export async function prepare(options: LabOptions, print: Print): Promise<Prepar
   // As the size of an existing lab is in its files, `--nodes` is not checked for it.
   checkOptions(isNew ? options : { ...options, nodes: 9 });
   const given = new UserConfig(options);
+  if (options.allowCommands) {
+    const file = options.config && { settings: readConfig(options.config) };
+    print(describeCommands({ ...options, ...file }));
+  }
   const digest = createHash('sha256').update(given.identity).digest('hex');
   const existing = isNew ? null : readDirectory(folder);
   if (existing !== null) checkExisting(existing, options, given.isEmpty ? null : digest);

@@ -55,7 +55,12 @@ export const LAB_FLAGS: readonly Flag[] = [
   flag('failsafe', 'bool', 'false', "set Patroni's failsafe_mode, in a new or existing lab"),
   flag('sync', 'bool', 'false', "set Patroni's synchronous_mode, in a new or existing lab"),
   flag('config', 'string', '', "a patroni.yml to merge over a new lab's configuration"),
-  flag('allow-commands', 'bool', 'false', 'run the callbacks and other commands in --config'),
+  flag(
+    'allow-commands',
+    'bool',
+    'false',
+    'run the commands in your files, which can overwrite your real WAL archive',
+  ),
   flag('patroni', 'string', 'patroni', 'the Patroni program, with patronictl beside it'),
   flag('postgres-bin', 'string', '', "the directory of PostgreSQL's programs for a new lab"),
   flag('spread-ports', 'bool', 'false', "choose a new lab's ports by --dir, not from 12300 on"),
