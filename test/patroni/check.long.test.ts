@@ -57,7 +57,7 @@ describe.runIf(isInstalled).concurrent('check', { timeout: LAB_MS_MAX }, () => {
 
   it('does not pass if it is starved of CPU time', async ({ expect, onTestFinished }) => {
     const file = patroniFile({ ttl: 60, retry_timeout: 20 });
-    const run = startCheck(file, only('postgres-crash'), onTestFinished);
+    const run = startCheck(file, [...only('postgres-crash'), '--sandbox=false'], onTestFinished);
     await run.untilPrinted(/starting a lab/);
     while (!run.program.hasEnded) {
       run.program.kill('SIGSTOP');

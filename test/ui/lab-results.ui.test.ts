@@ -141,7 +141,9 @@ it('JUnit is well-formed, and what did not run or was not observed is an error',
 it('shows the findings, tables, change and timelines of a check, also on a phone', async () => {
   const changes = [{ path: 'watchdog', kind: 'added', reason: HOSTILE }] as const;
   const affects = { hang: ['one-primary'] };
-  const readings = [{ rule: 'watchdog', status: 'conditional', text: HOSTILE, affects }] as const;
+  const readings = [
+    { rule: 'watchdog', id: 'watchdog', status: 'conditional', text: HOSTILE, affects },
+  ] as const;
   const [bad, good] = [
     trialOf('patroni-hang', SPLIT, { changes }),
     trialOf('patroni-hang', FAILOVER, { demands: { ...DEMANDS, readings } }),

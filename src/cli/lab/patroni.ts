@@ -9,6 +9,7 @@ import { type Call, type Command, CommandError, nameOf } from '../commands/comma
 import { execute } from '../commands/command-line.ts';
 import { untilSignal } from '../commands/interruptible.ts';
 import { checkCommand } from './check/command.ts';
+import { serveParent, WORKER_WORD } from './check/sandbox-worker.ts';
 import { list } from './cluster/nodes.ts';
 import { DEFAULT_DIR, folderOf } from './cluster/setup.ts';
 import { LAB_FLAGS, optionsOf } from './config/options.ts';
@@ -58,6 +59,7 @@ terminal. PostgreSQL and Patroni must be installed.`,
 
 /** Returns the exit code. */
 export function lab(words: readonly string[]): Promise<number> {
+  if (words[0] === WORKER_WORD && process.send !== undefined) return serveParent();
   const program = {
     use: 'etcd-node',
     short: 'An etcd in TypeScript',

@@ -79,7 +79,7 @@ export class Session {
   #closed: Promise<void> | undefined;
 
   constructor(prepared: Prepared, options: LabOptions, print: Print, signal: AbortSignal) {
-    const { directory, programs, sites, versions } = prepared;
+    const { directory, programs, sites, versions, sandbox } = prepared;
     const { folder, nodes, members } = directory;
     const end = new AbortController();
     setMaxListeners(0, end.signal);
@@ -93,7 +93,7 @@ export class Session {
       timeline.action(`${name} exited unexpectedly`);
       print(`${text}\n`);
     });
-    const [links, probes] = [new Links(directory), new Probes(logins, timeline)];
+    const [links, probes] = [new Links(directory, sandbox), new Probes(logins, timeline)];
     const clients = new Clients(logins, probes, timeline);
     const watchdogs = new Watchdogs((node) => {
       resetByWatchdog(this.lab, this.faults, node).catch(({ message }: Error) =>
@@ -101,7 +101,7 @@ export class Session {
       );
     });
     const parts = { processes, links, timeline, probes, clients, watchdogs };
-    this.lab = { ...directory, ...programs, ...parts, sites, versions, end };
+    this.lab = { ...directory, ...programs, ...parts, sites, versions, sandbox, end };
     this.faults = new Faults(this.lab);
     this.folder = folder;
     this.nodes = nodes;

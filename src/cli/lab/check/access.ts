@@ -50,7 +50,7 @@ function covers(network: string, host: string | undefined): Answer {
   const [family, ownFamily] = [isIP(base), isIP(host ?? '')];
   if (family === 0) return 'maybe';
   if (host === undefined || ownFamily === 0) {
-    if (network === '0.0.0.0/0') return 'yes';
+    if (family === 4 && bits === '0') return 'yes';
     return isLoopback(network) ? 'no' : 'maybe';
   }
   const [type, bitsMax] = family === 4 ? (['ipv4', 32] as const) : (['ipv6', 128] as const);

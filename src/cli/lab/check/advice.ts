@@ -3,10 +3,10 @@
 import { valueAt } from '../config/directory.ts';
 import { namesOf, type Settings } from '../config/options.ts';
 import { formatSites } from '../config/sites.ts';
-import { nested } from '../config/user-config.ts';
+import { nested, patched } from '../config/user-config.ts';
 import type { Check } from '../scenario/result.ts';
-import { type ClusterFiles, DCS, patched } from './cluster-files.ts';
-import { failuresFor, jobsFor, type Subject } from './plan.ts';
+import { type ClusterFiles, DCS } from './cluster-files.ts';
+import { failuresFor, jobsFor, planned, type Subject } from './plan.ts';
 import { type Remedy, remediesFor, type Terms } from './remedies.ts';
 import type { Job } from './runner.ts';
 import type { Trial } from './trial.ts';
@@ -38,8 +38,11 @@ const unsafeIn = ({ name, checks }: Trial): string[] =>
 
 /** The failures that passed with the change, if its price was measured and is not a new risk. */
 export function curedBy({ reruns, priceRuns, unsafeBefore }: Advice): string[] {
-  const isOpen = ({ error, wasTooBusy, checks }: Trial): boolean =>
-    error !== null || wasTooBusy || checks.some((check) => inLab(check) === 'unknown');
+  const isOpen = ({ error, verdict, wasTooBusy, checks }: Trial): boolean =>
+    error !== null ||
+    verdict === null ||
+    wasTooBusy ||
+    checks.some((check) => inLab(check) === 'unknown');
   if (priceRuns.some(isOpen)) return [];
   const risks = [...reruns, ...priceRuns].flatMap(unsafeIn);
   if (risks.some((risk) => !unsafeBefore.includes(risk))) return [];
@@ -62,7 +65,7 @@ export function planAdvice(
   isPartial = false,
 ): Planned | null {
   const { cluster, options: base } = subject;
-  const [file, names] = [cluster.merged, namesOf(base)];
+  const [file, names] = [cluster.merged, namesOf(planned(subject).options)];
   const all = trials.flatMap((trial) => [...remediesFor(trial, file, names)]);
   const remedies = [...new Map(all.map((remedy) => [describe(remedy), remedy])).values()];
   if (remedies.length === 0) return null;

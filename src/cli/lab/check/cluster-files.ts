@@ -10,8 +10,9 @@ import { yaml } from '../../../config/yaml.ts';
 import { labError, valueAt } from '../config/directory.ts';
 import { isOn } from '../config/features.ts';
 import type { LabOptions, Settings } from '../config/options.ts';
-import { isMapping, nested, readYaml, YAML } from '../config/user-config.ts';
+import { isMapping, nested, patched, readYaml, withValue, YAML } from '../config/user-config.ts';
 import { isDynamicKey } from './settings-table.ts';
+import { NO_SUPPLEMENTS, type Supplements, supplemented } from './supplements.ts';
 
 export interface Source {
   readonly path: string;
@@ -25,8 +26,12 @@ export interface NodeFile {
   readonly path: string;
   /** Its name in the lab. */
   readonly node: string;
-  /** With the cluster's dynamic configuration under `bootstrap.dcs`. */
+  /** With the cluster's dynamic configuration under `bootstrap.dcs`, and with its variables. */
   readonly settings: Settings;
+  /** Its variables that are not settings. */
+  readonly env: Readonly<Record<string, string>>;
+  /** The lines of its pg_hba.conf, if the user gave it. */
+  readonly hba: readonly string[] | undefined;
 }
 
 export const DCS = 'bootstrap.dcs';
@@ -44,17 +49,6 @@ export const sectionOf = (settings: unknown, path: string): Settings => {
   const section = valueAt(settings, path);
   return isMapping(section) ? section : {};
 };
-
-/** As Patroni merges files: mappings are merged, null deletes, and anything else replaces. */
-export function patched(settings: Settings, patch: Settings): Settings {
-  const result = new Map(Object.entries(settings));
-  for (const [key, value] of Object.entries(patch)) {
-    const old = result.get(key);
-    if (value === null) result.delete(key);
-    else result.set(key, isMapping(value) && isMapping(old) ? patched(old, value) : value);
-  }
-  return Object.fromEntries(result);
-}
 
 function readSource(path: string, isAlone: boolean): Source {
   const isDirectory = statSync(path, { throwIfNoEntry: false })?.isDirectory() === true;
@@ -90,18 +84,19 @@ function readFolder(path: string): Pick<Source, 'text' | 'settings'> {
   return { text: yaml().stringify(settings, YAML), settings };
 }
 
-export function readCluster(paths: readonly string[]): ClusterFiles {
+export function readCluster(paths: readonly string[], supplements = NO_SUPPLEMENTS): ClusterFiles {
   const sources = paths.map((path) => readSource(path, paths.length === 1));
   const dynamic = sources.filter(({ isDynamic }) => isDynamic).map(({ path }) => path);
   if (dynamic.length > 1) {
     throw labError(`${dynamic.join(' and ')} both look like the output of show-config`);
   }
-  return new ClusterFiles(sources);
+  return new ClusterFiles(sources, supplements);
 }
 
 export function canBePromoted(settings: unknown): boolean {
   const { nofailover, failover_priority: priority = 1 } = sectionOf(settings, 'tags');
-  return nofailover === undefined ? Number(priority) > 0 : !isOn(nofailover);
+  // Patroni ignores a priority that is not a number.
+  return nofailover === undefined ? !(Number(priority) <= 0) : !isOn(nofailover);
 }
 
 /** As Patroni names the slot of a member. */
@@ -118,17 +113,26 @@ function logicalSlotsIn(section: Settings): [string, Settings][] {
 
 export class ClusterFiles {
   readonly sources: readonly Source[];
+  readonly supplements: Supplements;
   readonly dynamic: Settings;
   /** If there is only one, all nodes of the lab use it. */
   readonly nodes: readonly [NodeFile, ...NodeFile[]];
 
-  constructor(sources: readonly Source[]) {
-    const own = sources.filter(({ isDynamic }) => !isDynamic);
+  constructor(sources: readonly Source[], supplements = NO_SUPPLEMENTS) {
+    const files = sources.filter(({ isDynamic }) => !isDynamic);
+    const { variables, hba } = supplements;
+    // Containers often share one file, and differ in their variables.
+    const length = files.length > 1 ? files.length : Math.max(variables.length, 1);
+    for (const [flag, list] of Object.entries({ env: variables, 'pg-hba': hba })) {
+      if (list.length <= 1 || list.length === length) continue;
+      throw labError(`--${flag} takes one file for all nodes, or one for each node's file`);
+    }
+    const own = Array.from({ length }, (_, i) => {
+      const { path, settings } = files[i] ?? files[0] ?? { path: 'patroni.yml', settings: {} };
+      return { path, ...supplemented(settings, supplements, i) };
+    });
     // The lab's first primary is pg1.
-    const first =
-      own.length === 0
-        ? { path: 'patroni.yml', settings: {} }
-        : own.find(({ settings }) => canBePromoted(settings));
+    const first = own.find(({ settings }) => canBePromoted(settings));
     if (first === undefined) {
       const paths = own.map(({ path }) => path).join(', ');
       throw labError(`the tags in ${paths} forbid a promotion: check the file of another node`);
@@ -136,11 +140,12 @@ export class ClusterFiles {
     const others = own.filter((source) => source !== first);
     const initial = [first, ...others].map(({ settings }) => valueAt(settings, DCS));
     this.sources = sources;
+    this.supplements = supplements;
     this.dynamic =
       sources.find(({ isDynamic }) => isDynamic)?.settings ?? initial.find(isMapping) ?? {};
-    const fileOf = ({ path, settings }: typeof first, i: number): NodeFile => {
+    const fileOf = ({ settings, ...rest }: typeof first, i: number): NodeFile => {
       const bootstrap = { ...sectionOf(settings, 'bootstrap'), dcs: this.dynamic };
-      return { path, node: `pg${i + 1}`, settings: { ...settings, bootstrap } };
+      return { ...rest, node: `pg${i + 1}`, settings: { ...settings, bootstrap } };
     };
     this.nodes = [fileOf(first, 0), ...others.map((source, i) => fileOf(source, i + 1))];
   }
@@ -177,7 +182,7 @@ export class ClusterFiles {
 
   /** The settings for a lab with this many nodes. */
   optionsFor(count: number): Pick<LabOptions, 'settings' | 'nodeOverrides'> {
-    const dcs = this.#inLab(this.dynamic);
+    const dcs = this.#inLab(sectionOf(this.withLabSlots(this.nodes[0].settings), DCS));
     const [first] = this.nodes;
     const bootstrap = { ...sectionOf(first.settings, 'bootstrap'), dcs };
     if (!this.isPerNode) return { settings: { ...first.settings, bootstrap } };
@@ -187,6 +192,18 @@ export class ClusterFiles {
       return [`pg${i + 1}`, this.#inLab(settings)];
     });
     return { settings: { bootstrap }, nodeOverrides: Object.fromEntries(own) };
+  }
+
+  /** Gives each complete logical slot a database and a plugin that the lab has. */
+  withLabSlots(file: Settings): Settings {
+    let settings = file;
+    for (const path of SLOT_KEYS.map((key) => `${DCS}.${key}`)) {
+      for (const name of Object.keys(sectionOf(file, path))) {
+        const { database, plugin } = this.logicalSlots.get(name) ?? {};
+        if (database && plugin) settings = withValue(settings, path, { [name]: LAB_SLOT });
+      }
+    }
+    return settings;
   }
 
   /** Replaces the real names of nodes in a list, a layout of sites or a parameter. */
@@ -214,6 +231,7 @@ export class ClusterFiles {
         const isElsewhere = lacksDcs && Object.keys(this.dynamic).length > 0;
         return edited(source, isElsewhere ? all.filter((one) => !isDynamicPath(one)) : ofNodes);
       }),
+      this.supplements,
     );
   }
 
@@ -224,14 +242,12 @@ export class ClusterFiles {
       if (typeof value !== 'string') continue;
       result = patched(result, nested(path.split('.'), this.withLabNames(value)));
     }
-    const { logicalSlots } = this;
     const slotNames = new Map([...this.names].map(([name, node]) => [slotNameOf(name), node]));
     for (const key of SLOT_KEYS.filter((one) => isMapping(settings[one]))) {
-      const slots = Object.entries(sectionOf(settings, key)).map(([name, slot]) => {
-        const { database, plugin } = logicalSlots.get(name) ?? {};
-        const isComplete = Boolean(database && plugin);
-        return [slotNames.get(name) ?? name, isComplete ? { ...Object(slot), ...LAB_SLOT } : slot];
-      });
+      const slots = Object.entries(sectionOf(settings, key)).map(([name, slot]) => [
+        slotNames.get(name) ?? name,
+        slot,
+      ]);
       result = { ...result, [key]: Object.fromEntries(slots) };
     }
     return result;
@@ -271,4 +287,21 @@ export function parameterOf({ settings }: NodeFile, name: string): unknown {
     .flatMap((place) => [`${place}.parameters`, `${place}.recovery_conf`])
     .flatMap((path) => Object.entries(sectionOf(settings, path)))
     .find(([key, value]) => key.toLowerCase() === name && value !== null)?.[1];
+}
+
+/** The rules that `initdb` writes. */
+const INITIAL_HBA = ['host all,replication all 127.0.0.1/32 trust'];
+
+/** Undefined if the files do not have the rules that PostgreSQL uses. */
+export function hbaOf(file: NodeFile): readonly unknown[] | undefined {
+  if (parameterOf(file, 'hba_file') !== undefined) return file.hba;
+  const [own, initial] = [postgresqlOf(file, 'pg_hba'), valueAt(file.settings, 'bootstrap.pg_hba')];
+  // Patroni overwrites pg_hba.conf with these.
+  if (Array.isArray(own) && own.length > 0) return own;
+  const isCopied = [undefined, postgresqlOf(file, 'data_dir')].includes(
+    postgresqlOf(file, 'config_dir'),
+  );
+  return (
+    file.hba ?? (Array.isArray(initial) && isCopied ? [...INITIAL_HBA, ...initial] : undefined)
+  );
 }

@@ -7,19 +7,24 @@ import { basename, dirname, parse, resolve } from 'node:path';
 import { errorMessage } from '../../../base/errors.ts';
 import { parseDuration } from '../../../go-forms/duration.ts';
 import type { Call, Command } from '../../commands/command.ts';
-import { COMMANDS_WARNING, describeCommands } from '../config/commands.ts';
+import { describeCommands } from '../config/commands.ts';
 import { checkOptions, flag, LAB_FLAGS, namesOf, optionsOf } from '../config/options.ts';
 import { exitWith, OUT_FLAG, removeLogs, untilEnded } from '../scenario/reporting.ts';
 import { type Check, EXIT_CODES, junitOf } from '../scenario/result.ts';
 import type { Options } from '../scenario/scenario.ts';
 import { checkName } from '../scenario/source.ts';
 import { type Advice, curedBy, planAdvice } from './advice.ts';
-import { type ClusterFiles, readCluster } from './cluster-files.ts';
+import { type ClusterFiles, hbaOf, readCluster } from './cluster-files.ts';
+import type { Warning } from './evidence.ts';
+import type { Failure } from './failures.ts';
+import { misplacedIn } from './misplaced.ts';
+import { chooseMode, listIn, type Mode } from './mode.ts';
 import { pageOf } from './page.ts';
-import { failuresFor, jobsFor, type Subject } from './plan.ts';
-import { bearsOn, type Reading, readingsOf } from './reading.ts';
-import { listOf, overallStatusOf, type Report, sentenceOf, textOf } from './report.ts';
+import { failuresFor, jobsFor, planned, type Subject } from './plan.ts';
+import { bearsOn, type Reading } from './reading.ts';
+import { listOf, overallStatusOf, type Report, sentenceOf, textOf, withId } from './report.ts';
 import { Runner } from './runner.ts';
+import { readSupplements } from './supplements.ts';
 import type { Trial } from './trial.ts';
 import { MB, walBytesOf } from './wal.ts';
 
@@ -27,9 +32,17 @@ import { MB, walBytesOf } from './wal.ts';
 const LABS_PER_CORE = 3;
 const LABS_MAX = 12;
 
+const HOW_TO_RUN_COMMANDS =
+  '"--sandbox --allow-commands" runs your commands confined. Without --sandbox, they can overwrite your real WAL archive.';
+
 const FLAGS = [
   ...LAB_FLAGS.filter(({ name }) => !/^(config|sync|failsafe|spread-ports|members)$/.test(name)),
-  flag('members', 'uint', '1', 'number of etcd members; with --sites the default is 3'),
+  flag(
+    'members',
+    'uint',
+    '1',
+    'number of etcd members; by default 3 with --sites, and in the sandbox those of the files',
+  ),
   flag('etcd', 'string', '', 'your etcd program; the default is etcd-node, behaving as etcd 3.7'),
 ];
 
@@ -37,8 +50,8 @@ export const checkCommand: Command = {
   use: 'check <patroni.yml>...',
   short: 'Find out which failures a configuration survives, and what to change',
   long: `Takes one patroni.yml for all nodes or one for each, and the output of "patronictl show-config".
-A directory counts as one file, as in Patroni. It first reads the addresses, access rules,
-credentials and commands, which a lab cannot run. It then runs a switchover, crashes, hangs, a
+A directory counts as one file, as in Patroni. Where the system allows it, each node runs its own
+file in a sandbox that is cut off from this machine. The check runs a switchover, crashes, hangs, a
 partition and outages of etcd, and with --sites the loss of each site. For the bad results it
 proposes one change, and runs the failures again with it. It does not change your files or contact
 the hosts in them.
@@ -49,6 +62,22 @@ not run or judge one.`,
   usageExitCode: EXIT_CODES.error,
   flags: [
     ...FLAGS,
+    flag(
+      'sandbox',
+      'bool',
+      'true',
+      'run the files unedited and confined; if given, never run without',
+    ),
+    flag('pg-hba', 'strings', '', 'your pg_hba.conf: one for all nodes, or one for each'),
+    flag('env', 'strings', '', 'a file of PATRONI_* variables: one for all nodes, or one for each'),
+    flag('hosts', 'strings', '', 'a file like /etc/hosts, with the addresses of your host names'),
+    flag(
+      'share',
+      'strings',
+      '',
+      'further paths that the sandbox can read, such as those of scripts',
+    ),
+    flag('accept', 'strings', '', 'the IDs of conditions and warnings that you have verified'),
     flag('only', 'string', '', 'run only these failures, separated by commas'),
     flag('run', 'bool', 'true', 'run the failures; false only reads the files, and never passes'),
     flag('advice', 'bool', 'true', 'propose and run a change for bad results'),
@@ -63,6 +92,10 @@ not run or judge one.`,
 
 /** What the reading and the runs fill in. */
 interface Progress {
+  sandbox: Mode | null;
+  readonly warnings: Warning[];
+  readonly accepted: readonly string[];
+  readonly unread: string[];
   readonly readings: Reading[];
   readonly nodes: Record<string, string>;
   readonly failures: Trial[];
@@ -75,7 +108,10 @@ async function checkAndReport(call: Call): Promise<Report['status']> {
   if (first === undefined) throw new Error('check takes at least one patroni.yml');
   const base = resolve(call.flag('out'), `${parse(resolve(first)).name}-check`);
   const [startedAt, startMs] = [new Date().toISOString(), performance.now()];
-  const progress: Progress = { readings: [], nodes: {}, failures: [], advice: [], notTested: [] };
+  const progress: Progress = {
+    ...{ readings: [], nodes: {}, failures: [], advice: [], notTested: [] },
+    ...{ sandbox: null, warnings: [], unread: [], accepted: listIn(call, 'accept') },
+  };
   const write = (error: string | null): Report => {
     const { readings, failures, advice } = progress;
     const defects = readings
@@ -83,6 +119,9 @@ async function checkAndReport(call: Call): Promise<Report['status']> {
       .map(
         (one): Check => ({ line: 0, text: one.rule, status: 'failed', observed: sentenceOf(one) }),
       );
+    for (const { id, text } of call.isSet('fail-conditional') ? progress.warnings : []) {
+      defects.push({ line: 0, text: id, status: 'failed', observed: text });
+    }
     const status = overallStatusOf(failures, defects, error);
     const report: Report = {
       ...{ name: call.args.join(', '), status, error, startedAt },
@@ -114,25 +153,21 @@ async function checkAndReport(call: Call): Promise<Report['status']> {
 
 async function check(call: Call, base: string, into: Progress, signal: AbortSignal) {
   removeChangedFiles(base, call.args);
-  const subject = subjectOf(call);
-  const { cluster, options } = subject;
-  const all = failuresFor(subject);
-  const names = all.map(({ name }) => name);
+  const given = subjectOf(call);
+  const names = failuresFor(given).map(({ name }) => name);
   const only = call.isGiven('only') ? call.flag('only').split(',') : names;
   for (const name of only) checkName('failure', name, names);
-  const chosen = all.filter(({ name }) => only.includes(name));
+  const around = { logPrefix: `${base}.`, print: call.out, signal };
+  const { subject, mode } = await chooseMode(call, given, around);
+  const { cluster } = subject;
+  into.sandbox = mode;
+  call.out(`${mode.text}\n`);
+  const chosen = failuresFor(subject).filter(({ name }) => only.includes(name));
   const skipped = names.filter((name) => !only.includes(name));
   into.notTested.push(...notTested(subject, skipped));
   for (const [name, node] of cluster.names) into.nodes[node] = name;
 
-  const readings = readingsOf(cluster, options.allowCommands);
-  into.readings.push(...readings.filter((one) => chosen.some((failure) => bearsOn(one, failure))));
-  const lines = into.readings.map(
-    (one) => `${one.status === 'failed' ? 'FAIL' : 'CONDITIONAL'} ${sentenceOf(one)}`,
-  );
-  call.out(`${listOf('Found by reading', lines) || 'Reading found no defect and no condition.'}\n`);
-  if (options.allowCommands) call.out(describeCommands(cluster.optionsFor(options.nodes ?? 3)));
-  else if (into.readings.some(({ rule }) => rule === 'command')) call.out(`${COMMANDS_WARNING}\n`);
+  read(call, subject, chosen, into);
   if (!call.isSet('run')) return;
 
   setMaxListeners(0, signal);
@@ -144,12 +179,15 @@ async function check(call: Call, base: string, into: Progress, signal: AbortSign
   const later = call.isSet('advice') ? ' Testing any advice takes about as long again.' : '';
   call.out(`Checking ${call.args.join(', ')}.${later}\n`);
   await runner.run(jobsFor(subject, chosen, () => into.failures));
-  if (into.failures.every(({ record }) => record === null)) {
+  const logged = into.failures.flatMap(({ warnings }) => warnings);
+  into.warnings.push(...logged.filter(({ id }) => !into.accepted.includes(id)));
+  if (into.failures.every(({ record, status }) => record === null && status === 'error')) {
     throw new Error(into.failures[0]?.error ?? 'no lab started');
   }
-  const planned = call.isSet('advice') && planAdvice(into.failures, subject, skipped.length > 0);
-  if (!planned) return;
-  const { advice, changed, jobs } = planned;
+  if (!call.isSet('advice') || runner.hasGivenUp) return;
+  const plan = planAdvice(into.failures, subject, skipped.length > 0);
+  if (plan === null) return;
+  const { advice, changed, jobs } = plan;
   into.advice.push(advice);
   for (const [i, source] of changed.sources.entries()) {
     if (cluster.sources.includes(source)) continue;
@@ -160,6 +198,32 @@ async function check(call: Call, base: string, into: Progress, signal: AbortSign
   }
   call.out('Running the failures again with one combined change.\n');
   await runner.run(jobs);
+}
+
+/** Fills in and prints what is known before any lab starts. */
+function read(call: Call, subject: Subject, chosen: readonly Failure[], into: Progress): void {
+  const { cluster, options } = subject;
+  const isOpen = ({ id }: Warning): boolean => !into.accepted.includes(id);
+  const readings = planned(subject).readings.filter(
+    (one) => one.status === 'failed' || isOpen(one),
+  );
+  into.readings.push(...readings.filter((one) => chosen.some((failure) => bearsOn(one, failure))));
+  const { warnings, unread } = misplacedIn(cluster);
+  into.warnings.push(...warnings.filter(isOpen));
+  into.unread.push(...unread);
+  const lines = [
+    ...into.readings.map(
+      (one) => `${one.status === 'failed' ? 'FAIL' : 'CONDITIONAL'} ${sentenceOf(one)}`,
+    ),
+    ...into.warnings.map((one) => `WARNING ${withId(one)}`),
+  ];
+  call.out(`${listOf('Found by reading', lines) || 'Reading found no defect and no condition.'}\n`);
+  if (unread.length > 0) call.out(`Keys that Patroni is not known to read: ${unread.join(', ')}\n`);
+  const heading = subject.host && 'These commands run confined in the sandbox:';
+  if (options.allowCommands)
+    call.out(describeCommands(cluster.optionsFor(options.nodes ?? 3), heading));
+  else if (into.readings.some(({ rule }) => rule === 'command'))
+    call.out(`${HOW_TO_RUN_COMMANDS}\n`);
 }
 
 /** Those of an earlier check must not stand for this one. */
@@ -177,9 +241,17 @@ function subjectOf(call: Call): Subject {
   const budget = call.flag('max-downtime');
   const maxDowntimeMs = call.isGiven('max-downtime') ? (parseDuration(budget) ?? -1) : null;
   if (Number(maxDowntimeMs) < 0) throw new Error('--max-downtime must be a duration, such as 45s');
-  const cluster = readCluster(call.args);
+  const cluster = readCluster(
+    call.args,
+    readSupplements((name) => listIn(call, name)),
+  );
   return {
-    ...{ cluster, options: optionsFor(call, cluster), maxDowntimeMs },
+    ...{
+      cluster,
+      options: optionsFor(call, cluster),
+      maxDowntimeMs,
+      accepted: listIn(call, 'accept'),
+    },
     ...{ walBytes: walBytesOf(call.flag('wal')), failsConditional: call.isSet('fail-conditional') },
   };
 }
@@ -192,7 +264,7 @@ function optionsFor(call: Call, cluster: ClusterFiles): Options {
   const { length } = cluster.nodes;
   const options = {
     nodes: cluster.isPerNode ? length : count(/[=,]pg\d/g),
-    members: sites === undefined ? 1 : count(/[=,]etcd\d/g),
+    ...(sites !== undefined && { members: count(/[=,]etcd\d/g) }),
     dcs: 'etcd' in cluster.merged ? 'etcd' : 'etcd3',
     behavesAsEtcd: true,
     ...given,
@@ -207,14 +279,20 @@ function optionsFor(call: Call, cluster: ClusterFiles): Options {
 
 function* notTested(subject: Subject, skipped: readonly string[]): Generator<string> {
   const { options, cluster, walBytes } = subject;
-  const { nodes, members, sites } = namesOf(options);
+  const { nodes, members, sites } = namesOf(planned(subject).options);
   if (skipped.length > 0) yield `What --only left out: ${skipped.join(', ')}.`;
   const files = cluster.isPerNode ? '' : ', with the same file on every node';
   yield `Clusters other than ${[...nodes, ...members].join(', ')}${files}.`;
   if (!cluster.sources.some(({ isDynamic }) => isDynamic)) {
     yield 'The live settings of your cluster. Add the output of "patronictl show-config" as a file.';
   }
-  yield 'What is not in the files: PATRONI_* variables, ALTER SYSTEM, firewalls and DNS.';
+  yield 'What is not in the files: further variables (--env), ALTER SYSTEM, firewalls and DNS.';
+  if (subject.host !== undefined) {
+    yield 'Your real certificates, directories, database roles and permissions in etcd: the sandbox creates them.';
+  }
+  if (cluster.nodes.some((file) => file.hba && hbaOf(file) !== file.hba)) {
+    yield 'The file of --pg-hba, since Patroni overwrites it with postgresql.pg_hba.';
+  }
   yield 'The loss of unsynced pages in a power cut, and disks that are lost, full or slow.';
   yield 'A large database, whose recovery takes longer, and lag beyond maximum_lag_on_failover.';
   yield walBytes === 0
@@ -223,5 +301,7 @@ function* notTested(subject: Subject, skipped: readonly string[]): Generator<str
   yield 'Other pairs of failures, and other moments of a failure: each ran once.';
   if (sites.size === 0) yield 'The loss of a site or of one etcd member among several (--sites).';
   if (!options.haproxy) yield 'Clients behind a load balancer (--haproxy).';
-  if (!options.allowCommands) yield `Callbacks, fencing scripts and archives. ${COMMANDS_WARNING}`;
+  if (!options.allowCommands)
+    yield `Callbacks, fencing scripts and archives. ${HOW_TO_RUN_COMMANDS}`;
+  else yield 'What a callback does once it has started: Patroni ignores its exit code.';
 }

@@ -192,3 +192,17 @@ it('notes the rows that a cancelling client still loses with the change', () => 
     'with the change, a client that cancels slow commits lost acknowledged rows',
   ]);
 });
+
+it('tells of a node that was rebuilt, until the user accepts that', () => {
+  const evidence = { rebuilt: [{ node: 'pg1', cause: 'no WAL' }], notStarted: [] };
+  const trialWith = (...accepted: string[]) =>
+    trialOf('partition', FAILOVER, {
+      evidence,
+      demands: { ...DEMANDS, failsConditional: true, accepted },
+    });
+  expect(trialWith('timing').checks[3]).toMatchObject({
+    ...{ status: 'failed', conditionIds: ['rebuild'] },
+    observed: expect.stringMatching(/deleted the data directory of pg1.*no WAL/),
+  });
+  expect(labelOf(trialWith('rebuild'))).toBe('PASS');
+});

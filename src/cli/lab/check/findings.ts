@@ -14,6 +14,7 @@ import {
 import { EXPECTATIONS, type Finding } from '../scenario/expectations.ts';
 import { notesOn, type Topic } from '../scenario/notes.ts';
 import type { Check } from '../scenario/result.ts';
+import type { Evidence } from './evidence.ts';
 import type { Failure } from './failures.ts';
 import { bearsOn, type Reading } from './reading.ts';
 import { MB } from './wal.ts';
@@ -26,6 +27,10 @@ export interface Demands {
   readonly walBytes: number;
   readonly maxDowntimeMs: number | null;
   readonly failsConditional: boolean;
+  /** The IDs of the conditions that the user has accepted. */
+  readonly accepted?: readonly string[];
+  /** Before the failure, look for errors that the healthy cluster keeps logging. */
+  readonly watchesHealthy?: boolean;
 }
 
 export interface Observation {
@@ -47,7 +52,10 @@ export interface Observation {
   readonly missingWal?: string | undefined;
   /** What the consumer of the logical slots found, if there are any. */
   readonly consumed?: Finding | undefined;
+  readonly evidence?: Evidence;
 }
+
+type Conditional = Finding & Pick<Check, 'conditions' | 'conditionIds'>;
 
 /** No setting protects a cancelled commit, so that client is reported and fails nothing. */
 export const countedIn = (verdict: Verdict): Verdict[] => [
@@ -103,6 +111,10 @@ export function checksOf(observation: Observation): Check[] {
     ...expected('replicas-rejoin', (finding) => explainRejoin(finding, observation)),
     ...(consumed === undefined ? [] : [checkOf('no-missed-changes', null, consumed)]),
     ...(hasBudget ? [checkOf('max-downtime', null, withinBudget(observation))] : []),
+    ...(observation.evidence?.notStarted ?? []).map((program): Check => {
+      const observed = `Patroni could not start the callback or command ${program}`;
+      return { line: 0, text: 'commands-start', status: 'failed', observed };
+    }),
   ];
 }
 
@@ -112,18 +124,19 @@ function withReadings(check: Check, { failure, demands, changes, record }: Obser
   const hasFailedOver = failure.name === 'postgres-crash' && wasReplaced(record);
   const actual = hasFailedOver ? ({ ...failure, course: 'failover' } as const) : failure;
   const own = demands.readings.filter((reading) => bearsOn(reading, actual, check.text));
-  const textsOf = (wanted: Reading['status']): string[] =>
-    own.filter(({ status }) => status === wanted).map(({ text }) => text);
-  const defects = textsOf('failed');
+  const defects = own.filter(({ status }) => status === 'failed').map(({ text }) => text);
   // A result that has failed anyway has no condition.
   const isOpen = check.status === 'passed' && defects.length === 0;
   const tooNew = changes
     .filter(({ kind, reason }) => kind === 'ignored' && reason.includes('needs Patroni'))
     .map(({ path, reason }) => `your Patroni also ignores ${path}: ${reason} (use --patroni)`);
-  const conditions = isOpen
-    ? [...(check.conditions ?? []), ...textsOf('conditional'), ...tooNew]
-    : [];
-  const result = { ...check, conditions, defects };
+  const open = [
+    ...(check.conditions ?? []).map((text, i) => ({ id: check.conditionIds?.[i] ?? '', text })),
+    ...own.filter(({ status }) => status === 'conditional'),
+    ...tooNew.map((text) => ({ id: 'patroni-version', text })),
+  ].filter(({ id }) => isOpen && !demands.accepted?.includes(id));
+  const conditions = open.map(({ text }) => text);
+  const result = { ...check, conditions, conditionIds: open.map(({ id }) => id), defects };
   const unmet = demands.failsConditional ? conditions.map((text) => `Only if ${text}.`) : [];
   if (defects.length + unmet.length === 0) return result;
   const observed = [...defects, ...unmet, `In the lab: ${check.observed}`].join(' ');
@@ -151,7 +164,21 @@ function* notesOnRun(topic: Topic | null, observation: Observation): Generator<s
   }
 }
 
-function explainRejoin(finding: Finding, { missingWal, demands, verdict }: Observation): Finding {
+function explainRejoin(finding: Finding, observation: Observation): Conditional {
+  const { missingWal, demands, verdict, evidence } = observation;
+  if (finding.status === 'passed' && evidence?.rebuilt.length) {
+    const parts = evidence.rebuilt.map(
+      ({ node, cause }) =>
+        `Patroni deleted the data directory of ${node} and copied the whole database${cause ? `, after "${cause}"` : ''}`,
+    );
+    const condition = 'you can afford that a node deletes its data and copies the whole database';
+    return {
+      ...finding,
+      observed: parts.join('. '),
+      conditions: [condition],
+      conditionIds: ['rebuild'],
+    };
+  }
   if (finding.status !== 'failed') return finding;
   const nodes = [verdict.notRejoined].flat().join(' and ');
   const cause = missingWal
@@ -196,7 +223,7 @@ function writesResume(observation: Observation, verdict: Verdict): Finding {
  * A run measures one moment in Patroni's cycle. So that the moment does not decide, the crash of
  * the primary counts as at least `ttl`, and a downtime near the budget is only conditional.
  */
-function withinBudget(observation: Observation): Finding & Pick<Check, 'conditions'> {
+function withinBudget(observation: Observation): Conditional {
   const { verdict, resumes, settings, failure } = observation;
   const budgetMs = observation.demands.maxDowntimeMs ?? Infinity;
   const budget = `the budget of ${seconds(budgetMs)}`;
@@ -214,7 +241,12 @@ function withinBudget(observation: Observation): Finding & Pick<Check, 'conditio
   }
   const lucky = `the failure strikes at a good moment: at another, the downtime is up to loop_wait longer and exceeds ${budget}`;
   const conditions = ms > 0 && ms + loopMs > budgetMs ? [lucky] : [];
-  return { status: 'passed', observed: `${downtime} is within ${budget}`, conditions };
+  return {
+    status: 'passed',
+    observed: `${downtime} is within ${budget}`,
+    conditions,
+    conditionIds: ['timing'],
+  };
 }
 
 /** Strict mode promises that no commit is acknowledged while it is on one node only. */

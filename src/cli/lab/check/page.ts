@@ -45,12 +45,14 @@ export function pageOf(report: Report): string {
   };
   // Without a table, no cell refers to the conditions.
   const conditions = report.readings.filter(({ status }) => status === 'conditional');
-  const body = html`${listOf('findings', 'Findings', findingsOf(report))}
+  const body = html`<p id="sandbox">${report.sandbox?.text ?? ''}</p>
+${listOf('findings', 'Findings', findingsOf(report))}
 ${tableOf('failures', 'As it is', before)}${tableOf('changed', 'With the change', after)}
 ${[...marks].map(([text, mark]) => html`<p class="mark" id="m${mark}">(${mark}) ${text}`)}
 ${marks.size === 0 ? listOf('conditions', 'Conditions', conditions.map(sentenceOf)) : ''}
 <section class="advice">${report.advice.length > 0 ? html`<h2>The change</h2>` : ''}
 ${recommendationOf(report).map((text) => html`<p>${text}</p>`)}${report.advice.map(changeOf)}</section>
+${listOf('accepted', 'Accepted', report.accepted ?? [])}
 ${listOf('notes', 'Notes', [...notes, ...(namesIn(report) ? [namesIn(report)] : [])])}
 ${listOf('not-tested', 'Not tested', report.notTested)}
 ${before.map(({ trial }) => sectionOf(trial, trial.name, idOf(trial)))}

@@ -2,47 +2,85 @@
 
 import { isOn } from '../config/features.ts';
 import { namesOf } from '../config/options.ts';
+import { isQuorum } from '../config/sites.ts';
+import type { Host } from '../sandbox/host.ts';
 import type { Options } from '../scenario/scenario.ts';
 import { type ClusterFiles, parameterOf } from './cluster-files.ts';
 import { type Failure, failuresOf } from './failures.ts';
 import type { Demands } from './findings.ts';
+import { layoutOf } from './machines.ts';
 import { readingsOf } from './reading.ts';
 import type { Job } from './runner.ts';
 import { type Trial, unfinished } from './trial.ts';
 
 /** What is checked, and how strictly. */
-export interface Subject extends Pick<Demands, 'walBytes' | 'maxDowntimeMs' | 'failsConditional'> {
+export interface Subject
+  extends Pick<Demands, 'walBytes' | 'maxDowntimeMs' | 'failsConditional' | 'accepted'> {
   readonly cluster: ClusterFiles;
-  /** Those of the lab, without the cluster's settings. */
+  /** Those of the lab, without the cluster's settings. `members` is absent unless it was chosen. */
   readonly options: Options;
+  /** Absent without the sandbox. */
+  readonly host?: Host;
 }
 
-export function failuresFor({ cluster: { dynamic }, options }: Subject): Failure[] {
+/** The lab for a subject, and the findings by reading on what that lab does not run. */
+export function planned({ cluster, options: given, host }: Subject) {
+  const blueprint = host && { host, layout: layoutOf(cluster, given) };
+  const options: Options = blueprint
+    ? { ...given, members: blueprint.layout.etcd.members.length }
+    : { members: given.sites ? 3 : 1, ...given, ...cluster.optionsFor(given.nodes ?? 3) };
+  return {
+    options,
+    blueprint,
+    readings: readingsOf(cluster, given.allowCommands, blueprint?.layout),
+  };
+}
+
+export function failuresFor(subject: Subject): Failure[] {
+  const { dynamic } = subject.cluster;
   const isStrict = isOn(dynamic['synchronous_mode']) && isOn(dynamic['synchronous_mode_strict']);
-  return failuresOf(namesOf(options), isStrict);
+  const { options, blueprint } = planned(subject);
+  const names = namesOf(options);
+  const [first = [], ...others] = blueprint?.layout.machines.map(({ members }) => members) ?? [];
+  const takesQuorum = (gone: readonly string[]): boolean =>
+    !isQuorum(
+      names.members.filter((member) => !gone.includes(member)),
+      names.members,
+    );
+  const losesEtcd: Readonly<Record<string, boolean>> = {
+    'standby-loss': takesQuorum(others.flat()),
+    'standby-then-primary': others.some((own) => takesQuorum([...first, ...own])),
+  };
+  const mayStop = 'No setting prevents that: etcd runs on the same machines, and loses its quorum';
+  const withoutEtcd = { mayStop, needsFirstLeader: true, spoilsLab: true, writesWal: false };
+  return failuresOf(names, isStrict).map((one) =>
+    losesEtcd[one.name] ? { ...one, ...withoutEtcd } : one,
+  );
 }
 
 /** Appends an error for each failure to the list `into` gives, which its job then replaces. */
 export function jobsFor(
-  { cluster, options: given, ...limits }: Subject,
+  subject: Subject,
   failures: readonly Failure[],
   into: (name: string) => Trial[],
   suffix = '',
 ): Job[] {
-  const options = { ...given, ...cluster.optionsFor(given.nodes ?? 3) };
+  const { cluster, options: given, host: _host, ...limits } = subject;
+  const { options, blueprint, readings } = planned(subject);
   // An archive would supply the WAL. The lab has none, so that is a condition and not a failure.
   const lacksArchive =
     !given.allowCommands && cluster.nodes.every((file) => parameterOf(file, 'restore_command'));
-  const demands: Demands = {
+  const common: Demands = {
     ...limits,
     ...(lacksArchive && { walBytes: 0 }),
-    readings: readingsOf(cluster, given.allowCommands),
+    readings,
     slots: [...cluster.logicalSlots.keys()],
   };
-  return failures.map((failure) => {
+  return failures.map((failure, i) => {
     const results = into(failure.name);
     const index = results.push(unfinished(failure, 'it has not run', '')) - 1;
     const onResult = (trial: Trial): void => void results.splice(index, 1, trial);
-    return { options, demands, failure, label: failure.name + suffix, onResult };
+    const demands = { ...common, watchesHealthy: i === 0 && suffix === '' };
+    return { options, blueprint, demands, failure, label: failure.name + suffix, onResult };
   });
 }

@@ -53,8 +53,6 @@ it.each<[string, Settings]>([
   ['included-file', { 'postgresql.custom_conf': '/etc/more.conf' }],
   ['program', { 'postgresql.bin_name.pg_rewind': 'rewind' }],
   ['replicatefrom', { 'tags.replicatefrom': 'db-c' }],
-  ['unknown-setting', { 'bootstrap.dcs.synchronus_mode': true }],
-  ['misplaced-setting', { [`${PG}.synchronous_mode`]: true }],
   ['forwarding', { 'postgresql.listen': '0.0.0.0:6432' }],
   ['forwarding', { 'postgresql.listen': `127.0.0.1,${A}` }],
   ['forwarding', { 'restapi.listen': '0.0.0.0:8009' }],

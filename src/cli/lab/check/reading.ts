@@ -7,6 +7,7 @@ import { isIP } from 'node:net';
 import { isDeepStrictEqual } from 'node:util';
 import { valueAt } from '../config/directory.ts';
 import { isOn, watchdogModeOf } from '../config/features.ts';
+import type { Layout } from '../sandbox/layout.ts';
 import {
   type Admission,
   admits,
@@ -19,16 +20,19 @@ import {
 import {
   type ClusterFiles,
   DCS,
+  hbaOf,
   type NodeFile,
   parameterOf,
   postgresqlOf,
   sectionOf,
 } from './cluster-files.ts';
 import type { Failure } from './failures.ts';
-import { isDynamicKey, unknownIn } from './settings-table.ts';
+import { isPlaceholder } from './supplements.ts';
 
 export interface Reading {
   readonly rule: string;
+  /** What `--accept` takes. It is the rule, unless that has several kinds of condition. */
+  readonly id: string;
   readonly status: 'failed' | 'conditional';
   /** A sentence for a failure. For a condition, a clause that completes "only if". */
   readonly text: string;
@@ -81,24 +85,56 @@ export type Defect =
   | 'synchronous-commit';
 
 function fails(rule: Defect, affects: Reading['affects'], text: string): Reading {
-  return { rule, status: 'failed', text, affects };
+  return { rule, id: rule, status: 'failed', text, affects };
 }
 
-function onlyIf(rule: string, affects: Reading['affects'], text: string): Reading {
-  return { rule, status: 'conditional', text, affects };
+function onlyIf(rule: string, affects: Reading['affects'], text: string, id = rule): Reading {
+  return { rule, id, status: 'conditional', text, affects };
+}
+
+/** The rules about what a sandbox runs as it is. */
+const RUN_IN_SANDBOX =
+  /^(scope|same-.*|postgresql-address|pg_hba-(?!unknown).*|password|restapi-.*|login-tls|etcd-credentials|rewind-role)$/;
+
+/** Where the sandbox runs a setting, the run decides. */
+function inSandbox(all: readonly Reading[], cluster: ClusterFiles, layout: Layout): Reading[] {
+  const remote = layout.etcd.entrances.filter(({ host }) => !isLoopback(host));
+  const kept = all.filter(
+    ({ id }) => !RUN_IN_SANDBOX.test(id) && (id !== 'etcd-hosts' || remote.length < 3),
+  );
+  const dependsOnAddress = all.some(({ id }) =>
+    /^(pg_hba-(repl|pg_rew)|restapi-allowlist)/.test(id),
+  );
+  if (!layout.hasChosenAddresses || !dependsOnAddress) return kept;
+  const chosen = layout.machines.map(({ addresses }) => addresses[0]).join(', ');
+  const hint = cluster.isPerNode
+    ? 'give their addresses with --hosts'
+    : 'give a file for each node';
+  const text = `your access rules treat the real nodes as they treat ${chosen} (${hint})`;
+  return [...kept, onlyIf('addresses', { ...REPLICATION, ...PROMOTION, ...FAILSAFE }, text)];
 }
 
 /** Failures come first. With `allowCommands` the lab runs the commands, so they are not read. */
-export function readingsOf(cluster: ClusterFiles, allowCommands = false): Reading[] {
+export function readingsOf(
+  cluster: ClusterFiles,
+  allowCommands = false,
+  sandbox?: Layout,
+): Reading[] {
   const all = [...onCluster(cluster), ...onSlots(cluster)];
   for (const file of cluster.nodes) {
     // With one file, nothing is known about the other nodes but that their files are alike.
     const others = cluster.isPerNode ? cluster.nodes.filter((one) => one !== file) : [undefined];
     all.push(...onAddresses(file), ...onForwarding(file), ...onDcs(file), ...onNode(file, cluster));
     if (!allowCommands) all.push(...onCommands(file));
+    else if (sandbox && parameterOf(file, 'restore_command')) {
+      all.push(
+        onlyIf('shared-archive', CATCH_UP, 'all nodes see the same archive, as in the sandbox'),
+      );
+    }
     for (const other of others) all.push(...onLogins(file, other), ...onRest(file, other));
   }
-  const unique = [...new Map(all.map((one) => [one.text, one])).values()];
+  const open = sandbox === undefined ? all : inSandbox(all, cluster, sandbox);
+  const unique = [...new Map(open.map((one) => [one.text, one])).values()];
   return ['failed', 'conditional'].flatMap((wanted) =>
     unique.filter(({ status }) => status === wanted),
   );
@@ -106,7 +142,7 @@ export function readingsOf(cluster: ClusterFiles, allowCommands = false): Readin
 
 const textAt = ({ settings }: NodeFile, path: string): string | undefined => {
   const value = valueAt(settings, path);
-  return value === undefined || value === null ? undefined : String(value);
+  return value === undefined || value === null || isPlaceholder(value) ? undefined : String(value);
 };
 const isOff = (value: unknown): boolean => /^(off|false|no|0)$/i.test(String(value));
 const hasFailsafe = (file: NodeFile): boolean => isOn(textAt(file, `${DCS}.failsafe_mode`));
@@ -210,7 +246,7 @@ function* onAddresses(file: NodeFile): Generator<Reading> {
   for (const section of ['postgresql', 'restapi'] as const) {
     const isUnnamed = textAt(file, `${section}.listen`) && !hostOf(file, section);
     if (!isUnnamed || problemOf(section) !== undefined) continue;
-    const text = `PATRONI_${section.toUpperCase()}_CONNECT_ADDRESS gives the address that ${file.path} lacks`;
+    const text = 'the environment gives each connect_address that the files lack (--env)';
     yield onlyIf('no-address', { ...REPLICATION, ...PROMOTION }, text);
   }
 }
@@ -234,18 +270,6 @@ function* onForwarding(file: NodeFile): Generator<Reading> {
         )
       : onlyIf('forwarding', REST_CALLS, text);
   }
-}
-
-/** The rules that `initdb` writes. */
-const INITIAL_HBA = ['host all,replication all 127.0.0.1/32 trust'];
-
-/** Undefined if the files do not have the rules that PostgreSQL uses. */
-function hbaOf(file: NodeFile): readonly unknown[] | undefined {
-  if (parameterOf(file, 'hba_file') !== undefined) return undefined;
-  const [own, initial] = [postgresqlOf(file, 'pg_hba'), valueAt(file.settings, 'bootstrap.pg_hba')];
-  if (Array.isArray(own) && own.length > 0) return own;
-  const isCopied = Array.isArray(initial) && postgresqlOf(file, 'config_dir') === undefined;
-  return isCopied ? [...INITIAL_HBA, ...initial] : undefined;
 }
 
 /** A connection that a standby makes to the primary. */
@@ -292,8 +316,8 @@ function* onLogins(server: NodeFile, client: NodeFile | undefined): Generator<Re
     if (admission !== undefined) yield* onHba(server, client, use, admission);
     // A file without addresses is not that of a real node, and says nothing about access.
     else if (postgresqlOf(server, 'listen') ?? parameterOf(server, 'hba_file')) {
-      const text = `each node's pg_hba.conf, which the files do not show, admits ${use.name} from the other nodes`;
-      yield onlyIf('pg_hba-unknown', use.affects, text);
+      const text = `each node's pg_hba.conf, which the files do not show, admits the other nodes (--pg-hba)`;
+      yield onlyIf('pg_hba-unknown', affects, text);
     }
     const needsPassword =
       admission?.(client && hostOf(client, 'postgresql')).needsPassword === true;
@@ -305,8 +329,8 @@ function* onLogins(server: NodeFile, client: NodeFile | undefined): Generator<Re
         ? fails('password', use.affects, `The ${subject}, so ${use.name} is refused.`)
         : onlyIf('password', use.affects, `it does not matter that the ${subject}`);
     } else if (needsPassword && login['username'] && login['password'] === undefined) {
-      const text = `the environment gives the ${use.role} user the password that pg_hba asks for`;
-      yield onlyIf('password', use.affects, text);
+      const text = `the environment gives the ${use.role} user the password that pg_hba asks for (--env)`;
+      yield onlyIf('password', use.affects, text, 'no-password');
     }
   }
 }
@@ -465,57 +489,55 @@ function* onNode(file: NodeFile, { isPerNode, names }: ClusterFiles): Generator<
     if (postgresqlOf(file, `bin_name.${program}`) === undefined) continue;
     yield onlyIf('program', REWIND, `bin_name.${program} names a program that works`);
   }
-  const paths = [...unknownIn(settings)];
-  const misplaced = paths.filter((path) => isDynamicKey(path.replace(/.*\./, '')));
-  for (const path of misplaced) {
-    const text = `you do not rely on ${path}, which Patroni reads only directly under ${DCS}`;
-    yield onlyIf('misplaced-setting', EVERYTHING, text);
-  }
-  const unknown = paths.filter((path) => !misplaced.includes(path)).join(', ');
-  if (unknown !== '') {
-    const text = `your Patroni ignores what the check does not know, and left out: ${unknown}`;
-    yield onlyIf('unknown-setting', EVERYTHING, text);
-  }
 }
 
 function* onCommands(file: NodeFile): Generator<Reading> {
-  const command = (affects: Reading['affects'], text: string): Reading =>
-    onlyIf('command', affects, `${text} (--allow-commands runs it, against production)`);
+  const command = (id: string, affects: Reading['affects'], text: string): Reading =>
+    onlyIf('command', affects, text, id);
   if (postgresqlOf(file, 'pre_promote')) {
     yield command(
+      'pre_promote',
       PROMOTION,
       'pre_promote succeeds in time, also while the old primary is unreachable',
     );
   }
   if (parameterOf(file, 'recovery_end_command')) {
-    yield command(PROMOTION, 'recovery_end_command returns in time: a promotion waits for it');
+    yield command(
+      'recovery_end_command',
+      PROMOTION,
+      'recovery_end_command returns in time: a promotion waits for it',
+    );
   }
   if (postgresqlOf(file, 'before_stop')) {
     const affects = { failover: [SPLIT], switchover: [RESUME] };
     yield command(
+      'before_stop',
       affects,
       'before_stop returns in time: a primary waits for it before it steps down',
     );
   }
-  for (const name of ['on_role_change', 'on_start', 'on_stop', 'on_restart']) {
-    if (!postgresqlOf(file, `callbacks.${name}`)) continue;
-    yield command(
-      PROMOTION,
-      `the callback ${name} does what clients need to reach the new primary`,
-    );
+  const callbacks = ['on_role_change', 'on_start', 'on_stop', 'on_restart'].filter((name) =>
+    postgresqlOf(file, `callbacks.${name}`),
+  );
+  if (callbacks.length > 0) {
+    const text = `the callbacks do what clients need to reach the new primary (${callbacks.join(', ')})`;
+    yield command('callbacks', PROMOTION, text);
   }
-  if (parameterOf(file, 'archive_command') || parameterOf(file, 'archive_library')) {
+  // In place of the user's command, the lab runs one that does nothing, as these do.
+  const isIdle = /^((\/usr)?(\/bin\/)?true|cd \.|:|)$/.test(
+    String(parameterOf(file, 'archive_command') ?? ''),
+  );
+  if (!isIdle || parameterOf(file, 'archive_library')) {
     const isArchiving = /^(on|true|always)$/i.test(String(parameterOf(file, 'archive_mode')));
     const text =
       'archiving keeps up: PostgreSQL archives before it stops, and Patroni before a rewind';
-    if (isArchiving) yield command({ switchover: [RESUME], ...REWIND }, text);
+    if (isArchiving) yield command('archive_command', { switchover: [RESUME], ...REWIND }, text);
   }
   if (parameterOf(file, 'restore_command')) {
-    yield command(CATCH_UP, 'restore_command returns the WAL that a rejoining node lacks');
     const text =
-      "restore_command returns in time while the primary's machine is down, with an exit code " +
-      'below 126: a higher one, such as the 255 of ssh, stops the standby';
-    yield command({ failover: [RESUME] }, text);
+      "restore_command returns the WAL that a node lacks, in time, also while the primary's machine " +
+      'is down: an exit code above 125, such as the 255 of ssh, stops the standby';
+    yield command('restore_command', { ...CATCH_UP, failover: [REJOIN, RESUME] }, text);
   }
   const methods = [
     postgresqlOf(file, 'create_replica_methods') ??
@@ -526,6 +548,6 @@ function* onCommands(file: NodeFile): Generator<Reading> {
     isOn(postgresqlOf(file, `remove_data_directory_on_${when}`)),
   );
   if (rebuilds && methods.length > 0 && !methods.includes('basebackup')) {
-    yield command(REWIND, `${methods.join(' or ')} can rebuild a node`);
+    yield command('create_replica_methods', REWIND, `${methods.join(' or ')} can rebuild a node`);
   }
 }

@@ -4,6 +4,7 @@ import { valueAt } from '../config/directory.ts';
 import { isOn } from '../config/features.ts';
 import type { Settings } from '../config/options.ts';
 import { formatSites, isQuorum, type Names } from '../config/sites.ts';
+import type { Effective } from '../observe/settings.ts';
 import { waitsForStandby } from '../scenario/notes.ts';
 import { DCS } from './cluster-files.ts';
 import { failedInLab, wasReplaced } from './findings.ts';
@@ -132,36 +133,61 @@ const TERMS = {
   },
 } satisfies Record<string, Terms & Pick<Remedy, 'shownBy'>>;
 
-export function* remediesFor(
-  trial: Trial,
-  file: Settings,
-  names: Required<Names>,
-): Generator<Remedy> {
-  if (trial.lab === null) return;
-  const {
-    name,
-    lab: { settings },
-  } = trial;
+/** What the kinds of remedy need to know about one run. */
+function caseOf(trial: Trial, settings: Effective, file: Settings, names: Required<Names>) {
+  const { name } = trial;
   const failed = (wanted: string): boolean => failedInLab(trial, wanted);
-  // A node's own `postgresql` section overrides the dynamic one.
-  const placeOf = (path: string) => (valueAt(file, path) === undefined ? `${DCS}.${path}` : path);
-  const isUnsafe = failed('no-lost-writes') || failed('one-primary');
   const gone = names.sites.get(/^site-(?:loss|cut)-(.*)/.exec(name)?.[1] ?? '') ?? [];
   const left = names.members.filter((member) => !gone.includes(member));
   const needsThirdSite = failed('writes-resume') && !isQuorum(left, names.members);
   // A third site makes a failover possible, which must then be safe too.
   const gainsFailover = needsThirdSite && gone.includes('pg1');
   const mayLoseWrites = failed('no-lost-writes') || gainsFailover;
-  const isUnflushed = name === 'postgres-crash' && settings.synchronous_commit === 'off';
+  // With as many synchronous standbys as the primary's site has nodes, one of them is elsewhere.
+  const siteSize = gone.includes('pg1')
+    ? gone.filter((one) => names.nodes.includes(one)).length
+    : 0;
+  const needsRemoteStandby =
+    !needsThirdSite &&
+    siteSize > Number(valueAt(file, `${DCS}.synchronous_node_count`) ?? 1) &&
+    (mayLoseWrites || (failed('writes-resume') && settings.synchronous_mode !== false));
+  return {
+    ...{ trial, name, settings, file, names, failed, siteSize },
+    ...{ needsThirdSite, gainsFailover, mayLoseWrites, needsRemoteStandby },
+    isStuck: name === 'patroni-hang' && failed('writes-resume') && wasReplaced(trial.record),
+  };
+}
 
-  if (mayLoseWrites || failed('writes-stop') || isUnflushed) {
-    const commit = placeOf('postgresql.parameters.synchronous_commit');
-    if (!waitsForStandby(settings)) yield { set: { [commit]: 'on' }, ...TERMS.waits };
-    if (settings.synchronous_mode === false) {
-      yield { set: { [`${DCS}.synchronous_mode`]: true }, ...TERMS.waits };
-    }
+type Case = ReturnType<typeof caseOf>;
+
+/** A node's own `postgresql` section overrides the dynamic one. */
+const placeIn = (file: Settings, path: string): string =>
+  valueAt(file, path) === undefined ? `${DCS}.${path}` : path;
+
+export function* remediesFor(
+  trial: Trial,
+  file: Settings,
+  names: Required<Names>,
+): Generator<Remedy> {
+  if (trial.lab === null) return;
+  const one = caseOf(trial, trial.lab.settings, file, names);
+  for (const kind of [forDurability, forFencing, forRejoin, forSlots, forSite, forDowntime]) {
+    yield* kind(one);
   }
-  const isStuck = name === 'patroni-hang' && failed('writes-resume') && wasReplaced(trial.record);
+}
+
+function* forDurability({ name, settings, file, failed, mayLoseWrites }: Case): Generator<Remedy> {
+  const isUnflushed = name === 'postgres-crash' && settings.synchronous_commit === 'off';
+  if (!mayLoseWrites && !failed('writes-stop') && !isUnflushed) return;
+  const commit = placeIn(file, 'postgresql.parameters.synchronous_commit');
+  if (!waitsForStandby(settings)) yield { set: { [commit]: 'on' }, ...TERMS.waits };
+  if (settings.synchronous_mode === false) {
+    yield { set: { [`${DCS}.synchronous_mode`]: true }, ...TERMS.waits };
+  }
+}
+
+function* forFencing({ name, settings, file, failed, isStuck }: Case): Generator<Remedy> {
+  const isUnsafe = failed('no-lost-writes') || failed('one-primary');
   const isUnfenced = (isUnsafe || isStuck) && name.endsWith('-hang') && settings.watchdog === 'off';
   // A pod has no watchdog device.
   if ((failed('one-primary') || isUnfenced) && !('kubernetes' in file)) {
@@ -171,38 +197,44 @@ export function* remediesFor(
   }
   const ttl = settings.loop_wait + 2 * settings.retry_timeout;
   if (isUnsafe && settings.ttl < ttl) yield { set: { [`${DCS}.ttl`]: ttl }, ...TERMS.ttl };
-  if (failed('replicas-rejoin') || (gainsFailover && !settings.use_pg_rewind)) {
-    const walMb = trial.walBytes / MB;
-    const keepsTooLittle = walMb > 0 && Number(settings.wal_keep_size) < 2 * walMb;
-    if (keepsTooLittle) {
-      const size = `${Math.max(WAL_KEEP_MB, 2 * walMb)}MB`;
-      yield { set: { [`${DCS}.postgresql.parameters.wal_keep_size`]: size }, ...TERMS.wal };
-    }
-    // Standbys that were only absent have nothing to rewind.
-    const needsRewind = name !== 'standby-loss';
-    if (needsRewind && !settings.use_pg_rewind) {
-      yield { set: { [placeOf('postgresql.use_pg_rewind')]: true }, ...TERMS.rewind };
-    } else if (needsRewind && !keepsTooLittle) {
-      const path = placeOf('postgresql.remove_data_directory_on_rewind_failure');
-      yield { set: { [path]: true }, ...TERMS.rebuild };
-    }
+}
+
+function* forRejoin({ trial, settings, file, failed, gainsFailover }: Case): Generator<Remedy> {
+  const staysOut = failed('replicas-rejoin') || (gainsFailover && !settings.use_pg_rewind);
+  const wasRebuilt = trial.checks.some(({ conditionIds }) => conditionIds?.includes('rebuild'));
+  if (!staysOut && !wasRebuilt) return;
+  const walMb = trial.walBytes / MB;
+  const keepsTooLittle = walMb > 0 && Number(settings.wal_keep_size) < 2 * walMb;
+  if (keepsTooLittle) {
+    const size = `${Math.max(WAL_KEEP_MB, 2 * walMb)}MB`;
+    yield { set: { [`${DCS}.postgresql.parameters.wal_keep_size`]: size }, ...TERMS.wal };
   }
+  // Standbys that were only absent have nothing to rewind.
+  if (trial.name === 'standby-loss') return;
+  if (!settings.use_pg_rewind) {
+    yield { set: { [placeIn(file, 'postgresql.use_pg_rewind')]: true }, ...TERMS.rewind };
+  } else if (staysOut && !keepsTooLittle) {
+    const path = placeIn(file, 'postgresql.remove_data_directory_on_rewind_failure');
+    yield { set: { [path]: true }, ...TERMS.rebuild };
+  }
+}
+
+function* forSlots({ file, failed }: Case): Generator<Remedy> {
   const level = `${DCS}.postgresql.parameters.wal_level`;
   if (failed('no-missed-changes') && valueAt(file, level) !== 'logical') {
     yield { set: { [level]: 'logical' }, ...TERMS.logical };
   }
-  // With as many synchronous standbys as the primary's site has nodes, one of them is elsewhere.
-  const count = gone.includes('pg1') ? gone.filter((one) => names.nodes.includes(one)).length : 0;
-  const needsRemoteStandby =
-    !needsThirdSite &&
-    count > Number(valueAt(file, `${DCS}.synchronous_node_count`) ?? 1) &&
-    (mayLoseWrites || (failed('writes-resume') && settings.synchronous_mode !== false));
-  if (needsRemoteStandby) {
-    yield { set: { [`${DCS}.synchronous_node_count`]: count }, ...TERMS.waits };
-  }
+}
+
+function* forSite({ needsRemoteStandby, siteSize }: Case): Generator<Remedy> {
+  if (!needsRemoteStandby) return;
+  yield { set: { [`${DCS}.synchronous_node_count`]: siteSize }, ...TERMS.waits };
+}
+
+function* forDowntime(one: Case): Generator<Remedy> {
+  const { name, settings, file, names, failed, isStuck, needsThirdSite, needsRemoteStandby } = one;
   const isStrictPair = settings.synchronous_mode_strict && names.nodes.length === 2;
   if (!failed('writes-resume') || (isStuck && !isStrictPair)) return;
-
   if (name === 'dcs-outage') {
     if (settings.failsafe_mode) return;
     yield { set: { [`${DCS}.failsafe_mode`]: true }, ...TERMS.failsafe };

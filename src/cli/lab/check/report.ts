@@ -5,7 +5,9 @@ import { seconds } from '../observe/record.ts';
 import { isUnknown, type Verdict, WRITE_EVERY_MS } from '../observe/verdict.ts';
 import { type Check, labelOf, type Result, versionsOf } from '../scenario/result.ts';
 import { type Advice, curedBy } from './advice.ts';
+import type { Warning } from './evidence.ts';
 import { countedIn, downtimeOf } from './findings.ts';
+import type { Mode } from './mode.ts';
 import type { Reading } from './reading.ts';
 import type { Trial } from './trial.ts';
 
@@ -22,6 +24,13 @@ export interface Report
   /** At most one: the combined change. */
   readonly advice: readonly (Advice & { readonly recommendedFor: readonly string[] })[];
   readonly notTested: readonly string[];
+  /** Null if the check ended before it had decided. */
+  readonly sandbox?: Mode | null;
+  readonly warnings?: readonly Warning[];
+  /** The IDs in `--accept`. */
+  readonly accepted?: readonly string[];
+  /** The keys that Patroni is not known to read. */
+  readonly unread?: readonly string[];
 }
 
 /** `defects` are the findings by reading that fail a result, whether it could be run or not. */
@@ -42,6 +51,7 @@ export function summaryOf({ error, failures, status }: Report): string {
   if (failures.length === 0) {
     return `reading found ${status === 'failed' ? 'a' : 'no'} defect, and no failure was run`;
   }
+  if (failures.every(isUnformed)) return 'the nodes do not form a cluster';
   const count = (wanted: Trial['status']) => failures.filter((one) => one.status === wanted).length;
   const { length } = failures.filter(({ isConditional }) => isConditional);
   return [
@@ -51,19 +61,56 @@ export function summaryOf({ error, failures, status }: Report): string {
   ].join('');
 }
 
-export const sentenceOf = ({ status, text }: Pick<Reading, 'status' | 'text'>): string =>
-  status === 'failed' ? text : `Only if ${text}.`;
+export const withId = ({ id, text }: Warning): string => `${text} [${id}]`;
+
+export const sentenceOf = ({
+  id,
+  status,
+  text,
+}: Pick<Reading, 'id' | 'status' | 'text'>): string =>
+  status === 'failed' ? text : withId({ id, text: `Only if ${text}.` });
+
+const isUnformed = ({ checks }: Trial): boolean => checks[0]?.text === 'cluster-forms';
+
+const asSentence = (part: string): string =>
+  `${part.replace(/^(?!pg\d)./, (c) => c.toUpperCase()).replace(/\.$/, '')}.`;
+
+/** The reasons that are not about one failure. Each is said once, however many runs it hit. */
+function commonReasonsOf(trials: readonly Trial[]): string[] {
+  const groups = new Map<string, { text: string; names: Set<string> }>();
+  for (const { name, error, verdict, checks } of trials) {
+    const unknown = checks.find(({ status }) => status === 'unknown');
+    const texts = [
+      ...(error === null ? [] : [`it could not be run: ${error}`]),
+      ...checks.flatMap((one) =>
+        verdict === null || one.text === 'commands-start' ? one.observed : [],
+      ),
+      ...(unknown === undefined ? [] : [`not everything could be judged: ${unknown.observed}`]),
+    ];
+    for (const text of texts) {
+      const kind = text.replace(/[\d.]+|(?<=too busy|did not form):.*/gs, '');
+      const group = groups.get(kind) ?? { text, names: new Set() };
+      groups.set(kind, group);
+      group.names.add(name);
+    }
+  }
+  return [...groups.values()].map(({ text, names }) => {
+    const isAll = names.size === trials.length && names.size > 1;
+    return `${isAll ? 'every failure' : [...names].join(', ')}: ${asSentence(text)}`;
+  });
+}
 
 /** What the run of one failure showed, if there is anything to say. */
 function outcomeOf(trial: Trial): string | null {
-  const { verdict, checks, error } = trial;
-  if (verdict === null) return `It could not be run: ${error}`;
-  const unknown = checks.find(({ status }) => status === 'unknown');
+  const { verdict, checks } = trial;
+  if (verdict === null) return null;
   const parts = checks.flatMap((check) => {
     const { text, status, labStatus = status, labObserved = check.observed } = check;
     const isStop =
       text === 'writes-resume-after-repair' && !trial.resumes && labStatus === 'passed';
-    if (labStatus !== 'failed' && !isStop) return [];
+    const isRebuild =
+      text === 'replicas-rejoin' && labStatus === 'passed' && trial.rebuilt.length > 0;
+    if (text === 'commands-start' || (labStatus !== 'failed' && !isStop && !isRebuild)) return [];
     const figure = figureOf({ ...check, status: labStatus }, verdict, trial);
     if (text === 'no-lost-writes') {
       return `${figure} acknowledged ${figure === '1' ? 'row was' : 'rows were'} lost`;
@@ -72,19 +119,17 @@ function outcomeOf(trial: Trial): string | null {
     // The further parts quote the nodes' logs, which the page and the JSON file show.
     return text === 'replicas-rejoin' ? labObserved.replace(/;.*/s, '') : labObserved;
   });
-  if (unknown !== undefined) parts.push(`not everything could be judged: ${unknown.observed}`);
-  const sentences = parts.map((part) => `${part.replace(/^(?!pg\d)./, (c) => c.toUpperCase())}.`);
-  return sentences.join(' ') || null;
+  return parts.map(asSentence).join(' ') || null;
 }
 
 /** The findings of the runs, and of the reading where it fails a result. */
-export function findingsOf({ readings, failures }: Report): string[] {
+export function findingsOf({ readings, failures, warnings = [] }: Report): string[] {
   const defects = readings.filter(({ status }) => status === 'failed').map(sentenceOf);
   const outcomes = failures.flatMap((trial) => {
     const outcome = outcomeOf(trial);
     return outcome === null ? [] : `${trial.name}: ${trial.description} ${outcome}`;
   });
-  return [...defects, ...outcomes];
+  return [...defects, ...commonReasonsOf(failures), ...outcomes, ...warnings.map(withId)];
 }
 
 /** The checks that each column shows. */
@@ -109,9 +154,10 @@ export interface Row {
 }
 
 /** The figure for one check, over all clients but the cancelling one. */
-function figureOf(check: Check, verdict: Verdict, { resumes, steps }: Trial): string {
+function figureOf(check: Check, verdict: Verdict, { resumes, steps, rebuilt }: Trial): string {
   const { text, labStatus: status = check.status } = check;
   if (status === 'unknown') return 'unknown';
+  if (text === 'replicas-rejoin' && status === 'passed' && rebuilt.length > 0) return 'rebuilt';
   if (/^(replicas-rejoin|no-missed-changes)$/.test(text)) return status === 'passed' ? 'yes' : 'no';
   const all = countedIn(verdict);
   if (text === 'no-lost-writes') {
@@ -156,9 +202,11 @@ export function tablesOf({ failures, advice: [advice] }: Pick<Report, 'failures'
     if (first === undefined || trial.verdict === null) {
       return { text: 'unknown', isBad: false, marks: [] };
     }
-    const texts = own.flatMap(({ defects = [], conditions = [] }) => [
+    const texts = own.flatMap(({ defects = [], conditions = [], conditionIds = [] }) => [
       ...defects,
-      ...conditions.map((text) => sentenceOf({ status: 'conditional', text })),
+      ...conditions.map((text, i) =>
+        sentenceOf({ id: conditionIds[i] ?? '', status: 'conditional', text }),
+      ),
     ]);
     return {
       text: figureOf(first, trial.verdict, trial),
@@ -170,7 +218,7 @@ export function tablesOf({ failures, advice: [advice] }: Pick<Report, 'failures'
     trial,
     cells: columns.map(([, pattern]) => cellOf(trial, pattern)),
   });
-  const before = failures.map(rowOf);
+  const before = failures.every(isUnformed) ? [] : failures.map(rowOf);
   const after = changed.sort((a, b) => place(a) - place(b)).map(rowOf);
   const notesIn = (trials: readonly Trial[]): string[] => [
     ...new Set(trials.flatMap((trial) => trial.checks.flatMap(({ notes = [] }) => notes))),
@@ -185,12 +233,17 @@ export function tablesOf({ failures, advice: [advice] }: Pick<Report, 'failures'
 /** Whether to make the change, and what remains with it. */
 export function recommendationOf({ failures, advice: [advice] }: Report): string[] {
   const cured = advice === undefined ? [] : curedBy(advice);
-  const isBad = ({ checks }: Trial) => checks.some((c) => (c.labStatus ?? c.status) === 'failed');
+  const isBad = ({ checks, verdict }: Trial) =>
+    verdict !== null && checks.some((c) => (c.labStatus ?? c.status) === 'failed');
   const uncured = failures.filter((trial) => isBad(trial) && !cured.includes(trial.name));
-  const remaining = [...(advice?.reruns ?? []), ...(advice?.priceRuns ?? [])].flatMap((trial) => {
-    const isOpen = isBad(trial) || trial.status === 'error';
-    return isOpen ? `With the change, ${trial.name}: ${outcomeOf(trial)}` : [];
+  const changed = [...(advice?.reruns ?? []), ...(advice?.priceRuns ?? [])];
+  const outcomes = changed.flatMap((trial) => {
+    const outcome = (isBad(trial) || trial.rebuilt.length > 0) && outcomeOf(trial);
+    return outcome ? `${trial.name}: ${outcome}` : [];
   });
+  const remaining = [...outcomes, ...commonReasonsOf(changed)].map(
+    (one) => `With the change, ${one}`,
+  );
   return [
     ...(cured.length > 0 ? [`The change is recommended for ${cured.join(', ')}.`] : []),
     ...(advice && cured.length === 0
@@ -240,12 +293,15 @@ export function textOf(report: Report): string {
   const { head, before, after, marks, notes } = tablesOf(report);
   const { lab, advice } = report;
   const last = `${labelOf(report)} ${report.name}: ${summaryOf(report)}`;
-  if (before.length === 0) return `${last}\n`;
+  if (report.failures.length === 0) return `${last}\n`;
+  if (before.length === 0) return `${listOf('Findings', findingsOf(report))}\n\n${last}\n`;
   const parts = [
+    report.sandbox?.isUsed === false && report.sandbox.text,
     listOf('Findings', findingsOf(report)),
     `${after.length > 0 ? 'As it is:\n' : ''}${textTable(head, before)}`,
     after.length > 0 && `With the change below:\n${textTable(head, after)}`,
     [...marks].map(([text, mark]) => `(${mark}) ${text}`).join('\n'),
+    listOf('Accepted', report.accepted ?? []),
     listOf('Notes', notes),
     listOf('Not tested', report.notTested),
     lab &&

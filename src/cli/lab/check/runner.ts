@@ -3,18 +3,22 @@
 import { isDeepStrictEqual } from 'node:util';
 import { errorMessage } from '../../../base/errors.ts';
 import type { Print } from '../cluster/lab.ts';
+import type { Blueprint } from '../sandbox/build.ts';
 import { labelOf } from '../scenario/result.ts';
 import type { Options } from '../scenario/scenario.ts';
 import { withLab } from '../scenario/temporary.ts';
-import type { Session } from '../session.ts';
 import type { Failure } from './failures.ts';
 import { type Demands, failedInLab } from './findings.ts';
+import { NotFormed } from './formation.ts';
+import { withSandbox } from './sandboxed.ts';
 import { hasRoom } from './strain.ts';
-import { runTrial, type Trial, unfinished } from './trial.ts';
+import { failedAt, runnerFor, type Trial, type TrialRunner, unfinished } from './trial.ts';
 
 export interface Job {
   /** Jobs with the same object can share a lab. */
   readonly options: Options;
+  /** Undefined without the sandbox. */
+  readonly blueprint: Blueprint | undefined;
   readonly demands: Demands;
   readonly failure: Failure;
   readonly label: string;
@@ -32,6 +36,8 @@ interface Setup {
 }
 
 const PROGRESS_MS = 30_000;
+const BUSY_RUNS_MAX = 2;
+const GAVE_UP = 'the check stopped, because the machine is too busy for even one lab';
 
 /** Safety: a second run must not hide the lost rows or the second primary of the first. */
 export const hidesFailure = (second: Trial, first: Trial): boolean =>
@@ -56,11 +62,17 @@ export class Runner {
   #queue: Job[] = [];
   #total = 0;
   #labsStarted = 0;
+  /** The latest runs in a row for which the machine was too busy, although no other lab ran. */
+  #busyRuns = 0;
   #labsMax: number;
 
   constructor(setup: Setup) {
     this.#setup = setup;
     this.#labsMax = setup.parallel;
+  }
+
+  get hasGivenUp(): boolean {
+    return this.#busyRuns >= BUSY_RUNS_MAX;
   }
 
   /** Resolves when each job has had its result and all labs have stopped. */
@@ -90,16 +102,18 @@ export class Runner {
       ![...this.#running.keys()].some((other) => other.options === options);
     let job = this.#take(isUnserved) ?? this.#take(() => true);
     if (job === undefined) return;
-    const { options } = job;
+    const { options, blueprint } = job;
     const logPrefix = `${base}.lab${++this.#labsStarted}.`;
     const logs = `${logPrefix}*.log`;
-    const work = async (session: Session): Promise<void> => {
+    const work = async (run: TrialRunner): Promise<void> => {
       this.#proven.add(options);
-      const fits = (next: Job): boolean =>
-        next.options === options &&
-        (!next.failure.needsFirstLeader || session.lab.probes.roleOf('pg1') === 'primary');
       while (job !== undefined) {
-        const trial = await runTrial(session, job.failure, job.demands, logs);
+        const [labsBefore, startedBefore] = [this.#labs.size, this.#labsStarted];
+        const { trial, isFirstLeader } = await run(job.failure, job.demands, logs);
+        const fits = (next: Job): boolean =>
+          next.options === options && (!next.failure.needsFirstLeader || isFirstLeader);
+        if (!trial.wasTooBusy) this.#busyRuns = 0;
+        else if (labsBefore <= 1 && startedBefore === this.#labsStarted) this.#busyRuns++;
         this.#finish(job, trial);
         const isUsable =
           hasRecovered(trial) && !job.failure.spoilsLab && this.#labs.size <= this.#labsMax;
@@ -108,13 +122,18 @@ export class Runner {
     };
     this.#say(`starting a lab for ${job.label}`);
     try {
-      await withLab(options, { logPrefix, print: () => undefined, signal }, work);
+      const around = { logPrefix, print: () => undefined, signal };
+      if (blueprint !== undefined) await withSandbox(options, blueprint, around, work);
+      else await withLab(options, around, (session) => work(runnerFor(session)));
     } catch (error) {
       if (job === undefined) this.#say(`cannot clean up a lab: ${errorMessage(error)}`);
       // Another lab with these options would not start either, unless one already has.
       const isDoomed = (next: Job) => next.options === options && !this.#proven.has(options);
+      const isOfFiles = error instanceof NotFormed && !this.#proven.has(options);
+      const failed =
+        isOfFiles && failedAt('cluster-forms', `the cluster did not form: ${error.message}`);
       for (; job !== undefined; job = this.#take(isDoomed)) {
-        this.#finish(job, unfinished(job.failure, errorMessage(error), logs));
+        this.#finish(job, { ...unfinished(job.failure, errorMessage(error), logs), ...failed });
       }
     }
   }
@@ -132,7 +151,12 @@ export class Runner {
     const result = first !== undefined && hidesFailure(trial, first) ? first : trial;
     job.onResult(result);
     if (trial.wasTooBusy) this.#labsMax = Math.min(this.#labsMax, Math.ceil(this.#labs.size / 2));
-    if (trial.wasTooBusy && first === undefined) {
+    if (this.hasGivenUp) {
+      for (const rest of this.#queue.splice(0).filter((one) => !this.#retried.has(one))) {
+        rest.onResult(unfinished(rest.failure, GAVE_UP, ''));
+      }
+      this.#say(GAVE_UP);
+    } else if (trial.wasTooBusy && first === undefined) {
       this.#retried.set(job, trial);
       this.#queue.push(job);
       this.#say(`the machine was too busy for ${job.label}, which runs once more`);

@@ -80,6 +80,20 @@ export function treatmentOf(given: string): Treatment | undefined {
 
 export const isDynamicKey = (key: string): boolean => treatmentOf(`${DCS}.${key}`) !== undefined;
 
+/** Words that are also common as labels, or as parameters of PostgreSQL. */
+const AMBIGUOUS =
+  /^(name|type|level|format|dir|hosts?|port|url|key|database|method|auth|username|password)$/;
+
+/** The path at which Patroni reads a setting or section, if it has only one. */
+export function placeOf(key: string): string | undefined {
+  if (key === 'pg_hba') return 'postgresql.pg_hba';
+  if (/^(use_slots|parameters)$/.test(key)) return `${DCS}.postgresql.${key}`;
+  const places = PATHS.map(({ path }) => path.split('.'))
+    .filter((keys) => keys.includes(key) && !keys.includes('ROLE') && !keys.includes('bin_name'))
+    .map((keys) => keys.slice(0, keys.indexOf(key) + 1).join('.'));
+  return new Set(places).size === 1 && !AMBIGUOUS.test(key) ? places[0] : undefined;
+}
+
 /** The paths in a file that the table lacks. */
 export function* unknownIn(settings: Settings, prefix = ''): Generator<string> {
   // Users name these themselves: tags, and methods of creating a cluster or a replica.

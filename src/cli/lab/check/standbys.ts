@@ -6,6 +6,7 @@
 import { type Print, until } from '../cluster/lab.ts';
 import { leaderOf, untilModesApply } from '../cluster/nodes.ts';
 import { startIfDown, stopProgram } from '../cluster/programs.ts';
+import { nodeNamed } from '../config/directory.ts';
 import type { Session } from '../session.ts';
 
 export async function preferLocalStandbys({ lab }: Session, print: Print): Promise<void> {
@@ -16,7 +17,9 @@ export async function preferLocalStandbys({ lab }: Session, print: Print): Promi
   const synchronous = () => lab.probes.query<{ name: string }>(leader, text);
   const wanted = Math.min((await synchronous()).length, lab.nodes.length - remote.length - 1);
   const obstacle = async (): Promise<string | null> => {
-    const { length } = (await synchronous()).filter(({ name }) => site.includes(name));
+    const { length } = (await synchronous()).filter(({ name }) =>
+      site.includes(nodeNamed(lab, name)),
+    );
     return length >= wanted ? null : `${length} of ${wanted} are synchronous`;
   };
   if ((await obstacle()) === null) return;

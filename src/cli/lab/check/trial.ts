@@ -3,8 +3,14 @@
 import { errorMessage } from '../../../base/errors.ts';
 import { type Lab, poll, sleep, until } from '../cluster/lab.ts';
 import { DIVERGED } from '../cluster/logs.ts';
-import { dynamicConfigOf, failoverMsOf, leaderOf, untilModesApply } from '../cluster/nodes.ts';
-import { configOf, valueAt } from '../config/directory.ts';
+import {
+  dynamicConfigOf,
+  failoverMsOf,
+  leaderOf,
+  REFUSED,
+  untilModesApply,
+} from '../cluster/nodes.ts';
+import { configOf, nameOf, valueAt } from '../config/directory.ts';
 import { isOn } from '../config/features.ts';
 import { parseStep } from '../faults/actions.ts';
 import { readFinal, settle } from '../observe/final.ts';
@@ -14,6 +20,7 @@ import { isUnknown, STALL_MS, type Verdict, verdictOf } from '../observe/verdict
 import { type Result, statusOf } from '../scenario/result.ts';
 import type { Session } from '../session.ts';
 import { Consumer } from './consumer.ts';
+import { recurringErrors, type Warning, watchEvidence } from './evidence.ts';
 import type { Failure } from './failures.ts';
 import { checksOf, type Demands, wasReplaced } from './findings.ts';
 import { preferLocalStandbys } from './standbys.ts';
@@ -31,7 +38,19 @@ export interface Trial extends Result {
   readonly walBytes: number;
   /** The paths of its lab's logs, as a pattern. */
   readonly logs: string;
+  /** The nodes that rejoined only as a new copy of the database. */
+  readonly rebuilt: readonly string[];
+  readonly warnings: readonly Warning[];
 }
+
+export interface Outcome {
+  readonly trial: Trial;
+  /** Whether pg1 is the primary afterwards. */
+  readonly isFirstLeader: boolean;
+}
+
+/** Runs a failure in one lab, in this process or in a sandbox. */
+export type TrialRunner = (failure: Failure, demands: Demands, logs: string) => Promise<Outcome>;
 
 /** For what Patroni's timing does not cover: timeouts of its REST calls, promotion and recovery. */
 const MARGIN_MS = 15_000;
@@ -44,9 +63,25 @@ export function unfinished({ name, description }: Failure, error: string, logs: 
     ...{ name, description, status: 'error', error, logs },
     ...{ startedAt: new Date().toISOString(), durationMs: 0, checks: [], steps: [] },
     ...{ lab: null, verdict: null, record: null, resumes: null, wasTooBusy: false },
-    ...{ isConditional: false, walBytes: 0 },
+    ...{ isConditional: false, walBytes: 0, rebuilt: [], warnings: [] },
   };
 }
+
+/** The result of files that fail before anything can be measured. */
+export const failedAt = (
+  text: string,
+  observed: string,
+): Pick<Trial, 'checks' | 'status' | 'error'> => ({
+  ...judged([{ line: 0, text, status: 'failed', observed }]),
+  error: null,
+});
+
+export const runnerFor =
+  (session: Session): TrialRunner =>
+  async (failure, demands, logs) => ({
+    trial: await runTrial(session, failure, demands, logs),
+    isFirstLeader: session.lab.probes.roleOf('pg1') === 'primary',
+  });
 
 /** The fields that follow from the checks. */
 export function judged(
@@ -57,7 +92,7 @@ export function judged(
   return { checks, status, isConditional: status === 'passed' && hasCondition };
 }
 
-export async function runTrial(
+async function runTrial(
   session: Session,
   failure: Failure,
   given: Demands,
@@ -66,7 +101,8 @@ export async function runTrial(
   const demands = { ...given, walBytes: failure.writesWal ? given.walBytes : 0 };
   const { walBytes, slots } = demands;
   const { lab, versions, changes } = session;
-  const base = unfinished(failure, '', logs);
+  const warnings: Warning[] = [];
+  const base = { ...unfinished(failure, '', logs), warnings };
   const steps: Result['steps'][number][] = [];
   let originMs = session.now();
   const now = (): number => session.now() - originMs;
@@ -85,12 +121,15 @@ export async function runTrial(
       await preferLocalStandbys(session, quiet);
     }
     await until(lab, quiet, 'a healthy cluster', () => whoCannotWrite(session, 0, lab.nodes));
+    if (demands.watchesHealthy) warnings.push(...(await recurringErrors(lab)));
+    const readEvidence = watchEvidence(lab);
     const [settings, leader] = [await readEffective(lab), leaderOf(lab)];
     originMs = session.now();
     // Every client needs rows to lose.
     await Promise.all([sleep(lab, STALL_MS), monitor.time(lab.probes.query(leader, 'select'))]);
     const missingWal = walBytes > 0 ? watchMissingWal(lab) : () => undefined;
-    const isSync = (node: string) => Number(settings.synchronous_standby_names.includes(node));
+    const synchronous: string[] = settings.synchronous_standby_names.match(/[^\s",()]+/g) ?? [];
+    const isSync = (node: string) => Number(synchronous.includes(nameOf(lab, node)));
     const standbys = lab.nodes
       .filter((node) => node !== leader)
       .sort((a, b) => isSync(b) - isSync(a));
@@ -117,10 +156,11 @@ export async function runTrial(
     const isFailover = failure.course === 'failover' || wasReplaced(record);
     const consumed = await consumer?.finding(keptIn(record, verdict), isFailover);
     const strain = monitor.problem();
-    const seen = { record, verdict, resumes };
+    const evidence = readEvidence();
+    const seen = { record, verdict, resumes, rebuilt: evidence.rebuilt.map(({ node }) => node) };
     const checks = checksOf({
       ...{ ...seen, failure, demands, settings, changes, struckMs, repairedMs, strain },
-      ...{ consumed, missingWal: missingWal() },
+      ...{ consumed, evidence, missingWal: missingWal() },
     });
     return {
       ...{ ...base, ...seen, ...judged(checks), error: null, steps, walBytes },
@@ -130,7 +170,10 @@ export async function runTrial(
     const strain = monitor.problem();
     const error = errorMessage(cause) + (strain === null ? '' : `; ${strain}`);
     const record = excerptOf(session.record, originMs);
-    return { ...base, error, steps, record, durationMs: now(), wasTooBusy: strain !== null };
+    // In a sandbox, the nodes call each other with the user's own addresses and credentials.
+    const isRefused = lab.sandbox !== undefined && strain === null && error.startsWith(REFUSED);
+    const ending = isRefused ? failedAt('switchover-starts', error) : { error };
+    return { ...base, ...ending, steps, record, durationMs: now(), wasTooBusy: strain !== null };
   }
 }
 

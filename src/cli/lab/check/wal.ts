@@ -1,9 +1,9 @@
 /** Gives an idle lab the WAL of a busy database, which decides whether a node can rejoin. */
 
-import { readFileSync } from 'node:fs';
 import { type Lab, poll, until } from '../cluster/lab.ts';
+import { followLog } from '../cluster/logs.ts';
 import { leaderOf } from '../cluster/nodes.ts';
-import { labError, loginOf, logsOf } from '../config/directory.ts';
+import { labError, loginOf } from '../config/directory.ts';
 import { Connection } from '../observe/sql.ts';
 
 export const MB = 2 ** 20;
@@ -75,10 +75,6 @@ export async function writeWalDuring(lab: Lab, bytes: number): Promise<void> {
 
 /** The returned function quotes the first error about missing WAL that a node has logged since. */
 export function watchMissingWal(lab: Lab): () => string | undefined {
-  const logs = lab.nodes.flatMap((node) => logsOf(lab, node));
-  const starts = logs.map((log) => readFileSync(log).length);
-  return () =>
-    logs
-      .map((log, i) => MISSING.exec(readFileSync(log).toString('utf8', starts[i]))?.[0])
-      .find(Boolean);
+  const logs = lab.nodes.map((node) => followLog(lab, node));
+  return () => logs.map((read) => MISSING.exec(read().join('\n'))?.[0]).find(Boolean);
 }

@@ -31,7 +31,8 @@ export function startHaproxy(lab: Lab): Promise<void> {
 function configFile(lab: Directory): string {
   const servers = lab.nodes.map((node) => {
     const { postgresql, restapi } = configOf(lab, node);
-    const check = `check port ${restapi.connect_address.split(':').at(-1)}`;
+    const [, host = '', port] = /^(.*):(\d+)$/.exec(restapi.connect_address) ?? [];
+    const check = `check port ${port}${postgresql.connect_address.startsWith(`${host}:`) ? '' : ` addr ${host}`}`;
     const tls = restapi.certfile ? ' check-ssl verify none' : '';
     return `  server ${node} ${postgresql.connect_address} ${check}${tls}\n`;
   });

@@ -22,7 +22,24 @@ export interface Programs {
   readonly user: User | null;
 }
 
+export type CommandLine = readonly [string, ...string[]];
+
+/** What differs in a lab whose nodes have machines of their own. */
+export interface Sandbox {
+  /** The path of Patroni's file on each machine. */
+  readonly configFile: string;
+  /** With `tellsPid`, it writes the program's PID to descriptor 3, as `Processes.start` reads it. */
+  commandOn(node: string, command: readonly string[], tellsPid?: boolean): CommandLine;
+  /** The members that fail with the node's machine. */
+  membersOn(node: string): readonly string[];
+  /** The client URLs that a member advertises. */
+  urlsOf(member: string): readonly string[];
+  /** Connects the machines and prepares etcd for them, once it runs. */
+  open(lab: Lab): Promise<void>;
+}
+
 export interface Lab extends Directory, Programs {
+  readonly sandbox: Sandbox | undefined;
   readonly processes: Processes;
   readonly links: Links;
   readonly timeline: Timeline;
@@ -40,6 +57,12 @@ const POLL_MS = 200;
 const REPORT_MS = 10_000;
 /** Cloning an empty database takes seconds, and a failover as long as `ttl`. */
 export const WAIT_MS_MAX = 180_000;
+
+/** The node or member, and all else on its machine. */
+export const machineOf = ({ sandbox }: Lab, name: string): string[] => [
+  name,
+  ...(sandbox?.membersOn(name) ?? []),
+];
 
 export function oneOf(names: readonly string[], name: string | undefined): string {
   if (name !== undefined && names.includes(name)) return name;

@@ -33,16 +33,23 @@ const LOOPBACK = /^(127\.0\.0\.1|localhost):(\d+)$/;
 /** A standby's startup packet and the body of POST /failsafe name their node. */
 const nodeCalling: CallerOf = (head) => /(?:application_name\0|"name": ?")(pg\d+)/.exec(head)?.[1];
 
+/** A sandbox puts all ports behind `peers` itself, and has other client URLs for the members. */
+interface Sandbox {
+  urlsOf(member: string): readonly string[];
+}
+
 /** Faults on a link outlast restarts of its programs. */
 export class Links {
   readonly peers = new PeerProxy();
   readonly #lab: Directory;
+  readonly #sandbox: Sandbox | undefined;
   readonly #dcs = new Map<string, DcsLink[]>();
   readonly #env = new Map<string, Record<string, string>>();
   /** The nodes and members whose ports are behind `peers`. */
   readonly #proxied = new Set<string>();
 
-  constructor(lab: Directory) {
+  constructor(lab: Directory, sandbox?: Sandbox) {
+    this.#sandbox = sandbox;
     this.#lab = lab;
   }
 
@@ -69,14 +76,19 @@ export class Links {
   }
 
   isProxied(name: string): boolean {
-    return this.#proxied.has(name);
+    return this.#sandbox !== undefined || this.#proxied.has(name);
   }
 
   memberFile(member: string): string {
     if (!this.isProxied(member)) return fileOf(this.#lab, member);
     const port = this.#peerPortOf(member) + PROXY_PORT_OFFSET;
     const config = memberConfigOf(this.#lab, member);
-    const text = yaml().stringify({ ...config, 'listen-peer-urls': `http://127.0.0.1:${port}` });
+    const urls = this.#sandbox && { 'advertise-client-urls': this.#sandbox.urlsOf(member).join() };
+    const text = yaml().stringify({
+      ...config,
+      ...urls,
+      'listen-peer-urls': `http://127.0.0.1:${port}`,
+    });
     const file = fileOf(this.#lab, `${member}.proxied`);
     const head = `# Written at each start from ${member}.yml. A proxy has the advertised port.`;
     writeFileSync(file, `${head}\n${text}`, { mode: 0o600 });

@@ -1,12 +1,14 @@
 /** Finds the cause of a problem in the logs of a lab's programs, and keeps copies of them. */
 
-import { closeSync, existsSync, fstatSync, openSync, readSync } from 'node:fs';
+import { closeSync, existsSync, fstatSync, openSync, readSync, statSync } from 'node:fs';
 import { copyFile, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { type Directory, logsOf } from '../config/directory.ts';
 import { decisionIn } from '../observe/timeline.ts';
 
 const TAIL_BYTES = 64 * 1024;
+const FOLLOWED_BYTES_MAX = 32 * 1024 * 1024;
+const ERROR_LENGTH_MAX = 300;
 const LOG_LINES_SHOWN = 15;
 /** Enough to reach past Patroni's tracebacks and its output of pg_controldata. */
 const LOG_LINES_SEARCHED = 150;
@@ -15,17 +17,45 @@ const LOG_LINES_SEARCHED = 150;
 export const DIVERGED = /forked off|is not a child of|is not in this server's history/;
 const ERROR =
   /(?:FATAL|PANIC): {2}(.*)|((?:initdb|pg_rewind|pg_basebackup): (?:error|fatal|unrec).*)/;
+/** A message of Patroni or of a query, or the last line of a traceback. */
+const OTHER_ERROR = /\b(?:ERROR|CRITICAL): +(.+)|^([\w.]*(?:Error|Exception|Failed)\b.*)/;
 /** These errors accompany every start, shutdown and client that disconnects. */
 const ROUTINE = /^(the database system is|terminating |connection to client lost)/;
 
-function tail(path: string): string[] {
+/** The lines from the offset `from` on, within the last `bytesMax`. */
+function linesOf(path: string, from: number, bytesMax: number): string[] {
   if (!existsSync(path)) return [];
   const file = openSync(path, 'r');
-  const buffer = Buffer.alloc(TAIL_BYTES);
-  const position = Math.max(fstatSync(file).size - TAIL_BYTES, 0);
+  const { size } = fstatSync(file);
+  const position = Math.max(size - bytesMax, from);
+  const buffer = Buffer.alloc(Math.max(size - position, 1));
   const length = readSync(file, buffer, { position });
   closeSync(file);
-  return buffer.toString('utf8', 0, length).trimEnd().split('\n').slice(-LOG_LINES_SEARCHED);
+  return buffer.toString('utf8', 0, length).trimEnd().split('\n');
+}
+
+const tail = (path: string): string[] => linesOf(path, 0, TAIL_BYTES).slice(-LOG_LINES_SEARCHED);
+
+/** The returned function reads what the node has logged from the offset `from`, or from now, on. */
+export function followLog(lab: Directory, node: string, from?: number): () => string[] {
+  const logs = logsOf(lab, node).map((path) => {
+    return { path, offset: from ?? statSync(path, { throwIfNoEntry: false })?.size ?? 0 };
+  });
+  return () => logs.flatMap(({ path, offset }) => linesOf(path, offset, FOLLOWED_BYTES_MAX));
+}
+
+/** The errors of Patroni, PostgreSQL and their tools, with the latest last. Numbers are ignored. */
+export function errorsIn(lines: readonly string[]) {
+  const errors = new Map<string, { kind: string; text: string; count: number }>();
+  for (const line of lines) {
+    const text = (ERROR.exec(line) ?? OTHER_ERROR.exec(line))?.slice(1).find(Boolean);
+    if (text === undefined || ROUTINE.test(text)) continue;
+    const kind = text.replace(/(0x)?[\da-f]*\d[\da-f]*/gi, '');
+    const count = (errors.get(kind)?.count ?? 0) + 1;
+    errors.delete(kind);
+    errors.set(kind, { kind, text: text.slice(0, ERROR_LENGTH_MAX), count });
+  }
+  return [...errors.values()];
 }
 
 /** The last error of PostgreSQL or its tools, unless the server has recovered since. */
@@ -36,10 +66,11 @@ export function postgresErrorIn(lines: readonly string[]): string | undefined {
   const recent = lines.slice(recovered + 1);
   const errors = recent.map((line) => ERROR.exec(line)?.slice(1).find(Boolean));
   const error = errors.findLast((text) => text !== undefined && !ROUTINE.test(text));
-  if (!error?.endsWith('contains errors')) return error;
+  if (!/contains errors$|^could not (load \S*hba|create any)/.test(error ?? '')) return error;
   // The line before it names the setting.
   const details = recent.slice(0, errors.lastIndexOf(error));
-  return details.map((line) => /LOG: {2}(.*)/.exec(line)?.[1]).findLast(Boolean) ?? error;
+  const detail = details.map((line) => /LOG: {2}(.*)/.exec(line)?.[1]).findLast(Boolean);
+  return error?.startsWith('could not') && detail ? `${error}: ${detail}` : (detail ?? error);
 }
 
 /** PostgreSQL's own reason if it gave one, and otherwise the end of the log. */

@@ -5,7 +5,15 @@ import { resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { normalizePem } from '../../../config/pem.ts';
 import { yaml } from '../../../config/yaml.ts';
-import { appliedConfigOf, configOf, fileOf, labError, valueAt } from '../config/directory.ts';
+import {
+  appliedConfigOf,
+  configOf,
+  fileOf,
+  labError,
+  nameOf,
+  nodeNamed,
+  valueAt,
+} from '../config/directory.ts';
 import { isOn, synchronousModeOf } from '../config/features.ts';
 import { type FaultSpan, seconds } from '../observe/record.ts';
 import { getJson } from './http.ts';
@@ -17,6 +25,8 @@ import { run, startIfDown, stopProgram } from './programs.ts';
 
 const PATRONICTL_MS_MAX = 60_000;
 const RESPONSE_MS_MAX = 10_000;
+
+export const REFUSED = 'Patroni refused the switchover';
 
 /** Names that are resolved when an action runs. */
 export const ROLE_NAMES = ['leader', 'replica', 'sync'];
@@ -39,7 +49,14 @@ async function patronictl(lab: Lab, print: Print, ...args: string[]): Promise<st
   const { folder: cwd, end } = lab;
   const options = { cwd, ...asUser(null), timeout: PATRONICTL_MS_MAX, signal: end.signal };
   const what = `patronictl ${args[0]}`;
-  const work = run(lab.patronictl, ['-c', fileOf(lab, 'pg1'), ...args], options).then(
+  const command = [
+    lab.patronictl,
+    '-c',
+    lab.sandbox?.configFile ?? fileOf(lab, 'pg1'),
+    ...args,
+  ] as const;
+  const [program, ...all] = lab.sandbox?.commandOn(leaderOf(lab), command) ?? command;
+  const work = run(program, all, options).then(
     ({ stdout }) => stdout,
     ({ stderr, message, killed }: Error & { stderr?: string; killed?: boolean }) => {
       end.signal.throwIfAborted();
@@ -64,7 +81,8 @@ function get<Body>(lab: Lab, node: string, path: string): Promise<Body> {
 }
 
 async function membersOf(lab: Lab, leader: string): Promise<readonly Member[]> {
-  return (await get<{ members: Member[] }>(lab, leader, '/cluster')).members;
+  const { members } = await get<{ members: Member[] }>(lab, leader, '/cluster');
+  return members.map((member) => ({ ...member, name: nodeNamed(lab, member.name) }));
 }
 
 export const describeNode = (lab: Lab, node: string): string =>
@@ -111,7 +129,8 @@ export async function resolveName(lab: Lab, name: string): Promise<string> {
     `select application_name as name from pg_stat_replication
     where sync_state in ('sync', 'quorum')`,
   );
-  const isStandby = (node: string): boolean => rows.some((row) => row.name === node);
+  const isStandby = (node: string): boolean =>
+    rows.some((row) => nodeNamed(lab, row.name) === node);
   const found =
     name === 'sync'
       ? replicas.find(isStandby)
@@ -137,10 +156,17 @@ export async function switchover(lab: Lab, print: Print, name?: string): Promise
   const candidate = name ?? (await candidateOf(lab, print));
   const sinceMs = performance.now();
   lab.timeline.action(`switchover to ${candidate}`);
-  const output = await patronictl(lab, print, 'switchover', '--candidate', candidate, '--force');
+  const output = await patronictl(
+    lab,
+    print,
+    'switchover',
+    '--candidate',
+    nameOf(lab, candidate),
+    '--force',
+  );
   // patronictl exits with 0 after a refusal. "Status unknown" only means that it takes longer.
   const refusal = /failed, details: (?!.*status unknown)(.*)/.exec(output)?.[1];
-  if (refusal !== undefined) throw labError(`Patroni refused the switchover: ${refusal}`);
+  if (refusal !== undefined) throw labError(`${REFUSED}: ${refusal}`);
   await until(lab, print, `${candidate} to become the leader`, () => whyNotLeader(lab, candidate));
   print(`${candidate} is the leader after ${secondsSince(sinceMs)}\n`);
 }
@@ -227,7 +253,8 @@ export async function untilModesApply(
     await until(lab, print, 'failsafe_mode, which needs Patroni 3', async () => {
       for (const node of nodes) {
         const known = await get<object>(lab, node, '/failsafe');
-        if (!nodes.every((name) => name in known)) return `${node} does not know all nodes yet`;
+        if (!nodes.every((name) => nameOf(lab, name) in known))
+          return `${node} does not know all nodes yet`;
       }
       return null;
     });

@@ -1,5 +1,5 @@
 /**
- * Loopback proxies in front of the ports at which a lab's programs call each other. All callers
+ * Proxies in front of the ports at which a lab's programs call each other. On loopback all callers
  * have the same address, so the proxy learns from a connection's first bytes who opened it.
  */
 
@@ -11,6 +11,15 @@ import { Flow, type Shape } from './flow.ts';
 const HEAD_BYTES_MAX = 4096;
 /** Limit: callers keep opening connections. TCP would also give up on them. */
 const HELD_MS_MAX = 60_000;
+
+/** An SSLRequest and then a handshake, or a direct one. Such a connection may be for replication. */
+const POSTGRES_TLS = '\0\0\0\x08\x04\xd2\x16\x2f\x16';
+const POSTGRES_ALPN = '\0\x0b\x0apostgresql';
+
+interface Address {
+  readonly host: string;
+  readonly port: number;
+}
 
 /** The caller's name, if these first bytes of its connection show it. */
 export type CallerOf = (head: string) => string | undefined;
@@ -45,14 +54,25 @@ export class PeerProxy {
   readonly #servers: Server[] = [];
   readonly #connections = new Set<Connection>();
 
-  async forward(to: string, port: number, target: number, callerOf: CallerOf): Promise<void> {
-    const server = createServer({ noDelay: true }, (client) => {
+  forward(to: string, port: number, target: number, callerOf: CallerOf): Promise<void> {
+    return this.#listen({ host: '127.0.0.1', port }, (client) => {
       const server = connect({ host: '127.0.0.1', port: target, noDelay: true });
-      this.#join(to, client, server, callerOf);
+      this.#join({ from: undefined, to }, client, server, callerOf);
     });
-    await once(server.listen(port, '127.0.0.1'), 'listening');
-    // A failed accept affects one connection, which its client retries.
-    this.#servers.push(server.on('error', () => undefined));
+  }
+
+  /** For callers with addresses of their own. `dial` names the caller and says how to go on. */
+  intercept(
+    to: string,
+    at: Address,
+    dial: (address: string) => Address & { readonly from: string; readonly localAddress?: string },
+  ): Promise<void> {
+    return this.#listen(at, (client) => {
+      if (client.remoteAddress === undefined) return void client.destroy();
+      const { from, ...target } = dial(client.remoteAddress);
+      const server = connect({ ...target, noDelay: true });
+      this.#join({ from, to }, client, server, () => from);
+    });
   }
 
   /** Connections from and to `name` stay open, but nothing arrives. */
@@ -65,9 +85,9 @@ export class PeerProxy {
     return this.#rules.add(rule);
   }
 
-  /** The route of the connection that its server sees coming from `port`. */
-  routeAt(port: number): Readonly<Route> | undefined {
-    return [...this.#connections].find(({ server }) => server.localPort === port);
+  /** The route of the connection that `to` sees coming from `port`. */
+  routeAt(to: string, port: number): Readonly<Route> | undefined {
+    return [...this.#connections].find((one) => one.to === to && one.server.localPort === port);
   }
 
   /** WAL that a fault has kept back counts as unsent, so it dies with its sender. */
@@ -86,18 +106,28 @@ export class PeerProxy {
     for (const connection of this.#connections) this.#destroy(connection);
   }
 
-  #join(to: string, client: Socket, server: Socket, callerOf: CallerOf): void {
+  async #listen({ host, port }: Address, accept: (client: Socket) => void): Promise<void> {
+    const server = createServer({ noDelay: true }, accept);
+    await once(server.listen(port, host), 'listening');
+    // A failed accept affects one connection, which its client retries.
+    this.#servers.push(server.on('error', () => undefined));
+  }
+
+  #join(route: Pick<Route, 'from' | 'to'>, client: Socket, server: Socket, callerOf: CallerOf) {
     let head = '';
     // This listener precedes that of the flow, which needs the route.
     client.on('data', (chunk: Buffer) => {
-      if (connection.from !== undefined || head.length >= HEAD_BYTES_MAX) return;
+      if (connection.isReplication || head.length >= HEAD_BYTES_MAX) return;
       head += chunk.toString('latin1', 0, HEAD_BYTES_MAX);
-      connection.from = callerOf(head);
-      connection.isReplication = head.includes('\0replication\0');
+      connection.from ??= callerOf(head);
+      connection.isReplication =
+        head.includes('\0replication\0') ||
+        head.includes(POSTGRES_TLS) ||
+        head.includes(POSTGRES_ALPN);
       this.#update(connection);
     });
     const connection: Connection = {
-      ...{ to, from: undefined, isReplication: false, client, server, heldTimer: null },
+      ...{ ...route, isReplication: false, client, server, heldTimer: null },
       initialRules: this.#rules.active.map(({ rule }) => rule),
       requests: new Flow(client, server, () => this.#shapeOf(connection, true)),
       responses: new Flow(server, client, () => this.#shapeOf(connection, false)),

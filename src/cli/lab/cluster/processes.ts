@@ -7,6 +7,8 @@ import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process'
 import { once } from 'node:events';
 import { closeSync, openSync } from 'node:fs';
 import { join } from 'node:path';
+import type { Readable } from 'node:stream';
+import { text } from 'node:stream/consumers';
 import { setTimeout } from 'node:timers/promises';
 
 /** The account for PostgreSQL, which refuses to run as root. Null stands for the current user. */
@@ -47,6 +49,7 @@ export class Processes {
   readonly #started = new Set<string>();
   /** The children that the lab has signalled to exit. */
   readonly #expected = new WeakSet<ChildProcess>();
+  readonly #wrapped = new WeakMap<ChildProcess, number>();
   readonly #adopted = new Set<Adopted>();
   readonly #onLost: (name: string) => void;
   #guard: ChildProcess | undefined;
@@ -66,7 +69,8 @@ export class Processes {
   }
 
   pidOf(name: string): number | undefined {
-    return this.#running.get(name)?.pid;
+    const child = this.#running.get(name);
+    return child && (this.#wrapped.get(child) ?? child.pid);
   }
 
   /** Whether it runs and is not frozen. */
@@ -75,11 +79,13 @@ export class Processes {
     return pid !== undefined && !this.frozenOf(name).includes(pid);
   }
 
+  /** With `isWrapped`, the command is bubblewrap, whose child is the program that gets signals. */
   async start(
     name: string,
     [file, ...args]: readonly [string, ...string[]],
     user: User | null,
     env: Readonly<Record<string, string>> = {},
+    isWrapped = false,
   ): Promise<void> {
     const log = openSync(join(this.#folder, `${name}.log`), 'a', 0o600);
     const account = asUser(user);
@@ -87,7 +93,7 @@ export class Processes {
       // A terminal's Ctrl-C is for the lab, which stops its programs in order.
       detached: true,
       cwd: this.#folder,
-      stdio: ['ignore', log, log],
+      stdio: ['ignore', log, log, isWrapped ? 'pipe' : 'ignore'],
       ...account,
       env: { ...account.env, ...env },
     });
@@ -103,6 +109,9 @@ export class Processes {
       this.#tellGuard();
       if (!this.#expected.has(child)) this.#onLost(name);
     });
+    const info = isWrapped ? await text(child.stdio[3] as Readable) : '';
+    const pid = /"child-pid": *(\d+)/.exec(info)?.[1];
+    if (pid !== undefined) this.#wrapped.set(child, Number(pid));
   }
 
   async end(name: string, signal: 'SIGTERM' | 'SIGKILL'): Promise<void> {
@@ -110,7 +119,7 @@ export class Processes {
     if (child === undefined) return;
     this.#expected.add(child);
     const ended = once(child, 'exit');
-    child.kill(signal);
+    signalAll([this.pidOf(name) ?? []].flat(), signal);
     const isSlow = await Promise.race([
       ended.then(() => false),
       setTimeout(STOP_MS_MAX, true, { ref: false }),

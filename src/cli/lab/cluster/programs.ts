@@ -1,12 +1,12 @@
 /** Starts and stops a lab's nodes and members, and finds their processes. */
 
 import { type ExecFileOptions, execFile } from 'node:child_process';
-import { readFileSync } from 'node:fs';
+import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { isProgramMissing } from '../../../platform/child.ts';
 import { configOf, dataDirOf, fileOf, labError } from '../config/directory.ts';
-import type { Lab } from './lab.ts';
+import { type Lab, until } from './lab.ts';
 import { asUser, signalAll } from './processes.ts';
 
 const TOOL_MS_MAX = 60_000;
@@ -26,6 +26,8 @@ export async function startProgram(lab: Lab, name: string): Promise<void> {
   if (lab.processes.has(name)) throw labError(`${name} is already running`);
   if (lab.nodes.includes(name)) {
     await lab.watchdogs.attach(lab, name, lab.user);
+    const confined = lab.sandbox?.commandOn(name, [lab.patroni, lab.sandbox.configFile], true);
+    if (confined !== undefined) return lab.processes.start(name, confined, null, {}, true);
     const command = [lab.patroni, fileOf(lab, name)] as const;
     return lab.processes.start(name, command, lab.user, lab.links.envOf(name));
   }
@@ -49,7 +51,8 @@ export async function stopProgram(
   lab.watchdogs.disarm(name);
   if (signal === 'SIGKILL') signalAll(frozen, signal);
   // A killed Patroni leaves its PostgreSQL running.
-  if (lab.nodes.includes(name) && postmasterOf(lab, name) !== null) {
+  if (lab.sandbox !== undefined) await killMachine(lab, name);
+  else if (lab.nodes.includes(name) && postmasterOf(lab, name) !== null) {
     const args = ['stop', '-m', 'immediate', '-D', dataDirOf(lab, name)];
     const options = { cwd: lab.folder, timeout: TOOL_MS_MAX, ...asUser(lab.user) };
     // It fails if PostgreSQL has crashed and left its PID file.
@@ -57,6 +60,27 @@ export async function stopProgram(
   }
   lab.links.peers.discardWalOf(name);
   lab.processes.release(name);
+}
+
+/** Kills all that runs on a node's machine, such as the commands that PostgreSQL has started. */
+async function killMachine(lab: Lab, name: string): Promise<void> {
+  if (!lab.nodes.includes(name)) return;
+  const disk = statSync(join(lab.folder, name));
+  const isOnMachine = (pid: number): boolean => {
+    try {
+      const root = statSync(`/proc/${pid}/root`);
+      return root.ino === disk.ino && root.dev === disk.dev;
+    } catch {
+      // It has exited.
+      return false;
+    }
+  };
+  const obstacle = (): string | null => {
+    const pids = readdirSync('/proc').map(Number).filter(isOnMachine);
+    signalAll(pids, 'SIGKILL');
+    return pids.length === 0 ? null : `process ${pids[0]} is still running`;
+  };
+  await until(lab, () => undefined, `${name} to stop`, obstacle, TOOL_MS_MAX);
 }
 
 /** The PID in postmaster.pid, which may be stale. */
@@ -94,7 +118,8 @@ export async function processTable(): Promise<Process[]> {
 export async function postgresPids(lab: Lab, node: string): Promise<number[]> {
   const postmaster = postmasterOf(lab, node);
   const table = await processTable();
-  const { data_dir: dataDir } = configOf(lab, node).postgresql;
+  // A sandbox has no foreign process that could have a stale PID, and the path differs inside it.
+  const dataDir = lab.sandbox ? '' : configOf(lab, node).postgresql.data_dir;
   const own = table.find(({ pid, command }) => pid === postmaster && command.includes(dataDir));
   if (own === undefined) return [];
   return [own, ...table.filter(({ parent }) => parent === own.pid)].map(({ pid }) => pid);

@@ -37,7 +37,7 @@ import {
   UserConfig,
 } from '../config/user-config.ts';
 import { findHaproxy } from './haproxy.ts';
-import type { Lab, Print, Programs } from './lab.ts';
+import type { Lab, Print, Programs, Sandbox } from './lab.ts';
 import { asUser, type User } from './processes.ts';
 import { run } from './programs.ts';
 
@@ -50,7 +50,10 @@ const TOOL_MS_MAX = 120_000;
 /** A hash of the user's configuration that the lab was created from. */
 const DIGEST = 'config.sha256';
 
+type Options = Omit<LabOptions, 'dir'>;
+
 export interface Prepared {
+  readonly sandbox?: Sandbox;
   readonly directory: Directory;
   readonly programs: Programs;
   readonly versions: Lab['versions'];
@@ -77,12 +80,7 @@ export async function prepare(options: LabOptions, print: Print): Promise<Prepar
   if (options.haproxy) findHaproxy();
   const own = existing === null ? undefined : configOf(existing, 'pg1').postgresql.bin_dir;
   const programs = findPrograms(options, own);
-  const [patroni, postgres, etcd] = await Promise.all([
-    versionOf('Patroni', programs.patroni, programs.user),
-    versionOf('PostgreSQL', join(programs.binDir, 'postgres'), programs.user),
-    describeEtcd(options, programs.etcd[0]),
-  ]);
-  const common = { programs, sites, isNew, versions: { patroni, postgres, etcd } };
+  const common = { programs, sites, isNew, versions: await versionsOf(options, programs) };
   if (existing !== null) {
     print(`Using the existing lab in ${folder}\n`);
     return { ...common, directory: existing, changes: [], releasePorts: () => undefined };
@@ -90,7 +88,10 @@ export async function prepare(options: LabOptions, print: Print): Promise<Prepar
   if (existsSync(folder) && readdirSync(folder).length > 0) {
     throw labError(`${folder} is not empty and is not a lab: choose another --dir`);
   }
-  const config = new UserConfig(options, await inspectMachine(programs.binDir, postgres));
+  const config = new UserConfig(
+    options,
+    await inspectMachine(programs.binDir, common.versions.postgres),
+  );
   const { nodes = 3, members = 3, tls: isTls = false } = options;
   const ranges = options.spreadPorts ? rangesOf(SPREAD, folder) : rangesOf(USUAL);
   const { firstPort, releasePorts } = await freePorts(ranges, { nodes, members });
@@ -133,7 +134,7 @@ function postgresUser(): User | null {
   return { uid: Number(uid), gid: Number(gid), home };
 }
 
-function findPrograms({ patroni, postgresBin, etcd }: LabOptions, binDir?: string): Programs {
+export function findPrograms({ patroni, postgresBin, etcd }: Options, binDir?: string): Programs {
   const path = patroni?.includes('/') ? resolve(patroni) : undefined;
   const [node = '', self = ''] = process.argv;
   return {
@@ -157,6 +158,15 @@ export function postgresPrograms(): string {
   return dirname(realpathSync(postgres));
 }
 
+export async function versionsOf(options: Options, programs: Programs): Promise<Lab['versions']> {
+  const [patroni, postgres, etcd] = await Promise.all([
+    versionOf('Patroni', programs.patroni, programs.user),
+    versionOf('PostgreSQL', join(programs.binDir, 'postgres'), programs.user),
+    describeEtcd(options, programs.etcd[0]),
+  ]);
+  return { patroni, postgres, etcd };
+}
+
 async function versionOf(what: string, program: string, user: User | null): Promise<string> {
   const options = { cwd: '/', timeout: TOOL_MS_MAX, ...asUser(user) };
   const { stdout } = await run(program, ['--version'], options).catch((error) => {
@@ -167,7 +177,7 @@ async function versionOf(what: string, program: string, user: User | null): Prom
   return /\d[\w.]*/.exec(stdout)?.[0] ?? 'unknown';
 }
 
-async function describeEtcd(options: LabOptions, program: string): Promise<string> {
+async function describeEtcd(options: Options, program: string): Promise<string> {
   if (!options.etcd) return options.behavesAsEtcd ? 'etcd-node behaving as etcd 3.7' : 'etcd-node';
   const version = await versionOf('etcd', program, null);
   if (options.dcs === 'etcd' && !isOlder(version, '3.6')) {
@@ -183,7 +193,7 @@ function notInstalled(what: string): CommandError {
   return labError(`${what} is not installed. ${advice}`);
 }
 
-const canEnter = (user: User, dir: string): boolean =>
+export const canEnter = (user: User | null, dir: string): boolean =>
   spawnSync('test', ['-x', dir], asUser(user)).status === 0;
 
 /** Under root, the default is in the home of postgres if it cannot enter the current directory. */

@@ -48,6 +48,7 @@ export async function startAll(lab: Lab, print: Print): Promise<void> {
   await lab.links.open();
   await startIfDown(lab, lab.members);
   await untilVersionIsDecided(lab, print);
+  await lab.sandbox?.open(lab);
   print('Started the etcd members\n');
   if (isQuotaFilled(lab)) await waitingFor(print, () => 'the quota to be freed', freeQuota(lab));
   probes.start();

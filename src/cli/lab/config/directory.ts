@@ -28,6 +28,7 @@ interface Certificate {
 }
 
 interface NodeConfig extends Partial<Record<Dcs, DcsSection>> {
+  readonly name?: string | number;
   readonly restapi: Certificate & { readonly connect_address: string };
   readonly ctl?: Certificate;
   readonly log?: { readonly dir?: string; readonly level?: string; readonly format?: unknown };
@@ -82,16 +83,29 @@ export const fileOf = ({ folder }: Directory, name: string): string => join(fold
 const parsed = new Map<string, unknown>();
 const PARSED_MAX = 200;
 
+/** Safety: the parser's own errors and warnings quote the file, which holds passwords. */
+export function parseYaml(name: string, text: string, options: object): unknown {
+  try {
+    return yaml().parse(text, { ...options, logLevel: 'error' });
+  } catch (error) {
+    const { code = 'BAD_ALIAS', linePos: [at] = [] } = Object(error);
+    const place = at === undefined ? '' : ` at line ${at.line}, column ${at.col}`;
+    const kind = code.toLowerCase().replaceAll('_', ' ');
+    throw labError(`cannot read ${name}: invalid YAML${place} (${kind})`);
+  }
+}
+
 function read<Config>(lab: Directory, name: string, required: readonly string[]): Config {
   try {
     const text = readFileSync(fileOf(lab, name), 'utf8');
-    const config = parsed.get(text) ?? yaml().parse(text, { merge: true }) ?? {};
+    const config = parsed.get(text) ?? parseYaml(`${name}.yml`, text, { merge: true }) ?? {};
     if (parsed.size >= PARSED_MAX) parsed.clear();
     parsed.set(text, config);
     const missing = required.find((path) => typeof valueAt(config, path) !== 'string');
     if (missing !== undefined) throw new Error(`the lab needs ${missing}`);
-    return config;
+    return config as Config;
   } catch (error) {
+    if (error instanceof CommandError) throw error;
     throw labError(`cannot read ${name}.yml: ${(error as Error).message}`);
   }
 }
@@ -105,6 +119,14 @@ export function configOf(lab: Directory, node: string): NodeConfig {
   const required = ['restapi.connect_address', 'postgresql.connect_address', 'postgresql.data_dir'];
   return read(lab, node, required);
 }
+
+/** The name by which Patroni and PostgreSQL know a node. In a sandbox it is the user's own. */
+export const nameOf = (lab: Directory, node: string): string =>
+  String(configOf(lab, node).name ?? node);
+
+/** The reverse of `nameOf`. PostgreSQL cuts a name after 63 bytes. */
+export const nodeNamed = (lab: Directory, name: string): string =>
+  lab.nodes.find((node) => nameOf(lab, node).slice(0, 63) === name.slice(0, 63)) ?? name;
 
 export function memberConfigOf(lab: Directory, member: string): MemberConfig {
   return read(lab, member, ['advertise-client-urls']);

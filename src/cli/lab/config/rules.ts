@@ -86,3 +86,38 @@ export function fateOf(
   if (fate !== 'command') return fate;
   return allowCommands ? 'keep' : ['left out', COMMAND];
 }
+
+const FILE = ['left out', 'it names a file or database that the sandbox lacks'] as const;
+const LOG = ['left out', 'the lab keeps the log'] as const;
+
+/** A sandbox runs everything else as it is. */
+const SANDBOX_RULES: typeof RULES = [
+  [oneOf('', 'consul zookeeper exhibitor kubernetes raft'), ['replaced', "the lab's DCS is etcd"]],
+  [oneOf('etcd3?/', 'srv discovery_srv srv_domain'), ['replaced', 'the sandbox has no DNS']],
+  [oneOf('', 'citus bootstrap/dcs/standby_cluster'), ['left out', 'it needs other clusters']],
+  [oneOf('', 'log'), LOG],
+  [oneOf(PARAMETER, 'log_destination logging_collector lc_messages'), LOG],
+  [
+    oneOf(PG, 'custom_conf config_base_name bin_name database authentication/.*/sslcrl(dir)?'),
+    FILE,
+  ],
+  [oneOf(PARAMETER, 'include.* (hba|ident)_file ssl_(crl_.*|dh_params_file) data_directory'), FILE],
+  [oneOf(PG, 'callbacks pre_promote before_stop create_replica_methods?'), 'command'],
+  [oneOf('bootstrap/', 'method post_bootstrap post_init'), 'command'],
+  [oneOf(PARAMETER, '.*[_.](command|cmd|script|program) archive_library jit_provider'), 'command'],
+  [oneOf('', 'etcd3? bootstrap(/dcs|/initdb)? (bootstrap/dcs/)?postgresql'), 'enter'],
+  [oneOf(PG, 'parameters recovery_conf authentication(/[^/]*)?'), 'enter'],
+];
+
+export function fateInSandbox(
+  path: readonly string[],
+  value: unknown,
+  allowCommands = false,
+): Exclude<Fate, 'command'> {
+  const text = path.join('/');
+  const [, fate = 'keep'] = SANDBOX_RULES.find(([rule]) => rule.test(text)) ?? [];
+  if (fate === 'enter' && typeof value !== 'object') return 'keep';
+  if (fate !== 'command') return fate;
+  const isBuiltIn = /methods?$/.test(text) && /^(initdb|basebackup)$/.test(String(value));
+  return allowCommands || isBuiltIn ? 'keep' : ['left out', COMMAND];
+}

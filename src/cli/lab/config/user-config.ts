@@ -6,7 +6,7 @@
 import { readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { yaml } from '../../../config/yaml.ts';
-import { labError, valueAt } from './directory.ts';
+import { labError, parseYaml, valueAt } from './directory.ts';
 import { watchdogModeOf } from './features.ts';
 import { type Machine, misfitOf } from './machine.ts';
 import type { LabOptions, Settings } from './options.ts';
@@ -21,7 +21,7 @@ export interface ConfigChange {
 
 const FILE_BYTES_MAX = 1024 * 1024;
 /** As Patroni reads it: `on` and `off` are booleans. */
-export const YAML = { version: '1.1', merge: true, uniqueKeys: false } as const;
+export const YAML = { version: '1.1', merge: true, uniqueKeys: false, logLevel: 'error' } as const;
 
 /** Patroni's defaults where the lab's file differs. A production file without them has these. */
 const DEFAULTS = { ttl: 30, loop_wait: 10, retry_timeout: 10, 'postgresql.use_pg_rewind': false };
@@ -44,24 +44,97 @@ export const nested = (keys: readonly string[], value: unknown): Settings =>
 export const isMapping = (value: unknown): value is Settings =>
   typeof value === 'object' && value !== null && !Array.isArray(value);
 
-export class UserConfig {
-  readonly #options: Omit<LabOptions, 'dir'>;
+/** As Patroni merges files: mappings are merged, null deletes, and anything else replaces. */
+export function patched(settings: Settings, patch: Settings): Settings {
+  const result = new Map(Object.entries(settings));
+  for (const [key, value] of Object.entries(patch)) {
+    const old = result.get(key);
+    if (value === null) result.delete(key);
+    else result.set(key, isMapping(value) && isMapping(old) ? patched(old, value) : value);
+  }
+  return Object.fromEntries(result);
+}
+
+/** `path` has dots between its keys. */
+export const withValue = (settings: Settings, path: string, value: unknown): Settings =>
+  patched(settings, nested(path.split('.'), value));
+
+/** Without the space after its colon, `password:secret` is read as a key. */
+export const shownKey = (key: string): string => key.replace(/([:= ]).+/s, '$1***');
+
+type FateOf = (path: readonly string[], value: unknown) => ReturnType<typeof fateOf>;
+
+/** Takes from settings what a lab does not run, and keeps the list of the differences. */
+export class Filter {
+  readonly #fateOf: FateOf;
   readonly #machine: Machine | undefined;
-  /** The settings that the lab keeps. Later layers win. */
-  readonly #layers: readonly Settings[];
-  readonly #nodeLayers: ReadonlyMap<string, Settings>;
   readonly #changes = new Map<string, ConfigChange>();
 
   /** With `machine`, it also leaves out what PostgreSQL could not start with. */
+  constructor(decide: FateOf, machine?: Machine) {
+    this.#fateOf = decide;
+    this.#machine = machine;
+  }
+
+  get changes(): ConfigChange[] {
+    return [...this.#changes.values()];
+  }
+
+  apply(settings: unknown, path: readonly string[] = []): Settings {
+    if (!isMapping(settings)) throw labError(`${path.join('.') || 'overrides'} must be a mapping`);
+    const kept: [string, unknown][] = [];
+    for (const [key, value] of Object.entries(settings)) {
+      const at = [...path, key];
+      const fate = this.#fateOf(at, value);
+      if (fate === 'keep') {
+        const misfit = this.#machine && misfitOf(this.#machine, key, value);
+        if (misfit !== undefined) this.note(at, 'left out', misfit.reason);
+        if (misfit === undefined || 'value' in misfit) kept.push([key, misfit?.value ?? value]);
+      } else if (fate === 'enter') {
+        if (value !== null) kept.push([key, this.#enter(value, at)]);
+      } else if (/^archive_command$/i.test(key)) {
+        // Without a command, PostgreSQL would keep all WAL.
+        kept.push([key, 'true']);
+        this.note(at, 'replaced', COMMAND);
+      } else this.note(at, ...fate);
+    }
+    return Object.fromEntries(kept);
+  }
+
+  /** The options of initdb and pg_basebackup are lists of names and of mappings. */
+  #enter(value: unknown, path: readonly string[]): unknown {
+    if (!Array.isArray(value) || !/^(initdb|basebackup)$/.test(path.at(-1) ?? '')) {
+      return this.apply(value, path);
+    }
+    return value.flatMap((item) => {
+      const kept = this.apply(isMapping(item) ? item : { [item]: true }, path);
+      if (Object.keys(kept).length === 0) return [];
+      return [isMapping(item) ? kept : item];
+    });
+  }
+
+  note(keys: readonly string[], kind: ConfigChange['kind'], reason: string): void {
+    const path = keys.map(shownKey).join('.');
+    this.#changes.set(path, { path, kind, reason });
+  }
+}
+
+export class UserConfig {
+  readonly #options: Omit<LabOptions, 'dir'>;
+  readonly #filter: Filter;
+  /** The settings that the lab keeps. Later layers win. */
+  readonly #layers: readonly Settings[];
+  readonly #nodeLayers: ReadonlyMap<string, Settings>;
+
   constructor(options: Omit<LabOptions, 'dir'>, machine?: Machine) {
     const { config, overrides, nodeOverrides = {} } = options;
     const file = options.settings ?? (config ? readConfig(config) : undefined);
     this.#options = options;
-    this.#machine = machine;
+    this.#filter = new Filter((path, value) => fateOf(path, value, options.allowCommands), machine);
     const given = [file, overrides].filter((settings) => settings !== undefined);
-    const layers = given.map((settings) => this.#filter(settings, []));
+    const layers = given.map((settings) => this.#filter.apply(settings));
     this.#nodeLayers = new Map(
-      Object.entries(nodeOverrides).map(([node, settings]) => [node, this.#filter(settings, [])]),
+      Object.entries(nodeOverrides).map(([node, settings]) => [node, this.#filter.apply(settings)]),
     );
     for (const [key, value] of Object.entries(file ? DEFAULTS : {})) {
       const path = `bootstrap.dcs.${key}`;
@@ -71,7 +144,7 @@ export class UserConfig {
       layers.unshift(nested(path.split('.'), value));
       const own = [...this.#nodeLayers.values()].filter((one) => valueAt(one, key) !== undefined);
       if (own.length === (options.nodes ?? 3)) continue;
-      this.#note([path], 'default', "not in your file, so Patroni's default applies");
+      this.#filter.note([path], 'default', "not in your file, so Patroni's default applies");
     }
     this.#layers = layers;
     if (!this.isEmpty) this.#noteAdded();
@@ -82,15 +155,20 @@ export class UserConfig {
     for (const [path, reason] of Object.entries(ADDED)) {
       const paths = [path, path.replace('bootstrap.dcs.', '')];
       const isIn = (layer: Settings) => paths.some((one) => valueAt(layer, one) !== undefined);
-      if (!layers.some(isIn) && !this.#changes.has(path)) this.#note([path], 'added', reason);
+      if (!layers.some(isIn) && this.changes.every((one) => one.path !== path))
+        this.#filter.note([path], 'added', reason);
     }
     const own = layers.filter((layer) => 'watchdog' in layer);
     if (own.length > 0 && watchdogModeOf(valueAt(own.at(-1), 'watchdog.mode')) !== 'off') {
-      this.#note(['watchdog'], 'added', 'an emulated device, which always works');
+      this.#filter.note(['watchdog'], 'added', 'an emulated device, which always works');
     }
     for (const [key, state] of Object.entries(this.#modes)) {
       if (state === undefined) continue;
-      this.#note(['bootstrap.dcs', key], 'added', `an option of the lab sets it to ${state}`);
+      this.#filter.note(
+        ['bootstrap.dcs', key],
+        'added',
+        `an option of the lab sets it to ${state}`,
+      );
     }
   }
 
@@ -110,7 +188,7 @@ export class UserConfig {
   }
 
   get changes(): ConfigChange[] {
-    return [...this.#changes.values()];
+    return this.#filter.changes;
   }
 
   /** Keeps the comments of the lab's file. */
@@ -136,44 +214,6 @@ export class UserConfig {
       document.setIn(path, state);
     }
     return document.toString({ lineWidth: 0, flowCollectionPadding: false });
-  }
-
-  #filter(settings: unknown, path: readonly string[]): Settings {
-    if (!isMapping(settings)) throw labError(`${path.join('.') || 'overrides'} must be a mapping`);
-    const kept: [string, unknown][] = [];
-    for (const [key, value] of Object.entries(settings)) {
-      const at = [...path, key];
-      const fate = fateOf(at, value, this.#options.allowCommands);
-      if (fate === 'keep') {
-        const misfit = this.#machine && misfitOf(this.#machine, key, value);
-        if (misfit !== undefined) this.#note(at, 'left out', misfit.reason);
-        if (misfit === undefined || 'value' in misfit) kept.push([key, misfit?.value ?? value]);
-      } else if (fate === 'enter') {
-        if (value !== null) kept.push([key, this.#enter(value, at)]);
-      } else if (/^archive_command$/i.test(key)) {
-        // Without a command, PostgreSQL would keep all WAL.
-        kept.push([key, 'true']);
-        this.#note(at, 'replaced', COMMAND);
-      } else this.#note(at, ...fate);
-    }
-    return Object.fromEntries(kept);
-  }
-
-  /** The options of initdb and pg_basebackup are lists of names and of mappings. */
-  #enter(value: unknown, path: readonly string[]): unknown {
-    if (!Array.isArray(value) || !/^(initdb|basebackup)$/.test(path.at(-1) ?? '')) {
-      return this.#filter(value, path);
-    }
-    return value.flatMap((item) => {
-      const kept = this.#filter(isMapping(item) ? item : { [item]: true }, path);
-      if (Object.keys(kept).length === 0) return [];
-      return [isMapping(item) ? kept : item];
-    });
-  }
-
-  #note(keys: readonly string[], kind: ConfigChange['kind'], reason: string): void {
-    const path = keys.join('.');
-    this.#changes.set(path, { path, kind, reason });
   }
 }
 
@@ -205,17 +245,20 @@ export function readConfig(path: string): Settings {
   );
 }
 
-export function readYaml(path: string): { text: string; settings: Settings } {
+export function readText(path: string): string {
   try {
     if (statSync(path).size > FILE_BYTES_MAX) throw new Error('it is larger than 1 MiB');
-    const text = readFileSync(path, 'utf8');
-    const settings: unknown = yaml().parse(text, YAML);
-    if (!isMapping(settings)) throw new Error('expected a mapping of settings');
-    return { text, settings };
+    return readFileSync(path, 'utf8');
   } catch (error) {
-    // The further lines quote the file, which holds passwords.
-    throw labError(`cannot read ${path}: ${(error as Error).message.replace(/:?\n.*/s, '')}`);
+    throw labError(`cannot read ${path}: ${(error as Error).message}`);
   }
+}
+
+export function readYaml(path: string): { text: string; settings: Settings } {
+  const text = readText(path);
+  const settings = parseYaml(path, text, YAML);
+  if (!isMapping(settings)) throw labError(`cannot read ${path}: expected a mapping of settings`);
+  return { text, settings };
 }
 
 /** One line for each kind and reason. */

@@ -3,7 +3,7 @@
  * millisecond, so a plain kill loses nothing even if commits do not wait for it.
  */
 
-import { type Lab, poll, sleep, until } from '../cluster/lab.ts';
+import { type Lab, machineOf, poll, sleep, until } from '../cluster/lab.ts';
 import {
   hasQuorum,
   untilVersionIsDecided,
@@ -109,7 +109,7 @@ async function powerOff(context: Context, names: readonly string[], text: string
 }
 
 export const crash = (context: Context, node: string): Promise<Injected> =>
-  powerOff(context, [node], `${node} has crashed`);
+  powerOff(context, machineOf(context.lab, node), `${node} has crashed`);
 
 export const loseSite = (context: Context, site: string): Promise<Injected> =>
   powerOff(context, namesIn(context.lab, site), `the site ${site} is lost`);

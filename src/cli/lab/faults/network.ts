@@ -2,7 +2,7 @@
 
 import { must } from '../../../base/assert.ts';
 import type { Fault } from '../../../base/fault.ts';
-import type { Lab } from '../cluster/lab.ts';
+import { type Lab, machineOf } from '../cluster/lab.ts';
 import type { DcsLink } from '../cluster/links.ts';
 import type { Rule } from '../cluster/peer-proxy.ts';
 import { labError } from '../config/directory.ts';
@@ -53,7 +53,8 @@ export function partition(lab: Lab, names: readonly string[]) {
 
 export function isolate({ lab }: Context, node: string): Injected {
   const text = `${node} is cut off from etcd, the other nodes and replication`;
-  return { text, targets: [node], ...partition(lab, [node]) };
+  const targets = machineOf(lab, node);
+  return { text, targets, ...partition(lab, targets) };
 }
 
 export function cutSite({ lab }: Context, site: string): Injected {

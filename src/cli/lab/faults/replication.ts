@@ -2,8 +2,8 @@
 
 import { type Lab, until } from '../cluster/lab.ts';
 import type { Rule } from '../cluster/peer-proxy.ts';
-import { labError, loginOf } from '../config/directory.ts';
-import { Connection } from '../observe/sql.ts';
+import { labError, loginOf, nodeNamed } from '../config/directory.ts';
+import { Connection, isOfServer } from '../observe/sql.ts';
 import type { Context, Injected } from './faults.ts';
 
 const LOAD_EVERY_MS = 200;
@@ -20,16 +20,24 @@ export function checkProxied({ nodes, links }: Lab): void {
 }
 
 /** Throws if a replication stream escapes the rule. Returns the number of those that it affects. */
-export async function checkStreams({ probes, links, nodes }: Lab, rule: Rule): Promise<number> {
+export async function checkStreams(lab: Lab, rule: Rule): Promise<number> {
+  const { probes, links, nodes } = lab;
   let count = 0;
   for (const to of [...probes.nodesThatAre('primary'), ...probes.nodesThatAre('replica')]) {
-    const streams = await probes.query<{ name: string; port: number }>(
-      to,
-      'select application_name as name, client_port as port from pg_stat_replication',
-    );
-    for (const { name: from, port } of streams) {
+    const streams = await probes
+      .query<{ name: string; port: number }>(
+        to,
+        'select application_name as name, client_port as port from pg_stat_replication',
+      )
+      .catch((error: unknown) => {
+        // A standby that is restarting sends no WAL.
+        if (probes.roleOf(to) !== 'primary' && isOfServer(error)) return [];
+        throw error;
+      });
+    for (const { name, port } of streams) {
+      const from = nodeNamed(lab, name);
       if (!nodes.includes(from) || !rule.matches({ from, to, isReplication: true })) continue;
-      const route = links.peers.routeAt(port);
+      const route = links.peers.routeAt(to, port);
       if (route === undefined || !rule.matches(route)) {
         throw labError(`the fault had no effect: ${from} still replicates from ${to}`);
       }

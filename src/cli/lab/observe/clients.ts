@@ -93,11 +93,13 @@ export class Clients {
       let cancelled: Promise<unknown> | undefined;
       let isSent = false;
       try {
-        const [backend] = await connection.query<{ pid: number; port: number }>(
-          'select pg_backend_pid() as pid, inet_server_port() as port',
+        const [backend] = await connection.query<{ pid: number; port: number; host: string }>(
+          'select pg_backend_pid() as pid, inet_server_port() as port, host(inet_server_addr())',
         );
         clearTimeout(timer);
-        for (const [name, { port }] of this.#logins) if (port === backend?.port) write.node = name;
+        const atPort = [...this.#logins].filter(([, { port }]) => port === backend?.port);
+        const reached = atPort.find(([, { host }]) => host === backend?.host) ?? atPort[0];
+        if (write.node === 'haproxy' && reached !== undefined) write.node = reached[0];
         const cancel = (): void => {
           const text = `select pg_cancel_backend(${backend?.pid})`;
           // If the server is down, the write fails too.

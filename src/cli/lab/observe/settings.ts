@@ -67,7 +67,17 @@ export async function readIgnored(lab: Lab): Promise<ConfigChange[]> {
   const found: Ignored[] = [];
   for (const node of lab.nodes) {
     const file = configOf(lab, node);
-    const rows = await lab.probes.query<Parameter>(node, PARAMETERS);
+    let rows: Parameter[] = [];
+    // Patroni restarts a new standby to copy a logical slot.
+    await until(
+      lab,
+      () => undefined,
+      `the settings of ${node}`,
+      async () => {
+        rows = await lab.probes.query<Parameter>(node, PARAMETERS);
+        return null;
+      },
+    );
     found.push(...ignoredByPatroni(file, effective, lab.versions.patroni, lab.nodes.length));
     found.push(...ignoredByPostgres(file, rows));
     // The settings of a standby are parameters since PostgreSQL 12.

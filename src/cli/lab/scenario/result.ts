@@ -14,6 +14,8 @@ export interface Check extends Line, Finding {
   readonly notes?: readonly string[];
   /** In a check: what must hold for this result, but could be neither run nor read. */
   readonly conditions?: readonly string[];
+  /** The ID of each of those, for `--accept`. */
+  readonly conditionIds?: readonly string[];
   /** In a check: the findings by reading that fail it. */
   readonly defects?: readonly string[];
   /** What the run itself showed, if `defects` or `conditions` have replaced it with a failure. */

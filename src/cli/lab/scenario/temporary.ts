@@ -2,7 +2,7 @@
 
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { chmodSync, mkdtempSync } from 'node:fs';
+import { chmodSync, mkdtempSync, realpathSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -17,7 +17,7 @@ const REMOVER = `read -r _
 for _ in $(seq 60); do ls "$1"/lab/*/data/postmaster.pid || break; sleep 1; done
 for _ in 1 2 3; do sleep 1; rm -rf "$1"; done`;
 
-interface Surroundings {
+export interface Surroundings {
   /** The start of the paths to which the logs are copied. */
   readonly logPrefix: string;
   readonly print: Print;
@@ -30,23 +30,35 @@ export function withLab(
   { logPrefix, print, signal }: Surroundings,
   work: (session: Session) => Promise<void>,
 ): Promise<void> {
+  return withDirectory(options.dir, logPrefix, async (dir) => {
+    const session = await startLab({ spreadPorts: true, ...options, dir }, print, signal);
+    await work(session).finally(() => session.close());
+  });
+}
+
+/** `work` gets `given`, or else a path in a temporary directory. Errors name the logs' copies. */
+export function withDirectory(
+  given: string | undefined,
+  logPrefix: string,
+  work: (dir: string) => Promise<void>,
+): Promise<void> {
   const runIn = async (dir: string): Promise<void> => {
     try {
-      const session = await startLab({ spreadPorts: true, ...options, dir }, print, signal);
-      await work(session).finally(() => session.close());
+      await work(dir);
     } catch (error) {
       const [head, ...paths] = errorMessage(error).split(`${dir}/`);
       const moved = paths.map((rest) => (/^\w+\.log/.test(rest) ? logPrefix : `${dir}/`) + rest);
-      throw new Error([head, ...moved].join(''));
+      if (moved.length > 0 && error instanceof Error) error.message = [head, ...moved].join('');
+      throw error;
     } finally {
       await keepLogs(dir, logPrefix);
     }
   };
-  return options.dir === undefined ? inTemporaryDirectory(runIn) : runIn(options.dir);
+  return given === undefined ? inTemporaryDirectory(runIn) : runIn(given);
 }
 
 async function inTemporaryDirectory(work: (dir: string) => Promise<void>): Promise<void> {
-  const parent = mkdtempSync(join(tmpdir(), 'patroni-lab-'));
+  const parent = mkdtempSync(join(realpathSync(tmpdir()), 'patroni-lab-'));
   const remover = spawn('sh', ['-c', REMOVER, 'sh', parent], {
     detached: true,
     stdio: ['pipe', 'ignore', 'ignore'],

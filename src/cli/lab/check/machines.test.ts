@@ -1,0 +1,81 @@
+import { expect, it } from 'vitest';
+import { clusterOf } from '../../../../test/support/lab-result.ts';
+import { A, B, filesWith, soundFile, withValues } from '../../../../test/support/patroni-rules.ts';
+import { valueAt } from '../config/directory.ts';
+import type { Settings } from '../config/options.ts';
+import { NoSandbox } from '../sandbox/layout.ts';
+import { ClusterFiles } from './cluster-files.ts';
+import { layoutOf } from './machines.ts';
+import { readingsOf } from './reading.ts';
+import { NO_SUPPLEMENTS } from './supplements.ts';
+
+const HBA = 'bootstrap.dcs.postgresql.pg_hba';
+const only = (...hosts: string[]) => hosts.map((host) => `host all,replication all ${host} md5`);
+const single = (values: Settings) => clusterOf(withValues(soundFile('db-a', A), values));
+const addressesOf = (cluster: ClusterFiles, nodes = 3) =>
+  layoutOf(cluster, { nodes }).machines.map(({ addresses }) => addresses[0]);
+const idsOf = (cluster: ClusterFiles) =>
+  readingsOf(cluster, false, layoutOf(cluster, { nodes: 2 })).map(({ id }) => id);
+
+it("changes nothing in complete files but the access of the lab's clients", () => {
+  const both = { 'postgresql.data_dir': '/pg', 'bootstrap.initdb': ['data-checksums'] };
+  const files = filesWith({ both });
+  const { machines, changes } = layoutOf(clusterOf(...files), { nodes: 2 });
+  const rules = [
+    expect.stringContaining('198.18.0.1/32'),
+    expect.stringContaining('127.198.18.1/32'),
+  ];
+  expect(machines.map(({ settings }) => settings)).toEqual(
+    files.map((file) =>
+      withValues(file, { 'postgresql.pg_hba': [rules, valueAt(file, HBA)].flat() }),
+    ),
+  );
+  expect(changes.map(({ path }) => path)).toEqual(['pg_hba']);
+});
+
+it.each<[Settings, string[]]>([
+  [{}, [A, B, '10.0.0.3']],
+  [{ [HBA]: only(`${A}/32`, '10.7.0.9/32', '10.8.0.9/32') }, [A, '10.7.0.9', '10.8.0.9']],
+  [{ 'restapi.allowlist': [A, '10.0.0.77', '10.0.0.99'] }, [A, '10.0.0.77', '10.0.0.99']],
+  [{ 'etcd3.hosts': `${A},10.0.0.50,10.0.0.60` }, [A, '10.0.0.50', '10.0.0.60']],
+  [{ 'etcd3.hosts': `${B},10.0.0.3,10.0.0.4` }, [A, '10.0.0.5', '10.0.0.6']],
+])('places the other nodes of one file with %j', (values, addresses) => {
+  expect(addressesOf(single(values))).toEqual(addresses);
+  expect(idsOf(single(values))).toContain('addresses');
+});
+
+it('admits the first node on a copy, if its own rules list only the others', () => {
+  const { machines } = layoutOf(single({ 'postgresql.pg_hba': only(`${B}/32`) }), { nodes: 2 });
+  expect(valueAt(machines[1]?.settings, 'postgresql.pg_hba')).toContain(only(`${A}/32`)[0]);
+});
+
+it('gives host names addresses on a condition, unless the user gives them', () => {
+  const cluster = clusterOf(soundFile('a', 'a.example'), soundFile('b', 'B.example'));
+  expect(idsOf(cluster)).toEqual(['addresses']);
+  const hosts = new Map(Object.entries({ 'a.example': '10.9.0.1', 'b.example': '10.9.0.2' }));
+  const resolved = new ClusterFiles(cluster.sources, { ...NO_SUPPLEMENTS, hosts });
+  expect([addressesOf(resolved, 2), idsOf(resolved)]).toEqual([[...hosts.values()], []]);
+});
+
+it('puts members on the machines of nodes only if the files name the whole of etcd', () => {
+  const membersWith = (hosts: string, options = {}) =>
+    layoutOf(clusterOf(...filesWith({ both: { 'etcd3.hosts': hosts } })), {
+      nodes: 2,
+      ...options,
+    }).machines.map(({ members }) => members);
+  expect(membersWith(`witness,db-b,${A}`)).toEqual([['etcd3'], ['etcd2']]);
+  expect(membersWith(`witness,db-b,${A}`, { members: 3 })).toEqual([[], []]);
+  expect(membersWith(`${A},${B}`)).toEqual([[], []]);
+});
+
+it.each<[Settings, string]>([
+  [{ 'postgresql.connect_address': '[2001:db8::1]:5432' }, 'IPv6'],
+  [{ name: '{{ inventory_hostname }}' }, 'name is a placeholder'],
+  [{ 'postgresql.authentication.replication': null }, 'no replication user'],
+  [{ [HBA]: only('db2.example') }, '--hosts'],
+  [{ [HBA]: ['include_dir more'] }, '--pg-hba'],
+  [{ [HBA]: only(`${A}/32`, `${B}/32`) }, '--nodes 2'],
+])('does not stand for %j', (values, reason) => {
+  expect(() => addressesOf(single(values))).toThrow(NoSandbox);
+  expect(() => addressesOf(single(values))).toThrow(reason);
+});

@@ -1,0 +1,72 @@
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, it, onTestFinished, vi } from 'vitest';
+import { clusterOf } from '../../../../test/support/lab-result.ts';
+import { A, filesWith, soundFile } from '../../../../test/support/patroni-rules.ts';
+import { ClusterFiles, readCluster } from './cluster-files.ts';
+import { readingsOf } from './reading.ts';
+import { NO_SUPPLEMENTS, readSupplements } from './supplements.ts';
+
+function fileWith(text: string): string {
+  const dir = mkdtempSync(join(tmpdir(), 'supplement-'));
+  onTestFinished(() => rmSync(dir, { recursive: true }));
+  writeFileSync(join(dir, 'file'), text);
+  return join(dir, 'file');
+}
+
+const given = (texts: Record<string, string[]>) =>
+  readSupplements((flag) => (texts[flag] ?? []).map(fileWith));
+
+it('makes a node of each file of variables', () => {
+  const common =
+    "# a comment\r\nPATRONI_ETCD3_HOSTS='x:1','y:2'\r\nPATRONI_SCOPE=\r\nOTHER=a=b\r\n";
+  const env = ['a', 'b'].map((name) => `\uFEFFexport PATRONI_NAME="${name}"\r\n${common}`);
+  const { nodes } = new ClusterFiles(clusterOf(soundFile('db', A)).sources, given({ env }));
+  expect(nodes).toMatchObject(
+    ['a', 'b'].map((name) => ({
+      settings: { name, scope: 'shop', etcd3: { hosts: ['x:1', 'y:2'] } },
+      env: { OTHER: 'a=b' },
+    })),
+  );
+  expect(() => given({ env: ['A=1\nhunter2'] })).toThrow(/file:2: expected NAME=value$/);
+});
+
+it.each([
+  [undefined, ['conditional']],
+  ['replicator', []],
+  ['other', ['failed', 'failed']],
+])('fills a placeholder, and nothing else, with the inherited value %s', (name, statuses) => {
+  const both = { 'postgresql.authentication.replication.username': `\${USER_NAME}` };
+  const inherited = { PATRONI_REPLICATION_USERNAME: name, PATRONI_NAME: 'same' };
+  const cluster = new ClusterFiles(clusterOf(...filesWith({ both })).sources, {
+    ...NO_SUPPLEMENTS,
+    inherited,
+  });
+  expect(readingsOf(cluster).map(({ status }) => status)).toEqual(statuses);
+});
+
+it('uses a pg_hba.conf unless Patroni overwrites it', () => {
+  const rulesWith = (both = {}, hba = ['host all all all md5']) =>
+    readingsOf(
+      new ClusterFiles(clusterOf(...filesWith({ both })).sources, given({ 'pg-hba': hba })),
+    ).map(({ rule }) => rule);
+  expect(rulesWith()).toEqual([]);
+  expect(rulesWith({ 'bootstrap.dcs.postgresql.pg_hba': null })).toContain('pg_hba-replication');
+  expect(() => rulesWith({}, ['', '', ''])).toThrow('--pg-hba takes one file for all nodes');
+});
+
+it.each([...'*&!|>@`%[{"\'', '"\\', '!!', '!a!', 'a: '])(
+  'quotes no password that begins with %s',
+  (start) => {
+    const warn = vi.spyOn(process, 'emitWarning');
+    onTestFinished(() => warn.mockRestore());
+    let message = '';
+    try {
+      readCluster([fileWith(`scope: a\npostgresql:\n  password: ${start}hunter2\n  listen: a\n`)]);
+    } catch (error) {
+      message = String(error);
+    }
+    expect(message + warn.mock.calls.join()).not.toContain('unter2');
+  },
+);

@@ -1,0 +1,143 @@
+/**
+ * The network of a sandbox. Each node has a namespace with its own addresses and one link, which
+ * leads to the lab's namespace. That one has all addresses too, so a call to another machine
+ * arrives at a proxy of the lab, which repeats it from the caller's address. Servers therefore see
+ * their real clients, and the lab's faults work as they do on loopback.
+ */
+
+import { execFileSync } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { type Lab, until } from '../cluster/lab.ts';
+import type { Host } from './host.ts';
+import {
+  type Endpoint,
+  isLocal,
+  LAB_ADDRESS,
+  LAB_LOOPBACK,
+  type Layout,
+  type NodeMachine,
+  portOfMember,
+  SERVICES,
+  type Service,
+  textOf,
+} from './layout.ts';
+
+const TOOL_MS_MAX = 60_000;
+/** Both ends of each link have it, so they need no ARP, which would refuse shared addresses. */
+const MAC = '02:00:00:00:00:01';
+const RELAY_PORTS = { postgresql: 12_298, restapi: 12_299 };
+
+/** A program for Node that forwards ports within a node's network. */
+const RELAY = `const net = require('node:net');
+Promise.all(JSON.parse(process.argv[1]).map(([from, to]) => new Promise((resolve) =>
+  net.createServer({ noDelay: true }, (client) => {
+    const server = net.connect({ ...to, noDelay: true });
+    client.on('error', () => server.destroy()).pipe(server).on('error', () => client.destroy()).pipe(client);
+  }).listen(from, resolve)))).then(() => console.log('listening'));`;
+
+export const inNetworkOf = ({ tools }: Host, node: string): [string, string] => [
+  tools.nsenter,
+  `--net=/run/netns/${node}`,
+];
+
+export function createNetwork(host: Host, { machines, etcd }: Layout): void {
+  const ip = (before: readonly string[], lines: readonly string[]): void => {
+    const [program = '', ...args] = [...before, host.tools.ip, '-batch', '-'];
+    const input = `${[...new Set(lines)].join('\n')}\n`;
+    execFileSync(program, args, { input, stdio: 'pipe', timeout: TOOL_MS_MAX });
+  };
+  const ofEtcd = etcd.entrances.flatMap((one) => (isLocal(one) ? [] : one.host));
+  const all = [LAB_ADDRESS, ...machines.flatMap(({ addresses }) => addresses), ...ofEtcd];
+  ip(
+    [],
+    [
+      // What arrives for a node's address is local, but what the lab sends to it goes to the node.
+      ...['rule add pref 2 lookup local', 'rule del pref 0', 'rule add pref 1 iif lo lookup 100'],
+      ...all.map((address) => `addr add ${address}/32 dev lo`),
+      ...machines.flatMap(({ node, addresses }) => [
+        `netns add ${node}`,
+        `link add ${node} address ${MAC} arp off up type veth peer name eth0 address ${MAC} netns ${node}`,
+        ...addresses.map((one) => `route add ${one}/32 dev ${node} src ${LAB_ADDRESS} table 100`),
+      ]),
+    ],
+  );
+  for (const { node, addresses, restapi } of machines) {
+    // The REST API may have a network of its own.
+    const sourceFor = (to: string): string =>
+      !isLocal(restapi.published) &&
+      machines.some((other) => other.restapi.published.host === to && other.addresses[0] !== to)
+        ? restapi.published.host
+        : addresses[0];
+    ip(inNetworkOf(host, node), [
+      ...['link set lo up', 'link set eth0 arp off up'],
+      ...addresses.map((address) => `addr add ${address}/24 dev eth0 noprefixroute`),
+      ...all.map((to) => `route add ${to}/32 dev eth0 src ${sourceFor(to)}`),
+    ]);
+  }
+}
+
+/** Where the lab's clients connect. */
+export function accessTo(machine: NodeMachine, service: Service): Endpoint {
+  const { listen } = machine[service];
+  return isLocal(listen) ? { host: machine.addresses[0], port: RELAY_PORTS[service] } : listen;
+}
+
+/** Opens the proxies at all addresses in the files. The lab's links to etcd must be open. */
+export async function openProxies(lab: Lab, host: Host, { machines, etcd }: Layout): Promise<void> {
+  const { peers } = lab.links;
+  const nodeAt = (address: string): string =>
+    machines.find(({ addresses }) => addresses.includes(address))?.node ?? 'pg1';
+  const ofLab = lab.members.map((member) => ({ member, ...atLab(member) }));
+  for (const entrance of [...ofLab, ...etcd.entrances.filter((one) => !isLocal(one))]) {
+    await peers.intercept(entrance.member, entrance, (address) => {
+      const from = nodeAt(address);
+      const link = lab.links.dcsLinksOf(from)[lab.members.indexOf(entrance.member)];
+      return { from, host: '127.0.0.1', port: Number(link?.host.split(':')[1]) };
+    });
+  }
+  for (const machine of machines) {
+    for (const { listen, published } of SERVICES.map((service) => machine[service])) {
+      if (isLocal(published)) continue;
+      const target = isLocal(listen) ? published : listen;
+      await peers.intercept(machine.node, published, (localAddress) => {
+        return { from: nodeAt(localAddress), ...target, localAddress };
+      });
+    }
+  }
+  await Promise.all(machines.map((machine) => startRelay(lab, host, machine, etcd)));
+}
+
+const atLab = (member: string): Endpoint => ({ host: LAB_ADDRESS, port: portOfMember(member) });
+
+/** Serves the connections that do not cross the link: those within the node's own machine. */
+async function startRelay(lab: Lab, host: Host, machine: NodeMachine, etcd: Layout['etcd']) {
+  const { node, addresses, members, restapi } = machine;
+  const pairs: [Endpoint, Endpoint & { localAddress?: string }][] = [];
+  for (const one of etcd.entrances) {
+    if (isLocal(one)) pairs.push([one, atLab(members[0] ?? one.member)]);
+    else if (addresses.includes(one.host)) pairs.push([one, atLab(one.member)]);
+  }
+  for (const service of SERVICES.filter((one) => isLocal(machine[one].listen))) {
+    pairs.push([
+      accessTo(machine, service),
+      { ...machine[service].listen, localAddress: LAB_LOOPBACK },
+    ]);
+  }
+  const { published, listen } = restapi;
+  if (![published, listen].some(isLocal) && textOf(published) !== textOf(listen)) {
+    pairs.push([published, listen]);
+  }
+  if (pairs.length === 0) return;
+  const name = `relay/${node}`;
+  const args = [process.execPath, '-e', RELAY, JSON.stringify(pairs)];
+  await lab.processes.start(name, [...inNetworkOf(host, node), ...args], null);
+  const isListening = () =>
+    /^listening$/m.test(readFileSync(join(lab.folder, `${name}.log`), 'utf8'));
+  await until(
+    lab,
+    () => undefined,
+    name,
+    () => (isListening() ? null : 'it does not listen'),
+  );
+}

@@ -1,0 +1,65 @@
+/** Asks the kernel, from inside a machine, whether it is confined. No node starts before that. */
+
+import { readlinkSync } from 'node:fs';
+import { networkInterfaces } from 'node:os';
+import { asUser } from '../cluster/processes.ts';
+import { run } from '../cluster/programs.ts';
+import { type Host, NAMESPACES } from './host.ts';
+
+const TOOL_MS_MAX = 60_000;
+/** Bubblewrap creates these anew, or takes harmless devices from the host. */
+const OWN_MOUNTS = /^\/(proc|dev(\/(null|zero|full|u?random|tty|pts))?)$/;
+
+/** Its arguments are the paths that must not exist. */
+const SCRIPT = `set -e
+for kind in ${NAMESPACES.join(' ')}; do readlink /proc/self/ns/$kind; done
+while read -r _ _ _ _ path options _; do printf 'mount %s %s\\n' "$path" "$options"; done </proc/self/mountinfo
+cat /proc/self/status
+for path in "$@" /dev/watchdog* /proc/1/root/etc; do [ ! -e "$path" ] || echo "visible $path"; done`;
+
+export class Breach extends Error {
+  constructor(problems: readonly string[]) {
+    super(`the sandbox is not safe, so nothing was run: ${problems.slice(0, 5).join('; ')}`);
+  }
+}
+
+/** Safety: the lab changes the routes of the network that it is in. */
+export function verifyLab({ namespaces }: Pick<Host, 'namespaces'>): void {
+  const problems = [
+    ...['net', 'mnt', 'pid']
+      .filter((kind) => namespaces.includes(readlinkSync(`/proc/self/ns/${kind}`)))
+      .map((kind) => `the lab has the host's ${kind} namespace`),
+    ...Object.keys(networkInterfaces()).flatMap((name) => (name === 'lo' ? [] : `it has ${name}`)),
+  ];
+  if (problems.length > 0) throw new Breach(problems);
+}
+
+/** `confine` is the command line that precedes a program. `writable` are the lab's own mounts. */
+export async function problemsOf(
+  confine: readonly string[],
+  { namespaces, hidden }: Pick<Host, 'namespaces' | 'hidden'>,
+  { writable, absent }: Readonly<Record<'writable' | 'absent', readonly string[]>>,
+): Promise<string[]> {
+  const [program = '', ...args] = [
+    ...confine,
+    'sh',
+    '-c',
+    SCRIPT,
+    'sh',
+    ...hidden.values(),
+    ...absent,
+  ];
+  const { stdout } = await run(program, args, { timeout: TOOL_MS_MAX, ...asUser(null) });
+  const lines = stdout.split('\n');
+  const isOwn = (kind: string): boolean =>
+    lines.some((line) => line.startsWith(`${kind}:[`) && !namespaces.includes(line));
+  const isUnprivileged = /^CapEff:\s+0+$/m.test(stdout) && /^NoNewPrivs:\s+1$/m.test(stdout);
+  return [
+    ...NAMESPACES.flatMap((kind) => (isOwn(kind) ? [] : `it has the host's ${kind} namespace`)),
+    ...(isUnprivileged ? [] : ['it has privileges, or can gain them']),
+    ...[...stdout.matchAll(/^visible (.*)/gm)].map(([, path]) => `it can reach ${path}`),
+    ...[...stdout.matchAll(/^mount (\S+) (?!ro,\S*nodev)/gm)]
+      .filter(([, path = '']) => !OWN_MOUNTS.test(path) && !writable.includes(path))
+      .map(([, path]) => `it can write to ${path}`),
+  ];
+}

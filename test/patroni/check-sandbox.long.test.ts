@@ -1,0 +1,190 @@
+// Real Patroni and PostgreSQL judge files in the sandbox: defective ones, and demanding sound ones.
+import { describe, expect, it, type TestContext, vi } from 'vitest';
+import type { Report } from '../../src/cli/lab/check/report.ts';
+import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
+import { A, B, type Change, DEFECTS, filesWith, WITH_SLOT } from '../support/patroni-rules.ts';
+import { ScenarioRun } from '../support/patroni-scenario.ts';
+
+vi.setConfig({ maxConcurrency: 3 });
+
+const PG = 'bootstrap.dcs.postgresql';
+const SYNC = { 'bootstrap.dcs.synchronous_mode': true };
+const OPEN = 'host all,replication all all md5';
+
+async function check(
+  test: TestContext,
+  change: Change,
+  only: string,
+  code: number,
+  ...flags: string[]
+) {
+  const [a, b] = filesWith({ ...change, both: { ...SYNC, ...change.both } });
+  const files = { 'a.yml': JSON.stringify(a), 'b.yml': JSON.stringify(b) };
+  const args = ['a.yml', 'b.yml', '--sandbox', '--advice=false', '--only', only, ...flags];
+  const run = new ScenarioRun<Report>(args, files, test.onTestFinished, 'check');
+  await run.expectExit(code);
+  expect(run.result.readings.filter(({ status }) => status === 'failed')).toEqual([]);
+  expect(run.program.output + run.file('json')).not.toContain('secret-');
+  return { ...run.result, output: run.program.output };
+}
+
+describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }, () => {
+  it.for<[string, Change | undefined, RegExp]>([
+    [
+      'an invalid pg_hba',
+      { both: { [`${PG}.pg_hba`]: [OPEN, 'host a a 10.0.0.7 md5'] } },
+      /invalid IP mask/,
+    ],
+    ['two APIs of etcd', { b: { etcd3: null, 'etcd.host': `${A}:2379` } }, /each became a primary/],
+    ['two scopes', DEFECTS.scope[0], /each became a primary/],
+    ['one name twice', DEFECTS['same-name'][0], /db-a/],
+    ['a loopback address', DEFECTS['postgresql-address'][0], /pg_basebackup.*127.0.0.1/],
+    ['a loopback listener', DEFECTS['postgresql-address'][1], /pg_basebackup.*10.0.0.1/],
+    [
+      'no rule for replication',
+      DEFECTS['pg_hba-replication'][0],
+      /no pg_hba.conf entry.*"10.0.0.2"/,
+    ],
+    ['an old password', DEFECTS.password[0], /password authentication failed/],
+    [
+      'an old password for etcd',
+      {
+        both: { etcd3: { username: 'u', password: 'secret-3' } },
+        b: { 'etcd3.password': 'secret-4' },
+      },
+      /db-b .*authentication failed/,
+    ],
+  ])('no cluster forms with %s', async ([, change = {}, message], test) => {
+    const { failures, output } = await check(
+      test,
+      change,
+      'switchover,node-crash',
+      1,
+      '--parallel=1',
+    );
+    const checks = [{ text: 'cluster-forms', observed: expect.stringMatching(message) }];
+    expect(failures).toMatchObject([{ checks }, { checks }]);
+    expect(output.match(/did not form/g)).toHaveLength(1);
+  });
+
+  it.for([
+    ['pg_hba-pg_rewind', 'node-crash', 'replicas-rejoin'],
+    ['restapi-address', 'dcs-outage', 'writes-resume'],
+    ['restapi-password', 'dcs-outage', 'writes-resume'],
+    ['restapi-allowlist', 'dcs-outage', 'writes-resume'],
+  ] as const)('the defect %s fails %s', async ([rule, failure, text], test) => {
+    const { failures } = await check(test, DEFECTS[rule][0] ?? {}, failure, 1);
+    expect(failures[0]?.checks).toContainEqual(expect.objectContaining({ text, status: 'failed' }));
+  });
+
+  it('a refused switchover fails', async (test) => {
+    const both = {
+      'restapi.certfile': '/tls/api',
+      'restapi.verify_client': 'optional',
+      'restapi.cafile': '/tls/ca',
+      'restapi.allowlist': [A],
+      'restapi.connect_address': '127.0.0.2:8008',
+      'ctl.insecure': true,
+    };
+    const { output } = await check(test, { both }, 'switchover', 1);
+    expect(output).toContain('Patroni refused the switchover');
+  });
+
+  it('strict access rules, TLS and etcd on the nodes pass without a condition', async (test) => {
+    const [cert, key, ca] = ['/etc/ssl/db.crt', '/etc/ssl/private/db.key', '/etc/ssl/ca.crt'];
+    const both = {
+      etcd3: {
+        hosts: 'db-a,db-b,witness',
+        protocol: 'https',
+        cacert: ca,
+        cert,
+        key,
+        username: 'u',
+        password: 'secret-3',
+      },
+      restapi: {
+        certfile: cert,
+        keyfile: key,
+        cafile: ca,
+        verify_client: 'required',
+        allowlist: [A, B],
+      },
+      ctl: { certfile: cert, keyfile: key, cacert: ca },
+      postgresql: {
+        data_dir: '/usr/local/pgsql/data',
+        config_dir: '/etc/postgresql/15/main',
+        use_unix_socket: true,
+        use_unix_socket_repl: true,
+      },
+      'postgresql.parameters': {
+        ssl: true,
+        ssl_ca_file: ca,
+        unix_socket_directories: '/sockets, .',
+      },
+      'postgresql.authentication.replication': {
+        sslmode: 'verify-full',
+        sslcert: 'r.crt',
+        sslkey: 'r.key',
+      },
+      [`${PG}.pg_hba`]: [
+        ...['local all postgres peer', 'local replication all md5', 'hostssl all all samenet md5'],
+        ...[`${A}/32`, 'db-b'].map((host) => `hostssl replication replicator ${host} cert`),
+      ],
+    };
+    const { failures } = await check(
+      test,
+      { both },
+      'switchover,node-crash,dcs-outage',
+      0,
+      '--fail-conditional',
+    );
+    expect(failures[1]?.record?.faults[0]?.targets.join()).toMatch(/^pg(\d),etcd\1$/);
+  });
+
+  it('a logical slot and an archive work', async (test) => {
+    const parameters = {
+      archive_mode: 'on',
+      archive_command: 'cp %p /wal/%f',
+      restore_command: 'cp /wal/%f %p',
+    };
+    const both = {
+      ...WITH_SLOT,
+      'postgresql.parameters': parameters,
+      'postgresql.callbacks.on_role_change': '/bin/true',
+    };
+    const { warnings } = await check(test, { both }, 'switchover', 0, '--allow-commands');
+    expect(warnings).toEqual([]);
+  });
+
+  it.for(['--sandbox', '--sandbox=false'])(
+    'commands that fail are reported with %s',
+    async (flag, test) => {
+      const parameters = { archive_mode: 'on', archive_command: 'false' };
+      const both = { postgresql: { parameters, callbacks: { on_role_change: '/absent/move' } } };
+      const { output } = await check(test, { both }, 'switchover', 1, '--allow-commands', flag);
+      expect(output).toMatch(/could not start .* \/absent\/move.*\[archive-error\]/s);
+    },
+  );
+
+  it('an error in each cycle is a finding', async (test) => {
+    const both = {
+      [`${PG}.pg_hba`]: ['host all all all md5', 'host replication all 10.0.0.0/24 md5'],
+      'bootstrap.dcs.slots.Bad-Name.type': 'physical',
+    };
+    const { warnings } = await check(test, { both }, 'postgres-crash', 1, '--fail-conditional');
+    expect(warnings).toMatchObject([{ id: 'logged-error' }]);
+  });
+
+  it('a node that loses its data is no plain rejoin', async (test) => {
+    const both = {
+      postgresql: {
+        remove_data_directory_on_rewind_failure: true,
+        basebackup: { checkpoint: 'fast' },
+      },
+    };
+    const { output } = await check(test, { both }, 'partition', 0);
+    expect(output).toMatch(
+      /deleted the data directory of pg1.*pg_rewind: error.*^CONDITIONAL +partition .* rebuilt/ms,
+    );
+  });
+});
