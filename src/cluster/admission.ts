@@ -4,7 +4,7 @@
  * so a lost response or a restart needs no special handling.
  *
  * Safety: an empty member never takes over an ID that has started. Whatever was acknowledged or voted
- * under that ID may be lost. Before it removes the member at its own URL, takes a seat or has
+ * under that ID may be lost. Before it removes a member, takes a seat or has
  * itself promoted, it must see the voters dial this process.
  */
 
@@ -21,7 +21,7 @@ import type { Start } from '../replica/bootstrap.ts';
 import type { Member } from '../replica/members.ts';
 import type { Replica } from '../replica/replica.ts';
 import { isCompatible } from './join.ts';
-import { type Callers, isLoopback } from './join-callers.ts';
+import { type Callers, isLoopback, isOnOneMachine } from './join-callers.ts';
 import { type Endpoint, isDenied, type JoinEndpoints, type MemberList } from './join-endpoints.ts';
 import {
   CREDENTIALS_ADVICE,
@@ -112,6 +112,7 @@ export class Admission {
         );
       }
       await this.#checkJoinable(list, member);
+      await this.#checkReachedAs(list, member);
       [clusterId, memberId] = [list.clusterId, member.id];
       await record.begin(clusterId, memberId);
       try {
@@ -160,6 +161,7 @@ export class Admission {
       return startAs(old, list);
     }
     assert(list.endpoint !== null, 'a list without a quorum has a seat');
+    if (old !== undefined) await this.#checkReachedAs(list, old);
     await begin(clusterId);
     if (old !== undefined) await this.#remove(list, old);
     // The leader may allow more learners, but this member would then refuse its own addition.
@@ -365,6 +367,24 @@ export class Admission {
     this.#refusing = before?.id === old.id ? before : { id: old.id, sinceMs: nowMs };
     if (nowMs - this.#refusing.sinceMs >= effective(config).requestTimeoutMs) return;
     throw new NotYet(`member ${describe(old)} is down; checking that it stays down`);
+  }
+
+  /**
+   * Safety: a refusal may come from a firewall, and says nothing about this member's own URL. So
+   * `old` gets that URL too, which the voters dial only if they have no connection to `old` either.
+   * A learner could not show it, since the strict reconfiguration check adds none while `old` is down.
+   */
+  async #checkReachedAs(list: MemberList, old: Member): Promise<void> {
+    const { endpoints, callers } = this.#deps;
+    if (this.#refusing?.id !== old.id || isOnOneMachine(list.members)) return;
+    await endpoints.setPeerUrls(list.endpoint, old.id, [...old.peerUrls, ...this.#peerUrls]);
+    try {
+      await callers.expect(list, { ...old, peerUrls: this.#peerUrls });
+    } catch (error) {
+      this.#refusing = null;
+      await endpoints.setPeerUrls(list.endpoint, old.id, old.peerUrls);
+      throw error;
+    }
   }
 
   async #remove({ endpoint, clusterId }: MemberList, old: Member): Promise<void> {

@@ -50,8 +50,7 @@ export class Callers {
     member: Member,
     ageMsMax?: number,
   ): Promise<void> {
-    // Such a URL leads to the same process for all of them. Under manual time, they would not redial.
-    if (members.every(({ peerUrls }) => peerUrls.every(isLoopback))) return;
+    if (isOnOneMachine(members)) return;
     const voters = members.filter((one) => one.id !== member.id && isStartedVoter(one));
     const calls = ({ id }: Member): boolean =>
       this.recent(ageMsMax).some(
@@ -76,6 +75,11 @@ export class Callers {
 /** A member that was added has no name until it has started. */
 export function isStartedVoter({ name, isLearner }: Member): boolean {
   return name !== '' && !isLearner;
+}
+
+/** Then a URL leads to the same process for all of them. Under manual time, they would not redial. */
+export function isOnOneMachine(members: readonly Member[]): boolean {
+  return members.every(({ peerUrls }) => peerUrls.every(isLoopback));
 }
 
 export function isLoopback(url: string): boolean {

@@ -106,6 +106,10 @@ export class JoinEndpoints {
     throw new ClientError({ code: 'INTERNAL', text: 'the response names no member' });
   }
 
+  async setPeerUrls(endpoint: Endpoint, id: MemberId, peerUrls: readonly string[]): Promise<void> {
+    await this.#call(endpoint, unaryMethods.memberUpdate, { id, peerUrls });
+  }
+
   async remove(endpoint: Endpoint, id: MemberId): Promise<void> {
     await this.#call(endpoint, unaryMethods.memberRemove, { id });
   }

@@ -148,6 +148,22 @@ describe.each([tested, released, ...others])('in a cluster of $label', (program)
       expect(await listed(cluster)).toEqual(before);
     }));
 
+  it('a machine with another URL replaces a member only once the peers dial it instead', () =>
+    withCluster({ ctl }, async (cluster) => {
+      const [first, second, old] = await foundThree(cluster, program);
+      const successor = await cluster.newMember(tested);
+      const list = () => cluster.ctl(['member', 'list'], [first, second]);
+      const before = await list();
+      await cluster.network.reject(successor.host, [old.host]);
+      launch(cluster, successor, [`--name=${old.name}`]);
+      await logs(successor, 'do not reach this process');
+      await expect.poll(list).toBe(before);
+
+      await old.kill();
+      await logs(successor, 'joined the cluster as a voting member');
+      await expect.poll(list).not.toContain(old.peerUrl);
+    }));
+
   it('two members join at once, and one then replaces its lost disk', () =>
     withCluster({ ctl }, async (cluster) => {
       await cluster.found([program]);
