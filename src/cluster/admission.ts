@@ -71,6 +71,8 @@ const APPLY_POLL_MS = 5;
 /** After the first endpoint, the others get this long to show that they are in another cluster. */
 const OTHER_LISTS_MS = 1000;
 const CLIENT_PROBE_MS = 2000;
+/** Each attempt to be reached in place of another member costs two membership changes. */
+const UNREACHED_PAUSE_MS = 20_000;
 
 /** No member has this ID. */
 const NOBODY = 0n as MemberId;
@@ -88,6 +90,9 @@ export class Admission {
   readonly #peerUrls: readonly string[];
   /** The member whose peer URLs have refused every connection since `sinceMs`. */
   #refusing: { readonly id: MemberId; readonly sinceMs: number } | null = null;
+  /** The member to which this one has added its own peer URLs. */
+  #lentTo: MemberId | null = null;
+  #unreached: { readonly error: unknown; readonly untilMs: number } | null = null;
 
   constructor(deps: AdmissionDeps) {
     this.#deps = deps;
@@ -100,6 +105,7 @@ export class Admission {
     let { clusterId, memberId } = old;
     return inRounds(this.#deps, async () => {
       const list = await this.#list(clusterId);
+      await this.#takeUrlsBack(list);
       const member =
         memberId === null
           ? this.#predecessor(list)
@@ -137,6 +143,7 @@ export class Admission {
       const { clusterId, members } = await listWithSeat(this.#deps, urls, signal);
       return { clusterId, members, endpoint: null };
     });
+    if (list.endpoint !== null) await this.#takeUrlsBack(list);
     const { clusterId } = list;
     const old = this.#predecessor(list);
     await this.#checkJoinable(list, old);
@@ -375,16 +382,30 @@ export class Admission {
    * A learner could not show it, since the strict reconfiguration check adds none while `old` is down.
    */
   async #checkReachedAs(list: MemberList, old: Member): Promise<void> {
-    const { endpoints, callers } = this.#deps;
+    const { config, clock, signal, endpoints, callers } = this.#deps;
     if (this.#refusing?.id !== old.id || isOnOneMachine(list.members)) return;
+    if (this.#unreached && clock.monotonic() < this.#unreached.untilMs) throw this.#unreached.error;
+    const expectCalls = () => callers.expect(list, { ...old, peerUrls: this.#peerUrls });
+    this.#lentTo = old.id;
     await endpoints.setPeerUrls(list.endpoint, old.id, [...old.peerUrls, ...this.#peerUrls]);
     try {
-      await callers.expect(list, { ...old, peerUrls: this.#peerUrls });
+      await expectCalls();
+      // They also call while `old` is only being restarted.
+      await pause(clock, effective(config).requestTimeoutMs, signal);
+      await expectCalls();
     } catch (error) {
-      this.#refusing = null;
-      await endpoints.setPeerUrls(list.endpoint, old.id, old.peerUrls);
+      this.#unreached = { error, untilMs: clock.monotonic() + UNREACHED_PAUSE_MS };
       throw error;
     }
+  }
+
+  /** Undoes the change of an earlier round, which has not removed that member. */
+  async #takeUrlsBack({ endpoint, members }: MemberList): Promise<void> {
+    const old = members.find((one) => one.id === this.#lentTo && sharesUrl(this.#deps.config, one));
+    const urls = old?.peerUrls.filter((url) => !this.#peerUrls.includes(url)) ?? [];
+    if (old === undefined || urls.length === 0) return;
+    await this.#deps.endpoints.setPeerUrls(endpoint, old.id, urls);
+    throw this.#unreached?.error ?? new NotYet(`member ${describe(old)} could not be removed`);
   }
 
   async #remove({ endpoint, clusterId }: MemberList, old: Member): Promise<void> {

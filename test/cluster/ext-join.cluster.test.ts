@@ -157,10 +157,11 @@ describe.each([tested, released, ...others])('in a cluster of $label', (program)
       await cluster.network.reject(successor.host, [old.host]);
       launch(cluster, successor, [`--name=${old.name}`]);
       await logs(successor, 'do not reach this process');
-      await expect.poll(list).toBe(before);
+      await expect.poll(list, { timeout: 15_000 }).toBe(before);
 
       await old.kill();
-      await logs(successor, 'joined the cluster as a voting member');
+      await logs(successor, 'old ID from the cluster');
+      await successor.ready();
       await expect.poll(list).not.toContain(old.peerUrl);
     }));
 
