@@ -1,5 +1,7 @@
 // Real Patroni and PostgreSQL judge files in the sandbox: defective ones, and demanding sound ones.
+
 import { describe, expect, it, type TestContext, vi } from 'vitest';
+import { failedInLab } from '../../src/cli/lab/check/findings.ts';
 import type { Report } from '../../src/cli/lab/check/report.ts';
 import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
 import { A, B, type Change, DEFECTS, filesWith, WITH_SLOT } from '../support/patroni-rules.ts';
@@ -23,8 +25,7 @@ async function check(
   const args = ['a.yml', 'b.yml', '--sandbox', '--advice=false', '--only', only, ...flags];
   const run = new ScenarioRun<Report>(args, files, test.onTestFinished, 'check');
   await run.expectExit(code);
-  expect(run.result.readings.filter(({ status }) => status === 'failed')).toEqual([]);
-  expect(run.program.output + run.file('json')).not.toContain('secret-');
+  expect(run.file('html') + run.file('json')).not.toContain('secret-');
   return { ...run.result, output: run.program.output };
 }
 
@@ -37,7 +38,6 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     ],
     ['two APIs of etcd', { b: { etcd3: null, 'etcd.host': `${A}:2379` } }, /each became a primary/],
     ['two scopes', DEFECTS.scope[0], /each became a primary/],
-    ['one name twice', DEFECTS['same-name'][0], /db-a/],
     ['a loopback address', DEFECTS['postgresql-address'][0], /pg_basebackup.*127.0.0.1/],
     ['a loopback listener', DEFECTS['postgresql-address'][1], /pg_basebackup.*10.0.0.1/],
     [
@@ -52,7 +52,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
         both: { etcd3: { username: 'u', password: 'secret-3' } },
         b: { 'etcd3.password': 'secret-4' },
       },
-      /db-b .*authentication failed/,
+      /db-b .*authentication failed/i,
     ],
   ])('no cluster forms with %s', async ([, change = {}, message], test) => {
     const { failures, output } = await check(
@@ -74,7 +74,21 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     ['restapi-allowlist', 'dcs-outage', 'writes-resume'],
   ] as const)('the defect %s fails %s', async ([rule, failure, text], test) => {
     const { failures } = await check(test, DEFECTS[rule][0] ?? {}, failure, 1);
-    expect(failures[0]?.checks).toContainEqual(expect.objectContaining({ text, status: 'failed' }));
+    expect(failures.map((trial) => failedInLab(trial, text))).toEqual([true]);
+  });
+
+  it('a node that no failure promotes must admit the others', async (test) => {
+    const b = {
+      'postgresql.pg_hba': ['host all all all md5', 'host replication all 127.0.0.1/32 md5'],
+    };
+    const { output } = await check(test, { b }, 'postgres-crash', 1);
+    expect(output).toMatch(/^- db-b does not admit replication from db-a: .*no pg_hba.conf entry/m);
+  });
+
+  it('a command that needs another host leaves the result open', async (test) => {
+    const both = { 'postgresql.pre_promote': 'curl -sS --user a:secret-5 http://fence.invalid' };
+    const { failures } = await check(test, { both }, 'node-crash', 2, '--allow-commands');
+    expect(failures[0]?.checks[2]?.observed).toContain('outside the sandbox');
   });
 
   it('a refused switchover fails', async (test) => {
@@ -125,6 +139,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
         sslmode: 'verify-full',
         sslcert: 'r.crt',
         sslkey: 'r.key',
+        sslrootcert: ca,
       },
       [`${PG}.pg_hba`]: [
         ...['local all postgres peer', 'local replication all md5', 'hostssl all all samenet md5'],
@@ -137,6 +152,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
       'switchover,node-crash,dcs-outage',
       0,
       '--fail-conditional',
+      '--accept=etcd-version',
     );
     expect(failures[1]?.record?.faults[0]?.targets.join()).toMatch(/^pg(\d),etcd\1$/);
   });

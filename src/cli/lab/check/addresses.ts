@@ -2,9 +2,17 @@
 
 import { isIP, isIPv4 } from 'node:net';
 import { valueAt } from '../config/directory.ts';
+import { isOn } from '../config/features.ts';
 import { NoSandbox, SERVICES } from '../sandbox/layout.ts';
 import { admits, hostsOf, isListed, isLoopback, isWildcard } from './access.ts';
-import { type ClusterFiles, hbaOf, type NodeFile } from './cluster-files.ts';
+import {
+  type ClusterFiles,
+  DCS,
+  hbaOf,
+  type NodeFile,
+  parameterOf,
+  postgresqlOf,
+} from './cluster-files.ts';
 
 /** More than the most nodes of a lab. */
 const NEIGHBOURS = 16;
@@ -72,25 +80,70 @@ export class Addresses {
   }
 
   /** Whether the node of `file` may admit that role from `address`, by number or by name. */
-  mayAdmit(file: NodeFile, address: string, role = 'replication'): boolean {
+  mayAdmit(file: NodeFile, address: string, role = 'replication', all = hbaOf(file)): boolean {
     const name = valueAt(file.settings, `postgresql.authentication.${role}.username`);
     const [database, user] = [role === 'replication' ? null : 'postgres', name?.toString()];
-    const rules = hbaOf(file)?.map((rule) => this.#resolved(rule));
+    const rules = all?.map((rule) => this.#resolved(rule));
     return !rules || admits(rules, { database, user, host: address, tls: 'maybe' }).answer !== 'no';
   }
 
-  /** The host names in rules for replication that the sandbox could not resolve. */
-  unknownNames(): string[] {
-    return this.#files
-      .flatMap((file) => hbaOf(file) ?? [])
-      .flatMap(
-        (rule) => /^\s*host\w*\s+\S*replication\S*\s+\S+\s+([\w.-]+)\s/.exec(`${rule}`)?.[1] ?? [],
-      )
-      .filter((name) => /[a-z]/i.test(name) && !/^(all|samenet|samehost)$/.test(name))
-      .filter((name) => this.find(name) === undefined)
-      .filter(
-        (name) => name[0] !== '.' || ![...this.hosts.keys()].some((one) => one.endsWith(name)),
-      );
+  /** Throws `NoSandbox` if the nodes at these addresses need a rule that cannot work in it. */
+  checkRules(nodes: readonly string[]): void {
+    const admitted = nodes
+      .slice(this.#files.length)
+      .map((one) => this.#files.every((file) => this.mayAdmit(file, one)));
+    if (admitted.includes(true) && admitted.includes(false)) {
+      const count = admitted.filter(Boolean).length + 1;
+      throw new NoSandbox(`pg_hba admits only ${count} nodes: add --nodes ${count}`);
+    }
+    for (const [i, file] of this.#files.entries()) {
+      const others = nodes.toSpliced(i, 1);
+      const rules = (hbaOf(file) ?? []).map((rule) => this.#inSandbox(file, String(rule)));
+      const isLost = (address: string, role: string): boolean =>
+        this.mayAdmit(file, address, role) &&
+        !this.mayAdmit(
+          file,
+          address,
+          role,
+          rules.map(([rule]) => rule),
+        );
+      const rewind = valueAt(file.settings, 'postgresql.authentication.rewind')
+        ? 'rewind'
+        : 'superuser';
+      const reason = rules.map(([, why]) => why).findLast(Boolean);
+      if (reason && others.some((one) => isLost(one, 'replication') || isLost(one, rewind))) {
+        throw new NoSandbox(`pg_hba needs ${reason}`);
+      }
+      if (
+        others.some((one) => this.#isAllowed(file, one) === 'maybe') &&
+        isOn(valueAt(file.settings, `${DCS}.failsafe_mode`))
+      ) {
+        throw new NoSandbox('restapi.allowlist has host names: give their addresses with --hosts');
+      }
+    }
+  }
+
+  /** What a rule amounts to in the sandbox, and what it lacks there. */
+  #inSandbox(file: NodeFile, rule: string): [rule: string, lack?: string] {
+    const [, head = '', host = '', rest = ''] =
+      /^\s*(host\w*\s+\S+\s+\S+\s+)(\S+)([^#]*)/.exec(rule.replace(/,\s+/g, ',')) ?? [];
+    const isName = /^[\w.-]*[a-z][\w.-]*$/i.test(host) && !/^(all|samenet|samehost)$/.test(host);
+    const isSuffix = host[0] === '.' && [...this.hosts.keys()].some((one) => one.endsWith(host));
+    if (isName && !isSuffix && !this.find(host))
+      return ['', `the address of ${host}: give it with --hosts`];
+    if (head.startsWith('hostssl') && parameterOf(file, 'ssl') === undefined) {
+      return ['', 'the parameter ssl, which the files do not set'];
+    }
+    const lacksMap = /\smap=/.test(rest) && !postgresqlOf(file, 'pg_ident');
+    const lack = lacksMap ? 'pg_ident.conf' : /\s(ldap|gss|pam|radius|ident)\b/.exec(rest)?.[1];
+    return lack ? [`${head}${host} reject`, `${lack}, which the sandbox lacks`] : [rule];
+  }
+
+  #isAllowed(file: NodeFile, address: string) {
+    return isListed(
+      allowlistOf(file).map((host) => this.find(String(host)) ?? host),
+      address,
+    );
   }
 
   #resolved(rule: unknown): string {
@@ -99,9 +152,8 @@ export class Addresses {
 
   #scoreOf(address: string): number {
     const scores = this.#files.map((file) => {
-      const allowlist = allowlistOf(file).map((host) => this.find(String(host)) ?? host);
       const others = ['superuser', 'rewind'].filter((role) => this.mayAdmit(file, address, role));
-      const isAllowed = isListed(allowlist, address) === 'yes';
+      const isAllowed = this.#isAllowed(file, address) === 'yes';
       // Replication outweighs all else.
       return 4 * Number(this.mayAdmit(file, address)) + others.length + Number(isAllowed);
     });

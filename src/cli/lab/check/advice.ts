@@ -80,7 +80,7 @@ export function planAdvice(
     ...(moved && { members: 3 }),
     ...(addsNode && { nodes: 3 }),
   };
-  const changed = { ...subject, cluster: cluster.changed(set), options };
+  const changed = { ...subject, cluster: cluster.changed(set), options, addsNode };
 
   const wasBad = (name: string): boolean =>
     trials.some(

@@ -276,7 +276,7 @@ function edited(source: Source, values: readonly [path: string, value: unknown][
 }
 
 /** A key of the `postgresql` section. A node's own value overrides the dynamic one. */
-export function postgresqlOf({ settings }: NodeFile, key: string): unknown {
+export function postgresqlOf({ settings }: Pick<NodeFile, 'settings'>, key: string): unknown {
   return valueAt(settings, `postgresql.${key}`) ?? valueAt(settings, `${DCS}.postgresql.${key}`);
 }
 

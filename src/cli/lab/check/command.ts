@@ -20,9 +20,17 @@ import type { Failure } from './failures.ts';
 import { misplacedIn } from './misplaced.ts';
 import { chooseMode, listIn, type Mode } from './mode.ts';
 import { pageOf } from './page.ts';
-import { failuresFor, jobsFor, planned, type Subject } from './plan.ts';
+import { failuresFor, jobsFor, planned, type Subject, warningsOnEtcd } from './plan.ts';
 import { bearsOn, type Reading } from './reading.ts';
-import { listOf, overallStatusOf, type Report, sentenceOf, textOf, withId } from './report.ts';
+import {
+  listOf,
+  overallStatusOf,
+  type Report,
+  sentenceOf,
+  textOf,
+  unreadIn,
+  withId,
+} from './report.ts';
 import { Runner } from './runner.ts';
 import { readSupplements } from './supplements.ts';
 import type { Trial } from './trial.ts';
@@ -181,7 +189,11 @@ async function check(call: Call, base: string, into: Progress, signal: AbortSign
   await runner.run(jobsFor(subject, chosen, () => into.failures));
   const logged = into.failures.flatMap(({ warnings }) => warnings);
   into.warnings.push(...logged.filter(({ id }) => !into.accepted.includes(id)));
-  if (into.failures.every(({ record, status }) => record === null && status === 'error')) {
+  const isDefective = subject.host && into.readings.some(({ status }) => status === 'failed');
+  if (
+    !isDefective &&
+    into.failures.every(({ record, status }) => record === null && status === 'error')
+  ) {
     throw new Error(into.failures[0]?.error ?? 'no lab started');
   }
   if (!call.isSet('advice') || runner.hasGivenUp) return;
@@ -209,7 +221,7 @@ function read(call: Call, subject: Subject, chosen: readonly Failure[], into: Pr
   );
   into.readings.push(...readings.filter((one) => chosen.some((failure) => bearsOn(one, failure))));
   const { warnings, unread } = misplacedIn(cluster);
-  into.warnings.push(...warnings.filter(isOpen));
+  into.warnings.push(...[...warnings, ...warningsOnEtcd(subject, chosen)].filter(isOpen));
   into.unread.push(...unread);
   const lines = [
     ...into.readings.map(
@@ -218,7 +230,7 @@ function read(call: Call, subject: Subject, chosen: readonly Failure[], into: Pr
     ...into.warnings.map((one) => `WARNING ${withId(one)}`),
   ];
   call.out(`${listOf('Found by reading', lines) || 'Reading found no defect and no condition.'}\n`);
-  if (unread.length > 0) call.out(`Keys that Patroni is not known to read: ${unread.join(', ')}\n`);
+  if (!call.isSet('run')) for (const line of unreadIn(into)) call.out(`${line}\n`);
   const heading = subject.host && 'These commands run confined in the sandbox:';
   if (options.allowCommands)
     call.out(describeCommands(cluster.optionsFor(options.nodes ?? 3), heading));

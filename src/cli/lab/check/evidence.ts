@@ -16,9 +16,19 @@ export interface Evidence {
   readonly rebuilt: readonly { readonly node: string; readonly cause: string | undefined }[];
   /** The programs that Patroni could not start. */
   readonly notStarted: readonly string[];
+  /** Why a failure may be the sandbox's own. */
+  readonly doubt?: string | undefined;
 }
 
 const MARGIN_MS = 1000;
+
+/** A command that needs another host fails in the sandbox, and may well work in production. */
+export function whyConfined(lines: readonly string[]): string | undefined {
+  const pattern =
+    /Network is unreachable|Could not resolve|Name or service not known|no such host/i;
+  const message = pattern.exec(lines.join('\n'))?.[0];
+  return message && `a program needs a host outside the sandbox ("${message}")`;
+}
 
 /** The returned function reads what has happened since. */
 export function watchEvidence(lab: Lab): () => Evidence {
@@ -32,6 +42,7 @@ export function watchEvidence(lab: Lab): () => Evidence {
         .map((line) => /pg_rewind: (error|fatal): .*/.exec(line)?.[0]);
       return at < 0 ? [] : { node, cause: errors.findLast(Boolean) };
     }),
+    doubt: lab.sandbox && whyConfined(logs.flatMap(({ read }) => read())),
     // The whole log counts, since on_start was due before any failure.
     notStarted: [
       ...new Set(

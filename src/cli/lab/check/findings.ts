@@ -83,7 +83,8 @@ export function checksOf(observation: Observation): Check[] {
   const checkOf = (text: string, topic: Topic | null, finding: Finding): Check => {
     // A lost row or a second primary is a fact. Everything else depends on timing.
     const isFact = finding.status === 'failed' && /durability|primaries/.test(topic ?? '');
-    const result: Finding = doubt && !isFact ? { status: 'unknown', observed: doubt } : finding;
+    const why = doubt ?? (finding.status === 'failed' && observation.evidence?.doubt);
+    const result: Finding = why && !isFact ? { status: 'unknown', observed: why } : finding;
     // The table shows the longest downtime of the clients, so that needs no note.
     const clients = topic === 'availability' ? null : verdict;
     const notes = topic === null ? [] : notesOn(topic, settings, changes, clients);

@@ -7,6 +7,7 @@ import { timingOf } from '../cluster/nodes.ts';
 import { withoutSecrets } from '../config/commands.ts';
 import { nameOf } from '../config/directory.ts';
 import type { Session } from '../session.ts';
+import { whyConfined } from './evidence.ts';
 import { Strain } from './strain.ts';
 
 export class NotFormed extends Error {}
@@ -61,7 +62,8 @@ export async function form(session: Session): Promise<void> {
     const what = exited ? 'exited' : 'keeps failing';
     const text = `${nameOf(lab, node)} ${what}: ${withoutSecrets(message)}`;
     if (OF_THIS_MACHINE.test(lines.join('\n'))) throw new Error(text);
-    throw busy === null || exited ? new NotFormed(text) : new Error(`${text}; ${busy}`);
+    const doubt = whyConfined(lines) ?? (exited ? null : busy);
+    throw doubt === null ? new NotFormed(text) : new Error(`${text}; ${doubt}`);
   } finally {
     isOver = true;
   }

@@ -6,7 +6,7 @@ import type { Settings } from '../config/options.ts';
 import { NoSandbox } from '../sandbox/layout.ts';
 import { ClusterFiles } from './cluster-files.ts';
 import { layoutOf } from './machines.ts';
-import { readingsOf } from './reading.ts';
+import { readingsInSandbox } from './sandbox-reading.ts';
 import { NO_SUPPLEMENTS } from './supplements.ts';
 
 const HBA = 'bootstrap.dcs.postgresql.pg_hba';
@@ -15,7 +15,7 @@ const single = (values: Settings) => clusterOf(withValues(soundFile('db-a', A), 
 const addressesOf = (cluster: ClusterFiles, nodes = 3) =>
   layoutOf(cluster, { nodes }).machines.map(({ addresses }) => addresses[0]);
 const idsOf = (cluster: ClusterFiles) =>
-  readingsOf(cluster, false, layoutOf(cluster, { nodes: 2 })).map(({ id }) => id);
+  readingsInSandbox(cluster, layoutOf(cluster, { nodes: 2 })).map(({ id }) => id);
 
 it("changes nothing in complete files but the access of the lab's clients", () => {
   const both = { 'postgresql.data_dir': '/pg', 'bootstrap.initdb': ['data-checksums'] };
@@ -73,9 +73,31 @@ it.each<[Settings, string]>([
   [{ name: '{{ inventory_hostname }}' }, 'name is a placeholder'],
   [{ 'postgresql.authentication.replication': null }, 'no replication user'],
   [{ [HBA]: only('db2.example') }, '--hosts'],
+  [{ 'restapi.allowlist': ['db2.example'] }, '--hosts'],
+  [{ [HBA]: ['host all,replication all all ldap', ...only('all')] }, 'ldap'],
+  [{ [HBA]: ['hostssl all,replication all all md5'] }, 'ssl'],
   [{ [HBA]: ['include_dir more'] }, '--pg-hba'],
   [{ [HBA]: only(`${A}/32`, `${B}/32`) }, '--nodes 2'],
 ])('does not stand for %j', (values, reason) => {
   expect(() => addressesOf(single(values))).toThrow(NoSandbox);
   expect(() => addressesOf(single(values))).toThrow(reason);
+});
+
+it('runs rules that it cannot follow if the nodes do not need them', () => {
+  const rules = ['host app all all ldap', ...only('backup.example', '10.0.0.0/24')];
+  expect(addressesOf(single({ [HBA]: rules }), 2)).toEqual([A, B]);
+});
+
+it('admits a node that the advice adds', () => {
+  const { machines } = layoutOf(single({ [HBA]: only(`${A}/32`, `${B}/32`) }), { nodes: 3 }, true);
+  expect(valueAt(machines[0]?.settings, 'postgresql.pg_hba')).toContain(only('10.0.0.3/32')[0]);
+});
+
+it.each<[Settings, string[]]>([
+  [{ 'restapi.certfile': '/cert', 'restapi.cafile': '/ca' }, []],
+  [{ 'restapi.certfile': '/cert' }, ['restapi-tls']],
+  [{ 'postgresql.authentication.replication.sslmode': 'verify-ca' }, ['login-tls']],
+  [{ 'etcd3.hosts': 'x,y,z' }, ['one-etcd']],
+])('has a condition only for what it assumes, with %j', (b, ids) => {
+  expect(idsOf(clusterOf(...filesWith({ b })))).toEqual(ids);
 });

@@ -32,7 +32,11 @@ interface Placed extends NodeFile {
 }
 
 /** `members` is the number that the user asked for, if any. Throws `NoSandbox`. */
-export function layoutOf(cluster: ClusterFiles, { nodes = 3, members }: Options): Layout {
+export function layoutOf(
+  cluster: ClusterFiles,
+  { nodes = 3, members }: Options,
+  addsNode = false,
+): Layout {
   for (const file of cluster.nodes) checkComplete(file);
   const etcdHosts = cluster.nodes.flatMap(({ settings }) => etcdHostsOf(settings));
   const addresses = new Addresses(
@@ -40,12 +44,12 @@ export function layoutOf(cluster: ClusterFiles, { nodes = 3, members }: Options)
     etcdHosts.map(({ name }) => name),
   );
   const given = cluster.nodes.map((file) => place(file, addresses));
+  const hasChosenAddresses = addresses.hasChosen || !cluster.isPerNode;
   const copies = copiesOf(given, nodes, addresses);
-  const [unknown] = addresses.unknownNames();
-  if (unknown !== undefined) {
-    throw new NoSandbox(`pg_hba names the host ${unknown}: give its address with --hosts`);
-  }
   const all = [...given, ...copies];
+  // A node that the advice adds is in none of the user's rules yet.
+  const added = addsNode ? copies.slice(-1).map(({ address }) => address) : [];
+  if (!addsNode) addresses.checkRules(all.map(({ address }) => address));
   const { etcd, isComplete } = placeEtcd(
     all.map(({ settings }) => settings),
     addresses,
@@ -54,8 +58,6 @@ export function layoutOf(cluster: ClusterFiles, { nodes = 3, members }: Options)
   const changes = new Map<string, ConfigChange>();
   const note = (path: string, reason: string): void =>
     void changes.set(path, { path, kind: 'added', reason });
-  // A node that the advice adds is in none of the user's rules yet.
-  const added = cluster.isPerNode ? copies.map(({ address }) => address) : [];
   const machines = all.map((file): NodeMachine => {
     const completed = { ...file, settings: withDefaults(file, etcd, note) };
     const settings = cluster.withLabSlots(withAccess(completed, added, note));
@@ -76,7 +78,7 @@ export function layoutOf(cluster: ClusterFiles, { nodes = 3, members }: Options)
   const shared = used.find((address, i) => used.indexOf(address) < i);
   if (shared !== undefined) throw new NoSandbox('two nodes have the same host');
   for (const { node, address } of copies) note(`${node} at ${address}`, 'a copy of the first node');
-  const { hosts, hasChosen: hasChosenAddresses } = addresses;
+  const { hosts } = addresses;
   return { machines, hosts, etcd, hasChosenAddresses, changes: [...changes.values()] };
 }
 
@@ -122,7 +124,7 @@ function copiesOf(given: readonly Placed[], count: number, addresses: Addresses)
     .filter((host) => !isLoopback(host))
     .map((host) => addresses.find(host) ?? addresses.name(host, addresses.choose()))
     .filter((address) => addresses.mayAdmit(first, address));
-  const copies = Array.from({ length: count - given.length }, (_, i) => {
+  return Array.from({ length: count - given.length }, (_, i) => {
     const [node, address] = [`pg${given.length + i + 1}`, peers[i] ?? addresses.choose()];
     const swap = (text: unknown): string =>
       String(text).replace(/[\w.-]+/g, (word) => {
@@ -144,14 +146,8 @@ function copiesOf(given: readonly Placed[], count: number, addresses: Addresses)
       const rules = valueAt(settings, path);
       if (Array.isArray(rules)) settings = withValue(settings, path, mirror(rules));
     }
-    addresses.hasChosen = true;
     return place({ ...first, node, settings, hba: first.hba && mirror(first.hba) }, addresses);
   });
-  const { length } = copies.filter(({ address }) => addresses.mayAdmit(first, address));
-  if (length > 0 && length < copies.length) {
-    throw new NoSandbox(`pg_hba admits only ${length + 1} nodes: add --nodes ${length + 1}`);
-  }
-  return copies;
 }
 
 type Note = (path: string, reason: string) => void;

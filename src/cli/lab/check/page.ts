@@ -18,6 +18,7 @@ import {
   summaryOf,
   tablesOf,
   termsOf,
+  unreadIn,
 } from './report.ts';
 import type { Trial } from './trial.ts';
 
@@ -53,7 +54,7 @@ ${marks.size === 0 ? listOf('conditions', 'Conditions', conditions.map(sentenceO
 <section class="advice">${report.advice.length > 0 ? html`<h2>The change</h2>` : ''}
 ${recommendationOf(report).map((text) => html`<p>${text}</p>`)}${report.advice.map(changeOf)}</section>
 ${listOf('accepted', 'Accepted', report.accepted ?? [])}
-${listOf('notes', 'Notes', [...notes, ...(namesIn(report) ? [namesIn(report)] : [])])}
+${listOf('notes', 'Notes', [...unreadIn(report), ...notes, ...(namesIn(report) ? [namesIn(report)] : [])])}
 ${listOf('not-tested', 'Not tested', report.notTested)}
 ${before.map(({ trial }) => sectionOf(trial, trial.name, idOf(trial)))}
 ${after.map(({ trial }) => sectionOf(trial, `${trial.name} with the change`, idOf(trial)))}`;

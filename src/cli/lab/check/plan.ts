@@ -3,14 +3,17 @@
 import { isOn } from '../config/features.ts';
 import { namesOf } from '../config/options.ts';
 import { isQuorum } from '../config/sites.ts';
+import { opensMemberList } from '../sandbox/build.ts';
 import type { Host } from '../sandbox/host.ts';
 import type { Options } from '../scenario/scenario.ts';
 import { type ClusterFiles, parameterOf } from './cluster-files.ts';
+import type { Warning } from './evidence.ts';
 import { type Failure, failuresOf } from './failures.ts';
 import type { Demands } from './findings.ts';
 import { layoutOf } from './machines.ts';
-import { readingsOf } from './reading.ts';
+import { FOLLOWING, onlyIf, readingsOf } from './reading.ts';
 import type { Job } from './runner.ts';
+import { readingsInSandbox } from './sandbox-reading.ts';
 import { type Trial, unfinished } from './trial.ts';
 
 /** What is checked, and how strictly. */
@@ -21,41 +24,53 @@ export interface Subject
   readonly options: Options;
   /** Absent without the sandbox. */
   readonly host?: Host;
+  /** The last node is one that the advice adds. */
+  readonly addsNode?: boolean;
 }
 
 /** The lab for a subject, and the findings by reading on what that lab does not run. */
-export function planned({ cluster, options: given, host }: Subject) {
-  const blueprint = host && { host, layout: layoutOf(cluster, given) };
+export function planned({ cluster, options: given, host, addsNode }: Subject) {
+  const blueprint = host && { host, layout: layoutOf(cluster, given, addsNode) };
   const options: Options = blueprint
     ? { ...given, members: blueprint.layout.etcd.members.length }
     : { members: given.sites ? 3 : 1, ...given, ...cluster.optionsFor(given.nodes ?? 3) };
-  return {
-    options,
-    blueprint,
-    readings: readingsOf(cluster, given.allowCommands, blueprint?.layout),
-  };
+  const readings = blueprint
+    ? readingsInSandbox(cluster, blueprint.layout, given.allowCommands)
+    : readingsOf(cluster, given.allowCommands);
+  if (blueprint && opensMemberList(given, blueprint)) {
+    const text =
+      'your etcd lists its members without a login, which this Patroni needs and etcd 3.7 refuses (use --etcd or --patroni)';
+    readings.push(onlyIf('etcd-version', FOLLOWING, text));
+  }
+  return { options, blueprint, readings };
 }
 
 export function failuresFor(subject: Subject): Failure[] {
   const { dynamic } = subject.cluster;
   const isStrict = isOn(dynamic['synchronous_mode']) && isOn(dynamic['synchronous_mode_strict']);
+  return failuresOf(namesOf(planned(subject).options), isStrict);
+}
+
+/** The double failures test Patroni's settings, so they spare the member that etcd's quorum needs. */
+export function warningsOnEtcd(subject: Subject, chosen: readonly Failure[]): Warning[] {
   const { options, blueprint } = planned(subject);
-  const names = namesOf(options);
-  const [first = [], ...others] = blueprint?.layout.machines.map(({ members }) => members) ?? [];
-  const takesQuorum = (gone: readonly string[]): boolean =>
-    !isQuorum(
-      names.members.filter((member) => !gone.includes(member)),
-      names.members,
-    );
-  const losesEtcd: Readonly<Record<string, boolean>> = {
-    'standby-loss': takesQuorum(others.flat()),
-    'standby-then-primary': others.some((own) => takesQuorum([...first, ...own])),
+  const [{ members }, machines] = [namesOf(options), blueprint?.layout.machines ?? []];
+  const hosted = machines.map((one) => one.members).sort((a, b) => b.length - a.length);
+  const counts: Readonly<Record<string, number>> = {
+    ...{ 'node-crash': 1, partition: 1, 'standby-then-primary': 2 },
+    'standby-loss': machines.length - 1,
   };
-  const mayStop = 'No setting prevents that: etcd runs on the same machines, and loses its quorum';
-  const withoutEtcd = { mayStop, needsFirstLeader: true, spoilsLab: true, writesWal: false };
-  return failuresOf(names, isStrict).map((one) =>
-    losesEtcd[one.name] ? { ...one, ...withoutEtcd } : one,
-  );
+  const names = chosen
+    .map(({ name }) => name)
+    .filter((name) => {
+      const gone = hosted.slice(0, counts[name] ?? 0).flat();
+      return !isQuorum(
+        members.filter((member) => !gone.includes(member)),
+        members,
+      );
+    });
+  const text = `etcd runs on the machines of the nodes, so ${names.join(' and ')} can also take its quorum. Writes then stop until the repair, whatever the table says: the lab kept the quorum.`;
+  return names.length === 0 ? [] : [{ id: 'etcd-on-nodes', text }];
 }
 
 /** Appends an error for each failure to the list `into` gives, which its job then replaces. */

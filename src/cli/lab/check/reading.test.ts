@@ -150,11 +150,11 @@ it('calls a setting run only if the lab keeps it', () => {
   expect(treatmentOf('restapi.novel')).toBeUndefined();
 });
 
-it('has the same table as the manual', () => {
+it('has the same table as its page', () => {
   const code = (text: string): string => (text === '' ? '' : `\`${text}\``);
   const rows = SETTINGS_TABLE.map(
     ([section, keys, treatment, reason]) =>
       `| ${code(section)} | ${keys.split(' ').map(code).join(', ')} | ${treatment} | ${reason} |\n`,
   );
-  expect(readFileSync('docs/patroni-settings.md', 'utf8')).toContain(`---|\n${rows.join('')}\n`);
+  expect(readFileSync('test/patroni/settings.md', 'utf8')).toContain(`---|\n${rows.join('')}\n`);
 });

@@ -7,7 +7,6 @@ import { isIP } from 'node:net';
 import { isDeepStrictEqual } from 'node:util';
 import { valueAt } from '../config/directory.ts';
 import { isOn, watchdogModeOf } from '../config/features.ts';
-import type { Layout } from '../sandbox/layout.ts';
 import {
   type Admission,
   admits,
@@ -64,12 +63,13 @@ export function bearsOn({ affects }: Reading, failure: Named, check?: string): b
 
 const [LOST, SPLIT, RESUME] = ['no-lost-writes', 'one-primary', 'writes-resume'];
 const [REJOIN, SLOTS] = ['replicas-rejoin', 'no-missed-changes'];
-const EVERYTHING = { any: [LOST, SPLIT, RESUME, 'writes-stop', REJOIN, SLOTS] };
+export const EVERYTHING = { any: [LOST, SPLIT, RESUME, 'writes-stop', REJOIN, SLOTS] };
 const PROMOTION = { failover: [RESUME], switchover: [RESUME] };
 const REPLICATION = { any: [REJOIN] };
-const CATCH_UP = { failover: [REJOIN], 'standby-loss': [REJOIN] };
+export const FOLLOWING = { ...REPLICATION, ...PROMOTION };
+export const CATCH_UP = { failover: [REJOIN], 'standby-loss': [REJOIN] };
 const REWIND = { failover: [REJOIN] };
-const FAILSAFE = { 'dcs-outage': [RESUME] };
+export const FAILSAFE = { 'dcs-outage': [RESUME] };
 const REST_CALLS = { failover: [LOST, RESUME], switchover: [RESUME], ...FAILSAFE };
 
 /** The rules that fail a result. A test confirms each on a real Patroni. */
@@ -88,53 +88,30 @@ function fails(rule: Defect, affects: Reading['affects'], text: string): Reading
   return { rule, id: rule, status: 'failed', text, affects };
 }
 
-function onlyIf(rule: string, affects: Reading['affects'], text: string, id = rule): Reading {
+export function onlyIf(
+  rule: string,
+  affects: Reading['affects'],
+  text: string,
+  id = rule,
+): Reading {
   return { rule, id, status: 'conditional', text, affects };
 }
 
-/** The rules about what a sandbox runs as it is. */
-const RUN_IN_SANDBOX =
-  /^(scope|same-.*|postgresql-address|pg_hba-(?!unknown).*|password|restapi-.*|login-tls|etcd-credentials|rewind-role)$/;
-
-/** Where the sandbox runs a setting, the run decides. */
-function inSandbox(all: readonly Reading[], cluster: ClusterFiles, layout: Layout): Reading[] {
-  const remote = layout.etcd.entrances.filter(({ host }) => !isLoopback(host));
-  const kept = all.filter(
-    ({ id }) => !RUN_IN_SANDBOX.test(id) && (id !== 'etcd-hosts' || remote.length < 3),
-  );
-  const dependsOnAddress = all.some(({ id }) =>
-    /^(pg_hba-(repl|pg_rew)|restapi-allowlist)/.test(id),
-  );
-  if (!layout.hasChosenAddresses || !dependsOnAddress) return kept;
-  const chosen = layout.machines.map(({ addresses }) => addresses[0]).join(', ');
-  const hint = cluster.isPerNode
-    ? 'give their addresses with --hosts'
-    : 'give a file for each node';
-  const text = `your access rules treat the real nodes as they treat ${chosen} (${hint})`;
-  return [...kept, onlyIf('addresses', { ...REPLICATION, ...PROMOTION, ...FAILSAFE }, text)];
-}
+/** For a login that PostgreSQL itself has refused. */
+export const refusedLogin = (use: Use['name'], text: string): Reading =>
+  fails(`pg_hba-${use}`, use === 'replication' ? FOLLOWING : REWIND, text);
 
 /** Failures come first. With `allowCommands` the lab runs the commands, so they are not read. */
-export function readingsOf(
-  cluster: ClusterFiles,
-  allowCommands = false,
-  sandbox?: Layout,
-): Reading[] {
+export function readingsOf(cluster: ClusterFiles, allowCommands = false): Reading[] {
   const all = [...onCluster(cluster), ...onSlots(cluster)];
   for (const file of cluster.nodes) {
     // With one file, nothing is known about the other nodes but that their files are alike.
     const others = cluster.isPerNode ? cluster.nodes.filter((one) => one !== file) : [undefined];
     all.push(...onAddresses(file), ...onForwarding(file), ...onDcs(file), ...onNode(file, cluster));
     if (!allowCommands) all.push(...onCommands(file));
-    else if (sandbox && parameterOf(file, 'restore_command')) {
-      all.push(
-        onlyIf('shared-archive', CATCH_UP, 'all nodes see the same archive, as in the sandbox'),
-      );
-    }
     for (const other of others) all.push(...onLogins(file, other), ...onRest(file, other));
   }
-  const open = sandbox === undefined ? all : inSandbox(all, cluster, sandbox);
-  const unique = [...new Map(open.map((one) => [one.text, one])).values()];
+  const unique = [...new Map(all.map((one) => [one.text, one])).values()];
   return ['failed', 'conditional'].flatMap((wanted) =>
     unique.filter(({ status }) => status === wanted),
   );
@@ -233,7 +210,7 @@ function* onAddresses(file: NodeFile): Generator<Reading> {
   const [postgres, rest] = [problemOf('postgresql'), problemOf('restapi')];
   if (postgres !== undefined) {
     const text = `${postgres}, so no other machine can replicate from this node.`;
-    yield fails('postgresql-address', { ...REPLICATION, ...PROMOTION }, text);
+    yield fails('postgresql-address', FOLLOWING, text);
   }
   if (rest !== undefined && hasFailsafe(file)) {
     const text = `${rest}, so a leader cannot reach this node in failsafe mode, and steps down.`;
@@ -247,7 +224,7 @@ function* onAddresses(file: NodeFile): Generator<Reading> {
     const isUnnamed = textAt(file, `${section}.listen`) && !hostOf(file, section);
     if (!isUnnamed || problemOf(section) !== undefined) continue;
     const text = 'the environment gives each connect_address that the files lack (--env)';
-    yield onlyIf('no-address', { ...REPLICATION, ...PROMOTION }, text);
+    yield onlyIf('no-address', FOLLOWING, text);
   }
 }
 
@@ -265,7 +242,7 @@ function* onForwarding(file: NodeFile): Generator<Reading> {
     yield section === 'postgresql'
       ? onlyIf(
           'forwarding',
-          { ...REPLICATION, ...PROMOTION },
+          FOLLOWING,
           `${text}, also for replication, which a connection pooler may refuse`,
         )
       : onlyIf('forwarding', REST_CALLS, text);
@@ -287,7 +264,7 @@ const loginOf = ({ settings }: NodeFile, role: string) =>
 /** Whether `server`, as the primary, admits `client`. Undefined stands for an unknown node. */
 function* onLogins(server: NodeFile, client: NodeFile | undefined): Generator<Reading> {
   const caller = client ?? server;
-  const affects = { ...REPLICATION, ...PROMOTION };
+  const affects = FOLLOWING;
   const uses: Use[] = [{ name: 'replication', role: 'replication', database: null, affects }];
   if (isOn(postgresqlOf(caller, 'use_pg_rewind'))) {
     const { username } = loginOf(caller, 'rewind');

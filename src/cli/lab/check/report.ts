@@ -70,6 +70,9 @@ export const sentenceOf = ({
 }: Pick<Reading, 'id' | 'status' | 'text'>): string =>
   status === 'failed' ? text : withId({ id, text: `Only if ${text}.` });
 
+export const unreadIn = ({ unread = [] }: Pick<Report, 'unread'>): string[] =>
+  unread.length === 0 ? [] : [`Patroni is not known to read ${unread.join(', ')}`];
+
 const isUnformed = ({ checks }: Trial): boolean => checks[0]?.text === 'cluster-forms';
 
 const asSentence = (part: string): string =>
@@ -125,11 +128,17 @@ function outcomeOf(trial: Trial): string | null {
 /** The findings of the runs, and of the reading where it fails a result. */
 export function findingsOf({ readings, failures, warnings = [] }: Report): string[] {
   const defects = readings.filter(({ status }) => status === 'failed').map(sentenceOf);
+  const refusals = failures.flatMap(({ checks }) => checks.flatMap((one) => one.defects ?? []));
   const outcomes = failures.flatMap((trial) => {
     const outcome = outcomeOf(trial);
     return outcome === null ? [] : `${trial.name}: ${trial.description} ${outcome}`;
   });
-  return [...defects, ...commonReasonsOf(failures), ...outcomes, ...warnings.map(withId)];
+  return [
+    ...new Set([...defects, ...refusals]),
+    ...commonReasonsOf(failures),
+    ...outcomes,
+    ...warnings.map(withId),
+  ];
 }
 
 /** The checks that each column shows. */
@@ -302,7 +311,7 @@ export function textOf(report: Report): string {
     after.length > 0 && `With the change below:\n${textTable(head, after)}`,
     [...marks].map(([text, mark]) => `(${mark}) ${text}`).join('\n'),
     listOf('Accepted', report.accepted ?? []),
-    listOf('Notes', notes),
+    listOf('Notes', [...unreadIn(report), ...notes]),
     listOf('Not tested', report.notTested),
     lab &&
       [versionsOf(lab), namesIn(report), describeChanges(lab.changes).trimEnd()]

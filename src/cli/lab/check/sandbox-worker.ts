@@ -10,9 +10,11 @@ import { type Blueprint, buildSandbox } from '../sandbox/build.ts';
 import { NoSandbox } from '../sandbox/layout.ts';
 import { Breach } from '../sandbox/verify.ts';
 import { Session } from '../session.ts';
-import { type Failure, failuresOf } from './failures.ts';
+import { failuresOf } from './failures.ts';
 import type { Demands } from './findings.ts';
 import { form, NotFormed } from './formation.ts';
+import { tryLogins } from './logins.ts';
+import type { Reading } from './reading.ts';
 import { type Outcome, runnerFor } from './trial.ts';
 
 /** It follows `lab` on the worker's command line. */
@@ -23,7 +25,7 @@ export type Request =
   | { readonly verb: 'try' | 'start'; readonly options: LabOptions; readonly blueprint: Blueprint }
   | {
       readonly verb: 'run';
-      readonly failure: Omit<Failure, 'steps' | 'returnsFirst'>;
+      readonly failure: string;
       readonly demands: Demands;
       readonly logs: string;
     };
@@ -59,18 +61,22 @@ async function tryPrograms(options: LabOptions, blueprint: Blueprint): Promise<v
 
 export async function serveParent(): Promise<never> {
   let session: Session | undefined;
+  let refusals: readonly Reading[] = [];
   const perform = async (request: Request): Promise<Outcome | null> => {
     if (request.verb === 'run') {
       const started = must(session, 'the lab has started');
-      const { failure, demands, logs } = request;
-      const own = failuresOf(started.lab, true).find(({ name }) => name === failure.name);
-      return runnerFor(started)({ ...must(own, 'a known failure'), ...failure }, demands, logs);
+      const { failure, demands: given, logs } = request;
+      const demands = { ...given, readings: [...refusals, ...given.readings] };
+      const own = failuresOf(started.lab, true).find(({ name }) => name === failure);
+      return runnerFor(started)(must(own, 'a known failure'), demands, logs);
     }
     const { verb, options, blueprint } = request;
     if (verb === 'try') return tryPrograms(options, blueprint).then(() => null);
     const { signal } = new AbortController();
     session = new Session(await build(options, blueprint), options, () => undefined, signal);
-    return form(session).then(() => null);
+    await form(session);
+    refusals = await tryLogins(session.lab, blueprint.layout);
+    return null;
   };
   process.on('message', async (request: Request) => {
     const response = await perform(request).then(

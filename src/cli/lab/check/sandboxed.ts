@@ -79,7 +79,7 @@ export function withSandbox(
   return withDirectory(undefined, logPrefix, (dir) =>
     withWorker(blueprint, dir, signal, async (ask) => {
       await ask({ verb: 'start', options: { ...options, dir }, blueprint });
-      await work(async ({ steps: _steps, returnsFirst: _first, ...failure }, demands, logs) =>
+      await work(async ({ name: failure }, demands, logs) =>
         must(await ask({ verb: 'run', failure, demands, logs }), 'a run has an outcome'),
       );
     }),

@@ -1,17 +1,17 @@
 /**
  * How `check` treats each of Patroni's settings: those of its schema, and those that it reads
- * without validating them. docs/patroni-settings.md shows this table.
+ * without validating them. test/patroni/settings.md shows this table.
  */
 
 import type { Settings } from '../config/options.ts';
 import { isMapping } from '../config/user-config.ts';
 
-export type Treatment = 'run' | 'judged by reading' | 'irrelevant to failover';
+export type Treatment = 'run' | 'read, not run' | 'irrelevant to failover';
 
 /** `keys` are separated by spaces. One that ends with `*` stands for a whole section. */
 type Row = readonly [section: string, keys: string, treatment: Treatment, reason: string];
 
-const [RUN, READ, IRRELEVANT] = ['run', 'judged by reading', 'irrelevant to failover'] as const;
+const [RUN, READ, IRRELEVANT] = ['run', 'read, not run', 'irrelevant to failover'] as const;
 const DCS = 'bootstrap.dcs';
 const LOGIN_TLS =
   'sslmode sslcert sslkey sslpassword sslrootcert sslcrl sslcrldir sslnegotiation gssencmode channel_binding';
@@ -39,12 +39,12 @@ export const SETTINGS_TABLE: readonly Row[] = [
   [DCS, 'synchronous_mode synchronous_mode_strict synchronous_node_count maximum_lag_on_syncnode', RUN, 'They decide which standbys a commit waits for.'],
   [DCS, 'maximum_lag_on_failover check_timeline max_timelines_history', RUN, 'The first two exclude standbys from a leader race, and the last shortens the history that a promotion writes.'],
   [DCS, 'primary_start_timeout primary_stop_timeout master_start_timeout master_stop_timeout', RUN, 'They limit how long Patroni waits for PostgreSQL before it allows a failover.'],
-  [DCS, 'slots.* permanent_slots.* permanent_replication_slots.* ignore_slots member_slots_ttl', RUN, 'Slots keep WAL for absent nodes and for consumers. The database and plugin of a logical slot are judged by reading.'],
+  [DCS, 'slots.* permanent_slots.* permanent_replication_slots.* ignore_slots member_slots_ttl', RUN, 'Slots keep WAL for absent nodes and for consumers. The database and plugin of a logical slot are read, not run.'],
   [DCS, 'standby_cluster.*', READ, 'The leader of a standby cluster follows another cluster and accepts no writes.'],
   ['postgresql', 'listen connect_address', READ, 'Standbys and `pg_rewind` connect to the address that the leader publishes.'],
   ['postgresql', 'pg_hba pg_ident config_dir database', READ, 'They decide whether a new primary admits the standbys and `pg_rewind`.'],
   ['postgresql.authentication.ROLE', `username password ${LOGIN_TLS}`, READ, 'A node uses its own credentials to replicate from, and rewind to, any other.'],
-  ['postgresql', 'parameters.* recovery_conf.*', RUN, 'Commands, TLS, files, and what only a power cut shows are judged by reading.'],
+  ['postgresql', 'parameters.* recovery_conf.*', RUN, 'Commands, TLS, files, and what only a power cut shows are read, not run.'],
   ['postgresql', 'custom_conf config_base_name', READ, 'PostgreSQL reads further parameters from this file.'],
   ['postgresql', 'use_pg_rewind use_slots remove_data_directory_on_rewind_failure remove_data_directory_on_diverged_timelines basebackup.* pg_ctl_timeout', RUN, 'They decide whether and how a former primary rejoins.'],
   ['postgresql', 'callbacks.* pre_promote before_stop create_replica_methods create_replica_method', READ, 'A failing `pre_promote` prevents a promotion, and the others move clients, delay a stop or rebuild a node. `--allow-commands` runs them.'],
@@ -56,7 +56,7 @@ export const SETTINGS_TABLE: readonly Row[] = [
   ['watchdog', 'mode safety_margin', RUN, 'They decide whether and when a primary with a hung Patroni is reset.'],
   ['watchdog', 'device driver', READ, 'The lab emulates a device. With `mode: required`, a node without one never leads.'],
   ['tags', 'nofailover failover_priority nosync sync_priority nostream clonefrom noloadbalance', RUN, 'They decide which nodes are promoted, synchronous, cloned or offered to clients.'],
-  ['tags', 'replicatefrom', RUN, 'The standby follows another standby. This needs a file for each node, and is otherwise judged by reading.'],
+  ['tags', 'replicatefrom', RUN, 'The standby follows another standby. This needs a file for each node, and is otherwise read, not run.'],
 ];
 
 const PATHS = SETTINGS_TABLE.flatMap(([section, keys, treatment]) =>

@@ -2,7 +2,7 @@
 
 import { setTimeout } from 'node:timers/promises';
 import { type Directory, labError } from '../config/directory.ts';
-import type { Sites } from '../config/sites.ts';
+import { isQuorum, type Sites } from '../config/sites.ts';
 import type { Clients } from '../observe/clients.ts';
 import type { Probes } from '../observe/probes.ts';
 import type { Timeline } from '../observe/timeline.ts';
@@ -58,11 +58,12 @@ const REPORT_MS = 10_000;
 /** Cloning an empty database takes seconds, and a failover as long as `ttl`. */
 export const WAIT_MS_MAX = 180_000;
 
-/** The node or member, and all else on its machine. */
-export const machineOf = ({ sandbox }: Lab, name: string): string[] => [
-  name,
-  ...(sandbox?.membersOn(name) ?? []),
-];
+/** The node, and the members on its machine unless etcd's quorum needs them. */
+export function machineOf({ sandbox, members, processes }: Lab, node: string): string[] {
+  const own = sandbox?.membersOn(node) ?? [];
+  const left = members.filter((name) => processes.has(name) && !own.includes(name));
+  return isQuorum(left, members) ? [node, ...own] : [node];
+}
 
 export function oneOf(names: readonly string[], name: string | undefined): string {
   if (name !== undefined && names.includes(name)) return name;

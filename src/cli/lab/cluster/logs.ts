@@ -4,7 +4,7 @@ import { closeSync, existsSync, fstatSync, openSync, readSync, statSync } from '
 import { copyFile, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { type Directory, logsOf } from '../config/directory.ts';
-import { decisionIn } from '../observe/timeline.ts';
+import { decisionIn, withoutArguments } from '../observe/timeline.ts';
 
 const TAIL_BYTES = 64 * 1024;
 const FOLLOWED_BYTES_MAX = 32 * 1024 * 1024;
@@ -53,7 +53,7 @@ export function errorsIn(lines: readonly string[]) {
     const kind = text.replace(/(0x)?[\da-f]*\d[\da-f]*/gi, '');
     const count = (errors.get(kind)?.count ?? 0) + 1;
     errors.delete(kind);
-    errors.set(kind, { kind, text: text.slice(0, ERROR_LENGTH_MAX), count });
+    errors.set(kind, { kind, text: withoutArguments(text).slice(0, ERROR_LENGTH_MAX), count });
   }
   return [...errors.values()];
 }

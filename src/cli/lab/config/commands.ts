@@ -27,6 +27,7 @@ export function* commandsIn(settings: unknown, prefix = ''): Generator<[string, 
 /** Hides the passwords in URLs, connection strings and assignments. */
 export const withoutSecrets = (text: string): string =>
   text
+    .replace(/(--[\w-]*(?:pass|secret|token)[\w-]* +|sshpass +-p *)\S+/gi, '$1***')
     .replace(/(:\/\/[^\s:/@]*:)[^\s@]+@/g, '$1***@')
     .replace(/((?:pass|secret|token|key)[\w-]*=)('[^']*'|"[^"]*"|\S+)/gi, '$1***');
 

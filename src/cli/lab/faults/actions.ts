@@ -2,7 +2,7 @@
 
 import { parseDuration } from '../../../go-forms/duration.ts';
 import { nameOf } from '../../commands/command.ts';
-import { machineOf, oneOf, waitingFor } from '../cluster/lab.ts';
+import { oneOf, waitingFor } from '../cluster/lab.ts';
 import {
   failover,
   ROLE_NAMES,
@@ -211,7 +211,7 @@ export const ACTIONS: readonly Action[] = ENTRIES.map((entry) => ({
 function start({ lab, faults, print }: Context, name: string): Promise<void> {
   return faults.inTurn(async () => {
     await startProgram(lab, name);
-    await startIfDown(lab, machineOf(lab, name));
+    await startIfDown(lab, lab.sandbox?.membersOn(name) ?? []);
     lab.timeline.action(`started ${name}`);
     print(`Started ${name}.\n`);
   });

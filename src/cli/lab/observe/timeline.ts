@@ -119,8 +119,17 @@ export class Timeline {
 export function decisionIn(line: string): string | undefined {
   const pattern = line.startsWith('{') ? /"message": ?"((?:[^"\\]|\\.)*)"/ : LOG_LINE;
   const text = pattern.exec(line)?.[1];
-  return text === undefined || NOISE.test(text) ? undefined : text.slice(0, MESSAGE_LENGTH_MAX);
+  return text === undefined || NOISE.test(text)
+    ? undefined
+    : withoutArguments(text).slice(0, MESSAGE_LENGTH_MAX);
 }
+
+/** Patroni logs whole command lines, whose arguments may be secrets. */
+export const withoutArguments = (text: string): string =>
+  text.replace(
+    /(Failed to execute \[?|using method \S+: |script `|before_stop command `)(\S+) .*?( exited with.*)?$/,
+    '$1$2$3',
+  );
 
 export function lineOf({ atMs, source, text }: Message, originMs = 0): string {
   return `${seconds(atMs - originMs).padStart(8)}  ${source.padEnd(6)}  ${text}\n`;

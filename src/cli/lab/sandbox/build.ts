@@ -3,7 +3,7 @@
  * files pg1.yml and so on only tell the lab how to reach each node: Patroni's own is on its disk.
  */
 
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { must } from '../../../base/assert.ts';
 import { yaml } from '../../../config/yaml.ts';
@@ -14,6 +14,7 @@ import { openClient } from '../cluster/members.ts';
 import { run } from '../cluster/programs.ts';
 import type { Prepared } from '../cluster/setup.ts';
 import { readDirectory, valueAt } from '../config/directory.ts';
+import { needsOpenMemberList } from '../config/features.ts';
 import { writeFiles } from '../config/files.ts';
 import { type LabOptions, namesOf, type Settings } from '../config/options.ts';
 import { fateInSandbox } from '../config/rules.ts';
@@ -39,6 +40,12 @@ export interface Blueprint {
   readonly layout: Layout;
 }
 
+/** The files do not say which etcd they are for, so an older Patroni gets one that suits it. */
+export const opensMemberList = (
+  { etcd }: Pick<LabOptions, 'etcd'>,
+  { host, layout }: Blueprint,
+): boolean => !etcd && layout.etcd.passwords.size > 0 && needsOpenMemberList(host.versions.patroni);
+
 export async function buildSandbox(
   options: LabOptions,
   blueprint: Blueprint,
@@ -50,6 +57,9 @@ export async function buildSandbox(
   mkdirSync(join(folder, 'relay'), { recursive: true, mode: 0o700 });
   const ca = makeAuthority('lab-ca', 1, systemClock.now());
   writeMembers(options, layout, ca);
+  for (const { name } of opensMemberList(options, blueprint) ? layout.etcd.members : []) {
+    appendFileSync(join(folder, `${name}.yml`), 'ext-open-member-list: true\n');
+  }
   const filter = new Filter(
     (path, value) => fateInSandbox(path, value, options.allowCommands),
     host.machine,

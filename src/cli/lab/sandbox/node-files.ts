@@ -17,6 +17,8 @@ import type { Layout, NodeMachine } from './layout.ts';
 export const UID = '5432';
 export const CONFIG_FILE = `${LAB_DIR}/patroni.yml`;
 export const ENV_FILE = `${LAB_DIR}/env`;
+/** A service file of libpq, with a section for each of Patroni's roles. */
+export const LOGINS_FILE = `${LAB_DIR}/logins`;
 const CA_FILE = `${LAB_DIR}/ca.crt`;
 
 interface Sources {
@@ -65,6 +67,12 @@ export function writeNodeFiles(machine: NodeMachine, disk: Disk, sources: Source
   writeSystem(machine, disk, sources);
   writeDirectories(settings, disk, filter);
   settings = withCertificates({ ...machine, settings }, disk, sources);
+  for (const [role, login] of Object.entries(effective(settings, 'postgresql.authentication'))) {
+    const lines = Object.entries(Object(login))
+      .filter(([key, value]) => value && /^(username$|password$|ssl|gss|channel_)/.test(key))
+      .map(([key, value]) => `${key.replace('username', 'user')}=${value}\n`);
+    disk.append(LOGINS_FILE, `[${role}]\n${lines.join('')}`);
+  }
   disk.append(CONFIG_FILE, yaml().stringify(settings, { ...YAML, lineWidth: 0 }));
   return settings;
 }
