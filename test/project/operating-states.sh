@@ -1,5 +1,5 @@
-# For pages.slow.test.ts: puts the cluster of docs/operating.md into the state that each section is meant
-# for, and checks the result. `section` is called at each heading. RELEASE is a built earlier release.
+# For pages.slow.test.ts: puts the cluster of docs/operating.md and docs/recovery.md into the state that each section
+# is meant for, and checks the result. `section` is called at each heading. RELEASE is a built earlier release.
 QUOTA=2097152
 server=dist/etcd.js
 check=:
@@ -20,7 +20,7 @@ section() {
     'Replacing a failed member') crash s3; check=after_replacement ;;
     'Replacing a member by hand') crash s1; check=after_replacement ;;
     'Recovering from a NOSPACE alarm') before_nospace; check=after_nospace ;;
-    'Backup and restore') check=after_restore ;;
+    'Restoring a backup') check=after_restore ;;
     'Scheduled backups') check=after_scheduled_backup ;;
     'Recovering from lost quorum') crash s2; crash s3; check=after_lost_quorum ;;
     'Changing the addresses of all members') check=after_move ;;
@@ -95,7 +95,7 @@ after_restore() {
   ETCDCTL_ENDPOINTS=https://127.0.0.3:2379 expect_value /app/state restored
 }
 
-after_scheduled_backup() { grep -q /app/state backups/*.db; }
+after_scheduled_backup() { grep -q /app/greeting backups/*.db; }
 
 # One of the lost members returns after all.
 after_lost_quorum() {

@@ -31,15 +31,17 @@ const PROGRAMS = new Map([
 ]);
 /** Pages whose sections are for a cluster in trouble, and the script that causes and checks it. */
 const STATES = new Map([['docs/operating.md', 'test/project/operating-states.sh']]);
+/** Pages whose commands another page continues, in the same shell. */
+const CONTINUED_BY = new Map([['docs/operating.md', 'docs/recovery.md']]);
 /** What differs from run to run in a page's output. */
 const VARYING = new Map([['docs/calls.md', /\d+\.\d+s/g]]);
-/** Pages that take about a minute. */
-const LONG = ['docs/operating.md', 'docs/patroni-lab.md'];
+/** Pages that start a cluster, and take up to about a minute. */
+const LONG = ['docs/joining.md', 'docs/operating.md', 'docs/patroni-lab.md'];
 
 const pages = ['README.md', ...readdirSync(join(ROOT, 'docs')).map((name) => `docs/${name}`)];
-const withCommands = pages.filter(
-  (page) => page.endsWith('.md') && !ELSEWHERE.has(page) && scriptOf(read(page)) !== '',
-);
+const withCommands = pages
+  .filter((page) => page.endsWith('.md') && !ELSEWHERE.has(page) && scriptOf(read(page)) !== '')
+  .filter((page) => ![...CONTINUED_BY.values()].includes(page));
 
 /** Done before these tests, by the build or by `.ci/run`. */
 const DONE = /^npm ci && npm test.*$|^npm ci && npm run build && /gm;
@@ -72,10 +74,15 @@ in_another_terminal() {
 }
 `;
 
+function textOf(page: string): string {
+  const next = CONTINUED_BY.get(page);
+  return read(page) + (next === undefined ? '' : read(next));
+}
+
 async function commandsOf(page: string): Promise<string> {
   const states = STATES.get(page);
-  if (states === undefined) return scriptOf(read(page));
-  const commands = scriptOf(read(page), (title) => `section "${title}"\n`);
+  if (states === undefined) return scriptOf(textOf(page));
+  const commands = scriptOf(textOf(page), (title) => `section "${title}"\n`);
   return `RELEASE='${await builtRelease('50064bc')}'\n${read(states)}${commands}finish\n`;
 }
 
@@ -94,7 +101,7 @@ describe('each command does what its page says', () => {
         .replace(DONE, '')
         .replace(IN_FOREGROUND, 'in_another_terminal ');
       const output = await runScript(SURROUNDINGS + commands, directory);
-      expect(missingOutput(read(page), output, VARYING.get(page)), output).toEqual([]);
+      expect(missingOutput(textOf(page), output, VARYING.get(page)), output).toEqual([]);
     });
   }
 });
