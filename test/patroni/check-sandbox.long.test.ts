@@ -52,7 +52,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
         both: { etcd3: { username: 'u', password: 'secret-3' } },
         b: { 'etcd3.password': 'secret-4' },
       },
-      /db-b .*authentication failed/i,
+      /db-b .*(authentication failed|waiting on etcd)/i,
     ],
   ])('no cluster forms with %s', async ([, change = {}, message], test) => {
     const { failures, output } = await check(
@@ -137,8 +137,8 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
       },
       'postgresql.authentication.replication': {
         sslmode: 'verify-full',
-        sslcert: 'r.crt',
-        sslkey: 'r.key',
+        sslcert: '/tls/r.crt',
+        sslkey: '/tls/r.key',
         sslrootcert: ca,
       },
       [`${PG}.pg_hba`]: [

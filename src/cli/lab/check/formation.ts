@@ -54,9 +54,14 @@ export async function form(session: Session): Promise<void> {
       exited ??
       lab.nodes.find((one) => !isUp(lab, one) && errorsIn(logs.get(one)?.() ?? []).length);
     const lines = logs.get(node ?? '')?.() ?? [];
-    const message = postgresErrorIn(lines) ?? errorsIn(lines).at(-1)?.text;
+    const message =
+      postgresErrorIn(lines) ??
+      errorsIn(lines)
+        .slice(-2)
+        .map(({ text }) => text)
+        .join('; ');
     const busy = strain.problem();
-    if (node === undefined || message === undefined || lab.members.some(hasExited)) {
+    if (node === undefined || message === '' || lab.members.some(hasExited)) {
       throw new Error([errorMessage(error), busy ?? []].flat().join('; '));
     }
     const what = exited ? 'exited' : 'keeps failing';

@@ -94,7 +94,7 @@ it('admits a node that the advice adds', () => {
 });
 
 it.each<[Settings, string[]]>([
-  [{ 'restapi.certfile': '/cert', 'restapi.cafile': '/ca' }, []],
+  [{ 'postgresql.authentication.replication': { sslmode: 'verify-ca', sslrootcert: '/ca' } }, []],
   [{ 'restapi.certfile': '/cert' }, ['restapi-tls']],
   [{ 'postgresql.authentication.replication.sslmode': 'verify-ca' }, ['login-tls']],
   [{ 'etcd3.hosts': 'x,y,z' }, ['one-etcd']],

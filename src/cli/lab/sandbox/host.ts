@@ -108,7 +108,7 @@ export async function inspectHost(
     hidden: await findHidden(tools.find, shared, signal),
     namespaces: NAMESPACES.map((kind) => readlinkSync(`/proc/self/ns/${kind}`)),
     env: {
-      PATH: [dirname(patroni), found.binDir, ...SYSTEM_PATH].join(':'),
+      PATH: [found.binDir, dirname(patroni), ...SYSTEM_PATH].join(':'),
       ...{ PYTHONPATH, LD_LIBRARY_PATH, PYTHONUSERBASE: join(homedir(), '.local') },
     },
   };

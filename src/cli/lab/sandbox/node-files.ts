@@ -82,9 +82,13 @@ function withOwnSockets(settings: Settings, filter: Filter): Settings {
   const [section, name] = ['postgresql.parameters', 'unix_socket_directories'];
   const dataDir = dataDirIn(settings);
   const given = String(effective(settings, section)[name] ?? '').match(/[^\s,"]+/g) ?? [];
-  const moved = given.map((path) => (resolve(dataDir, path) === dataDir ? join(path, '..') : path));
+  const moved = given.flatMap((path) => {
+    if (resolve(dataDir, path) !== dataDir) return path;
+    // Patroni connects only to a socket with an absolute path.
+    return isAbsolute(path) ? join(path, '..') : [];
+  });
   if (moved.join() === given.join()) return settings;
-  filter.note([section, name], 'replaced', 'the socket is beside the data directory');
+  filter.note([section, name], 'replaced', 'no socket is in the data directory');
   return withValue(settings, `${section}.${name}`, moved.join());
 }
 
