@@ -4,6 +4,7 @@ import { existsSync } from 'node:fs';
 import { open, readFile, rm, statfs } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { systemDisk } from '../platform/disk.ts';
+import { fdatasync } from '../platform/file-sync.ts';
 import { readError } from './errors.ts';
 
 export const FILE_MODE = 0o600;
@@ -35,7 +36,7 @@ export async function createFile(
     for (const part of parts) {
       for (let at = 0; at < part.length; ) at += (await file.write(part, at)).bytesWritten;
     }
-    if (syncs) await file.datasync();
+    if (syncs) await fdatasync(file);
   } finally {
     await file.close();
   }

@@ -13,6 +13,7 @@ import {
 import { tmpdir } from 'node:os';
 import { join, relative, resolve } from 'node:path';
 import { systemDisk } from '../platform/disk.ts';
+import { fsync } from '../platform/file-sync.ts';
 import { LAST_BATCH_FILE, readNumberedLogs } from './batch-numbers.ts';
 import { EngineError } from './errors.ts';
 import { FILE_MODE, listBackend, readRequired } from './files.ts';
@@ -100,7 +101,7 @@ async function syncTree(directory: string): Promise<void> {
     if (entry.isDirectory()) await syncTree(path);
     else {
       const file = await open(path, 'r+');
-      await file.sync().finally(() => file.close());
+      await fsync(file).finally(() => file.close());
     }
   }
   await systemDisk.syncDir(directory);

@@ -11,6 +11,7 @@ import { existsSync, statSync } from 'node:fs';
 import { type FileHandle, open, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { systemDisk } from '../platform/disk.ts';
+import { fdatasync } from '../platform/file-sync.ts';
 import { corrupt } from './errors.ts';
 import { FILE_MODE, syncDirectory } from './files.ts';
 import type { Pointer } from './record.ts';
@@ -155,7 +156,7 @@ export class ValueFiles {
     const tail = this.#tail;
     if (tail === null || tail.syncedBytes === tail.file.bytes) return;
     await this.#write();
-    if (this.#syncs) await tail.handle?.datasync();
+    if (this.#syncs && tail.handle !== null) await fdatasync(tail.handle);
     tail.syncedBytes = tail.file.bytes;
   }
 

@@ -7,6 +7,7 @@
 
 import { open, readdir, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { fsync } from '../platform/file-sync.ts';
 
 interface Backup {
   readonly path: string;
@@ -76,7 +77,7 @@ export class BackupDirectory {
     // Windows cannot sync a directory; NTFS journals its entries.
     if (process.platform === 'win32') return;
     const directory = await open(this.#path, 'r');
-    await directory.sync().finally(() => directory.close());
+    await fsync(directory).finally(() => directory.close());
   }
 }
 

@@ -6,6 +6,7 @@ import { allBuckets } from '../base/buckets.ts';
 import type { SnapshotImage } from '../base/ports.ts';
 import { readInOrder } from '../bbolt/in-order.ts';
 import { humanBytes } from '../go-forms/human-bytes.ts';
+import { fdatasync, fsync } from '../platform/file-sync.ts';
 import { type Pace, rowsIn } from '../replica/snapshot-file.ts';
 
 const OWNER_ONLY = 0o600;
@@ -36,12 +37,12 @@ export async function writeBackup(
       await file.writeFile(chunk);
       written += chunk.length;
       if (written - syncedAt < SYNC_BYTES) continue;
-      await file.datasync();
+      await fdatasync(file);
       syncedAt = written;
     }
     const digest = hash.digest();
     await file.writeFile(digest);
-    await file.sync();
+    await fsync(file);
     return digest;
   } finally {
     await file.close();

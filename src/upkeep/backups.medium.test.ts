@@ -1,5 +1,4 @@
 import fs from 'node:fs';
-import fsp from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
@@ -74,15 +73,12 @@ const numbers = (): string[] => names().map((name) => name.replace(/.*-|\.db$/g,
 const contents = () => names().map((name) => [name, fs.readFileSync(join(dir, name), 'latin1')]);
 
 /** Runs `before` when a finished backup file is synced. */
-async function onFileSync(before: (path: string) => void | Promise<void>): Promise<void> {
-  const handle = await fsp.open(import.meta.filename);
-  await handle.close();
-  const prototype: fsp.FileHandle = Object.getPrototypeOf(handle);
-  const { sync } = prototype;
-  vi.spyOn(prototype, 'sync').mockImplementation(async function (this: fsp.FileHandle) {
+function onFileSync(before: (path: string) => void | Promise<void>): void {
+  const { fsync } = fs;
+  vi.spyOn(fs, 'fsync').mockImplementation((fd, done) => {
     const part = names().find((name) => name.endsWith('.part'));
-    if (part !== undefined) await before(join(dir, part));
-    return sync.call(this);
+    if (part === undefined) return fsync(fd, done);
+    Promise.resolve(before(join(dir, part))).then(() => fsync(fd, done), done);
   });
 }
 
@@ -261,7 +257,7 @@ it('a missing directory is not created, and is tried again after a minute', asyn
 it('a directory that does not respond does not keep the member from stopping', async () => {
   const { advance, backups, problems } = schedule();
   const gate = new Gate();
-  await onFileSync(gate.pass);
+  onFileSync(gate.pass);
   const running = advance(0);
   await expect.poll(() => gate.count).toBe(1);
   await backups.close();

@@ -6,6 +6,7 @@ import { ClientError } from '../../client/errors.ts';
 import { goDuration } from '../../go-forms/duration.ts';
 import { humanBytes } from '../../go-forms/human-bytes.ts';
 import { systemClock, timeoutSignal } from '../../platform/clock.ts';
+import { fsync } from '../../platform/file-sync.ts';
 import { type Call, type Command, CommandError, Exit } from '../commands/command.ts';
 import { withEnvironment } from '../commands/environment.ts';
 import { pathError } from '../commands/files.ts';
@@ -85,7 +86,7 @@ async function save(cluster: Cluster, path: string, interrupt: AbortSignal): Pro
     // As in etcd, the download has no timeout unless --command-timeout is given.
     const limits = call.isGiven('command-timeout') ? [timeoutSignal(cluster.timeoutMs)] : [];
     const version = await receive(cluster, file, AbortSignal.any([interrupt, ...limits]));
-    await file.sync();
+    await fsync(file);
     await file.close();
     await rename(part, path);
     await systemDisk.syncDir(dirname(path));

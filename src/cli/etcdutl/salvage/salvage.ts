@@ -12,6 +12,7 @@ import { dirname, join, sep } from 'node:path';
 import { assert } from '../../../base/assert.ts';
 import type { Engine } from '../../../base/ports.ts';
 import { systemDisk } from '../../../platform/disk.ts';
+import { fsync } from '../../../platform/file-sync.ts';
 import { openImage } from '../../../replica/snapshot-file.ts';
 import { LevelEngine } from '../../../storage/level-engine.ts';
 import { exists, statOf } from '../../commands/files.ts';
@@ -82,7 +83,7 @@ async function writeSnapshot(engine: Engine, path: string, signal: AbortSignal):
       await image.close();
     }
     await file.appendFile(hash.digest());
-    await file.sync();
+    await fsync(file);
   } finally {
     await file.close();
   }
