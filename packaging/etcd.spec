@@ -4,7 +4,8 @@ Version: #VERSION#
 Release: 1
 Summary: etcd-compatible key-value store in TypeScript
 License: Apache-2.0
-Requires: nodejs >= 20.19
+# An epoch outranks any version, and vendors give nodejs different ones, so each has its own minimum.
+Requires: ((nodejs >= 20.19 without nodejs >= 1:0) or (nodejs >= 1:20.19 without nodejs >= 2:0) or nodejs >= 2:20.19)
 Requires(pre): shadow-utils
 AutoReqProv: no
 %global __os_install_post %{nil}
