@@ -63,6 +63,8 @@ it('serves every documented route, with the documented request and response', as
     call('POST', `${path}/${name}`, body);
 
   await call('GET', '/openapi.json');
+  await call('GET', '/defaults');
+  await call('POST', '/takeWarnings');
   const store = await call('POST', '/stores', { seed: { a: '1' }, tls: true, auth: true });
   const cluster = await call('POST', '/clusters', { size: 2 });
   const added = await on(cluster, 'addMember', { isLearner: true });

@@ -2,6 +2,7 @@
 
 import { about, fields, TEXT } from '../embed/remote/schemas.ts';
 import { STATUSES } from './errors.ts';
+import { PROCESS_ROUTES } from './process-routes.ts';
 import { DESCRIPTIONS, ROUTES, type Route } from './routes.ts';
 import { allowingNulls } from './validate.ts';
 
@@ -17,6 +18,10 @@ export function openApi(): object {
       get: { operationId: 'openApi', summary: 'Describe this API', responses: { 200: self } },
     },
   };
+  for (const { method, name, summary, response } of PROCESS_ROUTES) {
+    const responses = { 200: { description: 'The result', ...json(response) } };
+    paths[`/${name}`] = { [method.toLowerCase()]: { operationId: name, summary, responses } };
+  }
   for (const route of ROUTES) {
     paths[route.path] = { ...paths[route.path], [route.method.toLowerCase()]: described(route) };
   }

@@ -11,6 +11,7 @@ import { type ClusterOptions, type EtcdCluster, startCluster } from '../embed/cl
 import { startEtcd } from '../embed/member.ts';
 import { ControlError } from './errors.ts';
 import { OPENAPI_PATH, openApi } from './openapi.ts';
+import { PROCESS_ROUTES, ProcessState } from './process-routes.ts';
 import { Registry } from './registry.ts';
 import { findRoute } from './routes.ts';
 import { dropNulls, validate } from './validate.ts';
@@ -57,12 +58,13 @@ export async function startControl(options: ControlOptions = {}): Promise<Contro
     const late = new ControlError(504, `no result after ${RESPONSE_SECONDS_MAX} s`);
     const stop = after(systemClock, RESPONSE_SECONDS_MAX * 1000, () => refuse(response, late));
     response.once('close', stop);
-    handle(request, registry, token)
+    handle(request, registry, state, token)
       .then((body) => respond(response, 200, body))
       .catch((error: unknown) => refuse(response, error));
   });
   server.maxConnections = CONNECTIONS_MAX;
   await once(server.listen(port, host), 'listening');
+  const state = new ProcessState(defaults);
   // A failed accept affects one connection.
   server.on('error', () => undefined);
   return {
@@ -70,17 +72,26 @@ export async function startControl(options: ControlOptions = {}): Promise<Contro
     token,
     adopt: (cluster) => registry.adopt(cluster),
     async [Symbol.asyncDispose]() {
+      state[Symbol.dispose]();
       server.close().closeAllConnections();
       await registry.close();
     },
   };
 }
 
-async function handle(request: IncomingMessage, registry: Registry, token: string) {
+async function handle(
+  request: IncomingMessage,
+  registry: Registry,
+  state: ProcessState,
+  token: string,
+) {
   checkCaller(request, token);
   const { method = '', url = '' } = request;
   if (url.includes('?')) throw new ValueError(`${url} has a query: send fields as a JSON body`);
   if (method === 'GET' && url === OPENAPI_PATH) return openApi();
+  const own = PROCESS_ROUTES.find(({ name }) => url === `/${name}`);
+  if (own?.method === method) return state[own.name]();
+  if (own !== undefined) throw new ControlError(405, `${url} takes ${own.method}, not ${method}`);
   const [route, ...names] = findRoute(method, url);
   const body = await readJson(request, BODY_BYTES_MAX[route.resource === null ? 'start' : 'other']);
   dropNulls(route.request, body);

@@ -1,0 +1,18 @@
+import { expect, it, vi } from 'vitest';
+import { ProcessState } from './process-routes.ts';
+
+it("hands out the kit's first 100 warnings once, and stops listening at its end", () => {
+  using on = vi.spyOn(process, 'on');
+  const state = new ProcessState({});
+  // Emitting them would print them.
+  const listener = on.mock.calls.find(([event]) => event === 'warning')?.[1];
+  const warnings = Array.from({ length: 101 }, (_, i) => ({
+    code: 'ETCD_NODE_X',
+    message: `${i}`,
+  }));
+  for (const warning of [new Error(), { code: 'DEP0005' }, ...warnings]) listener?.(warning);
+  state[Symbol.dispose]();
+  expect(state.takeWarnings()).toEqual({ warnings: warnings.slice(0, 100) });
+  expect(state.takeWarnings()).toEqual({ warnings: [] });
+  expect(process.listeners('warning')).not.toContain(listener);
+});
