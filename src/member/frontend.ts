@@ -39,7 +39,7 @@ import { certAuthOf, outlastingAuthChanges, refusingPages } from '../server/http
 import { createGateway, type Gateway } from '../server/http/gateway.ts';
 import { createHealth } from '../server/http/health.ts';
 import { createHttp, type HttpDeps, plainHandler, type V2Api } from '../server/http/http.ts';
-import { readWebUi, WEB_UI_DIRECTORY } from '../server/http/web-ui.ts';
+import { readWebUi } from '../server/http/web-ui.ts';
 import { logServingStatus } from '../server/services/grpc-health.ts';
 import type { Kv } from '../server/services/kv.ts';
 import type { ServerTls } from '../tls/server-tls.ts';
@@ -428,7 +428,7 @@ function httpDeps(config: Settings, served: Served, calls: Calls): HttpDeps {
     isStrict: !behaviorOf(config).hasLenientGateway,
     certAuth: certAuthOf(config),
     health: createHealth(replica, served.kv, observation.health, served.isDamaged),
-    page: config.extUi ? readWebUi(WEB_UI_DIRECTORY) : new Map(),
+    page: config.extUi ? readWebUi(webUiDirectory()) : new Map(),
     cors: config.cors,
     hostWhitelist: config.hostWhitelist,
     isAuthEnabled: () => replica.view().auth.enabled,
@@ -437,4 +437,13 @@ function httpDeps(config: Settings, served: Served, calls: Calls): HttpDeps {
     debugVars,
     boundary: calls.boundary,
   };
+}
+
+/**
+ * The built web UI, next to the program. An application that bundles the client may have no
+ * `import.meta.url`, and webpack would take a literal path for a file to include.
+ */
+function webUiDirectory(): URL {
+  const program = import.meta.url;
+  return new URL('./ui/', program);
 }
