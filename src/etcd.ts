@@ -33,6 +33,7 @@ import { RejectedFileError } from './tls/material.ts';
 const COMMANDS = new Map<string, () => Promise<(words: readonly string[]) => Promise<number>>>([
   ['dev', async () => (await import('./kit/dev/dev.ts')).dev],
   ['gateway', async () => (await import('./cli/proxy/commands.ts')).proxyCommand('gateway')],
+  ['go-package', async () => (await import('./kit/dev/go-package.ts')).goPackage],
   ['grpc-proxy', async () => (await import('./cli/proxy/commands.ts')).proxyCommand('grpc-proxy')],
   ['lab', async () => (await import('./cli/lab/patroni.ts')).lab],
   ['run', async () => (await import('./kit/dev/run.ts')).run],

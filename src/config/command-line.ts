@@ -522,6 +522,9 @@ const usageText = `Usage:
   etcd dev | run | serve | lab
     Start a development server, a temporary cluster for a command or a fixture, or a Patroni lab.
 
+  etcd go-package [DIRECTORY]
+    Copy the test kit's Go package into a module.
+
   etcd help COMMAND
     Print the flags of one of these commands.
 `;
