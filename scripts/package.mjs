@@ -1,7 +1,7 @@
-// Makes the files of a release from the current build, and prints their paths: the tarball, a deb,
-// an RPM, an SBOM and SHA256SUMS. Nothing is downloaded.
+// Makes the files of a release from the current build, and prints their paths: the tarball, a
+// wheel, a deb, an RPM, an SBOM and SHA256SUMS. The only download is pip's, of the build backend.
 //   --out DIR     where they go (default: packages)
-//   --only KIND   only this one of tarball, deb, rpm and sbom; may be repeated
+//   --only KIND   only this one of tarball, wheel, deb, rpm and sbom; may be repeated
 //   --stage DIR   only lay out the files of the deb and RPM, as they will lie under /
 
 import { execFileSync, spawnSync } from 'node:child_process';
@@ -21,6 +21,8 @@ const RPM_ARCH = { x64: 'x86_64', arm64: 'aarch64', arm: 'armv7hl' };
 const NOT_NEEDED = /\.(cc|gyp|h|md|d\.[cm]?ts|map)$|^(deps|docs|test|benchmarks)$/;
 /** The files of dist that only `import 'etcd-node'` needs. */
 const LIBRARY = /^(index|thread|jest|node-test|vitest)\b|^(cjs|esm|licenses\.txt)$/;
+const PIP = [process.platform === 'win32' ? 'python' : 'python3', '-m', 'pip'];
+const TOOLS = { wheel: PIP, deb: ['dpkg-deb'], rpm: ['rpmbuild'] };
 
 const { values: options } = parseArgs({
   options: {
@@ -45,6 +47,7 @@ function release(out, only) {
   };
   const makers = {
     tarball: () => writeTarball(out),
+    wheel: () => buildWheel(work, out),
     deb: () => buildDeb(staged(), work, out),
     rpm: () => buildRpm(staged(), work, out),
     sbom: () => writeSbom(out, loaded),
@@ -64,9 +67,10 @@ function release(out, only) {
 
 /** @type {(kind: string) => boolean} */
 function hasTool(kind) {
-  const tool = { deb: 'dpkg-deb', rpm: 'rpmbuild' }[kind];
-  if (tool === undefined || spawnSync(tool, ['--version']).error === undefined) return true;
-  console.error(`no ${kind} is made: ${tool} is not installed`);
+  if (TOOLS[kind] === undefined) return true;
+  const [program, ...args] = TOOLS[kind];
+  if (spawnSync(program, [...args, '--version']).status === 0) return true;
+  console.error(`no ${kind} is made: ${TOOLS[kind].at(-1)} is not installed`);
   return false;
 }
 
@@ -94,17 +98,25 @@ function manual(program) {
   return `.TH ETCD 1 "" "" "User Commands"\n.SH NAME\n${name}\n.SH OPTIONS\n.nf\n${plain}.fi\n`;
 }
 
-function stage(tree) {
-  const lib = join(tree, 'usr/lib/etcd-node');
+/**
+ * The programs and what they read. `filter` selects the files of their dependencies.
+ * @type {(lib: string, filter: (path: string) => boolean) => void}
+ */
+function stagePrograms(lib, filter) {
   for (const name of fs.readdirSync(join(ROOT, 'dist'))) {
     if (!LIBRARY.test(name)) put(join(ROOT, 'dist', name), join(lib, 'dist', name));
   }
-  put(join(ROOT, 'docs/patroni/scenarios'), join(lib, 'docs/patroni/scenarios'));
-  const { name, version, license } = manifest;
-  write(join(lib, 'package.json'), `${JSON.stringify({ name, version, license })}\n`);
-  for (const folder of loaded) {
-    put(folder, join(lib, relative(ROOT, folder)), isNeeded);
+  for (const path of ['docs/patroni/scenarios', 'fixtures/go/etcdtest.go']) {
+    put(join(ROOT, path), join(lib, path));
   }
+  const { name, version, license, engines } = manifest;
+  write(join(lib, 'package.json'), `${JSON.stringify({ name, version, license, engines })}\n`);
+  for (const folder of loaded) put(folder, join(lib, relative(ROOT, folder)), filter);
+}
+
+function stage(tree) {
+  const lib = join(tree, 'usr/lib/etcd-node');
+  stagePrograms(lib, (path) => isNeeded(path) && isForThisMachine(path));
   put(join(PACKAGING, 'launch.pl'), join(lib, 'launch.pl'));
   for (const program of ['etcd', 'etcdctl', 'etcdutl']) {
     const starter = program === 'etcd' ? program : 'tool';
@@ -124,11 +136,15 @@ function stage(tree) {
   put(join(ROOT, 'docs/compat.md'), join(doc, 'compat.md'));
 }
 
-/** Native modules only of this machine's kind, and with GNU's C library. */
 function isNeeded(path) {
   const name = basename(path);
   if (/^licen[cs]e/i.test(name)) return true;
-  if (NOT_NEEDED.test(name) || name === 'node_modules') return false;
+  return !NOT_NEEDED.test(name) && name !== 'node_modules';
+}
+
+/** Native modules only of this machine's kind, and with GNU's C library. */
+function isForThisMachine(path) {
+  const name = basename(path);
   if (basename(dirname(path)) === 'prebuilds') return name === `linux-${process.arch}`;
   return !/\.musl\.node$/.test(name);
 }
@@ -159,6 +175,30 @@ function filled(name, texts) {
     if (texts[key] === undefined) throw new Error(`${name}: nothing to put for #${key}#`);
     return texts[key];
   });
+}
+
+/**
+ * The pytest plugin with the programs inside, and their native modules for every platform.
+ * @type {(work: string, out: string) => string}
+ */
+function buildWheel(work, out) {
+  const root = join(work, 'wheel');
+  const project = join(root, 'fixtures/python');
+  for (const path of ['package.json', 'fixtures/python/pytest_etcd_node']) {
+    put(join(ROOT, path), join(root, path));
+  }
+  const settings = fs.readFileSync(join(ROOT, 'fixtures/python/pyproject.toml'), 'utf8');
+  write(join(project, 'pyproject.toml'), `${settings}\n${filled('wheel.toml', {})}`);
+  put(join(ROOT, 'LICENSE'), join(project, 'LICENSE'));
+  put(join(ROOT, 'dist/licenses.txt'), join(project, 'LICENSES-web-ui.txt'));
+  stagePrograms(join(project, 'pytest_etcd_node/server'), isNeeded);
+  const built = join(root, 'built');
+  // An older Python than the plugin needs can still build it.
+  const flags = ['--no-deps', '--ignore-requires-python', '--wheel-dir', built];
+  quietly(PIP[0], [...PIP.slice(1), 'wheel', ...flags, project]);
+  const [name] = fs.readdirSync(built);
+  put(join(built, name), join(out, name));
+  return join(out, name);
 }
 
 function buildDeb(tree, work, out) {

@@ -1,4 +1,4 @@
-// What `npm run package` makes besides the deb and RPM. Each function returns the path it wrote.
+// What `npm run package` makes besides the deb, RPM and wheel. Each writer returns its path.
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -39,7 +39,9 @@ export function dependencies() {
  * @type {(out: string) => string}
  */
 export function writeTarball(out) {
-  const [{ filename }] = npmJson('pack', '--ignore-scripts', '--json', '--pack-destination', out);
+  const packed = npmJson('pack', '--ignore-scripts', '--json', '--pack-destination', out);
+  // npm 12 prints an object by package name, and earlier versions an array.
+  const [{ filename }] = Object.values(packed);
   return join(out, filename);
 }
 

@@ -80,6 +80,7 @@ it('lists every file in SHA256SUMS', async () => {
   const { version } = manifest;
   expect((await machine.sh('cd /tmp; sha256sum --check SHA256SUMS')).split('\n')).toEqual([
     `etcd-node-${version}.tgz: OK`,
+    `pytest_etcd_node-${version}-py3-none-any.whl: OK`,
     expect.stringMatching(/^etcd_.*\.deb: OK$/),
     expect.stringMatching(/^etcd-.*\.rpm: OK$/),
     `etcd-node-${version}.cdx.json: OK`,

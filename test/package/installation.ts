@@ -9,7 +9,14 @@ import { cached } from '../support/cache.mjs';
 import { freePort } from '../support/ports.ts';
 
 export const TIMEOUT_MS = 600_000;
-export const NPM_INSTALL = ['npm', 'install', '--prefer-offline', '--no-audit', '--no-fund'];
+export const NPM_INSTALL = [
+  'npm',
+  'install',
+  '--prefer-offline',
+  '--no-audit',
+  '--no-fund',
+  '--allow-git=all',
+];
 const STEPS = [
   'start and put',
   'restart and backup',

@@ -39,7 +39,7 @@ beforeAll(async () => {
   // The build is there already; packing must not make it anew under the other tests.
   const pack = ['pack', '--ignore-scripts', '--json', '--pack-destination', folder];
   const { stdout } = await run('npm', pack);
-  packed = JSON.parse(stdout)[0];
+  [packed] = Object.values(JSON.parse(stdout)) as [typeof packed];
   await writeFile(join(folder, 'package.json'), '{"name":"user","private":true,"type":"module"}');
   const install = ['install', '--prefer-offline', '--no-audit', '--no-fund', '--no-save'];
   await run('npm', [...install, `./${packed.filename}`], { cwd: folder, timeout: INSTALL_MS_MAX });

@@ -51,8 +51,8 @@ async function compiled(kind: 'module' | 'commonjs'): Promise<void> {
 beforeAll(async () => {
   folder = await mkdtemp(join(tmpdir(), 'etcd-projects-'));
   // The build is there already; packing must not make it anew under the other tests.
-  const pack = ['pack', '--ignore-scripts', '--json', '--pack-destination', folder];
-  const [{ filename }] = JSON.parse((await run('npm', pack)).stdout);
+  const pack = ['pack', '--ignore-scripts', '--silent', '--pack-destination', folder];
+  const filename = (await run('npm', pack)).stdout.trim();
   await writeFile(join(folder, 'package.json'), '{"private":true}');
   const install = ['install', '--prefer-offline', '--no-audit', '--no-fund', '--no-save'];
   await run('npm', [...install, `./${filename}`, ...TOOLS], { cwd: folder });

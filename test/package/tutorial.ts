@@ -1,8 +1,9 @@
-// Follows a tutorial in a directory that holds only the tarball of the current build.
+// Follows a tutorial in a directory that holds only the tarball or wheel of the current build.
 import { readFile } from 'node:fs/promises';
 import { expect } from 'vitest';
 import { missingOutput, pageDirectory, runScript, scriptOf } from '../support/page.ts';
 import { pack } from './installation.ts';
+import { buildPackages } from './staged.ts';
 
 const SURROUNDINGS = `
 export npm_config_prefer_offline=true npm_config_audit=false npm_config_fund=false NO_COLOR=1
@@ -14,7 +15,8 @@ unset FORCE_COLOR
 export async function expectTutorial(name: string, varying: RegExp, setup = ''): Promise<void> {
   const page = await readFile(`docs/tutorials/${name}.md`, 'utf8');
   const directory = await pageDirectory();
-  await pack('.', directory);
+  if (page.includes('.whl')) await buildPackages(directory, 'wheel');
+  else await pack('.', directory);
   const output = await runScript(`${SURROUNDINGS}${setup}\n${scriptOf(page)}`, directory);
   expect(missingOutput(page, output, varying), output).toEqual([]);
   expect(missingOutput(page, '', varying), 'the page shows output').not.toEqual([]);

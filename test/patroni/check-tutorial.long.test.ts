@@ -1,4 +1,4 @@
-// The Patroni tutorial, with the installed tarball. Needs PostgreSQL, Patroni and a quiet machine.
+// The Patroni tutorial, with the installed wheel. Needs PostgreSQL, Patroni and a quiet machine.
 import { it } from 'vitest';
 import { expectTutorial } from '../package/tutorial.ts';
 import { PAGE_MS_MAX } from '../support/page.ts';

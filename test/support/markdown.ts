@@ -24,6 +24,11 @@ export function firstCode(page: string, language: string, { after = '', containi
   return code;
 }
 
+/** The commands of the first matching `console` block. */
+export function commandsOf(page: string, where: Parameters<typeof firstCode>[2]): string[] {
+  return firstCode(page, 'console', where).match(/(?<=^\$ ).*/gm) ?? [];
+}
+
 export function withoutCode(page: string): string {
   return page.replace(FENCE, '');
 }

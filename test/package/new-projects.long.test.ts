@@ -1,0 +1,88 @@
+// New Python and Go projects outside the checkout, with the commands and tests of docs/control.md.
+import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { commandsOf, firstCode } from '../support/markdown.ts';
+import { run } from './installation.ts';
+import { buildPackages } from './staged.ts';
+
+const page = await readFile('docs/control.md', 'utf8');
+const root = await mkdtemp(join(tmpdir(), 'etcd-new-projects-'));
+beforeAll(async () => void (await buildPackages(root, 'tarball', 'wheel')));
+afterAll(() => rm(root, { recursive: true }));
+
+/** The project is also npm's global prefix. */
+function shell(script: string, project: string): Promise<string> {
+  const surroundings = `unset ETCD_NODE_CMD ETCD_CONTROL_URL
+    export npm_config_prefix="$PWD/.global" npm_config_audit=false PATH="$PWD/.global/bin:$PATH"`;
+  return run(['bash', '-ec', `${surroundings}\n${script.replaceAll('/path/to', root)}`], project);
+}
+
+function follow(heading: string, project: string): Promise<string> {
+  const commands = commandsOf(page, { after: heading }).flatMap((line) => line.split(/&&|;/));
+  expect(commands.length).toBeLessThanOrEqual(3);
+  return shell(commands.join('\n'), project);
+}
+
+const failure = (stream: 'stdout' | 'stderr', text: string) => ({
+  [stream]: expect.stringContaining(text),
+});
+
+describe('a Python project', () => {
+  const project = join(root, 'my python');
+  const test = firstCode(page, 'python', {});
+  const withoutNode = (script: string) => shell(`PATH="$PWD/.venv/bin"\n${script}`, project);
+
+  it('passes after three commands, and fails if its test is wrong', async () => {
+    await mkdir(project);
+    await writeFile(join(project, 'test_job.py'), test);
+    expect(await follow('## pytest', project)).toContain('1 passed');
+    await writeFile(join(project, 'wrong.py'), test.replace('"done"', '"lost"'));
+    const wrong = shell('.venv/bin/pytest wrong.py', project);
+    await expect(wrong).rejects.toMatchObject(failure('stdout', '1 failed'));
+  });
+
+  it('has the programs, with their native modules, files and exit codes', async () => {
+    const active = (script: string) => shell(`. .venv/bin/activate\n${script}`, project);
+    expect(await active('etcdctl version')).toContain('3.7.5');
+    await active('etcd-node run --auth --data-dir data -- etcdctl snapshot save a.db');
+    expect(await active('etcdutl snapshot status a.db -w json')).toContain('"revision":1');
+    expect(await active('etcd-node go-package')).toContain('etcdtest.go');
+    await expect(active('etcd-node run -- sh -c "exit 7"')).rejects.toMatchObject({ code: 7 });
+  });
+
+  it('is told how to get Node, and gets it from the extra', async () => {
+    const missing = 'none is on the PATH. Install it from';
+    await expect(withoutNode('etcdctl version')).rejects.toMatchObject(failure('stderr', missing));
+    await expect(withoutNode('pytest')).rejects.toMatchObject(failure('stdout', missing));
+    await writeFile(join(project, '.venv/bin/node'), '#!/bin/sh\necho v18.20.4', { mode: 0o755 });
+    await expect(withoutNode('etcdutl')).rejects.toMatchObject(failure('stderr', 'is v18.20.4'));
+    await withoutNode('pip install "$(echo /path/to/*.whl)[node]"');
+    expect(await withoutNode('pytest')).toContain('1 passed');
+  });
+});
+
+describe('a Go module', () => {
+  const project = join(root, 'library');
+  const test = firstCode(page, 'go', {});
+
+  it('passes after three commands, and fails if its test is wrong', async () => {
+    await mkdir(project);
+    await shell('go mod init example.com/app', project);
+    await writeFile(join(project, 'app_test.go'), test);
+    expect(await follow('## Go', project)).toMatch(/^ok\s+example\.com\/app\s/m);
+    await writeFile(join(project, 'app_test.go'), test.replace('"done"', '"lost"'));
+    await expect(shell('go test', project)).rejects.toMatchObject(failure('stdout', 'job:lost'));
+  });
+
+  it('lets its importers run go mod tidy', async () => {
+    const importer = join(root, 'importer');
+    await mkdir(importer);
+    await writeFile(join(project, 'app.go'), 'package app\n');
+    await writeFile(join(importer, 'user.go'), 'package user\nimport _ "example.com/app"\n');
+    const script = `export GOPROXY=off; go mod init user
+      go mod edit -replace example.com/app=../library; go mod tidy; cat go.mod`;
+    expect(await shell(script, importer)).toContain('require example.com/app');
+  });
+});
