@@ -1,7 +1,7 @@
 // One API server for all tests, rewound after each. Add the package etcdtest to your module,
 // copy this file, and run:
 //
-//	etcd-node run --control -- go test ./...
+//	go test ./...
 package example
 
 import (

@@ -47,7 +47,7 @@ describe('a Python project', () => {
     const active = (script: string) => shell(`. .venv/bin/activate\n${script}`, project);
     expect(await active('etcdctl version')).toContain('3.7.5');
     await active('etcd-node run --auth --data-dir data -- etcdctl snapshot save a.db');
-    expect(await active('etcdutl snapshot status a.db -w json')).toContain('"revision":1');
+    expect(await active('etcdutl snapshot status a.db -w json')).toContain('"totalKey":0');
     expect(await active('etcd-node go-package')).toContain('etcdtest.go');
     await expect(active('etcd-node run -- sh -c "exit 7"')).rejects.toMatchObject({ code: 7 });
   });
