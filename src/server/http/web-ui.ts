@@ -18,9 +18,6 @@ export const WEB_UI_PATH = '/ui/';
 
 export const WEB_UI_OFF = '404 page not found; the web UI is off: start etcd with --ext-ui\n';
 
-/** The directory of the built web UI, next to the bundled program. */
-export const WEB_UI_DIRECTORY = new URL('./ui/', import.meta.url);
-
 const TYPES: Readonly<Record<string, string>> = {
   '.css': 'text/css; charset=utf-8',
   '.html': 'text/html; charset=utf-8',
