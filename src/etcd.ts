@@ -64,8 +64,9 @@ async function main(): Promise<void> {
     defaultHost: defaultHost(),
   });
   if (parsed.kind === 'print') {
-    stdio.out(parsed.stdout);
     stdio.err(parsed.stderr);
+    await flushStdio();
+    stdio.out(parsed.stdout);
     await flushStdio();
     process.exitCode = parsed.exitCode;
     return;

@@ -4,6 +4,7 @@
  * are returned as data.
  */
 
+import { suggestFlag } from '../base/spelling.ts';
 import {
   GIT_SHA,
   goArch,
@@ -231,9 +232,18 @@ function parseFlags(state: ParseState, argv: readonly string[]): FlagsOutcome {
     const target = targetOf(state, name);
     if (target === null) {
       if (name === 'help' || name === 'h') {
-        return { kind: 'print', stdout: `${flagsText()}\n`, stderr: `${usageText}\n`, exitCode: 0 };
+        return {
+          kind: 'print',
+          stdout: `${commandsText}${flagsText()}\n`,
+          stderr: `${usageText}\n`,
+          exitCode: 0,
+        };
       }
-      return usageError(`flag provided but not defined: -${name}`);
+      const hint = suggestFlag(
+        name,
+        flagNames.filter((flag) => !specOf(flag).fileOnly),
+      );
+      return usageError(`flag provided but not defined: -${name}${hint}`);
     }
     let value = equals < 0 ? null : body.slice(equals + 1);
     if (value === null && target.isBool) value = 'true';
@@ -504,29 +514,21 @@ function warnDeprecated(notes: LogNote[], given: ReadonlySet<string>): void {
 /** Printed after every error in the flags. */
 const usageText = `Usage:
 
-  etcd [flags]
-    Start an etcd server.
+  etcd [flags]      Start a member. With --config-file, it ignores flags and environment variables.
+  etcd COMMAND      Run a command.
+  etcd -h | --help  Print the commands and all flags.
+  etcd --version    Print the version.
+`;
 
-  etcd --version
-    Print the version.
-
-  etcd -h | --help
-    Print all flags.
-
-  etcd --config-file FILE
-    Read the settings from a YAML or JSON file. Flags and environment variables are then ignored.
-
-  etcd gateway start | grpc-proxy start
-    Run a TCP gateway or a gRPC proxy in front of a cluster.
-
-  etcd dev | run | serve | lab
-    Start a development server, a temporary cluster for a command or a fixture, or a Patroni lab.
-
-  etcd go-package [DIRECTORY]
-    Copy the test kit's Go package into a module.
-
-  etcd help COMMAND
-    Print the flags of one of these commands.
+const commandsText = `Commands:
+  dev         Start an in-memory member with the web UI, and print each change.
+  run         Run a command against a temporary cluster.
+  serve       Start clusters on request, for tests in any language.
+  lab         Run Patroni under faults, or check its configuration.
+  gateway     Run a TCP gateway in front of a cluster.
+  grpc-proxy  Run a gRPC proxy in front of a cluster.
+  go-package  Copy the test kit's Go package into a module.
+  help        Print the flags of a command.
 `;
 
 const INERT = ' Has no effect in this server.';

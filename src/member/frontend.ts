@@ -364,8 +364,9 @@ interface DrainDeadline {
 }
 
 function withPort(url: string, clients: readonly Listener[]): string {
-  const port = clients[0] === undefined ? '' : new URL(clients[0].url).port;
-  return url.replace(/:0$/, `:${port}`);
+  // The name of a Unix socket can look like a host with any number as its port.
+  const port = clients.map((one) => /^https?:.*(:\d+)$/.exec(one.url)?.[1]).find(Boolean);
+  return url.startsWith('http') ? url.replace(/:0$/, port ?? ':0') : url;
 }
 
 /** Builds the chain of gates. Auditing is outermost, so that it also records rejected calls. */

@@ -132,3 +132,44 @@ it('rejects cross-origin requests', async () => {
   expect(await ask('/v3/watch', own)).toBe('upgraded true');
   expect(await ask('/v3/watch', other)).toBe('403');
 });
+
+it('counts the changes that it leaves out, and leads from its root to the UI', async () => {
+  const keys = Array.from({ length: 50 }, (_, i) => [`k${i}`, 'v']);
+  await writeFile(join(folder, 'keys.json'), JSON.stringify(Object.fromEntries(keys)));
+  const { program, url } = await ready('--port=0', 'keys.json');
+  await using client = connect(url);
+  await client.delete({ prefix: 'k' });
+  await program.saw('and 30 more');
+  expect((await fetch(url)).url).toBe(`${url}/ui/`);
+});
+
+it.each([
+  [['dev', '--prot=1'], '--port'],
+  [['--data_dri=x'], '--data-dir'],
+  [['--join=x'], '--ext-join'],
+  [['--nothing-like-it'], undefined],
+])('suggests a flag for %j', async (args, flag) => {
+  const program = start([...ETCD, ...args]);
+  expect(await program.end()).toMatchObject({ code: 2 });
+  expect(/Did you mean (.*)\?/.exec(program.log)?.[1]).toBe(flag);
+});
+
+it('starts a member on Unix sockets whose names look like impossible ports', async ({ skip }) => {
+  skip(!IS_POSIX);
+  const [client, peer] = ['unix://host:2100310492', 'unix://host:2100410492'];
+  const program = start([
+    ...[...ETCD, '--log-outputs=stdout', `--initial-cluster=default=${peer}`],
+    ...[`--listen-client-urls=${client}`, `--advertise-client-urls=${client}`],
+    ...[`--listen-peer-urls=${peer}`, `--initial-advertise-peer-urls=${peer}`],
+  ]);
+  await program.saw('serving client traffic');
+  const ctl = start([
+    process.execPath,
+    resolve('dist/etcdctl.js'),
+    `--endpoints=${client}`,
+    'put',
+    'a',
+    'b',
+  ]);
+  expect(await ctl.end(), ctl.log).toMatchObject({ code: 0 });
+});

@@ -1,6 +1,7 @@
 /** Parses the command lines of `dev`, `run` and `serve`: their own flags, and server flags. */
 
 import { parseArgs } from 'node:util';
+import { suggestFlag } from '../../base/spelling.ts';
 import {
   defaultDraft,
   type FlagName,
@@ -88,8 +89,13 @@ function parseArguments<Own>(words: readonly string[], syntax: Syntax<Own>): Arg
       continue;
     }
     const name = flagNames.find((flag) => flag === token.name && !specOf(flag).fileOnly);
-    if (name === undefined)
-      throw new UsageError(`unknown flag ${words[token.index]?.split('=')[0]}`);
+    if (name === undefined) {
+      const hint = suggestFlag(token.name, [
+        ...ownFlags.keys(),
+        ...flagNames.filter((flag) => !specOf(flag).fileOnly),
+      ]);
+      throw new UsageError(`unknown flag ${words[token.index]?.split('=')[0]}${hint}`);
+    }
     if (STANDALONE_ONLY.includes(name) || syntax.reserved.includes(name)) {
       throw new UsageError(`--${name} cannot be used with this command`);
     }

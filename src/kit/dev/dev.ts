@@ -25,7 +25,7 @@ interface Own {
 const SYNTAX: Syntax<Own> = {
   usage: `usage: etcd-node dev [flags] [server flags] [<seed file>]
 
-Starts an in-memory member on 127.0.0.1 with the web UI, and prints each change.
+Starts an in-memory member on 127.0.0.1 with the web UI, and prints up to 20 changes a second.
 
   --port <number>  The client port. Default: 2379, or a free port if that is in use.
   --seed <file>    Initial keys, from a .json, .yaml or .db file.
@@ -99,22 +99,26 @@ function greet({ clientUrls: [url = ''] }: Etcd, { options }: Arguments<Own>): v
 
 /** Prints each change until the member is closed or the watch fails. */
 async function tellChanges(changes: Watcher, stopping: AbortSignal): Promise<void> {
-  let second = 0;
   let told = 0;
+  let timer: NodeJS.Timeout | undefined;
+  const endSecond = (): void => {
+    clearTimeout(timer);
+    if (told > CHANGES_TOLD_MAX) {
+      write(new Date(), 'dim', `and ${told - CHANGES_TOLD_MAX} more; "etcdctl watch" shows all`);
+    }
+    told = 0;
+  };
   try {
     for await (const event of changes) {
-      const now = new Date();
-      if (Math.floor(now.getTime() / 1000) !== second) {
-        if (told > CHANGES_TOLD_MAX) write(now, 'dim', `and ${told - CHANGES_TOLD_MAX} more`);
-        second = Math.floor(now.getTime() / 1000);
-        told = 0;
-      }
-      if (told++ < CHANGES_TOLD_MAX) tell(now, event);
+      if (told === 0) timer = setTimeout(endSecond, 1000);
+      if (told++ < CHANGES_TOLD_MAX) tell(new Date(), event);
     }
   } catch (error) {
     if (stopping.aborted) return;
     // For example, authentication was enabled.
     write(new Date(), 'yellow', `stopped printing changes: ${(error as Error).message}`);
+  } finally {
+    endSecond();
   }
 }
 

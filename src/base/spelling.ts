@@ -1,0 +1,36 @@
+/** Finds the name that a user has mistyped. */
+
+/** A swap of two letters counts as two edits. */
+export const DISTANCE_MAX = 2;
+
+/** The most similar name, or else the only one that completes `typed`. */
+function nearestTo(typed: string, names: readonly string[]): string | undefined {
+  const wanted = typed.toLowerCase().replaceAll('_', '-');
+  if (wanted.length <= DISTANCE_MAX) return undefined;
+  const [nearest] = names
+    .filter((name) => Math.abs(name.length - wanted.length) <= DISTANCE_MAX)
+    .filter((name) => distance(wanted, name) <= DISTANCE_MAX)
+    .sort((a, b) => distance(wanted, a) - distance(wanted, b));
+  const longer = names.filter((name) => name === `ext-${wanted}` || name.startsWith(wanted));
+  return nearest ?? (longer.length === 1 ? longer[0] : undefined);
+}
+
+/** A line to append to the error about an unknown flag, or nothing. */
+export function suggestFlag(typed: string, names: readonly string[]): string {
+  const meant = nearestTo(typed, names);
+  return meant === undefined ? '' : `\nDid you mean --${meant}?`;
+}
+
+/** Returns the Levenshtein distance. */
+export function distance(a: string, b: string): number {
+  let row = Array.from({ length: b.length + 1 }, (_, j) => j);
+  for (let i = 1; i <= a.length; i++) {
+    const next = [i];
+    for (let j = 1; j <= b.length; j++) {
+      const replaced = (row[j - 1] ?? 0) + (a[i - 1] === b[j - 1] ? 0 : 1);
+      next.push(Math.min(replaced, (row[j] ?? 0) + 1, (next[j - 1] ?? 0) + 1));
+    }
+    row = next;
+  }
+  return row[b.length] ?? 0;
+}
