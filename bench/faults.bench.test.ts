@@ -64,7 +64,7 @@ describe('the verdict', () => {
     ['`/metrics`', { metrics: thrice(80) }, {}],
     ['median put', { putMs: thrice(105) }, {}],
     ['longest wait', { wait: [1100, 5000, 9000] }, { wait: [10, 1000, 20] }],
-    ['wait at the struck', { struckWait: thrice(300) }, { struckWait: thrice(200) }],
+    ['wait at the faulty member', { struckWait: thrice(300) }, { struckWait: thrice(200) }],
     ['elections', { elections: thrice(1) }, {}],
     ['elections', { elections: thrice(2) }, { putMs: thrice(1300) }],
     ['leases lost', { leasesLost: thrice(1) }, {}],
@@ -72,7 +72,7 @@ describe('the verdict', () => {
     ['all resume', { resumed: [10, 301, 301] }, { resumed: thrice(6000) }],
     ['did not log why', { unexplained: [0, 1, 0] }, {}],
     ['writes, %: 100, 100 against', { put: [100, 100] }, {}],
-    ['wait at the struck, ms: none against', {}, { struckWait: thrice(1) }],
+    ['wait at the faulty member, ms: none against', {}, { struckWait: thrice(1) }],
   ])('fails on "%s"', (reason, ours, etcd) => {
     expect(verdictOf('row', resultOf(ours, etcd))).toEqual({
       passed: false,

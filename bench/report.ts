@@ -49,7 +49,7 @@ function cells(result: Result, other: number, line: Omit<Line, 'what'>): [string
   let text = round(ratio.median);
   if (ours.length > 1) {
     text += ` (${round(ratio.min)}–${round(ratio.max)})`;
-    if (ratio.min <= 1 && ratio.max >= 1) text = `tie: ${text}`;
+    if (ratio.min <= 1 && ratio.max >= 1) text = `${text}, inconclusive`;
   }
   if (!result.conditions.sides[other]?.startsWith('etcd ')) return [medians, text];
   return [medians, judged(text, ratio.median, goal, isRate) + named(goal)];
@@ -129,7 +129,7 @@ export function report(results: Results, groups: readonly Group[] = GROUPS): str
 
 /** Goals guide the work on a change, and tell a reader of the page nothing. */
 function withoutGoals(tables: string): string {
-  return tables.replace(/; goal [\d.]+/g, '').replace(/\*\*((?:tie: )?\d[^*]*)\*\*/g, '$1');
+  return tables.replace(/; goal [\d.]+/g, '').replace(/\*\*(\d[^*]*)\*\*/g, '$1');
 }
 
 /** Redraws the chart, and rewrites from `<!-- results FILE [GROUP] -->` to `<!-- /results -->`. */

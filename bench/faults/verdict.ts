@@ -35,7 +35,7 @@ const COLUMNS: readonly Column[] = [
   { figure: 'renewal', what: 'renewals, %', unit: 'share' },
   { figure: 'putMs', what: 'median put, ms', unit: 'ms' },
   { figure: 'wait', what: 'longest wait, ms', unit: 'ms' },
-  { figure: 'struckWait', what: 'wait at the struck, ms', unit: 'ms', isOptional: true },
+  { figure: 'struckWait', what: 'wait at the faulty member, ms', unit: 'ms', isOptional: true },
   { figure: 'elections', what: 'elections', unit: 'count' },
   { figure: 'leasesLost', what: 'leases lost', unit: 'count' },
   { figure: 'livez', what: '`/livez`, %', unit: 'share' },
