@@ -15,8 +15,8 @@ export interface Failure {
   readonly course: 'brief' | 'failover' | 'lasting';
   /** The result depends on the primary's site, so the primary must be pg1. */
   readonly needsFirstLeader?: boolean;
-  /** Patroni remembers it for a while, which would affect another failure in the same lab. */
-  readonly spoilsLab?: boolean;
+  /** etcd fails. Patroni remembers that for a while, which would affect another failure in the same lab. */
+  readonly losesDcs?: boolean;
   /** The rejoin follows as much WAL as `--wal` says. A failover also has that much before it. */
   readonly writesWal?: boolean;
   /** Why writes may stop until the repair without any fault of the settings. */
@@ -78,14 +78,14 @@ const COMMON: readonly Failure[] = [
     description: 'etcd is unavailable for longer than ttl.',
     steps: () => ['lose-quorum'],
     course: 'lasting',
-    spoilsLab: true,
+    losesDcs: true,
   },
   {
     name: 'standby-and-dcs',
     description: 'The machine of a standby dies, and etcd loses its quorum with it.',
     steps: (standbys) => [`crash ${standbys.at(-1)}`, 'lose-quorum'],
     course: 'lasting',
-    spoilsLab: true,
+    losesDcs: true,
     mayStop:
       'No setting prevents that: even in failsafe mode, a primary without etcd must reach every other node',
   },

@@ -206,3 +206,8 @@ it('tells of a node that was rebuilt, until the user accepts that', () => {
   });
   expect(labelOf(trialWith('rebuild'))).toBe('PASS');
 });
+
+it('fails a cluster that keeps writing, but does not find etcd again', () => {
+  expect(trialOf('dcs-outage', STEADY).status).toBe('passed');
+  expect(trialOf('dcs-outage', STEADY, { lacksDcs: true }).status).toBe('failed');
+});

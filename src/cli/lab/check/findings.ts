@@ -53,9 +53,16 @@ export interface Observation {
   /** What the consumer of the logical slots found, if there are any. */
   readonly consumed?: Finding | undefined;
   readonly evidence?: Evidence;
+  /** No node renewed the leader key after etcd had returned. */
+  readonly lacksDcs?: boolean | undefined;
 }
 
 type Conditional = Finding & Pick<Check, 'conditions' | 'conditionIds'>;
+
+const WITHOUT_DCS: Finding = {
+  status: 'failed',
+  observed: 'no Patroni renewed the leader key after etcd had returned',
+};
 
 /** No setting protects a cancelled commit, so that client is reported and fails nothing. */
 export const countedIn = (verdict: Verdict): Verdict[] => [
@@ -112,6 +119,7 @@ export function checksOf(observation: Observation): Check[] {
     ...expected('replicas-rejoin', (finding) => explainRejoin(finding, observation)),
     ...(consumed === undefined ? [] : [checkOf('no-missed-changes', null, consumed)]),
     ...(hasBudget ? [checkOf('max-downtime', null, withinBudget(observation))] : []),
+    ...(observation.lacksDcs ? [checkOf('dcs-returns', null, WITHOUT_DCS)] : []),
     ...(observation.evidence?.notStarted ?? []).map((program): Check => {
       const observed = `Patroni could not start the callback or command ${program}`;
       return { line: 0, text: 'commands-start', status: 'failed', observed };

@@ -39,7 +39,7 @@ export function planned({ cluster, options: given, host, addsNode }: Subject) {
     : readingsOf(cluster, given.allowCommands);
   if (blueprint && opensMemberList(given, blueprint)) {
     const text =
-      'your etcd lists its members without a login, which this Patroni needs and etcd 3.7 refuses (use --etcd or --patroni)';
+      'this Patroni can log in at your etcd, as it cannot at etcd 3.7 (use --etcd or --patroni)';
     readings.push(onlyIf('etcd-version', FOLLOWING, text));
   }
   return { options, blueprint, readings };

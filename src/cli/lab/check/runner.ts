@@ -116,7 +116,7 @@ export class Runner {
         else if (labsBefore <= 1 && startedBefore === this.#labsStarted) this.#busyRuns++;
         this.#finish(job, trial);
         const isUsable =
-          hasRecovered(trial) && !job.failure.spoilsLab && this.#labs.size <= this.#labsMax;
+          hasRecovered(trial) && !job.failure.losesDcs && this.#labs.size <= this.#labsMax;
         job = isUsable ? this.#take(fits) : undefined;
       }
     };

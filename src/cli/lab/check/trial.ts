@@ -20,7 +20,7 @@ import { isUnknown, STALL_MS, type Verdict, verdictOf } from '../observe/verdict
 import { type Result, statusOf } from '../scenario/result.ts';
 import type { Session } from '../session.ts';
 import { Consumer } from './consumer.ts';
-import { recurringErrors, type Warning, watchEvidence } from './evidence.ts';
+import { recurringErrors, renewsLeaderKey, type Warning, watchEvidence } from './evidence.ts';
 import type { Failure } from './failures.ts';
 import { checksOf, type Demands, wasReplaced } from './findings.ts';
 import { preferLocalStandbys } from './standbys.ts';
@@ -146,6 +146,8 @@ async function runTrial(
       await poll(lab, quiet, 'writes', obstacle, failoverMsOf(lab) + MARGIN_MS);
     }
     await perform('heal');
+    const lacksDcs =
+      failure.losesDcs && !(await renewsLeaderKey(lab, failoverMsOf(lab) + REJOIN_MS_MAX));
     if ((await recover(session, settings, missingWal)) && consumer !== null) {
       await consumer.untilCopied();
       await recover(session, settings, missingWal);
@@ -160,7 +162,7 @@ async function runTrial(
     const seen = { record, verdict, resumes, rebuilt: evidence.rebuilt.map(({ node }) => node) };
     const checks = checksOf({
       ...{ ...seen, failure, demands, settings, changes, struckMs, repairedMs, strain },
-      ...{ consumed, evidence, missingWal: missingWal() },
+      ...{ consumed, evidence, lacksDcs, missingWal: missingWal() },
     });
     return {
       ...{ ...base, ...seen, ...judged(checks), error: null, steps, walBytes },

@@ -29,6 +29,8 @@ interface Route {
   from: string | undefined;
   readonly to: string;
   isReplication: boolean;
+  /** When the caller's keepalives would end a silent connection. The proxy's kernel responds to them. */
+  readonly silentMsMax?: number | undefined;
 }
 
 /** `isHeld` stops both directions. The delay and the rate apply to what the server sends. */
@@ -65,13 +67,15 @@ export class PeerProxy {
   intercept(
     to: string,
     at: Address,
-    dial: (address: string) => Address & { readonly from: string; readonly localAddress?: string },
+    dial: (
+      address: string,
+    ) => Address & Pick<Route, 'from' | 'silentMsMax'> & { readonly localAddress?: string },
   ): Promise<void> {
     return this.#listen(at, (client) => {
       if (client.remoteAddress === undefined) return void client.destroy();
-      const { from, ...target } = dial(client.remoteAddress);
+      const { from, silentMsMax, ...target } = dial(client.remoteAddress);
       const server = connect({ ...target, noDelay: true });
-      this.#join({ from, to }, client, server, () => from);
+      this.#join({ from, to, silentMsMax }, client, server, () => from);
     });
   }
 
@@ -113,7 +117,7 @@ export class PeerProxy {
     this.#servers.push(server.on('error', () => undefined));
   }
 
-  #join(route: Pick<Route, 'from' | 'to'>, client: Socket, server: Socket, callerOf: CallerOf) {
+  #join(route: Omit<Route, 'isReplication'>, client: Socket, server: Socket, callerOf: CallerOf) {
     let head = '';
     // This listener precedes that of the flow, which needs the route.
     client.on('data', (chunk: Buffer) => {
@@ -152,10 +156,10 @@ export class PeerProxy {
   }
 
   #update(connection: Connection): void {
-    const { client, server, initialRules, heldTimer } = connection;
+    const { client, server, initialRules, heldTimer, silentMsMax = HELD_MS_MAX } = connection;
     const isClosed = client.destroyed && server.destroyed;
     if (!isClosed && this.#shapeOf(connection, true).isHeld) {
-      connection.heldTimer ??= setTimeout(() => this.#destroy(connection), HELD_MS_MAX);
+      connection.heldTimer ??= setTimeout(() => this.#destroy(connection), silentMsMax);
     } else if (isClosed || initialRules.some((rule) => rule.isHeld && rule.matches(connection))) {
       this.#destroy(connection);
     } else {

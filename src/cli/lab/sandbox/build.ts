@@ -40,7 +40,10 @@ export interface Blueprint {
   readonly layout: Layout;
 }
 
-/** The files do not say which etcd they are for, so an older Patroni gets one that suits it. */
+/**
+ * An older Patroni can neither log in at etcd 3.7 nor read its errors. The files do not say which
+ * etcd they are for, so it gets one that suits it.
+ */
 export const opensMemberList = (
   { etcd }: Pick<LabOptions, 'etcd'>,
   { host, layout }: Blueprint,
@@ -56,8 +59,9 @@ export async function buildSandbox(
   createNetwork(host, layout);
   mkdirSync(join(folder, 'relay'), { recursive: true, mode: 0o700 });
   const ca = makeAuthority('lab-ca', 1, systemClock.now());
-  writeMembers(options, layout, ca);
-  for (const { name } of opensMemberList(options, blueprint) ? layout.etcd.members : []) {
+  const isLenient = opensMemberList(options, blueprint);
+  writeMembers({ ...options, behavesAsEtcd: !isLenient }, layout, ca);
+  for (const { name } of isLenient ? layout.etcd.members : []) {
     appendFileSync(join(folder, `${name}.yml`), 'ext-open-member-list: true\n');
   }
   const filter = new Filter(
@@ -103,7 +107,8 @@ export async function buildSandbox(
   };
   if (layout.etcd.passwords.size > 0) filter.note(['etcd3.username'], 'added', 'the role root');
   return {
-    ...{ directory: readDirectory(folder), programs, versions, sandbox, isNew: true },
+    ...{ directory: readDirectory(folder), programs, sandbox, isNew: true },
+    versions: isLenient ? { ...versions, etcd: 'etcd-node' } : versions,
     ...{ sites: namesOf(options).sites, changes: [...layout.changes, ...filter.changes] },
     releasePorts: () => undefined,
   };
@@ -127,11 +132,12 @@ function confinement(
 
 /** Each member listens on the lab's loopback, behind the proxies at the addresses in the files. */
 function writeMembers(
-  { dir: folder, etcd: program }: LabOptions,
+  { dir: folder, etcd: program, behavesAsEtcd }: LabOptions,
   { etcd, hosts }: Layout,
   ca: Authority,
 ) {
-  const [dcs, server] = [etcd.hasV2 ? 'etcd' : 'etcd3', program ? 'etcd' : 'as-etcd'] as const;
+  const dcs = etcd.hasV2 ? 'etcd' : 'etcd3';
+  const server = program ? 'etcd' : behavesAsEtcd ? 'as-etcd' : 'etcd-node';
   const unused = { nodes: 0, binDir: '', password: '', isTls: false };
   writeFiles(
     { ...unused, folder, dcs, server, members: etcd.members.length, firstPort: MEMBER_PORTS },

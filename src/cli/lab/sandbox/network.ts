@@ -9,6 +9,7 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Lab, until } from '../cluster/lab.ts';
+import { valueAt } from '../config/directory.ts';
 import type { Host } from './host.ts';
 import {
   type Endpoint,
@@ -88,12 +89,15 @@ export async function openProxies(lab: Lab, host: Host, { machines, etcd }: Layo
   const { peers } = lab.links;
   const nodeAt = (address: string): string =>
     machines.find(({ addresses }) => addresses.includes(address))?.node ?? 'pg1';
+  // Patroni sets the keepalives of its connections to etcd so that they fail after ttl.
+  const silentMsMax =
+    1000 * Math.max(Number(valueAt(machines[0]?.settings, 'bootstrap.dcs.ttl')) || 30, 20);
   const ofLab = lab.members.map((member) => ({ member, ...atLab(member) }));
   for (const entrance of [...ofLab, ...etcd.entrances.filter((one) => !isLocal(one))]) {
     await peers.intercept(entrance.member, entrance, (address) => {
       const from = nodeAt(address);
       const link = lab.links.dcsLinksOf(from)[lab.members.indexOf(entrance.member)];
-      return { from, host: '127.0.0.1', port: Number(link?.host.split(':')[1]) };
+      return { from, host: '127.0.0.1', port: Number(link?.host.split(':')[1]), silentMsMax };
     });
   }
   for (const machine of machines) {
