@@ -467,6 +467,10 @@ export const extensionFlags = {
     'With "3.7", clients meet the errors and waits of etcd 3.7 that this server otherwise spares ' +
       'them, for example during an election. Use it to test programs that will run against etcd.',
   ),
+  'ext-order-seed': uint(
+    0,
+    'With --ext-behave-as 3.7, the seed for the order of concurrent calls and watch responses.',
+  ),
   'ext-join': flag(
     endpointsKind,
     [],

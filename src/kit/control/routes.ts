@@ -49,11 +49,20 @@ const ENDPOINT = {
   password: optional('the password of that user'),
 };
 const unhitFaults = about({ type: 'array', items: FAULT }, 'the faults and holds without a hit');
+const orderSeed: Schema = {
+  type: ['integer', 'null'],
+  description: 'the seed in use, to print if a test fails; null without behaveAs 3.7',
+};
 
 /** The response schema of each resource. */
 export const DESCRIPTIONS: Readonly<Record<Resource, Schema>> = {
-  store: allOf({ ...ENDPOINT, unhitFaults }),
-  cluster: allOf({ ...ENDPOINT, names: about(TEXTS, 'the names of all members'), unhitFaults }),
+  store: allOf({ ...ENDPOINT, orderSeed, unhitFaults }),
+  cluster: allOf({
+    ...ENDPOINT,
+    names: about(TEXTS, 'the names of all members'),
+    orderSeed,
+    unhitFaults,
+  }),
   member: allOf({
     ...ENDPOINT,
     name: about(TEXT, "the member's name"),

@@ -1,8 +1,10 @@
 /** `etcd-node run --members 3 -- pytest`: runs a program against a temporary cluster. */
 
 import { once } from 'node:events';
+import { orderSeedLine } from '../../config/order-seed.ts';
 import { runChild } from '../../platform/child.ts';
 import { parentExit } from '../../platform/parent.ts';
+import { stdio } from '../../platform/stdio.ts';
 import { UsageError, withArguments } from './arguments.ts';
 import { syntaxOf, withCluster } from './test-cluster.ts';
 
@@ -21,10 +23,14 @@ export function run(words: readonly string[]): Promise<number> {
     if (program === '') throw new UsageError('name the program to run after --');
     const orphaned = given.own.control ? parentExit() : new AbortController().signal;
     const stopped = once(orphaned, 'abort').then(() => 1);
-    return withCluster(given, async (variables) => {
+    return withCluster(given, async (variables, cluster) => {
       if (orphaned.aborted) return stopped;
       const env = { ...process.env, ...variables };
-      return Promise.race([runChild(program, args, env, orphaned), stopped]);
+      const code = await Promise.race([runChild(program, args, env, orphaned), stopped]);
+      // Stores that the program has started through the control API have seeds of their own.
+      const wasUsed = !given.own.control || cluster.calls().length > 0;
+      if (code !== 0 && wasUsed) stdio.err(orderSeedLine(cluster.orderSeed));
+      return code;
     });
   });
 }

@@ -1,5 +1,6 @@
 /** `etcd-node serve`: the cluster of `run` without a program, for a fixture or a container. */
 
+import { orderSeedLine } from '../../config/order-seed.ts';
 import { inputClosed, parentExit } from '../../platform/parent.ts';
 import { stdio } from '../../platform/stdio.ts';
 import { withArguments } from './arguments.ts';
@@ -20,9 +21,10 @@ export function serve(words: readonly string[]): Promise<number> {
         signal.addEventListener('abort', () => resolve(signal.reason));
       }
     });
-    return withCluster(given, async (variables) => {
+    return withCluster(given, async (variables, { orderSeed }) => {
       stdio.out(`${JSON.stringify(variables)}\n`);
       stdio.err(`etcd-node: stopping: ${await stopped}\n`);
+      if (!given.own.control) stdio.err(orderSeedLine(orderSeed));
       return 0;
     });
   });

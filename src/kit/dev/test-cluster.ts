@@ -1,6 +1,7 @@
 /** What `run` and `serve` share: their flags, a temporary cluster, and the variables for it. */
 
 import { BEHAVIORS, type BehaviorName } from '../../config/behavior.ts';
+import { ORDER_SEED_MAX } from '../../config/order-seed.ts';
 import { parsePortRange } from '../../config/port-range.ts';
 import { stdio } from '../../platform/stdio.ts';
 import { STORES_MAX, startControl } from '../control/server.ts';
@@ -20,6 +21,7 @@ interface ClusterFlags
   readonly 'advertise-host': string;
   readonly 'behave-as': BehaviorName;
   readonly 'control-token': string;
+  readonly 'order-seed': number;
   readonly members: number;
   readonly port: number;
   readonly env: Readonly<Record<string, string>>;
@@ -34,6 +36,8 @@ const FLAGS = `
   --behave-as <name>       With 3.7, clients meet the errors and waits of etcd 3.7 that this server
                            otherwise spares them. Default: etcd-node, with one warning when a
                            call is spared; giving that value silences the warning.
+  --order-seed <number>    With 3.7, the seed for the order of concurrent calls and watch
+                           responses. Default: ETCD_NODE_ORDER_SEED, or a random seed.
   --port <number>          The client port of the first member, such as 2379. Further members
                            take the next free ports. Default: any free port.
   --env <name=value>       Set a variable. In the value, {url}, {host} and {port} stand for those
@@ -99,6 +103,7 @@ export function syntaxOf(usage: string): Syntax<ClusterFlags> {
     ownFlags: {
       members: wholeNumber(1, 9),
       'behave-as': oneOf(...BEHAVIORS),
+      'order-seed': wholeNumber(0, ORDER_SEED_MAX),
       port: wholeNumber(0, 65_535),
       env: ENV,
       'omit-env': OMIT_ENV,
@@ -130,7 +135,7 @@ export function syntaxOf(usage: string): Syntax<ClusterFlags> {
 /** Runs `use` with the variables of a temporary cluster, and closes everything afterwards. */
 export async function withCluster(
   { own, options, positionals }: Arguments<ClusterFlags>,
-  use: (variables: Variables) => Promise<number>,
+  use: (variables: Variables, cluster: EtcdCluster) => Promise<number>,
 ): Promise<number> {
   const {
     members = 1,
@@ -143,6 +148,7 @@ export async function withCluster(
     'control-token': token,
     'advertise-host': advertiseHost,
     'behave-as': behaveAs,
+    'order-seed': orderSeed,
     ...kit
   } = withControlPort(own);
   if (positionals.length > 0) {
@@ -157,13 +163,14 @@ export async function withCluster(
     ...kit,
     ...(advertiseHost === undefined ? {} : { advertiseHost }),
     ...(behaveAs === undefined ? {} : { behaveAs }),
+    ...(orderSeed === undefined ? {} : { orderSeed }),
     keepAlive: true,
     ...(control ? { onFatal, keepLog: true } : {}),
   };
   await using cluster = await startAt(clientPort, members, defaults);
   await using api = control ? await startControl({ defaults, port, token, storesMax }) : null;
   const reached = api && { url: api.url, token: api.token, path: api.adopt(cluster) };
-  return await use(variablesOf(cluster, reached, { env, omitted }));
+  return await use(variablesOf(cluster, reached, { env, omitted }), cluster);
 }
 
 /** A `port` of 0 is any free one. */

@@ -62,6 +62,8 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
   readonly connectOptions: ConnectOptions;
   /** The path of the CA certificate that `tls: true` generated, for `--cacert`; otherwise null. */
   readonly caFile: string | null;
+  /** The seed in use, which the option `orderSeed` repeats. Null without `behaveAs: '3.7'`. */
+  readonly orderSeed: number | null;
   /**
    * Returns a running member.
    *
@@ -264,6 +266,10 @@ class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
 
   get connectOptions(): ConnectOptions {
     return this.#group.connectOptions;
+  }
+
+  get orderSeed(): number | null {
+    return this.#group.orderSeed;
   }
 
   get caFile(): string | null {

@@ -4,6 +4,7 @@ import type { EtcdClient } from '../../client/client.ts';
 import { checkFields } from '../../config/check-fields.ts';
 import type { WithDurations } from '../../config/duration-options.ts';
 import { ValueError } from '../../config/go-text.ts';
+import { orderSeedLine } from '../../config/order-seed.ts';
 import { ScopedCalls } from './calls/controls.ts';
 import { type Etcd, startEtcd } from './member.ts';
 import { type EtcdOptions, LOG_SETTINGS } from './options.ts';
@@ -140,12 +141,13 @@ export async function startLogged(given: WithDurations<FixtureOptions>) {
       .join('');
   return {
     etcd,
-    /** For a failed test: the ends of the server's log and the call log, and the unhit faults. */
+    /** For a failed test: the ends of both logs, the unhit faults and the order seed. */
     logs(): string {
       const lines = keepLog ? etcd.serverLog().lines.slice(-LINES_MAX) : null;
       const server = lines === null ? '' : `The last lines of etcd's log:\n${lines.join('\n')}\n`;
       const calls = options.callLogSize === 0 ? null : etcd.callLog({ last: CALLS_MAX }).text;
-      return server + (calls === null ? '' : `The end of etcd's call log:\n${calls}`) + unhitText();
+      const callLog = calls === null ? '' : `The end of etcd's call log:\n${calls}`;
+      return server + callLog + unhitText() + orderSeedLine(etcd.orderSeed);
     },
     /** For a test that has passed: warns or throws if one of its faults was never hit. */
     checkFaults(testName: string): void {

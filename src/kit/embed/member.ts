@@ -49,6 +49,8 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
   readonly connectOptions: ConnectOptions;
   /** The path of the CA certificate that `tls: true` generated, for `--cacert`; otherwise null. */
   readonly caFile: string | null;
+  /** The seed in use, which the option `orderSeed` repeats. Null without `behaveAs: '3.7'`. */
+  readonly orderSeed: number | null;
   /**
    * Calls the server's services directly.
    *
@@ -253,6 +255,10 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
 
   get connectOptions(): ConnectOptions {
     return this.#group.connectOptions;
+  }
+
+  get orderSeed(): number | null {
+    return this.#group.orderSeed;
   }
 
   get caFile(): string | null {

@@ -12,8 +12,10 @@ import { checkFields, type Fields } from '../../config/check-fields.ts';
 import { readDurationOption, type WithDurations } from '../../config/duration-options.ts';
 import { ValueError } from '../../config/go-text.ts';
 import { type Options, shapeOf } from '../../config/options.ts';
+import { chooseOrderSeed } from '../../config/order-seed.ts';
 import { parsePortRange } from '../../config/port-range.ts';
 import type { Logger, LogLevel } from '../../log/log.ts';
+import { systemRandom } from '../../platform/random.ts';
 import { checkCount } from './calls/match.ts';
 import type { Seed } from './state/contents.ts';
 import { type AuthOptions, checkAuth } from './state/credentials.ts';
@@ -58,6 +60,12 @@ export interface EtcdOptions extends Omit<Options, 'logger'> {
    * `'etcd-node'`, with one warning when a call is spared; giving that value silences the warning.
    */
   readonly behaveAs?: '3.7' | 'etcd-node';
+  /**
+   * With `behaveAs: '3.7'`, the seed for the orders that etcd does not promise, such as that of
+   * concurrent calls. It is a whole number below 2^32. Default: the environment variable
+   * `ETCD_NODE_ORDER_SEED`, or else a random seed.
+   */
+  readonly orderSeed?: number;
   /** `manual` stops the clock of an in-memory member until `advance` is called. Default: `real`. */
   readonly time?: 'real' | 'manual';
   /**
@@ -116,6 +124,7 @@ export interface EtcdOptions extends Omit<Options, 'logger'> {
 
 const KIT_FIELDS = {
   behaveAs: BEHAVIORS,
+  orderSeed: 'a number',
   memory: 'a boolean',
   host: 'a string',
   advertiseHost: 'a string',
@@ -173,11 +182,15 @@ export function planOf(options: WithDurations<EtcdOptions>): Plan {
   if (kit.behaveAs !== undefined && (given.extBehaveAs ?? kit.behaveAs) !== kit.behaveAs) {
     throw new ValueError('behaveAs and extBehaveAs contradict each other: give one');
   }
+  if (kit.orderSeed !== undefined && (given.extOrderSeed ?? kit.orderSeed) !== kit.orderSeed) {
+    throw new ValueError('orderSeed and extOrderSeed contradict each other: give one');
+  }
   const hasTls = kit.tls === true || given.autoTls === true || given.certFile !== undefined;
   const settings: Options = {
     listenClientUrls: freePort(hasTls, kit.host),
     listenPeerUrls: freePort(given.peerAutoTls === true || given.peerCertFile !== undefined),
     ...(kit.behaveAs === undefined ? {} : { extBehaveAs: kit.behaveAs }),
+    extOrderSeed: chooseOrderSeed(kit.orderSeed, process.env, systemRandom),
     ...(kit.auth ? { bcryptCost: BCRYPT_COST } : {}),
     ...(isInMemory ? without(given, ['dataDir', 'walDir']) : given),
   };

@@ -95,6 +95,11 @@ export class Group {
     this.connectOptions = mergeOptions(this.connectOptions, kit.connectOptions ?? {});
   }
 
+  get orderSeed(): number | null {
+    const { extBehaveAs, extOrderSeed = 0 } = this.plan.settings;
+    return extBehaveAs === '3.7' ? extOrderSeed : null;
+  }
+
   /** Returns the group's temporary directory, which is created on demand and removed on close. */
   tempDir(): string {
     this.#tempDir ??= makeTempDir();

@@ -46,6 +46,7 @@ type Shared =
   | 'client'
   | 'connectOptions'
   | 'caFile'
+  | 'orderSeed'
   | 'advance'
   | 'stop'
   | 'crash'

@@ -23,8 +23,8 @@ it('gives the objects in a thread their documented members and no others', async
   const namesOf = (object: object): string => Object.keys(object).sort().join(' ');
   expect([etcd, await etcd.link(), await etcd.fail()].map(namesOf)).toEqual([
     'advance caFile callLog calls checkpoint client clientUrls close connectOptions crash diff ' +
-      'disturbDisk dump fail fork heal history hold link pause reset restart rewind serverLog ' +
-      'stop waitForCall',
+      'disturbDisk dump fail fork heal history hold link orderSeed pause reset restart rewind ' +
+      'serverLog stop waitForCall',
     'blackHole callLog calls client clientUrls close cut delay expireLeases fail heal hold name ' +
       'silenceConnections waitForCall',
     'clear hits',

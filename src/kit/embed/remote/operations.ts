@@ -288,7 +288,7 @@ export function execute(kind: Kind, object: object, name: string, args: readonly
 /** Copied into the reference when the object is created. */
 export const PROPERTIES = {
   kit: [],
-  member: ['clientUrls', 'connectOptions', 'caFile'],
+  member: ['clientUrls', 'connectOptions', 'caFile', 'orderSeed'],
   cluster: [],
   link: ['name', 'clientUrls'],
   hold: [],

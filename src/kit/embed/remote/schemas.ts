@@ -3,6 +3,7 @@
 import type { WatchEvent } from '../../../client/events.ts';
 import { BEHAVIORS } from '../../../config/behavior.ts';
 import { textOrBase64 } from '../../../config/key-file.ts';
+import { ORDER_SEED_MAX } from '../../../config/order-seed.ts';
 import type { LinkFault } from '../cluster.ts';
 import type { DiskFault } from '../faults/disk.ts';
 import type { EtcdOptions } from '../options.ts';
@@ -108,6 +109,10 @@ export const OPTIONS = fields({
   behaveAs: about(
     { type: 'string', enum: BEHAVIORS },
     "with 3.7, clients meet etcd's errors and election timing; default etcd-node",
+  ),
+  orderSeed: about(
+    { ...COUNT, maximum: ORDER_SEED_MAX },
+    'with behaveAs 3.7, the seed for the orders that etcd does not promise; default random',
   ),
   time: about(
     { type: 'string', enum: ['real', 'manual'] },
