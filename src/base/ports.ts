@@ -22,6 +22,13 @@ export interface Clock {
   every(ms: number, fn: () => void): Stop;
   /** Runs `fn` once, after pending I/O has been processed. */
   defer(fn: () => void): void;
+  /** The `every` of `workClock`. Only a clock that can stand still needs it. */
+  readonly everyAtWork?: Clock['every'] | undefined;
+}
+
+/** The clock for short waits within some work, which must end even if manual time stands still. */
+export function workClock(clock: Clock): Pick<Clock, 'every'> {
+  return clock.everyAtWork === undefined ? clock : { every: clock.everyAtWork };
 }
 
 /** Sleeps for `ms`. Resolves early, without an error, if `signal` is aborted. */

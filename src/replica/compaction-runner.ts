@@ -1,7 +1,7 @@
 /** Runs scheduled MVCC compactions one at a time, pausing between batches. */
 
 import type { Clock } from '../base/ports.ts';
-import { isDamage, pause } from '../base/ports.ts';
+import { isDamage, pause, workClock } from '../base/ports.ts';
 import type { Revision } from '../base/types.ts';
 import type { CompactionProgress, FinishedCompaction } from '../mvcc/compaction.ts';
 import type { KvStore } from '../mvcc/store.ts';
@@ -45,7 +45,7 @@ export class CompactionRunner {
     const { signal } = this.#stop;
     const stopwatch = new Stopwatch(this.#options);
     const between = async (): Promise<void> => {
-      await pause(clock, pauseMs, signal);
+      await pause(workClock(clock), pauseMs, signal);
       stopwatch.paused();
     };
     // On corruption, which the backend reports itself, retry later. Waiting costs only disk space.

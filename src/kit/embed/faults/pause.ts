@@ -3,7 +3,7 @@
 import type { Socket } from 'node:net';
 import { errors } from '../../../base/errors.ts';
 import { type Fault, FaultSet } from '../../../base/fault.ts';
-import type { Clock, Stop } from '../../../base/ports.ts';
+import { type Clock, type Stop, workClock } from '../../../base/ports.ts';
 import { type Caller, keepingWrites } from '../../../server/calls/access.ts';
 import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
 
@@ -42,23 +42,26 @@ export class Pause {
     return {
       ...inner,
       defer: (fn) => inner.defer(() => this.run(fn)),
-      every: (ms, fn) => {
-        let stop: Stop | null = null;
-        const fire = (): void => {
-          if (!this.#isPaused) return fn();
-          stop?.();
-          this.run(() => {
-            if (stop === null) return;
-            stop = inner.every(ms, fire);
-            fn();
-          });
-        };
+      every: (ms, fn) => this.#every(inner, ms, fn),
+      everyAtWork: (ms, fn) => this.#every(workClock(inner), ms, fn),
+    };
+  }
+
+  #every(inner: Pick<Clock, 'every'>, ms: number, fn: () => void): Stop {
+    let stop: Stop | null = null;
+    const fire = (): void => {
+      if (!this.#isPaused) return fn();
+      stop?.();
+      this.run(() => {
+        if (stop === null) return;
         stop = inner.every(ms, fire);
-        return () => {
-          stop?.();
-          stop = null;
-        };
-      },
+        fn();
+      });
+    };
+    stop = inner.every(ms, fire);
+    return () => {
+      stop?.();
+      stop = null;
     };
   }
 

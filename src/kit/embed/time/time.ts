@@ -56,6 +56,8 @@ const LEAPS = 1000;
 const AUTO_ADVANCE_MS = 50;
 /** A delay polls real time this many times per period, so it fires at most a tenth late. */
 const IDLE_CHECKS = 10;
+/** An advance cuts short the waits within a member's work, if they are at most this long. */
+const WORK_WAIT_MS_MAX = 100;
 
 interface ExactTimer {
   remainingMs(): number;
@@ -71,6 +73,9 @@ class ManualTime implements Time {
   readonly activity = new Activity();
   readonly #timeline = new Timeline(() => this.activity.settled());
   readonly #exactTimers = new Set<ExactTimer>();
+  readonly #workTimers = new Set<() => void>();
+  /** False again once the work of `during` is done, although `#advanceBy` still waits for quiet. */
+  #isAdvancing = (): boolean => false;
   readonly #driver = new Exclusive();
   /** Real time spent outside `#advanceBy`, up to `#idleSinceMs`. That field is null during `#advanceBy`. */
   #idleMs = 0;
@@ -84,6 +89,7 @@ class ManualTime implements Time {
       now: () => Math.floor(epochMs + monotonic()),
       monotonic,
       every: (ms, fn) => this.#every(ms, fn),
+      everyAtWork: (ms, fn) => this.#everyAtWork(ms, fn),
       defer: (fn) =>
         memberClock.defer(() => {
           this.activity.note();
@@ -132,6 +138,8 @@ class ManualTime implements Time {
     return this.#driver.run(async () => {
       this.#idleMs += this.#currentIdleMs();
       this.#idleSinceMs = null;
+      this.#isAdvancing = () => this.#idleSinceMs === null && !isDone();
+      if (!isDone()) for (const fire of this.#workTimers) this.clock.defer(fire);
       try {
         await this.activity.settled();
         const untilMs = this.#timeline.nowMs + ms;
@@ -169,6 +177,21 @@ class ManualTime implements Time {
     this.#timeline.after(ms, fire);
     return () => {
       live = null;
+    };
+  }
+
+  /** Fires in real time, and at once in an advance: a leap would stretch the wait to seconds. */
+  #everyAtWork(ms: number, fn: () => void): Stop {
+    if (ms > WORK_WAIT_MS_MAX) return this.#everyOrIdle(ms, fn);
+    const fire = (): void => {
+      if (this.#workTimers.has(fire)) fn();
+    };
+    this.#workTimers.add(fire);
+    if (this.#isAdvancing()) this.clock.defer(fire);
+    const stopReal = memberClock.every(ms, fire);
+    return () => {
+      stopReal();
+      this.#workTimers.delete(fire);
     };
   }
 
