@@ -28,8 +28,11 @@ export interface Behavior {
   readonly leavesLockQueue: boolean;
   /** A31: a watch ends when its user loses read access. */
   readonly rechecksWatches: boolean;
-  /** A46, A37: a watch event precedes the response to its write, unless the load is high. */
-  readonly sendsEventsFirst: boolean;
+  /**
+   * A37, A46, A47, A52: calls, events, expiries and lists have the order of one thread. Without it,
+   * `base/disorder.ts` varies them by `--ext-order-seed`.
+   */
+  readonly keepsOrder: boolean;
   /** A1, A43: the gateway sends the error fields of older releases, and allows more WebSockets. */
   readonly hasLenientGateway: boolean;
 }
@@ -44,7 +47,7 @@ function allSwitches(isOn: boolean): Behavior {
     defragmentsOnline: isOn,
     leavesLockQueue: isOn,
     rechecksWatches: isOn,
-    sendsEventsFirst: isOn,
+    keepsOrder: isOn,
     hasLenientGateway: isOn,
   };
 }

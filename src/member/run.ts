@@ -1,6 +1,7 @@
 /** One run of a member, from the opening of its backend to the closing. A repair begins another. */
 
 import { must } from '../base/assert.ts';
+import type { Disorder } from '../base/disorder.ts';
 import { EtcdError, errors } from '../base/errors.ts';
 import { hexId } from '../base/types.ts';
 import { ClusterVersion } from '../cluster/cluster-version.ts';
@@ -17,6 +18,7 @@ import { type Donors, RowExchange } from '../repair/row-exchange.ts';
 import { walReach } from '../repair/wal-reach.ts';
 import type { Start } from '../replica/bootstrap.ts';
 import type { Replica } from '../replica/replica.ts';
+import { disordered } from '../server/calls/disordered.ts';
 import { isRepairable } from '../storage/repairable.ts';
 import { Backups } from '../upkeep/backups.ts';
 import { DataCheck } from '../upkeep/data-check.ts';
@@ -25,6 +27,7 @@ import { createScrub } from '../upkeep/scrub.ts';
 import { v2Backend } from '../v2/backend.ts';
 import { Traffic } from '../v2/traffic.ts';
 import { AvailabilityLog } from './availability-log.ts';
+import { disorderOf } from './disorder.ts';
 import { debugVars } from './observation.ts';
 import type { MemberPorts, PeerRequester, PeerTransport, SelfJoin } from './ports.ts';
 import { checkPeerUrls, publish, whenPeersKnown } from './publish.ts';
@@ -54,6 +57,7 @@ export interface Parts {
   readonly backups: Backups;
   readonly v2: V2Parts;
   readonly donors: Donors;
+  readonly disorder?: Disorder | undefined;
   /** `null` for an in-memory member. */
   readonly scrub: Periodic | null;
 }
@@ -124,9 +128,12 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
       replica.abandon();
       await network.close();
     } else {
+      // Watchers still get the events of acknowledged writes.
+      parts.disorder?.end();
       await network.drain();
       if (stopMode === 'alone') await tryTransferLeadership(served.leaderTransfer, log);
     }
+    parts.disorder?.end();
     stopTicking();
     await closeParts(parts);
   };
@@ -152,7 +159,7 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
       if (stopped !== null) throw errors.stopped;
     }
     network.serve({
-      methods: served.methods,
+      methods: parts.disorder ? disordered(served.methods, parts.disorder) : served.methods,
       nameOf: served.nameOf,
       kv: served.services.kv,
       replica,
@@ -180,7 +187,13 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
 async function openParts(options: RunOptions): Promise<Parts> {
   const { config, log, clock, boundary, observation, directory, network, probe } = options;
   const { requestTimeoutMs } = effective(config);
-  const runtimePorts = { clock, random: options.random, yieldToLoop: options.yieldToLoop };
+  const disorder = disorderOf(config, clock);
+  const runtimePorts = {
+    clock,
+    random: options.random,
+    yieldToLoop: options.yieldToLoop,
+    disorder,
+  };
   const peerClient = network.openPeerClient();
   const { auth } = options;
   const traffic = new Traffic(clock);
@@ -270,7 +283,7 @@ async function openParts(options: RunOptions): Promise<Parts> {
   });
   const v3 = { replica, passwords: auth.passwords, methods: served.methods };
   const v2 = createV2({ ...runtimePorts, ...v3, config, log, boundary, traffic }, peerClient);
-  const rest = { v2, scrub, backups, peerClient, served, clusterVersion, monitors };
+  const rest = { v2, scrub, backups, peerClient, served, clusterVersion, monitors, disorder };
   const parts = {
     storage,
     auth,

@@ -1,5 +1,6 @@
 /** Creates a member's services, and the method table that gRPC and the gateway dispatch on. */
 
+import type { Disorder } from '../base/disorder.ts';
 import type { RuntimePorts } from '../base/ports.ts';
 import { createAutoPromotion } from '../cluster/auto-promotion.ts';
 import { createLeaderTransfer, type LeaderTransfer } from '../cluster/leader.ts';
@@ -62,6 +63,7 @@ interface ServiceOptions extends RuntimePorts {
   readonly auth: AuthParts;
   readonly observation: Observation;
   readonly peers: PeerCalls;
+  readonly disorder?: Disorder | undefined;
   readonly pacesWatches?: boolean;
   readonly isDamaged?: () => boolean;
 }

@@ -10,11 +10,15 @@
  * Lagging watchers are grouped by the span of revisions that they need next. Groups are served
  * round-robin, so a watcher far behind does not delay those that lag a little.
  *
+ * With a `Disorder`, the hub does as etcd: a live watcher gets each revision by itself, watchers
+ * are served in any order, and one that starts in the past waits for the next sync.
+ *
  * Invariant: a live watcher has received all its events up to the store's revision, except between
  * `beginBatch` and `endBatch`. Streams, watch IDs, filters and responses belong to the caller.
  */
 
 import { must } from '../base/assert.ts';
+import type { Disorder } from '../base/disorder.ts';
 import { EtcdError } from '../base/errors.ts';
 import { type Interval, IntervalTree } from '../base/interval-tree.ts';
 import { limits } from '../base/limits.ts';
@@ -55,9 +59,13 @@ export interface Watcher {
 interface WatchHubOptions {
   readonly yieldToLoop: () => Promise<void>;
   readonly monotonic: () => number;
+  readonly disorder?: Disorder | undefined;
 }
 
 const WATCHERS_PER_CLOCK_READ = 32;
+/** etcd's `watchResyncPeriod`, and its `chanBufLen`: the responses that a stream can queue. */
+const ETCD_SYNC_MS = 100;
+const ETCD_QUEUED_MAX = 128;
 /** Limits on the size of the cached backend read: while a watcher lags, and while none does. */
 const LAST_READ_BYTES_MAX = 2 * limits.watchCatchUpBytesMax;
 const IDLE_READ_BYTES_MAX = 1024 * 1024;
@@ -72,6 +80,9 @@ export class WatchHub {
    * served next. Cancelled watchers are dropped when their group is served.
    */
   readonly #lagging = new Map<number, Set<Watcher>>();
+  /** With a `Disorder`: the watchers that wait for a sync, and each one's responses in this batch. */
+  readonly #unsynced = new Set<Watcher>();
+  readonly #queued = new Map<Watcher, number>();
   readonly #recent = new RecentEvents(limits.watchRecentBytesMax);
   /** The last history read from the backend, reused by watchers whose next revision is in it. */
   #lastRead: {
@@ -115,7 +126,10 @@ export class WatchHub {
       state: 'catching-up',
     };
     this.#count++;
-    this.#place(watcher);
+    const { disorder } = this.#options;
+    if (disorder && watcher.nextRevision <= this.#store.revision)
+      this.#awaitSync(watcher, disorder);
+    else this.#place(watcher);
     return watcher;
   }
 
@@ -145,6 +159,8 @@ export class WatchHub {
       this.deliverGathered();
       return this.#allFallBehind(revision);
     }
+    const { disorder } = this.#options;
+    if (disorder) return this.#deliverAsEtcd(revision, events, disorder);
     const gathered = this.#batch;
     if (gathered === null) return this.#deliver(events);
     for (const event of events) {
@@ -165,6 +181,7 @@ export class WatchHub {
   endBatch(): void {
     this.deliverGathered();
     this.#batch = null;
+    if (this.#queued.size > 0) this.#queued.clear();
   }
 
   /** Delivers the events batched so far, for example before a compaction drops their `prev_kv`. */
@@ -198,6 +215,35 @@ export class WatchHub {
         } else this.#deliverLive(watcher, own, { first, revision });
       }
     }
+  }
+
+  #deliverAsEtcd(revision: Revision, events: readonly Event[], disorder: Disorder): void {
+    const deliveries = [...this.#affectedWatchers(events)].flatMap(([watchers, own]) =>
+      [...watchers].map((watcher) => ({ watcher, own })),
+    );
+    for (const { watcher, own } of disorder.shuffled('map', deliveries)) {
+      if (watcher.state !== 'live' || watcher.nextRevision > revision) continue;
+      const queued = this.#queued.get(watcher) ?? 0;
+      if (queued > ETCD_QUEUED_MAX) {
+        // A burst has outrun the goroutine that sends the responses.
+        this.#leaveLive(watcher);
+        watcher.nextRevision = revision;
+        this.#awaitSync(watcher, disorder);
+      } else {
+        this.#queued.set(watcher, queued + 1);
+        this.#deliverLive(watcher, own, { first: revision, revision });
+      }
+    }
+  }
+
+  #awaitSync(watcher: Watcher, disorder: Disorder): void {
+    watcher.state = 'catching-up';
+    if (this.#unsynced.add(watcher).size > 1) return;
+    disorder.within('sync', ETCD_SYNC_MS, () => {
+      const watchers = disorder.shuffled('map', this.#unsynced);
+      this.#unsynced.clear();
+      for (const each of watchers) if (!hasEnded(each)) this.#place(each);
+    });
   }
 
   /** Publishes a revision with too many events to keep. Watchers read it from the backend. */

@@ -7,6 +7,7 @@
  * without starving them.
  */
 
+import type { Disorder } from '../base/disorder.ts';
 import { limits } from '../base/limits.ts';
 import type { Clock } from '../base/ports.ts';
 import type { LeaseId, Term } from '../base/types.ts';
@@ -19,6 +20,11 @@ import type { Lessor } from '../lease/lessor.ts';
 const GRACE_MS = 250;
 /** A failed revocation is retried after this delay plus `GRACE_MS`. */
 const RETRY_MS = 500;
+/**
+ * With a `Disorder`, leases expire together at this interval, and have no grace. With the wait for
+ * the next heartbeat, they are at most as late as by etcd's poll.
+ */
+const POLL_MS = 400;
 
 /** A process that has not run for this many heartbeat intervals has stalled, as in etcd. */
 export const STALL_HEARTBEATS = 3;
@@ -58,13 +64,17 @@ export class LeaseKeeper {
   /** Set while this member, as the leader, tracks lease expiry (etcd's "primary" lessor). */
   #primary: { readonly lessor: Lessor; readonly term: Term } | null = null;
   #revokes = 0;
+  readonly #disorder: Disorder | undefined;
+  #polledMs = 0;
 
   /** `revoke` proposes the revocation of a lease. */
   constructor(
     clock: Pick<Clock, 'monotonic'>,
     electionTimeoutMs: number,
     revoke: (id: LeaseId) => Promise<void>,
+    disorder?: Disorder,
   ) {
+    this.#disorder = disorder;
     this.#clock = clock;
     this.#electionTimeoutMs = electionTimeoutMs;
     this.#revoke = revoke;
@@ -74,7 +84,9 @@ export class LeaseKeeper {
   promote(lessor: Lessor, term: Term): void {
     if (this.#primary?.term === term) return;
     this.#primary = { lessor, term };
-    lessor.promote(this.#clock.monotonic(), this.#electionTimeoutMs);
+    const nowMs = this.#clock.monotonic();
+    this.#polledMs = nowMs - (this.#disorder?.below('lease', POLL_MS) ?? 0);
+    lessor.promote(nowMs, this.#electionTimeoutMs);
   }
 
   demote(): void {
@@ -85,22 +97,43 @@ export class LeaseKeeper {
   revokeExpired(): void {
     if (this.#primary === null) return;
     const { lessor } = this.#primary;
-    const expiredBeforeMs = this.#clock.monotonic() - GRACE_MS;
+    const nowMs = this.#clock.monotonic();
+    if (this.#disorder) return this.#pollAsEtcd(lessor, nowMs, this.#disorder);
     while (this.#revokes < limits.leaseRevokesInflightMax) {
-      const id = lessor.nextExpired(expiredBeforeMs);
+      const id = lessor.nextExpired(nowMs - GRACE_MS);
       if (id === null) return;
-      this.#revokes++;
-      this.#revoke(id).then(
-        () => {
-          this.#revokes--;
-          this.revokeExpired();
-        },
-        () => {
-          // Leave other leases to the next turn, because they might now fail for the same reason.
-          this.#revokes--;
-          lessor.revokeFailed(id, this.#clock.monotonic() + RETRY_MS);
-        },
-      );
+      this.#startRevoke(lessor, id);
     }
+  }
+
+  /** Makes up for each missed poll, so that a leap of manual time mixes no distant expiries. */
+  #pollAsEtcd(lessor: Lessor, nowMs: number, disorder: Disorder): void {
+    while (this.#revokes < limits.leaseRevokesInflightMax) {
+      const ids: LeaseId[] = [];
+      while (this.#revokes + ids.length < limits.leaseRevokesInflightMax) {
+        const id = lessor.nextExpired(this.#polledMs);
+        if (id === null) break;
+        ids.push(id);
+      }
+      for (const id of disorder.shuffled('lease', ids)) this.#startRevoke(lessor, id);
+      if (ids.length > 0) continue;
+      if (this.#polledMs + POLL_MS > nowMs) return;
+      this.#polledMs += POLL_MS;
+    }
+  }
+
+  #startRevoke(lessor: Lessor, id: LeaseId): void {
+    this.#revokes++;
+    this.#revoke(id).then(
+      () => {
+        this.#revokes--;
+        this.revokeExpired();
+      },
+      () => {
+        // Leave other leases to the next turn, because they might now fail for the same reason.
+        this.#revokes--;
+        lessor.revokeFailed(id, this.#clock.monotonic() + RETRY_MS);
+      },
+    );
   }
 }

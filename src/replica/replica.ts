@@ -170,14 +170,16 @@ export class Replica {
     this.tenure = new Tenure(options, this.#raft, this.#times.electionTimeoutMs);
     const isStopped = (): boolean => this.#raft.isQuorumOverdue || this.tenure.isLapsed;
     this.leaseClock = new LeaseClock(clock, stepMsMax, isStopped);
-    this.#leases = new LeaseKeeper(this.leaseClock, this.#times.electionTimeoutMs, async (id) => {
+    const revoke = async (id: LeaseId): Promise<void> => {
       // Propose only in this term, because a later leader may have renewed the lease.
       const inTerm = { onlyInTerm: this.term };
       const revoked = this.propose('leaseRevoke', { id }, this.view().auth.root, inTerm);
       this.onLeaseExpiry?.(id, revoked);
       await revoked;
       observer.leaseExpired();
-    });
+    };
+    const { electionTimeoutMs } = this.#times;
+    this.#leases = new LeaseKeeper(this.leaseClock, electionTimeoutMs, revoke, options.disorder);
     this.#compaction = new CompactionRunner({
       clock,
       pauseMs: this.#times.compactionSleepMs,

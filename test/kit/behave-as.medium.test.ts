@@ -168,19 +168,19 @@ describe.each(['real', 'manual'] as const)('in %s time', (time) => {
   it.each(BOTH)(
     'as %s, an event can follow the response to its write only in etcd',
     async (behaveAs) => {
-      await using etcd = await startEtcd({ behaveAs, time });
+      await using etcd = await startEtcd({ behaveAs, time, orderSeed: 1 });
       const watch = etcd.client.watch('k');
       await watch.ready();
       const events = watch[Symbol.asyncIterator]();
       const firsts = new Set<string>();
-      for (let i = 0; i < 8; i++) {
+      for (let i = 0; i < 80; i++) {
         const event = events.next();
         const write = etcd.client.put('k', String(i));
         firsts.add(await Promise.race([event.then(() => 'event'), write.then(() => 'response')]));
         await write;
         expect((await event).value).toMatchObject({ value: String(i) });
       }
-      expect([...firsts]).toEqual(behaveAs === '3.7' ? ['response', 'event'] : ['event']);
+      expect([...firsts].sort()).toEqual(behaveAs === '3.7' ? ['event', 'response'] : ['event']);
     },
   );
 });

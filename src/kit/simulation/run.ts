@@ -73,6 +73,7 @@ export class Run<State> {
         // In some seeds a lagging member soon needs a snapshot.
         ...oneOf(this.#random, [{}, { snapshotCount: 100, snapshotCatchupEntries: 20 }]),
         extBehaveAs: plan.behaveAs ?? 'etcd-node',
+        extOrderSeed: seed,
         // No fault of a user's simulation gives a member another history.
         extSkipDataCheck: true,
       },

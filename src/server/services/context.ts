@@ -1,5 +1,6 @@
 /** The parts of a member that the services depend on. */
 
+import type { Disorder } from '../../base/disorder.ts';
 import type { EtcdError } from '../../base/errors.ts';
 import type { RuntimePorts } from '../../base/ports.ts';
 import type { Revision } from '../../base/types.ts';
@@ -18,6 +19,7 @@ export interface ServiceContext extends RuntimePorts {
   readonly replica: Replica;
   readonly space: Space;
   readonly access: Access;
+  readonly disorder?: Disorder | undefined;
   readonly observation: {
     readonly kv: KvObserver;
     readonly watch: WatchObserver;

@@ -53,13 +53,13 @@ export interface LeaseService extends Service<typeof Lease> {
 export function createLease(
   context: Pick<
     ServiceContext,
-    'config' | 'clock' | 'yieldToLoop' | 'replica' | 'space' | 'access'
+    'config' | 'clock' | 'yieldToLoop' | 'replica' | 'space' | 'access' | 'disorder'
   >,
   primary: PrimaryLeases,
   callLeader: CallLeader,
   peers: LeasePeers,
 ): LeaseService {
-  const { config, clock, yieldToLoop, replica, access, space } = context;
+  const { config, clock, yieldToLoop, replica, access, space, disorder } = context;
   const leaseOf = (id: LeaseId): LeaseView | null => replica.view().lessor.get(id);
   const header = (revision?: Revision): ResponseHeader => headerAt(context, revision);
   const renewsFast = gateEnabled(config.featureGates, 'FastLeaseKeepAlive');
@@ -173,7 +173,7 @@ export function createLease(
       // Yield first: applying one entry may wake many calls, and a lease may have 100 000 keys.
       await yieldToLoop();
       // The leader may return keys not yet attached on this member. Unlike etcd, check those too.
-      const named = { keys: found.keys };
+      const named = { keys: disorder?.shuffled('map', found.keys) ?? found.keys };
       await checkLeases(access, caller, 'read', () => [named]);
       return { header: header(), id, ttl, grantedTtl, ...named };
     },
@@ -181,7 +181,9 @@ export function createLease(
     async leaseLeases(_request, caller) {
       const ids = await inTurns(replica.view().lessor.leasesByExpiry(), yieldToLoop);
       await checkLeases(access, caller, 'read', () => ids.map((id) => leaseOf(id)));
-      return { header: header(), leases: ids.map((id) => ({ id })) };
+      // Only the leader knows the expiries, so a follower of etcd lists them in the order of a map.
+      const listed = replica.isLeader ? ids : (disorder?.shuffled('map', ids) ?? ids);
+      return { header: header(), leases: listed.map((id) => ({ id })) };
     },
 
     tick(nowMs) {

@@ -59,7 +59,7 @@ export function createMaintenance(
   serving: Serving,
   leaderTransfer: LeaderTransfer,
 ): Maintenance {
-  const { config, clock, yieldToLoop, log, replica, access } = context;
+  const { config, clock, yieldToLoop, log, replica, access, disorder } = context;
   const observer = context.observation.maintenance;
   const header = (revision?: Revision): ResponseHeader => headerAt(context, revision);
   let hashes = 0;
@@ -96,7 +96,8 @@ export function createMaintenance(
       const outcome = await replica.propose('alarm', request, undefined, { caller });
       const { action, alarm } = request;
       const isListing = action === GET && (alarm === AlarmType.NONE || alarm === AlarmType.CORRUPT);
-      return { header: header(), alarms: isListing ? withDamage(outcome.alarms) : outcome.alarms };
+      const alarms = isListing ? withDamage(outcome.alarms) : outcome.alarms;
+      return { header: header(), alarms: disorder?.shuffled('map', alarms) ?? alarms };
     },
 
     status() {
@@ -104,7 +105,7 @@ export function createMaintenance(
       const { alarms, members, clusterVersion, downgradeInfo } = replica.view();
       if (replica.lead === null) messages.push(errors.noLeader.message);
       if (isDamaged()) messages.push(errors.storageDamaged.message);
-      for (const { memberId, alarm } of alarms.list()) {
+      for (const { memberId, alarm } of disorder?.shuffled('map', alarms.list()) ?? alarms.list()) {
         messages.push(`memberID:${memberId} alarm:${ALARM_NAMES[alarm] ?? alarm}`);
       }
       return {

@@ -8,9 +8,6 @@
  * or after about `HOLD_MS_MAX`. An idle watch thus never waits, and a busy one waits in proportion
  * to the load.
  *
- * To behave as etcd, the pacer merges nothing. It holds most events for two turns of the event
- * loop instead, so that they arrive after the response to their write.
- *
  * Invariant: a watch's batches are sent in order. Its stream calls `release` before it sends any
  * other response for that watch.
  */
@@ -33,9 +30,6 @@ export const MERGED_BYTES_MAX = 64 * 1024;
 /** The maximum size of the events held for all watches together. */
 export const HELD_BYTES_MAX = withinMemory(16 * 1024 * 1024, 1 / 64);
 
-/** When behaving as etcd, one in this many responses is sent at once, so that both orders occur. */
-const PROMPT_EVERY = 4;
-
 /** The pacing state of one watch. Only the pacer changes these fields. */
 export interface PacedWatch {
   /** When events were last sent. */
@@ -48,8 +42,6 @@ export interface PacedWatch {
 export class WatchPacer {
   readonly #clock: Clock;
   readonly #isEnabled: boolean;
-  readonly #sendsEventsFirst: boolean;
-  #responses = 0;
   /** Watches with held events, the longest waiting first. */
   readonly #waiting = new Set<PacedWatch>();
   #heldBytes = 0;
@@ -63,8 +55,7 @@ export class WatchPacer {
   #isReleaseDeferred = false;
 
   /** `isEnabled` must be false if the clock can be paused, or held events might never be sent. */
-  constructor(clock: Clock, isEnabled: boolean, sendsEventsFirst = true) {
-    this.#sendsEventsFirst = sendsEventsFirst;
+  constructor(clock: Clock, isEnabled: boolean) {
     this.#clock = clock;
     this.#isEnabled = isEnabled;
     this.#budgetAtMs = clock.monotonic();
@@ -72,7 +63,6 @@ export class WatchPacer {
 
   /** Sends the batch now, or later together with those that follow. */
   add(watch: PacedWatch, batch: EventBatch): void {
-    if (!this.#sendsEventsFirst) return this.#addAsEtcd(watch, batch);
     const bytes = batch.bytes.length;
     if (watch.held === null) {
       const nowMs = this.#refill();
@@ -114,26 +104,11 @@ export class WatchPacer {
     this.#stopTimer = null;
   }
 
-  #addAsEtcd(watch: PacedWatch, batch: EventBatch): void {
-    const bytes = batch.bytes.length;
-    const nowMs = this.#clock.monotonic();
-    const isPrompt = ++this.#responses % PROMPT_EVERY === 0;
-    if (isPrompt || watch.held !== null || this.#heldBytes > HELD_BYTES_MAX) {
-      this.release(watch);
-      return this.#send(watch, [batch], nowMs);
-    }
-    watch.held = { batches: [batch], sinceMs: nowMs, bytes };
-    this.#heldBytes += bytes;
-    this.#waiting.add(watch);
-    if (this.#waiting.size === 1) this.#clock.defer(() => this.#deferRelease());
-  }
-
   #releaseDue(): void {
     if (this.#isReleaseDeferred) return;
     const startMs = this.#refill();
     for (const watch of this.#waiting) {
-      const isOverBudget = this.#sendsEventsFirst && this.#budget < 1;
-      if (isOverBudget && startMs - (watch.held?.sinceMs ?? 0) < HOLD_MS_MAX) return;
+      if (this.#budget < 1 && startMs - (watch.held?.sinceMs ?? 0) < HOLD_MS_MAX) return;
       this.release(watch);
       if (watch.sentMs - startMs >= limits.watchTurnMs) return this.#deferRelease();
     }

@@ -91,7 +91,7 @@ export function createWatch(context: ServiceContext, isPaced: boolean): WatchSer
   const shared: Shared = {
     budget: new RequestBudget(),
     encoder: new EventEncoder(context),
-    pacer: new WatchPacer(context.clock, isPaced, behaviorOf(context.config).sendsEventsFirst),
+    pacer: new WatchPacer(context.clock, isPaced && behaviorOf(context.config).keepsOrder),
   };
   return {
     watch(caller, output) {
@@ -286,7 +286,8 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     const lateMs = (nowMs - this.#nextProgressMs) % this.#progressPeriodMs;
     this.#nextProgressMs = nowMs - lateMs + this.#progressPeriodMs;
     const started = this.#context.clock.monotonic();
-    for (const watch of this.#watches.values()) {
+    const watches = this.#watches.values();
+    for (const watch of this.#context.disorder?.shuffled('map', watches) ?? watches) {
       if (!watch.progressNotify) continue;
       if (watch.quiet && this.#isSynced(watch) && !this.#isFull) {
         this.#pacer.release(watch);

@@ -173,7 +173,8 @@ export class Interceptor {
     let hold = rules.hold(call, true);
     let candidates = rules.active;
     // A held request stands for one that is late, so it is executed even if its client has left.
-    const executing = early === undefined ? caller : keepingWrites(caller);
+    const executing =
+      early === undefined ? caller : Object.assign(keepingWrites(caller), { keepsOrder: true });
     const executed = (async () => gate.unary(method, kept, executing))();
     let wasExecuted = true;
     const response = await executed.catch((error: unknown) => {

@@ -9,6 +9,7 @@ import { must } from '../../../base/assert.ts';
 import { errors } from '../../../base/errors.ts';
 import type { MemberId } from '../../../base/types.ts';
 import { configFromOptions, type Options } from '../../../config/options.ts';
+import { disorderOf } from '../../../member/disorder.ts';
 import {
   type Member,
   type OpenedMember,
@@ -24,6 +25,7 @@ import { advertised, Ports } from '../addresses.ts';
 import type { Interceptor } from '../calls/interceptor.ts';
 import { advertisingLinks } from '../faults/discovery.ts';
 import { DiskFaults } from '../faults/disk.ts';
+import { lagging } from '../faults/lag.ts';
 import { Pause } from '../faults/pause.ts';
 import type { PeerNetwork } from '../faults/peers.ts';
 import type { LeaseHolders } from '../leases.ts';
@@ -121,13 +123,14 @@ export class Host {
       this.configure({ [option]: await this.ports.reserve(this.settings[option] ?? []) });
     }
     const { config } = configFromOptions(this.settings);
+    const clock = this.pause.clock(time.clock);
     const opened = await openMember({
       config,
       log: await logs.open(config, isCluster ? `${this.name} ` : ''),
-      clock: this.pause.clock(time.clock),
+      clock,
       memory: this.directory,
       bootstrapsTogether: isCluster && plan.isInMemory,
-      wrapPeers: (peers) => network.peers(this, peers),
+      wrapPeers: (peers) => lagging(network.peers(this, peers), disorderOf(config, clock)),
       aroundRequest: network.requests(this),
       wrapDisk: this.disk.over,
       before: (gate) => this.#intercept(this.writes.gate(gate)),

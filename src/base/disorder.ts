@@ -1,0 +1,112 @@
+/**
+ * The seeded choices that stand in for Go's scheduler, maps and tickers when a member behaves as
+ * etcd (`keepsOrder` in `config/behavior.ts`). Other members have no `Disorder`.
+ *
+ * Safety: it only delays and permutes what etcd leaves open. Nothing is lost or repeated.
+ */
+
+import { type Clock, type Random, type Stop, workClock } from './ports.ts';
+
+/** Each has its own random sequence, so that the timing of one does not change another's choices. */
+export type Topic = 'call' | 'response' | 'request' | 'event' | 'sync' | 'map' | 'lease' | 'peer';
+
+/** A step waits for up to this many turns of the event loop. */
+const TURNS_MAX = 8;
+/** One step in this many waits a millisecond instead, so that another process can overtake it. */
+const SLOW_ONE_IN = 4;
+const LANE_STEPS_MAX = 128;
+
+export class Disorder {
+  readonly #clock: Clock;
+  readonly #randomFor: (topic: Topic) => Random;
+  readonly #randoms = new Map<Topic, Random>();
+  readonly #waiting = new Set<() => void>();
+  #hasEnded = false;
+
+  constructor(clock: Clock, randomFor: (topic: Topic) => Random) {
+    this.#clock = clock;
+    this.#randomFor = randomFor;
+  }
+
+  /** An integer in [0, n). */
+  below(topic: Topic, n: number): number {
+    const random = this.#randoms.get(topic) ?? this.#randomFor(topic);
+    this.#randoms.set(topic, random);
+    return random.below(n);
+  }
+
+  shuffled<T>(topic: Topic, items: Iterable<T>): T[] {
+    const result = [...items];
+    for (let i = result.length - 1; i > 0; i--) {
+      const j = this.below(topic, i + 1);
+      [result[i], result[j]] = [result[j] as T, result[i] as T];
+    }
+    return result;
+  }
+
+  /** Runs `step` a moment later, as a new goroutine would. It must not throw. */
+  soon(topic: Topic, step: () => void): void {
+    // etcd's handler sends its response itself, so that usually arrives before the watch event.
+    const isQuick = topic === 'response';
+    if (!isQuick && this.below(topic, SLOW_ONE_IN) === 0) return this.within(topic, 1, step);
+    let turns = 1 + this.below(topic, isQuick ? TURNS_MAX / 2 : TURNS_MAX);
+    this.#wait(step, (run) => {
+      const turn = (): void => (turns-- === 0 ? run() : this.#clock.defer(turn));
+      turn();
+      return undefined;
+    });
+  }
+
+  /** Runs `step` at the next tick of a ticker with this period. It must not throw. */
+  within(topic: Topic, periodMs: number, step: () => void): void {
+    this.#wait(step, (run) => workClock(this.#clock).every(1 + this.below(topic, periodMs), run));
+  }
+
+  /** Runs the waiting steps, and all later ones at once, because the member is stopping. */
+  end(): void {
+    this.#hasEnded = true;
+    for (const run of this.#waiting) run();
+  }
+
+  #wait(step: () => void, schedule: (run: () => void) => Stop | undefined): void {
+    if (this.#hasEnded) return step();
+    const run = (): void => {
+      if (!this.#waiting.delete(run)) return;
+      stop?.();
+      step();
+    };
+    this.#waiting.add(run);
+    const stop = schedule(run);
+  }
+}
+
+/** Steps that run a moment later but in order, like those of one goroutine. */
+export class Lane {
+  readonly #disorder: Disorder;
+  readonly #topic: Topic;
+  readonly #steps: (() => void)[] = [];
+  #isClosed = false;
+
+  constructor(disorder: Disorder, topic: Topic) {
+    this.#disorder = disorder;
+    this.#topic = topic;
+  }
+
+  /** Unless it `mayWait`, the step runs now, after the earlier ones. It must not throw. */
+  add(step: () => void, mayWait = true): void {
+    if (this.#isClosed) return;
+    const count = this.#steps.push(step);
+    if (!mayWait || count >= LANE_STEPS_MAX) this.#run();
+    else if (count === 1) this.#disorder.soon(this.#topic, () => this.#run());
+  }
+
+  /** Drops the waiting steps and all later ones. */
+  close(): void {
+    this.#isClosed = true;
+    this.#steps.length = 0;
+  }
+
+  #run(): void {
+    while (this.#steps.length > 0) this.#steps.shift()?.();
+  }
+}

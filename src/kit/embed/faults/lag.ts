@@ -1,0 +1,24 @@
+/**
+ * Lets followers lag by a moment. In one thread they would learn of a commit no later than the
+ * client does, so that a serializable read would never be stale.
+ */
+
+import { type Disorder, Lane } from '../../../base/disorder.ts';
+import type { Peers } from '../../../raft/peers.ts';
+
+export function lagging(peers: Peers, disorder: Disorder | undefined): Peers {
+  if (disorder === undefined) return peers;
+  const lane = new Lane(disorder, 'peer');
+  return {
+    ...peers,
+    start: (events) =>
+      peers.start({
+        ...events,
+        message: (message) => lane.add(() => events.message(message), message.type === 'app'),
+      }),
+    close() {
+      lane.close();
+      return peers.close();
+    },
+  };
+}

@@ -1,0 +1,72 @@
+/**
+ * Serves calls in the orders that etcd's goroutines can produce: each call, and each direction of
+ * a stream, proceeds at its own pace.
+ *
+ * Invariant: a call takes effect between its request and its response, and a stream keeps the order
+ * of its requests and of its responses.
+ */
+
+import { type Disorder, Lane } from '../../base/disorder.ts';
+import { isDownload, type Method, type StreamMethod, type UnaryMethod } from './rpc.ts';
+
+/** A larger message of a stream never waits, because backpressure does not count a lane. */
+const WAITING_BYTES_MAX = 8 * 1024;
+
+export function disordered(methods: readonly Method[], disorder: Disorder): readonly Method[] {
+  return methods.map((method) => {
+    if (method.kind === 'unary') return unary(method, disorder);
+    return isDownload(method) ? method : stream(method, disorder);
+  });
+}
+
+function unary(method: UnaryMethod, disorder: Disorder): UnaryMethod {
+  return {
+    ...method,
+    async call(request, caller) {
+      if (caller.keepsOrder === true) return method.call(request, caller);
+      const kept = Buffer.from(request);
+      await new Promise<void>((resolve) => disorder.soon('call', resolve));
+      const response = await method.call(kept, caller);
+      await new Promise<void>((resolve) => disorder.soon('response', resolve));
+      return response;
+    },
+  };
+}
+
+function stream(method: StreamMethod, disorder: Disorder): StreamMethod {
+  return {
+    ...method,
+    open(caller, output) {
+      const [requests, responses] = [new Lane(disorder, 'request'), new Lane(disorder, 'event')];
+      const end = (error: unknown): void => responses.add(() => output.end(error), false);
+      const add = (lane: Lane, bytes: number, step: () => void): void =>
+        lane.add(() => {
+          try {
+            step();
+          } catch (error) {
+            end(error);
+          }
+        }, bytes <= WAITING_BYTES_MAX);
+      const input = method.open(caller, {
+        get bufferedBytes() {
+          return output.bufferedBytes;
+        },
+        send: (response) => add(responses, response.length, () => output.send(response)),
+        onDrain: (fn) => output.onDrain(fn),
+        end,
+      });
+      return {
+        message(request) {
+          const kept = Buffer.from(request);
+          add(requests, kept.length, () => input.message(kept));
+        },
+        halfClose: () => add(requests, 0, () => input.halfClose()),
+        close() {
+          requests.close();
+          responses.close();
+          input.close();
+        },
+      };
+    },
+  };
+}
