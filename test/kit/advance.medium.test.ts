@@ -110,7 +110,7 @@ describe('the links between members', () => {
     const url = 'http://127.0.0.1:1';
     const node = { name: 'm1', memberId: null, peerUrls: [url], pause: new Pause(), running };
     const self = { ...node, isActive: true };
-    const around = new PeerNetwork([self], openTime('manual').delayClock, () => {}).requests(self);
+    const around = new PeerNetwork([self], openTime('manual'), () => {}).requests(self);
     let sent = 0;
     const send = async () => ({ status: 200, headers: {}, body: Buffer.from(String(++sent)) });
     const ask = async (path = '/version') => Number((await around(url, send, { path })).body);

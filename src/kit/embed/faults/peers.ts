@@ -8,15 +8,17 @@
  */
 
 import { FaultSet } from '../../../base/fault.ts';
-import { pause } from '../../../base/ports.ts';
+import { pause, type Stop } from '../../../base/ports.ts';
 import type { Index, MemberId } from '../../../base/types.ts';
 import type { AroundRequest } from '../../../peer/client.ts';
 import type { PeerResponse } from '../../../peer/exchange.ts';
 import { after } from '../../../platform/clock.ts';
 import { systemRandom } from '../../../platform/random.ts';
+import type { Message } from '../../../raft/messages.ts';
 import type { PeerAddress, Peers } from '../../../raft/peers.ts';
 import type { Replica } from '../../../replica/replica.ts';
-import type { DelayClock } from '../time/time.ts';
+import type { Activity } from '../time/activity.ts';
+import type { DelayClock, Time } from '../time/time.ts';
 import type { Pause } from './pause.ts';
 
 export interface PeerRule {
@@ -53,6 +55,9 @@ export class PeerNetwork {
   readonly strangers: Set<MemberId> = new Set();
   readonly #nodes: readonly NetworkNode[];
   readonly #clock: DelayClock;
+  readonly #activity: Activity;
+  /** Ends the wait of manual time for a message that is on its way, by `routeOf`. */
+  readonly #inFlight = new Map<string, Stop>();
   /** Each replica's last response to `/version`, which depends only on what it has applied. */
   readonly #versions = new WeakMap<object, { applied: Index; response: PeerResponse }>();
   /** Set once a member has advertised a URL that is not its listener's, such as a proxy's. */
@@ -60,9 +65,10 @@ export class PeerNetwork {
   #delayed = 0;
 
   /** `nodes` is the cluster's live list. */
-  constructor(nodes: readonly NetworkNode[], clock: DelayClock, onChange: () => void) {
+  constructor(nodes: readonly NetworkNode[], time: Time, onChange: () => void) {
     this.#nodes = nodes;
-    this.#clock = clock;
+    this.#clock = time.delayClock;
+    this.#activity = time.activity;
     this.faults = new FaultSet(onChange);
   }
 
@@ -75,11 +81,20 @@ export class PeerNetwork {
   peers(self: NetworkNode, inner: Peers): Peers {
     const isCut = (from: MemberId): boolean =>
       this.faults.hit(cuts(this.#node(from), self)).length > 0;
+    const send = (messages: readonly Message[]): void => {
+      for (const message of messages) {
+        const willArrive =
+          this.#isDirect(this.#node(message.to)) && inner.activeSinceMs(message.to) !== null;
+        if (willArrive) this.#expect(routeOf(message));
+      }
+      inner.send(messages);
+    };
     return {
       start: (events) =>
         inner.start({
           ...events,
-          message(message) {
+          message: (message) => {
+            if (this.#inFlight.size > 0) this.#arrived(routeOf(message));
             if (!isCut(message.from)) events.message(message);
           },
           snapshot: (message, body) =>
@@ -91,9 +106,9 @@ export class PeerNetwork {
         }),
       send: (messages) =>
         self.pause.run(() => {
-          if (this.faults.active.length === 0) return inner.send(messages);
+          if (this.faults.active.length === 0) return send(messages);
           for (const message of messages) {
-            this.#carry(self, this.#node(message.to), () => inner.send([message]));
+            this.#carry(self, this.#node(message.to), () => send([message]));
           }
         }),
       sendSnapshot: async (message, image, signal) => {
@@ -115,7 +130,10 @@ export class PeerNetwork {
       linkTo: (id) => inner.linkTo(id),
       checksProposalTerms: (id) => inner.checksProposalTerms(id),
       activeSinceMs: (id) => (this.connects(self, this.#node(id)) ? inner.activeSinceMs(id) : null),
-      close: () => inner.close(),
+      close: () => {
+        for (const route of this.#inFlight.keys()) this.#arrived(route);
+        return inner.close();
+      },
     };
   }
 
@@ -142,6 +160,16 @@ export class PeerNetwork {
       await travel(other, self, signal);
       return response;
     };
+  }
+
+  /** If time leapt while heartbeats were in a socket, an election would extend every lease. */
+  #expect(route: string): void {
+    if (!this.#inFlight.has(route)) this.#inFlight.set(route, this.#activity.expect(route));
+  }
+
+  #arrived(route: string): void {
+    this.#inFlight.get(route)?.();
+    this.#inFlight.delete(route);
   }
 
   async #version(node: End, send: () => Promise<PeerResponse>): Promise<PeerResponse> {
@@ -189,6 +217,10 @@ export class PeerNetwork {
     const delays = this.faults.hit((rule) => applies(rule) && rule.delayMs > 0);
     return delays.reduce((sum, { delayMs }) => sum + delayMs, 0);
   }
+}
+
+function routeOf({ from, to, type }: Message): string {
+  return `${from} ${to} ${type}`;
 }
 
 function cuts(from: End, to: End): (rule: PeerRule) => boolean {

@@ -80,7 +80,7 @@ export class Group {
     this.leases = new LeaseHolders(this.time.clock, (id) =>
       this.hosts.some(({ latest }) => latest?.replica.view().lessor.has(id)),
     );
-    this.network = new PeerNetwork(this.hosts, this.time.delayClock, () => {
+    this.network = new PeerNetwork(this.hosts, this.time, () => {
       for (const host of this.hosts) host.applyNetwork();
     });
     if (kit.tls === true && settings.certFile === undefined) {
