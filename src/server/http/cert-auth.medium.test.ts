@@ -203,6 +203,20 @@ describe('the common name', () => {
     expect(await member.webSocket('/app/k', { headers })).toContain('permission denied');
   });
 
+  it.each(['authorization', 'grpc-metadata-authorization', 'grpc-metadata-token'])(
+    'yields on a WebSocket to a token in the header %s',
+    async (name) => {
+      const watch = (user: string, token: string) =>
+        member.webSocket('/other/k', { user, headers: { [name]: token } });
+      const root = await member.login('root');
+      expect(await watch('root', 'wrong.1')).toContain('invalid auth token');
+      expect(await watch('root', await member.login('idle'))).toContain('permission denied');
+      expect(await watch('app', root)).toMatch(WATCHING);
+      // Without a certificate's user, the header is ignored as in etcd.
+      expect(await watch('', root)).toContain('user name is empty');
+    },
+  );
+
   it('is not replaced by a header, and does not exist without TLS', async () => {
     const headers = { 'etcd-certificate-user': 'root' };
     const body = put('/other/header');

@@ -12,6 +12,7 @@ import type { Boundary } from '../../base/boundary.ts';
 import { limits } from '../../base/limits.ts';
 import { SERVER_VERSION } from '../../base/version.ts';
 import type { PlainExchange } from '../../h2/plain-exchange.ts';
+import { tokenOf } from '../calls/access.ts';
 import { HttpConnections } from '../front/http-connection.ts';
 import { connectionOf, type HttpSocket } from '../front/http-socket.ts';
 import { type CertAuth, pageRefusal, userHeader } from './cert-auth.ts';
@@ -160,11 +161,15 @@ function openWebSocket(
   head: Buffer,
 ): void {
   const gateway = must(deps.gateway, 'a path of the gateway');
-  const token = webSocketToken(request);
-  const headers = token === null ? {} : { authorization: token };
   const client = connectionOf(request);
   const certificateUser = certificateUserOf(deps, client);
   const account = client.newAccount(path);
+  // etcd ignores the headers of an upgrade. Here, that would put the certificate above a token.
+  const headerToken = certificateUser
+    ? tokenOf(new HttpCaller(request, { client, account }))
+    : null;
+  const token = webSocketToken(request) ?? headerToken;
+  const headers = token === null ? {} : { authorization: token };
   const caller = new HttpCaller(
     { headers, headersDistinct: {} },
     { client, account, certificateUser },

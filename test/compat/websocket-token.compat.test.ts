@@ -1,0 +1,38 @@
+// Without `--ext-gateway-cert-auth`, a WebSocket takes its token from the same places as on etcd.
+import { once } from 'node:events';
+import { expect, it, onTestFinished } from 'vitest';
+import { WebSocket } from 'ws';
+import { Server } from '../support/server.ts';
+import { findBinaries } from './binaries.ts';
+
+const { node, go } = await findBinaries();
+
+it.each(Object.entries({ node, go }))(
+  '%s reads the cookie and the subprotocol, but no header',
+  async (label, command) => {
+    const server = await Server.start({ label, command, flags: ['--bcrypt-cost=4'] });
+    onTestFinished(() => server.close());
+    const post = async (path: string, body: object) => {
+      const request = { method: 'POST', body: JSON.stringify(body) };
+      return JSON.parse(await (await fetch(`${server.url}/v3/auth/${path}`, request)).text());
+    };
+    const refusal = async (headers: Record<string, string>, protocols: string[] = []) => {
+      const socket = new WebSocket(`ws://${server.endpoint}/v3/watch`, protocols, { headers });
+      await once(socket, 'open');
+      socket.send(JSON.stringify({ create_request: { key: btoa('k') } }));
+      const [message] = await once(socket, 'message');
+      socket.terminate();
+      return JSON.parse(message).result.cancel_reason;
+    };
+    const root = { name: 'root', password: 'secret' };
+    await post('user/add', root);
+    await post('user/grant', { user: 'root', role: 'root' });
+    await post('enable', {});
+    const { token } = await post('authenticate', root);
+    expect(await refusal({ cookie: `token=${token}` })).toBeUndefined();
+    expect(await refusal({}, ['Bearer', token])).toBeUndefined();
+    for (const name of ['authorization', 'grpc-metadata-token']) {
+      expect(await refusal({ [name]: token })).toContain('user name is empty');
+    }
+  },
+);
