@@ -148,6 +148,15 @@ class GrpcChannel implements Channel {
     if (problem !== null) {
       return new ClientError({ code: 'UNAVAILABLE', text: problem, isUnsent: true });
     }
+    if (
+      code === grpc.status.RESOURCE_EXHAUSTED &&
+      details.startsWith('Bandwidth exhausted') &&
+      !this.isConnected
+    ) {
+      // As in grpc-go, a GOAWAY is a lost connection. grpc-js has doubled its ping interval.
+      const text = 'the server closed the connection with ENHANCE_YOUR_CALM, as for too_many_pings';
+      return new ClientError({ code: 'UNAVAILABLE', text, peer: this.peer });
+    }
     const [pattern, replacement] = GO_ERROR_TEXTS.find(([pattern]) => pattern.test(details)) ?? [
       /^/,
       '',
