@@ -14,6 +14,7 @@ import {
 } from '../../codec/gen/etcdserverpb.ts';
 import { decode } from '../../codec/wire.ts';
 import { ValueError } from '../../config/go-text.ts';
+import type { LeaseView } from '../../lease/lessor.ts';
 import type { Replica } from '../../replica/replica.ts';
 import type { Caller } from '../../server/calls/access.ts';
 import type { RpcGate } from '../../server/calls/rpc-gate.ts';
@@ -42,10 +43,17 @@ const REVOKES_AT_ONCE = 100;
 export class LeaseHolders {
   readonly #clock: Pick<Clock, 'monotonic'>;
   readonly #exists: (id: LeaseId) => boolean;
+  readonly #onRenewal: (id: LeaseId) => void;
   readonly #uses = new Map<LeaseId, Use>();
   #sweepAt = STALE_MAX;
 
-  constructor(clock: Pick<Clock, 'monotonic'>, exists: (id: LeaseId) => boolean) {
+  /** `onRenewal` is also called for a grant. */
+  constructor(
+    clock: Pick<Clock, 'monotonic'>,
+    exists: (id: LeaseId) => boolean,
+    onRenewal: (id: LeaseId) => void,
+  ) {
+    this.#onRenewal = onRenewal;
     this.#clock = clock;
     this.#exists = exists;
   }
@@ -79,6 +87,11 @@ export class LeaseHolders {
         });
       },
     };
+  }
+
+  /** The leases of `replica` that a client has granted or renewed. */
+  usedIn(replica: Replica | undefined): LeaseView[] {
+    return [...this.#uses.keys()].flatMap((id) => replica?.view().lessor.get(id) ?? []);
   }
 
   /** Forgets all leases, because the store has been replaced. */
@@ -132,6 +145,7 @@ export class LeaseHolders {
 
   #noteRenewal(id: LeaseId, holder: Holder): void {
     const { renewedMs } = this.#uses.get(id) ?? this.#add(id, null);
+    this.#onRenewal(id);
     renewedMs.set(holder, this.#clock.monotonic());
   }
 
@@ -142,6 +156,7 @@ export class LeaseHolders {
     }
     const use = { grantedTo, renewedMs: new Map<Holder, number>() };
     this.#uses.set(id, use);
+    this.#onRenewal(id);
     return use;
   }
 }

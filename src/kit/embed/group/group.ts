@@ -33,7 +33,9 @@ import { readSeed, writeSeed } from '../state/contents.ts';
 import { copyStore } from '../state/copy-store.ts';
 import { type Certificate, enableAuth, rootLogin, writeCertificate } from '../state/credentials.ts';
 import { withLocalClient } from '../state/local-client.ts';
+import { IdleLeases } from '../time/idle-leases.ts';
 import { openTime, type Time } from '../time/time.ts';
+import { warn } from '../warnings.ts';
 import { Host } from './host.ts';
 import { hasQuorum, leaderOf, newestReplica } from './quorum.ts';
 import { ServerLogs } from './server-logs.ts';
@@ -60,6 +62,10 @@ export class Group {
   /** Open links, each with the current URLs that it should lead to. */
   readonly #links = new Map<Link, () => readonly string[]>();
   readonly #operations = new Exclusive();
+  readonly #idleLeases = new IdleLeases(
+    () => this.leases.usedIn(leaderOf(this)?.running?.replica),
+    (text) => this.warn('ETCD_NODE_UNRENEWED_LEASE', text),
+  );
   #pending = 0;
   #linksOpened = 0;
   #tempDir: string | null = null;
@@ -77,8 +83,10 @@ export class Group {
     this.logs = new ServerLogs(plan);
     this.time = openTime(kit.time);
     this.calls = new Interceptor(new Journal(this.time.clock, kit.callLogSize));
-    this.leases = new LeaseHolders(this.time.clock, (id) =>
-      this.hosts.some(({ latest }) => latest?.replica.view().lessor.has(id)),
+    this.leases = new LeaseHolders(
+      this.time.clock,
+      (id) => this.hosts.some(({ latest }) => latest?.replica.view().lessor.has(id)),
+      (id) => this.#idleLeases.renewed(id),
     );
     this.network = new PeerNetwork(this.hosts, this.time, () => {
       for (const host of this.hosts) host.applyNetwork();
@@ -135,6 +143,7 @@ export class Group {
   async #boot(): Promise<void> {
     const { hosts } = this;
     this.stalls.start();
+    if (this.plan.kit.time === 'manual') this.#idleLeases.start();
     if (this.#baseline !== null) must(hosts[0], 'a host').directory = this.#baseline.copy();
     await allSettled(hosts.map((host) => host.listen()));
     if (this.isCluster) {
@@ -221,6 +230,12 @@ export class Group {
     await this.poll(() => this.hosts.every((each) => each.isReady || !hasQuorum(this, each)));
     if (host.running === null) await host.ready;
     else host.ready.catch((error: unknown) => host.fail(error));
+  }
+
+  /** Emits a warning, and adds it to the call log. */
+  warn(code: string, text: string): void {
+    this.calls.log.note('warning', text);
+    warn(code, `etcd at ${this.hosts[0]?.clientUrls[0]}: ${text}`);
   }
 
   checkOpen(): void {
@@ -345,7 +360,7 @@ export class Group {
   async advance(duration: string | number): Promise<void> {
     this.checkOpen();
     this.calls.log.note('state', operationText({}, 'advance', String(duration)));
-    await this.time.advance(duration);
+    await this.#idleLeases.during(this.time.advance(duration));
     this.clients.expire(this.expiredLeases(this.clients.leaseIds));
   }
 
@@ -453,6 +468,7 @@ export class Group {
         await this.#stopAll();
       } finally {
         this.stalls.stop();
+        this.#idleLeases.stop();
         this.logs.close();
         for (const { ports } of this.hosts) ports.release();
         if (this.#tempDir !== null) removeTempDir(this.#tempDir);

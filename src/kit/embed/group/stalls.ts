@@ -4,7 +4,6 @@ import type { Stop } from '../../../base/ports.ts';
 import { memberClock } from '../../../platform/clock.ts';
 import { requestText } from '../calls/format.ts';
 import type { CallRecord } from '../calls/record.ts';
-import { warn } from '../warnings.ts';
 import type { Host, Surroundings } from './host.ts';
 import { hasQuorum } from './quorum.ts';
 
@@ -16,7 +15,10 @@ const PATIENCE_SECONDS = 10;
 const CALLS_MAX = 100;
 const WARNINGS_MAX = 10;
 
-type Watched = Surroundings & { readonly hosts: readonly Host[] };
+type Watched = Surroundings & {
+  readonly hosts: readonly Host[];
+  warn(code: string, text: string): void;
+};
 /** What is waiting, after how many seconds that is reported, and the report. */
 type Wait = readonly [subject: unknown, seconds: number, text: () => string];
 
@@ -44,16 +46,13 @@ export class Stalls {
 
   /** Runs once a second. It counts its runs, so time spent blocked or in a debugger is ignored. */
   check(): void {
-    const { calls, hosts } = this.#group;
     const earlier = this.#seconds;
     this.#seconds = new Map();
     for (const [subject, limit, textOf] of this.#waits()) {
       const seconds = (earlier.get(subject) ?? -1) + 1;
       this.#seconds.set(subject, seconds);
       if (seconds !== limit || ++this.#warnings > WARNINGS_MAX) continue;
-      const text = `for ${seconds} s, ${textOf()}`;
-      calls.log.note('warning', text);
-      warn('ETCD_NODE_STALLED', `etcd at ${hosts[0]?.clientUrls[0]}: ${text}`);
+      this.#group.warn('ETCD_NODE_STALLED', `for ${seconds} s, ${textOf()}`);
     }
   }
 
