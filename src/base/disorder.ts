@@ -57,6 +57,11 @@ export class Disorder {
     });
   }
 
+  /** `soon` as a promise. */
+  moment(topic: Topic): Promise<void> {
+    return new Promise((resolve) => this.soon(topic, resolve));
+  }
+
   /** Runs `step` at the next tick of a ticker with this period. It must not throw. */
   within(topic: Topic, periodMs: number, step: () => void): void {
     this.#wait(step, (run) => workClock(this.#clock).every(1 + this.below(topic, periodMs), run));

@@ -25,9 +25,9 @@ function unary(method: UnaryMethod, disorder: Disorder): UnaryMethod {
     async call(request, caller) {
       if (caller.keepsOrder === true) return method.call(request, caller);
       const kept = Buffer.from(request);
-      await new Promise<void>((resolve) => disorder.soon('call', resolve));
+      await disorder.moment('call');
       const response = await method.call(kept, caller);
-      await new Promise<void>((resolve) => disorder.soon('response', resolve));
+      await disorder.moment('response');
       return response;
     },
   };

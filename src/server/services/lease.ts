@@ -110,6 +110,8 @@ export function createLease(
       // Choose the ID before proposing, so that every member grants the same one.
       const id = request.id === NO_LEASE ? replica.requestIds.nextLease() : request.id;
       const who = await access.requireUser(caller);
+      // In etcd, another grant can get between the choice of the ID and the proposal.
+      if (disorder && caller?.keepsOrder !== true) await disorder.moment('call');
       const ttl = Math.max(request.ttl, replica.view().lessor.minTtlSeconds);
       const granted = await replica.propose('leaseGrant', { id, ttl }, who, { caller });
       return {
