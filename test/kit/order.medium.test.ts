@@ -3,6 +3,8 @@
  * are compared with Go's etcd in `test/compat/programs.compat.test.ts`.
  */
 
+import { once } from 'node:events';
+import { request } from 'node:http';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { type Etcd, op, startCluster, startEtcd } from '../../src/index.ts';
 import { startLogged } from '../../src/kit/embed/fixture.ts';
@@ -199,6 +201,20 @@ it('a lease expires within half a second after its TTL, and before longer ones',
     expect(await etcd.client.get('k')).toBeNull();
     expect(await firstToExpire(etcd, 'k', [3, 2], '1h')).toBe('1');
   }
+});
+
+it('A54: the gateway sends a message and its newline in one chunk', async () => {
+  await using etcd = await startEtcd(AS_ETCD);
+  const body = JSON.stringify({ create_request: { key: btoa('k') } });
+  const sent = request(`${etcd.clientUrls[0]}/v3/watch`, { method: 'POST' }).end(body);
+  const [response] = await once(sent, 'response');
+  await once(response, 'data');
+  const [chunk] = await Promise.all([
+    once(response, 'data'),
+    etcd.client.put('k', 'x'.repeat(3000)),
+  ]);
+  response.destroy();
+  expect(String(chunk)).toMatch(/^\{.{4000,}\}\n$/);
 });
 
 describe('the seed', () => {

@@ -25,6 +25,13 @@ it("gives the program etcd's errors with --behave-as 3.7", async () => {
   expect(JSON.parse(stdout)).toEqual({ code: 3, message: 'etcdserver: key is not provided' });
 });
 
+it('prints the order seed only if the program fails', async () => {
+  const words = ['--behave-as=3.7', '--order-seed=7', '--', process.execPath, '-e'];
+  expect((await run(...words, '0')).stderr).not.toContain('SEED');
+  const stderr = expect.stringContaining('ETCD_NODE_ORDER_SEED=7\n');
+  await expect(run(...words, 'process.exit(3)')).rejects.toMatchObject({ code: 3, stderr });
+});
+
 const PRINT_ENV = ['--', process.execPath, '-p', 'JSON.stringify(process.env)'];
 
 it('gives --port to the first member, and other ports to links and stores', async () => {

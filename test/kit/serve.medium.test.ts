@@ -67,6 +67,22 @@ describe('run and serve', { timeout: 120_000 }, () => {
     ]);
   });
 
+  it('describe the order seed of each store and cluster', async () => {
+    const { env, api } = await start(
+      ETCD,
+      'serve',
+      '--control',
+      '--behave-as=3.7',
+      '--order-seed=7',
+    );
+    expect([
+      await api.get(env.ETCD_CONTROL_CLUSTER),
+      await api.post('/stores'),
+      await api.post('/stores', { orderSeed: 8 }),
+      await api.post('/stores', { behaveAs: 'etcd-node' }),
+    ]).toMatchObject([7, 7, 8, null].map((orderSeed) => ({ orderSeed })));
+  });
+
   it.each([
     [['--behave-as', '3.7'], '3.7'],
     [[], 'etcd-node'],

@@ -5,6 +5,8 @@ export function referenceProgram(name: 'etcd' | 'etcdctl' | 'etcdutl'): Promise<
 export const BENCHMARK_VERSION: string;
 /** The path of etcd's load generator, `benchmark`. */
 export function benchmarkTool(): Promise<string>;
+/** The path of the right and wrong programs in `test/compat/programs`. */
+export function clientPrograms(): Promise<string>;
 /** The path of the HTTP/2 conformance tester. */
 export function pemFilesProgram(): Promise<string>;
 export function h2spec(): Promise<string>;

@@ -1,7 +1,7 @@
 // Go programs that tests and benchmarks compare with, built from the Go module proxy and cached.
 import { execFile } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { readFile, writeFile } from 'node:fs/promises';
+import { readdir, readFile, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
@@ -37,23 +37,34 @@ export async function pemFilesProgram() {
   return goProgram(name, source, REFERENCE_VERSION, ['go.etcd.io/etcd/client/pkg/v3/tlsutil']);
 }
 
+/** `test/compat/programs`, built with the reference version of etcd's client. */
+export async function clientPrograms() {
+  const folder = fileURLToPath(new URL('../compat/programs', import.meta.url));
+  const files = (await readdir(folder)).filter((file) => file.endsWith('.go')).sort();
+  const sources = files.map((file) => join(folder, file));
+  const hash = createHash('sha256');
+  for (const source of sources) hash.update(await readFile(source));
+  const name = `etcd-${REFERENCE_VERSION}-build/programs-${hash.digest('hex').slice(0, 12)}`;
+  return goProgram(name, sources, REFERENCE_VERSION, ['go.etcd.io/etcd/client/v3']);
+}
+
 export function h2spec() {
   return goProgram('h2spec-2.2.1', 'github.com/summerwind/h2spec/cmd/h2spec', '2.2.1+incompatible');
 }
 
 /**
  * @param {string} name
- * @param {string} goPackage
+ * @param {string | string[]} goPackage its import path, or its files
  * @param {string} version
  * @param {readonly string[]} modules what to fetch at that version
  */
-export function goProgram(name, goPackage, version, modules = [goPackage]) {
+export function goProgram(name, goPackage, version, modules = [goPackage].flat()) {
   return cached(name, async (path) => {
     const env = { ...process.env, GOFLAGS: '-mod=mod -buildvcs=false', CGO_ENABLED: '0' };
     const options = { cwd: dirname(path), env, timeout: 1_200_000, maxBuffer: 1 << 24 };
     await writeFile(join(options.cwd, 'go.mod'), 'module reference\n\ngo 1.25\n');
     const wanted = modules.map((each) => `${each}@v${version}`);
     await run('go', ['get', ...wanted], options);
-    await run('go', ['build', '-o', path, goPackage], options);
+    await run('go', ['build', '-o', path, goPackage].flat(), options);
   });
 }
