@@ -31,8 +31,8 @@ export const EXCEPTIONS: readonly Exception[] = [
     reason:
       'As 3.7, exactly every fourth event came before its response. etcd has no such pattern.',
     tests: {
-      'in real time as 3.7, an event can follow': "to deeply equal [ 'response', 'event' ]",
-      'in manual time as 3.7, an event can follow': "to deeply equal [ 'response', 'event' ]",
+      'in real time > as 3.7, an event can follow': "to deeply equal [ 'response', 'event' ]",
+      'in manual time > as 3.7, an event can follow': "to deeply equal [ 'response', 'event' ]",
     },
     isRandom: true,
   },

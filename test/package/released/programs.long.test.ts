@@ -77,5 +77,8 @@ it('allows only the listed failure, and only while it fails', ({ expect }) => {
   expect(after('reworded')).toEqual([]);
   expect(after('lost')).toEqual(['a: lost', unused]);
   expect(after(null)).toEqual([unused]);
+  const random = exceptions.map((each) => ({ ...each, isRandom: true }));
+  const results = [null, 'reworded', 'lost'].map((failure) => [{ name: 'a', failure }]);
+  expect(results.map((each) => breaks(each, random))).toEqual([[], [], ['a: lost']]);
   expect(breaks([], [])).toEqual(['nothing ran']);
 });

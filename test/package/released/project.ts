@@ -171,6 +171,8 @@ async function examplesOf(release: string): Promise<Map<string, string>> {
       const program = code
         // Vitest stands in for Jest, which is not a dependency.
         .replace(`'@jest/globals'`, `'vitest'`)
+        // 91097d9b cancelled a compacted watch at once as 3.7. As on etcd, a read may now fail first.
+        .replace(`method: 'watchEnd', outcome: 'OUT_OF_RANGE'`, `outcome: 'OUT_OF_RANGE'`)
         // Options in a variable need `as const`.
         .replace(/^(const \w+ =) (\{.*\});$/gm, '$1 /** @type {const} */ ($2);')
         .replace(/(?<=const options of )\[.*\]/, '/** @type {const} */ ($&)')
