@@ -3,6 +3,7 @@
 import { describe, expect, it, type TestContext, vi } from 'vitest';
 import { failedInLab } from '../../src/cli/lab/check/findings.ts';
 import type { Report } from '../../src/cli/lab/check/report.ts';
+import { needsOlderEtcd } from '../../src/cli/lab/config/features.ts';
 import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
 import { A, B, type Change, DEFECTS, filesWith, WITH_SLOT } from '../support/patroni-rules.ts';
 import { ScenarioRun } from '../support/patroni-scenario.ts';
@@ -11,6 +12,8 @@ vi.setConfig({ maxConcurrency: 3 });
 
 const PG = 'bootstrap.dcs.postgresql';
 const SYNC = { 'bootstrap.dcs.synchronous_mode': true };
+/** Debian's, at which Debian's Patroni can log in. */
+const OLDER_ETCD = '--etcd=/usr/bin/etcd';
 const OPEN = 'host all,replication all all md5';
 
 async function check(
@@ -52,7 +55,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
         both: { etcd3: { username: 'u', password: 'secret-3' } },
         b: { 'etcd3.password': 'secret-4' },
       },
-      /db-b .*(authentication failed|waiting on etcd)/i,
+      /db-b .*authentication failed/i,
     ],
   ])('no cluster forms with %s', async ([, change = {}, message], test) => {
     const { failures, output } = await check(
@@ -61,6 +64,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
       'switchover,node-crash',
       1,
       '--parallel=1',
+      ...(change.both?.['etcd3'] ? [OLDER_ETCD] : []),
     );
     const checks = [{ text: 'cluster-forms', observed: expect.stringMatching(message) }];
     expect(failures).toMatchObject([{ checks }, { checks }]);
@@ -152,9 +156,16 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
       'switchover,node-crash,dcs-outage',
       0,
       '--fail-conditional',
-      '--accept=etcd-version',
+      OLDER_ETCD,
     );
     expect(failures[1]?.record?.faults[0]?.targets.join()).toMatch(/^pg(\d),etcd\1$/);
+  });
+
+  it('a user for etcd does not fail an older Patroni', async (test) => {
+    const both = { etcd3: { username: 'u', password: 'secret-3' } };
+    const { readings, lab } = await check(test, { both }, 'dcs-outage', 0);
+    const ids = needsOlderEtcd(lab?.versions.patroni ?? '') ? ['etcd-version'] : [];
+    expect(readings.map(({ id }) => id)).toEqual(ids);
   });
 
   it('a logical slot and an archive work', async (test) => {

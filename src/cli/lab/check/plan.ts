@@ -3,7 +3,7 @@
 import { isOn } from '../config/features.ts';
 import { namesOf } from '../config/options.ts';
 import { isQuorum } from '../config/sites.ts';
-import { opensMemberList } from '../sandbox/build.ts';
+import { skipsLogin } from '../sandbox/build.ts';
 import type { Host } from '../sandbox/host.ts';
 import type { Options } from '../scenario/scenario.ts';
 import { type ClusterFiles, parameterOf } from './cluster-files.ts';
@@ -37,7 +37,7 @@ export function planned({ cluster, options: given, host, addsNode }: Subject) {
   const readings = blueprint
     ? readingsInSandbox(cluster, blueprint.layout, given.allowCommands)
     : readingsOf(cluster, given.allowCommands);
-  if (blueprint && opensMemberList(given, blueprint)) {
+  if (blueprint && skipsLogin(given, blueprint)) {
     const text =
       'this Patroni can log in at your etcd, as it cannot at etcd 3.7 (use --etcd or --patroni)';
     readings.push(onlyIf('etcd-version', FOLLOWING, text));

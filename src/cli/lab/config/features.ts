@@ -21,8 +21,8 @@ export const QUORUM_INTRODUCED = '4.0.0';
 export const isOlder = (version: string, than: string): boolean =>
   version.localeCompare(than, 'en', { numeric: true }) < 0;
 
-/** Whether this Patroni lists etcd's members before it logs in, which current etcd refuses. */
-export const needsOpenMemberList = (version: string): boolean =>
+/** Whether this Patroni lists members and renews leases without a valid token, which etcd 3.7 refuses. */
+export const needsOlderEtcd = (version: string): boolean =>
   isOlder(version, version.startsWith('4.1.') ? '4.1.1' : '4.0.10');
 
 /** `quorum` is a value of synchronous_mode. */

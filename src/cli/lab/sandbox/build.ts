@@ -3,7 +3,7 @@
  * files pg1.yml and so on only tell the lab how to reach each node: Patroni's own is on its disk.
  */
 
-import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { must } from '../../../base/assert.ts';
 import { yaml } from '../../../config/yaml.ts';
@@ -14,7 +14,7 @@ import { openClient } from '../cluster/members.ts';
 import { run } from '../cluster/programs.ts';
 import type { Prepared } from '../cluster/setup.ts';
 import { readDirectory, valueAt } from '../config/directory.ts';
-import { needsOpenMemberList } from '../config/features.ts';
+import { needsOlderEtcd } from '../config/features.ts';
 import { writeFiles } from '../config/files.ts';
 import { type LabOptions, namesOf, type Settings } from '../config/options.ts';
 import { fateInSandbox } from '../config/rules.ts';
@@ -42,12 +42,12 @@ export interface Blueprint {
 
 /**
  * An older Patroni can neither log in at etcd 3.7 nor read its errors. The files do not say which
- * etcd they are for, so it gets one that suits it.
+ * etcd they are for, so it gets one without users, and with the errors of 3.4.
  */
-export const opensMemberList = (
+export const skipsLogin = (
   { etcd }: Pick<LabOptions, 'etcd'>,
   { host, layout }: Blueprint,
-): boolean => !etcd && layout.etcd.passwords.size > 0 && needsOpenMemberList(host.versions.patroni);
+): boolean => !etcd && layout.etcd.passwords.size > 0 && needsOlderEtcd(host.versions.patroni);
 
 export async function buildSandbox(
   options: LabOptions,
@@ -59,11 +59,9 @@ export async function buildSandbox(
   createNetwork(host, layout);
   mkdirSync(join(folder, 'relay'), { recursive: true, mode: 0o700 });
   const ca = makeAuthority('lab-ca', 1, systemClock.now());
-  const isLenient = opensMemberList(options, blueprint);
+  const isLenient = skipsLogin(options, blueprint);
+  const hasUsers = layout.etcd.passwords.size > 0 && !isLenient;
   writeMembers({ ...options, behavesAsEtcd: !isLenient }, layout, ca);
-  for (const { name } of isLenient ? layout.etcd.members : []) {
-    appendFileSync(join(folder, `${name}.yml`), 'ext-open-member-list: true\n');
-  }
   const filter = new Filter(
     (path, value) => fateInSandbox(path, value, options.allowCommands),
     host.machine,
@@ -102,10 +100,10 @@ export async function buildSandbox(
     membersOn: (node) => built.find((one) => one.node === node)?.members ?? [],
     urlsOf: (member) => layout.etcd.members.find(({ name }) => name === member)?.urls ?? [],
     async open(lab) {
-      await Promise.all([openProxies(lab, host, layout), addUsers(lab, layout)]);
+      await Promise.all([openProxies(lab, host, layout), hasUsers && addUsers(lab, layout)]);
     },
   };
-  if (layout.etcd.passwords.size > 0) filter.note(['etcd3.username'], 'added', 'the role root');
+  if (hasUsers) filter.note(['etcd3.username'], 'added', 'the role root');
   return {
     ...{ directory: readDirectory(folder), programs, sandbox, isNew: true },
     versions: isLenient ? { ...versions, etcd: 'etcd-node' } : versions,
@@ -188,7 +186,6 @@ function viewOf(machine: NodeMachine, disk: Disk, { etcd }: Layout): Settings {
 }
 
 async function addUsers(lab: Lab, { etcd: { passwords } }: Layout): Promise<void> {
-  if (passwords.size === 0) return;
   await using client = openClient(lab);
   await client.auth.addRole('root');
   for (const [user, password] of new Map([['root', 'lab'], ...passwords])) {
