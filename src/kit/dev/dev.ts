@@ -1,10 +1,12 @@
 /** `etcd-node dev`: an in-memory member that serves the web UI and prints each change. */
 
 import { styleText } from 'node:util';
+import type { Stop } from '../../base/ports.ts';
 import { SERVER_VERSION } from '../../base/version.ts';
 import type { WatchEvent, Watcher } from '../../client/watch.ts';
 import { standardLog } from '../../log/outputs.ts';
 import { STDOUT } from '../../log/streams.ts';
+import { after, systemClock } from '../../platform/clock.ts';
 import { stdio } from '../../platform/stdio.ts';
 import { ListenError } from '../../server/front/listener.ts';
 import { type Etcd, startEtcd } from '../embed/member.ts';
@@ -100,9 +102,9 @@ function greet({ clientUrls: [url = ''] }: Etcd, { options }: Arguments<Own>): v
 /** Prints each change until the member is closed or the watch fails. */
 async function tellChanges(changes: Watcher, stopping: AbortSignal): Promise<void> {
   let told = 0;
-  let timer: NodeJS.Timeout | undefined;
+  let stopTimer: Stop | undefined;
   const endSecond = (): void => {
-    clearTimeout(timer);
+    stopTimer?.();
     if (told > CHANGES_TOLD_MAX) {
       write(new Date(), 'dim', `and ${told - CHANGES_TOLD_MAX} more; "etcdctl watch" shows all`);
     }
@@ -110,7 +112,7 @@ async function tellChanges(changes: Watcher, stopping: AbortSignal): Promise<voi
   };
   try {
     for await (const event of changes) {
-      if (told === 0) timer = setTimeout(endSecond, 1000);
+      if (told === 0) stopTimer = after(systemClock, 1000, endSecond);
       if (told++ < CHANGES_TOLD_MAX) tell(new Date(), event);
     }
   } catch (error) {

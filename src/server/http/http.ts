@@ -302,7 +302,9 @@ function route(deps: HttpDeps, scope: HttpScope, exchange: Exchange): void | Pro
     if (path.startsWith('/v3/')) return deps.gateway.serve(path, exchange);
     if (path === '/v3') return redirect(exchange, target.replace('/v3', '/v3/'));
   }
-  if (scope === 'client' && deps.page.has(`${path}/`)) return redirect(exchange, WEB_UI_PATH);
+  if (scope === 'client' && deps.page.has(path === '/' ? WEB_UI_PATH : `${path}/`)) {
+    return redirect(exchange, WEB_UI_PATH);
+  }
   if (scope === 'client' && deps.page.size === 0 && [path, `${path}/`].includes(WEB_UI_PATH)) {
     return respondText(exchange, 404, WEB_UI_OFF);
   }
