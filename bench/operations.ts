@@ -12,6 +12,7 @@ import { otherSide } from './sides.ts';
 import { median, percentile } from './statistics.ts';
 
 const MILLION = 1_000_000;
+
 const VALUE_BYTES = 100;
 const BACKUP_MS_MAX = 300_000;
 
@@ -31,6 +32,25 @@ const start: Row = {
   ],
   async measure({ cluster }) {
     return { ms: await elapsedMs(() => cluster.start(1)), ...cluster.memory() };
+  },
+};
+
+/** The kernel counts CPU time in steps of 10 ms, so even a trial run lasts for two seconds. */
+const lightPutsOf = (scale: number): number => Math.max(scaled(200, scale), 20);
+
+const light: Row = {
+  name: 'light',
+  group: 'operations',
+  title: (scale) => `three new members, and ${lightPutsOf(scale)} puts at ten a second`,
+  lines: [{ figure: 'share', what: 'CPU time of a member, % of a core' }],
+  async measure({ cluster, scale }) {
+    const member = await cluster.start(3);
+    const { ms, cpuMs } = await cluster.timed('light', async () => {
+      for (let i = 0; i < lightPutsOf(scale); i++) {
+        await Promise.all([member.connection.call(unaryMethods.put, SEED), sleep(100)]);
+      }
+    });
+    return { share: (100 * cpuMs) / ms / 3 };
   },
 };
 
@@ -198,6 +218,7 @@ const compared = (name: string, peers: 'own' | 'etcd'): Row => ({
 
 export const OPERATIONS: readonly Row[] = [
   start,
+  light,
   million,
   backup,
   etcdctl,

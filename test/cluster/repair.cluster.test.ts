@@ -8,7 +8,7 @@ import { promisify } from 'node:util';
 import { describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { flipBit, largeValue } from '../support/damage.ts';
-import { builtRelease } from '../support/releases.mjs';
+import { builtRelease, NEWEST_RELEASE } from '../support/releases.mjs';
 import { type Cluster, withCluster } from './support/cluster.ts';
 import { Load } from './support/load.ts';
 import type { Member } from './support/member.ts';
@@ -96,22 +96,27 @@ function startOn(dataDir: string): Promise<unknown> {
   return promisify(execFile)(process.execPath, args, { env: { PATH: dataDir }, timeout: 30_000 });
 }
 
-it('loses nothing in a rolling upgrade from 50064bc', SLOW, async () => {
-  const command = [process.execPath, join(await builtRelease('50064bc'), 'dist/etcd.js')];
-  const old = { ...tested, label: '50064bc', command };
-  await withCluster({ ctl, flags: ['--snapshot-count=20'] }, async (cluster) => {
-    await cluster.found([old, old, old]);
-    await cluster.ctl(['put', 'large', VALUE]);
-    await underLoad(cluster, async (load) => {
-      for (const [at, member] of cluster.members.entries()) {
-        if (at === 0) await expect(startOn(member.dataDir)).rejects.toThrow('another process uses');
-        await (at === 1 ? member.kill() : member.stop());
-        member.program = tested;
-        await cluster.restart(member);
-        expect(member.log).not.toContain('damaged');
-        await load.more(60);
-      }
+it.for(['50064bc', NEWEST_RELEASE] as const)(
+  'loses nothing in a rolling upgrade from %s',
+  SLOW,
+  async (release) => {
+    const command = [process.execPath, join(await builtRelease(release), 'dist/etcd.js')];
+    const old = { ...tested, label: release, command };
+    await withCluster({ ctl, flags: ['--snapshot-count=20'] }, async (cluster) => {
+      await cluster.found([old, old, old]);
+      await cluster.ctl(['put', 'large', VALUE]);
+      await underLoad(cluster, async (load) => {
+        for (const [at, member] of cluster.members.entries()) {
+          if (at === 0)
+            await expect(startOn(member.dataDir)).rejects.toThrow('another process uses');
+          await (at === 1 ? member.kill() : member.stop());
+          member.program = tested;
+          await cluster.restart(member);
+          expect(member.log).not.toContain('damaged');
+          await load.more(60);
+        }
+      });
+      expect(await cluster.ctl(['get', 'large'])).toContain(VALUE);
     });
-    expect(await cluster.ctl(['get', 'large'])).toContain(VALUE);
-  });
-});
+  },
+);
