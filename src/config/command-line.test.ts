@@ -92,7 +92,9 @@ describe('recorded runs of etcd 3.7.1', () => {
     const firstLine = (text: string) => text.split('\n').find((line) => line !== '');
     expect(firstLine(result.stderr)).toBe(stderr);
     expect(result.exitCode).toBe(exitCode);
-    expect(firstLine(result.kind === 'print' ? result.stdout : '')).toBe(stdout);
+    const printed = result.kind === 'print' ? result.stdout : '';
+    // Our commands precede etcd's flags.
+    expect(firstLine(printed.replace(/^Commands:\n( .*\n)+/, ''))).toBe(stdout);
     expect(loggedNotes(result)).toEqual(log);
   });
 });
@@ -190,6 +192,7 @@ describe('command line', () => {
   it('lists every flag of the table in the help', () => {
     const result = run(['-h']);
     const help = result.kind === 'print' ? result.stdout : '';
+    expect(help).toMatch(/^Commands:\n {2}dev +\S/);
     for (const name of flagNames) {
       const listed = specOf(name).fileOnly !== true && name !== 'version' && name !== 'config-file';
       expect(help.includes(`  --${name} `), name).toBe(listed);

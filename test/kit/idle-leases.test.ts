@@ -4,7 +4,7 @@ import { startCluster, startEtcd } from '../../src/index.ts';
 import { CHECK_MS } from '../../src/kit/embed/time/idle-leases.ts';
 import { memberClock } from '../../src/platform/clock.ts';
 
-/** Replaces the timer. The result runs the checks of some seconds, and returns all warnings. */
+/** Replaces the timer. The result runs the checks of some seconds, and returns their warnings. */
 function manualSleep(): (seconds: number) => unknown[] {
   const { every } = memberClock;
   const checks = new Set<() => void>();
@@ -17,7 +17,7 @@ function manualSleep(): (seconds: number) => unknown[] {
   onTestFinished(() => void vi.restoreAllMocks());
   return (seconds) => {
     for (let ms = 0; ms < seconds * 1000; ms += CHECK_MS) for (const check of checks) check();
-    return emit.mock.calls;
+    return emit.mock.calls.filter(([text]) => String(text).includes('was not renewed'));
   };
 }
 

@@ -1,7 +1,11 @@
-import { expect, it } from 'vitest';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, it, onTestFinished, vi } from 'vitest';
 import { SETTINGS } from '../../../../test/support/lab-result.ts';
+import type { Lab } from '../cluster/lab.ts';
 import { synchronousModeOf } from '../config/features.ts';
-import { ignoredByPatroni, ignoredByPostgres } from './settings.ts';
+import { ignoredByPatroni, ignoredByPostgres, readIgnored } from './settings.ts';
 
 it.each([
   ['3.0.2', ['tags.failover_priority', 'bootstrap.dcs.synchronous_mode', 'bootstrap.dcs.ttl']],
@@ -31,4 +35,24 @@ it('lists the parameters that PostgreSQL does not use, whatever their spelling',
     ['postgresql.parameters.max_connections', 'PostgreSQL runs with 100'],
     ['postgresql.parameters.absent', expect.stringContaining('no such parameter')],
   ]);
+});
+
+it('reads the settings of a standby that is being restarted', async () => {
+  const folder = mkdtempSync(join(tmpdir(), 'settings-'));
+  onTestFinished(() => rmSync(folder, { recursive: true }));
+  const restapi = { connect_address: 'a' };
+  const postgresql = { ...restapi, data_dir: 'data' };
+  writeFileSync(join(folder, 'pg1.yml'), JSON.stringify({ restapi, postgresql }));
+  writeFileSync(join(folder, 'pg2.yml'), JSON.stringify({ restapi, postgresql, tags: { dc: 1 } }));
+  const ofStandby = vi.fn().mockRejectedValueOnce(new Error('ECONNREFUSED')).mockResolvedValue([]);
+  const lab = {
+    ...{ folder, nodes: ['pg1', 'pg2'], end: new AbortController() },
+    ...{ versions: { patroni: '4', postgres: '15' }, timeline: { record: { roles: [] } } },
+    ...{ processes: { isActive: () => true }, watchdogs: { isArmed: () => false } },
+    probes: {
+      nodesThatAre: () => ['pg1'],
+      query: (node: string) => (node === 'pg2' ? ofStandby() : []),
+    },
+  };
+  expect(await readIgnored(lab as unknown as Lab)).toMatchObject([{ path: 'tags.dc' }]);
 });
