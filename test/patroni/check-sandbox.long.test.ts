@@ -64,6 +64,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
       'switchover,node-crash',
       1,
       '--parallel=1',
+      '--allow-commands',
       ...(change.both?.['etcd3'] ? [OLDER_ETCD] : []),
     );
     const checks = [{ text: 'cluster-forms', observed: expect.stringMatching(message) }];

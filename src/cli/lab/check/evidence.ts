@@ -23,10 +23,13 @@ export interface Evidence {
 const MARGIN_MS = 1000;
 
 /** A command that needs another host fails in the sandbox, and may well work in production. */
-export function whyConfined(lines: readonly string[]): string | undefined {
+export function whyConfined({ sandbox }: Lab, lines: readonly string[]): string | undefined {
+  if (!sandbox?.runsCommands) return undefined;
+  // PostgreSQL uses the same words for an invalid address in its own settings.
+  const others = lines.filter((line) => !line.includes('LOG:  '));
   const pattern =
     /Network is unreachable|Could not resolve|Name or service not known|no such host/i;
-  const message = pattern.exec(lines.join('\n'))?.[0];
+  const message = pattern.exec(others.join('\n'))?.[0];
   return message && `a program needs a host outside the sandbox ("${message}")`;
 }
 
@@ -42,7 +45,10 @@ export function watchEvidence(lab: Lab): () => Evidence {
         .map((line) => /pg_rewind: (error|fatal): .*/.exec(line)?.[0]);
       return at < 0 ? [] : { node, cause: errors.findLast(Boolean) };
     }),
-    doubt: lab.sandbox && whyConfined(logs.flatMap(({ read }) => read())),
+    doubt: whyConfined(
+      lab,
+      logs.flatMap(({ read }) => read()),
+    ),
     // The whole log counts, since on_start was due before any failure.
     notStarted: [
       ...new Set(

@@ -67,7 +67,7 @@ export async function form(session: Session): Promise<void> {
     const what = exited ? 'exited' : 'keeps failing';
     const text = `${nameOf(lab, node)} ${what}: ${withoutSecrets(message)}`;
     if (OF_THIS_MACHINE.test(lines.join('\n'))) throw new Error(text);
-    const doubt = whyConfined(lines) ?? (exited ? null : busy);
+    const doubt = whyConfined(lab, lines) ?? (exited ? null : busy);
     throw doubt === null ? new NotFormed(text) : new Error(`${text}; ${doubt}`);
   } finally {
     isOver = true;

@@ -28,6 +28,7 @@ export type CommandLine = readonly [string, ...string[]];
 export interface Sandbox {
   /** The path of Patroni's file on each machine. */
   readonly configFile: string;
+  readonly runsCommands: boolean;
   /** With `tellsPid`, it writes the program's PID to descriptor 3, as `Processes.start` reads it. */
   commandOn(node: string, command: readonly string[], tellsPid?: boolean): CommandLine;
   /** The members that fail with the node's machine. */

@@ -64,7 +64,10 @@ export function postgresErrorIn(lines: readonly string[]): string | undefined {
   const diverged = lines.findLastIndex((line) => DIVERGED.test(line));
   const recovered = lines.findLastIndex((line) => /started streaming|to accept conn/.test(line));
   if (diverged > recovered) return lines[diverged]?.replace(/^.*?[A-Z]: {2}/, '');
-  const recent = lines.slice(recovered + 1);
+  // libpq adds a line for its second attempt, without TLS, but the first has the cause.
+  const recent = lines
+    .slice(recovered + 1)
+    .filter((line) => !/^\s*connection to server/.test(line));
   const errors = recent.map((line) => ERROR.exec(line)?.slice(1).find(Boolean));
   const error = errors.findLast((text) => text !== undefined && !ROUTINE.test(text));
   if (!/contains errors$|^could not (load \S*hba|create any)/.test(error ?? '')) return error;

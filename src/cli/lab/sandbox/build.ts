@@ -93,6 +93,7 @@ export async function buildSandbox(
   }
   const sandbox: Sandbox = {
     configFile: CONFIG_FILE,
+    runsCommands: options.allowCommands === true,
     commandOn: (node, command, tellsPid) => [
       ...confinement(host, machineOf(node), tellsPid ? ['--info-fd', '3'] : []),
       ...['/usr/bin/env', '-i', '/bin/sh', '-c', `. ${ENV_FILE}; exec "$@"`, 'sh', ...command],
