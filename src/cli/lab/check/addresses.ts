@@ -12,6 +12,7 @@ import {
   type NodeFile,
   parameterOf,
   postgresqlOf,
+  sectionOf,
 } from './cluster-files.ts';
 
 /** More than the most nodes of a lab. */
@@ -133,6 +134,11 @@ export class Addresses {
       return ['', `the address of ${host}: give it with --hosts`];
     if (head.startsWith('hostssl') && parameterOf(file, 'ssl') === undefined) {
       return ['', 'the parameter ssl, which the files do not set'];
+    }
+    // libpq also finds a certificate through the environment, or in the home directory.
+    const logins = Object.values(sectionOf(file.settings, 'postgresql.authentication')).map(Object);
+    if (/\s(client)?cert\b/.test(rest) && !logins.some((login) => login.sslcert)) {
+      return [`${head}${host} reject`, 'a client certificate: name it as sslcert in the files'];
     }
     const lacksMap = /\smap=/.test(rest) && !postgresqlOf(file, 'pg_ident');
     const lack = lacksMap ? 'pg_ident.conf' : /\s(ldap|gss|pam|radius|ident)\b/.exec(rest)?.[1];

@@ -76,6 +76,10 @@ it.each<[Settings, string]>([
   [{ 'restapi.allowlist': ['db2.example'] }, '--hosts'],
   [{ [HBA]: ['host all,replication all all ldap', ...only('all')] }, 'ldap'],
   [{ [HBA]: ['hostssl all,replication all all md5'] }, 'ssl'],
+  [
+    { [HBA]: ['hostssl all,replication all all cert'], 'postgresql.parameters.ssl': true },
+    'sslcert',
+  ],
   [{ [HBA]: ['include_dir more'] }, '--pg-hba'],
   [{ [HBA]: only(`${A}/32`, `${B}/32`) }, '--nodes 2'],
 ])('does not stand for %j', (values, reason) => {
