@@ -19,7 +19,7 @@ describe.runIf(isInstalled).concurrent('check', { timeout: LAB_MS_MAX }, () => {
         recommendedFor: ['node-crash'],
         diff: expect.stringMatching(/\+ +synchronous_mode: true.*\+ +use_pg_rewind: true/s),
         reruns: [{ status: 'passed', lab: { settings: { synchronous_mode: true } } }],
-        priceRuns: [{ name: 'standby-loss' }],
+        priceRuns: [{ name: 'standby-loss', walBytes: 0 }],
       },
     ]);
     expect(advice[0]?.priceRuns[0]?.verdict?.unavailableMs).toBeGreaterThan(10_000);

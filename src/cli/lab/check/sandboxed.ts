@@ -79,9 +79,11 @@ export function withSandbox(
   return withDirectory(undefined, logPrefix, (dir) =>
     withWorker(blueprint, dir, signal, async (ask) => {
       await ask({ verb: 'start', options: { ...options, dir }, blueprint });
-      await work(async ({ name: failure }, demands, logs) =>
-        must(await ask({ verb: 'run', failure, demands, logs }), 'a run has an outcome'),
-      );
+      await work(async ({ name: failure, writesWal }, given, logs) => {
+        // The worker finds the failure by its name, but the advice may have changed this field.
+        const demands = writesWal ? given : { ...given, walBytes: 0 };
+        return must(await ask({ verb: 'run', failure, demands, logs }), 'a run has an outcome');
+      });
     }),
   );
 }
