@@ -20,3 +20,13 @@ it.each([
   expect(await member.client.get('key')).not.toBeNull();
   expect(await founder.client.get('reply')).not.toBeNull();
 });
+
+it("joins in manual time, although the leader's first append came too early", async () => {
+  await using founder = await startEtcd({ name: 'founder', time: 'manual' });
+  const link = await founder.link();
+  // The response to the addition is late, and the append is not.
+  link.delay('30ms');
+  await using member = await startEtcd({ time: 'manual', extJoin: link.clientUrls });
+  await member.client.put('reply', 'value');
+  expect(await founder.client.get('reply')).toBe('value');
+});

@@ -27,9 +27,7 @@ function unary(method: UnaryMethod, disorder: Disorder): UnaryMethod {
       const kept = Buffer.from(request);
       await disorder.moment('call');
       const response = await method.call(kept, caller);
-      // A member that adds itself must start before the leader's first append reaches it: a leader
-      // whose manual time stands still sends no second one.
-      if (method.name !== 'MemberAdd') await disorder.moment('response');
+      await disorder.moment('response');
       return response;
     },
   };

@@ -47,6 +47,7 @@ const PARTS = 1_000_000;
 /** Above this many delayed messages, further ones are dropped, which Raft tolerates. */
 const DELAYED_MAX = 100_000;
 const RETRANSMIT_MS = 50;
+const RETRANSMITS_MAX = 200;
 const unreachable = (): Error => new Error('the member is unreachable (injected fault)');
 
 export class PeerNetwork {
@@ -81,8 +82,24 @@ export class PeerNetwork {
   peers(self: NetworkNode, inner: Peers): Peers {
     const isCut = (from: MemberId): boolean =>
       this.faults.hit(cuts(this.#node(from), self)).length > 0;
+    // A member that joins refuses appends until it has started. The leader would try again after a
+    // heartbeat, but manual time sends none, and a separately started member cannot advance it.
+    const appends = new Map<MemberId, { readonly message: Message; left: number; stop?: Stop }>();
+    const resendTo = (id: MemberId): void => {
+      const last = appends.get(id);
+      if (last === undefined || last.left-- <= 0) return;
+      const deliver = (): void => inner.send([last.message]);
+      last.stop?.();
+      last.stop = after(this.#clock, RETRANSMIT_MS, () =>
+        self.pause.run(() => this.#carry(self, undefined, deliver)),
+      );
+    };
     const send = (messages: readonly Message[]): void => {
       for (const message of messages) {
+        if (this.#clock.isManual && message.type === 'app' && !this.#node(message.to)) {
+          appends.get(message.to)?.stop?.();
+          appends.set(message.to, { message, left: RETRANSMITS_MAX });
+        }
         const willArrive =
           this.#isDirect(this.#node(message.to)) && inner.activeSinceMs(message.to) !== null;
         if (willArrive) this.#expect(routeOf(message));
@@ -101,6 +118,10 @@ export class PeerNetwork {
             isCut(message.from) || self.pause.isPaused
               ? Promise.reject(unreachable())
               : events.snapshot(message, body),
+          unreachable(id) {
+            events.unreachable(id);
+            resendTo(id);
+          },
           // The rules drop messages, and leave the connections open.
           isLinkSound: (id) => this.#isDirect(self) && this.#isDirect(this.#node(id)),
         }),
@@ -132,6 +153,8 @@ export class PeerNetwork {
       activeSinceMs: (id) => (this.connects(self, this.#node(id)) ? inner.activeSinceMs(id) : null),
       close: () => {
         for (const route of this.#inFlight.keys()) this.#arrived(route);
+        for (const { stop } of appends.values()) stop?.();
+        appends.clear();
         return inner.close();
       },
     };
