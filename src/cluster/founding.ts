@@ -109,7 +109,9 @@ export class Founding {
     if (!isComplete) {
       throw new NotYet('no cluster responds, and not every founder is empty and waiting', {
         errors: found.flatMap(({ name, problem }) => (problem ? `${name}: ${problem}` : [])),
-        advice: 'start all members of --initial-cluster, each with --ext-join-may-found',
+        advice:
+          'if the cluster exists, add a running member to --ext-join. For a new, empty one, ' +
+          'start all members of --initial-cluster, each with --ext-join-may-found',
       });
     }
     const blind = greetings.filter(({ reaches }) => !reaches.includes(this.#own.process));

@@ -229,7 +229,8 @@ function read(call: Call, subject: Subject, chosen: readonly Failure[], into: Pr
     ),
     ...into.warnings.map((one) => `WARNING ${withId(one)}`),
   ];
-  call.out(`${listOf('Found by reading', lines) || 'Reading found no defect and no condition.'}\n`);
+  if (lines.length > 0) call.out(`${listOf('Found by reading', lines)}\n`);
+  else if (subject.host === undefined) call.out('Reading found no defect and no condition.\n');
   if (!call.isSet('run')) for (const line of unreadIn(into)) call.out(`${line}\n`);
   const heading = subject.host && 'These commands run confined in the sandbox:';
   if (options.allowCommands)

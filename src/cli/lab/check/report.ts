@@ -303,7 +303,9 @@ export function textOf(report: Report): string {
   const { lab, advice } = report;
   const last = `${labelOf(report)} ${report.name}: ${summaryOf(report)}`;
   if (report.failures.length === 0) return `${last}\n`;
-  if (before.length === 0) return `${listOf('Findings', findingsOf(report))}\n\n${last}\n`;
+  if (before.length === 0) {
+    return `${[listOf('Findings', findingsOf(report)), namesIn(report) || [], last].flat().join('\n\n')}\n`;
+  }
   const parts = [
     report.sandbox?.isUsed === false && report.sandbox.text,
     listOf('Findings', findingsOf(report)),
