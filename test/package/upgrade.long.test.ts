@@ -20,7 +20,8 @@ const MANAGERS = {
     verify: 'dpkg --verify etcd',
   },
   rpm: {
-    install: `${RPM} --nodeps --upgrade`,
+    // Between releases, this build has the version of the newest one.
+    install: `${RPM} --nodeps --upgrade --replacepkgs --replacefiles`,
     version: `${RPM} -q --qf '%{VERSION}-%{RELEASE}' etcd`,
     verify: `${RPM} --verify --nodeps etcd`,
   },
