@@ -173,7 +173,9 @@ describe.each(TRANSPORTS.map((one) => [one.name, one] as const))(
           await until(() => member.sockets.size === 0);
           // Node takes a reset that overtakes the end of the handshake for an ordinary end, and
           // frees the socket only after twice this limit.
-          const mayOvertake = transport.isSecure && /in the headers|right after/.test(stage);
+          const isUnseenBody = stage === 'in the body' && transport.api === 'plain';
+          const mayOvertake =
+            transport.isSecure && (isUnseenBody || /in the headers|right after/.test(stage));
           if (mayOvertake && /^(closes|resets)$/.test(way)) withLimits({ halfClosedIdleMsMax: 50 });
           const client = member.client(transport);
           await act(client, await reach(client), stage);
