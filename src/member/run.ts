@@ -128,7 +128,7 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
       replica.abandon();
       await network.close();
     } else {
-      // Watchers still get the events of acknowledged writes.
+      // Up-to-date watchers still get the events of acknowledged writes.
       parts.disorder?.end();
       await network.drain();
       if (stopMode === 'alone') await tryTransferLeadership(served.leaderTransfer, log);

@@ -115,6 +115,10 @@ export function valueAt(settings: unknown, path: string): unknown {
   return path.split('.').reduce((value, key) => Object(value)[key], settings);
 }
 
+/** Empty if there is nothing at `path`. */
+export const mappingAt = (settings: unknown, path: string): Readonly<Record<string, unknown>> =>
+  Object(valueAt(settings, path));
+
 export function configOf(lab: Directory, node: string): NodeConfig {
   const required = ['restapi.connect_address', 'postgresql.connect_address', 'postgresql.data_dir'];
   return read(lab, node, required);

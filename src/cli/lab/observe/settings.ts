@@ -2,7 +2,7 @@
 
 import { type Lab, until } from '../cluster/lab.ts';
 import { dynamicConfigOf, leaderOf } from '../cluster/nodes.ts';
-import { configOf, valueAt } from '../config/directory.ts';
+import { configOf, mappingAt, valueAt } from '../config/directory.ts';
 import {
   INTRODUCED,
   isOlder,
@@ -11,7 +11,6 @@ import {
   synchronousModeOf,
   watchdogModeOf,
 } from '../config/features.ts';
-import type { Settings } from '../config/options.ts';
 import type { ConfigChange } from '../config/user-config.ts';
 
 /** The settings that decide most verdicts, as the primary uses them. */
@@ -94,15 +93,13 @@ export async function readIgnored(lab: Lab): Promise<ConfigChange[]> {
 const TAGS =
   /^((clone|replicate)from|no(failover|loadbalance|sync|stream)|(failover|sync)_priority)$/;
 
-const sectionOf = (file: unknown, path: string): Settings => Object(valueAt(file, path));
-
 export function* ignoredByPatroni(
   file: unknown,
   effective: Effective,
   version: string,
   nodes: number,
 ): Generator<Ignored> {
-  const dcs = sectionOf(file, 'bootstrap.dcs');
+  const dcs = mappingAt(file, 'bootstrap.dcs');
   const needs = (since: string): string => `needs Patroni ${since}, and this is ${version}`;
   for (const [path, since] of Object.entries(INTRODUCED)) {
     const isSet = (valueAt(file, path) ?? false) !== false;
@@ -124,7 +121,7 @@ export function* ignoredByPatroni(
   if (valueAt(file, 'postgresql.use_slots') !== undefined) {
     yield ['postgresql.use_slots', 'Patroni reads it only from the dynamic configuration'];
   }
-  for (const tag of Object.keys(sectionOf(file, 'tags'))) {
+  for (const tag of Object.keys(mappingAt(file, 'tags'))) {
     if (!TAGS.test(tag)) yield [`tags.${tag}`, 'Patroni only displays this tag'];
   }
 }
@@ -156,7 +153,7 @@ export function* ignoredByPostgres(
   const isSame = (a: unknown, b: string | null): boolean =>
     b !== null && (plain(a) === plain(b) || Number(a) === Number(b));
   for (const section of [`bootstrap.dcs.postgresql.${part}`, `postgresql.${part}`]) {
-    for (const [key, value] of Object.entries(sectionOf(file, section))) {
+    for (const [key, value] of Object.entries(mappingAt(file, section))) {
       const row = rows.find(({ name }) => name === key.toLowerCase());
       if (row === undefined && key === 'wal_keep_segments') {
         const size = rows.find(({ name }) => name === 'wal_keep_size')?.shown;

@@ -5,7 +5,7 @@ import { isAbsolute, join, resolve } from 'node:path';
 import { yaml } from '../../../config/yaml.ts';
 import type { Authority } from '../../../tls/x509.ts';
 import { commandsIn } from '../config/commands.ts';
-import { valueAt } from '../config/directory.ts';
+import { mappingAt, valueAt } from '../config/directory.ts';
 import { isOn, watchdogModeOf } from '../config/features.ts';
 import type { Settings } from '../config/options.ts';
 import { type Filter, isMapping, withValue, YAML } from '../config/user-config.ts';
@@ -27,8 +27,6 @@ interface Sources {
   readonly filter: Filter;
   readonly ca: Authority;
 }
-
-const mappingAt = (settings: Settings, path: string): Settings => Object(valueAt(settings, path));
 
 /** A node's own `postgresql` section overrides the dynamic one. */
 const effective = (settings: Settings, path: string): Settings => ({
