@@ -58,7 +58,7 @@ it('a misspelt step is refused before anything starts, and replaces earlier resu
 });
 
 it.each([
-  [['switchover', '--snyc'], /unknown flag: --snyc/],
+  [['switchover', '--snyc'], /unknown flag: --snyc\nDid you mean --sync\?/],
   [['switchover', '--patroni', './none'], /none|Patroni/],
   [['switchover', '--dir', '.'], /is not empty/],
   [['none.yml'], /there is no file none.yml.*frozen-patroni/s],

@@ -3,6 +3,7 @@
  * be abbreviated to any unambiguous prefix, and usage errors have the same messages.
  */
 
+import { suggestFlag } from '../../base/spelling.ts';
 import {
   durationErrorText,
   goQuote,
@@ -192,7 +193,10 @@ function parseLong(
   const [name = '', ...parts] = arg.slice(2).split('=');
   if (name === '' || name.startsWith('-')) return `bad flag syntax: ${arg}`;
   const flag = longFlag(path, name);
-  if (flag === undefined) return `unknown flag: --${name}`;
+  if (flag === undefined) {
+    const known = path[0].suggestsFlags === true ? allFlags(path).map((each) => each.name) : [];
+    return `unknown flag: --${name}${suggestFlag(name, known)}`;
+  }
   const given = arg.includes('=') ? parts.join('=') : undefined;
   const value = given ?? (flag.kind === 'bool' ? 'true' : rest.shift());
   if (value === undefined) return `flag needs an argument: --${name}`;

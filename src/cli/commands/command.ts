@@ -49,6 +49,8 @@ export interface Program extends Command {
   readonly helpFooter?: string;
   /** etcdutl's style: help has no description, and a usage error is repeated after the usage. */
   readonly isTerse?: boolean;
+  /** Off in the tools that etcd has too, whose errors must be the same. */
+  readonly suggestsFlags?: boolean;
   readonly hints?: Hints;
 }
 

@@ -63,6 +63,7 @@ export function lab(words: readonly string[]): Promise<number> {
   const program = {
     use: 'etcd-node',
     short: 'An etcd in TypeScript',
+    suggestsFlags: true,
     commands: [{ use: 'lab', short: 'Run a local cluster for experiments', commands: [patroni] }],
   };
   return execute(program, ['lab', ...words], stdio);
