@@ -96,12 +96,17 @@ describe.runIf(isInstalled)('the Patroni lab', { timeout: LAB_MS_MAX }, () => {
     expect(await ask('kill-patroni', 'for', '1s')).toContain('the Patroni of pg');
     expect(await startedAt()).toBe(second);
 
-    await ask('kill', 'pg3');
-    await expect(ask('freeze-postgres', 'pg3')).rejects.toThrow('PostgreSQL of pg3 is not running');
+    // Patroni gives up the leader key when a restart of PostgreSQL fails, so any node may lead now.
+    const [replica, other] =
+      leaderIn(await ask('list')) === 'pg3' ? ['pg2', 'pg3'] : ['pg3', 'pg2'];
+    await ask('kill', replica);
+    await expect(ask('freeze-postgres', replica)).rejects.toThrow(
+      `PostgreSQL of ${replica} is not running`,
+    );
     await expect(ask('cut-member', 'etcd1')).rejects.toThrow('etcd1 has no peers');
-    expect(await ask('verdict')).toMatch(/Not following pg\d: pg3/);
+    expect(await ask('verdict')).toMatch(new RegExp(`Not following pg\\d: ${replica}`));
 
-    const asked = Promise.allSettled([ask('freeze-postgres', 'pg2'), ask('kill-patroni', 'pg1')]);
+    const asked = Promise.allSettled([ask('freeze-postgres', other), ask('kill-patroni', 'pg1')]);
     await eventually(() => ask('list')).toMatch(/Fault: the P.*Fault: the P/s);
     lab.kill('SIGKILL');
     await asked;
