@@ -110,7 +110,7 @@ export const mutations = {
   'a failed revocation keeps its slot': [
     {
       file: 'src/replica/lease-keeper.ts',
-      from: 'this.#revokes--;\n          lessor.revokeFailed',
+      from: 'this.#revokes--;\n        lessor.revokeFailed',
       to: 'lessor.revokeFailed',
     },
   ],
