@@ -2,11 +2,12 @@
 // ship, and then every expression is evaluated: of Pigsty's dashboards and rules, of etcd's mixin,
 // and of the dashboard and the rules under docs/monitoring. An alert must be silent here, and what
 // it looks at must have data.
-import { execFileSync } from 'node:child_process';
+import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
+import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import { type EtcdCluster, startCluster } from '../../src/index.ts';
@@ -61,6 +62,8 @@ let scraper: Program | undefined;
 let base: string;
 let watches: readonly LineStream[] = [];
 let expressions: Expressions;
+/** A time at which every member was scraped. A scrape that times out makes all its series stale. */
+let scrapedAtMs: number;
 
 beforeAll(async () => {
   if (prometheus === undefined) return;
@@ -88,11 +91,14 @@ beforeAll(async () => {
     return new LineStream(Number(new URL(url).port), { method: 'POST', path: '/v3/watch', body });
   });
   await loadUntil(async () => {
+    // Scrapes that began before this time have ended.
+    scrapedAtMs = Date.now() - 2000;
+    const [up] = await query('sum(min_over_time(up{job="etcd"}[3s]))').catch(() => []);
     const [scraped] = await query('min(count_over_time(up{job="etcd"}[1m]))').catch(() => []);
     const [pings] = await query('count(etcd_network_peer_round_trip_time_seconds_count)').catch(
       () => [],
     );
-    return Number(scraped) >= 8 && Number(pings) === 6;
+    return up === '3' && Number(scraped) >= 8 && Number(pings) === 6;
   });
 }, 90_000);
 
@@ -145,7 +151,7 @@ async function changeSomething(url: string): Promise<void> {
 }
 
 /** The values of an instant query; throws what Prometheus says of a bad one. */
-async function query(expr: string): Promise<readonly string[]> {
+async function query(expr: string, atMs = scrapedAtMs): Promise<readonly string[]> {
   const filled = expr
     .replaceAll('$__rate_interval', '1m')
     .replaceAll('$__all', '.*')
@@ -155,7 +161,7 @@ async function query(expr: string): Promise<readonly string[]> {
     .replaceAll('$ip', '10.10.10.10');
   const answer = await fetch(`${base}/api/v1/query`, {
     method: 'POST',
-    body: new URLSearchParams({ query: filled }),
+    body: new URLSearchParams({ query: filled, time: String(atMs / 1000) }),
   });
   const { status, error, data } = (await answer.json()) as {
     readonly status: string;
@@ -189,6 +195,14 @@ async function raised(alerts: readonly Alert[]): Promise<readonly string[]> {
   return fired;
 }
 
+/** Must not block: the members run in this process. */
+async function testRules(test: object): Promise<string> {
+  const file = join(dir, 'rules-test.yml');
+  await writeFile(file, JSON.stringify({ rule_files: ['rules.yml'], tests: [test] }));
+  const run = promisify(execFile);
+  return (await run('promtool', ['test', 'rules', file], { timeout: 30_000 })).stdout;
+}
+
 describe.runIf(prometheus !== undefined)('Prometheus', () => {
   it("finds data for every panel of Pigsty's dashboards and of etcd's mixin", async () => {
     const { panels, rules } = expressions;
@@ -214,6 +228,8 @@ describe.runIf(prometheus !== undefined)('Prometheus', () => {
   it('fires none of our alerts on a healthy cluster', async () => {
     const { groups } = parse(await readFile(new URL('rules.yml', MONITORING), 'utf8')) as Rules;
     expect(await raised(groups.flatMap(({ rules }) => rules))).toEqual([]);
+    const everDiffered = 'max_over_time(etcd_ext_data_differing_peers[5m])';
+    expect(await query(everDiffered, Date.now())).toEqual(['0', '0', '0']);
   });
 
   it('raises alerts for backups that are old, missing, future-dated or failing', async () => {
@@ -258,9 +274,7 @@ describe.runIf(prometheus !== undefined)('Prometheus', () => {
         },
       ],
     };
-    const file = join(dir, 'rules-test.yml');
-    await writeFile(file, JSON.stringify({ rule_files: ['rules.yml'], tests: [test] }));
-    expect(String(execFileSync('promtool', ['test', 'rules', file]))).toContain('SUCCESS');
+    expect(await testRules(test)).toContain('SUCCESS');
   });
 
   it.each([
@@ -282,15 +296,14 @@ describe.runIf(prometheus !== undefined)('Prometheus', () => {
         },
       ],
     };
-    const file = join(dir, `${alert}.yml`);
-    await writeFile(file, JSON.stringify({ rule_files: ['rules.yml'], tests: [test] }));
-    expect(String(execFileSync('promtool', ['test', 'rules', file]))).toContain('SUCCESS');
+    expect(await testRules(test)).toContain('SUCCESS');
   });
 
   it('raises the alert for a member that is down', async () => {
     await cluster.stop('m3');
     const down = 'ALERTS{alertname="EtcdMemberDown", alertstate="pending", ins="etcd-3"}';
-    await until('the alert', async () => (await query(down))[0] ?? null);
-    expect(await query('sum by (job) (up{job="etcd"})')).toEqual(['2']);
+    await until('the alert', async () => (await query(down, Date.now()))[0] ?? null);
+    const up = () => query('sum by (job) (up{job="etcd"})', Date.now());
+    await expect.poll(up, { timeout: 15_000 }).toEqual(['2']);
   });
 });
