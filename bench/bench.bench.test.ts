@@ -6,8 +6,9 @@ import { promisify } from 'node:util';
 import { afterAll, describe, expect, it } from 'vitest';
 import { chartOf, SECTIONS } from './chart.ts';
 import { LOADS } from './loads.ts';
+import { NEIGHBOUR } from './neighbour.ts';
 import { parseOptions } from './options.ts';
-import { guard, publish, report } from './report.ts';
+import { goalsOf, guard, publish, report } from './report.ts';
 import { type Result, readResults, syncMs, writeResults } from './results.ts';
 import { GROUPS } from './row.ts';
 import { rowsNamed } from './rows.ts';
@@ -45,7 +46,7 @@ describe('a run', () => {
       const results = readResults(out);
       for (const { name, lines } of rowsNamed([group])) {
         expect(page).toContain(`| \`${name}\`: `);
-        const figures = lines?.map(({ figure }) => figure) ?? [
+        const figures = lines?.flatMap(({ figure, isCount }) => (isCount ? [] : figure)) ?? [
           'cold.rate',
           'warm.rate',
           'warm.rss',
@@ -187,4 +188,25 @@ it('the guard fails on more CPU time, a failed row and missing figures', () => {
   expect(guard('row', costs(300, 151)).passed).toBe(false);
   expect(guard('row', { ...costs(100), failure: 'errors' }).passed).toBe(false);
   expect(guard('row', costs()).passed).toBe(false);
+});
+
+it.each([
+  ['elections', [[0, 0]], true],
+  [
+    'elections',
+    [
+      [1, 0],
+      [0, 0],
+      [0, 0],
+    ],
+    false,
+  ],
+  ['failed', [[2, 1]], false],
+  ['longestMs', [[120, 100]], true],
+  ['longestMs', [[121, 100]], false],
+  ['cpuMs', [[121, 100]], false],
+  ['cpuMs', [], false],
+])('the neighbour row judges %s of %j', (figure, rounds, passed) => {
+  const at = NEIGHBOUR.lines?.findIndex((line) => line.figure === figure) ?? -1;
+  expect(goalsOf(NEIGHBOUR, resultOf(figure, rounds))[at]?.passed).toBe(passed);
 });

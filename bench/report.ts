@@ -40,7 +40,7 @@ function cells(result: Result, other: number, line: Omit<Line, 'what'>): [string
   if (ours.length === 0) return ['', ''];
   const both = [ours, theirs].flatMap((values) => (values.length > 0 ? shown(median(values)) : []));
   const medians = judged(both.join(' / '), median(ours), limit) + named(limit);
-  if (theirs.length === 0) return [medians, ''];
+  if (theirs.length === 0 || line.isCount) return [medians, ''];
 
   const ratio = ratioOf(ours, theirs);
   // Rounded against the build under test.
@@ -161,4 +161,19 @@ export function guard(name: string, result: Result): { passed: boolean; text: st
   const passed = result.failure === undefined && ratio > 0 && ratio <= GUARD_RATIO_MAX;
   const costs = `${shown(Number(now))} µs, was ${shown(Number(before))} µs`;
   return { passed, text: `${passed ? 'ok  ' : 'FAIL'} ${name}: ${result.failure ?? costs}` };
+}
+
+/** Judges each line of a row against etcd: a count by its sum, and any other by its median ratio. */
+export function goalsOf(row: Row, result: Result): { passed: boolean; text: string }[] {
+  const etcd = result.conditions.sides.findIndex((label) => label.startsWith('etcd '));
+  if (etcd < 0) return [];
+  return (row.lines ?? []).map(({ figure, what, isCount, goal = 1 }) => {
+    const [ours, theirs] = [valuesOf(result, 0, figure), valuesOf(result, etcd, figure)];
+    const sum = (values: number[]): number => values.reduce((all, one) => all + one, 0);
+    const passed =
+      ours.length > 0 &&
+      (isCount ? sum(ours) <= goal * sum(theirs) : ratioOf(ours, theirs).median <= goal);
+    const rounds = `${ours.map(shown).join(', ')} against ${theirs.map(shown).join(', ')}`;
+    return { passed, text: `${passed ? 'ok  ' : 'FAIL'} ${row.name}, ${what}: ${rounds}` };
+  });
 }

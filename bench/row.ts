@@ -24,6 +24,8 @@ export interface Line {
   readonly figure: string;
   readonly what: string;
   readonly isRate?: true;
+  /** It is often 0, so it is shown without a ratio. */
+  readonly isCount?: true;
   /** The worst acceptable ratio to etcd. */
   readonly goal?: number | undefined;
   /** The highest acceptable value. */
@@ -55,6 +57,8 @@ export interface Row {
   /** Missing for a fault and for a load of etcd's tool, whose figures are always the same. */
   readonly lines?: readonly Line[];
   readonly goals?: LoadGoals;
+  /** The run exits with 1 if one of its lines misses its goal. */
+  readonly mustMeetGoals?: true;
   /** It mostly waits, so it runs beside other such rows. */
   readonly isLight?: boolean;
   /** What replaces the reference etcd, if that lacks the feature. */

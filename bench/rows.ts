@@ -11,6 +11,7 @@ import { GATEWAY } from './gateway.ts';
 import { JOIN } from './join.ts';
 import { LAB } from './lab.ts';
 import { LOADS } from './loads.ts';
+import { NEIGHBOUR } from './neighbour.ts';
 import { OPERATIONS } from './operations.ts';
 import { run } from './processes.ts';
 import { PROGRESS } from './progress.ts';
@@ -75,6 +76,7 @@ export const ROWS: readonly Row[] = [
   ...LOADS.map(rowOf),
   ...OPERATIONS,
   ...JOIN,
+  NEIGHBOUR,
   ...MATRIX,
   ...DCS,
   PROGRESS,

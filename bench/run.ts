@@ -9,7 +9,7 @@ import { verdictOf } from './faults/verdict.ts';
 import { Lanes } from './lanes.ts';
 import { HELP, type Options, OWN_DIST, parseOptions } from './options.ts';
 import { killAll, run } from './processes.ts';
-import { guard, publish, report } from './report.ts';
+import { goalsOf, guard, publish, report } from './report.ts';
 import {
   machine,
   type Result,
@@ -149,6 +149,9 @@ async function measure(options: Options): Promise<boolean> {
   if (!options.guard) console.log(report(results));
   const verdicts = Object.entries(results).flatMap(([name, result]) => {
     if (faults.includes(name)) return verdictOf(name, result, options['counts-only']);
+    const row = options.rows.find((one) => one.name === name);
+    // At a smaller scale, the longest wait is mostly noise.
+    if (row?.mustMeetGoals && options.scale >= 1) return goalsOf(row, result);
     return options.guard ? guard(name, result) : [];
   });
   for (const { text } of verdicts) console.log(text);
