@@ -6,7 +6,7 @@
 import { assert } from '../base/assert.ts';
 import { EtcdError, errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import type { Clock } from '../base/ports.ts';
+import type { Cancellable, Clock } from '../base/ports.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import { MIN_CLUSTER_VERSION } from '../base/version.ts';
 import { EMPTY_V2_REQUEST, encodeV2Request, type V2Request } from '../codec/v2-request.ts';
@@ -79,8 +79,11 @@ export class Replication {
     return this.#lastTimestamp;
   }
 
-  /** Resolves when the write is applied here. Rejects with a `KeyError` or an `EtcdError`. */
-  async write(request: V2Request): Promise<KeyEvent> {
+  /**
+   * Resolves when the write is applied here. Rejects with a `KeyError` or an `EtcdError`. A write
+   * that waits for a leader is dropped if `caller` gives up, since it would bring back an old expiry.
+   */
+  async write(request: V2Request, caller?: Cancellable): Promise<KeyEvent> {
     const pending = this.#pending;
     const bytes = request.path.length + request.value.length + request.prevValue.length;
     const growth = this.#growth(request);
@@ -101,7 +104,7 @@ export class Replication {
       if (!this.#isAligned || !this.#support.isCurrent || this.#obstacle() !== null)
         await this.#prepare();
       else this.#refreshInBackground();
-      const { v2: result } = await this.#propose(request);
+      const { v2: result } = await this.#propose(request, caller);
       if (result === null) throw unavailable(INCOMPLETE);
       if (result instanceof KeyError) throw result;
       return result;
@@ -203,11 +206,10 @@ export class Replication {
     void this.#support.refresh();
   }
 
-  #propose(request: V2Request): Promise<Outcome> {
+  #propose(request: V2Request, caller?: Cancellable): Promise<Outcome> {
     const form = this.#isPrivate ? 'private' : 'nested';
-    return this.#replica.proposeEncoded('normal', (id) =>
-      encodeV2Request({ ...request, id }, form),
-    );
+    const encode = (id: bigint): Uint8Array => encodeV2Request({ ...request, id }, form);
+    return this.#replica.proposeEncoded('normal', encode, caller);
   }
 
   #nowNs(): bigint {

@@ -53,7 +53,12 @@ export function createV2Api(context: Context): V2Api {
         const body =
           method === 'PUT' || method === 'POST' ? await bodyOf(context, exchange) : NO_BODY;
         const [rest, query] = [path.replace(prefix, ''), url.slice(rawPath.length + 1)];
-        await handle({ request, response, client, account, common, method, rest, query, body });
+        await handle({
+          ...{ request, response, client, account, common, method, rest, query, body },
+          get cancelled() {
+            return client.destroyed || response.destroyed;
+          },
+        });
       } catch (error) {
         respondError(exchange, toV2Error(context, error, prefix === KEYS_ROUTE));
       }

@@ -1,5 +1,6 @@
 /** `/v2/auth`, and the permission checks of v2 auth for the other endpoints. */
 
+import { errors } from '../../base/errors.ts';
 import { JSON_TYPE } from '../../server/http/http-exchange.ts';
 import {
   type Accounts,
@@ -155,6 +156,8 @@ export class AuthEndpoints {
     await replication.ready();
     if (!isRead(call)) await replication.readBarrier();
     await requireRoot(this.#accounts, call);
+    // The client may have given up while there was no leader, and made a later change elsewhere.
+    if (call.cancelled) throw errors.contextCanceled;
   }
 }
 

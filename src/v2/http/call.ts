@@ -1,11 +1,12 @@
 /** One v2 HTTP request, and the ways to respond to it. */
 
+import type { Cancellable } from '../../base/ports.ts';
 import { type Exchange, endResponse, JSON_TYPE } from '../../server/http/http-exchange.ts';
 import { v2Limits } from '../limits.ts';
 
 export const TEXT_TYPE = 'text/plain; charset=utf-8';
 
-export interface Call extends Exchange {
+export interface Call extends Exchange, Cancellable {
   readonly method: string;
   /** The decoded path after the route's prefix. */
   readonly rest: string;

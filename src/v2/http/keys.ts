@@ -63,7 +63,7 @@ export class Keys {
     const bytes = isBare ? 0 : request.value.length + previous.length;
     call.account.kind = 'write';
     if (!call.account.reserve(bytes)) await turn(call, bytes);
-    const event = await replication.write(request);
+    const event = await replication.write(request, call);
     const body = isBare ? `{"action":"${event.action}"}\n` : eventJson(event);
     const headers = indexHeaders(this.#context, event.node.modifiedIndex);
     respond(call, event.prevNode === undefined ? 201 : 200, headers, body);

@@ -124,7 +124,15 @@ async function callV3(
   const method = context.methods.find(({ path }) => path === `/etcdserverpb.Cluster/${name}`);
   assert(method?.kind === 'unary', 'the Cluster service has this method');
   try {
-    return contiguous(await context.gate.unary(method, request, await callerOf(context, call)));
+    const caller: Caller = {
+      ...LOCAL_CALLER,
+      address: call.client.peer,
+      commonName: await userOf(context, call),
+      get cancelled() {
+        return call.cancelled;
+      },
+    };
+    return contiguous(await context.gate.unary(method, request, caller));
   } catch (error) {
     if (error === errors.peerUrlExist) throw new HttpError(409, 'membership: peerURL exists');
     if (error === errors.memberExist) throw new HttpError(409, 'membership: ID exists');
@@ -149,14 +157,13 @@ function isAuthError(error: unknown): boolean {
 }
 
 /** v2 clients know no tokens. A verified v3 password identifies the caller like a certificate. */
-async function callerOf({ replica, passwords }: Context, call: Call): Promise<Caller> {
-  const caller = { ...LOCAL_CALLER, address: call.client.peer };
+async function userOf({ replica, passwords }: Context, call: Call): Promise<string> {
   const given = basicCredentials(call);
-  if (given === null) return { ...caller, commonName: call.client.commonName };
-  if (!replica.view().auth.enabled) return caller;
+  if (given === null) return call.client.commonName;
+  if (!replica.view().auth.enabled) return '';
   const storedHash = (): string =>
     Buffer.from(replica.view().auth.user(given.name)?.password ?? '').toString();
   const hash = storedHash();
   const isValid = (await passwords.matches(given.password, hash || null)) && hash === storedHash();
-  return isValid ? { ...caller, commonName: given.name } : caller;
+  return isValid ? given.name : '';
 }
