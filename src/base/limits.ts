@@ -129,6 +129,9 @@ export const limits = {
   stepKeysMax: 500,
   /** A step of a long read ends once it has read this many bytes. */
   stepBytesMax: 256 * KIB,
+  /** Go's etcd hashes a store with fewer rows and bytes than these in about a tenth of a second. */
+  quickHashRowsMax: 100_000,
+  quickHashBytesMax: 64 * MIB,
   /** Hashes of the last compactions kept for HashKV (etcd: hashStorageMaxSize). */
   compactionHashesMax: 10,
   /** Rows requested by one `scan` call of a paged read. It does not limit the batches of `walk`. */

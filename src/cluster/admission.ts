@@ -184,19 +184,31 @@ export class Admission {
     return startAs(member, { clusterId, members });
   }
 
+  /**
+   * Resolves once most voters have dialed this learner. Safety: it publishes its name only then, and
+   * neither `promote` nor a leader with `--ext-auto-promote-learners` promotes it before that.
+   */
+  async whenReached(replica: Replica): Promise<void> {
+    const { clock, callers } = this.#deps;
+    const { clusterId, memberId, stopping } = replica;
+    const own = (): Member | null => replica.view().members.get(memberId);
+    while (own() === null && !stopping.aborted) await pause(clock, APPLY_POLL_MS, stopping);
+    await inRounds({ ...this.#deps, signal: stopping }, async () => {
+      const [member, members] = [own(), replica.view().members.list()];
+      if (member?.isLearner !== true) return;
+      // A peer that has got its stream does not call again.
+      await callers.expect({ clusterId, members }, member, Number.POSITIVE_INFINITY);
+    });
+  }
+
   /** Resolves once the member, which has caught up, has applied its own promotion. */
   async promote(replica: Replica): Promise<void> {
-    const { clock, log, endpoints, callers } = this.#deps;
-    const { clusterId, memberId, stopping } = replica;
+    const { clock, log, endpoints } = this.#deps;
+    const { memberId, stopping } = replica;
     const isLearner = (): boolean => replica.view().members.get(memberId)?.isLearner !== false;
     let failures = 0;
     const round = async (): Promise<void> => {
       if (!isLearner()) return;
-      const members = replica.view().members.list();
-      const own = members.find(({ id }) => id === memberId);
-      if (own === undefined) throw new NotYet('the cluster does not list this member');
-      // A peer that has got its stream does not call again.
-      await callers.expect({ clusterId, members }, own, Number.POSITIVE_INFINITY);
       // Only the leader accepts a certificate's user, which a follower cannot forward.
       const leader = replica.lead === null ? null : replica.view().members.get(replica.lead);
       const urls = [...new Set([...this.#clientUrlsOf(leader), ...(await endpoints.others())])];

@@ -41,7 +41,7 @@ export function createAutoPromotion(
     if (nowMs - target.sampledMs >= LAG_MS_MAX)
       target = { index: replica.commit, sampledMs: nowMs };
     const members = replica.view().members.list();
-    // A member has a name once it has started.
+    // A member has a name once it has started and, with `--ext-join`, most voters have dialed it.
     const learner = members.find(
       (one) => one.isLearner && one.name !== '' && isReady(one.id, nowMs),
     );

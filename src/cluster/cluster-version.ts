@@ -26,6 +26,7 @@ import type { PeerRequests, PeerVersions } from '../peer/client.ts';
 import type { PeerAddress } from '../raft/peers.ts';
 import { type CommandOf, encodeV2Attributes, encodeV2ClusterVersion } from '../replica/entry.ts';
 import type { Replica } from '../replica/replica.ts';
+import { fetchVersions } from './peer-versions.ts';
 
 interface ClusterVersionDeps {
   readonly replica: Pick<
@@ -344,20 +345,11 @@ export class ClusterVersion {
     return [...known, ...unknown].filter(({ id }) => id !== replica.memberId);
   }
 
-  async #fetchVersions(
-    { id, peerUrls }: PeerAddress,
-    timeoutMs: number,
-  ): Promise<PeerVersions | null> {
+  async #fetchVersions(peer: PeerAddress, timeoutMs: number): Promise<PeerVersions | null> {
     const { peers, log } = this.#deps;
-    let reason = 'no peer URL';
-    for (const url of peerUrls) {
-      try {
-        return await peers.version(url, timeoutMs);
-      } catch (error) {
-        reason = error instanceof Error ? error.message : String(error);
-      }
-    }
-    log.warn('failed to get version', { 'remote-member-id': hexId(id), error: reason });
+    const response = await fetchVersions(peers, peer, timeoutMs);
+    if (typeof response !== 'string') return response;
+    log.warn('failed to get version', { 'remote-member-id': hexId(peer.id), error: response });
     return null;
   }
 }

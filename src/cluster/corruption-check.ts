@@ -12,17 +12,13 @@
 import { EtcdError, errors } from '../base/errors.ts';
 import { hexId, type MemberId, type Revision } from '../base/types.ts';
 import type { Log, LogFields } from '../log/log.ts';
-import type { CompactionHash, HashResult } from '../mvcc/hash.ts';
+import { type CompactionHash, compareHash, groupByHash, type HashResult } from '../mvcc/hash.ts';
+import type { PeerHash as ReportedHash } from '../peer/client.ts';
 import { reasonOf } from '../peer/exchange.ts';
 import type { PeerAddress } from '../raft/peers.ts';
 import { BootstrapError } from '../replica/bootstrap.ts';
 
-export interface PeerHash {
-  /** The peer's current revision. */
-  readonly revision: Revision;
-  readonly hash: number;
-  readonly compactRevision: Revision;
-}
+export type PeerHash = Omit<ReportedHash, 'hashRevision'>;
 
 interface CorruptionCheckDeps {
   readonly memberId: MemberId;
@@ -72,11 +68,10 @@ export class CorruptionCheck {
     if (own instanceof EtcdError) {
       throw new BootstrapError(`${this.#self} failed to fetch hash (${own.message})`);
     }
-    let differ = 0;
-    for (const response of await this.#fetchPeerHashes(own.hashRevision)) {
-      if (this.#isDifferent(own, response)) differ++;
-    }
-    if (differ > 0) throw new BootstrapError(`${this.#self} found data inconsistency with peers`);
+    const responses = await this.#fetchPeerHashes(own.hashRevision);
+    const differing = responses.filter((response) => this.#isDifferent(own, response));
+    if (differing.length > 0)
+      throw new BootstrapError(`${this.#self} found data inconsistency with peers`);
     log.info('initial corruption checking passed; no corruption', local);
   }
 
@@ -88,15 +83,8 @@ export class CorruptionCheck {
     await readBarrier();
     const after = await this.#ownHash();
     const corruptIds: MemberId[] = [];
-    if (
-      after.hash !== before.hash &&
-      after.hashRevision === before.hashRevision &&
-      after.compactRevision === before.compactRevision
-    ) {
-      log.warn('found hash mismatch', {
-        ...numbered(before, 1),
-        ...numbered(after, 2),
-      });
+    if (after.hashRevision === before.hashRevision && differ(before, after)) {
+      log.warn('found hash mismatch', { ...numbered(before, 1), ...numbered(after, 2) });
       corruptIds.push(memberId);
     }
     const responded = responses.filter(({ hash }) => hash !== null);
@@ -135,9 +123,13 @@ export class CorruptionCheck {
     return hash;
   }
 
+  /** One at a time, as in etcd, so that no two Go members stop applying writes together. */
   async #fetchPeerHashes(revision: Revision): Promise<readonly PeerHashResult[]> {
-    const peers = this.#deps.others().filter(({ peerUrls }) => peerUrls.length > 0);
-    return Promise.all(peers.map((peer) => this.#fetchHash(peer, revision)));
+    const responses: PeerHashResult[] = [];
+    for (const peer of this.#deps.others()) {
+      if (peer.peerUrls.length > 0) responses.push(await this.#fetchHash(peer, revision));
+    }
+    return responses;
   }
 
   async #fetchHash(peer: PeerAddress, revision: Revision): Promise<PeerHashResult> {
@@ -179,8 +171,8 @@ export class CorruptionCheck {
       return false;
     }
     if (hash.hash === own.hash) return false;
-    const isSame = hash.compactRevision === own.compactRevision;
-    log.warn(`found different ${isSame ? 'hash' : 'compact revision'} values from remote peer`, {
+    const isCorrupt = differ(own, hash);
+    log.warn(`found different ${isCorrupt ? 'hash' : 'compact revision'} values from remote peer`, {
       ...local,
       // etcd logs the member ID of the response header, which is never set.
       'remote-peer-id': '0',
@@ -189,7 +181,7 @@ export class CorruptionCheck {
       'remote-peer-compact-revision': hash.compactRevision,
       'remote-peer-hash': hash.hash,
     });
-    return isSame;
+    return isCorrupt;
   }
 
   /** `before` and `after` are the local hashes from before and after the request to the peer. */
@@ -216,7 +208,7 @@ export class CorruptionCheck {
         ...follower,
       });
     }
-    if (peer.compactRevision === before.compactRevision && peer.hash !== before.hash) {
+    if (differ(before, peer)) {
       isCorrupt = true;
       log.warn('same compact revision then hashes must match', {
         'leader-compact-revision': after.compactRevision,
@@ -234,26 +226,27 @@ export class CorruptionCheck {
    * differs but a peer was skipped. The caller then tries an older compaction.
    */
   #compareCompactionHash(own: CompactionHash, responses: readonly PeerHashResult[]): boolean {
-    const byHash = new Map<number, MemberId[]>([[own.hash, [this.#deps.memberId]]]);
-    let compared = 0;
+    const { log, memberId } = this.#deps;
+    const hashes = [{ ...own, id: memberId, hashRevision: own.revision }];
     for (const { peer, hash } of responses) {
-      const reason = skipReason(own, hash);
-      if (hash === null || reason !== null) {
-        this.#deps.log.warn("Skipped peer's hash", {
-          'number-of-peers': responses.length,
-          'leader-id': this.#self,
-          'peer-id': hexId(peer.id),
-          reason: reason ?? '',
-        });
+      if (hash !== null && compareHash(own, hash) !== 'unknown') {
+        hashes.push({ ...hash, id: peer.id, hashRevision: own.revision });
         continue;
       }
-      compared++;
-      const ids = byHash.get(hash.hash);
-      if (ids === undefined) byHash.set(hash.hash, [peer.id]);
-      else ids.push(peer.id);
+      log.warn("Skipped peer's hash", {
+        'number-of-peers': responses.length,
+        'leader-id': this.#self,
+        'peer-id': hexId(peer.id),
+        reason:
+          hash === null
+            ? 'no response'
+            : `the peer's CompactRevision ${hash.compactRevision} ` +
+              `doesn't match leader's CompactRevision ${own.compactRevision}`,
+      });
     }
-    if (byHash.size === 1) return this.#consistent(own, compared, responses.length);
-    this.#inconsistent(own, byHash, responses.length + 1);
+    const groups = groupByHash(hashes);
+    if (groups.length === 1) return this.#consistent(own, hashes.length - 1, responses.length);
+    this.#inconsistent(own, groups, responses.length + 1);
     return true;
   }
 
@@ -280,12 +273,11 @@ export class CorruptionCheck {
 
   #inconsistent(
     own: CompactionHash,
-    byHash: ReadonlyMap<number, readonly MemberId[]>,
+    groups: readonly (readonly { readonly id: MemberId; readonly hash: number }[])[],
     members: number,
   ): void {
     const { log, raiseAlarm } = this.#deps;
-    const quorum = Math.floor(members / 2) + 1;
-    const majority = [...byHash].find(([, ids]) => ids.length >= quorum) ?? null;
+    const majority = groups.find((group) => 2 * group.length > members) ?? null;
     const leader: LogFields = {
       'leader-id': this.#self,
       'leader-revision': own.revision,
@@ -300,13 +292,12 @@ export class CorruptionCheck {
       );
       raiseAlarm(WHOLE_CLUSTER);
     }
-    for (const [hash, ids] of byHash) {
-      if (hash === majority?.[0]) continue;
-      if (majority !== null) for (const id of ids) raiseAlarm(id);
+    for (const group of groups.filter((one) => one !== majority)) {
+      if (majority !== null) for (const { id } of group) raiseAlarm(id);
       log.error('Detected compaction hash mismatch', {
         ...leader,
-        'peer-hash': hash,
-        'peer-ids': ids.map(hexId).join(','),
+        'peer-hash': group[0]?.hash,
+        'peer-ids': group.map(({ id }) => hexId(id)).join(','),
         'quorum-exist': majority !== null,
       });
     }
@@ -321,13 +312,9 @@ function numbered({ hashRevision, compactRevision, hash }: HashResult, which: 1 
   };
 }
 
-function skipReason(own: CompactionHash, hash: PeerHash | null): string | null {
-  if (hash === null) return 'no response';
-  if (hash.compactRevision === own.compactRevision) return null;
-  return (
-    `the peer's CompactRevision ${hash.compactRevision} ` +
-    `doesn't match leader's CompactRevision ${own.compactRevision}`
-  );
+/** As in etcd, a difference counts also while no key exists, where it may be a false alarm. */
+function differ({ hash, compactRevision }: HashResult, other: HashResult | PeerHash): boolean {
+  return compareHash({ hash, compactRevision }, other) === 'different';
 }
 
 /** Returns etcd's log message for a peer that responded with a known error, or `null`. */

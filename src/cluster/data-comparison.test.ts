@@ -46,7 +46,7 @@ async function compare(stores: readonly Store[], overrides = {}) {
     },
     peers: {
       members: async (url: string) => ({ clusterId: 1n, members, ...at(url) }),
-      version: async (url: string) => ({ server: at(url).version }),
+      version: async (url: string) => ({ server: at(url).version ?? '3.7.5' }),
       downgradeEnabled: (url: string) => (at(url).version ? Promise.reject('404') : read(at(url))),
       leaseTimeToLive: (url: string) => read(at(url)),
       async hashKv(url: string, revision: number) {
@@ -58,7 +58,7 @@ async function compare(stores: readonly Store[], overrides = {}) {
     },
   } as unknown as ComparisonDeps;
   const comparison = new Comparison(deps, own.writes.length + 1);
-  const findings = await Promise.all(members.slice(1).map((peer) => comparison.with(peer)));
+  const findings = await Promise.all(members.slice(1).map((peer) => comparison.with(peer, true)));
   const results = findings.map(({ result }) => result);
   return { results, quorum: await opposingQuorum(deps, findings) };
 }

@@ -11,7 +11,7 @@
 import { EtcdError, errors } from '../base/errors.ts';
 import { type Clock, isDamage } from '../base/ports.ts';
 import type { LeaseId, MemberId, Revision } from '../base/types.ts';
-import { compareHash, EMPTY_HASH, type HashResult } from '../mvcc/hash.ts';
+import { compareHash, EMPTY_HASH, groupByHash, type HashResult } from '../mvcc/hash.ts';
 import type { PeerClient, PeerHash } from '../peer/client.ts';
 import { reasonOf } from '../peer/exchange.ts';
 import type { PeerAddress } from '../raft/peers.ts';
@@ -36,9 +36,11 @@ export type Finding = { readonly id: MemberId; readonly detail: string } & (
   | {
       readonly result: 'same' | 'different' | 'unknown';
       readonly url: string;
+      /** The peer's version of etcd. */
+      readonly server: string;
       readonly knowsThisMember: boolean;
     }
-  | { readonly result: 'unreachable' }
+  | { readonly result: 'unreachable' | 'skipped' }
 );
 
 type Position = Pick<PeerHash, 'revision' | 'compactRevision'>;
@@ -66,29 +68,40 @@ export class Comparison {
     this.#requested = revision === compactRevision ? 0 : revision;
   }
 
-  async with({ id, peerUrls }: PeerAddress): Promise<Finding> {
+  /** Unless `mayStall`, a peer that runs Go's etcd is skipped, because a hash stops its writes. */
+  async with({ id, peerUrls }: PeerAddress, mayStall: boolean): Promise<Finding> {
     const { replica, peers, probeTimeoutMs } = this.#deps;
     let detail = 'it is in another cluster';
     for (const url of peerUrls) {
+      const requests = [
+        peers.members(url, probeTimeoutMs),
+        peers.version(url, probeTimeoutMs),
+      ] as const;
+      const responses = await Promise.all(requests).catch(reasonOf);
+      if (typeof responses === 'string') {
+        detail = responses;
+        continue;
+      }
+      const [list, { server, jointChanges }] = responses;
+      if (list.memberId === replica.memberId) detail = `${url} leads to this member`;
       // Older versions of etcd hash for a member of any cluster.
-      const list = await peers.members(url, probeTimeoutMs).catch(reasonOf);
-      if (typeof list === 'string') detail = list;
-      else if (list.memberId === replica.memberId) detail = `${url} leads to this member`;
       else if (list.clusterId === replica.clusterId) {
+        // Only etcd-node supports joint changes.
+        if (!mayStall && !jointChanges) return { id, result: 'skipped', detail: 'it would stall' };
         const knowsThisMember = list.members.some((one) => one.id === replica.memberId);
-        return { id, url, knowsThisMember, ...(await this.#compare(id, url)) };
+        const compared = await this.#compare(id, url, server.startsWith('3.4.'));
+        return { id, url, server, knowsThisMember, ...compared };
       }
     }
     return { id, result: 'unreachable', detail };
   }
 
-  async #compare(id: MemberId, url: string) {
+  /** `isOld` is set for a peer that runs etcd 3.4. */
+  async #compare(id: MemberId, url: string, isOld: boolean) {
     const { replica } = this.#deps;
     const { term } = replica;
     const before = this.#before;
     const hasRead = await catchUp(this.#deps, url);
-    const isOld = !hasRead && (await this.#isOld(url));
-    if (typeof isOld === 'string') return { result: 'unknown', detail: isOld } as const;
     const hasApplied = isOld && id === replica.lead && (await this.#catchUpOldLeader(url));
     // Both begin together, so that a compaction rarely falls between them.
     let [own, theirs] = await Promise.all([
@@ -121,14 +134,6 @@ export class Comparison {
       `at revision ${at}, it has hash ${theirs.hash}${compacted(theirs)}, ` +
       `and this member ${own.hash}${compacted(own)}`;
     return { result, detail };
-  }
-
-  /** Whether the peer runs etcd 3.4. A text says why that is not known. */
-  #isOld(url: string): Promise<boolean | string> {
-    const { peers, probeTimeoutMs } = this.#deps;
-    return peers
-      .version(url, probeTimeoutMs)
-      .then(({ server }) => /^3\.4\./.test(server), reasonOf);
   }
 
   /**
@@ -184,20 +189,19 @@ export async function opposingQuorum(
   findings: readonly Finding[],
 ): Promise<readonly MemberId[] | null> {
   const opposes = (group: readonly Finding[]): boolean => mayOppose(deps, group);
+  // One at a time, since a Go member applies no write while it hashes.
   const hashAll = async (group: readonly Finding[], revision: Revision, ms?: number) => {
-    const requests = group.map(async (one) => {
-      if (one.result === 'unreachable') return [];
+    const hashed: (Finding & PeerHash)[] = [];
+    for (const one of group) {
+      if (!('url' in one)) continue;
       await catchUp(deps, one.url);
       const hash = await hashAt(deps, one.url, revision, ms).catch(reasonOf);
-      return typeof hash === 'string' ? [] : [{ ...one, ...hash }];
-    });
-    return (await Promise.all(requests)).flat();
+      if (typeof hash !== 'string') hashed.push({ ...one, ...hash });
+    }
+    return hashed;
   };
   const quorumIn = (hashed: readonly (Finding & PeerHash)[]): readonly MemberId[] | undefined =>
-    hashed
-      .map((a) =>
-        hashed.filter((b) => a.hashRevision === b.hashRevision && compareHash(a, b) === 'same'),
-      )
+    groupByHash(hashed)
       .find(opposes)
       ?.map(({ id }) => id);
 
@@ -215,7 +219,7 @@ export async function opposingQuorum(
   for (const latest of current) {
     const behind = current.filter((one) => one !== latest && one.revision <= latest.revision);
     if (quorum !== undefined || !opposes([latest, ...behind])) continue;
-    quorum = quorumIn(await hashAll([latest, ...behind], latest.revision, timeoutMs));
+    quorum = quorumIn([latest, ...(await hashAll(behind, latest.revision, timeoutMs))]);
   }
   return quorum ?? null;
 }

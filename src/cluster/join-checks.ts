@@ -1,4 +1,4 @@
-/** What `--ext-join` checks for a member whose data is intact. The checks change nothing. */
+/** What `--ext-join` checks for a member whose data is intact. The checks delete nothing. */
 
 import { pause } from '../base/ports.ts';
 import { hexId, type MemberId } from '../base/types.ts';
@@ -9,6 +9,8 @@ import type { PeerRequests } from '../peer/client.ts';
 import { BootstrapError } from '../replica/bootstrap.ts';
 import type { Member } from '../replica/members.ts';
 import type { Replica } from '../replica/replica.ts';
+import { verdictOn } from '../replica/standing.ts';
+import type { Callers } from './join-callers.ts';
 import { type Endpoint, isDenied, type JoinEndpoints } from './join-endpoints.ts';
 import {
   CREDENTIALS_ADVICE,
@@ -25,6 +27,8 @@ const FIRST_CHECK_MS = 5000;
 const FAILED_CHECK_MS = 60_000;
 /** Long, because a check adds a login and a request for each endpoint to the Raft log. */
 const CHECK_MS = 3_600_000;
+
+const CALLERS_CHECK_MS = 500;
 
 export const COULD_NOT_REPLACE = '--ext-join could not replace this member';
 
@@ -69,6 +73,34 @@ export async function keepCheckingEndpoints(
       warn(`no endpoint responds: ${results.join('; ')}`);
     }
     await pause(clock, isSilent || results.includes(false) ? FAILED_CHECK_MS : CHECK_MS, signal);
+  }
+}
+
+/**
+ * A founder cannot see a cluster whose members are all down, so after the loss of its disk it may
+ * found a second one. It stops once a quorum of another cluster dials it. Fewer callers may be
+ * forgotten members of a cluster that was given up, and only cause a warning.
+ */
+export async function stopBesideEarlierCluster(
+  { clock, log, signal, callers, peers }: RoundDeps & { callers: Callers; peers: PeerRequests },
+  replica: Pick<Replica, 'clusterId' | 'guard'>,
+): Promise<void> {
+  for (let hasWarned = false; !signal.aborted; await pause(clock, CALLERS_CHECK_MS, signal)) {
+    const calls = callers.recent().filter(({ clusterId }) => clusterId !== replica.clusterId);
+    const list = await Promise.any(calls.map((one) => listAt(peers, one.peerUrls))).catch(
+      () => null,
+    );
+    const callsOfList = calls.filter(({ clusterId }) => clusterId === list?.clusterId);
+    if (list === null || callsOfList.length === 0) continue;
+    const calling = list.members.filter(({ id }) => callsOfList.some(({ from }) => from === id));
+    if (isQuorum(calling, list.members))
+      return replica.guard.stop(verdictOn.anotherCluster(list.clusterId));
+    if (hasWarned) continue;
+    hasWarned = true;
+    log.warn('members of another cluster expect one of their members at this peer URL', {
+      members: calling.map(describe),
+      advice: 'if this member has lost its disk, it now serves a second cluster. If not, stop them',
+    });
   }
 }
 

@@ -18,6 +18,7 @@ import type { ConfChange } from '../raft/messages.ts';
 import { encodeJointChange, type MemberChange } from '../replica/entry.ts';
 import { type Member, memberIdOf, memberJson } from '../replica/members.ts';
 import type { Replica } from '../replica/replica.ts';
+import { fetchVersions } from './peer-versions.ts';
 import { isQuorum } from './quorum.ts';
 
 type ChangingReplica = Pick<
@@ -367,19 +368,14 @@ export function createJointChanges(deps: JointChangesDeps): ChangeMembers {
     return { type: 'add-node', nodeId: member.id, member, promote: true };
   }
 
-  async function supportsJointChanges({ id, peerUrls }: Member): Promise<boolean> {
-    if (id === replica.memberId) return true;
-    for (const url of peerUrls) {
-      try {
-        const { jointChanges } = await peers.version(url, deps.requestTimeoutMs);
-        return jointChanges === true;
-      } catch (error) {
-        log.warn('failed to check whether a member supports joint membership changes', {
-          'remote-member-id': hexId(id),
-          error: error instanceof Error ? error.message : String(error),
-        });
-      }
-    }
+  async function supportsJointChanges(member: Member): Promise<boolean> {
+    if (member.id === replica.memberId) return true;
+    const response = await fetchVersions(peers, member, deps.requestTimeoutMs);
+    if (typeof response !== 'string') return response.jointChanges === true;
+    log.warn('failed to check whether a member supports joint membership changes', {
+      'remote-member-id': hexId(member.id),
+      error: response,
+    });
     return false;
   }
 

@@ -164,7 +164,6 @@ class World {
         if (start.kind === 'existing') await this.#createWal(start.memberId);
       }
       const memberId = (await identity())?.memberId;
-      this.#change(memberId, { name: config.name });
       const members = {
         list: () => this.members,
         get: (id: MemberId) => this.members.find((one) => one.id === id) ?? null,
@@ -178,6 +177,8 @@ class World {
         flush: async () => this.calls.push('flush'),
       };
       await joiner.opened(replica as unknown as Replica);
+      await joiner.whenReached(replica as unknown as Replica);
+      this.#change(memberId, { name: config.name });
       await joiner.finish(replica as unknown as Replica);
       stopDialing();
       await pause(clock, thenRunMs, signal);
@@ -206,7 +207,7 @@ class World {
     const to = this.members.find(({ peerUrls }) => peerUrls.includes(own))?.id;
     if (to === undefined) return;
     for (const { id: from } of this.members.filter((one) => one.id !== to && this.reaches(one))) {
-      joiner.called({ clusterId: this.clusterId, from, to });
+      joiner.called({ clusterId: this.clusterId, from, to, peerUrls: [] });
     }
   }
 

@@ -7,7 +7,7 @@
  * 3. Set the data aside.
  * 4. Record the cluster alone.
  * 5. Add a learner, and start it with a new WAL.
- * 6. Promote it once it has caught up, and delete the record.
+ * 6. Promote it once the voters have dialed it and it has caught up, and delete the record.
  *
  * With `--ext-join-may-found`, a member without data or a record first tries `cluster/founding.ts`.
  */
@@ -24,6 +24,7 @@ import {
   COULD_NOT_REPLACE,
   checkNoSuccessor,
   keepCheckingEndpoints,
+  stopBesideEarlierCluster,
 } from '../cluster/join-checks.ts';
 import { JoinEndpoints } from '../cluster/join-endpoints.ts';
 import { inRounds, refusal } from '../cluster/join-rounds.ts';
@@ -31,6 +32,7 @@ import { effective } from '../config/start.ts';
 import type { Call } from '../peer/headers.ts';
 import { BootstrapError, type Start } from '../replica/bootstrap.ts';
 import { LostDataError } from '../replica/bootstrap-error.ts';
+import { hasMarker, setMarker } from '../replica/markers.ts';
 import type { Replica } from '../replica/replica.ts';
 import { JoinFiles, type JoinRecord } from './join-files.ts';
 import type { JoinerParts, PeerRequester, SelfJoin } from './ports.ts';
@@ -134,18 +136,29 @@ export class Joiner implements SelfJoin {
   }
 
   async opened(replica: Replica): Promise<void> {
-    // Safety: the token says that this member has never voted, and could outlast a lost WAL.
-    if ((await this.#files.readToken()) !== null) await this.#files.writeToken(null);
-    const { stopping: signal } = replica;
-    this.#parts.boundary.run('join check', () =>
-      keepCheckingEndpoints({ ...this.#parts, signal }, this.#openEndpoints(signal), replica),
-    );
+    const { config, directory, boundary } = this.#parts;
+    const markers = { config, disk: directory.disk };
+    if ((await this.#files.readToken()) !== null) {
+      // A member with a record had stored a token, but has joined a cluster instead.
+      if (this.#record === null) await setMarker(markers, 'founded');
+      // Safety: the token says that this member has never voted, and could outlast a lost WAL.
+      await this.#files.writeToken(null);
+    }
+    const deps = { ...this.#deps, signal: replica.stopping };
+    const endpoints = this.#openEndpoints(deps.signal);
+    boundary.run('join check', () => keepCheckingEndpoints(deps, endpoints, replica));
+    if (config.extSkipDataCheck || !(await hasMarker(markers, 'founded'))) return;
+    boundary.run('founding check', () => stopBesideEarlierCluster(deps, replica));
   }
 
   readonly called = (call: Call): void => this.#callers.note(call);
 
   async removed(replica: Replica): Promise<void> {
     if (!this.#hasCaughtUp) await checkNoSuccessor(this.#parts.config, this.#peers, replica);
+  }
+
+  async whenReached(replica: Replica): Promise<void> {
+    if (this.#record !== null) await this.#admission.whenReached(replica);
   }
 
   async finish(replica: Replica): Promise<void> {

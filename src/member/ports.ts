@@ -60,6 +60,8 @@ export interface SelfJoin {
   readonly called: (call: Call) => void;
   /** Called when the member learns of its removal. Rejects if that is no reason for a clean exit. */
   removed(replica: Replica): Promise<void>;
+  /** Called before the member publishes its name, which allows its promotion. */
+  whenReached(replica: Replica): Promise<void>;
   /** Called when the member has caught up. Promotes it, if it is in the middle of a join. */
   finish(replica: Replica): Promise<void>;
   close(): void;

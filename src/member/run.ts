@@ -102,7 +102,7 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
     traces: (nowMs) => observation.tracer?.tick(nowMs),
     'v2 expiry': parts.v2.expire,
     ...monitors.upkeep,
-    'data comparison': (nowMs) => (options.isDamaged() ? undefined : dataCheck?.tick(nowMs)),
+    'data comparison': () => (options.isDamaged() ? undefined : dataCheck?.tick()),
     backups: (nowMs) => parts.backups.tick(nowMs),
     scrub: (nowMs) => (options.isDamaged() ? undefined : parts.scrub?.tick(nowMs)),
   };
@@ -145,6 +145,7 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
   logServing(options, replica);
   const serve = async (): Promise<void> => {
     await whenPeersKnown(replica, clock);
+    await options.joiner?.whenReached(replica);
     await publish({ replica, clock }, parts.clusterVersion, config, network.advertisedUrls);
     if (stopped !== null) throw errors.stopped;
     availability.isPublished = true;
@@ -268,6 +269,7 @@ async function openParts(options: RunOptions): Promise<Parts> {
     log,
     replica,
     peers: peerClient,
+    metrics: observation.repair,
     requestTimeoutMs,
     clusterVersion,
     boundary,

@@ -36,6 +36,10 @@ export function repairMetrics(make: Families) {
       'etcd_ext_data_differing_peers',
       "The number of running peers whose keys are known to differ from this member's.",
     ),
+    olderAuthPeers: make.gauge(
+      'etcd_ext_auth_older_peers',
+      'The number of peers with older permission rules, while authentication is on.',
+    ),
     scrubbedBytes: make.counter(
       'etcd_ext_storage_scrubbed_bytes_total',
       'The total number of bytes that the background scrub has verified.',

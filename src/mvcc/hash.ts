@@ -38,6 +38,17 @@ export function compareHash(own: Comparable, other: Comparable): 'same' | 'diffe
   return own.countsCompacted === true ? 'unknown' : 'different';
 }
 
+/** Sorts members' hashes into groups that show the same keys at the same revision. */
+export function groupByHash<T extends Comparable & { readonly hashRevision: Revision }>(
+  hashes: readonly T[],
+): readonly (readonly T[])[] {
+  const agree = (a: T, b: T): boolean =>
+    a.hashRevision === b.hashRevision && compareHash(a, b) === 'same';
+  return hashes
+    .filter((one) => hashes.find((other) => agree(one, other)) === one)
+    .map((first) => hashes.filter((other) => agree(first, other)));
+}
+
 /** etcd: HashKV at a negative revision succeeds, and returns the hash of no records. */
 export const EMPTY_HASH: number = SEED;
 

@@ -92,6 +92,8 @@ export interface Call {
   readonly clusterId: ClusterId;
   readonly from: MemberId;
   readonly to: MemberId;
+  /** Where the caller listens, if it says so. */
+  readonly peerUrls: readonly string[];
 }
 
 /** Returns `null` for any other request, since those do not name their target. */
@@ -99,7 +101,9 @@ export function callOf(headers: IncomingHttpHeaders): Call | null {
   const clusterId = parseClusterId(headerOf(headers, 'x-etcd-cluster-id'));
   const from = parseHexId(headerOf(headers, 'x-server-from'));
   const to = parseHexId(headerOf(headers, 'x-raft-to'));
-  return clusterId === null || from === null || to === null ? null : { clusterId, from, to };
+  if (clusterId === null || from === null || to === null) return null;
+  const urls = headerOf(headers, 'x-peerurls').split(',');
+  return { clusterId, from, to, peerUrls: arePeerUrls(urls) ? urls : [] };
 }
 
 /** Whether every URL is valid, has a supported scheme and has no path. */

@@ -36,14 +36,12 @@ export async function compareHashes(
   if (queried.length === 0) return { evidence, isConfirmedByOther: false, isDisputed: false };
   const own = await state.store.hashKv(0, signal);
   if (own instanceof EtcdError) throw own;
-  const hashes = await Promise.all(
-    queried.map((id) => fetchHashKv(id, own.hashRevision).catch(() => null)),
-  );
-  signal.throwIfAborted();
   const agreeing: MemberId[] = [];
   const differing: MemberId[] = [];
-  for (const [at, id] of queried.entries()) {
-    const theirs = hashes[at];
+  // One at a time, since a Go member applies no write while it hashes. A Go donor is the leader.
+  for (const id of queried.toSorted((a, b) => Number(a === donor) - Number(b === donor))) {
+    const theirs = await fetchHashKv(id, own.hashRevision).catch(() => null);
+    signal.throwIfAborted();
     const result = theirs ? compareHash(own, theirs) : 'unknown';
     if (result === 'same') agreeing.push(id);
     // A member whose own snapshot was wrong is expected to differ.

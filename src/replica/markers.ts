@@ -1,4 +1,4 @@
-/** Empty files in the member directory, by which a verdict of `standing.ts` outlasts a restart. */
+/** Empty files in the member directory, by which what `standing.ts` knows outlasts a restart. */
 
 import type { Disk } from '../base/ports.ts';
 import type { Settings } from '../config/flags.ts';
@@ -11,6 +11,10 @@ const MARKERS = [
   'uncompared',
   /** The data is not the cluster's. */
   'diverged',
+  /** The data is not the cluster's, and may be the only copy of acknowledged writes. */
+  'disputed',
+  /** The member has founded its cluster through `--ext-join-may-found`. */
+  'founded',
 ] as const;
 
 export type Marker = (typeof MARKERS)[number];

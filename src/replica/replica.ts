@@ -263,7 +263,10 @@ export class Replica {
   }
 
   /** What the comparison of the data needs, to carry out its verdict. */
-  get guard(): Pick<WalGuard, 'isUncompared' | 'strangers' | 'compared' | 'stop'> {
+  get guard(): Pick<
+    WalGuard,
+    'isUncompared' | 'isContradicted' | 'strangers' | 'compared' | 'stop'
+  > {
     return this.#walGuard;
   }
 

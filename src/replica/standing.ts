@@ -7,7 +7,7 @@
  * messages) and `upkeep/data-check.ts` (peers' data). docs/raft.md has the reasons and the limits.
  */
 
-import { hexId, type Index, type MemberId } from '../base/types.ts';
+import { type ClusterId, hexId, type Index, type MemberId } from '../base/types.ts';
 import type { Settings } from '../config/flags.ts';
 import { gateEnabled } from '../config/kinds.ts';
 import { effective } from '../config/start.ts';
@@ -40,8 +40,10 @@ export const verdictOn = {
     config: Settings,
     found: readonly Marker[],
   ): Verdict<'continue' | 'recover'> | StopVerdict {
-    if (found.includes('diverged') && !config.extSkipDataCheck) {
-      return diverged('an earlier start found that out', OTHER_HISTORY);
+    if (!config.extSkipDataCheck) {
+      const finding = 'an earlier start found that out';
+      if (found.includes('disputed')) return disputed(finding, 'of the cause that it has logged');
+      if (found.includes('diverged')) return diverged(finding, OTHER_HISTORY);
     }
     return { action: found.includes('wal-lost') ? 'recover' : 'continue' };
   },
@@ -83,18 +85,28 @@ export const verdictOn = {
     );
   },
 
+  /** A founder that drew a random cluster ID is dialed by a quorum of a cluster with another ID. */
+  anotherCluster(clusterId: ClusterId): StopVerdict {
+    return disputed(
+      `a quorum of cluster ${hexId(clusterId)} expects one of its members at this peer URL`,
+      'it lost its data directory and founded a second cluster',
+    );
+  },
+
   /** The data differs from a peer's. `quorum` names a quorum that agrees on other data, if any. */
   difference(
     config: Settings,
     quorum: readonly MemberId[] | null,
-    isUncompared: boolean,
+    { isUncompared, hasOlderAuthRules }: Record<'isUncompared' | 'hasOlderAuthRules', boolean>,
   ): Verdict<'report'> | StopVerdict {
     // Whoever turns on etcd's checks has chosen the CORRUPT alarm, for which the member must run.
     const isLeftToEtcd =
       config.corruptCheckTime > 0 || gateEnabled(config.featureGates, 'CompactHashCheck');
     if (quorum === null || (isLeftToEtcd && !isUncompared)) return { action: 'report' };
+    const finding = `it differs from that of the quorum ${quorum.map(hexId).join(', ')}`;
+    if (hasOlderAuthRules) return disputed(finding, 'their older etcd has other permission rules');
     return diverged(
-      `it differs from that of the quorum ${quorum.map(hexId).join(', ')}`,
+      finding,
       isUncompared
         ? 'it was restored alone, or did not get the same backup as the others'
         : OTHER_HISTORY,
@@ -127,12 +139,24 @@ function needsRecovery(list: readonly Member[]): boolean {
 const OTHER_HISTORY = 'its data directory was restored, emptied or copied apart from the others';
 const BY_HAND = '(etcdctl member remove, member add, start with an empty data directory)';
 
+function notTheClusters(finding: string, cause: string): string {
+  return `this member's data is not its cluster's (${finding}), probably because ${cause}`;
+}
+
 function diverged(finding: string, cause: string): StopVerdict {
-  const error = new DivergedError(
-    `this member's data is not its cluster's (${finding}), probably because ${cause}`,
-    `; nothing was deleted, so start it with --ext-join, or replace it ${BY_HAND}`,
-  );
+  const remedy = `; nothing was deleted, so start it with --ext-join, or replace it ${BY_HAND}`;
+  const error = new DivergedError(notTheClusters(finding, cause), remedy);
   return { action: 'stop', error, marker: 'diverged' };
+}
+
+/** Unlike `diverged`, this gives no `LostDataError`, so `--ext-join` leaves the data in place. */
+function disputed(finding: string, cause: string): StopVerdict {
+  const error = new BootstrapError(
+    `${notTheClusters(finding, cause)}; it may have the only copy of acknowledged writes, so ` +
+      '--ext-join does not replace it. Save what you need with etcdutl snapshot restore, move the ' +
+      'data directory away, and start the member with --ext-join naming a member of the cluster',
+  );
+  return { action: 'stop', error, marker: 'disputed' };
 }
 
 export const LOST_WAL_REMEDY: string =

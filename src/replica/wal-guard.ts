@@ -50,6 +50,7 @@ export class WalGuard {
   #isLogComplete: boolean;
   #hasMarker: boolean;
   #isUncompared: boolean;
+  #isContradicted = false;
   /** Set while a verdict to stop is being carried out. Raft sees no more messages. */
   #isStopping = false;
   #markerWrites: Promise<void> = Promise.resolve();
@@ -76,6 +77,11 @@ export class WalGuard {
   /** Whether the member has founded or restored its data, and no quorum has confirmed it yet. */
   get isUncompared(): boolean {
     return this.#isUncompared;
+  }
+
+  /** Whether a message has contradicted the member's log since a quorum confirmed its data. */
+  get isContradicted(): boolean {
+    return this.#isContradicted;
   }
 
   /** Callers with this cluster's ID that this member has neither added nor removed. */
@@ -109,8 +115,11 @@ export class WalGuard {
 
   /** Whether Raft may see the message now. If not, it is queued again later, or dropped. */
   admits(message: Message): boolean {
-    if (this.#isStopping || this.noticeRival(message) || this.#contradictsLog(message))
+    if (this.#isStopping) return false;
+    if (this.noticeRival(message) || this.#contradictsLog(message)) {
+      this.#isContradicted = true;
       return false;
+    }
     if (!this.#isBlank || this.#hasMarker || !('term' in message)) return true;
     if (this.#options.membersAt === undefined) return true;
     // The marker is being written.
@@ -265,6 +274,7 @@ export class WalGuard {
   compared(): void {
     if (this.#isUncompared) this.#write(() => clearMarker(this.#options, 'uncompared'));
     this.#isUncompared = false;
+    this.#isContradicted = false;
   }
 
   ownProposalApplied(): void {

@@ -1,10 +1,15 @@
 /**
- * Schedules the comparison of a member's data with its peers', and acts on
- * the result. After a start it continues until each peer has been found to have the same data.
+ * Decides when a member compares its data with its peers', and acts on the result. After a start,
+ * one loop runs rounds until each peer has been found to have the same data, or has been skipped.
+ *
+ * Go's etcd applies no entry while it hashes its keys, which takes seconds for a large store. Such
+ * a peer is skipped unless the member has a reason to doubt its own data. With a reason, those peers
+ * are asked one at a time, the leader last, and only until a quorum agrees.
  */
 
 import type { Boundary } from '../base/boundary.ts';
-import type { Clock } from '../base/ports.ts';
+import { limits } from '../base/limits.ts';
+import type { Clock, Stop } from '../base/ports.ts';
 import { hexId, type MemberId, type Revision } from '../base/types.ts';
 import {
   Comparison,
@@ -13,6 +18,7 @@ import {
   mayOppose,
   opposingQuorum,
 } from '../cluster/data-comparison.ts';
+import { hasOlderAuthRules } from '../cluster/peer-versions.ts';
 import { isQuorum } from '../cluster/quorum.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
@@ -26,7 +32,7 @@ import { verdictOn } from '../replica/standing.ts';
 
 interface DataCheckDeps {
   readonly config: Settings;
-  readonly clock: Pick<Clock, 'monotonic'>;
+  readonly clock: Pick<Clock, 'every' | 'monotonic'>;
   readonly log: Log;
   readonly boundary: Boundary;
   readonly metrics: Pick<RepairMetrics, 'uncompared' | 'differingPeers'>;
@@ -42,34 +48,38 @@ const STUCK_MS = 3000;
 const PROBE_TIMEOUT_MS_MIN = 2000;
 /** After this many rounds without a result, the member warns, and its clients wait no longer. */
 const PATIENT_ROUNDS = 5;
-
-/** Go's etcd hashes about this many records in a tenth of a second. */
-const RECORDS_QUICKLY_HASHED = 100_000;
+/** Limit: how often one run of the member compares its data with a large Go member. */
+const STALLS_MAX = 5;
 
 export class DataCheck {
   readonly #deps: DataCheckDeps & ComparisonDeps;
   /** The latest finding for each peer, or `null` before the first. Later members have no entry. */
   readonly #findings = new Map<MemberId, Finding | null>();
+  /** The peers whose response is outstanding. A round does not wait for one that hangs. */
+  readonly #asked = new Set<MemberId>();
+  /** How often each large Go member has been compared. */
+  readonly #stalls = new Map<MemberId, number>();
   #caughtUpAt: Revision | null = null;
   #isConfirmed = false;
-  #onConfirmed: (() => void) | null = null;
+  /** Set while clients wait for the comparison. */
+  #admitClients: (() => void) | null = null;
+  #isLooping = false;
   #isRequested = false;
+  /** Whether a difference was found once. It counts only if it is found again. */
+  #isSuspected = false;
   #hasReported = false;
-  #running = 0;
-  /** The peers whose response a round is waiting for. */
-  readonly #awaited = new Set<MemberId>();
+  #hasSkipped = false;
   /** The rounds since the last change that could give another result. */
   #rounds = 0;
-  #idleSinceMs: number;
-  /** How long the last round took. No pause is shorter, whatever peers request. */
-  #roundMs = 0;
+  /** The pause counts from here, which is as long after the last round as that round took. */
+  #pausedAtMs: number;
   #applied = 0;
   #connected = '';
 
   constructor(deps: DataCheckDeps) {
     const { electionTimeoutMs } = effective(deps.config);
     this.#deps = { ...deps, probeTimeoutMs: Math.max(PROBE_TIMEOUT_MS_MIN, 2 * electionTimeoutMs) };
-    this.#idleSinceMs = deps.clock.monotonic();
+    this.#pausedAtMs = deps.clock.monotonic();
     deps.metrics.uncompared.set(1);
     deps.metrics.differingPeers.set(0);
   }
@@ -78,134 +88,169 @@ export class DataCheck {
   async caughtUp(): Promise<void> {
     const { replica, clock, boundary } = this.#deps;
     this.#caughtUpAt = replica.view().store.revision;
-    this.#idleSinceMs = clock.monotonic();
+    this.#pausedAtMs = clock.monotonic();
     this.#rounds = 0;
-    this.#roundMs = 0;
-    this.#addPeers();
+    for (const { id } of this.#peers()) if (!this.#differs(id)) this.#findings.set(id, null);
     this.#update();
-    if (this.#isConfirmed || !replica.guard.isUncompared) return;
+    if (this.#isConfirmed || !replica.guard.isUncompared || replica.stopping.aborted) return;
     await new Promise<void>((resolve) => {
-      // A quorum is enough, so a silent peer delays nothing.
-      this.#onConfirmed = resolve;
-      boundary.run('data comparison', () => this.#roundsBeforeServing().finally(resolve));
+      this.#admitClients = resolve;
+      replica.stopping.addEventListener('abort', () => resolve());
+      boundary.run('data comparison', () => this.tick());
     });
   }
 
   /** A peer has found that its data differs from this member's. */
   request(): void {
     this.#isRequested = true;
+    this.#rounds = 0;
   }
 
-  tick(nowMs: number): Promise<void> | undefined {
-    const { replica } = this.#deps;
-    if (replica.stopping.aborted) return;
-    if (this.#running > 0) return this.#passSlowPeers(nowMs);
-    if (this.#caughtUpAt === null) {
-      if (replica.applied !== this.#applied) this.#idleSinceMs = nowMs;
+  /** Runs the rounds that are due. */
+  async tick(): Promise<void> {
+    if (this.#isLooping) return;
+    this.#isLooping = true;
+    try {
+      for (let due = this.#due(); due.length > 0; due = this.#due()) await this.#round(due);
+    } finally {
+      this.#isLooping = false;
+    }
+  }
+
+  /** The peers to ask now. */
+  #due(): readonly PeerAddress[] {
+    const { replica, clock } = this.#deps;
+    if (replica.stopping.aborted) return [];
+    this.#update();
+    if (this.#caughtUpAt === null && replica.applied !== this.#applied) {
       this.#applied = replica.applied;
-      if (nowMs - this.#idleSinceMs < STUCK_MS) return;
-      this.#addPeers();
+      this.#pausedAtMs = clock.monotonic();
     }
-    const open = this.#open().filter(({ id }) => !this.#spares(id));
-    if (this.#hasReported || !this.#isConfirmed) this.#update();
+    const open = this.#peers().filter(({ id }) => this.#isOpen(id));
     // A peer that is down is tried again when it connects.
-    const connected = open.filter(
-      ({ id }) =>
-        replica.peers.activeSinceMs(id) !== null ||
-        this.#findings.get(id)?.result !== 'unreachable',
-    );
+    const connected = open.filter(({ id }) => replica.peers.activeSinceMs(id) !== null);
     const ids = connected.map(({ id }) => id).join();
-    if (ids !== this.#connected || this.#isRequested) this.#rounds = 0;
+    const hasStalled = this.#stalls.size > 0;
+    if (ids !== this.#connected && !hasStalled) this.#rounds = 0;
     this.#connected = ids;
-    if (connected.length === 0 || !this.#hasPaused(nowMs)) return;
-    return this.#round(open);
+    const idle = open.filter(({ id }) => !this.#asked.has(id));
+    const isDown = (peer: PeerAddress): boolean =>
+      this.#findings.get(peer.id)?.result === 'unreachable' && !connected.includes(peer);
+    if (idle.every(isDown)) return [];
+    if (this.#admitClients !== null && this.#rounds < PATIENT_ROUNDS && !hasStalled) return idle;
+    const pausedMs = clock.monotonic() - this.#pausedAtMs;
+    if (this.#caughtUpAt === null && pausedMs < STUCK_MS) return [];
+    return pausedMs >= Math.min(PAUSE_MS_MIN * 2 ** this.#rounds, PAUSE_MS_MAX) ? idle : [];
   }
 
-  #hasPaused(nowMs: number): boolean {
-    const pauseMs = Math.min(PAUSE_MS_MIN * 2 ** this.#rounds, PAUSE_MS_MAX);
-    return nowMs - this.#idleSinceMs >= pauseMs + this.#roundMs;
+  /** Whether the peer is still to be compared. A member that joins later compares itself. */
+  #isOpen(id: MemberId): boolean {
+    const finding = this.#findings.get(id);
+    if (this.#isRequested || this.#isSuspected) return true;
+    if (finding?.result === 'skipped') return this.#isSmall || this.#hasReason;
+    if (finding !== undefined) return finding?.result !== 'same';
+    return !this.#isConfirmed || this.#deps.replica.view().members.get(id) === null;
   }
 
-  /** While clients wait, a peer that hangs must not keep the others from being asked again. */
-  #passSlowPeers(nowMs: number): Promise<void> | undefined {
-    if (this.#onConfirmed === null || this.#isConfirmed || this.#running > 1) return;
-    const others = this.#open().filter(({ id }) => !this.#awaited.has(id));
-    if (this.#awaited.size === 0 || others.length === 0 || !this.#hasPaused(nowMs)) return;
-    return this.#round(others);
+  /** Until the member has caught up, the size of its store says nothing about its peers'. */
+  get #isSmall(): boolean {
+    const { liveRows, liveBytes } = this.#deps.replica.view().rows;
+    const isQuick = liveRows < limits.quickHashRowsMax && liveBytes < limits.quickHashBytesMax;
+    return isQuick && this.#caughtUpAt !== null;
   }
 
-  async #roundsBeforeServing(): Promise<void> {
-    for (let left = PATIENT_ROUNDS; left > 0 && !this.#isConfirmed; left--) {
-      await this.#round(this.#open());
-      const mayTell = this.#with('unknown').length + this.#with('different').length > 0;
-      if (!mayTell || this.#deps.replica.stopping.aborted) return;
-    }
+  /** Whether a large Go member may be stalled. No hash can confirm data before the catch-up. */
+  get #hasReason(): boolean {
+    const { isContradicted, isUncompared } = this.#deps.replica.guard;
+    return isContradicted || (isUncompared && this.#caughtUpAt !== null);
   }
 
   async #round(peers: readonly PeerAddress[]): Promise<void> {
-    const { clock, replica, log } = this.#deps;
+    const { clock, log, replica } = this.#deps;
     const beganMs = clock.monotonic();
-    this.#running++;
     this.#rounds++;
     this.#isRequested = false;
     try {
-      if (!(await this.#compare(peers)).some(isDifferent)) {
-        if (this.#isConfirmed || this.#caughtUpAt === null || replica.stopping.aborted) return;
-        if (this.#rounds < PATIENT_ROUNDS) return;
-        const reasons = [...this.#with('unknown'), ...this.#with('unreachable')].map(describe);
-        return log.warn("cannot compare this member's data with a quorum yet", { reasons });
-      }
+      if (!this.#isSuspected) await this.#compare(peers, 'search');
       // A snapshot may have replaced the state meanwhile, and those that agreed may no longer.
-      const findings = await this.#compare(this.#peers());
-      if (findings.some(isDifferent)) await this.#act(findings);
+      if (this.#isSuspected) return await this.#act(await this.#compare(this.#peers(), 'verify'));
+      const isSettled = this.#isConfirmed || this.#hasSkipped || replica.stopping.aborted;
+      if (isSettled || this.#caughtUpAt === null || this.#rounds < PATIENT_ROUNDS) return;
+      const reasons = this.#with('unknown', 'unreachable', 'skipped').map(describe);
+      log.warn("cannot compare this member's data with a quorum yet", { reasons });
     } finally {
-      this.#running--;
-      this.#idleSinceMs = clock.monotonic();
-      this.#roundMs = this.#idleSinceMs - beganMs;
+      this.#isSuspected = false;
+      this.#pausedAtMs = 2 * clock.monotonic() - beganMs;
     }
   }
 
-  /** Resolves early if a quorum differs, so that a peer that hangs does not delay the verdict. */
-  #compare(peers: readonly PeerAddress[]): Promise<readonly Finding[]> {
+  /**
+   * A search for a difference leaves slow peers behind, whose findings are recorded when they
+   * arrive, and stalls at most one Go member. Verifying a difference takes all findings, unless a
+   * quorum differs already. If that quorum has turned out to be divided, the others are needed too.
+   */
+  async #compare(peers: readonly PeerAddress[], goal: 'search' | 'verify'): Promise<Finding[]> {
+    const { clock, replica, probeTimeoutMs } = this.#deps;
     const comparison = new Comparison(this.#deps, this.#caughtUpAt);
-    const findings: Finding[] = [];
-    return new Promise((resolve, reject) => {
-      const requests = peers.map(async (peer) => {
-        this.#awaited.add(peer.id);
-        const finding = await comparison.with(peer);
-        this.#awaited.delete(peer.id);
-        findings.push(finding);
-        this.#record(finding);
-        // If that quorum has turned out to be divided, the remaining peers are needed.
-        if (this.#hasReported) return;
-        if (mayOppose(this.#deps, findings.filter(isDifferent))) resolve([...findings]);
-      });
-      Promise.all(requests).then(() => resolve(findings), reject);
-    });
+    const findings = new Map<PeerAddress, Finding>();
+    const isDecided = (): boolean =>
+      !this.#hasReported && mayOppose(this.#deps, [...findings.values()].filter(isDifferent));
+    const ask = async (peer: PeerAddress, mayStall: boolean): Promise<void> => {
+      this.#asked.add(peer.id);
+      const request = comparison.with(peer, mayStall).finally(() => this.#asked.delete(peer.id));
+      findings.set(peer, this.#record(await request));
+    };
+    let stopTimer: Stop | undefined;
+    await new Promise((resolve, reject) => {
+      if (goal === 'search') stopTimer = clock.every(2 * probeTimeoutMs, () => resolve(null));
+      const each = peers.map((one) =>
+        ask(one, this.#isSmall).then(() => isDecided() && resolve(null)),
+      );
+      Promise.all(each).then(resolve, reject);
+    }).finally(() => stopTimer?.());
+
+    const stalls = ({ id }: PeerAddress): number => this.#stalls.get(id) ?? 0;
+    const large = peers
+      .filter((peer) => findings.get(peer)?.result === 'skipped' && stalls(peer) < STALLS_MAX)
+      .sort((a, b) => Number(a.id === replica.lead) - Number(b.id === replica.lead));
+    const [next] = large.toSorted((a, b) => stalls(a) - stalls(b));
+    for (const peer of large.filter((one) => goal === 'verify' || one === next)) {
+      if (isDecided() || !this.#hasReason) break;
+      this.#stalls.set(peer.id, stalls(peer) + 1);
+      findings.delete(peer);
+      await ask(peer, true);
+    }
+    return [...findings.values()];
   }
 
-  /** A difference counts only in `#act`, when it was found twice. `unknown` does not clear it. */
-  #record(finding: Finding): void {
+  /** A difference is recorded only in `#act`. A finding that proves nothing does not clear it. */
+  #record(finding: Finding): Finding {
     const { id, result } = finding;
-    if (result === 'same' || result === 'unreachable') this.#findings.set(id, finding);
-    else if (this.#findings.get(id)?.result !== 'different') {
-      this.#findings.set(id, { ...finding, result: 'unknown' });
+    this.#isSuspected ||= result === 'different';
+    if (result === 'same' || result === 'unreachable' || !this.#differs(id)) {
+      this.#findings.set(id, result === 'different' ? { ...finding, result: 'unknown' } : finding);
     }
     this.#update();
+    return finding;
   }
 
   async #act(findings: readonly Finding[]): Promise<void> {
     const { config, replica, peers, log, probeTimeoutMs } = this.#deps;
+    const different = findings.filter(isDifferent);
+    if (different.length === 0) return;
     const quorum = await opposingQuorum(this.#deps, findings);
     if (replica.stopping.aborted) return;
-    const verdict = verdictOn.difference(config, quorum, replica.guard.isUncompared);
-    const different = findings.filter(isDifferent);
+    const verdict = verdictOn.difference(config, quorum, {
+      isUncompared: replica.guard.isUncompared,
+      hasOlderAuthRules:
+        replica.view().auth.enabled && different.some(({ server }) => hasOlderAuthRules(server)),
+    });
     const differences = different.map(describe);
     if (verdict.action === 'stop') {
       log.warn("this member's data differs from a quorum's", { differences });
       return replica.guard.stop(verdict);
     }
-    const news = different.filter(({ id }) => this.#findings.get(id)?.result !== 'different');
+    const news = different.filter(({ id }) => !this.#differs(id));
     if (news.length > 0 || this.#rounds > PATIENT_ROUNDS) {
       log.error('members have different data', {
         'local-member-id': hexId(replica.memberId),
@@ -221,17 +266,29 @@ export class DataCheck {
     for (const { url } of news) await peers.requestComparison(url, probeTimeoutMs).catch(reasonOf);
   }
 
-  /** Brings the metrics, the log and the marker up to date with the findings. */
+  /** Brings the metrics, the log, the marker and the waiting clients up to date with the findings. */
   #update(): void {
     const { replica, metrics, log } = this.#deps;
     if (replica.stopping.aborted) return;
-    const differing = this.#with('different').length;
-    metrics.differingPeers.set(differing);
-    if (this.#hasReported && differing === 0) {
-      this.#hasReported = false;
-      log.info('no peer that responds has different data any more');
+    if (this.#hasReported) {
+      const differing = this.#with('different').length;
+      metrics.differingPeers.set(differing);
+      this.#hasReported = differing > 0;
+      if (differing === 0) log.info('no peer that responds has different data any more');
     }
-    if (this.#isConfirmed || this.#caughtUpAt === null) return;
+    if (this.#caughtUpAt === null) return;
+    if (!this.#isConfirmed) this.#confirm();
+    const isAtRest = this.#asked.size === 0 && !this.#isSuspected;
+    if (isAtRest && !this.#hasSkipped && !this.#isSmall && !this.#hasReason) this.#noteSkipped();
+    if (this.#admitClients === null) return;
+    const mayTell = this.#with('same', 'unreachable').length < this.#peers().length;
+    if (!this.#isConfirmed && (!isAtRest || (mayTell && this.#rounds < PATIENT_ROUNDS))) return;
+    this.#admitClients();
+    this.#admitClients = null;
+  }
+
+  #confirm(): void {
+    const { replica, metrics, log } = this.#deps;
     const members = replica.view().members.list();
     const same = this.#with('same').map(({ id }) => id);
     const agreeing = members.filter(({ id }) => id === replica.memberId || same.includes(id));
@@ -239,9 +296,21 @@ export class DataCheck {
     this.#isConfirmed = true;
     metrics.uncompared.set(0);
     replica.guard.compared();
-    this.#onConfirmed?.();
     if (same.length === 0) return;
     log.info('this member has the same keys as a quorum', { 'agreeing-peers': same.map(hexId) });
+  }
+
+  #noteSkipped(): void {
+    const { replica, metrics, log } = this.#deps;
+    const skipped = this.#with('skipped').map(({ id }) => hexId(id));
+    if (skipped.length === 0) return;
+    this.#hasSkipped = true;
+    metrics.uncompared.set(0);
+    const options = `--cluster --command-timeout=2m --rev=${replica.view().store.revision}`;
+    log.info('not comparing the keys with Go members, which apply no writes while they hash', {
+      'skipped-peers': skipped,
+      advice: `to compare them at a quiet time, run: etcdctl endpoint hashkv ${options}`,
+    });
   }
 
   #peers(): readonly PeerAddress[] {
@@ -250,39 +319,14 @@ export class DataCheck {
     return [...members.filter(({ id }) => id !== replica.memberId), ...replica.guard.strangers];
   }
 
-  #addPeers(): void {
-    for (const { id } of this.#peers()) if (!this.#findings.has(id)) this.#findings.set(id, null);
+  #differs(id: MemberId): boolean {
+    return this.#findings.get(id)?.result === 'different';
   }
 
-  /** The peers that are still to be compared. A member that joins later compares itself. */
-  #open(): readonly PeerAddress[] {
-    const { members } = this.#deps.replica.view();
-    return this.#peers().filter(({ id }) => {
-      const finding = this.#findings.get(id);
-      const isLater = finding === undefined && this.#isConfirmed && members.get(id) !== null;
-      return this.#isRequested || !(isLater || finding?.result === 'same');
-    });
-  }
-
-  /**
-   * Go's etcd applies nothing while it hashes, and a leader's stall delays the lease calls of all
-   * members. So a Go leader with a large store is asked only if the others cannot confirm the data.
-   */
-  #spares(peer: MemberId): boolean {
-    const { replica } = this.#deps;
-    if (peer !== replica.lead || this.#isRequested || this.#hasReported) return false;
-    const { keyCount, revision, compactRevision } = replica.view().store;
-    if (keyCount + revision - compactRevision < RECORDS_QUICKLY_HASHED) return false;
-    // Only etcd-node checks the terms of proposals.
-    if (replica.peers.checksProposalTerms(peer)) return false;
-    const isUntried = ({ id }: PeerAddress): boolean => id !== peer && !this.#findings.get(id);
-    return this.#isConfirmed || this.#peers().some(isUntried);
-  }
-
-  #with(result: Finding['result']): readonly Finding[] {
+  #with(...results: readonly Finding['result'][]): readonly Finding[] {
     return this.#peers()
       .flatMap(({ id }) => this.#findings.get(id) ?? [])
-      .filter((finding) => finding.result === result);
+      .filter(({ result }) => results.includes(result));
   }
 }
 

@@ -1,14 +1,15 @@
 /**
  * A member's periodic background checks: the cluster version, downgrades, corruption across
- * members, and file descriptors.
+ * members, the peers' permission rules, and file descriptors.
  */
 
 import type { Boundary } from '../base/boundary.ts';
 import { EtcdError, expectEtcdError } from '../base/errors.ts';
+import { orAborted } from '../base/signals.ts';
 import { hexId } from '../base/types.ts';
-import type { ClusterVersion } from '../cluster/cluster-version.ts';
-import { finishDowngrade } from '../cluster/cluster-version.ts';
+import { type ClusterVersion, finishDowngrade } from '../cluster/cluster-version.ts';
 import { CorruptionCheck } from '../cluster/corruption-check.ts';
+import { authRulesCheck } from '../cluster/peer-versions.ts';
 import { Periodic, type Upkeep } from '../cluster/periodic.ts';
 import { AlarmAction, AlarmType } from '../codec/gen/etcdserverpb.ts';
 import type { Settings } from '../config/flags.ts';
@@ -16,6 +17,7 @@ import { gateEnabled } from '../config/kinds.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import type { Log } from '../log/log.ts';
 import { openFiles, openFilesLimit } from '../metrics/process-families.ts';
+import type { RepairMetrics } from '../metrics/repair-families.ts';
 import type { PeerClient } from '../peer/client.ts';
 import { reasonOf } from '../peer/exchange.ts';
 import type { Replica } from '../replica/replica.ts';
@@ -25,7 +27,8 @@ interface MonitorsDeps {
   readonly config: Settings;
   readonly log: Log;
   readonly replica: Replica;
-  readonly peers: Pick<PeerClient, 'hashKv'>;
+  readonly peers: Pick<PeerClient, 'hashKv' | 'version'>;
+  readonly metrics: Pick<RepairMetrics, 'olderAuthPeers'>;
   readonly requestTimeoutMs: number;
   readonly clusterVersion: ClusterVersion;
   readonly boundary: Boundary;
@@ -38,6 +41,8 @@ export interface Monitors {
   /** Stops the checks, and waits until none is using the member's data. */
   close(): Promise<void>;
 }
+
+const AUTH_RULES_CHECK_MS = 500;
 
 export function createMonitors(deps: MonitorsDeps): Monitors {
   const { config, log, replica, clusterVersion } = deps;
@@ -54,7 +59,14 @@ export function createMonitors(deps: MonitorsDeps): Monitors {
   };
   const checksCompactions = gateEnabled(config.featureGates, 'CompactHashCheck');
   const files = (): void => checkFileDescriptors({ used: openFiles, limit: openFilesLimit }, log);
+  const countOlderPeers = authRulesCheck(replica, deps.peers, log);
   const tasks = {
+    'permission rules': new Periodic({
+      intervalMs: AUTH_RULES_CHECK_MS,
+      run: async (signal) => {
+        deps.metrics.olderAuthPeers.set(await orAborted(countOlderPeers(), signal));
+      },
+    }),
     'file descriptors': new Periodic({
       intervalMs: FD_CHECK_INTERVAL_MS,
       run: async () => files(),

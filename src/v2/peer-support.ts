@@ -1,6 +1,7 @@
 /** Which members keep the v2 store, as they last reported on their peer `/version` endpoint. */
 
 import type { MemberId } from '../base/types.ts';
+import { fetchVersions } from '../cluster/peer-versions.ts';
 import type { PeerRequests } from '../peer/client.ts';
 import type { PeerAddress } from '../raft/peers.ts';
 import type { Replica } from '../replica/replica.ts';
@@ -53,16 +54,15 @@ export class PeerSupport {
     return this.#refreshing;
   }
 
-  async #ask({ id, peerUrls }: PeerAddress): Promise<Support> {
-    for (const url of peerUrls) {
-      const response = await this.#peers.version(url, TIMEOUT_MS).catch(() => null);
-      if (response === null) continue;
+  async #ask(peer: PeerAddress): Promise<Support> {
+    const response = await fetchVersions(this.#peers, peer, TIMEOUT_MS);
+    if (typeof response !== 'string') {
       const { server, v2Store } = response;
       if (v2Store === 'data' || v2Store === 'empty' || v2Store === 'incomplete') return v2Store;
       return lacksV2(server) ? 'none' : 'go';
     }
     // An unreachable member is still the same program, but its store may not be empty any more.
-    const last = this.of(id);
+    const last = this.of(peer.id);
     return last === 'empty' ? 'unknown' : last;
   }
 

@@ -95,7 +95,9 @@ export function peerCalls(routes: Routes, from: number, proc: SimProcess): PeerR
     version: (url, ms) =>
       within(url, ms, async (api) => {
         const { etcdserver: server, etcdcluster: cluster } = JSON.parse(api.version());
-        return { server, cluster, jointChanges: true, v2Store: api.v2Store?.() };
+        // Without its member ID, a peer port looks like that of Go's etcd.
+        const jointChanges = api.memberId !== undefined;
+        return { server, cluster, jointChanges, v2Store: api.v2Store?.() };
       }),
     downgradeEnabled: (url, ms) => within(url, ms, (api) => api.downgradeEnabled()),
     hashKv: (url, revision, _clusterId, ms) =>

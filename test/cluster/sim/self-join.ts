@@ -28,7 +28,8 @@ export function selfJoinOf(
         .members.list()
         .find(({ peerUrls }) => peerUrls.includes(peerUrl));
       if (replica === undefined || wanted === undefined || !isConnected(other)) continue;
-      joiner.called({ clusterId: replica.clusterId, from: replica.memberId, to: wanted.id });
+      const { clusterId, memberId: from } = replica;
+      joiner.called({ clusterId, from, to: wanted.id, peerUrls: [other.peerUrl] });
     }
   };
   return {

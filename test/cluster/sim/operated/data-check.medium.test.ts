@@ -3,46 +3,14 @@
 import { describe, expect, it, vi } from 'vitest';
 import { must } from '../../../../src/base/assert.ts';
 import { deleteRequest } from '../../../../src/client/txn.ts';
-import type { Settings } from '../../../../src/config/flags.ts';
 import type { Machine } from '../../../../src/kit/simulation/machine.ts';
 import { LOCAL_CALLER } from '../../../../src/server/calls/access.ts';
 import { restore, save } from './backups.ts';
-import { checkNoAlarm, checkSameData, checkServing, IS_ODD, read, saysSo } from './checks.ts';
+import { checkNoAlarm, checkSameData, checkServing, read, saysSo } from './checks.ts';
+import { apiOf, CONFIRMED, files, LONG_LOG, restoreAlone, running, stopped } from './compared.ts';
 import { MISTAKES, STARTS } from './mistakes.ts';
 import { foundTogether, grow, PROCEDURES, whenServing } from './procedures.ts';
 import { Site } from './site.ts';
-
-/** No snapshot replaces the wrong data by chance. */
-const LONG_LOG = { snapshotCount: 10_000, snapshotCatchupEntries: 5000 };
-
-async function running(found = foundTogether, size = 3, settings: Partial<Settings> = {}) {
-  const site = new Site(1, { ...LONG_LOG, ...settings });
-  const info = vi.fn();
-  Object.assign(site, { log: { ...site.log, info } });
-  await found(site, size);
-  const [a, b, c] = site.members as [Machine, Machine, Machine];
-  await site.write(a, 20);
-  await site.until(2000);
-  info.mockClear();
-  const hasLogged = (text: string) => info.mock.calls.some(([line]) => line.includes(text));
-  return { site, a, b, c, hasLogged };
-}
-
-const CONFIRMED = 'has the same keys as a quorum';
-const stopped = ({ complaints }: Site) => [
-  ...new Set(complaints.filter(({ text }) => IS_ODD.test(text)).map(({ machine }) => machine.name)),
-];
-const files = ({ disk }: Machine) => disk.list('data/member');
-const apiOf = (site: Site, { peerUrl }: Machine) =>
-  must(site.peerPorts.get(peerUrl), 'it runs').api;
-
-/** Leaves `machine` restored and stopped, under a leader that expects nothing of its log. */
-async function restoreAlone(site: Site, machine: Machine): Promise<void> {
-  const backup = must(await save(site, machine), 'it serves');
-  await site.empty(machine);
-  await restore(site, machine, backup);
-  await STARTS['after an election'](site, []);
-}
 
 /** Restores each member from a backup that has `writes` more keys than the one before. */
 async function restoreApart(site: Site, writes: readonly number[]): Promise<void> {
@@ -251,20 +219,6 @@ describe('an ordinary restart', () => {
     );
     expect(await site.until(300_000, () => hasLogged(CONFIRMED))).toBe(true);
     checkNoAlarm(site);
-  });
-
-  it.each([true, false])('spares a large Go leader if the follower runs (%s)', async (runs) => {
-    const { site, a, b, c, hasLogged } = await running();
-    site.network.checksProposalTerms = () => false;
-    await PROCEDURES['move the leader'](site, b);
-    const asked = vi.spyOn(apiOf(site, b), 'hashKv');
-    await PROCEDURES['restart one'](site, a);
-    await whenServing(site);
-    const { store } = must(a.running, 'it runs').replica.view();
-    vi.spyOn(store, 'keyCount', 'get').mockReturnValue(1_000_000);
-    if (!runs) await site.stop(c);
-    await site.until(10_000);
-    expect([hasLogged(CONFIRMED), asked.mock.calls.length]).toEqual([true, runs ? 0 : 1]);
   });
 
   it('serves as a late founder, although one peer hangs and the other must be asked again', async () => {

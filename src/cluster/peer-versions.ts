@@ -1,0 +1,72 @@
+/**
+ * Which programs the other members run, and the warning about those that authorize differently.
+ *
+ * Every member checks the permissions of a write again when it applies the entry. Patch releases of
+ * etcd have tightened those rules, and this server applies the newest. Beside an older release, one
+ * side can therefore apply a write that the other refuses. The log does not say whose rules hold.
+ */
+
+import { hexId, type MemberId } from '../base/types.ts';
+import { parseVersion } from '../base/version.ts';
+import type { Log } from '../log/log.ts';
+import type { PeerRequests, PeerVersions } from '../peer/client.ts';
+import { reasonOf } from '../peer/exchange.ts';
+import type { PeerAddress } from '../raft/peers.ts';
+import type { Replica } from '../replica/replica.ts';
+
+/** For each minor version of etcd 3, the first patch release with the permission rules of 3.7. */
+const SAME_RULES_SINCE: Readonly<Record<number, number>> = { 4: 44, 5: 30, 6: 11 };
+const TIMEOUT_MS = 2000;
+
+/** Asks the member at each of its peer URLs in turn. A text says why the last one failed. */
+export async function fetchVersions(
+  peers: Pick<PeerRequests, 'version'>,
+  { peerUrls }: Pick<PeerAddress, 'peerUrls'>,
+  timeoutMs: number,
+): Promise<PeerVersions | string> {
+  let response: PeerVersions | string = 'no peer URL';
+  for (const url of peerUrls) {
+    response = await peers.version(url, timeoutMs).catch(reasonOf);
+    if (typeof response !== 'string') break;
+  }
+  return response;
+}
+
+export function hasOlderAuthRules(server: string): boolean {
+  const version = parseVersion(server);
+  if (version?.major !== 3 || version.minor >= 7) return false;
+  return version.patch < (SAME_RULES_SINCE[version.minor] ?? Number.POSITIVE_INFINITY);
+}
+
+/**
+ * Returns a task that warns of peers with older permission rules while authentication is on, and
+ * resolves with their number. It asks a peer once for each connection, since an upgrade ends that.
+ */
+export function authRulesCheck(
+  replica: Pick<Replica, 'view' | 'peers'>,
+  peers: Pick<PeerRequests, 'version'>,
+  log: Pick<Log, 'warn'>,
+): () => Promise<number> {
+  const known = new Map<MemberId, { readonly sinceMs: number; readonly server: string }>();
+  const ask = async (peer: PeerAddress): Promise<void> => {
+    const sinceMs = replica.peers.activeSinceMs(peer.id);
+    const before = known.get(peer.id);
+    if (sinceMs === null || sinceMs === before?.sinceMs) return;
+    const versions = await fetchVersions(peers, peer, TIMEOUT_MS);
+    if (typeof versions === 'string') return;
+    const { server } = versions;
+    known.set(peer.id, { sinceMs, server });
+    if (server === before?.server || !hasOlderAuthRules(server)) return;
+    log.warn('a member has older permission rules, so a write may be applied on one side only', {
+      'remote-member-id': hexId(peer.id),
+      'remote-member-version': server,
+      advice: 'upgrade it to 3.4.44, 3.5.30, 3.6.11 or later, or do not mix it with etcd-node',
+    });
+  };
+  return async () => {
+    const { auth, members } = replica.view();
+    for (const id of known.keys()) if (!auth.enabled || members.get(id) === null) known.delete(id);
+    if (auth.enabled) await Promise.all(members.list().map(ask));
+    return [...known.values()].filter(({ server }) => hasOlderAuthRules(server)).length;
+  };
+}
