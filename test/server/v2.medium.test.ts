@@ -2,9 +2,11 @@
 // test/cluster/v2.cluster.test.ts compares its responses with etcd 3.4.
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { Agent } from 'node:http';
+import { connect } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
+import { text as readText } from 'node:stream/consumers';
 import { expect, it, onTestFinished } from 'vitest';
 import { execute } from '../../src/cli/commands/command-line.ts';
 import { etcdutl } from '../../src/cli/etcdutl/commands.ts';
@@ -221,4 +223,44 @@ it('times out without a quorum, and carries a long poll across a snapshot', asyn
   await expect.poll(metrics).toMatch(/^etcd_network_snapshot_receive_success\{.*\} [1-9]/m);
   const all = 'GET /keys?sorted=true&quorum=true';
   expect(await json(follower, all)).toEqual(await json(leader, all));
+});
+
+it.each([
+  ['PUT /keys/late?value=v&ttl=60', undefined, 'GET /keys/late'],
+  ['PUT /auth/roles/late', { role: 'late' }, 'GET /auth/roles/late'],
+  ['POST /members', { peerURLs: ['http://127.0.0.1:1'] }, 'GET /members'],
+])('%s waits for a leader only as long as its client does', async (line, body, read) => {
+  async function hasEffect(isAbandoned: boolean): Promise<boolean> {
+    await using cluster = await startCluster(3, { ...V2, strictReconfigCheck: false });
+    const leader = await cluster.leader();
+    const [cut = '', other = ''] = cluster.names.filter((name) => name !== leader.name);
+    const follower = cluster.member(cut);
+    await send(follower, 'PUT /keys/first?value=v');
+    const before = (await send(leader, read)).text;
+    cluster.partition([cut], [leader.name, other]);
+    await cluster.advance('3s');
+    const agent = new Agent();
+    const response = send(follower, line, { body, agent }).catch(() => null);
+    // Each of these round trips begins after the step before it, and so lets the member see that.
+    const roundTrip = () => send(follower, 'GET /keys/first');
+    for (const _ of [1, 2]) await roundTrip();
+    if (isAbandoned) agent.destroy();
+    await roundTrip();
+    await cluster.advance('1s');
+    cluster.heal();
+    await cluster.advance('3s');
+    await response;
+    await send(follower, 'GET /keys/first?quorum=true');
+    const after = await send(leader, read);
+    return after.status === 200 && after.text !== before;
+  }
+  expect([await hasEffect(false), await hasEffect(true)]).toEqual([true, false]);
+});
+
+it('applies the write of a client that closes its side of the connection after it', async () => {
+  await using etcd = await startEtcd(V2);
+  const { hostname, port } = new URL(urlOf(etcd));
+  const socket = connect(Number(port), hostname);
+  socket.end('PUT /v2/keys/k?value=v HTTP/1.1\r\nHost: localhost\r\n\r\n');
+  expect(await readText(socket)).toContain('201 Created');
 });

@@ -53,10 +53,11 @@ export function createV2Api(context: Context): V2Api {
         const body =
           method === 'PUT' || method === 'POST' ? await bodyOf(context, exchange) : NO_BODY;
         const [rest, query] = [path.replace(prefix, ''), url.slice(rawPath.length + 1)];
+        const isAbandoned = watchClient(context, exchange);
         await handle({
           ...{ request, response, client, account, common, method, rest, query, body },
           get cancelled() {
-            return client.destroyed || response.destroyed;
+            return isAbandoned();
           },
         });
       } catch (error) {
@@ -64,6 +65,20 @@ export function createV2Api(context: Context): V2Api {
       }
     },
   };
+}
+
+/**
+ * Returns a test of whether the client has given up. One that has only closed its side of the
+ * connection may still read the response, so that counts only for a request that has had to wait.
+ */
+function watchClient({ clock, config }: Context, { client, response }: Exchange): () => boolean {
+  const patientUntilMs = clock.monotonic() + config.electionTimeout / 2;
+  let isHalfClosed = false;
+  client.whenHalfClosed(() => {
+    isHalfClosed = true;
+  });
+  return () =>
+    response.destroyed || client.destroyed || (isHalfClosed && clock.monotonic() > patientUntilMs);
 }
 
 function routesOf(context: Context, polls: LongPolls): readonly Route[] {
