@@ -2,6 +2,7 @@
 
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
+import { rename } from 'node:fs/promises';
 import { promisify } from 'node:util';
 import { describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
@@ -102,6 +103,63 @@ it.each(['at once', 'before the others', 'after a replacement'])(
       await expectStop(cluster, founder, 'founded the cluster again');
     }),
 );
+
+describe('a lone founder with --ext-join-may-found, after an outage', () => {
+  const start = (founder: Member) =>
+    founder.launch(founder.entry, 'new', [`--ext-join=${founder.url}`, '--ext-join-may-found']);
+
+  /** Grows a cluster from the founder, and stops it. */
+  async function grown(cluster: Cluster) {
+    const founder = await cluster.newMember(tested);
+    cluster.members.push(founder);
+    start(founder);
+    await founder.ready();
+    const go = await cluster.join(must(others.at(-1), 'there is an etcd'), false);
+    const ours = await cluster.join(tested, false);
+    await put(founder, 'old');
+    await cluster.agree();
+    const backup = await save(cluster, founder);
+    await Promise.all(cluster.members.map((member) => member.kill()));
+    return { founder, go, ours, backup };
+  }
+
+  it('only warns of one old member, and stops for good when a quorum calls', () =>
+    withCluster({ ctl, flags: ['--strict-reconfig-check=false'] }, async (cluster) => {
+      const { founder, go, ours } = await grown(cluster);
+      await founder.wipe();
+      start(founder);
+      await founder.ready();
+      cluster.launch(go);
+      await expect.poll(() => founder.log, { timeout: 30_000 }).toContain('of another cluster');
+      await put(founder, 'new');
+      await cluster.restart(ours);
+      expect(await founder.ended(30_000)).toMatchObject({ code: 1 });
+      expect(founder.log).toContain('founded a second cluster');
+      start(founder);
+      expect(await founder.ended()).toMatchObject({ code: 1 });
+      expect(founder.log).toContain(IS_ODD);
+      expect(founder.log).not.toContain('now serving peer');
+
+      await rename(founder.dataDir, `${founder.dataDir}.old`);
+      founder.launch(founder.entry, 'new', [`--ext-join=${go.url}`]);
+      await founder.ready();
+      await cluster.agree();
+    }));
+
+  it('keeps serving a backup that was restored as a new cluster', () =>
+    withCluster({ ctl, flags: ['--strict-reconfig-check=false'] }, async (cluster) => {
+      const { founder, go, ours, backup } = await grown(cluster);
+      cluster.members.splice(1);
+      await cluster.restore(founder, backup, ETCDUTL);
+      for (const member of [go, ours]) cluster.launch(member);
+      await Promise.all([go.ready(), ours.ready()]);
+      start(founder);
+      // Each caller dials ten times a second, so this takes several of the founder's checks.
+      const refusals = () => founder.log.split('request cluster ID mismatch').length;
+      await expect.poll(refusals, { timeout: 30_000 }).toBeGreaterThan(100);
+      await put(founder, 'new');
+    }));
+});
 
 it('members that are restored from different backups say so', () =>
   withCluster({ ctl }, async (cluster) => {

@@ -340,6 +340,18 @@ describe('a member with --ext-join', () => {
       expect(existsSync(walOf(copy))).toBe(false);
     }));
 
+  it('is not promoted by the leader while the voters cannot dial it', () =>
+    withCluster({ ctl, flags: ['--ext-auto-promote-learners'] }, async (cluster) => {
+      const voters = [...(await foundThree(cluster))];
+      const [joiner, absent] = [await cluster.newMember(tested), await cluster.newMember(tested)];
+      const hosts = [...voters, joiner].map(({ host }) => host);
+      await cluster.network.cutBothWays([absent.host], hosts);
+      launch(cluster, joiner, [`--initial-advertise-peer-urls=${absent.peerUrl}`]);
+      await logs(joiner, 'do not reach this process');
+      // The leader promotes only a learner that has published its name.
+      expect((await listed(cluster))[0]?.slice(1)).toEqual(['', 'true']);
+    }));
+
   it('gets in although it is killed after each step', () =>
     withCluster({ ctl }, async (cluster) => {
       const [, , member] = await foundThree(cluster);
