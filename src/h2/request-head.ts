@@ -211,7 +211,8 @@ function contentSubtype(type: string): string | null {
   return type.slice(CONTENT_TYPE.length + 1);
 }
 
-const TIMEOUT_UNITS: Readonly<Record<string, number>> = {
+/** The milliseconds in each unit of a gRPC timeout. */
+export const TIMEOUT_UNITS: Readonly<Record<string, number>> = {
   H: 3_600_000,
   M: 60_000,
   S: 1000,

@@ -107,10 +107,6 @@ export class SimulatedCluster implements Environment {
     return must(this.#faults.get(machine), 'the machine is of this cluster');
   }
 
-  machineAt(url: string): Machine | null {
-    return this.machines.find(({ peerUrl }) => peerUrl === url) ?? null;
-  }
-
   /** How late a timer fires. There is always jitter: coinciding timers cost two events each. */
   timerLateMs(): number {
     const { random, lateMsMax } = this.plan;

@@ -2,6 +2,7 @@
 
 import { Code, EtcdError } from '../../base/errors.ts';
 import type { Stop } from '../../base/ports.ts';
+import { TIMEOUT_UNITS } from '../../h2/request-head.ts';
 import type { Caller } from '../calls/access.ts';
 import type { Exchange, HttpClient, HttpRequest } from './http-exchange.ts';
 
@@ -95,20 +96,12 @@ function prefixedName(name: string): string {
   return prefixed;
 }
 
-const UNITS_MS: Readonly<Record<string, number>> = {
-  H: 3_600_000,
-  M: 60_000,
-  S: 1000,
-  m: 1,
-  u: 1e-3,
-  n: 1e-6,
-};
 /** Parses `Grpc-Timeout`. Returns `null`, meaning no deadline, if it is absent or 0. */
 export function grpcTimeoutMs({ headers }: RequestHead): number | null | EtcdError {
   const text = headers['grpc-timeout'];
   if (text === undefined || text === '') return null;
   const match = /^([+-]?\d+)([HMSmun])$/.exec(String(text));
-  const unit = UNITS_MS[match?.[2] ?? ''];
+  const unit = TIMEOUT_UNITS[match?.[2] ?? ''];
   if (match === null || unit === undefined) {
     return new EtcdError(Code.INVALID_ARGUMENT, `invalid grpc-timeout: ${String(text)}`);
   }

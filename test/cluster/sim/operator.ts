@@ -63,7 +63,10 @@ export class Operator {
     const { removed } = this.#cluster.judge;
     const members = replica.view().members.list();
     const machineOf = ({ peerUrls: [url = ''] }: Member): Machine =>
-      must(this.#cluster.machineAt(url), 'a member has a machine');
+      must(
+        this.#cluster.machines.find(({ peerUrl }) => peerUrl === url),
+        'a member has a machine',
+      );
     const initialCluster = initialClusterOf(members.map(machineOf));
     const flags = { initialClusterState: 'existing', initialCluster } as const;
     for (const member of members) {
