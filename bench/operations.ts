@@ -181,11 +181,10 @@ const takeOver: Row = {
 /** Longer than the pause before a comparison and its hashes together. */
 const COMPARED_MS = 4000;
 
-const compared = (name: string, peers: 'own' | 'etcd'): Row => ({
-  name,
+const compared: Row = {
+  name: 'compared',
   group: 'other',
-  title: (scale) =>
-    `a follower of three with ${keysOf(scaled(MILLION, scale))}${peers === 'etcd' ? ', beside etcd' : ''}`,
+  title: (scale) => `a follower of three with ${keysOf(scaled(MILLION, scale))}`,
   lines: [
     { figure: 'restartMs', what: 'restart after SIGKILL to first write, ms' },
     { figure: 'usualP99', what: "p99 of the leader's puts, one every 2 ms, before it, ms" },
@@ -193,8 +192,7 @@ const compared = (name: string, peers: 'own' | 'etcd'): Row => ({
     { figure: 'peerP99', what: 'the same at the other follower, ms' },
   ],
   async measure({ cluster, side, scale }) {
-    const others = peers === 'etcd' ? await otherSide('etcd', '') : side;
-    const first = await cluster.start(3, [], [others, others]);
+    const first = await cluster.start(3);
     const [leader = first, peer = first, follower = first] = cluster.members;
     const { header } = await leader.connection.call(unaryMethods.status, {});
     if (header !== null)
@@ -214,7 +212,7 @@ const compared = (name: string, peers: 'own' | 'etcd'): Row => ({
     check('comparisons', comparisons(), 2 * atFounding);
     return { restartMs, usualP99, p99: atLeader, peerP99 };
   },
-});
+};
 
 export const OPERATIONS: readonly Row[] = [
   start,
@@ -223,6 +221,5 @@ export const OPERATIONS: readonly Row[] = [
   backup,
   etcdctl,
   takeOver,
-  compared('compared', 'own'),
-  compared('compared-mixed', 'etcd'),
+  compared,
 ];

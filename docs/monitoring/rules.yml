@@ -59,6 +59,13 @@ groups:
         annotations:
           summary: "No quorum has confirmed the keys of {{ $labels.instance }} since it started"
           action: Its log gives the reason. Check that it can reach the peer URLs of the others.
+      - alert: EtcdOlderPermissionRules
+        expr: etcd_ext_auth_older_peers{job=~".*etcd.*"} > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} peers of {{ $labels.instance }} authorize writes by older rules"
+          action: A write may be applied on one side only. Upgrade them to 3.4.44, 3.5.30 or 3.6.11.
       - alert: EtcdStorageDamaged
         expr: etcd_ext_storage_damaged{job=~".*etcd.*"} == 1
         for: 5m

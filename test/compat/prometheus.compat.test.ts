@@ -280,6 +280,7 @@ describe.runIf(prometheus !== undefined)('Prometheus', () => {
   it.each([
     ['EtcdMembersHaveDifferentData', 'etcd_ext_data_differing_peers'],
     ['EtcdDataNotCompared', 'etcd_ext_data_uncompared'],
+    ['EtcdOlderPermissionRules', 'etcd_ext_auth_older_peers'],
   ])('raises %s only while it lasts', async (alert, metric) => {
     expect(await query(metric)).toEqual(['0', '0', '0']);
     const test = {
