@@ -1,5 +1,13 @@
 /** The released commits, oldest first. */
-export const RELEASES: readonly ['bc62f5b', '50064bc', 'eefdbee', '6dedf14', '475e55d', '91097d9b'];
+export const RELEASES: readonly [
+  'bc62f5b',
+  '50064bc',
+  'eefdbee',
+  '6dedf14',
+  '475e55d',
+  '91097d9b',
+  'd14580e0',
+];
 export const NEWEST_RELEASE: (typeof RELEASES)[number];
 /**
  * The directory of a commit's checkout with its node_modules and dist; do not write to it. The

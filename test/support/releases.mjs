@@ -8,7 +8,15 @@ import { cached } from './cache.mjs';
 const run = promisify(execFile);
 const ROOT = join(import.meta.dirname, '../..');
 
-export const RELEASES = ['bc62f5b', '50064bc', 'eefdbee', '6dedf14', '475e55d', '91097d9b'];
+export const RELEASES = [
+  'bc62f5b',
+  '50064bc',
+  'eefdbee',
+  '6dedf14',
+  '475e55d',
+  '91097d9b',
+  'd14580e0',
+];
 export const NEWEST_RELEASE = RELEASES.at(-1);
 
 /** @param {string} commit */

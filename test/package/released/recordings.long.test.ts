@@ -49,6 +49,7 @@ const COMMANDS = {
   '6dedf14': [FOURTH, 450],
   '475e55d': [FOURTH, 450],
   '91097d9b': [FOURTH, 450],
+  d14580e0: [FOURTH, 450],
 } as const;
 
 const union = (a: readonly string[] | undefined, b: readonly string[]) => [

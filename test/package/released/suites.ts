@@ -69,6 +69,7 @@ export const SUITES = {
   '6dedf14': { files: FOURTH, tests: 404, programs: 4 },
   '475e55d': { files: FIFTH, tests: 535, programs: 11 },
   '91097d9b': { files: SIXTH, tests: 659, programs: 15 },
+  d14580e0: { files: SIXTH, tests: 662, programs: 15 },
 };
 
 /** Runs the release's files and the examples that are tests. */
