@@ -43,6 +43,12 @@ export function compareMinor(a: Version, b: Version): number {
   return a.major - b.major || a.minor - b.minor;
 }
 
+/** Whether Go's etcd of this version has dropped the v2 store. */
+export function lacksV2(version: string): boolean {
+  const parsed = parseVersion(version);
+  return parsed !== null && compareMinor(parsed, { major: 3, minor: 6, patch: 0 }) >= 0;
+}
+
 /** Formats a cluster version. As in etcd, its patch number is always 0. */
 export function clusterVersionText({ major, minor }: Version): string {
   return `${major}.${minor}.0`;

@@ -1,11 +1,11 @@
 /** Which members keep the v2 store, as they last reported on their peer `/version` endpoint. */
 
 import type { MemberId } from '../base/types.ts';
+import { lacksV2 } from '../base/version.ts';
 import { fetchVersions } from '../cluster/peer-versions.ts';
 import type { PeerRequests } from '../peer/client.ts';
 import type { PeerAddress } from '../raft/peers.ts';
 import type { Replica } from '../replica/replica.ts';
-import { lacksV2 } from './store/snapshot.ts';
 import type { Store } from './store/store.ts';
 
 /** What a member of this implementation reports about its store. */

@@ -8,7 +8,7 @@ import { EtcdError, errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import type { Cancellable, Clock } from '../base/ports.ts';
 import { hexId, type MemberId } from '../base/types.ts';
-import { MIN_CLUSTER_VERSION } from '../base/version.ts';
+import { lacksV2, MIN_CLUSTER_VERSION } from '../base/version.ts';
 import { EMPTY_V2_REQUEST, encodeV2Request, type V2Request } from '../codec/v2-request.ts';
 import type { PeerRequests } from '../peer/client.ts';
 import type { Replica } from '../replica/replica.ts';
@@ -16,7 +16,6 @@ import { v2Limits } from './limits.ts';
 import { PeerSupport } from './peer-support.ts';
 import { KeyError } from './store/errors.ts';
 import { type KeyEvent, NS_PER_MS, parentOf } from './store/node.ts';
-import { lacksV2 } from './store/snapshot.ts';
 import { type Outcome, Store } from './store/store.ts';
 import { sizeOf } from './store/tree.ts';
 

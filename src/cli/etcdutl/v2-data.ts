@@ -2,13 +2,13 @@
 
 import { clusterVersionRow } from '../../base/buckets.ts';
 import type { Engine } from '../../base/ports.ts';
+import { lacksV2 } from '../../base/version.ts';
 import { systemClock, yieldToLoop } from '../../platform/clock.ts';
 import type { Entry } from '../../raft/messages.ts';
 import { decodeCommand, storesV2Data } from '../../replica/entry.ts';
 import { storedPosition, storedText } from '../../replica/position.ts';
 import { RowTable } from '../../storage/rows.ts';
 import { v2Backend } from '../../v2/backend.ts';
-import { lacksV2 } from '../../v2/store/snapshot.ts';
 
 /** Returns why etcd could not serve it, or `null`. The WAL's `entries` may be unapplied. */
 export async function v2Problem(engine: Engine, entries: readonly Entry[]): Promise<string | null> {

@@ -6,7 +6,7 @@
  */
 
 import type { Steps } from '../../base/steps.ts';
-import { compareMinor, parseVersion } from '../../base/version.ts';
+import { lacksV2 } from '../../base/version.ts';
 import type { Snapshot } from '../../raft/messages.ts';
 import { clusterDirectory, type Membership, membershipStoreJson } from '../../replica/members.ts';
 import { v2Limits } from '../limits.ts';
@@ -37,12 +37,6 @@ interface SavedHistory {
 }
 
 type SavedEvent = KeyEvent & { readonly refresh?: boolean };
-
-/** Whether Go's etcd of this version has dropped the v2 store. */
-export function lacksV2(version: string): boolean {
-  const parsed = parseVersion(version);
-  return parsed !== null && compareMinor(parsed, { major: 3, minor: 6, patch: 0 }) >= 0;
-}
 
 /** Yields the JSON text in small parts. An incomplete store saves the members only. */
 export function* snapshotText(contents: Contents, members: Membership): Generator<string> {
