@@ -15,7 +15,7 @@ import type { Rows } from '../base/ports.ts';
 import { reached } from '../base/rare-states.ts';
 import { type ClusterId, hexId, type MemberId } from '../base/types.ts';
 import { goJson } from '../go-forms/json-text.ts';
-import type { ConfChange } from '../raft/messages.ts';
+import type { ConfChange, ConfState } from '../raft/messages.ts';
 
 export interface Member {
   readonly id: MemberId;
@@ -167,6 +167,22 @@ export class Members {
     for (const id of removedIds) this.#markRemoved(id);
   }
 
+  /**
+   * Replaces the table with a snapshot's members. Raft's configuration decides which are learners:
+   * older etcd releases clear that flag when a learner is updated, or keep it after a promotion.
+   * A known name stays if the snapshot has none, as for an initial member that has never started.
+   */
+  adopt({ members, removed }: StoredMembers, { voters, learners, learnersNext }: ConfState): void {
+    const learnerIds = new Set([...learners, ...learnersNext]);
+    const adopted = members.map(({ id, name, isLearner, ...urls }) => ({
+      id,
+      name: name || (this.get(id)?.name ?? ''),
+      isLearner: learnerIds.has(id) || (isLearner && !voters.includes(id)),
+      ...urls,
+    }));
+    this.replace(adopted, removed);
+  }
+
   get(id: MemberId): Member | null {
     return this.#members.get(id) ?? null;
   }
@@ -278,6 +294,7 @@ export interface Membership {
   readonly clusterVersion: string;
 }
 
+type StoredMembers = Omit<Membership, 'clusterVersion'>;
 type Node = ReturnType<typeof dir> | ReturnType<typeof file>;
 
 /** Builds directory `/0` of the v2 store, which holds the members and the cluster version. */
@@ -303,8 +320,8 @@ export function membershipStoreJson(membership: Membership): Uint8Array {
 }
 
 /** Parses the v2 store JSON of etcd or `membershipStoreJson`. Throws on malformed JSON or IDs. */
-export function parseMembershipStore(json: Uint8Array): Omit<Membership, 'clusterVersion'> {
-  const { Root } = JSON.parse(Buffer.from(json).toString('utf8')) as { Root?: StoredNode };
+export function parseMembershipStore(json: Uint8Array): StoredMembers {
+  const { Root } = JSON.parse(Buffer.from(json).toString('utf8') || '{}') as { Root?: StoredNode };
   const cluster = childrenOf(childrenOf(Root).get('0'));
   const members: Member[] = [];
   for (const [name, node] of childrenOf(cluster.get('members'))) {

@@ -560,6 +560,19 @@ it('takes members from the v2 store if the file has those of another cluster', a
   expect([...table.removed()]).toEqual([9n]);
 });
 
+it('takes URLs and names from the v2 store, because the file of etcd 3.5 may lack them', async () => {
+  const asAdded = member(1n, { name: '', peerUrls: ['http://old:2380'], clientUrls: [] });
+  const neverStarted = member(2n, { clientUrls: [] });
+  const rows = await rowsWith([asAdded, neverStarted], []);
+  const data = membershipStoreJson({
+    members: [member(1n), { ...neverStarted, name: '' }],
+    removed: new Set(),
+    clusterVersion: '3.5.0',
+  });
+  await reconcileMembers(rows, snapshotOf([1n, 2n], [], data));
+  expect((await Members.view(rows)).list()).toEqual([member(1n), neverStarted]);
+});
+
 it('rejects a snapshot whose file and v2 store both have the wrong members', async () => {
   const rows = await rowsWith([member(7n)], []);
   const data = membershipStoreJson({

@@ -347,35 +347,24 @@ function checkPosition(get: GetRow, { index, term }: SnapshotMetadata): void {
 }
 
 /**
- * Makes a received snapshot's member table match the Raft configuration in its metadata. A file
- * from etcd 3.4 may list members from before a restore, in which case the members come from the v2
- * store JSON in `data`. Up to 3.5, the file may also list a promoted member as a learner.
+ * Makes a received snapshot's member table match the Raft configuration in its metadata. The v2
+ * store JSON in `data` takes precedence over the file. A file from etcd 3.4 may list members from
+ * before a restore, and one from 3.5 may lack every change to a member since it was added.
  *
  * Throws if neither the file nor `data` has exactly the members of the configuration.
  */
 export async function reconcileMembers(
   rows: StagedRows,
-  { metadata, data }: Snapshot,
+  { metadata: { confState }, data }: Snapshot,
 ): Promise<void> {
   const table = await Members.open(rows, { learnersMax: 0 });
-  const learners = new Set([...metadata.confState.learners, ...metadata.confState.learnersNext]);
-  const ids = new Set([...metadata.confState.voters, ...learners]);
-  const asConfigured = (member: Member): Member => ({
-    ...member,
-    isLearner: learners.has(member.id),
-  });
-  if (hasExactly(table.list(), ids)) {
-    const members = table.list();
-    if (members.every(({ id, isLearner }) => isLearner === learners.has(id))) return;
-    table.replace(members.map(asConfigured), table.removed());
-    return;
+  const ids = new Set([...confState.voters, ...confState.learners, ...confState.learnersNext]);
+  const inFile = { members: table.list(), removed: table.removed() };
+  const found = [parseMembershipStore(data), inFile].find((one) => hasExactly(one.members, ids));
+  if (found === undefined) {
+    throw new Error(`its members are ${namesOf(inFile.members)}, but Raft expects ${namesIn(ids)}`);
   }
-  const v2Membership = data.length === 0 ? null : parseMembershipStore(data);
-  if (v2Membership === null || !hasExactly(v2Membership.members, ids)) {
-    const found = namesOf(table.list());
-    throw new Error(`its members are ${found}, but Raft expects ${namesIn(ids)}`);
-  }
-  table.replace(v2Membership.members.map(asConfigured), v2Membership.removed);
+  table.adopt(found, confState);
 }
 
 function hasExactly(members: readonly Member[], ids: ReadonlySet<MemberId>): boolean {
