@@ -38,7 +38,7 @@ import { configFromOptions } from '../config/options.ts';
 import { readOptions } from '../mvcc/range.ts';
 import { MemoryDisk } from '../platform/memory-disk.ts';
 import { EMPTY_CONF_STATE } from '../raft/membership.ts';
-import type { Entry } from '../raft/messages.ts';
+import type { Entry, SnapshotMetadata } from '../raft/messages.ts';
 import { MemoryEngine } from '../storage/memory-engine.ts';
 import { RowTable } from '../storage/rows.ts';
 import { checkCommand } from './auth-apply.ts';
@@ -56,7 +56,7 @@ import {
 } from './entry.ts';
 import { CHANGES, comparesContent, footprintOf } from './footprint.ts';
 import { completeImport } from './from-etcd.ts';
-import { Members, membershipStoreJson } from './members.ts';
+import { type Member, Members, membershipStoreJson } from './members.ts';
 import { ambiguousEntry } from './older-rules.ts';
 import { loadBucket, openState } from './open-state.ts';
 import { positionRows, storedPosition } from './position.ts';
@@ -810,20 +810,22 @@ describe('a takeover from etcd', () => {
   });
 
   const EMPTY_LOG = { index: 0, term: 0, confState: EMPTY_CONF_STATE };
+  const AT_5 = { ...EMPTY_LOG, index: 5, term: 1 };
 
   async function complete(
     made: Awaited<ReturnType<typeof machine>>,
     index: number,
     payloads: Payload[],
-    snapshot = EMPTY_LOG,
+    snapshot: SnapshotMetadata = EMPTY_LOG,
+    inFile: readonly Member[] | null = [memberOf(B)],
   ) {
     const { rows, options } = made;
     await rows.flush(positionRows({ ...EMPTY_LOG, index }));
     const disk = new MemoryDisk();
     await disk.makeDir('data/member/snap');
-    if (snapshot.index > 0) {
+    if (snapshot.index > 0 && inFile !== null) {
       const data = membershipStoreJson({
-        members: [memberOf(B)],
+        members: inFile,
         removed: new Set([C]),
         clusterVersion: '',
       });
@@ -855,8 +857,12 @@ describe('a takeover from etcd', () => {
       term: 2,
       confState: { ...EMPTY_CONF_STATE, voters: [A], learners: [B] },
     });
-    expect(members.list()).toEqual([{ ...memberOf(A), name: 'a' }, memberOf(B, true)]);
+    expect(members.list()).toEqual([
+      { ...memberOf(A), name: 'name', clientUrls: ['url'] },
+      memberOf(B, true),
+    ]);
     expect(made.world.v2).toEqual([
+      'restored',
       'add-node',
       'add-learner-node',
       'attributes',
@@ -866,9 +872,8 @@ describe('a takeover from etcd', () => {
   });
 
   it('starts from the last snapshot, and needs the applied index to be in the WAL', async () => {
-    const snapshot = { ...EMPTY_LOG, index: 5, term: 1 };
     const made = await machine();
-    const { position, members } = await complete(made, 5, [changeEntry(added(A))], snapshot);
+    const { position, members } = await complete(made, 5, [changeEntry(added(A))], AT_5);
     expect([
       position.term,
       position.confState.voters,
@@ -876,10 +881,40 @@ describe('a takeover from etcd', () => {
       made.world.v2,
     ]).toEqual([1, [B], [C], ['restored']]);
     const one = [normal(EMPTY_BYTES)];
-    expect((await complete(await machine(), 6, one, snapshot)).position.term).toBe(2);
-    await expect(complete(await machine(), 7, one, snapshot)).rejects.toThrow(
+    expect((await complete(await machine(), 6, one, AT_5)).position.term).toBe(2);
+    await expect(complete(await machine(), 7, one, AT_5)).rejects.toThrow(
       'it is at index 7, but the WAL covers 5 to 6',
     );
+  });
+
+  it('takes client URLs from the snapshot, and only a missing name from the backend', async () => {
+    const made = await machine();
+    const stale = { name: 'stale', clientUrls: ['stale'] };
+    made.state.members.replace([memberOf(A), { ...memberOf(B), ...stale }], new Set());
+    const started = { ...memberOf(A), name: 'a', clientUrls: ['url'] };
+    const { members } = await complete(made, 5, [], AT_5, [started, memberOf(B)]);
+    expect(members.list()).toEqual([started, { ...memberOf(B), name: 'stale' }]);
+  });
+
+  it("takes the learners from the snapshot's configuration", async () => {
+    const confState = { ...EMPTY_CONF_STATE, voters: [A], learners: [B] };
+    const inFile = [memberOf(A, true), memberOf(B)];
+    const { position } = await complete(await machine(), 5, [], { ...AT_5, confState }, inFile);
+    expect(position.confState).toEqual(confState);
+  });
+
+  it('needs the snapshot file only up to cluster version 3.5', async () => {
+    const stored = [{ ...memberOf(A), name: 'a', clientUrls: ['url'] }, memberOf(B, true)];
+    const withoutFile = async (version: string) => {
+      const made = await machine();
+      made.rows.put(clusterVersionRow, Buffer.from(version));
+      made.state.members.replace(stored, new Set([C]));
+      return complete(made, 6, [changeEntry(added(B, true))], AT_5, null);
+    };
+    const { position, members } = await withoutFile('3.6.0');
+    expect(position.confState).toEqual({ ...EMPTY_CONF_STATE, voters: [A], learners: [B] });
+    expect([members.list(), [...members.removed()]]).toEqual([stored, [C]]);
+    await expect(withoutFile('3.5.0')).rejects.toThrow(`${snapFile(AT_5)} is missing`);
   });
 
   it('is refused for an unknown cluster version, and for an ambiguous entry', async () => {

@@ -109,6 +109,15 @@ describe.each([
   }, 120_000);
 });
 
+it('takes over a directory without snapshot files, as etcd 3.8 leaves it', async () => {
+  const dataDir = await copyOf(theirs);
+  const snapDir = join(dataDir, 'member/snap');
+  const files = (await readdir(snapDir)).filter((name) => name.endsWith('.snap'));
+  expect(files).not.toEqual([]);
+  for (const name of files) await rm(join(snapDir, name));
+  expect(await serving(dataDir)).toEqual(expected);
+});
+
 describe('an etcd that stopped just after starting', () => {
   it.each([
     ['before its database had a page', Buffer.alloc(0)],
