@@ -2,6 +2,10 @@
 export const REFERENCE_VERSION: string;
 /** The path of one of the reference etcd's programs. Rejects if it cannot be built. */
 export function referenceProgram(name: 'etcd' | 'etcdctl' | 'etcdutl'): Promise<string>;
+/** The older releases that tests tagged `ci-long` build. */
+export const OLDER_VERSIONS: readonly string[];
+/** The path of etcd's server at a version from 3.5 on. Rejects if it cannot be built. */
+export function etcdOfVersion(version: string): Promise<string>;
 export const BENCHMARK_VERSION: string;
 /** The path of etcd's load generator, `benchmark`. */
 export function benchmarkTool(): Promise<string>;

@@ -10,6 +10,8 @@ import { cached } from './cache.mjs';
 const run = promisify(execFile);
 
 export const REFERENCE_VERSION = '3.7.5';
+/** Debian 13's release, and the newest of 3.5 and 3.6. Debian 12's 3.4.23 comes from the PATH. */
+export const OLDER_VERSIONS = ['3.5.16', '3.5.37', '3.6.18'];
 export const BENCHMARK_VERSION = '3.7.1';
 const PACKAGES = {
   etcd: 'go.etcd.io/etcd/server/v3',
@@ -20,6 +22,11 @@ const PACKAGES = {
 /** @param {keyof typeof PACKAGES} name */
 export function referenceProgram(name) {
   return goProgram(`etcd-${REFERENCE_VERSION}-build/${name}`, PACKAGES[name], REFERENCE_VERSION);
+}
+
+/** @param {string} version */
+export function etcdOfVersion(version) {
+  return goProgram(`etcd-${version}-build/etcd`, PACKAGES.etcd, version);
 }
 
 export function benchmarkTool() {

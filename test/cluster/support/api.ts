@@ -1,5 +1,6 @@
 // A test client for one member's gRPC API, with plain message objects and a timeout on every call.
 
+import { Metadata } from '@grpc/grpc-js';
 import { type BidiStream, GrpcClient } from '../../compat/client.ts';
 import { decode, type Message, method } from '../../compat/proto.ts';
 
@@ -11,13 +12,14 @@ export type Reply =
 
 export class Api {
   readonly #client: GrpcClient;
+  readonly #metadata = new Metadata();
 
   constructor(endpoint: string, callMsMax = CALL_MS_MAX) {
     this.#client = new GrpcClient(endpoint, callMsMax);
   }
 
   async call(name: string, request: Message): Promise<Reply> {
-    const { code, text, messages } = await this.#client.unary(name, request);
+    const { code, text, messages } = await this.#client.unary(name, request, this.#metadata);
     if (code !== 0) return { ok: false, code, text };
     const bytes = messages[0] ?? Buffer.alloc(0);
     return { ok: true, message: decode(method(name).response, bytes) };
@@ -30,8 +32,15 @@ export class Api {
     throw new Error(`${name} ${JSON.stringify(request)}: ${reply.code} ${reply.text}`);
   }
 
+  /** Makes the later calls as this user. */
+  async login(name: string, password: string): Promise<void> {
+    this.#metadata.remove('token');
+    const { token } = await this.must('Auth/Authenticate', { name, password });
+    this.#metadata.set('token', String(token));
+  }
+
   watch(): BidiStream {
-    return this.#client.bidi('Watch/Watch');
+    return this.#client.bidi('Watch/Watch', this.#metadata);
   }
 
   close(): void {
