@@ -78,19 +78,21 @@ export async function keepCheckingEndpoints(
 
 /**
  * A founder cannot see a cluster whose members are all down, so after the loss of its disk it may
- * found a second one. It stops once a quorum of another cluster dials it. Fewer callers may be
- * forgotten members of a cluster that was given up, and only cause a warning.
+ * found a second one. It stops once a quorum of another cluster dials it for a member of its name.
+ * Fewer callers may be forgotten members of a cluster that was given up, and only cause a warning.
  */
 export async function stopBesideEarlierCluster(
-  { clock, log, signal, callers, peers }: RoundDeps & { callers: Callers; peers: PeerRequests },
+  deps: RoundDeps & { readonly callers: Callers; readonly peers: PeerRequests },
   replica: Pick<Replica, 'clusterId' | 'guard'>,
 ): Promise<void> {
+  const { config, clock, log, signal, callers, peers } = deps;
   for (let hasWarned = false; !signal.aborted; await pause(clock, CALLERS_CHECK_MS, signal)) {
     const calls = callers.recent().filter(({ clusterId }) => clusterId !== replica.clusterId);
     const list = await Promise.any(calls.map((one) => listAt(peers, one.peerUrls))).catch(
       () => null,
     );
-    const callsOfList = calls.filter(({ clusterId }) => clusterId === list?.clusterId);
+    const former = list?.members.find(({ name }) => name === config.name);
+    const callsOfList = calls.filter(({ to }) => to === former?.id);
     if (list === null || callsOfList.length === 0) continue;
     const calling = list.members.filter(({ id }) => callsOfList.some(({ from }) => from === id));
     if (isQuorum(calling, list.members))

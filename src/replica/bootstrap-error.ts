@@ -21,3 +21,6 @@ export class LostDataError extends BootstrapError {
 
 /** The member's data is intact, but has another history than its cluster's. */
 export class DivergedError extends LostDataError {}
+
+/** The data differs from the cluster's, and may be the only copy of acknowledged writes. */
+export class DisputedError extends DivergedError {}

@@ -12,7 +12,7 @@ import type { Settings } from '../config/flags.ts';
 import { gateEnabled } from '../config/kinds.ts';
 import { effective } from '../config/start.ts';
 import { WalCorruptError } from '../wal/segment.ts';
-import { BootstrapError, DivergedError, LostDataError } from './bootstrap-error.ts';
+import { BootstrapError, DisputedError, DivergedError, LostDataError } from './bootstrap-error.ts';
 import type { Marker } from './markers.ts';
 import type { Member } from './members.ts';
 
@@ -42,7 +42,8 @@ export const verdictOn = {
   ): Verdict<'continue' | 'recover'> | StopVerdict {
     if (!config.extSkipDataCheck) {
       const finding = 'an earlier start found that out';
-      if (found.includes('disputed')) return disputed(finding, 'of the cause that it has logged');
+      if (found.includes('disputed'))
+        return diverged(finding, `${SECOND_CLUSTER}, or ${OLDER_RULES}`, true);
       if (found.includes('diverged')) return diverged(finding, OTHER_HISTORY);
     }
     return { action: found.includes('wal-lost') ? 'recover' : 'continue' };
@@ -87,9 +88,10 @@ export const verdictOn = {
 
   /** A founder that drew a random cluster ID is dialed by a quorum of a cluster with another ID. */
   anotherCluster(clusterId: ClusterId): StopVerdict {
-    return disputed(
+    return diverged(
       `a quorum of cluster ${hexId(clusterId)} expects one of its members at this peer URL`,
-      'it lost its data directory and founded a second cluster',
+      SECOND_CLUSTER,
+      true,
     );
   },
 
@@ -104,7 +106,7 @@ export const verdictOn = {
       config.corruptCheckTime > 0 || gateEnabled(config.featureGates, 'CompactHashCheck');
     if (quorum === null || (isLeftToEtcd && !isUncompared)) return { action: 'report' };
     const finding = `it differs from that of the quorum ${quorum.map(hexId).join(', ')}`;
-    if (hasOlderAuthRules) return disputed(finding, 'their older etcd has other permission rules');
+    if (hasOlderAuthRules) return diverged(finding, OLDER_RULES, true);
     return diverged(
       finding,
       isUncompared
@@ -118,7 +120,8 @@ export const verdictOn = {
     // The conversion of a directory of Go's etcd reports a corrupt WAL as its cause.
     const cause = error instanceof BootstrapError ? error.cause : error;
     const isLost = error instanceof LostDataError || cause instanceof WalCorruptError;
-    const mayJoin = config.extJoin.length > 0 && !config.forceNewCluster;
+    const mayJoin =
+      config.extJoin.length > 0 && !config.forceNewCluster && !(error instanceof DisputedError);
     return { action: isLost && mayJoin ? 'replace' : 'exit' };
   },
 };
@@ -137,26 +140,26 @@ function needsRecovery(list: readonly Member[]): boolean {
 }
 
 const OTHER_HISTORY = 'its data directory was restored, emptied or copied apart from the others';
+const SECOND_CLUSTER = 'it lost its data directory and founded a second cluster';
+const OLDER_RULES = 'its peers run an older etcd with other permission rules';
 const BY_HAND = '(etcdctl member remove, member add, start with an empty data directory)';
 
-function notTheClusters(finding: string, cause: string): string {
-  return `this member's data is not its cluster's (${finding}), probably because ${cause}`;
-}
+const DISPUTED_REMEDY =
+  '; it may have the only copy of acknowledged writes, so --ext-join does not replace it. Save what ' +
+  `you need with etcdutl snapshot restore, and then replace the member ${BY_HAND}`;
 
-function diverged(finding: string, cause: string): StopVerdict {
+/** With `isDisputed`, the data stays in place even if the member has `--ext-join`. */
+function diverged(finding: string, cause: string, isDisputed = false): StopVerdict {
+  const evidence = `this member's data is not its cluster's (${finding}), probably because ${cause}`;
+  if (isDisputed) {
+    return {
+      action: 'stop',
+      error: new DisputedError(evidence, DISPUTED_REMEDY),
+      marker: 'disputed',
+    };
+  }
   const remedy = `; nothing was deleted, so start it with --ext-join, or replace it ${BY_HAND}`;
-  const error = new DivergedError(notTheClusters(finding, cause), remedy);
-  return { action: 'stop', error, marker: 'diverged' };
-}
-
-/** Unlike `diverged`, this gives no `LostDataError`, so `--ext-join` leaves the data in place. */
-function disputed(finding: string, cause: string): StopVerdict {
-  const error = new BootstrapError(
-    `${notTheClusters(finding, cause)}; it may have the only copy of acknowledged writes, so ` +
-      '--ext-join does not replace it. Save what you need with etcdutl snapshot restore, move the ' +
-      'data directory away, and start the member with --ext-join naming a member of the cluster',
-  );
-  return { action: 'stop', error, marker: 'disputed' };
+  return { action: 'stop', error: new DivergedError(evidence, remedy), marker: 'diverged' };
 }
 
 export const LOST_WAL_REMEDY: string =

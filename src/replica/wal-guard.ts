@@ -51,6 +51,8 @@ export class WalGuard {
   #hasMarker: boolean;
   #isUncompared: boolean;
   #isContradicted = false;
+  /** Whether the leader's latest append had a lower commit index than this member's. */
+  #isAheadOfLeader = false;
   /** Set while a verdict to stop is being carried out. Raft sees no more messages. */
   #isStopping = false;
   #markerWrites: Promise<void> = Promise.resolve();
@@ -79,9 +81,12 @@ export class WalGuard {
     return this.#isUncompared;
   }
 
-  /** Whether a message has contradicted the member's log since a quorum confirmed its data. */
+  /**
+   * Whether a message has contradicted the member's log since a quorum confirmed its data. A new
+   * leader's commit index may lag for a moment, so that counts only until the member has caught up.
+   */
   get isContradicted(): boolean {
-    return this.#isContradicted;
+    return this.#isContradicted || (this.#isAheadOfLeader && !this.#isLogComplete);
   }
 
   /** Callers with this cluster's ID that this member has neither added nor removed. */
@@ -116,6 +121,7 @@ export class WalGuard {
   /** Whether Raft may see the message now. If not, it is queued again later, or dropped. */
   admits(message: Message): boolean {
     if (this.#isStopping) return false;
+    if (message.type === 'app') this.#isAheadOfLeader = message.commit < this.#raft.commit;
     if (this.noticeRival(message) || this.#contradictsLog(message)) {
       this.#isContradicted = true;
       return false;

@@ -48,14 +48,17 @@ const STUCK_MS = 3000;
 const PROBE_TIMEOUT_MS_MIN = 2000;
 /** After this many rounds without a result, the member warns, and its clients wait no longer. */
 const PATIENT_ROUNDS = 5;
-/** Limit: how often one run of the member compares its data with a large Go member. */
-const STALLS_MAX = 5;
+/**
+ * Limit: how often one run of the member compares its data with a large Go member. Verifying has the
+ * higher one, so that a peer that is down at first can still complete a quorum against this member.
+ */
+const STALLS_MAX = { search: 5, verify: 10 };
 
 export class DataCheck {
   readonly #deps: DataCheckDeps & ComparisonDeps;
   /** The latest finding for each peer, or `null` before the first. Later members have no entry. */
   readonly #findings = new Map<MemberId, Finding | null>();
-  /** The peers whose response is outstanding. A round does not wait for one that hangs. */
+  /** The peers whose response is outstanding. They are not asked again meanwhile. */
   readonly #asked = new Set<MemberId>();
   /** How often each large Go member has been compared. */
   readonly #stalls = new Map<MemberId, number>();
@@ -147,7 +150,7 @@ export class DataCheck {
   #isOpen(id: MemberId): boolean {
     const finding = this.#findings.get(id);
     if (this.#isRequested || this.#isSuspected) return true;
-    if (finding?.result === 'skipped') return this.#isSmall || this.#hasReason;
+    if (finding?.result === 'skipped') return this.#hasReason;
     if (finding !== undefined) return finding?.result !== 'same';
     return !this.#isConfirmed || this.#deps.replica.view().members.get(id) === null;
   }
@@ -168,17 +171,17 @@ export class DataCheck {
   async #round(peers: readonly PeerAddress[]): Promise<void> {
     const { clock, log, replica } = this.#deps;
     const beganMs = clock.monotonic();
-    this.#rounds++;
     this.#isRequested = false;
     try {
       if (!this.#isSuspected) await this.#compare(peers, 'search');
       // A snapshot may have replaced the state meanwhile, and those that agreed may no longer.
       if (this.#isSuspected) return await this.#act(await this.#compare(this.#peers(), 'verify'));
       const isSettled = this.#isConfirmed || this.#hasSkipped || replica.stopping.aborted;
-      if (isSettled || this.#caughtUpAt === null || this.#rounds < PATIENT_ROUNDS) return;
+      if (isSettled || this.#caughtUpAt === null || this.#rounds + 1 < PATIENT_ROUNDS) return;
       const reasons = this.#with('unknown', 'unreachable', 'skipped').map(describe);
       log.warn("cannot compare this member's data with a quorum yet", { reasons });
     } finally {
+      this.#rounds++;
       this.#isSuspected = false;
       this.#pausedAtMs = 2 * clock.monotonic() - beganMs;
     }
@@ -191,14 +194,18 @@ export class DataCheck {
    */
   async #compare(peers: readonly PeerAddress[], goal: 'search' | 'verify'): Promise<Finding[]> {
     const { clock, replica, probeTimeoutMs } = this.#deps;
-    const comparison = new Comparison(this.#deps, this.#caughtUpAt);
+    const caughtUpAt = this.#caughtUpAt;
+    const comparison = new Comparison(this.#deps, caughtUpAt);
     const findings = new Map<PeerAddress, Finding>();
     const isDecided = (): boolean =>
       !this.#hasReported && mayOppose(this.#deps, [...findings.values()].filter(isDifferent));
     const ask = async (peer: PeerAddress, mayStall: boolean): Promise<void> => {
       this.#asked.add(peer.id);
       const request = comparison.with(peer, mayStall).finally(() => this.#asked.delete(peer.id));
-      findings.set(peer, this.#record(await request));
+      const finding = await request;
+      findings.set(peer, finding);
+      // A member that has caught up meanwhile asks again, since the peer may respond otherwise now.
+      if (caughtUpAt === this.#caughtUpAt) this.#record(finding);
     };
     let stopTimer: Stop | undefined;
     await new Promise((resolve, reject) => {
@@ -211,11 +218,12 @@ export class DataCheck {
 
     const stalls = ({ id }: PeerAddress): number => this.#stalls.get(id) ?? 0;
     const large = peers
-      .filter((peer) => findings.get(peer)?.result === 'skipped' && stalls(peer) < STALLS_MAX)
+      .filter((peer) => findings.get(peer)?.result === 'skipped' && stalls(peer) < STALLS_MAX[goal])
+      .filter(({ isLearner }) => !isLearner)
       .sort((a, b) => Number(a.id === replica.lead) - Number(b.id === replica.lead));
     const [next] = large.toSorted((a, b) => stalls(a) - stalls(b));
     for (const peer of large.filter((one) => goal === 'verify' || one === next)) {
-      if (isDecided() || !this.#hasReason) break;
+      if (isDecided() || !this.#hasReason || caughtUpAt !== this.#caughtUpAt) break;
       this.#stalls.set(peer.id, stalls(peer) + 1);
       findings.delete(peer);
       await ask(peer, true);
@@ -224,14 +232,13 @@ export class DataCheck {
   }
 
   /** A difference is recorded only in `#act`. A finding that proves nothing does not clear it. */
-  #record(finding: Finding): Finding {
+  #record(finding: Finding): void {
     const { id, result } = finding;
     this.#isSuspected ||= result === 'different';
     if (result === 'same' || result === 'unreachable' || !this.#differs(id)) {
       this.#findings.set(id, result === 'different' ? { ...finding, result: 'unknown' } : finding);
     }
     this.#update();
-    return finding;
   }
 
   async #act(findings: readonly Finding[]): Promise<void> {
@@ -251,7 +258,7 @@ export class DataCheck {
       return replica.guard.stop(verdict);
     }
     const news = different.filter(({ id }) => !this.#differs(id));
-    if (news.length > 0 || this.#rounds > PATIENT_ROUNDS) {
+    if (news.length > 0 || this.#rounds >= PATIENT_ROUNDS) {
       log.error('members have different data', {
         'local-member-id': hexId(replica.memberId),
         differences,
@@ -279,7 +286,7 @@ export class DataCheck {
     if (this.#caughtUpAt === null) return;
     if (!this.#isConfirmed) this.#confirm();
     const isAtRest = this.#asked.size === 0 && !this.#isSuspected;
-    if (isAtRest && !this.#hasSkipped && !this.#isSmall && !this.#hasReason) this.#noteSkipped();
+    if (isAtRest && !this.#hasSkipped && !this.#hasReason) this.#noteSkipped();
     if (this.#admitClients === null) return;
     const mayTell = this.#with('same', 'unreachable').length < this.#peers().length;
     if (!this.#isConfirmed && (!isAtRest || (mayTell && this.#rounds < PATIENT_ROUNDS))) return;
@@ -309,7 +316,7 @@ export class DataCheck {
     const options = `--cluster --command-timeout=2m --rev=${replica.view().store.revision}`;
     log.info('not comparing the keys with Go members, which apply no writes while they hash', {
       'skipped-peers': skipped,
-      advice: `to compare them at a quiet time, run: etcdctl endpoint hashkv ${options}`,
+      advice: `at a quiet time, with a revision that still exists, run: etcdctl endpoint hashkv ${options}`,
     });
   }
 

@@ -108,6 +108,13 @@ describe('a lone founder with --ext-join-may-found, after an outage', () => {
   const start = (founder: Member) =>
     founder.launch(founder.entry, 'new', [`--ext-join=${founder.url}`, '--ext-join-may-found']);
 
+  async function expectToServeWhileDialed(member: Member): Promise<void> {
+    // Each caller dials ten times a second, so this takes several of the founder's checks.
+    const refusals = () => member.log.split('request cluster ID mismatch').length;
+    await expect.poll(refusals, { timeout: 30_000 }).toBeGreaterThan(100);
+    await put(member, 'new');
+  }
+
   /** Grows a cluster from the founder, and stops it. */
   async function grown(cluster: Cluster) {
     const founder = await cluster.newMember(tested);
@@ -146,6 +153,16 @@ describe('a lone founder with --ext-join-may-found, after an outage', () => {
       await cluster.agree();
     }));
 
+  it('keeps serving under another name, at an address that the other cluster has lost', () =>
+    withCluster({ ctl, flags: ['--strict-reconfig-check=false'] }, async (cluster) => {
+      const { founder, go, ours } = await grown(cluster);
+      const unrelated = await cluster.newMember(tested, founder.host);
+      start(unrelated);
+      await unrelated.ready();
+      await Promise.all([cluster.restart(go), cluster.restart(ours)]);
+      await expectToServeWhileDialed(unrelated);
+    }));
+
   it('keeps serving a backup that was restored as a new cluster', () =>
     withCluster({ ctl, flags: ['--strict-reconfig-check=false'] }, async (cluster) => {
       const { founder, go, ours, backup } = await grown(cluster);
@@ -154,10 +171,7 @@ describe('a lone founder with --ext-join-may-found, after an outage', () => {
       for (const member of [go, ours]) cluster.launch(member);
       await Promise.all([go.ready(), ours.ready()]);
       start(founder);
-      // Each caller dials ten times a second, so this takes several of the founder's checks.
-      const refusals = () => founder.log.split('request cluster ID mismatch').length;
-      await expect.poll(refusals, { timeout: 30_000 }).toBeGreaterThan(100);
-      await put(founder, 'new');
+      await expectToServeWhileDialed(founder);
     }));
 });
 

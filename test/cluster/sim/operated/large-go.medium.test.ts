@@ -5,7 +5,7 @@ import { must } from '../../../../src/base/assert.ts';
 import { limits } from '../../../../src/base/limits.ts';
 import type { Settings } from '../../../../src/config/flags.ts';
 import type { Machine } from '../../../../src/kit/simulation/machine.ts';
-import { checkNoAlarm, checkSameData, checkServing } from './checks.ts';
+import { checkNoAlarm, checkSameData, checkServing, saysSo } from './checks.ts';
 import { apiOf, CONFIRMED, restoreAlone, running, stopped } from './compared.ts';
 import { MISTAKES, STARTS } from './mistakes.ts';
 import { foundTogether, grow, PROCEDURES, whenServing } from './procedures.ts';
@@ -69,6 +69,16 @@ describe('without a reason, no Go member is asked for a hash', () => {
       expect.stringContaining('etcdctl endpoint hashkv --cluster'),
     ]);
     checkNoAlarm(site);
+  });
+
+  it('after an election, or when the store has become small', async () => {
+    const { site, a, hashes } = await besideGo();
+    await PROCEDURES['restart one'](site, a);
+    await site.until(20_000);
+    for (const next of site.others(a).toReversed()) await PROCEDURES['move the leader'](site, next);
+    Object.assign(limits, REAL_LIMITS);
+    await site.until(100_000);
+    expect(hashes).toEqual([]);
   });
 
   it('in a crash loop', async () => {
@@ -182,6 +192,32 @@ describe('with a reason', () => {
       for (const gap of gapsOf(hashes)) expect(gap).toBeGreaterThanOrEqual(HASH_MS);
     },
   );
+
+  it('a member that is restored alone stops once the second peer responds, however late', async () => {
+    const { site, a, b, c } = await besideGo();
+    await restoreAlone(site, a);
+    const silent = vi.spyOn(apiOf(site, c), 'version').mockImplementation(() => '');
+    site.start(a);
+    await site.until(600_000);
+    expect([saysSo(site, a), stopped(site), site.accepts(b)]).toEqual([true, [], true]);
+    silent.mockRestore();
+    await site.until(120_000);
+    expect(stopped(site)).toEqual([a.name]);
+  });
+
+  it("the directory of an earlier deployment is found if its log is longer than the leader's", async () => {
+    const { site, a, b, c } = await running();
+    await site.write(b, 100);
+    await PROCEDURES['deploy again with the same settings'](site);
+    const old = site.copies.get(a)?.at(-1);
+    await site.stop(a);
+    for (let i = 0; i < 3; i++) await STARTS['after an election'](site, []);
+    disguiseAsGo(site, [b, c]);
+    a.disk.replace(old);
+    site.start(a);
+    await site.until(40_000);
+    expect(stopped(site)).toEqual([a.name]);
+  });
 
   it('the directory of an earlier deployment is found, since it contradicts the leader', async () => {
     const { site, a, b, c } = await running();
