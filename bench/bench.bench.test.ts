@@ -35,6 +35,8 @@ describe('a run', () => {
   // The faults have tests of their own.
   it.each(GROUPS.filter((group) => group !== 'faults'))(
     'measures the group %s, and the page shows its rows',
+    // At any scale, `neighbour` waits 31 s on each side until a Go leader truncates its log.
+    { timeout: 600_000 },
     async (group) => {
       const out = join(directory, 'results/node26.json');
       await bench(`--out=${out}`, `--rows=${group}`);
