@@ -50,8 +50,8 @@ it.for([
   { commit: '475e55d', part: 'test kit', files: FOURTH_KIT, tests: 60 },
   { commit: '91097d9b', part: 'client', files: CLIENT.map(movedIn91097d9b), tests: 92 },
   { commit: '91097d9b', part: 'test kit', files: FOURTH_KIT.map(movedIn91097d9b), tests: 74 },
-  { commit: 'd14580e0', part: 'client', files: CLIENT.map(movedIn91097d9b), tests: 92 },
-  { commit: 'd14580e0', part: 'test kit', files: FOURTH_KIT.map(movedIn91097d9b), tests: 74 },
+  { commit: 'd14580e0', part: 'client', files: CLIENT.map(movedIn91097d9b), tests: 98 },
+  { commit: 'd14580e0', part: 'test kit', files: FOURTH_KIT.map(movedIn91097d9b), tests: 76 },
 ])('keeps the $part of $commit', { timeout: 1_200_000 }, async ({ commit, files, tests }) => {
   await using project = await projectOf(commit);
   const env = {
