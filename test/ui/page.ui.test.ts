@@ -1,6 +1,6 @@
 // The web UI with a mouse, with only a keyboard, on a phone, with and without permissions, and with
 // keys and values that attempt script injection.
-import type { Browser, Page, Route, WebSocketRoute } from 'playwright-core';
+import type { Browser, Page, Request, Route, WebSocketRoute } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { connect } from '../../src/client/client.ts';
 import { AlarmAction, AlarmType } from '../../src/codec/gen/etcdserverpb.ts';
@@ -229,10 +229,13 @@ describe('with users', () => {
 
   it('shows only the keys that the user may read', async () => {
     const page = await guarded.open();
-    const told: string[] = [];
-    page.on('requestfinished', async (request) => {
-      told.push(String(await (await request.response())?.text()));
-    });
+    // The page keeps polling. A body cannot be read once its window has closed, so the test stops
+    // listening and awaits every body before it ends.
+    const bodies: Promise<string | undefined>[] = [];
+    const record = (request: Request) => {
+      bodies.push(request.response().then((response) => response?.text()));
+    };
+    page.on('requestfinished', record);
     await login(page, 'reader', 'guessed');
     await page.getByText('authentication failed').waitFor();
     await login(page, 'reader');
@@ -250,6 +253,8 @@ describe('with users', () => {
     await root.close();
     await page.getByText('changed').waitFor();
     expect(await page.locator('.changes').textContent()).not.toMatch(SECRET);
+    page.off('requestfinished', record);
+    const told = await Promise.all(bodies);
     expect(told.join()).toContain(btoa('mine/a'));
     expect(told.join()).not.toContain(btoa('others/secret'));
   });
