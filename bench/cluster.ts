@@ -3,7 +3,7 @@
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { keyOf } from '../src/client/pairs.ts';
+import { keyOf } from '../src/client/kv/pairs.ts';
 import { unaryMethods } from '../src/client/rpc.ts';
 import { Authority } from '../test/support/certificates.ts';
 import { freePort } from '../test/support/ports.ts';

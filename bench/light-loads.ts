@@ -2,9 +2,9 @@
 
 import { randomBytes } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { keyOf } from '../src/client/pairs.ts';
+import { keyOf } from '../src/client/kv/pairs.ts';
+import { op } from '../src/client/kv/txn.ts';
 import { unaryMethods } from '../src/client/rpc.ts';
-import { op } from '../src/client/txn.ts';
 import type { Member } from './cluster.ts';
 import { elapsedMs, inParallel } from './processes.ts';
 import { check } from './row.ts';

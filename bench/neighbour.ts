@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { must } from '../src/base/assert.ts';
 import { errors } from '../src/base/errors.ts';
 import type { LeaseId, MemberId } from '../src/base/types.ts';
-import { keyOf } from '../src/client/pairs.ts';
+import { keyOf } from '../src/client/kv/pairs.ts';
 import { unaryMethods } from '../src/client/rpc.ts';
 import { freePort } from '../test/support/ports.ts';
 import { type Cluster, Member, type Place, SEED } from './cluster.ts';

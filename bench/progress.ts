@@ -5,7 +5,7 @@
 
 import { finished } from 'node:stream/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { keyOf } from '../src/client/pairs.ts';
+import { keyOf } from '../src/client/kv/pairs.ts';
 import { streamMethods, unaryMethods } from '../src/client/rpc.ts';
 import { decodeWatchCreateRequest } from '../src/codec/gen/etcdserverpb.ts';
 import { decode } from '../src/codec/wire.ts';

@@ -1,6 +1,6 @@
 /** Runs a load of etcd's `benchmark` tool cold and warm, and checks the state that it leaves. */
 
-import { keyOf, pairOf } from '../src/client/pairs.ts';
+import { keyOf, pairOf } from '../src/client/kv/pairs.ts';
 import { unaryMethods } from '../src/client/rpc.ts';
 import { type Member, SEED } from './cluster.ts';
 import { run } from './processes.ts';

@@ -1,6 +1,6 @@
 /** The child process that writes or checks one scheduled backup. */
 
-import { type Job, runJob } from './upkeep/backup-jobs.ts';
+import { type Job, runJob } from './background/backup-jobs.ts';
 
 // Ignore signals sent to the whole process group: the member decides when this process exits.
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => undefined);

@@ -3,7 +3,7 @@
 import { isatty } from 'node:tty';
 import { AssertionError } from './base/assert.ts';
 import { PACKAGE_VERSION, SERVER_VERSION, STORAGE_FORMAT } from './base/version.ts';
-import { DiscoveryError } from './cluster/join.ts';
+import { DiscoveryError } from './cluster/first-start.ts';
 import { logSettings, parseCommandLine } from './config/command-line.ts';
 import { loadConfigText } from './config/file.ts';
 import type { Settings } from './config/flags.ts';
@@ -35,7 +35,7 @@ const COMMANDS = new Map<string, () => Promise<(words: readonly string[]) => Pro
   ['gateway', async () => (await import('./cli/proxy/commands.ts')).proxyCommand('gateway')],
   ['go-package', async () => (await import('./kit/dev/go-package.ts')).goPackage],
   ['grpc-proxy', async () => (await import('./cli/proxy/commands.ts')).proxyCommand('grpc-proxy')],
-  ['lab', async () => (await import('./cli/lab/patroni.ts')).lab],
+  ['lab', async () => (await import('./lab/patroni.ts')).lab],
   ['run', async () => (await import('./kit/dev/run.ts')).run],
   ['serve', async () => (await import('./kit/dev/serve.ts')).serve],
 ]);

@@ -4,7 +4,9 @@ export { EtcdError } from './base/errors.ts';
 export type { Fault } from './base/fault.ts';
 export type { Auth, Cluster, Maintenance } from './client/admin.ts';
 export { connect, type EtcdClient } from './client/client.ts';
-export { decodeKeyValue, decodeWatchEvent } from './client/decode.ts';
+export type { Hold, HoldOptions } from './client/concurrency/hold.ts';
+export type { Lease, LeaseOptions } from './client/concurrency/lease.ts';
+export type { Stm } from './client/concurrency/stm.ts';
 export {
   ClientError,
   CompactedError,
@@ -12,17 +14,9 @@ export {
   LeaseEndedError,
   RevisionRollbackError,
 } from './client/errors.ts';
-export type { WatchEvent } from './client/events.ts';
-export type { Hold, HoldOptions } from './client/hold.ts';
-export type { Lease, LeaseOptions } from './client/lease.ts';
-export type { Mirror, MirrorOptions } from './client/mirror.ts';
-export type { Deleted, Namespace, Written } from './client/namespace.ts';
-export type { CallOptions, ConnectOptions } from './client/options.ts';
-export type { KeyValue, Target, Text } from './client/pairs.ts';
-export type { RangeOptions, ReadOptions, Selection } from './client/range.ts';
-export type { Rpc } from './client/raw.ts';
-export type { KeepAlive, TlsOptions } from './client/runtime.ts';
-export type { Stm } from './client/stm.ts';
+export { decodeKeyValue, decodeWatchEvent } from './client/kv/decode.ts';
+export type { KeyValue, Target, Text } from './client/kv/pairs.ts';
+export type { RangeOptions, ReadOptions, Selection } from './client/kv/range.ts';
 export {
   type Condition,
   type DeleteOptions,
@@ -32,8 +26,14 @@ export {
   op,
   type PutOptions,
   type Txn,
-} from './client/txn.ts';
-export type { Watcher, WatchOptions } from './client/watch.ts';
+} from './client/kv/txn.ts';
+export type { Deleted, Namespace, Written } from './client/namespace.ts';
+export type { CallOptions, ConnectOptions } from './client/options.ts';
+export type { Rpc } from './client/raw.ts';
+export type { KeepAlive, TlsOptions } from './client/runtime.ts';
+export type { WatchEvent } from './client/watch/events.ts';
+export type { Mirror, MirrorOptions } from './client/watch/mirror.ts';
+export type { Watcher, WatchOptions } from './client/watch/watch.ts';
 export type { WithDurations } from './config/duration-options.ts';
 export { ValueError } from './config/go-text.ts';
 export type {
@@ -88,7 +88,7 @@ export type {
 export type { ScheduledFault } from './kit/simulation/schedule.ts';
 export { SimulationError, type SimulationResult, simulate } from './kit/simulation/simulate.ts';
 export type { Logger } from './log/log.ts';
-export { BootstrapError } from './replica/bootstrap-error.ts';
+export { BootstrapError } from './replica/bootstrap/bootstrap-error.ts';
 export { ListenError } from './server/front/listener.ts';
 export { EngineError } from './storage/errors.ts';
 export { TlsError } from './tls/material.ts';

@@ -1,7 +1,7 @@
 /** The rows of the fault matrix: what strikes whom, and for how long. */
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import { keyOf } from '../../src/client/pairs.ts';
+import { keyOf } from '../../src/client/kv/pairs.ts';
 import { unaryMethods } from '../../src/client/rpc.ts';
 import type { Member } from '../cluster.ts';
 import { until } from '../processes.ts';

@@ -8,7 +8,7 @@ import { get as httpsGet } from 'node:https';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { must } from '../../src/base/assert.ts';
 import type { Key, LeaseId } from '../../src/base/types.ts';
-import { keyOf, pairOf } from '../../src/client/pairs.ts';
+import { keyOf, pairOf } from '../../src/client/kv/pairs.ts';
 import { unaryMethods } from '../../src/client/rpc.ts';
 import { Connection } from '../grpc.ts';
 import { CALL_MS_MAX, type Call, KINDS, type Kind, type Stored } from './figures.ts';

@@ -7,11 +7,11 @@ import { must } from '../base/assert.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import { Type } from '../codec/gen/authpb.ts';
 import { AlarmAction, AlarmType, type Member as WireMember } from '../codec/gen/etcdserverpb.ts';
-import type { CallOptions, Connection } from './connection.ts';
+import { keyTextOf, rangeOf, type Target } from './kv/pairs.ts';
 import { CALL_OPTIONS, oneOf, warnOfUnknown } from './options.ts';
-import { keyTextOf, rangeOf, type Target } from './pairs.ts';
 import { streamMethods, unaryMethods } from './rpc.ts';
-import { streamOf } from './stream.ts';
+import type { CallOptions, Connection } from './transport/connection.ts';
+import { streamOf } from './transport/stream.ts';
 
 const PERMISSIONS = { read: Type.READ, write: Type.WRITE, readwrite: Type.READWRITE } as const;
 /** The kind of access that a permission grants: `'read'`, `'write'` or `'readwrite'`. */

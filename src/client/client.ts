@@ -1,13 +1,13 @@
 /** `connect` and `EtcdClient`, which adds the cluster-wide APIs to the key-value operations. */
 
 import { Auth, Cluster, Maintenance } from './admin.ts';
-import { Connection } from './connection.ts';
 import { Namespace } from './namespace.ts';
 import { type CallOptions, type ConnectOptions, warnOfUnknown, wholeNumber } from './options.ts';
 import { type Rpc, rpcOf } from './raw.ts';
 import { unaryMethods } from './rpc.ts';
 import type { ClientRuntime } from './runtime.ts';
-import { keepEndpointsSynced, syncEndpoints } from './sync.ts';
+import { Connection } from './transport/connection.ts';
+import { keepEndpointsSynced, syncEndpoints } from './transport/sync.ts';
 
 export type { Rpc };
 

@@ -1,14 +1,12 @@
 /** The client's operations on keys, for the whole key space or under a prefix. */
 
 import type { Key } from '../base/types.ts';
-import { leaderOf, observe } from './election.ts';
-import { historyOf } from './history.ts';
-import { Hold, type HoldOptions } from './hold.ts';
-import { Lease, type LeaseOptions } from './lease.ts';
-import { Mirror, type MirrorOptions } from './mirror.ts';
-import { CALL_OPTIONS, type CallOptions, WAIT_OPTIONS, warnOfUnknown } from './options.ts';
-import { bytesOf, type KeyValue, keyOf, pairOf, type Target, type Text } from './pairs.ts';
-import { prefixed } from './prefix.ts';
+import { leaderOf, observe } from './concurrency/election.ts';
+import { Hold, type HoldOptions } from './concurrency/hold.ts';
+import { Lease, type LeaseOptions } from './concurrency/lease.ts';
+import { runStm, type Stm } from './concurrency/stm.ts';
+import { bytesOf, type KeyValue, keyOf, pairOf, type Target, type Text } from './kv/pairs.ts';
+import { prefixed } from './kv/prefix.ts';
 import {
   pagesOf,
   RANGE_OPTIONS,
@@ -18,10 +16,7 @@ import {
   rangeRequest,
   readRange,
   revisionOf,
-} from './range.ts';
-import type { Requester } from './requester.ts';
-import { unaryMethods } from './rpc.ts';
-import { runStm, type Stm } from './stm.ts';
+} from './kv/range.ts';
 import {
   DELETE_OPTIONS,
   type DeleteOptions,
@@ -30,8 +25,13 @@ import {
   type PutOptions,
   putRequest,
   Txn,
-} from './txn.ts';
-import { type WatchEvent, Watcher, type WatchOptions } from './watch.ts';
+} from './kv/txn.ts';
+import { CALL_OPTIONS, type CallOptions, WAIT_OPTIONS, warnOfUnknown } from './options.ts';
+import type { Requester } from './requester.ts';
+import { unaryMethods } from './rpc.ts';
+import { historyOf } from './watch/history.ts';
+import { Mirror, type MirrorOptions } from './watch/mirror.ts';
+import { type WatchEvent, Watcher, type WatchOptions } from './watch/watch.ts';
 
 /** The result of `put`. */
 export interface Written {

@@ -9,7 +9,7 @@ import { decode, type Reader } from '../codec/wire.ts';
 import { type CallOptions, oneOf, warnOfUnknown } from './options.ts';
 import type { Streamer } from './requester.ts';
 import { type Given, type Method, streamMethods, unaryMethods } from './rpc.ts';
-import { type Requests, streamOf } from './stream.ts';
+import { type Requests, streamOf } from './transport/stream.ts';
 
 type Unary<M> =
   M extends Method<infer Req, infer Res>

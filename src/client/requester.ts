@@ -3,10 +3,10 @@
 import type { Stop } from '../base/ports.ts';
 import type { WatchCreateRequest, WatchResponse } from '../codec/gen/etcdserverpb.ts';
 import type { ClientError } from './errors.ts';
-import type { Login } from './login.ts';
 import type { CallOptions } from './options.ts';
 import type { Method } from './rpc.ts';
 import type { ChannelStream, ClientRuntime, Metadata } from './runtime.ts';
+import type { Login } from './transport/login.ts';
 import type { Waits } from './waits.ts';
 
 export interface Requester {

@@ -12,7 +12,7 @@ import {
   startEtcd,
 } from '../index.ts';
 import { seededRandom } from '../platform/random.ts';
-import { keyOf, keyTextOf } from './pairs.ts';
+import { keyOf, keyTextOf } from './kv/pairs.ts';
 
 const ROOT = { username: 'root', password: 'secret' };
 const ALL = { prefix: '' };

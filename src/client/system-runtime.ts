@@ -15,7 +15,7 @@ export const systemRuntime: ClientRuntime = {
   checkCaller: () => Reflect.get(hostProcess, REAL_CALL_CHECK)?.(),
   async openChannel(url, options) {
     // Loaded on demand: a program that makes no call does not pay for grpc-js.
-    const { openGrpcChannel } = await import('./channel.ts');
+    const { openGrpcChannel } = await import('./transport/channel.ts');
     return openGrpcChannel(url, options);
   },
 };

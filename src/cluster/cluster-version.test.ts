@@ -6,9 +6,9 @@ import { parseVersion } from '../base/version.ts';
 import { decodeV2Request } from '../codec/v2-request.ts';
 import { createLog } from '../log/lines.ts';
 import type { PeerVersions } from '../peer/client.ts';
-import { commandOf } from '../replica/entry.ts';
-import type { Member } from '../replica/members.ts';
-import { NO_DOWNGRADE } from '../replica/position.ts';
+import { commandOf } from '../replica/apply/entry.ts';
+import type { Member } from '../replica/apply/members.ts';
+import { NO_DOWNGRADE } from '../replica/apply/position.ts';
 import {
   ClusterVersion,
   downgradedVersionFor,

@@ -24,7 +24,11 @@ import {
 import type { Log } from '../log/log.ts';
 import type { PeerRequests, PeerVersions } from '../peer/client.ts';
 import type { PeerAddress } from '../raft/peers.ts';
-import { type CommandOf, encodeV2Attributes, encodeV2ClusterVersion } from '../replica/entry.ts';
+import {
+  type CommandOf,
+  encodeV2Attributes,
+  encodeV2ClusterVersion,
+} from '../replica/apply/entry.ts';
 import type { Replica } from '../replica/replica.ts';
 import { fetchVersions } from './peer-versions.ts';
 

@@ -3,7 +3,7 @@ import { memberId, recordedLog } from '../../test/support/fake-cluster.ts';
 import { errors } from '../base/errors.ts';
 import type { Revision } from '../base/types.ts';
 import type { CompactionHash, HashResult } from '../mvcc/hash.ts';
-import { BootstrapError } from '../replica/bootstrap.ts';
+import { BootstrapError } from '../replica/bootstrap/bootstrap.ts';
 import { CorruptionCheck, type PeerHash } from './corruption-check.ts';
 
 type Answer = PeerHash | Error;

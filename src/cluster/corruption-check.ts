@@ -16,7 +16,7 @@ import { type CompactionHash, compareHash, groupByHash, type HashResult } from '
 import type { PeerHash as ReportedHash } from '../peer/client.ts';
 import { reasonOf } from '../peer/exchange.ts';
 import type { PeerAddress } from '../raft/peers.ts';
-import { BootstrapError } from '../replica/bootstrap.ts';
+import { BootstrapError } from '../replica/bootstrap/bootstrap.ts';
 
 export type PeerHash = Omit<ReportedHash, 'hashRevision'>;
 

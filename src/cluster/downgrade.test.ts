@@ -2,7 +2,7 @@ import { beforeEach, expect, it } from 'vitest';
 import { recordedLog } from '../../test/support/fake-cluster.ts';
 import { errors } from '../base/errors.ts';
 import type { MemberId } from '../base/types.ts';
-import { NO_DOWNGRADE } from '../replica/position.ts';
+import { NO_DOWNGRADE } from '../replica/apply/position.ts';
 import { finishDowngrade } from './cluster-version.ts';
 import { Periodic } from './periodic.ts';
 

@@ -15,7 +15,7 @@ import { type EtcdError, errors } from '../base/errors.ts';
 import { type Cancellable, type Clock, pause, type Stop } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
 import { SPARED } from '../config/behavior.ts';
-import type { Member } from '../replica/members.ts';
+import type { Member } from '../replica/apply/members.ts';
 import type { Replica } from '../replica/replica.ts';
 
 interface LeaderCallsDeps {

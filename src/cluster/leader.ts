@@ -9,7 +9,7 @@ import { hexId, type MemberId } from '../base/types.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import type { Log } from '../log/log.ts';
 import type { Peers } from '../raft/peers.ts';
-import type { Member } from '../replica/members.ts';
+import type { Member } from '../replica/apply/members.ts';
 import type { Replica } from '../replica/replica.ts';
 
 interface LeaderTransferDeps {

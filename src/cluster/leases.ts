@@ -5,8 +5,8 @@ import { limits } from '../base/limits.ts';
 import type { Clock } from '../base/ports.ts';
 import type { Key, LeaseId } from '../base/types.ts';
 import type { LeaseView } from '../lease/lessor.ts';
+import type { View } from '../replica/apply/state-machine.ts';
 import type { Replica } from '../replica/replica.ts';
-import type { View } from '../replica/state-machine.ts';
 
 // The primary lessor serves local clients and requests that followers forward. A lease may be
 // reported missing only after `caughtUp`. `timeToLive` waits for that, but `renew` leaves the wait

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { HandClock } from '../../test/support/hand-clock.ts';
-import { PeerUrls } from './join.ts';
+import { PeerUrls } from './first-start.ts';
 
 const names = new Map([
   ['a.example', '10.0.0.1'],

@@ -1,6 +1,6 @@
 /** Whether some members of a cluster can commit entries and confirm reads without the others. */
 
-import type { Member } from '../replica/members.ts';
+import type { Member } from '../replica/apply/members.ts';
 
 /** Whether `some` includes a majority of the voters among `all`. */
 export function isQuorum(some: readonly Member[], all: readonly Member[]): boolean {

@@ -8,7 +8,7 @@ import { errorMessage } from '../base/errors.ts';
 import type { Settings } from '../config/flags.ts';
 import { joinHostPort, splitUrl } from '../config/url.ts';
 import type { Log } from '../log/log.ts';
-import { BootstrapError } from '../replica/bootstrap.ts';
+import { BootstrapError } from '../replica/bootstrap/bootstrap.ts';
 
 interface SrvRecord {
   /** The target host name, with its trailing dot. */

@@ -5,7 +5,7 @@
  * Each byte is scanned once, regardless of chunk boundaries. The values are not validated.
  */
 
-import type { ReassemblyBuffer } from '../base/memory-budget.ts';
+import type { ReassemblyBuffer } from '../base/flow/memory-budget.ts';
 import { DecodeError } from './wire.ts';
 
 const QUOTE = 0x22;

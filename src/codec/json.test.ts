@@ -4,7 +4,7 @@ import { describe, expect, it, test } from 'vitest';
 import { Prng } from '../../test/compat/random.ts';
 import { cpuMs } from '../../test/support/cpu-time.ts';
 import { loadProtos } from '../../test/support/protos.ts';
-import { ReassemblyBuffer, requestMemory } from '../base/memory-budget.ts';
+import { ReassemblyBuffer, requestMemory } from '../base/flow/memory-budget.ts';
 import { jsonChunks, jsonFromWire, wireFromJson } from './json.ts';
 import { JsonSplitter } from './json-splitter.ts';
 import { DecodeError } from './wire.ts';

@@ -30,7 +30,7 @@ export interface Behavior {
   readonly rechecksWatches: boolean;
   /**
    * A37, A46, A47, A52: calls, events, expiries and lists have the order of one thread. Without it,
-   * `base/disorder.ts` varies them by `--ext-order-seed`.
+   * `base/order-policy.ts` varies them by `--ext-order-seed`.
    */
   readonly keepsOrder: boolean;
   /** A1, A43: the gateway sends the error fields of older releases, and allows more WebSockets. */

@@ -13,8 +13,8 @@ import {
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { quietBoundary } from '../../test/support/unexpected.ts';
 import { Code } from '../base/errors.ts';
-import type { Flow } from '../base/fair-queue.ts';
-import { Accounts } from '../base/response-memory.ts';
+import type { Flow } from '../base/flow/fair-queue.ts';
+import { Accounts } from '../base/flow/response-memory.ts';
 import { type Http2Connection, serveHttp2 } from './connection.ts';
 import { CLIENT_PREFACE } from './frames.ts';
 import type { GrpcCall } from './grpc-call.ts';

@@ -11,7 +11,7 @@ import {
   word,
 } from '../../test/support/http2-peer.ts';
 import { Code } from '../base/errors.ts';
-import { FairQueue } from '../base/fair-queue.ts';
+import { FairQueue } from '../base/flow/fair-queue.ts';
 import { limits } from '../base/limits.ts';
 import { CLIENT_PREFACE, ErrorCode, Flag, FrameType, Setting } from './frames.ts';
 import type { GrpcCall } from './grpc-call.ts';

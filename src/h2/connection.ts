@@ -9,10 +9,10 @@
  * The connection has no timers, so its owner must call `tick`. It is independent of the services.
  */
 
-import type { Flow } from '../base/fair-queue.ts';
+import type { Flow } from '../base/flow/fair-queue.ts';
+import { ConnectionAccount, responseMemory } from '../base/flow/response-memory.ts';
 import { afterPromises } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
-import { ConnectionAccount, responseMemory } from '../base/response-memory.ts';
 import { BandwidthPings } from './bandwidth-pings.ts';
 import { FrameReader, type FrameSink } from './frame-reader.ts';
 import {

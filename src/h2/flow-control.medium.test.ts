@@ -10,8 +10,8 @@ import {
 } from '../../test/support/http2-peer.ts';
 import { must } from '../base/assert.ts';
 import { Code } from '../base/errors.ts';
+import { requestMemory } from '../base/flow/memory-budget.ts';
 import { limits } from '../base/limits.ts';
-import { requestMemory } from '../base/memory-budget.ts';
 import { ErrorCode, Flag, FrameType, Setting } from './frames.ts';
 import type { GrpcCall } from './grpc-call.ts';
 

@@ -1,8 +1,8 @@
 /** The transport's interface to gRPC handlers. Messages are opaque bytes at this level. */
 
 import type { Code } from '../base/errors.ts';
+import type { CallAccount } from '../base/flow/response-memory.ts';
 import type { Message } from '../base/message.ts';
-import type { CallAccount } from '../base/response-memory.ts';
 
 /** Request headers by lower-case name. Immutable, since calls with equal headers may share them. */
 export interface Metadata {

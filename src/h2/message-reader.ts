@@ -8,7 +8,7 @@
 
 import { gunzipSync } from 'node:zlib';
 import { Code } from '../base/errors.ts';
-import { ReassemblyBuffer, requestMemory } from '../base/memory-budget.ts';
+import { ReassemblyBuffer, requestMemory } from '../base/flow/memory-budget.ts';
 import { EMPTY_BYTES } from '../base/types.ts';
 
 export interface MessageSink {

@@ -2,8 +2,8 @@
 
 import type { Duplex } from 'node:stream';
 import type { Boundary } from '../base/boundary.ts';
-import type { FairQueue } from '../base/fair-queue.ts';
-import type { Accounts } from '../base/response-memory.ts';
+import type { FairQueue } from '../base/flow/fair-queue.ts';
+import type { Accounts } from '../base/flow/response-memory.ts';
 import type { GrpcCall } from './grpc-call.ts';
 import type { KeepaliveOptions } from './keepalive.ts';
 import type { Address } from './peer-name.ts';

@@ -2,7 +2,7 @@
 
 import { PassThrough } from 'node:stream';
 import { expect, it } from 'vitest';
-import { Accounts, ConnectionAccount } from '../base/response-memory.ts';
+import { Accounts, ConnectionAccount } from '../base/flow/response-memory.ts';
 import { Output } from './output.ts';
 
 it('keeps small frames that precede large ones, on many connections at once', () => {

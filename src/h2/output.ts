@@ -9,7 +9,7 @@
 import { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { copyBytes } from '../base/bytes.ts';
-import { type ConnectionAccount, responseMemory } from '../base/response-memory.ts';
+import { type ConnectionAccount, responseMemory } from '../base/flow/response-memory.ts';
 import {
   type ErrorCode,
   Flag,

@@ -1,8 +1,8 @@
 /** The bytes that one stream has yet to send. Each piece counts in its call's account until then. */
 
 import { must } from '../base/assert.ts';
+import type { CallAccount, Held } from '../base/flow/response-memory.ts';
 import { type Message, partsOf } from '../base/message.ts';
-import type { CallAccount, Held } from '../base/response-memory.ts';
 import { GRPC_PREFIX_BYTES, type Output } from './output.ts';
 
 /** A message up to this size is copied behind its prefix, which is cheaper than a second piece. */

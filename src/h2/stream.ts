@@ -9,9 +9,9 @@
 
 import { assert, must } from '../base/assert.ts';
 import { Code, errors } from '../base/errors.ts';
+import { CallAccount, type ConnectionAccount } from '../base/flow/response-memory.ts';
 import { limits } from '../base/limits.ts';
 import { type Message, Pieces } from '../base/message.ts';
-import { CallAccount, type ConnectionAccount } from '../base/response-memory.ts';
 import { ErrorCode } from './frames.ts';
 import type { GrpcCall, Metadata } from './grpc-call.ts';
 import type { ResponseEncoder } from './hpack-encoder.ts';

@@ -15,7 +15,7 @@ import type { KeyIndex } from '../repair/lost-rows.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { Unlock } from '../storage/lock.ts';
 import type { Backends, MemberPorts } from './ports.ts';
-import { type RebuildOptions, rebuildBackend } from './rebuild.ts';
+import { type RebuildOptions, rebuildBackend } from './rebuild/rebuild.ts';
 import { openRun, type Parts } from './run.ts';
 import type { Served } from './services.ts';
 import type { AuthParts } from './storage.ts';

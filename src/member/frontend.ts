@@ -3,9 +3,9 @@
 import { createServer, type Server as HttpServer } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Boundary } from '../base/boundary.ts';
+import { requestMemory } from '../base/flow/memory-budget.ts';
+import { type Accounts, responseMemory } from '../base/flow/response-memory.ts';
 import { limits } from '../base/limits.ts';
-import { requestMemory } from '../base/memory-budget.ts';
-import { type Accounts, responseMemory } from '../base/response-memory.ts';
 import { behaviorOf } from '../config/behavior.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective, listenerProblem } from '../config/start.ts';

@@ -98,7 +98,7 @@ export async function openMember(options: MemberOptions): Promise<OpenedMember> 
       const listening = (member: AssembledMember): Member =>
         Object.assign(member, { clientUrls, peerUrls, unref, severClients });
       // Imported lazily, because the client that it needs is slow to load.
-      const join = resolved.extJoin.length > 0 ? await import('./join-ports.ts') : undefined;
+      const join = resolved.extJoin.length > 0 ? await import('./join/open-joiner.ts') : undefined;
       const member = await assembleMember({
         config: options.bootstrapsTogether ? { ...resolved, extSkipDataCheck: true } : resolved,
         clock,

@@ -18,7 +18,7 @@ import type { RpcGate } from '../server/calls/rpc-gate.ts';
 import type { Frontend } from './frontend.ts';
 import type { Observation } from './observation.ts';
 import type { MemberNetwork } from './ports.ts';
-import { createRepairStatus } from './repair-status.ts';
+import { createRepairStatus } from './rebuild/status.ts';
 import type { Security } from './security.ts';
 
 export interface NetworkOptions {

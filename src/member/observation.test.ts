@@ -4,7 +4,7 @@ import { AlarmAction, AlarmType } from '../codec/gen/etcdserverpb.ts';
 import { createLog } from '../log/lines.ts';
 import type { Log } from '../log/log.ts';
 import { createMetrics } from '../metrics/metrics.ts';
-import { Alarms } from '../replica/alarms.ts';
+import { Alarms } from '../replica/apply/alarms.ts';
 import { MemoryEngine } from '../storage/memory-engine.ts';
 import { RowTable } from '../storage/rows.ts';
 import { logQuotaExceeded, showAlarms } from './observation.ts';

@@ -3,9 +3,11 @@
  * occur. Most gauges are read from the member's components on each scrape.
  */
 
+import type { DefragmentationObserver } from '../background/defragmentation.ts';
+import type { DatabaseSize } from '../background/space.ts';
 import type { Boundary } from '../base/boundary.ts';
 import { Code, EtcdError, errors } from '../base/errors.ts';
-import { Accounts, responseMemory } from '../base/response-memory.ts';
+import { Accounts, responseMemory } from '../base/flow/response-memory.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import { SERVER_VERSION } from '../base/version.ts';
 import { AlarmType } from '../codec/gen/etcdserverpb.ts';
@@ -25,12 +27,12 @@ import type { Registry } from '../metrics/prom-registry.ts';
 import type { PeerObserver } from '../peer/context.ts';
 import { systemClock } from '../platform/clock.ts';
 import type { Role } from '../raft/raft.ts';
-import type { Bootstrapped } from '../replica/bootstrap.ts';
-import type { CompactionObserver } from '../replica/compaction-runner.ts';
-import type { Result } from '../replica/entry.ts';
+import type { CompactionObserver } from '../replica/apply/compaction-runner.ts';
+import type { Result } from '../replica/apply/entry.ts';
+import type { View } from '../replica/apply/state-machine.ts';
+import type { Bootstrapped } from '../replica/bootstrap/bootstrap.ts';
 import type { ReplicaObserver } from '../replica/options.ts';
 import type { Replica } from '../replica/replica.ts';
-import type { View } from '../replica/state-machine.ts';
 import type { CallObserver } from '../server/calls/calls.ts';
 import type { Method } from '../server/calls/rpc.ts';
 import { RequestStats, SlowRequests } from '../server/calls/slow-requests.ts';
@@ -38,8 +40,6 @@ import { openTracer, type Tracer } from '../server/calls/tracing.ts';
 import type { HealthObserver } from '../server/http/health.ts';
 import type { KvObserver, MaintenanceObserver, WatchObserver } from '../server/services/context.ts';
 import type { WatchService } from '../server/services/watch.ts';
-import type { DefragmentationObserver } from '../upkeep/defragmentation.ts';
-import type { DatabaseSize } from '../upkeep/space.ts';
 import type { WalObserver } from '../wal/wal.ts';
 
 interface Observed {

@@ -6,7 +6,7 @@ import { errors } from '../base/errors.ts';
 import type { LeaseId, MemberId } from '../base/types.ts';
 import { createPrimaryLeases } from '../cluster/leases.ts';
 import type { PeerApi } from '../peer/server.ts';
-import type { Member } from '../replica/members.ts';
+import type { Member } from '../replica/apply/members.ts';
 import { createPeerApi } from './peer-api.ts';
 
 const lease = 7n as LeaseId;

@@ -4,7 +4,7 @@ import { EtcdError, errors } from '../base/errors.ts';
 import { type Clock, pause } from '../base/ports.ts';
 import { hexId } from '../base/types.ts';
 import type { ClusterVersion } from '../cluster/cluster-version.ts';
-import { PeerUrls } from '../cluster/join.ts';
+import { PeerUrls } from '../cluster/first-start.ts';
 import type { Settings } from '../config/flags.ts';
 import { ValueError } from '../config/go-text.ts';
 import type { Log } from '../log/log.ts';

@@ -1,6 +1,9 @@
 /** Creates a member's services, and the method table that gRPC and the gateway dispatch on. */
 
-import type { Disorder } from '../base/disorder.ts';
+import { startAutoCompaction } from '../background/auto-compaction.ts';
+import { compactionsFinished, type Defragmentation } from '../background/defragmentation.ts';
+import { SpaceWatch } from '../background/space-watch.ts';
+import type { Disorder } from '../base/order-policy.ts';
 import type { RuntimePorts } from '../base/ports.ts';
 import { createAutoPromotion } from '../cluster/auto-promotion.ts';
 import { createLeaderTransfer, type LeaderTransfer } from '../cluster/leader.ts';
@@ -37,9 +40,6 @@ import { createLease, type LeasePeers, type LeaseService } from '../server/servi
 import { createMaintenance, type Maintenance } from '../server/services/maintenance.ts';
 import { createUsage } from '../server/services/usage.ts';
 import { createWatch, WATCH, type WatchService } from '../server/services/watch.ts';
-import { startAutoCompaction } from '../upkeep/auto-compaction.ts';
-import { compactionsFinished, type Defragmentation } from '../upkeep/defragmentation.ts';
-import { SpaceWatch } from '../upkeep/space-watch.ts';
 import type { Observation } from './observation.ts';
 import { createPeerApi } from './peer-api.ts';
 import type { AuthParts, Storage } from './storage.ts';

@@ -4,6 +4,8 @@
  */
 
 import type { Passwords, TokenProvider } from '../auth/token-provider.ts';
+import { Defragmentation } from '../background/defragmentation.ts';
+import { DatabaseSize, Space } from '../background/space.ts';
 import type { Clock, Disk, Engine, RuntimePorts } from '../base/ports.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
@@ -14,14 +16,16 @@ import { copyIndex, type Index as KeyIndex } from '../mvcc/build-index.ts';
 import { systemClock } from '../platform/clock.ts';
 import { MemoryDisk } from '../platform/memory-disk.ts';
 import { systemRandom } from '../platform/random.ts';
-import { makeMemberDirs, type PreloadedState, writeSnapshotRecord } from '../replica/bootstrap.ts';
+import { storedPosition } from '../replica/apply/position.ts';
+import {
+  makeMemberDirs,
+  type PreloadedState,
+  writeSnapshotRecord,
+} from '../replica/bootstrap/bootstrap.ts';
 import type { ReplicaOptions } from '../replica/options.ts';
-import { storedPosition } from '../replica/position.ts';
 import { Replica } from '../replica/replica.ts';
 import { MemoryEngine } from '../storage/memory-engine.ts';
 import { RowTable } from '../storage/rows.ts';
-import { Defragmentation } from '../upkeep/defragmentation.ts';
-import { DatabaseSize, Space } from '../upkeep/space.ts';
 import { Wal } from '../wal/wal.ts';
 import type { Observation } from './observation.ts';
 

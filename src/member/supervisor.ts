@@ -17,13 +17,17 @@ import type { RepairMetrics } from '../metrics/repair-families.ts';
 import type { KeyIndex } from '../repair/lost-rows.ts';
 import { isInValues, type OnlineRepair } from '../repair/online-repair.ts';
 import { walReach } from '../repair/wal-reach.ts';
-import { BootstrapError, DivergedError, StaleBackendError } from '../replica/bootstrap-error.ts';
+import {
+  BootstrapError,
+  DivergedError,
+  StaleBackendError,
+} from '../replica/bootstrap/bootstrap-error.ts';
+import { LOST_WAL_REMEDY, verdictOn } from '../replica/data-loss/policy.ts';
 import type { Replica } from '../replica/replica.ts';
-import { LOST_WAL_REMEDY, verdictOn } from '../replica/standing.ts';
 import { EngineError, isCorrupt } from '../storage/errors.ts';
 import { WalCorruptError } from '../wal/segment.ts';
-import { NO_SOURCE, type Rebuilt, unrepairable } from './rebuild.ts';
-import { adviceFor } from './repair-advice.ts';
+import { adviceFor } from './rebuild/advice.ts';
+import { NO_SOURCE, type Rebuilt, unrepairable } from './rebuild/rebuild.ts';
 
 /**
  * How a member stops. `alone`: a leader first transfers leadership. `together`: all members stop,

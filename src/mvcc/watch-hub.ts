@@ -18,10 +18,10 @@
  */
 
 import { must } from '../base/assert.ts';
-import type { Disorder } from '../base/disorder.ts';
 import { EtcdError } from '../base/errors.ts';
 import { type Interval, IntervalTree } from '../base/interval-tree.ts';
 import { limits } from '../base/limits.ts';
+import type { Disorder } from '../base/order-policy.ts';
 import type { Key, Revision } from '../base/types.ts';
 import type { Event } from './event.ts';
 import { EventsByKey } from './history.ts';

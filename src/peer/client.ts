@@ -23,7 +23,7 @@ import {
 import { decodeLeaseInternalResponse, encodeLeaseInternalRequest } from '../codec/gen/leasepb.ts';
 import { JsonScanner } from '../codec/json-scanner.ts';
 import { DecodeError, decode, encode } from '../codec/wire.ts';
-import type { Member } from '../replica/members.ts';
+import type { Member } from '../replica/apply/members.ts';
 import { Dialer, type DialOptions } from './dialer.ts';
 import { exchange, type PeerResponse } from './exchange.ts';
 import {

@@ -3,8 +3,8 @@ import { EventEmitter } from 'node:events';
 import type { ServerResponse } from 'node:http';
 import { PassThrough } from 'node:stream';
 import { afterEach, describe, expect, it, vi } from 'vitest';
+import { peerRequestMemory } from '../base/flow/memory-budget.ts';
 import { limits } from '../base/limits.ts';
-import { peerRequestMemory } from '../base/memory-budget.ts';
 import { IncomingBody, TooLongError } from './incoming.ts';
 
 const others = peerRequestMemory.share(() => {});

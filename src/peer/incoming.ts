@@ -6,7 +6,7 @@
  */
 
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { peerRequestMemory } from '../base/memory-budget.ts';
+import { peerRequestMemory } from '../base/flow/memory-budget.ts';
 import type { Stop } from '../base/ports.ts';
 import { SOCKET_TIMEOUT_MS } from './context.ts';
 import { ByteQueue } from './frames.ts';

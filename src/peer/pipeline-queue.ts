@@ -9,7 +9,7 @@
 
 import { limits } from '../base/limits.ts';
 import type { Message } from '../raft/messages.ts';
-import { REQUEST_TERM } from '../replica/snapshot-request.ts';
+import { REQUEST_TERM } from '../replica/snapshot/snapshot-request.ts';
 import { messageBytesMax } from './frames.ts';
 import { merge } from './held-messages.ts';
 

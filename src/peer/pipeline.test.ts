@@ -11,7 +11,7 @@ import { limits } from '../base/limits.ts';
 import type { MemberId } from '../base/types.ts';
 import { decodeMessage } from '../codec/raftpb.ts';
 import type { Message } from '../raft/messages.ts';
-import { snapshotRequest } from '../replica/snapshot-request.ts';
+import { snapshotRequest } from '../replica/snapshot/snapshot-request.ts';
 import { PipelineQueue } from './pipeline-queue.ts';
 
 afterEach(closeAll);

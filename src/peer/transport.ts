@@ -19,7 +19,7 @@ import { MIN_CLUSTER_VERSION, SERVER_VERSION } from '../base/version.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import type { Message } from '../raft/messages.ts';
 import type { LinkState, PeerAddress, PeerEvents, Peers, SnapMessage } from '../raft/peers.ts';
-import { REQUEST_TERM } from '../replica/snapshot-request.ts';
+import { REQUEST_TERM } from '../replica/snapshot/snapshot-request.ts';
 import { type PeerContext, type PeerLog, type PeerObserver, silentObserver } from './context.ts';
 import { Dialer } from './dialer.ts';
 import type { StreamKind } from './frames.ts';

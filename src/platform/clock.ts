@@ -6,7 +6,7 @@
  */
 
 import timers from 'node:timers';
-import { FairQueue } from '../base/fair-queue.ts';
+import { FairQueue } from '../base/flow/fair-queue.ts';
 import { afterPromises, monotonicMs, wallMs } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
 import type { Clock, Stop } from '../base/ports.ts';

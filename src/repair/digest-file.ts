@@ -9,9 +9,9 @@ import { closeSync, constants, openSync, writeSync } from 'node:fs';
 import { readFile, rm } from 'node:fs/promises';
 import type { Index } from '../base/types.ts';
 import type { Log } from '../log/log.ts';
-import { StaleBackendError } from '../replica/bootstrap-error.ts';
-import { lostWalError } from '../replica/standing.ts';
-import { parseDigest, type StateDigest } from '../replica/state-digest.ts';
+import { parseDigest, type StateDigest } from '../replica/apply/state-digest.ts';
+import { StaleBackendError } from '../replica/bootstrap/bootstrap-error.ts';
+import { lostWalError } from '../replica/data-loss/policy.ts';
 import { FILE_MODE } from '../storage/files.ts';
 import type { RecoveredLog } from '../wal/recover.ts';
 

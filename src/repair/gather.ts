@@ -8,7 +8,7 @@ import { metaRows } from '../base/buckets.ts';
 import { withinMemory } from '../base/memory-limit.ts';
 import type { Row } from '../base/ports.ts';
 import type { Index, MemberId, RowKey } from '../base/types.ts';
-import { storedNumber } from '../replica/position.ts';
+import { storedNumber } from '../replica/apply/position.ts';
 import type { DigestRange } from '../storage/damaged-backend.ts';
 import { isWriteOnce, type KeyRange } from '../storage/digests.ts';
 import { isValueOf } from '../storage/value-reader.ts';

@@ -4,7 +4,7 @@
  */
 
 import type { Row } from '../base/ports.ts';
-import type { StoreView } from '../replica/state-machine.ts';
+import type { StoreView } from '../replica/apply/state-machine.ts';
 import type { DigestRange } from '../storage/damaged-backend.ts';
 import {
   compareWith,

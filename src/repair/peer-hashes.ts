@@ -4,9 +4,9 @@ import { EtcdError } from '../base/errors.ts';
 import { hexId, type MemberId, type Revision } from '../base/types.ts';
 import { compareHash } from '../mvcc/hash.ts';
 import type { PeerHash } from '../peer/client.ts';
-import type { Rebuilding } from '../replica/replay.ts';
-import type { Fetched } from '../replica/state-fetch.ts';
-import { hashDatabase } from '../replica/state-hash.ts';
+import type { Rebuilding } from '../replica/apply/replay.ts';
+import { hashDatabase } from '../replica/apply/state-hash.ts';
+import type { Fetched } from '../replica/snapshot/state-fetch.ts';
 import { Mismatch } from './evidence.ts';
 
 interface Agreement {

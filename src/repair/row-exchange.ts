@@ -1,5 +1,5 @@
 /**
- * The protocol for fetching lost rows from peers. As in `replica/snapshot-request.ts`, requests and
+ * The protocol for fetching lost rows from peers. As in `replica/snapshot/snapshot-request.ts`, requests and
  * responses are sent as heartbeat responses of term 1. Other implementations ignore those, and rows
  * go only to a member's registered peer URL.
  */
@@ -11,7 +11,7 @@ import type { MemberId, RowKey } from '../base/types.ts';
 import type { Log } from '../log/log.ts';
 import type { Message } from '../raft/messages.ts';
 import type { Peers } from '../raft/peers.ts';
-import { REQUEST_TERM } from '../replica/snapshot-request.ts';
+import { REQUEST_TERM } from '../replica/snapshot/snapshot-request.ts';
 import type { KeyRange } from '../storage/digests.ts';
 
 /** One page of the intact rows in a key range. */

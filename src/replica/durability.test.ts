@@ -6,7 +6,7 @@ import { must } from '../base/assert.ts';
 import { limits } from '../base/limits.ts';
 import { keyFromText } from '../base/types.ts';
 import { MemoryEngine } from '../storage/memory-engine.ts';
-import { storedPosition } from './position.ts';
+import { storedPosition } from './apply/position.ts';
 
 const SMALL = {
   ...{ raftLogBytesMax: 1_000_000, raftLogBytesAloneMax: 500_000 },

@@ -22,11 +22,11 @@ import { reached } from '../base/rare-states.ts';
 import type { Index } from '../base/types.ts';
 import type { Persist, Raft } from '../raft/raft.ts';
 import type { Wal } from '../wal/wal.ts';
-import type { CompactionRunner } from './compaction-runner.ts';
-import { positionRows } from './position.ts';
-import { digestRow } from './state-digest.ts';
-import type { StateMachine } from './state-machine.ts';
-import type { RowBacklog } from './v2-port.ts';
+import type { CompactionRunner } from './apply/compaction-runner.ts';
+import { positionRows } from './apply/position.ts';
+import { digestRow } from './apply/state-digest.ts';
+import type { StateMachine } from './apply/state-machine.ts';
+import type { RowBacklog } from './apply/v2-port.ts';
 
 export interface DurabilityObserver {
   rowsFlushed(seconds: number): void;

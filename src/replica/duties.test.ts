@@ -11,10 +11,10 @@ import type { LeaseId, MemberId } from '../base/types.ts';
 import { Lessor } from '../lease/lessor.ts';
 import type { CompactionProgress } from '../mvcc/compaction.ts';
 import { EMPTY_CONF_STATE } from '../raft/membership.ts';
-import { CompactionRunner } from './compaction-runner.ts';
+import { CompactionRunner } from './apply/compaction-runner.ts';
 import { FirstElection } from './first-election.ts';
-import { LeaseClock, LeaseKeeper } from './lease-keeper.ts';
-import { Roster } from './roster.ts';
+import { LeaseClock, LeaseKeeper } from './lease/lease-keeper.ts';
+import { Roster } from './peer-list.ts';
 
 const ids = (...list: number[]) => list.map((id) => BigInt(id) as MemberId);
 

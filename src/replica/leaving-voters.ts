@@ -14,8 +14,8 @@ import type { EngineSnapshot, RowWrite } from '../base/ports.ts';
 import { hexId, type MemberId, type RowKey } from '../base/types.ts';
 import type { ConfState } from '../raft/messages.ts';
 import type { PeerAddress } from '../raft/peers.ts';
-import type { Members } from './members.ts';
-import { type GetRow, storedText } from './position.ts';
+import type { Members } from './apply/members.ts';
+import { type GetRow, storedText } from './apply/position.ts';
 
 /** Holds a JSON object with the peer URLs by member ID. */
 const LEAVING_ROW = '!leavingVoters' as RowKey;

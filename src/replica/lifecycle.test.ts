@@ -14,8 +14,8 @@ import { errors } from '../base/errors.ts';
 import { EMPTY_BYTES, type MemberId } from '../base/types.ts';
 import { openStorage } from '../member/storage.ts';
 import type { MemoryDisk } from '../platform/memory-disk.ts';
-import { encodeJointChange } from './entry.ts';
-import { loadPeerSnapshot } from './snapshot.ts';
+import { encodeJointChange } from './apply/entry.ts';
+import { loadPeerSnapshot } from './snapshot/snapshot.ts';
 
 const [B, C] = [2n, 3n] as [MemberId, MemberId];
 const FORCED = { settings: { forceNewCluster: true } };

@@ -8,7 +8,7 @@ import {
   encodeV2Attributes,
   encodeV2ClusterVersion,
   type MemberChange,
-} from './entry.ts';
+} from './apply/entry.ts';
 
 const learner = (id: bigint, url: string): MemberChange => ({
   type: 'add-learner-node',

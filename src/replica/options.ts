@@ -5,12 +5,12 @@ import type { Entry, Message } from '../raft/messages.ts';
 import type { Peers } from '../raft/peers.ts';
 import type { GiveWayReason, Role } from '../raft/raft.ts';
 import type { WalObserver } from '../wal/wal.ts';
-import type { BootstrapOptions, Bootstrapped } from './bootstrap.ts';
-import type { CompactionObserver } from './compaction-runner.ts';
+import type { CompactionObserver } from './apply/compaction-runner.ts';
+import type { Member } from './apply/members.ts';
+import type { Applied } from './apply/state-machine.ts';
+import type { BootstrapOptions, Bootstrapped } from './bootstrap/bootstrap.ts';
 import type { DurabilityObserver } from './durability.ts';
-import type { Member } from './members.ts';
 import type { ReadObserver } from './read-barriers.ts';
-import type { Applied } from './state-machine.ts';
 
 /** Events for logs and metrics. Other values are read from the replica on demand. */
 export interface ReplicaObserver extends ReadObserver, DurabilityObserver {

@@ -21,10 +21,10 @@ import { EMPTY_CONF_STATE } from '../raft/membership.ts';
 import type { Message } from '../raft/messages.ts';
 import type { SnapMessage } from '../raft/peers.ts';
 import { Wal } from '../wal/wal.ts';
-import { checkPosition, writeSnapshotRecord } from './bootstrap.ts';
-import { hasMarker, setMarker } from './markers.ts';
-import { bootstrapMembers } from './new-cluster.ts';
-import { snapshotRequest } from './snapshot-request.ts';
+import { checkPosition, writeSnapshotRecord } from './bootstrap/bootstrap.ts';
+import { bootstrapMembers } from './bootstrap/new-cluster.ts';
+import { hasMarker, setMarker } from './data-loss/markers.ts';
+import { snapshotRequest } from './snapshot/snapshot-request.ts';
 
 const start = {
   kind: 'new',

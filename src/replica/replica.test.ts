@@ -8,9 +8,9 @@ import { AlarmAction, AlarmType } from '../codec/gen/etcdserverpb.ts';
 import { encodeConfChange } from '../codec/raftpb.ts';
 import type { Message } from '../raft/messages.ts';
 import type { PeerEvents, Peers } from '../raft/peers.ts';
-import { BootstrapError } from './bootstrap.ts';
-import { memberJson } from './members.ts';
-import { storedPosition } from './position.ts';
+import { memberJson } from './apply/members.ts';
+import { storedPosition } from './apply/position.ts';
+import { BootstrapError } from './bootstrap/bootstrap.ts';
 
 const LEASE = 0x77n as LeaseId;
 const OTHER = 2n as MemberId;

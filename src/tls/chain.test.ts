@@ -12,7 +12,7 @@ import {
   rsaKeys,
 } from '../../test/support/certificates.ts';
 import { quietBoundary } from '../../test/support/unexpected.ts';
-import { FairQueue } from '../base/fair-queue.ts';
+import { FairQueue } from '../base/flow/fair-queue.ts';
 import { silentLog } from '../log/log.ts';
 import { connectVerified } from './dial.ts';
 import { ServerTls } from './server-tls.ts';

@@ -13,7 +13,7 @@ import {
 } from '../../test/support/certificates.ts';
 import { SAVED_AS } from '../../test/support/saved-files.ts';
 import { quietBoundary, takeUnexpected } from '../../test/support/unexpected.ts';
-import { FairQueue } from '../base/fair-queue.ts';
+import { FairQueue } from '../base/flow/fair-queue.ts';
 import { createLog } from '../log/lines.ts';
 import { sourceProblem } from './certificate.ts';
 import { thisNode } from './presented.ts';

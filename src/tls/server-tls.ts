@@ -14,7 +14,7 @@ import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
 import { must } from '../base/assert.ts';
 import type { Boundary } from '../base/boundary.ts';
-import type { FairQueue } from '../base/fair-queue.ts';
+import type { FairQueue } from '../base/flow/fair-queue.ts';
 import { limits } from '../base/limits.ts';
 import { peerName } from '../h2/peer-name.ts';
 import type { Log, LogFields } from '../log/log.ts';

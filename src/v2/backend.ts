@@ -2,7 +2,7 @@
 
 import type { Rows, RuntimePorts } from '../base/ports.ts';
 import type { Index } from '../base/types.ts';
-import type { V2Backend } from '../replica/v2-port.ts';
+import type { V2Backend } from '../replica/apply/v2-port.ts';
 import { v2Limits } from './limits.ts';
 import type { Recorded } from './store/history.ts';
 import { type RowReader, readRows } from './store/rows.ts';

@@ -1,5 +1,5 @@
 // `--ext-join` with real processes, in clusters of this build, the last release and each available etcd.
-// `src/member/joiner.medium.test.ts` interrupts each step, and covers the refusals that need no network.
+// `src/member/join/joiner.medium.test.ts` interrupts each step, and covers the refusals that need no network.
 
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { cp, rename, rm } from 'node:fs/promises';

@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest';
 import type { MemberId } from '../../src/base/types.ts';
-import { encodeJointChange } from '../../src/replica/entry.ts';
+import { encodeJointChange } from '../../src/replica/apply/entry.ts';
 import { appendToWal, changeEntry, putEntry, removalOf } from '../support/log-tail.ts';
 import { type Cluster, withCluster } from './support/cluster.ts';
 import type { Member } from './support/member.ts';

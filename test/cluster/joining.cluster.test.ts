@@ -68,7 +68,7 @@ describe.each(pairs)('$joins.label joins $runs.label', ({ runs, joins }) => {
       launch(cluster, joiner);
       await joiner.ready();
       // Go's etcd does not say that it lacks a quorum, so one request times out.
-      // `src/cluster/join.test.ts` checks that its timeout is short.
+      // `src/cluster/first-start.test.ts` checks that its timeout is short.
       expect(timeouts(joiner)).toHaveLength(runs === tested ? 0 : 1);
       await cluster.agree([leader, joiner]);
     }),

@@ -4,7 +4,7 @@ import { createRequire } from 'node:module';
 import { describe, expect, it, vi } from 'vitest';
 import { errors } from '../../src/base/errors.ts';
 import type { EtcdClient } from '../../src/client/client.ts';
-import { op } from '../../src/client/txn.ts';
+import { op } from '../../src/client/kv/txn.ts';
 import { startControl } from '../../src/kit/control/server.ts';
 import { startCluster } from '../../src/kit/embed/cluster.ts';
 import { type EmbeddedEtcd, type Etcd, startEtcd } from '../../src/kit/embed/member.ts';

@@ -1,9 +1,9 @@
 // Real Patroni and PostgreSQL judge files in the sandbox: defective ones, and demanding sound ones.
 
 import { describe, expect, it, type TestContext, vi } from 'vitest';
-import { failedInLab } from '../../src/cli/lab/check/findings.ts';
-import type { Report } from '../../src/cli/lab/check/report.ts';
-import { needsOlderEtcd } from '../../src/cli/lab/config/features.ts';
+import type { Report } from '../../src/lab/check/report/report.ts';
+import { failedInLab } from '../../src/lab/check/trials/findings.ts';
+import { needsOlderEtcd } from '../../src/lab/config/features.ts';
 import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
 import { A, B, type Change, DEFECTS, filesWith, WITH_SLOT } from '../support/patroni-rules.ts';
 import { ScenarioRun } from '../support/patroni-scenario.ts';

@@ -1,6 +1,6 @@
 // One short `lab patroni check`, and its refusals. A check cannot judge on a busy machine.
 import { expect, it } from 'vitest';
-import { treatmentOf } from '../../src/cli/lab/check/settings-table.ts';
+import { treatmentOf } from '../../src/lab/check/files/settings-table.ts';
 import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
 import { schemaOf } from '../support/patroni-rules.ts';
 import { patroniFile, startCheck } from '../support/patroni-scenario.ts';

@@ -5,7 +5,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, it } from 'vitest';
-import type { Report } from '../../src/cli/lab/check/report.ts';
+import type { Report } from '../../src/lab/check/report/report.ts';
 import { referenceProgram } from '../support/go-programs.mjs';
 import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
 import { filesWith, WITH_SLOT } from '../support/patroni-rules.ts';

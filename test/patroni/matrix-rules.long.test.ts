@@ -7,8 +7,8 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { describe, expect, it, vi } from 'vitest';
-import { treatmentOf } from '../../src/cli/lab/check/settings-table.ts';
-import { postgresPrograms } from '../../src/cli/lab/cluster/setup.ts';
+import { treatmentOf } from '../../src/lab/check/files/settings-table.ts';
+import { postgresPrograms } from '../../src/lab/cluster/setup.ts';
 import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
 import {
   A,

@@ -4,7 +4,7 @@ import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { must } from '../../src/base/assert.ts';
-import type { Result } from '../../src/cli/lab/scenario/result.ts';
+import type { Result } from '../../src/lab/scenario/result.ts';
 import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
 import { ScenarioRun, shipped } from '../support/patroni-scenario.ts';
 import { Witness } from '../support/patroni-witness.ts';

@@ -78,7 +78,7 @@ describe('a package with faulty documentation', () => {
     appendFileSync(join(declarations, 'index.d.ts'), 'export declare function added(): void;');
     appendFileSync(join(declarations, 'jest.d.ts'), 'export declare const other: number;');
     replace('client/admin.d.ts', 'interface Alarm {', '$& bare(): void;');
-    replace('client/txn.d.ts', 'interface PutOptions {', '$&\n/** Text. */\nfast?: boolean;');
+    replace('client/kv/txn.d.ts', 'interface PutOptions {', '$&\n/** Text. */\nfast?: boolean;');
     replace('client/namespace.d.ts', 'await client.delete(', 'await client.remove(');
   });
 

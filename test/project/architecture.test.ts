@@ -30,17 +30,22 @@ const SYNCHRONOUS = [
   'raft/',
   'lease/',
   'auth/',
-  'replica/auth-apply.ts',
-  'replica/state-machine.ts',
-  'replica/txn.ts',
+  'replica/apply/auth-apply.ts',
+  'replica/apply/state-machine.ts',
+  'replica/apply/txn.ts',
 ];
 /** The same calls must have the same effect on every member, here and in all that these import. */
-const DETERMINISTIC = [...SYNCHRONOUS, 'mvcc/', 'replica/alarms.ts', 'replica/entry.ts'];
+const DETERMINISTIC = [
+  ...SYNCHRONOUS,
+  'mvcc/',
+  'replica/apply/alarms.ts',
+  'replica/apply/entry.ts',
+];
 const PURE_GLOBALS = `undefined Array ArrayBuffer BigInt Buffer DataView Error JSON Map Math Number
   Object Promise RegExp Set SharedArrayBuffer String TextDecoder Uint8Array Uint32Array Int32Array
   Float64Array WebAssembly AbortSignal Event`.split(/\s+/);
 /** Used only for a hash. */
-const PURE_IMPORTS = ['replica/members.ts: node:crypto'];
+const PURE_IMPORTS = ['replica/apply/members.ts: node:crypto'];
 /** Everything else uses the `Clock` and `Random` ports, so that it can be simulated. */
 const TIMER_OWNERS = [
   'kit/simulation/escapes.ts',
@@ -49,7 +54,7 @@ const TIMER_OWNERS = [
   'platform/',
   'cli/commands/srv.ts',
   'cli/etcdctl/',
-  'cli/lab/',
+  'lab/',
   'ui/',
 ];
 const TIMERS = /^(set(Timeout|Interval|Immediate)$|AbortSignal.timeout$|Math.random$|node:timers)/;

@@ -5,8 +5,8 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { writeFiles } from '../../src/cli/lab/config/files.ts';
 import { writeCertificate } from '../../src/kit/embed/state/credentials.ts';
+import { writeFiles } from '../../src/lab/config/files.ts';
 import { blocksOf } from '../support/markdown.ts';
 
 let cwd: string;

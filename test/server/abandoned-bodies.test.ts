@@ -1,7 +1,7 @@
 // A partial request body is released even if the response ended first.
 import { connect } from 'node:net';
 import { expect, it, onTestFinished } from 'vitest';
-import { requestMemory } from '../../src/base/memory-budget.ts';
+import { requestMemory } from '../../src/base/flow/memory-budget.ts';
 import { startEtcd } from '../../src/index.ts';
 
 const WAIT = { timeout: 10_000 };

@@ -18,7 +18,7 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
   },
   'a repair from a peer always counts as verified': {
     patch: {
-      file: 'src/member/rebuild-from-peers.ts',
+      file: 'src/member/rebuild/from-peers.ts',
       from: 'isConfirmed && replayed.isVerified',
       to: 'true',
     },
@@ -28,7 +28,7 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
   },
   'the damaged backend is deleted before the new one is in place': {
     patch: {
-      file: 'src/member/rebuild.ts',
+      file: 'src/member/rebuild/rebuild.ts',
       from: 'await disk.syncDir(site.path);',
       to: "await disk.remove(snapDir + '/db'); await disk.syncDir(site.path);",
     },

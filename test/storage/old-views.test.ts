@@ -2,12 +2,12 @@
 import { readFile, rm, truncate, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { runJob, unwrapResult } from '../../src/background/backup-jobs.ts';
 import { buckets, rowKey } from '../../src/base/buckets.ts';
 import type { Engine, EngineSnapshot } from '../../src/base/ports.ts';
 import { DamageableEngine } from '../../src/kit/simulation/damageable-engine.ts';
 import { LevelEngine } from '../../src/storage/level-engine.ts';
 import { MemoryEngine } from '../../src/storage/memory-engine.ts';
-import { runJob, unwrapResult } from '../../src/upkeep/backup-jobs.ts';
 import { ALL, del, put, scratch, walked } from './rows.ts';
 
 const CORRUPT = { kind: 'corrupt' };

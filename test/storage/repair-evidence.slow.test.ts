@@ -11,7 +11,7 @@ import {
 import { decode, encode } from '../../src/codec/wire.ts';
 import { connect, type EtcdClient, type EtcdOptions } from '../../src/index.ts';
 import { seededRandom } from '../../src/platform/random.ts';
-import { StateMachine } from '../../src/replica/state-machine.ts';
+import { StateMachine } from '../../src/replica/apply/state-machine.ts';
 import { referenceProgram } from '../support/go-programs.mjs';
 import { builtRelease } from '../support/releases.mjs';
 import { testServer } from '../support/server.ts';

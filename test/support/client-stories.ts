@@ -1,7 +1,7 @@
 // The client's contract, as scenarios that must pass against any etcd: an in-memory member, and
 // processes of both implementations in test/compat.
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import type { Condition } from '../../src/client/txn.ts';
+import type { Condition } from '../../src/client/kv/txn.ts';
 import {
   ClientError,
   CompactedError,

@@ -2,8 +2,8 @@
 import { expect } from 'vitest';
 import { sizesOf } from '../../src/cli/etcdctl/key-sizes.ts';
 import { etcdctl } from '../../src/cli/etcdctl/program.ts';
-import { Connection } from '../../src/client/connection.ts';
-import { rangeOf } from '../../src/client/pairs.ts';
+import { rangeOf } from '../../src/client/kv/pairs.ts';
+import { Connection } from '../../src/client/transport/connection.ts';
 import { runCommand } from './command.ts';
 
 interface Row {

@@ -6,8 +6,8 @@ import type { ProposedChange } from '../../src/cluster/member-changes.ts';
 import { decodeConfChangeV2 } from '../../src/codec/raftpb.ts';
 import { createLog } from '../../src/log/lines.ts';
 import type { Log } from '../../src/log/log.ts';
-import { jointChangeOf } from '../../src/replica/entry.ts';
-import { type Member, Members } from '../../src/replica/members.ts';
+import { jointChangeOf } from '../../src/replica/apply/entry.ts';
+import { type Member, Members } from '../../src/replica/apply/members.ts';
 import { MemoryRows } from './memory-rows.ts';
 
 export const memberId = (n: number): MemberId => BigInt(n) as MemberId;

@@ -4,9 +4,9 @@ import { must } from '../../src/base/assert.ts';
 import type { MemberId } from '../../src/base/types.ts';
 import type { Settings } from '../../src/config/flags.ts';
 import type { SnapMessage } from '../../src/raft/peers.ts';
-import type { BootstrapOptions } from '../../src/replica/bootstrap.ts';
-import { memberJson } from '../../src/replica/members.ts';
-import { openPeerSnapshot } from '../../src/replica/snapshot-file.ts';
+import { memberJson } from '../../src/replica/apply/members.ts';
+import type { BootstrapOptions } from '../../src/replica/bootstrap/bootstrap.ts';
+import { openPeerSnapshot } from '../../src/replica/snapshot/snapshot-file.ts';
 import { DEAF } from './deaf.ts';
 import { LoneReplica, SilentPeers, TICK_MS } from './lone-replica.ts';
 

@@ -5,8 +5,8 @@
 
 import { Duplex } from 'node:stream';
 import { must } from '../../src/base/assert.ts';
-import { FairQueue } from '../../src/base/fair-queue.ts';
-import { Accounts } from '../../src/base/response-memory.ts';
+import { FairQueue } from '../../src/base/flow/fair-queue.ts';
+import { Accounts } from '../../src/base/flow/response-memory.ts';
 import { type Http2Connection, serveHttp2 } from '../../src/h2/connection.ts';
 import { CLIENT_PREFACE, Flag, FrameType } from '../../src/h2/frames.ts';
 import type { GrpcCall } from '../../src/h2/grpc-call.ts';

@@ -1,15 +1,15 @@
 // Made-up records of a Patroni lab, and the results that scenarios would compute from them.
 import { must } from '../../src/base/assert.ts';
-import { ClusterFiles } from '../../src/cli/lab/check/cluster-files.ts';
-import { failuresOf } from '../../src/cli/lab/check/failures.ts';
-import { checksOf, type Observation } from '../../src/cli/lab/check/findings.ts';
-import { judged, type Trial, unfinished } from '../../src/cli/lab/check/trial.ts';
-import { namesOf, type Settings } from '../../src/cli/lab/config/options.ts';
-import { emptyRecord, type LabRecord, type Role } from '../../src/cli/lab/observe/record.ts';
-import type { Effective } from '../../src/cli/lab/observe/settings.ts';
-import { type Final, type Unknown, verdictOf } from '../../src/cli/lab/observe/verdict.ts';
-import { type Result, statusOf } from '../../src/cli/lab/scenario/result.ts';
-import { parseScenario } from '../../src/cli/lab/scenario/scenario.ts';
+import { ClusterFiles } from '../../src/lab/check/files/cluster-files.ts';
+import { failuresOf } from '../../src/lab/check/trials/failures.ts';
+import { checksOf, type Observation } from '../../src/lab/check/trials/findings.ts';
+import { judged, type Trial, unfinished } from '../../src/lab/check/trials/trial.ts';
+import { namesOf, type Settings } from '../../src/lab/config/options.ts';
+import { emptyRecord, type LabRecord, type Role } from '../../src/lab/observe/record.ts';
+import type { Effective } from '../../src/lab/observe/settings.ts';
+import { type Final, type Unknown, verdictOf } from '../../src/lab/observe/verdict.ts';
+import { type Result, statusOf } from '../../src/lab/scenario/result.ts';
+import { parseScenario } from '../../src/lab/scenario/scenario.ts';
 
 export const END_MS = 40_000;
 

@@ -6,8 +6,8 @@ import { encode } from '../../src/codec/wire.ts';
 import { systemClock } from '../../src/platform/clock.ts';
 import { systemDisk } from '../../src/platform/disk.ts';
 import type { ConfChange, Entry } from '../../src/raft/messages.ts';
-import type { MemberChange } from '../../src/replica/entry.ts';
-import { memberJson } from '../../src/replica/members.ts';
+import type { MemberChange } from '../../src/replica/apply/entry.ts';
+import { memberJson } from '../../src/replica/apply/members.ts';
 import { Wal } from '../../src/wal/wal.ts';
 import { putRequest } from './put-request.ts';
 

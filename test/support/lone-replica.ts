@@ -10,10 +10,14 @@ import { openStorage, type Storage, type StorageOptions } from '../../src/member
 import { MemoryDisk } from '../../src/platform/memory-disk.ts';
 import { seededRandom } from '../../src/platform/random.ts';
 import type { LinkState, PeerEvents, Peers } from '../../src/raft/peers.ts';
-import { type Bootstrapped, makeMemberDirs, type Start } from '../../src/replica/bootstrap.ts';
+import type { StateMachine } from '../../src/replica/apply/state-machine.ts';
+import {
+  type Bootstrapped,
+  makeMemberDirs,
+  type Start,
+} from '../../src/replica/bootstrap/bootstrap.ts';
 import type { ReplicaObserver, ReplicaOptions } from '../../src/replica/options.ts';
 import type { Replica } from '../../src/replica/replica.ts';
-import type { StateMachine } from '../../src/replica/state-machine.ts';
 import { MemoryEngine } from '../../src/storage/memory-engine.ts';
 import { authOptions } from './auth.ts';
 import { DEAF } from './deaf.ts';

@@ -2,9 +2,9 @@
 // the changes that it must find. matrix-rules.long.test.ts runs them on a real Patroni.
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
-import type { Defect } from '../../src/cli/lab/check/reading.ts';
-import type { Settings } from '../../src/cli/lab/config/options.ts';
-import { nested, patched } from '../../src/cli/lab/config/user-config.ts';
+import type { Defect } from '../../src/lab/check/files/reading.ts';
+import type { Settings } from '../../src/lab/config/options.ts';
+import { nested, patched } from '../../src/lab/config/user-config.ts';
 
 export const [A, B] = ['10.0.0.1', '10.0.0.2'];
 const LOCAL = ['local all all trust', 'host all,replication all 127.0.0.1/32 trust'];

@@ -12,8 +12,8 @@ import {
 import { tmpdir } from 'node:os';
 import { join, parse, resolve } from 'node:path';
 import { expect, onTestFinished, vi } from 'vitest';
-import type { Report } from '../../src/cli/lab/check/report.ts';
-import type { Result } from '../../src/cli/lab/scenario/result.ts';
+import type { Report } from '../../src/lab/check/report/report.ts';
+import type { Result } from '../../src/lab/scenario/result.ts';
 import { LAB_MS_MAX, left } from './patroni-lab.ts';
 import { Program } from './program.ts';
 

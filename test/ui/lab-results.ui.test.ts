@@ -3,9 +3,9 @@
 import type { Browser, Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
-import { pageOf as checkPageOf } from '../../src/cli/lab/check/page.ts';
-import { pageOf } from '../../src/cli/lab/scenario/page.ts';
-import { junitOf, type Result } from '../../src/cli/lab/scenario/result.ts';
+import { pageOf as checkPageOf } from '../../src/lab/check/report/page.ts';
+import { pageOf } from '../../src/lab/scenario/page.ts';
+import { junitOf, type Result } from '../../src/lab/scenario/result.ts';
 import {
   DEMANDS,
   END_MS,

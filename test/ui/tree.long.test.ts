@@ -2,7 +2,7 @@
 // main-thread task, which other processes on the machine do not affect.
 import type { Browser } from 'playwright-core';
 import { afterAll, beforeAll, expect, it } from 'vitest';
-import { op } from '../../src/client/txn.ts';
+import { op } from '../../src/client/kv/txn.ts';
 import { launch, type Shown, show } from './browser.ts';
 
 const KEYS = 100_000;

@@ -3,7 +3,7 @@
 import { errors } from '../../base/errors.ts';
 import type { Key } from '../../base/types.ts';
 import { ClientError } from '../../client/errors.ts';
-import { rangeOf } from '../../client/pairs.ts';
+import { rangeOf } from '../../client/kv/pairs.ts';
 import { type Permission, Type } from '../../codec/gen/authpb.ts';
 import type { AuthRoleGetResponse, ResponseHeader } from '../../codec/gen/etcdserverpb.ts';
 import { goQuote, goQuoteBytes } from '../../config/go-text.ts';

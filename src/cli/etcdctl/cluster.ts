@@ -6,13 +6,13 @@
 import { errors } from '../../base/errors.ts';
 import { readBlocking } from '../../base/read-blocking.ts';
 import { EtcdClient } from '../../client/client.ts';
+import { ClientError, type Peer } from '../../client/errors.ts';
+import { unaryMethods } from '../../client/rpc.ts';
 import {
   Connection,
   type ConnectionOptions,
   type ConnectOptions,
-} from '../../client/connection.ts';
-import { ClientError, type Peer } from '../../client/errors.ts';
-import { unaryMethods } from '../../client/rpc.ts';
+} from '../../client/transport/connection.ts';
 import { NEVER } from '../../client/waits.ts';
 import { goDuration } from '../../go-forms/duration.ts';
 import type { TlsFiles } from '../commands/certificates.ts';

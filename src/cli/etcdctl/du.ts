@@ -5,7 +5,7 @@
 
 import { isUtf8 } from 'node:buffer';
 import { bytesFromKey, type Key } from '../../base/types.ts';
-import { keyOf, keyTextOf, rangeOf } from '../../client/pairs.ts';
+import { keyOf, keyTextOf, rangeOf } from '../../client/kv/pairs.ts';
 import type { KeySize } from '../../codec/gen/extpb.ts';
 import { goQuoteBytes } from '../../config/go-text.ts';
 import { humanBytes } from '../../go-forms/human-bytes.ts';

@@ -5,7 +5,7 @@
 
 import { bytesFromKey, type Key } from '../../base/types.ts';
 import type { EtcdClient } from '../../client/client.ts';
-import { keyTextOf, rangeOf } from '../../client/pairs.ts';
+import { keyTextOf, rangeOf } from '../../client/kv/pairs.ts';
 import { decodeKeyValue } from '../../codec/key-value.ts';
 import { type Call, type Command, CommandError, Exit } from '../commands/command.ts';
 import { text } from '../commands/flags.ts';

@@ -1,8 +1,8 @@
 /** `history` lists a key's uncompacted changes, and `diff` compares the keys at two revisions. */
 
-import { type Change, changesOf } from '../../client/history.ts';
-import type { KeyValue } from '../../client/pairs.ts';
-import type { WatchEvent } from '../../client/watch.ts';
+import type { KeyValue } from '../../client/kv/pairs.ts';
+import { type Change, changesOf } from '../../client/watch/history.ts';
+import type { WatchEvent } from '../../client/watch/watch.ts';
 import { timeoutSignal } from '../../platform/clock.ts';
 import { type Command, CommandError, Exit } from '../commands/command.ts';
 import { type Cluster, withCluster } from './cluster.ts';

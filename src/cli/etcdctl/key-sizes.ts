@@ -1,10 +1,10 @@
 /** The sizes of all keys with a prefix, in pages at one revision, from this server or from etcd. */
 
 import type { Key, Revision } from '../../base/types.ts';
-import type { Connection } from '../../client/connection.ts';
 import { ClientError } from '../../client/errors.ts';
-import type { KeyRange } from '../../client/pairs.ts';
+import type { KeyRange } from '../../client/kv/pairs.ts';
 import { methodOf, unaryMethods } from '../../client/rpc.ts';
+import type { Connection } from '../../client/transport/connection.ts';
 import type { KeySize, KeySizesResponse } from '../../codec/gen/extpb.ts';
 import { Usage } from '../../codec/gen/methods.ts';
 import { keyOf, valueBytesOf } from '../../codec/key-value.ts';

@@ -4,7 +4,7 @@
  */
 
 import type { Key, LeaseId } from '../../base/types.ts';
-import { rangeOf } from '../../client/pairs.ts';
+import { rangeOf } from '../../client/kv/pairs.ts';
 import {
   type DeleteRangeRequest,
   type DeleteRangeResponse,

@@ -1,7 +1,7 @@
 /** The `lock` and `elect` commands. */
 
 import { once } from 'node:events';
-import type { Hold } from '../../client/hold.ts';
+import type { Hold } from '../../client/concurrency/hold.ts';
 import { type Command, CommandError, Exit } from '../commands/command.ts';
 import { int, isSet } from '../commands/flags.ts';
 import { untilSignal } from '../commands/interruptible.ts';

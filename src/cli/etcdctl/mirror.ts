@@ -2,10 +2,10 @@
 
 import { errors } from '../../base/errors.ts';
 import type { EtcdClient } from '../../client/client.ts';
-import { cancellationOf, eventOf } from '../../client/events.ts';
-import { rangeOf } from '../../client/pairs.ts';
-import { type Operation, op } from '../../client/txn.ts';
-import { WatchQueue } from '../../client/watch-queue.ts';
+import { rangeOf } from '../../client/kv/pairs.ts';
+import { type Operation, op } from '../../client/kv/txn.ts';
+import { cancellationOf, eventOf } from '../../client/watch/events.ts';
+import { WatchQueue } from '../../client/watch/watch-queue.ts';
 import { systemClock } from '../../platform/clock.ts';
 import { type Call, type Command, CommandError, Exit } from '../commands/command.ts';
 import { int, isSet, text } from '../commands/flags.ts';

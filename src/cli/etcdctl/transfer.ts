@@ -1,6 +1,6 @@
 /** The `export` and `import` commands. Leases, revisions and users are not transferred. */
 
-import { BulkPutError, putAll, putBatch } from '../../client/bulk-put.ts';
+import { BulkPutError, putAll, putBatch } from '../../client/kv/bulk-put.ts';
 import { ValueError } from '../../config/go-text.ts';
 import {
   formatEntry,

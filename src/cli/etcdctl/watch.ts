@@ -3,9 +3,9 @@
 import { EventEmitter } from 'node:events';
 import type { Key } from '../../base/types.ts';
 import { ClientError } from '../../client/errors.ts';
-import { type EventParts, eventParts } from '../../client/events.ts';
-import { rangeOf } from '../../client/pairs.ts';
-import { WatchQueue } from '../../client/watch-queue.ts';
+import { rangeOf } from '../../client/kv/pairs.ts';
+import { type EventParts, eventParts } from '../../client/watch/events.ts';
+import { WatchQueue } from '../../client/watch/watch-queue.ts';
 import type { WatchCreateRequest, WatchResponse } from '../../codec/gen/etcdserverpb.ts';
 import { decodeKeyValue } from '../../codec/key-value.ts';
 import { goQuote, goQuoteBytes } from '../../config/go-text.ts';

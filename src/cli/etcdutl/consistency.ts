@@ -5,11 +5,11 @@ import type { Index } from '../../base/types.ts';
 import { configFromOptions } from '../../config/options.ts';
 import { effective } from '../../config/start.ts';
 import { checkReached, checkWalReaches, readDigest } from '../../repair/digest-file.ts';
-import { checkPosition } from '../../replica/bootstrap.ts';
-import { StaleBackendError } from '../../replica/bootstrap-error.ts';
-import { hasMarker, readMarkers } from '../../replica/markers.ts';
-import { type GetRow, receivedIndex, storedPosition } from '../../replica/position.ts';
-import { lostWalError, verdictOn } from '../../replica/standing.ts';
+import { type GetRow, receivedIndex, storedPosition } from '../../replica/apply/position.ts';
+import { checkPosition } from '../../replica/bootstrap/bootstrap.ts';
+import { StaleBackendError } from '../../replica/bootstrap/bootstrap-error.ts';
+import { hasMarker, readMarkers } from '../../replica/data-loss/markers.ts';
+import { lostWalError, verdictOn } from '../../replica/data-loss/policy.ts';
 import { type RecoveredLog, recoverLog } from '../../wal/recover.ts';
 import { listSegments } from '../../wal/scan.ts';
 

@@ -3,7 +3,7 @@
 import { lstatSync, readdirSync, rmdirSync } from 'node:fs';
 import { dirname, join, resolve, sep } from 'node:path';
 import { systemDisk } from '../../platform/disk.ts';
-import { RESTORING_DIR } from '../../replica/bootstrap.ts';
+import { RESTORING_DIR } from '../../replica/bootstrap/bootstrap.ts';
 import { isTempSegment, parseSegmentFile } from '../../wal/segment.ts';
 import { exists } from '../commands/files.ts';
 import { namesIn } from './stopped-member.ts';

@@ -19,7 +19,7 @@ import {
   type InitialClusterSettings,
   initialClusterProblem,
   PeerUrls,
-} from '../../cluster/join.ts';
+} from '../../cluster/first-start.ts';
 import { ValueError } from '../../config/go-text.ts';
 import { initialClusterUrls } from '../../config/start.ts';
 import { parseUrls } from '../../config/url.ts';
@@ -30,16 +30,16 @@ import { systemDisk } from '../../platform/disk.ts';
 import { resolveHost } from '../../platform/hosts.ts';
 import { EMPTY_CONF_STATE } from '../../raft/membership.ts';
 import type { SnapshotMetadata } from '../../raft/messages.ts';
-import { Members } from '../../replica/members.ts';
+import { Members } from '../../replica/apply/members.ts';
+import { positionRows, storedPosition } from '../../replica/apply/position.ts';
 import {
   type BootstrapLog,
   bootstrapLog,
   bootstrapMembers,
   type NamedMember,
-} from '../../replica/new-cluster.ts';
-import { positionRows, storedPosition } from '../../replica/position.ts';
-import { openImage, replaceRows } from '../../replica/snapshot-file.ts';
-import { V2BucketReader } from '../../replica/v2-bucket.ts';
+} from '../../replica/bootstrap/new-cluster.ts';
+import { openImage, replaceRows } from '../../replica/snapshot/snapshot-file.ts';
+import { V2BucketReader } from '../../replica/snapshot/v2-bucket.ts';
 import { LevelEngine } from '../../storage/level-engine.ts';
 import { RowTable } from '../../storage/rows.ts';
 import { Wal } from '../../wal/wal.ts';

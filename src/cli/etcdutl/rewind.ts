@@ -8,7 +8,7 @@ import { Lessor } from '../../lease/lessor.ts';
 import type { Log } from '../../log/log.ts';
 import { mainRevisionAt } from '../../mvcc/record.ts';
 import { KvStore } from '../../mvcc/store.ts';
-import { loadBucket } from '../../replica/open-state.ts';
+import { loadBucket } from '../../replica/apply/open-state.ts';
 
 /** Leases have no history. Without its lease, the key of a lock would never expire. */
 export const RECREATED_TTL_SECONDS = 60;

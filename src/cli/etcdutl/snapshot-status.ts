@@ -16,7 +16,7 @@ import {
 } from '../../bbolt/reader.ts';
 import { keyOf } from '../../codec/key-value.ts';
 import { parseRecordKey } from '../../mvcc/record.ts';
-import { rowsIn } from '../../replica/snapshot-file.ts';
+import { rowsIn } from '../../replica/snapshot/snapshot-file.ts';
 import { checkHash, integrityText, openSnapshot, withFile } from './snapshot-file.ts';
 import { findDatabase } from './stopped-member.ts';
 

@@ -14,9 +14,9 @@ import { finishReplacement, nextDatabase, replaceDatabase } from '../../member/t
 import { systemClock, yieldToLoop } from '../../platform/clock.ts';
 import { isJoint } from '../../raft/membership.ts';
 import type { Entry, SnapshotMetadata } from '../../raft/messages.ts';
-import { writeSnapshotRecord } from '../../replica/bootstrap.ts';
-import { type GetRow, storedPosition } from '../../replica/position.ts';
-import { openPeerSnapshot } from '../../replica/snapshot-file.ts';
+import { type GetRow, storedPosition } from '../../replica/apply/position.ts';
+import { writeSnapshotRecord } from '../../replica/bootstrap/bootstrap.ts';
+import { openPeerSnapshot } from '../../replica/snapshot/snapshot-file.ts';
 import { v2Backend } from '../../v2/backend.ts';
 import { Wal } from '../../wal/wal.ts';
 import { statOf } from '../commands/files.ts';

@@ -5,8 +5,8 @@ import type { Engine } from '../../base/ports.ts';
 import { lacksV2 } from '../../base/version.ts';
 import { systemClock, yieldToLoop } from '../../platform/clock.ts';
 import type { Entry } from '../../raft/messages.ts';
-import { decodeCommand, storesV2Data } from '../../replica/entry.ts';
-import { storedPosition, storedText } from '../../replica/position.ts';
+import { decodeCommand, storesV2Data } from '../../replica/apply/entry.ts';
+import { storedPosition, storedText } from '../../replica/apply/position.ts';
 import { RowTable } from '../../storage/rows.ts';
 import { v2Backend } from '../../v2/backend.ts';
 

@@ -6,7 +6,7 @@ import { DecodeError } from '../../codec/wire.ts';
 import { KvStore } from '../../mvcc/store.ts';
 import { yieldToLoop } from '../../platform/clock.ts';
 import { systemDisk } from '../../platform/disk.ts';
-import { BootstrapError } from '../../replica/bootstrap-error.ts';
+import { BootstrapError } from '../../replica/bootstrap/bootstrap-error.ts';
 import { isCorrupt } from '../../storage/errors.ts';
 import { RowTable } from '../../storage/rows.ts';
 import type { RecoveredLog } from '../../wal/recover.ts';

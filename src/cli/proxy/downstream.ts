@@ -1,9 +1,9 @@
 /** One client's call to the proxy: queues its requests, sends responses, and ends it only once. */
 
 import { Code, errors } from '../../base/errors.ts';
-import { RequestBudget } from '../../base/memory-budget.ts';
+import { RequestBudget } from '../../base/flow/memory-budget.ts';
+import { responseMemory } from '../../base/flow/response-memory.ts';
 import type { Message } from '../../base/message.ts';
-import { responseMemory } from '../../base/response-memory.ts';
 import type { Metadata } from '../../client/runtime.ts';
 import type { GrpcCall } from '../../h2/grpc-call.ts';
 import { metadataOf, type Upstream } from './upstream.ts';

@@ -2,14 +2,14 @@
 
 import { createServer } from 'node:http';
 import { Boundary } from '../../base/boundary.ts';
+import { requestMemory } from '../../base/flow/memory-budget.ts';
+import { Accounts, responseMemory } from '../../base/flow/response-memory.ts';
 import { limits } from '../../base/limits.ts';
-import { requestMemory } from '../../base/memory-budget.ts';
-import { Accounts, responseMemory } from '../../base/response-memory.ts';
-import { Connection } from '../../client/connection.ts';
+import { keyOf } from '../../client/kv/pairs.ts';
 import { Namespace } from '../../client/namespace.ts';
-import { keyOf } from '../../client/pairs.ts';
-import { keepEndpointsSynced } from '../../client/sync.ts';
 import { programRuntime } from '../../client/system-runtime.ts';
+import { Connection } from '../../client/transport/connection.ts';
+import { keepEndpointsSynced } from '../../client/transport/sync.ts';
 import { joinHostPort } from '../../config/url.ts';
 import { serveHttp2 } from '../../h2/connection.ts';
 import type { Http2Connection, Http2Options } from '../../h2/options.ts';

@@ -3,7 +3,7 @@
  * the range and that the revision is unchanged, so the cache needs no invalidation.
  */
 
-import { revisionOf } from '../../client/range.ts';
+import { revisionOf } from '../../client/kv/range.ts';
 import { unaryMethods } from '../../client/rpc.ts';
 import type { Metadata } from '../../client/runtime.ts';
 import { encodeRangeResponse, type RangeRequest } from '../../codec/gen/etcdserverpb.ts';

@@ -2,14 +2,14 @@
  * Coalesces watches: watchers with the same token, range and options share one upstream watch.
  *
  * Invariant: a group's `next` revision is at most that of each of its watchers. The response to a
- * progress request advances neither: it can come ahead of events (client/watch-progress.ts).
+ * progress request advances neither: it can come ahead of events (client/watch/watch-progress.ts).
  */
 
 import { Code, EtcdError } from '../../base/errors.ts';
-import { eventRevision } from '../../client/events.ts';
 import type { Requester, Subscription } from '../../client/requester.ts';
 import { NEVER } from '../../client/waits.ts';
-import { NO_WATCH_ID, WatchMux } from '../../client/watch-mux.ts';
+import { eventRevision } from '../../client/watch/events.ts';
+import { NO_WATCH_ID, WatchMux } from '../../client/watch/watch-mux.ts';
 import type { WatchCreateRequest, WatchResponse } from '../../codec/gen/etcdserverpb.ts';
 import type { Upstream } from './upstream.ts';
 

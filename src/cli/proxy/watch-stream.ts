@@ -1,12 +1,12 @@
 /** One client's Watch stream: ids, authorization, progress, fragments and backpressure. */
 
 import { errors } from '../../base/errors.ts';
+import { WatcherQueue } from '../../base/flow/watcher-queue.ts';
 import { limits } from '../../base/limits.ts';
-import { WatcherQueue } from '../../base/watcher-queue.ts';
 import { ClientError } from '../../client/errors.ts';
-import { NO_END } from '../../client/pairs.ts';
-import { isInconclusive } from '../../client/retry.ts';
-import { NO_WATCH_ID } from '../../client/watch-mux.ts';
+import { NO_END } from '../../client/kv/pairs.ts';
+import { isInconclusive } from '../../client/transport/retry.ts';
+import { NO_WATCH_ID } from '../../client/watch/watch-mux.ts';
 import {
   decodeResponseHeader,
   decodeWatchRequest,

@@ -3,7 +3,7 @@
 import { styleText } from 'node:util';
 import type { Stop } from '../../base/ports.ts';
 import { SERVER_VERSION } from '../../base/version.ts';
-import type { WatchEvent, Watcher } from '../../client/watch.ts';
+import type { WatchEvent, Watcher } from '../../client/watch/watch.ts';
 import { standardLog } from '../../log/outputs.ts';
 import { STDOUT } from '../../log/streams.ts';
 import { after, systemClock } from '../../platform/clock.ts';

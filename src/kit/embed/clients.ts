@@ -5,10 +5,10 @@
 
 import type { Stop } from '../../base/ports.ts';
 import { connectWith, type EtcdClient } from '../../client/client.ts';
-import type { ConnectOptions } from '../../client/connection.ts';
 import { ClientError } from '../../client/errors.ts';
 import type { Channel, ClientRuntime } from '../../client/runtime.ts';
 import { systemRuntime } from '../../client/system-runtime.ts';
+import type { ConnectOptions } from '../../client/transport/connection.ts';
 import { systemClock } from '../../platform/clock.ts';
 import { Pause } from './faults/pause.ts';
 import type { Activity } from './time/activity.ts';

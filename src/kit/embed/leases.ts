@@ -7,7 +7,7 @@ import { errors } from '../../base/errors.ts';
 import { contiguous } from '../../base/message.ts';
 import type { Clock } from '../../base/ports.ts';
 import type { LeaseId } from '../../base/types.ts';
-import { keyTextOf } from '../../client/pairs.ts';
+import { keyTextOf } from '../../client/kv/pairs.ts';
 import {
   decodeLeaseGrantResponse,
   decodeLeaseKeepAliveResponse,

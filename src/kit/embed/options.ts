@@ -6,7 +6,7 @@
 import { existsSync } from 'node:fs';
 import { isIPv4 } from 'node:net';
 import { resolve } from 'node:path';
-import type { ConnectOptions } from '../../client/connection.ts';
+import type { ConnectOptions } from '../../client/transport/connection.ts';
 import { BEHAVIORS } from '../../config/behavior.ts';
 import { checkFields, type Fields } from '../../config/check-fields.ts';
 import { readDurationOption, type WithDurations } from '../../config/duration-options.ts';

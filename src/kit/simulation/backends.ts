@@ -12,7 +12,7 @@ import { effective } from '../../config/start.ts';
 import type { Backends } from '../../member/ports.ts';
 import { finishReplacement, isDatabaseMissing } from '../../member/take-over.ts';
 import type { MemoryDisk } from '../../platform/memory-disk.ts';
-import { parseDigest } from '../../replica/state-digest.ts';
+import { parseDigest } from '../../replica/apply/state-digest.ts';
 import { corrupt } from '../../storage/errors.ts';
 import { MemoryEngine } from '../../storage/memory-engine.ts';
 import {

@@ -1,7 +1,6 @@
 /** Formats KV, lease and watch calls for the timeline. Other RPCs may contain passwords. */
 
 import { hexId, type Key, type LeaseId } from '../../base/types.ts';
-import { eventOf } from '../../client/events.ts';
 import {
   endOfPrefix,
   type KeyValue,
@@ -9,7 +8,8 @@ import {
   NO_END,
   pairOf,
   textOf,
-} from '../../client/pairs.ts';
+} from '../../client/kv/pairs.ts';
+import { eventOf } from '../../client/watch/events.ts';
 import * as pb from '../../codec/gen/etcdserverpb.ts';
 import { decode } from '../../codec/wire.ts';
 import type { Detail } from './trace.ts';

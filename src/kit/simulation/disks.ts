@@ -8,7 +8,7 @@ import type { Settings } from '../../config/flags.ts';
 import { openBackend } from '../../member/directory.ts';
 import type { DataDirectory } from '../../member/ports.ts';
 import { BLOCK_BYTES, MemoryDisk, type MemoryFile } from '../../platform/memory-disk.ts';
-import { makeMemberDirs } from '../../replica/bootstrap.ts';
+import { makeMemberDirs } from '../../replica/bootstrap/bootstrap.ts';
 import { SimulatedBackends } from './backends.ts';
 import type { SimProcess } from './process.ts';
 

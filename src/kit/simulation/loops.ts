@@ -7,12 +7,12 @@ import { types } from 'node:util';
 import { microtask } from '../../base/host.ts';
 import type { Stop } from '../../base/ports.ts';
 import { EtcdClient } from '../../client/client.ts';
-import { Connection } from '../../client/connection.ts';
-import { Hold } from '../../client/hold.ts';
-import { Lease } from '../../client/lease.ts';
+import { Hold } from '../../client/concurrency/hold.ts';
+import { Lease } from '../../client/concurrency/lease.ts';
+import { Txn } from '../../client/kv/txn.ts';
 import { Namespace } from '../../client/namespace.ts';
-import { Txn } from '../../client/txn.ts';
-import { Watcher } from '../../client/watch.ts';
+import { Connection } from '../../client/transport/connection.ts';
+import { Watcher } from '../../client/watch/watch.ts';
 import type { Timeline } from '../../platform/timeline.ts';
 
 /** The maximum sequential calls in one event. Calls that start concurrently count as one. */

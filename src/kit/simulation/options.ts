@@ -2,7 +2,7 @@
 
 import { inspect, types } from 'node:util';
 import type { EtcdClient } from '../../client/client.ts';
-import type { ConnectOptions } from '../../client/connection.ts';
+import type { ConnectOptions } from '../../client/transport/connection.ts';
 import { BEHAVIORS } from '../../config/behavior.ts';
 import { millisecondsOf } from '../../config/durations.ts';
 import { ValueError } from '../../config/go-text.ts';

@@ -3,7 +3,7 @@ import { readFile } from 'node:fs/promises';
 import { setTimeout as realSleep } from 'node:timers/promises';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { failureOf, QUIET } from '../../../test/cluster/sim/quiet.ts';
-import { key, op } from '../../client/txn.ts';
+import { key, op } from '../../client/kv/txn.ts';
 import type { SimulationContext, SimulationOptions, SimulationWorker } from './options.ts';
 import { simulate } from './simulate.ts';
 

@@ -9,14 +9,14 @@
 import { ANONYMOUS_IDENTITY, type Identity } from '../../auth/identity.ts';
 import type { TokenProvider } from '../../auth/token-provider.ts';
 import { type EtcdError, errors } from '../../base/errors.ts';
+import type { CallAccount } from '../../base/flow/response-memory.ts';
 import type { Cancellable, Stop } from '../../base/ports.ts';
-import type { CallAccount } from '../../base/response-memory.ts';
 import type { Index, Key } from '../../base/types.ts';
 import type { MethodSchema } from '../../codec/schema.ts';
 import { tokenFingerprint } from '../../credentials/auth-token.ts';
 import type { Log } from '../../log/log.ts';
+import type { AuthView } from '../../replica/apply/state-machine.ts';
 import type { Replica } from '../../replica/replica.ts';
-import type { AuthView } from '../../replica/state-machine.ts';
 
 /** The client of a call, as the services see it. */
 export interface Caller extends Cancellable {

@@ -6,7 +6,7 @@
  * of its requests and of its responses.
  */
 
-import { type Disorder, Lane } from '../../base/disorder.ts';
+import { type Disorder, Lane } from '../../base/order-policy.ts';
 import { isDownload, type Method, type StreamMethod, type UnaryMethod } from './rpc.ts';
 
 /** A larger message of a stream never waits, because backpressure does not count a lane. */

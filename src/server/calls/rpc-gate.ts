@@ -8,8 +8,8 @@
 
 import { ROOT } from '../../auth/auth-store.ts';
 import { type EtcdError, errors } from '../../base/errors.ts';
+import { RequestBudget } from '../../base/flow/memory-budget.ts';
 import { limits } from '../../base/limits.ts';
-import { RequestBudget } from '../../base/memory-budget.ts';
 import type { Message } from '../../base/message.ts';
 import { TokenBucket } from '../../h2/token-bucket.ts';
 import type { Replica } from '../../replica/replica.ts';

@@ -38,9 +38,9 @@ import { goDuration } from '../../go-forms/duration.ts';
 import { type Log, timestamp } from '../../log/log.ts';
 import type { RangeResult } from '../../mvcc/range.ts';
 import type { Entry } from '../../raft/messages.ts';
-import type { Outcomes, Result, TxnOutcome } from '../../replica/entry.ts';
-import type { Applied } from '../../replica/state-machine.ts';
-import { revisionHeader } from '../../replica/txn.ts';
+import type { Outcomes, Result, TxnOutcome } from '../../replica/apply/entry.ts';
+import type { Applied } from '../../replica/apply/state-machine.ts';
+import { revisionHeader } from '../../replica/apply/txn.ts';
 import type { CompletedCall } from './calls.ts';
 import type { UnaryMethod } from './rpc.ts';
 

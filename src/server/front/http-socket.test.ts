@@ -4,7 +4,7 @@ import { createServer, type Server } from 'node:http';
 import { connect, type Socket } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { afterEach, beforeEach, expect, it } from 'vitest';
-import { Accounts } from '../../base/response-memory.ts';
+import { Accounts } from '../../base/flow/response-memory.ts';
 import { pacedBy } from './http-socket.ts';
 import { type Listener, listen } from './listener.ts';
 

@@ -10,13 +10,13 @@ import type { Server as HttpServer, IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import { Duplex } from 'node:stream';
 import { assert } from '../../base/assert.ts';
-import { limits } from '../../base/limits.ts';
 import {
   type Accounts,
   CallAccount,
   ConnectionAccount,
   responseMemory,
-} from '../../base/response-memory.ts';
+} from '../../base/flow/response-memory.ts';
+import { limits } from '../../base/limits.ts';
 import { peerName } from '../../h2/peer-name.ts';
 import { fairQueue, systemClock } from '../../platform/clock.ts';
 import type { OnConnection } from './listener.ts';

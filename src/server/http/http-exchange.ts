@@ -3,10 +3,10 @@
 import type { IncomingMessage } from 'node:http';
 import type { Readable, Writable } from 'node:stream';
 import { Code, type EtcdError, errors } from '../../base/errors.ts';
+import { ReassemblyBuffer, requestMemory } from '../../base/flow/memory-budget.ts';
+import type { CallAccount, Held } from '../../base/flow/response-memory.ts';
 import { limits } from '../../base/limits.ts';
-import { ReassemblyBuffer, requestMemory } from '../../base/memory-budget.ts';
 import { contiguous, type Message, partsOf } from '../../base/message.ts';
-import type { CallAccount, Held } from '../../base/response-memory.ts';
 import { jsonChunks, jsonFromWire } from '../../codec/json.ts';
 import { yieldToLoop } from '../../platform/clock.ts';
 import { errorBody, httpStatus, oversized } from './gateway-errors.ts';

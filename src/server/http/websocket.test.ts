@@ -4,8 +4,8 @@ import { Duplex } from 'node:stream';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { quietBoundary } from '../../../test/support/unexpected.ts';
 import { errors } from '../../base/errors.ts';
+import { Accounts, CallAccount, ConnectionAccount } from '../../base/flow/response-memory.ts';
 import { limits } from '../../base/limits.ts';
-import { Accounts, CallAccount, ConnectionAccount } from '../../base/response-memory.ts';
 import type { LineSink } from './gateway-stream.ts';
 import { acceptWebSocket, isWebSocket, webSocketToken } from './websocket.ts';
 

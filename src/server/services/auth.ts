@@ -11,7 +11,7 @@ import { EtcdError, errors } from '../../base/errors.ts';
 import type { ResponseHeader } from '../../codec/gen/etcdserverpb.ts';
 import type { Auth } from '../../codec/gen/methods.ts';
 import type { Log } from '../../log/log.ts';
-import type { CommandOf, Outcomes } from '../../replica/entry.ts';
+import type { CommandOf, Outcomes } from '../../replica/apply/entry.ts';
 import type { Caller } from '../calls/access.ts';
 import type { Service } from '../calls/rpc.ts';
 import { appliedErrorText } from '../calls/slow-requests.ts';

@@ -10,7 +10,7 @@ import { type EtcdError, errors } from '../../base/errors.ts';
 import { createLeaderCalls } from '../../cluster/leader-calls.ts';
 import { MemberChanges } from '../../cluster/member-changes.ts';
 import type { ResponseHeader } from '../../codec/gen/etcdserverpb.ts';
-import type { Member } from '../../replica/members.ts';
+import type { Member } from '../../replica/apply/members.ts';
 import { Access } from '../calls/access.ts';
 import { type ClusterService, createCluster } from './cluster.ts';
 import type { ServiceContext } from './context.ts';

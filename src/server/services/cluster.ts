@@ -6,7 +6,7 @@ import type { CallLeader } from '../../cluster/leader-calls.ts';
 import { type MemberChanges, normalUrls } from '../../cluster/member-changes.ts';
 import type { Member as ClusterMember } from '../../codec/gen/etcdserverpb.ts';
 import type { Cluster } from '../../codec/gen/methods.ts';
-import type { Member } from '../../replica/members.ts';
+import type { Member } from '../../replica/apply/members.ts';
 import { type Caller, tokenOf } from '../calls/access.ts';
 import type { Service } from '../calls/rpc.ts';
 import { headerAt, type ServiceContext } from './context.ts';

@@ -6,8 +6,8 @@
 
 import { must } from '../../base/assert.ts';
 import { Code, EtcdError, errors, expectEtcdError } from '../../base/errors.ts';
+import { responseMemory } from '../../base/flow/response-memory.ts';
 import type { Stop } from '../../base/ports.ts';
-import { responseMemory } from '../../base/response-memory.ts';
 import {
   EMPTY_BYTES,
   EMPTY_KEY,
@@ -41,7 +41,7 @@ import { type Behavior, SPARED } from '../../config/behavior.ts';
 import type { Event } from '../../mvcc/event.ts';
 import { readOptions } from '../../mvcc/range.ts';
 import type { Watcher } from '../../mvcc/watch-hub.ts';
-import type { View } from '../../replica/state-machine.ts';
+import type { View } from '../../replica/apply/state-machine.ts';
 import {
   type Access,
   type Caller,

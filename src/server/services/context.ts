@@ -1,16 +1,16 @@
 /** The parts of a member that the services depend on. */
 
-import type { Disorder } from '../../base/disorder.ts';
+import type { Space } from '../../background/space.ts';
 import type { EtcdError } from '../../base/errors.ts';
+import type { Disorder } from '../../base/order-policy.ts';
 import type { RuntimePorts } from '../../base/ports.ts';
 import type { Revision } from '../../base/types.ts';
 import type { RangeRequest, ResponseHeader, TxnRequest } from '../../codec/gen/etcdserverpb.ts';
 import type { Settings } from '../../config/flags.ts';
 import type { Log } from '../../log/log.ts';
 import type { RangeResult } from '../../mvcc/range.ts';
-import type { TxnOutcome } from '../../replica/entry.ts';
+import type { TxnOutcome } from '../../replica/apply/entry.ts';
 import type { Replica } from '../../replica/replica.ts';
-import type { Space } from '../../upkeep/space.ts';
 import type { Access } from '../calls/access.ts';
 
 export interface ServiceContext extends RuntimePorts {

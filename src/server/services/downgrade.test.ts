@@ -4,7 +4,7 @@ import { type Services, startServices } from '../../../test/support/services.ts'
 import { metaRows } from '../../base/buckets.ts';
 import { errors } from '../../base/errors.ts';
 import { DowngradeAction } from '../../codec/gen/etcdserverpb.ts';
-import { downgradeRow } from '../../replica/position.ts';
+import { downgradeRow } from '../../replica/apply/position.ts';
 import { createDowngrade, targetVersionOf } from './maintenance.ts';
 
 const { VALIDATE, ENABLE, CANCEL } = DowngradeAction;

@@ -7,13 +7,13 @@
 
 import type { Identity } from '../../auth/identity.ts';
 import { EtcdError, errors } from '../../base/errors.ts';
+import { classBytesMax, responseMemory } from '../../base/flow/response-memory.ts';
 import { limits } from '../../base/limits.ts';
-import { classBytesMax, responseMemory } from '../../base/response-memory.ts';
 import type { Steps } from '../../base/steps.ts';
 import type { Revision } from '../../base/types.ts';
 import type { RequestOp } from '../../codec/gen/etcdserverpb.ts';
 import { type ReadOptions, readOptions } from '../../mvcc/range.ts';
-import type { View } from '../../replica/state-machine.ts';
+import type { View } from '../../replica/apply/state-machine.ts';
 import type { Caller } from '../calls/access.ts';
 import type { ServiceContext } from './context.ts';
 

@@ -2,7 +2,7 @@
 
 import { ANONYMOUS_IDENTITY, type Identity } from '../../auth/identity.ts';
 import { EtcdError, errors } from '../../base/errors.ts';
-import { responseMemory } from '../../base/response-memory.ts';
+import { responseMemory } from '../../base/flow/response-memory.ts';
 import type { Key, Revision } from '../../base/types.ts';
 import {
   type CompactionRequest,
@@ -20,9 +20,9 @@ import type { KV } from '../../codec/gen/methods.ts';
 import type { EncodedKeyValue } from '../../codec/key-value.ts';
 import { varintSize } from '../../codec/raftpb.ts';
 import { type RangeResult, type ReadOptions, readOptions } from '../../mvcc/range.ts';
-import { checkTxnAccess } from '../../replica/auth-apply.ts';
-import { putCost, txnCost } from '../../replica/entry.ts';
-import { readTxn } from '../../replica/txn.ts';
+import { checkTxnAccess } from '../../replica/apply/auth-apply.ts';
+import { putCost, txnCost } from '../../replica/apply/entry.ts';
+import { readTxn } from '../../replica/apply/txn.ts';
 import type { Caller } from '../calls/access.ts';
 import { drained, type Output, type Service } from '../calls/rpc.ts';
 import { headerAt, type ServiceContext } from './context.ts';

@@ -4,6 +4,8 @@
  */
 
 import { createHash } from 'node:crypto';
+import { compactionsFinished, type Defragmentation } from '../../background/defragmentation.ts';
+import type { DatabaseSize } from '../../background/space.ts';
 import { Code, EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import type { Engine } from '../../base/ports.ts';
@@ -29,10 +31,8 @@ import type { Maintenance as Rows } from '../../codec/gen/methods.ts';
 import { behaviorOf } from '../../config/behavior.ts';
 import { gateEnabled } from '../../config/kinds.ts';
 import { shownQuota } from '../../config/start.ts';
-import { openImage } from '../../replica/snapshot-file.ts';
-import { hashDatabase } from '../../replica/state-hash.ts';
-import { compactionsFinished, type Defragmentation } from '../../upkeep/defragmentation.ts';
-import type { DatabaseSize } from '../../upkeep/space.ts';
+import { hashDatabase } from '../../replica/apply/state-hash.ts';
+import { openImage } from '../../replica/snapshot/snapshot-file.ts';
 import type { Caller } from '../calls/access.ts';
 import { drained, type Output, type Service } from '../calls/rpc.ts';
 import { headerAt, type ServiceContext } from './context.ts';

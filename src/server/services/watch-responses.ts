@@ -8,7 +8,7 @@ import { encodeWatchResponse, type WatchResponse } from '../../codec/gen/etcdser
 import { EventType } from '../../codec/gen/mvccpb.ts';
 import { encode, encodeInPieces, type Writer } from '../../codec/wire.ts';
 import type { Event } from '../../mvcc/event.ts';
-import type { StoreView } from '../../replica/state-machine.ts';
+import type { StoreView } from '../../replica/apply/state-machine.ts';
 import { headerAt, type ServiceContext } from './context.ts';
 
 /** A response whose events are already encoded. They are its last field, so can be appended. */

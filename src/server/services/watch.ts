@@ -7,13 +7,13 @@
 
 import { ANONYMOUS_IDENTITY, type Identity } from '../../auth/identity.ts';
 import { Code, EtcdError, errors } from '../../base/errors.ts';
+import { RequestBudget } from '../../base/flow/memory-budget.ts';
+import { responseMemory } from '../../base/flow/response-memory.ts';
+import { WatcherQueue } from '../../base/flow/watcher-queue.ts';
 import { limits } from '../../base/limits.ts';
-import { RequestBudget } from '../../base/memory-budget.ts';
 import { contiguous, type Message } from '../../base/message.ts';
 import type { Stop } from '../../base/ports.ts';
-import { responseMemory } from '../../base/response-memory.ts';
 import type { Key, Revision } from '../../base/types.ts';
-import { WatcherQueue } from '../../base/watcher-queue.ts';
 import {
   FilterType,
   type ResponseHeader,

@@ -15,7 +15,7 @@ import {
   encodeMemberUpdateRequest,
 } from '../../codec/gen/etcdserverpb.ts';
 import { decode, encode } from '../../codec/wire.ts';
-import type { Member } from '../../replica/members.ts';
+import type { Member } from '../../replica/apply/members.ts';
 import { type Caller, LOCAL_CALLER } from '../../server/calls/access.ts';
 import { JSON_TYPE } from '../../server/http/http-exchange.ts';
 import type { Accounts } from '../accounts.ts';

@@ -8,7 +8,7 @@
 
 import { limits } from '../../base/limits.ts';
 import { finish, type Steps } from '../../base/steps.ts';
-import type { RowBacklog } from '../../replica/v2-port.ts';
+import type { RowBacklog } from '../../replica/apply/v2-port.ts';
 import { v2Limits } from '../limits.ts';
 import type { Node } from './node.ts';
 import { deleteNode, putNode, type RowWriter } from './rows.ts';

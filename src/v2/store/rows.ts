@@ -10,7 +10,7 @@
 
 import type { Rows, RuntimePorts } from '../../base/ports.ts';
 import type { Index, RowKey } from '../../base/types.ts';
-import { V2_ROWS } from '../../replica/v2-port.ts';
+import { V2_ROWS } from '../../replica/apply/v2-port.ts';
 import { v2Limits } from '../limits.ts';
 import type { KeyEvent, Node } from './node.ts';
 

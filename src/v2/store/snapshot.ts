@@ -8,7 +8,11 @@
 import type { Steps } from '../../base/steps.ts';
 import { lacksV2 } from '../../base/version.ts';
 import type { Snapshot } from '../../raft/messages.ts';
-import { clusterDirectory, type Membership, membershipStoreJson } from '../../replica/members.ts';
+import {
+  clusterDirectory,
+  type Membership,
+  membershipStoreJson,
+} from '../../replica/apply/members.ts';
 import { v2Limits } from '../limits.ts';
 import { History } from './history.ts';
 import { formatTime, isBelow, KEYS, type KeyEvent, type Node, nameOf, parseTime } from './node.ts';

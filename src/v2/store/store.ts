@@ -10,7 +10,7 @@ import { limits } from '../../base/limits.ts';
 import type { Steps } from '../../base/steps.ts';
 import type { Index } from '../../base/types.ts';
 import type { V2Request } from '../../codec/v2-request.ts';
-import type { V2Outcome, V2State } from '../../replica/v2-port.ts';
+import type { V2Outcome, V2State } from '../../replica/apply/v2-port.ts';
 import { v2Limits } from '../limits.ts';
 import { KeyError, type KeyErrorKind } from './errors.ts';
 import { History, type Recorded } from './history.ts';

@@ -12,7 +12,7 @@ import {
 } from '../../../src/codec/v2-request.ts';
 import { oneOf } from '../../../src/kit/simulation/cluster.ts';
 import type { Running } from '../../../src/kit/simulation/machine.ts';
-import type { View } from '../../../src/replica/state-machine.ts';
+import type { View } from '../../../src/replica/apply/state-machine.ts';
 import { type Caller, LOCAL_CALLER } from '../../../src/server/calls/access.ts';
 import { KEYS, type Node, NS_PER_MS } from '../../../src/v2/store/node.ts';
 import { Store } from '../../../src/v2/store/store.ts';

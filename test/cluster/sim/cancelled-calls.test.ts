@@ -3,7 +3,7 @@
 import { describe, expect, it } from 'vitest';
 import { errors } from '../../../src/base/errors.ts';
 import type { LeaseId } from '../../../src/base/types.ts';
-import { deleteRequest, op, putRequest } from '../../../src/client/txn.ts';
+import { deleteRequest, op, putRequest } from '../../../src/client/kv/txn.ts';
 import { AlarmAction, AlarmType, DowngradeAction } from '../../../src/codec/gen/etcdserverpb.ts';
 import { remoteCaller } from '../../../src/kit/simulation/connection.ts';
 import type { Running } from '../../../src/kit/simulation/machine.ts';

@@ -8,9 +8,9 @@ import { ROOT } from '../../../src/auth/auth-store.ts';
 import { must } from '../../../src/base/assert.ts';
 import { EtcdError, errors } from '../../../src/base/errors.ts';
 import { isDamage, type Random } from '../../../src/base/ports.ts';
-import { pairOf, type Target } from '../../../src/client/pairs.ts';
-import { rangeRequest } from '../../../src/client/range.ts';
-import { deleteRequest, key as keyTest, op, putRequest } from '../../../src/client/txn.ts';
+import { pairOf, type Target } from '../../../src/client/kv/pairs.ts';
+import { rangeRequest } from '../../../src/client/kv/range.ts';
+import { deleteRequest, key as keyTest, op, putRequest } from '../../../src/client/kv/txn.ts';
 import type {
   DeleteRangeResponse,
   PutResponse,

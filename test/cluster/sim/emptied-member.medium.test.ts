@@ -3,7 +3,7 @@
 import { describe, expect, it, vi } from 'vitest';
 import { must } from '../../../src/base/assert.ts';
 import { hexId, type LeaseId } from '../../../src/base/types.ts';
-import { putRequest } from '../../../src/client/txn.ts';
+import { putRequest } from '../../../src/client/kv/txn.ts';
 import type { Machine } from '../../../src/kit/simulation/machine.ts';
 import { LOCAL_CALLER } from '../../../src/server/calls/access.ts';
 import { Cluster } from './cluster.ts';

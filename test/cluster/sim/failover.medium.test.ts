@@ -3,8 +3,8 @@
 import { describe, expect, it } from 'vitest';
 import { errors } from '../../../src/base/errors.ts';
 import type { LeaseId } from '../../../src/base/types.ts';
-import { rangeRequest } from '../../../src/client/range.ts';
-import { putRequest } from '../../../src/client/txn.ts';
+import { rangeRequest } from '../../../src/client/kv/range.ts';
+import { putRequest } from '../../../src/client/kv/txn.ts';
 import type { Machine } from '../../../src/kit/simulation/machine.ts';
 import { LOCAL_CALLER } from '../../../src/server/calls/access.ts';
 import { runningOn, started, written } from './three-members.ts';

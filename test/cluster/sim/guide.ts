@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { ClientError } from '../../../src/client/errors.ts';
-import { key, op } from '../../../src/client/txn.ts';
+import { key, op } from '../../../src/client/kv/txn.ts';
 import type { SimulationOptions } from '../../../src/kit/simulation/options.ts';
 import { codeOf } from '../../support/markdown.ts';
 

@@ -5,7 +5,7 @@
 
 /** The last entry but one of each batch becomes an empty one. */
 const DROPPED_ENTRY = {
-  file: 'src/replica/replay.ts',
+  file: 'src/replica/apply/replay.ts',
   from: 'state.apply(entry)',
   to: `state.apply(entry === entries.at(-2) && entry.type === 'normal'
     ? { ...entry, data: new Uint8Array() } : entry)`,
@@ -79,11 +79,15 @@ export const mutations = {
     { file: 'src/replica/proposals.ts', from: 'if (isAbandoned(offer)) {', to: 'if (false) {' },
   ],
   'a joint change cuts off the voters that it removes': [
-    { file: 'src/replica/state-machine.ts', from: 'outgoing.includes(id) &&', to: 'false &&' },
+    {
+      file: 'src/replica/apply/state-machine.ts',
+      from: 'outgoing.includes(id) &&',
+      to: 'false &&',
+    },
   ],
   'outgoing voters stop before the new ones know that they may': [
     {
-      file: 'src/replica/state-machine.ts',
+      file: 'src/replica/apply/state-machine.ts',
       from: 'if (isJoint(this.confState)) return;',
       to: '',
     },
@@ -109,7 +113,7 @@ export const mutations = {
   ],
   'a failed revocation keeps its slot': [
     {
-      file: 'src/replica/lease-keeper.ts',
+      file: 'src/replica/lease/lease-keeper.ts',
       from: 'this.#revokes--;\n        lessor.revokeFailed',
       to: 'lessor.revokeFailed',
     },
@@ -119,7 +123,7 @@ export const mutations = {
   ],
   'the record of an installed snapshot forgets the vote': [
     {
-      file: 'src/replica/bootstrap.ts',
+      file: 'src/replica/bootstrap/bootstrap.ts',
       from: 'term === hardState.term ? hardState.vote : null',
       to: 'null',
     },
@@ -152,11 +156,11 @@ export const mutations = {
     },
   ],
   'a repair never forces a leader change': [
-    { file: 'src/replica/state-fetch.ts', from: 'this.#changeLeader(active);', to: ';' },
+    { file: 'src/replica/snapshot/state-fetch.ts', from: 'this.#changeLeader(active);', to: ';' },
   ],
   'a forced start discards the entries beyond its commit index': [
     {
-      file: 'src/replica/force-new-cluster.ts',
+      file: 'src/replica/bootstrap/force-new-cluster.ts',
       from: "(entry.type !== 'normal' || entry.index > committed) && entryProblem(entry) !== null",
       to: "entry.type === 'normal' && entry.index > committed",
     },
@@ -266,7 +270,11 @@ export const mutations = {
     },
   ],
   'one of two voters waits for a quorum of the others': [
-    { file: 'src/replica/standing.ts', from: 'list !== null && !needsRecovery(list)', to: 'false' },
+    {
+      file: 'src/replica/data-loss/policy.ts',
+      from: 'list !== null && !needsRecovery(list)',
+      to: 'false',
+    },
   ],
   'an emptied member follows any leader': [
     { file: 'src/raft/step.ts', from: 'if (core.recovery !== null) {', to: 'if (false) {' },
@@ -282,16 +290,20 @@ export const mutations = {
   'a rebuild drops an entry': [DROPPED_ENTRY],
   'a rebuild drops an entry, and its result is not checked': [
     DROPPED_ENTRY,
-    { file: 'src/member/rebuild-site.ts', from: 'check.applied(state)', to: 'Promise.resolve()' },
+    {
+      file: 'src/member/rebuild/staging.ts',
+      from: 'check.applied(state)',
+      to: 'Promise.resolve()',
+    },
   ],
   'a repair installs a stale snapshot': [
     {
-      file: 'src/member/rebuild-from-peers.ts',
+      file: 'src/member/rebuild/from-peers.ts',
       from: 'Math.max(1, recovered.snapshot.index, applied)',
       to: '1',
     },
     {
-      file: 'src/member/rebuild-from-peers.ts',
+      file: 'src/member/rebuild/from-peers.ts',
       from: 'await catchUp(target, recovered, { ...witnesses, backend })',
       to: 'received',
     },

@@ -12,7 +12,7 @@ import { AlarmAction, AlarmType } from '../../../src/codec/gen/etcdserverpb.ts';
 import { initialClusterOf } from '../../../src/kit/simulation/cluster.ts';
 import { InjectedFault } from '../../../src/kit/simulation/disks.ts';
 import type { Machine, Running } from '../../../src/kit/simulation/machine.ts';
-import type { Member } from '../../../src/replica/members.ts';
+import type { Member } from '../../../src/replica/apply/members.ts';
 import type { Cluster } from './cluster.ts';
 
 const MEMBERS_MAX = 5;

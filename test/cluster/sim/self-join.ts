@@ -4,7 +4,7 @@ import { SimulatedChannel } from '../../../src/kit/simulation/channel.ts';
 import type { SimulatedCluster } from '../../../src/kit/simulation/cluster.ts';
 import type { Machine } from '../../../src/kit/simulation/machine.ts';
 import type { SimProcess } from '../../../src/kit/simulation/process.ts';
-import { Joiner, type Reception } from '../../../src/member/joiner.ts';
+import { Joiner, type Reception } from '../../../src/member/join/joiner.ts';
 
 const DIAL_MS = 100;
 const receptions = new WeakMap<SimProcess, Reception>();

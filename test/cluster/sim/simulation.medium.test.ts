@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest';
 import { must } from '../../../src/base/assert.ts';
-import type { StateMachine } from '../../../src/replica/state-machine.ts';
+import type { StateMachine } from '../../../src/replica/apply/state-machine.ts';
 import { Cluster } from './cluster.ts';
 import { areEqual, simulate } from './simulation.ts';
 

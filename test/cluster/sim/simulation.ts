@@ -8,7 +8,7 @@ import { EtcdError } from '../../../src/base/errors.ts';
 import { onRareState } from '../../../src/base/rare-states.ts';
 import type { Running } from '../../../src/kit/simulation/machine.ts';
 import { seededRandom } from '../../../src/platform/random.ts';
-import { type Member, memberJson } from '../../../src/replica/members.ts';
+import { type Member, memberJson } from '../../../src/replica/apply/members.ts';
 import { checkHistory, type Operation } from '../../support/history.ts';
 import { type Aim, aimOf } from './aims.ts';
 import { describeAuthAndV2, expiringV2Key } from './auth-and-v2.ts';

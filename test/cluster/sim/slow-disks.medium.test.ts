@@ -1,8 +1,8 @@
 /** Clusters whose disks are slow or hang, in simulated time. */
 
 import { describe, expect, it, vi } from 'vitest';
-import { rangeRequest } from '../../../src/client/range.ts';
-import { putRequest } from '../../../src/client/txn.ts';
+import { rangeRequest } from '../../../src/client/kv/range.ts';
+import { putRequest } from '../../../src/client/kv/txn.ts';
 import type { Machine } from '../../../src/kit/simulation/machine.ts';
 import { AvailabilityLog } from '../../../src/member/availability-log.ts';
 import { LOCAL_CALLER } from '../../../src/server/calls/access.ts';

@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest';
 import type { LeaseId } from '../../../src/base/types.ts';
-import { putRequest } from '../../../src/client/txn.ts';
+import { putRequest } from '../../../src/client/kv/txn.ts';
 import type { Machine } from '../../../src/kit/simulation/machine.ts';
 import { LOCAL_CALLER } from '../../../src/server/calls/access.ts';
 import { outcomeOf, runningOn, started } from './three-members.ts';

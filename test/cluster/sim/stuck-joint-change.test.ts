@@ -1,7 +1,7 @@
 /** Releases up to 0.5.0 cut off the voters that a joint change removes, and could not finish it. */
 
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { putRequest } from '../../../src/client/txn.ts';
+import { putRequest } from '../../../src/client/kv/txn.ts';
 import { seededRandom } from '../../../src/platform/random.ts';
 import { LeavingVoters } from '../../../src/replica/leaving-voters.ts';
 import { LOCAL_CALLER } from '../../../src/server/calls/access.ts';

@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest';
 import { must } from '../../../src/base/assert.ts';
-import { putRequest } from '../../../src/client/txn.ts';
+import { putRequest } from '../../../src/client/kv/txn.ts';
 import { initialClusterOf } from '../../../src/kit/simulation/cluster.ts';
 import type { Machine } from '../../../src/kit/simulation/machine.ts';
 import { LOCAL_CALLER } from '../../../src/server/calls/access.ts';

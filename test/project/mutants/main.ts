@@ -11,7 +11,7 @@ const MUTATED = /^src\/(raft|replica|wal|lease)\//;
 /** The unit and medium tests that run the core in their own process. */
 const JUDGES = [
   MUTATED,
-  /^src\/(cluster|member|repair|upkeep|v2|server\/services)\//,
+  /^src\/(cluster|member|repair|background|v2|server\/services)\//,
   /^test\/cluster\/raft\//,
   /^test\/server\/(maintenance|v2|v2-backups)\./,
   /^test\/cli\/etcdutl\/(forced|salvage)\./,

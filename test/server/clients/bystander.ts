@@ -3,8 +3,8 @@
 import { deepStrictEqual, ok } from 'node:assert';
 import { createHash } from 'node:crypto';
 import { Connection, frame, messagesOf } from '../../../bench/grpc.ts';
-import { decodeKeyValue, decodeWatchEvent } from '../../../src/client/decode.ts';
-import { keyOf } from '../../../src/client/pairs.ts';
+import { decodeKeyValue, decodeWatchEvent } from '../../../src/client/kv/decode.ts';
+import { keyOf } from '../../../src/client/kv/pairs.ts';
 import { streamMethods, unaryMethods } from '../../../src/client/rpc.ts';
 import { decodeWatchCreateRequest } from '../../../src/codec/gen/etcdserverpb.ts';
 import { decode } from '../../../src/codec/wire.ts';

@@ -3,8 +3,8 @@
 
 import { text } from 'node:stream/consumers';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { requestMemory } from '../../../src/base/memory-budget.ts';
-import { responseMemory } from '../../../src/base/response-memory.ts';
+import { requestMemory } from '../../../src/base/flow/memory-budget.ts';
+import { responseMemory } from '../../../src/base/flow/response-memory.ts';
 import { Lock } from '../../../src/codec/gen/methods.ts';
 import { LARGE_BYTES, type Member, startMember, until, withLimits } from './member.ts';
 import { type Call, type Client, TRANSPORTS, type Transport } from './transports.ts';

@@ -2,13 +2,13 @@
 
 import { spawn } from 'node:child_process';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
-import { limits } from '../../../src/base/limits.ts';
 import {
   Accounts,
   CallAccount,
   ConnectionAccount,
   responseMemory,
-} from '../../../src/base/response-memory.ts';
+} from '../../../src/base/flow/response-memory.ts';
+import { limits } from '../../../src/base/limits.ts';
 import { KV, Lease, Maintenance, Watch } from '../../../src/codec/gen/methods.ts';
 import { referenceProgram } from '../../support/go-programs.mjs';
 import { startProxy } from '../../support/proxies.ts';

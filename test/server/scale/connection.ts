@@ -1,8 +1,8 @@
 // A gRPC connection for the loads, on etcdctl's transport. It never retries or reconnects.
 import type { Key } from '../../../src/base/types.ts';
 import { SocketChannel } from '../../../src/cli/etcdctl/transport/channel.ts';
-import { eventParts, WATCH_DEFAULTS } from '../../../src/client/events.ts';
 import { type Method, streamMethods } from '../../../src/client/rpc.ts';
+import { eventParts, WATCH_DEFAULTS } from '../../../src/client/watch/events.ts';
 import type { WatchCreateRequest } from '../../../src/codec/gen/etcdserverpb.ts';
 import { keyOf } from '../../../src/codec/key-value.ts';
 

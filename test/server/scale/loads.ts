@@ -2,7 +2,7 @@
 // URL and the load's options in JSON. It prints the result in JSON, and fails on any error.
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Key, LeaseId } from '../../../src/base/types.ts';
-import { rangeOf } from '../../../src/client/pairs.ts';
+import { rangeOf } from '../../../src/client/kv/pairs.ts';
 import { unaryMethods } from '../../../src/client/rpc.ts';
 import { keyOf, modRevisionOf } from '../../../src/codec/key-value.ts';
 import { putRequest } from '../../support/put-request.ts';

@@ -4,13 +4,6 @@
  */
 
 import type { Stop } from '../../../base/ports.ts';
-import {
-  type Address,
-  addressOf,
-  dialErrorText,
-  lookupErrorText,
-  peerOf,
-} from '../../../client/address.ts';
 import { ClientError, type Peer } from '../../../client/errors.ts';
 import type {
   Channel,
@@ -20,7 +13,14 @@ import type {
   Metadata,
   StreamListener,
 } from '../../../client/runtime.ts';
-import { unaryOver } from '../../../client/unary.ts';
+import {
+  type Address,
+  addressOf,
+  dialErrorText,
+  lookupErrorText,
+  peerOf,
+} from '../../../client/transport/address.ts';
+import { unaryOver } from '../../../client/transport/unary.ts';
 import type { ShortLog } from '../../commands/log.ts';
 import { Call } from './call.ts';
 import { Dialer } from './dialer.ts';
@@ -69,7 +69,7 @@ export class SocketChannel implements Channel {
       }
       if (isSecure) {
         const { withSystemTrust } = await import('../../../tls/dial.ts');
-        const { tlsHandshake } = await import('../../../client/handshake.ts');
+        const { tlsHandshake } = await import('../../../client/transport/handshake.ts');
         if (socket.destroyed) throw new Error('closed before the handshake');
         socket = await tlsHandshake(socket, host, withSystemTrust(this.#options.tls ?? {}));
       }

@@ -1,7 +1,7 @@
 /** Opens the sockets of one channel, and closes them with it. */
 
 import { connect, type NetConnectOpts, type Socket } from 'node:net';
-import type { Address } from '../../../client/address.ts';
+import type { Address } from '../../../client/transport/address.ts';
 import { after, systemClock } from '../../../platform/clock.ts';
 
 /** The delay before a host's next address is tried in parallel (RFC 8305). */

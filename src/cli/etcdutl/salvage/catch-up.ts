@@ -16,7 +16,7 @@ import {
 import type { Compare, DeleteRangeRequest } from '../../../codec/gen/etcdserverpb.ts';
 import { keyBounds } from '../../../mvcc/key-range.ts';
 import type { Entry } from '../../../raft/messages.ts';
-import { type Command, decodeCommand, storesV2Data } from '../../../replica/entry.ts';
+import { type Command, decodeCommand, storesV2Data } from '../../../replica/apply/entry.ts';
 import {
   CHANGES,
   comparesContent,
@@ -24,8 +24,8 @@ import {
   footprintOf,
   keepsPrevious,
   readsHistory,
-} from '../../../replica/footprint.ts';
-import { type Rebuilding, replay } from '../../../replica/replay.ts';
+} from '../../../replica/apply/footprint.ts';
+import { type Rebuilding, replay } from '../../../replica/apply/replay.ts';
 import type { Kind, Losses } from './losses.ts';
 import { noteV2 } from './lost-rows.ts';
 

@@ -11,8 +11,8 @@ import { decodeCompactRevision, encodeCompactRevision } from '../../../mvcc/reco
 import { KvStore } from '../../../mvcc/store.ts';
 import { yieldToLoop } from '../../../platform/clock.ts';
 import { EMPTY_CONF_STATE } from '../../../raft/membership.ts';
-import { loadBucket } from '../../../replica/open-state.ts';
-import { positionRows, receivedIndex, storedNumber } from '../../../replica/position.ts';
+import { loadBucket } from '../../../replica/apply/open-state.ts';
+import { positionRows, receivedIndex, storedNumber } from '../../../replica/apply/position.ts';
 import { nullIfCorrupt } from '../../../storage/errors.ts';
 import { FORMAT_FILE, generationPath, readGeneration } from '../../../storage/format.ts';
 import { legacyGeneration } from '../../../storage/legacy.ts';

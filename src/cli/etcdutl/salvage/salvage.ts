@@ -13,7 +13,7 @@ import { assert } from '../../../base/assert.ts';
 import type { Engine } from '../../../base/ports.ts';
 import { systemDisk } from '../../../platform/disk.ts';
 import { fsync } from '../../../platform/file-sync.ts';
-import { openImage } from '../../../replica/snapshot-file.ts';
+import { openImage } from '../../../replica/snapshot/snapshot-file.ts';
 import { LevelEngine } from '../../../storage/level-engine.ts';
 import { exists, statOf } from '../../commands/files.ts';
 import { whileStopped } from '../read-only.ts';

@@ -2,7 +2,7 @@
 
 import { bucketRange, buckets } from '../../../base/buckets.ts';
 import { parseRecordKey } from '../../../mvcc/record.ts';
-import type { StateMachine } from '../../../replica/state-machine.ts';
+import type { StateMachine } from '../../../replica/apply/state-machine.ts';
 import { isSure } from './backend-remains.ts';
 import type { Loaded } from './load.ts';
 

@@ -1,6 +1,6 @@
 /** The call log as text. */
 
-import { endOfPrefix, keyOf, keyTextOf, NO_END } from '../../../client/pairs.ts';
+import { endOfPrefix, keyOf, keyTextOf, NO_END } from '../../../client/kv/pairs.ts';
 import type { LeaseView } from '../../../lease/lessor.ts';
 import type { Call, CallLogEvent } from './types.ts';
 

@@ -8,7 +8,7 @@ import { type EtcdError, errors } from '../../../base/errors.ts';
 import { type Fault, InjectedFault } from '../../../base/fault.ts';
 import type { Message } from '../../../base/message.ts';
 import { EMPTY_BYTES } from '../../../base/types.ts';
-import { BACKGROUND_HEADER, SINGLE_REQUEST_HEADER } from '../../../client/background.ts';
+import { BACKGROUND_HEADER, SINGLE_REQUEST_HEADER } from '../../../client/transport/background.ts';
 import { type Caller, keepingWrites } from '../../../server/calls/access.ts';
 import type { Output, StreamMethod, UnaryMethod } from '../../../server/calls/rpc.ts';
 import type { RpcGate } from '../../../server/calls/rpc-gate.ts';

@@ -2,7 +2,7 @@
 
 import { Code } from '../../../base/errors.ts';
 import type { Key } from '../../../base/types.ts';
-import { keyOf, keyTextOf, NO_END, type Text } from '../../../client/pairs.ts';
+import { keyOf, keyTextOf, NO_END, type Text } from '../../../client/kv/pairs.ts';
 import { methodSchemas } from '../../../codec/gen/methods.ts';
 import { checkFields } from '../../../config/check-fields.ts';
 import { ValueError } from '../../../config/go-text.ts';

@@ -7,7 +7,7 @@
 
 import { type Message, partsOf } from '../../../base/message.ts';
 import { EMPTY_KEY, type Key } from '../../../base/types.ts';
-import { keyTextOf } from '../../../client/pairs.ts';
+import { keyTextOf } from '../../../client/kv/pairs.ts';
 import type { RequestOp, TxnRequest } from '../../../codec/gen/etcdserverpb.ts';
 import type { MethodSchema } from '../../../codec/schema.ts';
 import { DecodeError, decode, Reader } from '../../../codec/wire.ts';

@@ -2,8 +2,8 @@
 
 import { Code, EtcdError, errors } from '../../../base/errors.ts';
 import { EMPTY_KEY, keyFromBytes } from '../../../base/types.ts';
-import { cancellationOf, eventParts, eventRevision } from '../../../client/events.ts';
-import { pairOf } from '../../../client/pairs.ts';
+import { pairOf } from '../../../client/kv/pairs.ts';
+import { cancellationOf, eventParts, eventRevision } from '../../../client/watch/events.ts';
 import {
   decodeWatchRequest,
   decodeWatchResponse,

@@ -3,7 +3,7 @@
 import { Code, EtcdError, errors } from '../../../base/errors.ts';
 import { contiguous, type Message as Encoded } from '../../../base/message.ts';
 import { EMPTY_BYTES } from '../../../base/types.ts';
-import { isMarkedAsBackground } from '../../../client/background.ts';
+import { isMarkedAsBackground } from '../../../client/transport/background.ts';
 import type { Input, Output } from '../../../server/calls/rpc.ts';
 import type { Pause } from '../faults/pause.ts';
 import type { CallRecord } from './record.ts';

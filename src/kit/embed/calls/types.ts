@@ -3,7 +3,7 @@
 import type { Fault } from '../../../base/fault.ts';
 import type { Rpc } from '../../../client/client.ts';
 import type { CodeName } from '../../../client/errors.ts';
-import type { Text } from '../../../client/pairs.ts';
+import type { Text } from '../../../client/kv/pairs.ts';
 
 /**
  * What a member, a cluster and a link have in common. A member's methods cover the v3 calls that it

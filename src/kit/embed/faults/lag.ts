@@ -3,7 +3,7 @@
  * client does, so that a serializable read would never be stale.
  */
 
-import { type Disorder, Lane } from '../../../base/disorder.ts';
+import { type Disorder, Lane } from '../../../base/order-policy.ts';
 import type { Peers } from '../../../raft/peers.ts';
 
 export function lagging(peers: Peers, disorder: Disorder | undefined): Peers {

@@ -10,7 +10,7 @@ import { Code, EtcdError, errors } from '../../../base/errors.ts';
 import { Exclusive } from '../../../base/exclusive.ts';
 import type { LeaseId } from '../../../base/types.ts';
 import type { EtcdClient } from '../../../client/client.ts';
-import type { ConnectOptions } from '../../../client/connection.ts';
+import type { ConnectOptions } from '../../../client/transport/connection.ts';
 import { checkFields } from '../../../config/check-fields.ts';
 import { ValueError } from '../../../config/go-text.ts';
 import type { Pair } from '../../../config/key-file.ts';

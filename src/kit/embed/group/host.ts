@@ -9,13 +9,13 @@ import { must } from '../../../base/assert.ts';
 import { errors } from '../../../base/errors.ts';
 import type { MemberId } from '../../../base/types.ts';
 import { configFromOptions, type Options } from '../../../config/options.ts';
-import { disorderOf } from '../../../member/disorder.ts';
 import {
   type Member,
   type OpenedMember,
   openMember,
   type StopMode,
 } from '../../../member/member.ts';
+import { disorderOf } from '../../../member/order-policy.ts';
 import { MemoryDataDir } from '../../../member/storage.ts';
 import { keepingAlive, systemClock } from '../../../platform/clock.ts';
 import type { Caller } from '../../../server/calls/access.ts';

@@ -1,6 +1,6 @@
 /** The arguments of the kit's operations in JSON Schema, as far as JSON may express them. */
 
-import type { WatchEvent } from '../../../client/events.ts';
+import type { WatchEvent } from '../../../client/watch/events.ts';
 import { BEHAVIORS } from '../../../config/behavior.ts';
 import { textOrBase64 } from '../../../config/key-file.ts';
 import { ORDER_SEED_MAX } from '../../../config/order-seed.ts';

@@ -3,7 +3,7 @@
 import { EtcdError } from '../../../base/errors.ts';
 import { ClientError, CompactedError } from '../../../client/errors.ts';
 import { ValueError } from '../../../config/go-text.ts';
-import { BootstrapError } from '../../../replica/bootstrap.ts';
+import { BootstrapError } from '../../../replica/bootstrap/bootstrap.ts';
 import { ListenError } from '../../../server/front/listener.ts';
 import { EngineError } from '../../../storage/errors.ts';
 import { TlsError } from '../../../tls/material.ts';

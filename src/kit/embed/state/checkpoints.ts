@@ -1,7 +1,7 @@
 /** Implements `checkpoint`, which saves the keys, and `rewind`, which restores them. */
 
 import { errors } from '../../../base/errors.ts';
-import { keyTextOf } from '../../../client/pairs.ts';
+import { keyTextOf } from '../../../client/kv/pairs.ts';
 import { encodeInternalRaftRequest, type RequestOp } from '../../../codec/gen/etcdserverpb.ts';
 import { encode } from '../../../codec/wire.ts';
 import { checkFields } from '../../../config/check-fields.ts';
@@ -10,7 +10,7 @@ import { shapeOf } from '../../../config/options.ts';
 import type { Member } from '../../../member/member.ts';
 import { keepingAlive } from '../../../platform/clock.ts';
 import { systemRandom } from '../../../platform/random.ts';
-import type { TxnOutcome } from '../../../replica/entry.ts';
+import type { TxnOutcome } from '../../../replica/apply/entry.ts';
 import type { Replica } from '../../../replica/replica.ts';
 import type { PeerNetwork } from '../faults/peers.ts';
 import type { Host } from '../group/host.ts';

@@ -5,15 +5,15 @@ import { extname } from 'node:path';
 import { must } from '../../../base/assert.ts';
 import type { Row } from '../../../base/ports.ts';
 import { openBboltFile } from '../../../bbolt/source.ts';
-import { putAll, putBatch } from '../../../client/bulk-put.ts';
 import type { EtcdClient } from '../../../client/client.ts';
-import { changesOf } from '../../../client/history.ts';
-import { type KeyValue, pairOf } from '../../../client/pairs.ts';
+import { putAll, putBatch } from '../../../client/kv/bulk-put.ts';
+import { type KeyValue, pairOf } from '../../../client/kv/pairs.ts';
+import { changesOf } from '../../../client/watch/history.ts';
 import { ValueError } from '../../../config/go-text.ts';
 import { type Pair, pairsOfObject, readKeyFile, textOrBase64 } from '../../../config/key-file.ts';
 import { parseRecordKey } from '../../../mvcc/record.ts';
 import { systemDisk } from '../../../platform/disk.ts';
-import { rowsIn } from '../../../replica/snapshot-file.ts';
+import { rowsIn } from '../../../replica/snapshot/snapshot-file.ts';
 
 /** Text, bytes, or an entry with a binary key, in the form that `etcdctl export` writes. */
 export type SeedValue =

@@ -2,7 +2,7 @@
 
 import { types } from 'node:util';
 import type { Key } from '../../../base/types.ts';
-import { keyOf, type Text } from '../../../client/pairs.ts';
+import { keyOf, type Text } from '../../../client/kv/pairs.ts';
 import { ValueError } from '../../../config/go-text.ts';
 import { shapeOf } from '../../../config/options.ts';
 

@@ -7,7 +7,7 @@ import { EtcdError } from '../../../base/errors.ts';
 import { limits } from '../../../base/limits.ts';
 import type { Steps } from '../../../base/steps.ts';
 import { EMPTY_KEY, type Key, NO_LEASE, type Revision } from '../../../base/types.ts';
-import { endOfPrefix, NO_END } from '../../../client/pairs.ts';
+import { endOfPrefix, NO_END } from '../../../client/kv/pairs.ts';
 import type { RequestOp } from '../../../codec/gen/etcdserverpb.ts';
 import {
   createRevisionOf,
@@ -16,7 +16,7 @@ import {
   valueBytesOf,
 } from '../../../codec/key-value.ts';
 import { inTurns, yieldToLoop } from '../../../platform/clock.ts';
-import type { StoreView, View } from '../../../replica/state-machine.ts';
+import type { StoreView, View } from '../../../replica/apply/state-machine.ts';
 import { covers, type Scope } from './key-scope.ts';
 
 /**

@@ -7,8 +7,8 @@ import { createWal, fillRows, newCluster } from '../../../../src/cli/etcdutl/res
 import { effective } from '../../../../src/config/start.ts';
 import { initialClusterOf } from '../../../../src/kit/simulation/cluster.ts';
 import type { Machine } from '../../../../src/kit/simulation/machine.ts';
-import { makeMemberDirs } from '../../../../src/replica/bootstrap.ts';
-import { openImage } from '../../../../src/replica/snapshot-file.ts';
+import { makeMemberDirs } from '../../../../src/replica/bootstrap/bootstrap.ts';
+import { openImage } from '../../../../src/replica/snapshot/snapshot-file.ts';
 import { MemoryEngine } from '../../../../src/storage/memory-engine.ts';
 import type { Site } from './site.ts';
 

@@ -1,7 +1,7 @@
 /** What must hold after an operator's step. It is judged by reading keys, never by their hashes. */
 
-import { pairOf } from '../../../../src/client/pairs.ts';
-import { rangeRequest } from '../../../../src/client/range.ts';
+import { pairOf } from '../../../../src/client/kv/pairs.ts';
+import { rangeRequest } from '../../../../src/client/kv/range.ts';
 import type { Machine } from '../../../../src/kit/simulation/machine.ts';
 import { LOCAL_CALLER } from '../../../../src/server/calls/access.ts';
 import { PATIENCE_MS, type Site } from './site.ts';

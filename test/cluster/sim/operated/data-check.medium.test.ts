@@ -2,7 +2,7 @@
 
 import { describe, expect, it, vi } from 'vitest';
 import { must } from '../../../../src/base/assert.ts';
-import { deleteRequest } from '../../../../src/client/txn.ts';
+import { deleteRequest } from '../../../../src/client/kv/txn.ts';
 import type { Machine } from '../../../../src/kit/simulation/machine.ts';
 import { LOCAL_CALLER } from '../../../../src/server/calls/access.ts';
 import { restore, save } from './backups.ts';

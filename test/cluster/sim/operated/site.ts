@@ -2,7 +2,7 @@
 
 import { must } from '../../../../src/base/assert.ts';
 import type { Random } from '../../../../src/base/ports.ts';
-import { deleteRequest, putRequest } from '../../../../src/client/txn.ts';
+import { deleteRequest, putRequest } from '../../../../src/client/kv/txn.ts';
 import type { Settings } from '../../../../src/config/flags.ts';
 import {
   initialClusterOf,

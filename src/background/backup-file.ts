@@ -1,0 +1,116 @@
+/** Writes a snapshot file as `etcdctl snapshot save` does, and verifies it by reading it back. */
+
+import { createHash } from 'node:crypto';
+import { type FileHandle, open, stat, statfs } from 'node:fs/promises';
+import { allBuckets } from '../base/buckets.ts';
+import type { SnapshotImage } from '../base/ports.ts';
+import { readInOrder } from '../bbolt/in-order.ts';
+import { humanBytes } from '../go-forms/human-bytes.ts';
+import { fdatasync, fsync } from '../platform/file-sync.ts';
+import { type Pace, rowsIn } from '../replica/snapshot/snapshot-file.ts';
+
+const OWNER_ONLY = 0o600;
+const SHA_256_BYTES = 32;
+/** Small, because an in-memory member's clients wait while a chunk is hashed and parsed. */
+const READ_BYTES = 32 * 1024;
+/** Small, because a sync of the WAL on the same device waits for it. */
+const SYNC_BYTES = 128 * 1024;
+/** Left free on the member's own file system: a member exits when it cannot write its WAL. */
+const RESERVED_BYTES = 256 * 1024 * 1024;
+
+/** Returns the SHA-256 that ends the file. `ownDirs` are the member's data and WAL directories. */
+export async function writeBackup(
+  path: string,
+  image: SnapshotImage,
+  ownDirs: readonly string[],
+): Promise<Buffer> {
+  const file = await open(path, 'wx', OWNER_ONLY);
+  try {
+    const isShared = await sharesFileSystem(file, ownDirs);
+    const hash = createHash('sha256');
+    let written = 0;
+    let syncedAt = 0;
+    for await (const chunk of image.read()) {
+      // Check after every sync, since the member and others also use this file system.
+      if (isShared && written === syncedAt) await checkSpace(path, image.bytes - written);
+      hash.update(chunk);
+      await file.writeFile(chunk);
+      written += chunk.length;
+      if (written - syncedAt < SYNC_BYTES) continue;
+      await fdatasync(file);
+      syncedAt = written;
+    }
+    const digest = hash.digest();
+    await file.writeFile(digest);
+    await fsync(file);
+    return digest;
+  } finally {
+    await file.close();
+  }
+}
+
+async function sharesFileSystem(file: FileHandle, dirs: readonly string[]): Promise<boolean> {
+  const { dev } = await file.stat();
+  for (const dir of dirs) if ((await stat(dir)).dev === dev) return true;
+  return false;
+}
+
+async function checkSpace(path: string, neededBytes: number): Promise<void> {
+  const { bavail, bsize } = await statfs(path);
+  if (bavail * bsize >= neededBytes + RESERVED_BYTES) return;
+  throw new Error(
+    `not enough space: ${humanBytes(bavail * bsize)} are free, the backup needs ` +
+      `${humanBytes(neededBytes)}, and ${humanBytes(RESERVED_BYTES)} are reserved for the member`,
+  );
+}
+
+/** Rejects unless the file is a restorable database of size `bytes`, followed by `digest`. */
+export async function verifyBackup(
+  path: string,
+  { bytes, digest }: { readonly bytes: number; readonly digest: Buffer },
+  pace: Pace,
+): Promise<void> {
+  const file = await open(path, 'r');
+  const hash = createHash('sha256');
+  const buffer = Buffer.allocUnsafeSlow(READ_BYTES);
+  async function* chunks(): AsyncGenerator<Uint8Array> {
+    for (let at = 0; at < bytes; ) {
+      const { bytesRead } = await file.read(buffer, 0, Math.min(READ_BYTES, bytes - at), at);
+      if (bytesRead === 0) return;
+      at += bytesRead;
+      hash.update(buffer.subarray(0, bytesRead));
+      yield buffer.subarray(0, bytesRead);
+      await pace();
+    }
+  }
+  try {
+    // Checks every page, and that the buckets of a restore are there. No row is needed.
+    for await (const _ of rowsIn({
+      items: readInOrder(chunks()),
+      without: allBuckets,
+      yieldToLoop: pace,
+    }));
+    const { bytesRead } = await file.read(buffer, 0, READ_BYTES, bytes);
+    if (!digest.equals(hash.digest()) || !digest.equals(buffer.subarray(0, bytesRead))) {
+      throw new Error('SHA-256 mismatch');
+    }
+  } catch (cause) {
+    throw new Error(`verifying ${path}: ${(cause as Error).message}`, { cause });
+  } finally {
+    await file.close();
+  }
+}
+
+/** Verifies an existing backup against the SHA-256 at its end. */
+export async function isIntactBackup(path: string, pace: Pace): Promise<boolean> {
+  const digest = Buffer.alloc(SHA_256_BYTES);
+  try {
+    const file = await open(path, 'r');
+    const bytes = (await file.stat().catch(() => ({ size: 0 }))).size - digest.length;
+    await file.read(digest, 0, digest.length, Math.max(0, bytes)).finally(() => file.close());
+    await verifyBackup(path, { bytes, digest }, pace);
+    return true;
+  } catch {
+    return false;
+  }
+}

@@ -1,0 +1,346 @@
+/**
+ * Decides when a member compares its data with its peers', and acts on the result. After a start,
+ * one loop runs rounds until each peer has been found to have the same data, or has been skipped.
+ *
+ * Go's etcd applies no entry while it hashes its keys, which takes seconds for a large store. Such
+ * a peer is skipped unless the member has a reason to doubt its own data. With a reason, those peers
+ * are asked one at a time, the leader last, and only until a quorum agrees.
+ */
+
+import type { Boundary } from '../base/boundary.ts';
+import { limits } from '../base/limits.ts';
+import type { Clock, Stop } from '../base/ports.ts';
+import { hexId, type MemberId, type Revision } from '../base/types.ts';
+import {
+  Comparison,
+  type ComparisonDeps,
+  type Finding,
+  mayOppose,
+  opposingQuorum,
+} from '../cluster/data-comparison.ts';
+import { hasOlderAuthRules } from '../cluster/peer-versions.ts';
+import { isQuorum } from '../cluster/quorum.ts';
+import type { Settings } from '../config/flags.ts';
+import { effective } from '../config/start.ts';
+import type { Log } from '../log/log.ts';
+import type { RepairMetrics } from '../metrics/repair-families.ts';
+import type { PeerClient } from '../peer/client.ts';
+import { reasonOf } from '../peer/exchange.ts';
+import type { PeerAddress } from '../raft/peers.ts';
+import { verdictOn } from '../replica/data-loss/policy.ts';
+import type { Replica } from '../replica/replica.ts';
+
+interface DataCheckDeps {
+  readonly config: Settings;
+  readonly clock: Pick<Clock, 'every' | 'monotonic'>;
+  readonly log: Log;
+  readonly boundary: Boundary;
+  readonly metrics: Pick<RepairMetrics, 'uncompared' | 'differingPeers'>;
+  readonly replica: Replica;
+  readonly peers: ComparisonDeps['peers'] & Pick<PeerClient, 'requestComparison'>;
+}
+
+/** The pause before a round doubles from the first of these to the second. */
+const PAUSE_MS_MIN = 500;
+const PAUSE_MS_MAX = 60_000;
+/** Another history can keep a member from catching up. It compares after this long at one index. */
+const STUCK_MS = 3000;
+const PROBE_TIMEOUT_MS_MIN = 2000;
+/** After this many rounds without a result, the member warns, and its clients wait no longer. */
+const PATIENT_ROUNDS = 5;
+/**
+ * Limit: how often one run of the member compares its data with a large Go member. Verifying has the
+ * higher one, so that a peer that is down at first can still complete a quorum against this member.
+ */
+const STALLS_MAX = { search: 5, verify: 10 };
+
+export class DataCheck {
+  readonly #deps: DataCheckDeps & ComparisonDeps;
+  /** The latest finding for each peer, or `null` before the first. Later members have no entry. */
+  readonly #findings = new Map<MemberId, Finding | null>();
+  /** The peers whose response is outstanding. They are not asked again meanwhile. */
+  readonly #asked = new Set<MemberId>();
+  /** How often each large Go member has been compared. */
+  readonly #stalls = new Map<MemberId, number>();
+  #caughtUpAt: Revision | null = null;
+  #isConfirmed = false;
+  /** Set while clients wait for the comparison. */
+  #admitClients: (() => void) | null = null;
+  #isLooping = false;
+  #isRequested = false;
+  /** Whether a difference was found once. It counts only if it is found again. */
+  #isSuspected = false;
+  #hasReported = false;
+  #hasSkipped = false;
+  /** The rounds since the last change that could give another result. */
+  #rounds = 0;
+  /** The pause counts from here, which is as long after the last round as that round took. */
+  #pausedAtMs: number;
+  #applied = 0;
+  #connected = '';
+
+  constructor(deps: DataCheckDeps) {
+    const { electionTimeoutMs } = effective(deps.config);
+    this.#deps = { ...deps, probeTimeoutMs: Math.max(PROBE_TIMEOUT_MS_MIN, 2 * electionTimeoutMs) };
+    this.#pausedAtMs = deps.clock.monotonic();
+    deps.metrics.uncompared.set(1);
+    deps.metrics.differingPeers.set(0);
+  }
+
+  /** Called once the member has caught up. Resolves when it may serve clients, or has stopped. */
+  async caughtUp(): Promise<void> {
+    const { replica, clock, boundary } = this.#deps;
+    this.#caughtUpAt = replica.view().store.revision;
+    this.#pausedAtMs = clock.monotonic();
+    this.#rounds = 0;
+    for (const { id } of this.#peers()) if (!this.#differs(id)) this.#findings.set(id, null);
+    this.#update();
+    if (this.#isConfirmed || !replica.guard.isUncompared || replica.stopping.aborted) return;
+    await new Promise<void>((resolve) => {
+      this.#admitClients = resolve;
+      replica.stopping.addEventListener('abort', () => resolve());
+      boundary.run('data comparison', () => this.tick());
+    });
+  }
+
+  /** A peer has found that its data differs from this member's. */
+  request(): void {
+    this.#isRequested = true;
+    this.#rounds = 0;
+  }
+
+  /** Runs the rounds that are due. */
+  async tick(): Promise<void> {
+    if (this.#isLooping) return;
+    this.#isLooping = true;
+    try {
+      for (let due = this.#due(); due.length > 0; due = this.#due()) await this.#round(due);
+    } finally {
+      this.#isLooping = false;
+    }
+  }
+
+  /** The peers to ask now. */
+  #due(): readonly PeerAddress[] {
+    const { replica, clock } = this.#deps;
+    if (replica.stopping.aborted) return [];
+    this.#update();
+    if (this.#caughtUpAt === null && replica.applied !== this.#applied) {
+      this.#applied = replica.applied;
+      this.#pausedAtMs = clock.monotonic();
+    }
+    const open = this.#peers().filter(({ id }) => this.#isOpen(id));
+    // A peer that is down is tried again when it connects.
+    const connected = open.filter(({ id }) => replica.peers.activeSinceMs(id) !== null);
+    const ids = connected.map(({ id }) => id).join();
+    const hasStalled = this.#stalls.size > 0;
+    if (ids !== this.#connected && !hasStalled) this.#rounds = 0;
+    this.#connected = ids;
+    const idle = open.filter(({ id }) => !this.#asked.has(id));
+    const isDown = (peer: PeerAddress): boolean =>
+      this.#findings.get(peer.id)?.result === 'unreachable' && !connected.includes(peer);
+    if (idle.every(isDown)) return [];
+    if (this.#admitClients !== null && this.#rounds < PATIENT_ROUNDS && !hasStalled) return idle;
+    const pausedMs = clock.monotonic() - this.#pausedAtMs;
+    if (this.#caughtUpAt === null && pausedMs < STUCK_MS) return [];
+    return pausedMs >= Math.min(PAUSE_MS_MIN * 2 ** this.#rounds, PAUSE_MS_MAX) ? idle : [];
+  }
+
+  /** Whether the peer is still to be compared. A member that joins later compares itself. */
+  #isOpen(id: MemberId): boolean {
+    const finding = this.#findings.get(id);
+    if (this.#isRequested || this.#isSuspected) return true;
+    if (finding?.result === 'skipped') return this.#hasReason;
+    if (finding !== undefined) return finding?.result !== 'same';
+    return !this.#isConfirmed || this.#deps.replica.view().members.get(id) === null;
+  }
+
+  /** Until the member has caught up, the size of its store says nothing about its peers'. */
+  get #isSmall(): boolean {
+    const { liveRows, liveBytes } = this.#deps.replica.view().rows;
+    const isQuick = liveRows < limits.quickHashRowsMax && liveBytes < limits.quickHashBytesMax;
+    return isQuick && this.#caughtUpAt !== null;
+  }
+
+  /** Whether a large Go member may be stalled. No hash can confirm data before the catch-up. */
+  get #hasReason(): boolean {
+    const { isContradicted, isUncompared } = this.#deps.replica.guard;
+    return isContradicted || (isUncompared && this.#caughtUpAt !== null);
+  }
+
+  async #round(peers: readonly PeerAddress[]): Promise<void> {
+    const { clock, log, replica } = this.#deps;
+    const beganMs = clock.monotonic();
+    this.#isRequested = false;
+    try {
+      if (!this.#isSuspected) await this.#compare(peers, 'search');
+      // A snapshot may have replaced the state meanwhile, and those that agreed may no longer.
+      if (this.#isSuspected) return await this.#act(await this.#compare(this.#peers(), 'verify'));
+      const isSettled = this.#isConfirmed || this.#hasSkipped || replica.stopping.aborted;
+      if (isSettled || this.#caughtUpAt === null || this.#rounds + 1 < PATIENT_ROUNDS) return;
+      const reasons = this.#with('unknown', 'unreachable', 'skipped').map(describe);
+      log.warn("cannot compare this member's data with a quorum yet", { reasons });
+    } finally {
+      this.#rounds++;
+      this.#isSuspected = false;
+      this.#pausedAtMs = 2 * clock.monotonic() - beganMs;
+    }
+  }
+
+  /**
+   * A search for a difference leaves slow peers behind, whose findings are recorded when they
+   * arrive, and stalls at most one Go member. Verifying a difference takes all findings, unless a
+   * quorum differs already. If that quorum has turned out to be divided, the others are needed too.
+   */
+  async #compare(peers: readonly PeerAddress[], goal: 'search' | 'verify'): Promise<Finding[]> {
+    const { clock, replica, probeTimeoutMs } = this.#deps;
+    const caughtUpAt = this.#caughtUpAt;
+    const comparison = new Comparison(this.#deps, caughtUpAt);
+    const findings = new Map<PeerAddress, Finding>();
+    const isDecided = (): boolean =>
+      !this.#hasReported && mayOppose(this.#deps, [...findings.values()].filter(isDifferent));
+    const ask = async (peer: PeerAddress, mayStall: boolean): Promise<void> => {
+      this.#asked.add(peer.id);
+      const request = comparison.with(peer, mayStall).finally(() => this.#asked.delete(peer.id));
+      const finding = await request;
+      findings.set(peer, finding);
+      // A member that has caught up meanwhile asks again, since the peer may respond otherwise now.
+      if (caughtUpAt === this.#caughtUpAt) this.#record(finding);
+    };
+    let stopTimer: Stop | undefined;
+    await new Promise((resolve, reject) => {
+      if (goal === 'search') stopTimer = clock.every(2 * probeTimeoutMs, () => resolve(null));
+      const each = peers.map((one) =>
+        ask(one, this.#isSmall).then(() => isDecided() && resolve(null)),
+      );
+      Promise.all(each).then(resolve, reject);
+    }).finally(() => stopTimer?.());
+
+    const stalls = ({ id }: PeerAddress): number => this.#stalls.get(id) ?? 0;
+    const large = peers
+      .filter((peer) => findings.get(peer)?.result === 'skipped' && stalls(peer) < STALLS_MAX[goal])
+      .filter(({ isLearner }) => !isLearner)
+      .sort((a, b) => Number(a.id === replica.lead) - Number(b.id === replica.lead));
+    const [next] = large.toSorted((a, b) => stalls(a) - stalls(b));
+    for (const peer of large.filter((one) => goal === 'verify' || one === next)) {
+      if (isDecided() || !this.#hasReason || caughtUpAt !== this.#caughtUpAt) break;
+      this.#stalls.set(peer.id, stalls(peer) + 1);
+      findings.delete(peer);
+      await ask(peer, true);
+    }
+    return [...findings.values()];
+  }
+
+  /** A difference is recorded only in `#act`. A finding that proves nothing does not clear it. */
+  #record(finding: Finding): void {
+    const { id, result } = finding;
+    this.#isSuspected ||= result === 'different';
+    if (result === 'same' || result === 'unreachable' || !this.#differs(id)) {
+      this.#findings.set(id, result === 'different' ? { ...finding, result: 'unknown' } : finding);
+    }
+    this.#update();
+  }
+
+  async #act(findings: readonly Finding[]): Promise<void> {
+    const { config, replica, peers, log, probeTimeoutMs } = this.#deps;
+    const different = findings.filter(isDifferent);
+    if (different.length === 0) return;
+    const quorum = await opposingQuorum(this.#deps, findings);
+    if (replica.stopping.aborted) return;
+    const verdict = verdictOn.difference(config, quorum, {
+      isUncompared: replica.guard.isUncompared,
+      hasOlderAuthRules:
+        replica.view().auth.enabled && different.some(({ server }) => hasOlderAuthRules(server)),
+    });
+    const differences = different.map(describe);
+    if (verdict.action === 'stop') {
+      log.warn("this member's data differs from a quorum's", { differences });
+      return replica.guard.stop(verdict);
+    }
+    const news = different.filter(({ id }) => !this.#differs(id));
+    if (news.length > 0 || this.#rounds >= PATIENT_ROUNDS) {
+      log.error('members have different data', {
+        'local-member-id': hexId(replica.memberId),
+        differences,
+        'agreeing-peers': this.#with('same').map(({ id }) => hexId(id)),
+        advice: 'start all members, and replace those whose keys are wrong, which may be this one',
+      });
+    }
+    for (const finding of different) this.#findings.set(finding.id, finding);
+    this.#hasReported = true;
+    this.#update();
+    // The peer may be the odd one. Go's etcd and earlier releases refuse the request.
+    for (const { url } of news) await peers.requestComparison(url, probeTimeoutMs).catch(reasonOf);
+  }
+
+  /** Brings the metrics, the log, the marker and the waiting clients up to date with the findings. */
+  #update(): void {
+    const { replica, metrics, log } = this.#deps;
+    if (replica.stopping.aborted) return;
+    if (this.#hasReported) {
+      const differing = this.#with('different').length;
+      metrics.differingPeers.set(differing);
+      this.#hasReported = differing > 0;
+      if (differing === 0) log.info('no peer that responds has different data any more');
+    }
+    if (this.#caughtUpAt === null) return;
+    if (!this.#isConfirmed) this.#confirm();
+    const isAtRest = this.#asked.size === 0 && !this.#isSuspected;
+    if (isAtRest && !this.#hasSkipped && !this.#hasReason) this.#noteSkipped();
+    if (this.#admitClients === null) return;
+    const mayTell = this.#with('same', 'unreachable').length < this.#peers().length;
+    if (!this.#isConfirmed && (!isAtRest || (mayTell && this.#rounds < PATIENT_ROUNDS))) return;
+    this.#admitClients();
+    this.#admitClients = null;
+  }
+
+  #confirm(): void {
+    const { replica, metrics, log } = this.#deps;
+    const members = replica.view().members.list();
+    const same = this.#with('same').map(({ id }) => id);
+    const agreeing = members.filter(({ id }) => id === replica.memberId || same.includes(id));
+    if (!isQuorum(agreeing, members)) return;
+    this.#isConfirmed = true;
+    metrics.uncompared.set(0);
+    replica.guard.compared();
+    if (same.length === 0) return;
+    log.info('this member has the same keys as a quorum', { 'agreeing-peers': same.map(hexId) });
+  }
+
+  #noteSkipped(): void {
+    const { replica, metrics, log } = this.#deps;
+    const skipped = this.#with('skipped').map(({ id }) => hexId(id));
+    if (skipped.length === 0) return;
+    this.#hasSkipped = true;
+    metrics.uncompared.set(0);
+    const options = `--cluster --command-timeout=2m --rev=${replica.view().store.revision}`;
+    log.info('not comparing the keys with Go members, which apply no writes while they hash', {
+      'skipped-peers': skipped,
+      advice: `at a quiet time, with a revision that still exists, run: etcdctl endpoint hashkv ${options}`,
+    });
+  }
+
+  #peers(): readonly PeerAddress[] {
+    const { replica } = this.#deps;
+    const members = replica.view().members.list();
+    return [...members.filter(({ id }) => id !== replica.memberId), ...replica.guard.strangers];
+  }
+
+  #differs(id: MemberId): boolean {
+    return this.#findings.get(id)?.result === 'different';
+  }
+
+  #with(...results: readonly Finding['result'][]): readonly Finding[] {
+    return this.#peers()
+      .flatMap(({ id }) => this.#findings.get(id) ?? [])
+      .filter(({ result }) => results.includes(result));
+  }
+}
+
+function isDifferent(finding: Finding): finding is Finding & { readonly result: 'different' } {
+  return finding.result === 'different';
+}
+
+function describe({ id, detail }: Finding): string {
+  return `${hexId(id)}: ${detail}`;
+}

@@ -1,0 +1,97 @@
+import { afterEach, beforeEach, expect, it } from 'vitest';
+import { limits } from '../limits.ts';
+import { FairQueue, type Flow } from './fair-queue.ts';
+
+/** The fake clock, which only work advances. */
+let nowMs: number;
+let turns: number;
+let fairQueue: FairQueue;
+let isOver: boolean;
+
+beforeEach(() => {
+  isOver = false;
+  nowMs = 0;
+  turns = 0;
+  fairQueue = new FairQueue({
+    monotonic: () => nowMs,
+    defer: (fn) => {
+      setImmediate(() => {
+        turns++;
+        fn();
+      });
+    },
+  });
+});
+
+afterEach(async () => {
+  isOver = true;
+  await expect.poll(() => fairQueue.waiting).toBe(0);
+});
+
+/** A connection that always has input, which takes `ms` per time slice. */
+function talker(ms: number, onHeard: () => void = () => undefined): Flow {
+  const hearing = fairQueue.createFlow();
+  const speak = (): void => {
+    if (isOver) return;
+    nowMs += ms;
+    onHeard();
+    fairQueue.wait(hearing, speak);
+  };
+  fairQueue.wait(hearing, speak);
+  return hearing;
+}
+
+/** The queueing delay of input that arrives now. */
+function heard(hearing: Flow): Promise<number> {
+  const beganMs = nowMs;
+  return new Promise((resolve) => fairQueue.wait(hearing, () => resolve(nowMs - beganMs)));
+}
+
+it('runs work immediately within the time budget, and queues the rest', async () => {
+  const taken: string[] = [];
+  const take = (name: string): boolean =>
+    fairQueue.take(fairQueue.createFlow(), () => {
+      nowMs += limits.receiveMsPerTurn / 2;
+      taken.push(`${name} ${turns}`);
+    });
+  expect(['a', 'b', 'c', 'd', 'e'].map(take)).toEqual([true, true, false, false, false]);
+  await expect.poll(() => taken).toEqual(['a 0', 'b 0', 'c 1', 'd 1', 'e 2']);
+});
+
+it('does not delay a quiet connection behind busy ones', async () => {
+  for (let i = 0; i < 300; i++) talker(1);
+  const rare = fairQueue.createFlow();
+  for (let i = 0; i < 20; i++) {
+    // Initially no costs are known, so the queue is FIFO.
+    expect(await heard(rare)).toBeLessThan(i === 0 ? 301 : 5);
+    const untilMs = nowMs + 100;
+    while (nowMs < untilMs) await new Promise((resolve) => setImmediate(resolve));
+  }
+});
+
+it('does not starve a busy connection when new connections keep arriving', async () => {
+  let rounds = 0;
+  talker(1, () => rounds++);
+  for (let i = 0; i < 100; i++) {
+    const newcomer = (): void => {
+      if (isOver) return;
+      nowMs += 0.5;
+      fairQueue.wait(fairQueue.createFlow(), newcomer);
+    };
+    fairQueue.wait(fairQueue.createFlow(), newcomer);
+  }
+  while (nowMs < 5000) await new Promise((resolve) => setImmediate(resolve));
+  expect(rounds).toBeGreaterThan(10);
+});
+
+it('does not penalize time used while the queue was empty', async () => {
+  const busy = fairQueue.createFlow();
+  for (let i = 0; i < 1000; i++) {
+    fairQueue.take(busy, () => {
+      nowMs += 1;
+    });
+    await new Promise((resolve) => setImmediate(resolve));
+  }
+  for (let i = 0; i < 10; i++) talker(1);
+  expect(await heard(busy)).toBeLessThan(25);
+});

@@ -1,0 +1,125 @@
+/**
+ * Fair queueing of parse time across connections. Thousands of connections may become readable in
+ * one event loop iteration, and some input takes a thousand times longer to parse than to send.
+ * Each iteration therefore has a time budget, and connections queue once it is spent.
+ *
+ * The queue shares time, not turns (weighted fair queueing). A virtual clock tracks the time that
+ * each waiting connection is entitled to, and connections run in order of virtual finish time. A
+ * cheap connection runs soon, and an expensive one waits until the others have had their share. The
+ * cost of a connection's next time slice is estimated from its previous one.
+ */
+
+import { afterPromises } from '../host.ts';
+import { limits } from '../limits.ts';
+import type { Clock } from '../ports.ts';
+
+/** The scheduling state of one connection. */
+export interface Flow {
+  /** The virtual finish time of the connection's last time slice. */
+  virtualFinishMs: number;
+  /** The real duration of the connection's last time slice. */
+  lastSliceMs: number;
+  /** Work requested during the current time slice, to be queued after it. `null` between slices. */
+  asked: (() => void)[] | null;
+}
+
+interface QueuedWork {
+  readonly dueMs: number;
+  readonly flow: Flow;
+  readonly work: () => void;
+}
+
+/** The most that a slice is charged, so that a connection does not pay for a process pause. */
+const CHARGED_MS_MAX = 0.25;
+
+export class FairQueue {
+  readonly #clock: Pick<Clock, 'monotonic' | 'defer'>;
+  /** Sorted by virtual finish time, with ties in arrival order. */
+  readonly #entries: QueuedWork[] = [];
+  #virtualMs = 0;
+  /** When this event loop iteration started to use its time budget, or `null` if it has not. */
+  #sinceMs: number | null = null;
+
+  constructor(clock: Pick<Clock, 'monotonic' | 'defer'>) {
+    this.#clock = clock;
+  }
+
+  get waiting(): number {
+    return this.#entries.length;
+  }
+
+  createFlow(): Flow {
+    return { virtualFinishMs: this.#virtualMs, lastSliceMs: 0, asked: null };
+  }
+
+  /** Runs `work` now if the time budget allows. Otherwise queues it and returns false. */
+  take(flow: Flow, work: () => void): boolean {
+    if (!this.#hasTime()) {
+      this.wait(flow, work);
+      return false;
+    }
+    if (flow.asked === null) this.#runSlice(flow, work);
+    else work();
+    return true;
+  }
+
+  /** Queues `work` for the connection's next time slice. Never runs it synchronously. */
+  wait(flow: Flow, work: () => void): void {
+    if (flow.asked === null) this.#enqueue(flow, work);
+    else flow.asked.push(work);
+  }
+
+  #enqueue(flow: Flow, work: () => void): void {
+    const dueMs = this.#nextFinishMs(flow);
+    let low = 0;
+    let high = this.#entries.length;
+    while (low < high) {
+      const middle = (low + high) >> 1;
+      if ((this.#entries[middle]?.dueMs ?? 0) <= dueMs) low = middle + 1;
+      else high = middle;
+    }
+    this.#entries.splice(low, 0, { dueMs, flow, work });
+    this.#hasTime();
+  }
+
+  #runSlice(flow: Flow, work: () => void): void {
+    const beganMs = this.#clock.monotonic();
+    flow.asked = [];
+    // Charge the ticks and promise callbacks that `work` triggers to this time slice too, because
+    // streams, calls and TLS handshakes continue in them.
+    afterPromises(() => this.#endSlice(flow, beganMs));
+    work();
+  }
+
+  #endSlice(flow: Flow, beganMs: number): void {
+    const { asked } = flow;
+    flow.asked = null;
+    flow.lastSliceMs = this.#clock.monotonic() - beganMs;
+    flow.virtualFinishMs = this.#nextFinishMs(flow);
+    this.#virtualMs += Math.min(flow.lastSliceMs, CHARGED_MS_MAX) / (this.#entries.length + 1);
+    for (const work of asked ?? []) this.#enqueue(flow, work);
+    this.#next();
+  }
+
+  /** The virtual finish time of a slice that takes as long as the connection's last one. */
+  #nextFinishMs({ virtualFinishMs, lastSliceMs }: Flow): number {
+    return Math.max(virtualFinishMs, this.#virtualMs) + Math.min(lastSliceMs, CHARGED_MS_MAX);
+  }
+
+  #hasTime(): boolean {
+    const nowMs = this.#clock.monotonic();
+    if (this.#sinceMs !== null) return nowMs - this.#sinceMs < limits.receiveMsPerTurn;
+    this.#sinceMs = nowMs;
+    this.#clock.defer(() => {
+      this.#sinceMs = null;
+      this.#next();
+    });
+    return true;
+  }
+
+  #next(): void {
+    if (this.#entries.length === 0 || !this.#hasTime()) return;
+    const next = this.#entries.shift();
+    if (next !== undefined) this.#runSlice(next.flow, next.work);
+  }
+}

@@ -1,0 +1,132 @@
+// Memory held for slow clients shares a budget, and stalled holders are evicted first.
+
+import type { IncomingMessage } from 'node:http';
+import { PassThrough } from 'node:stream';
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
+import { readBody } from '../../server/http/http-exchange.ts';
+import { errors } from '../errors.ts';
+import { limits } from '../limits.ts';
+import { MemoryBudget, ReassemblyBuffer, requestMemory } from './memory-budget.ts';
+
+const STEP = limits.memoryStepBytes;
+
+beforeEach(() => {
+  vi.useFakeTimers({ toFake: ['performance'] });
+});
+
+afterEach(() => {
+  vi.useRealTimers();
+  expect(requestMemory.bytes).toBe(0);
+});
+
+/** Named holders of the budget, and the names of those that were evicted. */
+function holders(budget: MemoryBudget): {
+  hold: (name: string, bytes: number) => void;
+  lost: string[];
+} {
+  const shares = new Map<string, (bytes: number) => void>();
+  const lost: string[] = [];
+  const hold = (name: string, bytes: number): void => {
+    const share = shares.get(name) ?? budget.share(() => lost.push(name));
+    shares.set(name, share);
+    share(bytes);
+  };
+  return { hold, lost };
+}
+
+describe('the request memory budget', () => {
+  const options = { bytesMax: 10 * STEP } as const;
+
+  it('evicts only the holder that has stalled longest', () => {
+    const budget = new MemoryBudget(options);
+    const { hold, lost } = holders(budget);
+    for (const name of ['a', 'b', 'c', 'd']) hold(name, 3 * STEP);
+    expect(lost).toEqual([]);
+    // One more byte does not count as progress, but `STEP` bytes do.
+    hold('a', 3 * STEP + 1);
+    hold('b', 4 * STEP);
+    hold('e', 1);
+    expect(lost).toEqual(['a']);
+    hold('f', 2 * STEP);
+    hold('g', 1);
+    expect(lost).toEqual(['a', 'c']);
+    for (const name of ['b', 'd', 'e', 'f', 'g']) hold(name, 0);
+    expect(budget.bytes).toBe(0);
+  });
+
+  it('evicts holders after the idle timeout', () => {
+    const budget = new MemoryBudget({ ...options, idleMsMax: 1000 });
+    const { hold, lost } = holders(budget);
+    hold('a', 1);
+    hold('b', 1);
+    vi.advanceTimersByTime(600);
+    hold('a', 2);
+    hold('b', 1 + STEP);
+    budget.tick();
+    expect(lost).toEqual([]);
+    vi.advanceTimersByTime(600);
+    budget.tick();
+    expect(lost).toEqual(['a']);
+    vi.advanceTimersByTime(600);
+    budget.tick();
+    expect(lost).toEqual(['a', 'b']);
+  });
+});
+
+describe('the chunks of a request', () => {
+  it('are reassembled, even from single bytes', () => {
+    const parts = new ReassemblyBuffer(requestMemory);
+    const text = 'x'.repeat(1000) + 'y'.repeat(1000);
+    for (const character of text) parts.add(Buffer.from(character));
+    expect([parts.length, requestMemory.bytes]).toEqual([2000, 2000]);
+    expect(String(parts.take())).toBe(text);
+    expect([parts.length, requestMemory.bytes]).toEqual([0, 0]);
+  });
+
+  it('are dropped on eviction', () => {
+    const budget = new MemoryBudget({ bytesMax: 10 });
+    const parts = [0, 1, 2].map(() => new ReassemblyBuffer(budget));
+    for (const part of parts) part.add(Buffer.alloc(8));
+    expect(parts.map(({ isEvicted, length }) => (isEvicted ? 'lost' : length))).toEqual([
+      'lost',
+      8,
+      8,
+    ]);
+  });
+});
+
+describe('the body of a JSON request', () => {
+  function read(send: (body: PassThrough) => void): Promise<unknown> {
+    const body = Object.assign(new PassThrough(), { headers: {} });
+    return new Promise((resolve) => {
+      readBody(1000, body as unknown as IncomingMessage, resolve);
+      send(body);
+    });
+  }
+
+  it('is charged to the budget until it is complete', async () => {
+    let counted = 0;
+    const body = await read((stream) => {
+      stream.write('half', () => {
+        counted = requestMemory.bytes;
+        stream.end('more');
+      });
+    });
+    expect([String(body), counted]).toEqual(['halfmore', 4]);
+  });
+
+  it('is read to its end and rejected after eviction', async () => {
+    const others = requestMemory.share(() => {});
+    const refused = await read((stream) => {
+      stream.write('half', () => {
+        others(limits.incompleteRequestBytesMax);
+        const requester = requestMemory.share(() => {});
+        requester(1);
+        requester(0);
+        stream.end('more');
+      });
+    });
+    others(0);
+    expect(refused).toBe(errors.overloaded);
+  });
+});

@@ -1,0 +1,199 @@
+// Who is admitted, in which order, and who is reset. `test/server/clients` has the transports.
+
+import { afterEach, beforeEach, expect, it, vi } from 'vitest';
+import { limits } from '../limits.ts';
+import { Accounts, CallAccount, ConnectionAccount, responseMemory } from './response-memory.ts';
+import { WatcherQueue } from './watcher-queue.ts';
+
+const MIB = 1024 * 1024;
+// The size classes then have 4, 8, 16 and 8 MiB.
+vi.hoisted(() => vi.spyOn(process, 'constrainedMemory').mockReturnValue(128 * 1024 * 1024));
+const MEMORY = new ArrayBuffer(40 * MIB);
+const piece = (bytes: number) => new Uint8Array(MEMORY, 0, bytes);
+
+let accounts: Accounts;
+let lost: string[];
+
+beforeEach(() => {
+  vi.useFakeTimers({ toFake: ['performance'] });
+  accounts = new Accounts({ warn() {} });
+  lost = [];
+});
+
+afterEach(() => {
+  vi.useRealTimers();
+  for (const each of accounts.open) each.close();
+  expect([responseMemory.bytes, responseMemory.waiting]).toEqual([0, 0]);
+});
+
+const connect = (peer = '') =>
+  new ConnectionAccount(accounts, { peer, destroy: () => lost.push(peer) });
+const callOn = (connection = connect(), name = '', isWindowClosed = false) =>
+  new CallAccount(connection, { isWindowClosed, reset: () => void lost.push(name) }, name);
+
+function pass(ms: number): void {
+  vi.advanceTimersByTime(ms);
+  responseMemory.tick();
+}
+
+it('counts a shared piece once, until its last holder drops it', () => {
+  const shared = piece(MIB);
+  const calls = Array.from({ length: 100 }, () => callOn());
+  for (const call of calls) call.hold(shared);
+  for (const call of calls) {
+    expect(Math.round(responseMemory.bytes / MIB)).toBe(1);
+    call.close();
+  }
+  expect(responseMemory.bytes).toBe(0);
+});
+
+it('serves connections in turn, and the calls of each in order', async () => {
+  const first = callOn();
+  expect(first.reserve(30 * MIB)).toBe(true);
+  const [a, b] = [connect(), connect()];
+  const served: string[] = [];
+  const done = [callOn(a, 'a1'), callOn(a, 'a2'), callOn(a, 'a3'), callOn(b, 'b1')].map(
+    async (call) => {
+      expect(call.reserve(20 * MIB)).toBe(false);
+      await call.wait(20 * MIB);
+      served.push(call.method);
+      // The turn covers the read from its first step, and a newcomer cannot take it.
+      const answers = [call.reserve(MIB), callOn().reserve(20 * MIB), call.reserve(40 * MIB)];
+      expect(answers).toEqual([true, false, true]);
+      call.release();
+    },
+  );
+  first.release();
+  await Promise.all(done);
+  expect(served).toEqual(['a1', 'b1', 'a2', 'a3']);
+});
+
+it.each([20_000, MIB, 4 * MIB])(
+  'leaves room beside a connection that asks for %i bytes without end',
+  (bytes) => {
+    const greedy = connect();
+    const admitted = Array.from({ length: 1000 }, () => callOn(greedy).reserve(bytes));
+    expect(admitted.at(-1)).toBe(false);
+    expect(callOn().reserve(bytes)).toBe(true);
+  },
+);
+
+it('gives each turn of a stream to one watcher, in each class by itself', async () => {
+  const fill = (bytes: number) =>
+    Array.from({ length: 8 }, () => callOn()).filter((call) => call.reserve(bytes));
+  const [values, lists] = [fill(MIB), fill(4 * MIB)];
+  const [stream, resumed] = [callOn(), [] as string[]];
+  const queue = new WatcherQueue<string>(stream, (name) => resumed.push(name));
+  const next = () => new Promise(setImmediate).then(() => resumed.splice(0));
+  queue.wait('list', 3 * MIB);
+  for (const name of ['first', 'cancelled', 'second', 'third']) queue.wait(name, MIB);
+  expect([queue.leave('cancelled'), await next()]).toEqual([0, []]);
+  values[0]?.release();
+  expect(await next()).toEqual(['first']);
+  expect([stream.admit(MIB), stream.admit(MIB, queue.leave('first'))]).toEqual([false, true]);
+  expect(await next()).toEqual(['second']);
+  lists[0]?.release();
+  expect(await next()).toEqual(['list']);
+  for (const name of ['third', 'second', 'list']) queue.leave(name);
+  expect([await next(), responseMemory.waiting, responseMemory.bytes]).toEqual([[], 0, 19 * MIB]);
+});
+
+it('does not take a very large reservation for an overflow', () => {
+  const reader = callOn();
+  reader.admit(20 * MIB);
+  reader.hold(piece(MIB));
+  expect(callOn().reserve(100 * MIB)).toBe(true);
+  reader.hold(piece(MIB));
+  expect(lost).toEqual([]);
+});
+
+it('lets large requests wait only while they fill under half of their budget', async () => {
+  callOn().reserve(20 * MIB);
+  const wait = (requestBytes: number) => Object.assign(callOn(), { requestBytes }).wait(20 * MIB);
+  for (let i = 0; i < 8; i++) void wait(MIB);
+  await expect(wait(MIB)).rejects.toThrow('too many requests');
+  void wait(100);
+  expect(responseMemory.waiting).toBe(9);
+});
+
+it('counts a download as responding between its messages, and for a while after them', () => {
+  const end = callOn().download();
+  pass(limits.responseInFlightMs);
+  const seen = [accounts.isResponding];
+  end();
+  seen.push(accounts.isResponding);
+  pass(limits.responseInFlightMs);
+  expect([...seen, accounts.isResponding]).toEqual([true, true, false]);
+});
+
+it('resets only calls whose client takes nothing, and writes last', () => {
+  const busy = connect();
+  const [slow, write] = [callOn(busy, 'slow'), callOn(connect(), 'write')];
+  write.kind = 'write';
+  const others = [
+    callOn(busy, 'behind slow'),
+    callOn(busy, 'paused', true),
+    callOn(connect(), 'dead'),
+  ];
+  slow.hold(piece(16 * MIB));
+  for (const call of [write, ...others]) call.hold(piece(3 * MIB));
+  callOn(connect(), 'in another class').hold(piece(MIB));
+  void callOn().wait(3 * MIB);
+  const step = (): string[] => {
+    slow.moved();
+    pass(limits.responseStallMs - 1);
+    return lost.splice(0);
+  };
+  const none = Array(8).fill([]);
+  expect(Array.from({ length: 12 }, step)).toEqual([
+    [],
+    ['paused', 'dead'],
+    ...none,
+    ['write'],
+    [],
+  ]);
+  expect(accounts.resets).toEqual({ stalled: 3, overflow: 0 });
+});
+
+it.each([1, 2, 3, 4, 5])(
+  'serves every call within the budgets, and resets none (seed %i)',
+  async (seed) => {
+    let state = seed;
+    const below = (max: number): number => {
+      state = (state * 48_271) % 0x7fffffff;
+      return state % max;
+    };
+    const pending: (() => void)[] = [];
+    const pause = () => new Promise<void>((resolve) => pending.push(resolve));
+    const connections = Array.from({ length: seed * seed }, () => connect());
+    let [open, waits, peak] = [600, 0, 0];
+    const run = async (call: CallAccount, bytes: number, isWatch: boolean): Promise<void> => {
+      if (below(10) === 0) pending.push(() => call.close());
+      for (let quarter = isWatch ? 4 : 1; quarter <= 4 && !call.isClosed; quarter++) {
+        await pause();
+        const built = Math.ceil((bytes * quarter) / 4);
+        if (isWatch && !call.hasTurn ? call.admit(built) : call.reserve(built)) continue;
+        waits++;
+        await call.wait(built);
+        quarter = isWatch ? 3 : 0;
+      }
+      const held = [call.hold(piece(bytes >> 1)), call.hold(piece(bytes >> 1))];
+      call.release();
+      peak = Math.max(peak, responseMemory.bytes);
+      for (const each of held) await pause().then(() => call.drop(each));
+      open--;
+    };
+    for (let i = 0; i < 600; i++) {
+      const bytes = below([30_000, 2 * MIB, 16 * MIB, 20 * MIB][i % 4] as number);
+      void run(callOn(connections[below(connections.length)]), bytes, below(3) === 0);
+    }
+    while (pending.length > 0) {
+      pending.splice(below(pending.length), 1)[0]?.();
+      await new Promise(setImmediate);
+    }
+    expect({ open, lost, bytes: responseMemory.bytes }).toEqual({ open: 0, lost: [], bytes: 0 });
+    expect(waits).toBeGreaterThan(100);
+    // Each budget, and one response beyond it.
+    expect(peak).toBeLessThan((36 + 2 + 16 + 20) * MIB);
+  },
+);

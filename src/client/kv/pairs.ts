@@ -1,0 +1,154 @@
+/**
+ * Converts keys, values and ranges between the client API and their wire format. Callers pass
+ * strings or bytes, and results contain both.
+ */
+
+import { isUtf8 } from 'node:buffer';
+import { types } from 'node:util';
+import { bytesFromKey, EMPTY_KEY, type Key, keyFromBytes, keyFromText } from '../../base/types.ts';
+import { decodeKeyValue } from '../../codec/key-value.ts';
+
+/** A key or value. Strings are encoded as UTF-8. */
+export type Text = string | Uint8Array;
+
+/**
+ * One key, a prefix (`''` for all keys), or a range that includes `from` and excludes `to`. Without
+ * `to`, the range extends to the last key. A `to` that does not sort after `from` causes a
+ * `RangeError`.
+ */
+export type Target =
+  | Text
+  | { readonly prefix: Text }
+  | { readonly from: Text; readonly to?: Text | undefined };
+
+/** A key with its value and metadata. */
+export interface KeyValue {
+  /** The key as UTF-8. Invalid bytes map to U+DC80 to U+DCFF, so it can be passed back as is. */
+  readonly key: string;
+  /** The value decoded as UTF-8. Use `bytes` for binary values. */
+  readonly value: string;
+  /** The key as bytes. */
+  readonly keyBytes: Uint8Array;
+  /** The value as bytes. */
+  readonly bytes: Uint8Array;
+  /** The revision at which the key was created. */
+  readonly createRevision: number;
+  /** The revision at which the key was last changed. */
+  readonly modRevision: number;
+  /** The number of puts since the key was created, starting at 1. */
+  readonly version: number;
+  /** The ID of the key's lease, or 0n if it has none. */
+  readonly lease: bigint;
+}
+
+export interface KeyRange {
+  readonly key: Key;
+  readonly rangeEnd: Key;
+}
+
+/** etcd: this range end selects all keys from the start key on. */
+export const NO_END = '\0' as Key;
+
+export function keyOf(text: Text): Key {
+  if (typeof text !== 'string') return keyFromBytes(checkBytes(text));
+  if (!ESCAPED_BYTE.test(text)) return keyFromText(text);
+  const parts = text
+    .split(ESCAPED_BYTE)
+    .map((part, i) =>
+      i % 2 === 0 ? keyFromText(part) : String.fromCharCode(part.charCodeAt(0) - ESCAPE),
+    );
+  return parts.join('') as Key;
+}
+
+/** Invalid UTF-8 bytes are escaped as lone surrogates, as in Python's `surrogateescape`. */
+const ESCAPE = 0xdc00;
+const ESCAPED_BYTE = /([\udc80-\udcff])/u;
+/** Matches a UTF-8 lead byte with its continuation bytes, or any other non-ASCII byte. */
+const SEQUENCE =
+  /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[\x80-\xff]/g;
+
+/** The inverse of `keyOf`: different keys never give the same text. */
+export function keyTextOf(key: Key): string {
+  return key.replace(SEQUENCE, (sequence) => {
+    const bytes = Buffer.from(sequence, 'latin1');
+    if (isUtf8(bytes)) return bytes.toString();
+    return String.fromCharCode(...Array.from(bytes, (byte) => ESCAPE + byte));
+  });
+}
+
+export function bytesOf(text: Text): Uint8Array {
+  return typeof text === 'string' ? Buffer.from(text, 'utf8') : checkBytes(text);
+}
+
+/** Checks the type for plain JavaScript. Otherwise a number would be stored as an empty value. */
+function checkBytes(bytes: Uint8Array): Uint8Array {
+  if (types.isUint8Array(bytes)) return bytes;
+  const given = bytes === null ? 'null' : typeof bytes;
+  throw new TypeError(`keys and values must be text or bytes, not ${given}`);
+}
+
+/** Whether two pairs are the same write, even if they come from different stores. */
+export function isSamePair(a: KeyValue | null, b: KeyValue | null): boolean {
+  if (a === null || b === null) return a === b;
+  return (
+    a.key === b.key &&
+    a.modRevision === b.modRevision &&
+    a.createRevision === b.createRevision &&
+    a.version === b.version &&
+    a.lease === b.lease &&
+    Buffer.compare(a.bytes, b.bytes) === 0
+  );
+}
+
+export function rangeOf(target: Target): KeyRange {
+  if (typeof target !== 'object' || target === null || types.isUint8Array(target)) {
+    return { key: keyOf(target), rangeEnd: EMPTY_KEY };
+  }
+  if (!('prefix' in target || 'from' in target)) {
+    throw new TypeError('expected a key, { prefix } or { from, to }');
+  }
+  if ('limit' in target && target.limit !== undefined)
+    throw new TypeError('pass limit in the options, not in the target');
+  if ('prefix' in target) {
+    // Ignoring these would read or delete more keys, or start a watch at the wrong revision.
+    const { from, to } = target as { readonly from?: unknown; readonly to?: unknown };
+    if (from !== undefined || to !== undefined) {
+      throw new TypeError(
+        "give { prefix } or { from, to }, not both; a watch's first revision goes in its options",
+      );
+    }
+    const prefix = keyOf(target.prefix);
+    return { key: prefix === '' ? NO_END : prefix, rangeEnd: endOfPrefix(prefix) };
+  }
+  const from = keyOf(target.from);
+  const key = from === '' ? NO_END : from;
+  if (target.to === undefined) {
+    // A misspelt `to` would extend the range to the last key.
+    const unknown = Object.keys(target).find((name) => !['from', 'to', 'limit'].includes(name));
+    if (unknown === undefined) return { key, rangeEnd: NO_END };
+    throw new TypeError(`a range has no field ${unknown}: its end is \`to\``);
+  }
+  const rangeEnd = keyOf(target.to);
+  // Reject empty ranges: on the wire, an empty range end would select the single key `from`.
+  if (rangeEnd <= key) throw new RangeError('`to` must come after `from`');
+  return { key, rangeEnd };
+}
+
+/** Returns the exclusive range end for `prefix`, like `GetPrefixRangeEnd` in Go's client. */
+export function endOfPrefix(prefix: Key): Key {
+  let length = prefix.length;
+  while (length > 0 && prefix.charCodeAt(length - 1) === 0xff) length--;
+  if (length === 0) return NO_END;
+  const last = prefix.charCodeAt(length - 1);
+  return (prefix.slice(0, length - 1) + String.fromCharCode(last + 1)) as Key;
+}
+
+export function pairOf(encoded: Uint8Array): KeyValue {
+  const { key, value: bytes, ...numbers } = decodeKeyValue(encoded);
+  const keyBytes = bytesFromKey(key);
+  return { key: keyTextOf(key), value: textOf(bytes), keyBytes, bytes, ...numbers };
+}
+
+export function textOf(bytes: Uint8Array): string {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('utf8');
+}

@@ -1,0 +1,320 @@
+/** `lab patroni check`: runs the failures that matter for a patroni.yml, and then its advice. */
+
+import { setMaxListeners } from 'node:events';
+import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { availableParallelism } from 'node:os';
+import { basename, dirname, parse, resolve } from 'node:path';
+import { errorMessage } from '../../base/errors.ts';
+import type { Call, Command } from '../../cli/commands/command.ts';
+import { parseDuration } from '../../go-forms/duration.ts';
+import { describeCommands } from '../config/commands.ts';
+import { checkOptions, flag, LAB_FLAGS, namesOf, optionsOf } from '../config/options.ts';
+import { exitWith, OUT_FLAG, removeLogs, untilEnded } from '../scenario/reporting.ts';
+import { type Check, EXIT_CODES, junitOf } from '../scenario/result.ts';
+import type { Options } from '../scenario/scenario.ts';
+import { checkName } from '../scenario/source.ts';
+import { type ClusterFiles, hbaOf, readCluster } from './files/cluster-files.ts';
+import { misplacedIn } from './files/misplaced.ts';
+import { bearsOn, type Reading } from './files/reading.ts';
+import { readSupplements } from './files/supplements.ts';
+import { failuresFor, jobsFor, planned, type Subject, warningsOnEtcd } from './plan.ts';
+import { type Advice, curedBy, planAdvice } from './report/advice.ts';
+import { pageOf } from './report/page.ts';
+import {
+  listOf,
+  overallStatusOf,
+  type Report,
+  sentenceOf,
+  textOf,
+  unreadIn,
+  withId,
+} from './report/report.ts';
+import { chooseMode, listIn, type Mode } from './sandboxed/mode.ts';
+import type { Warning } from './trials/evidence.ts';
+import type { Failure } from './trials/failures.ts';
+import { Runner } from './trials/runner.ts';
+import type { Trial } from './trials/trial.ts';
+import { MB, walBytesOf } from './trials/wal.ts';
+
+/** A lab mostly waits for Patroni's timeouts. */
+const LABS_PER_CORE = 3;
+const LABS_MAX = 12;
+
+const HOW_TO_RUN_COMMANDS =
+  '"--sandbox --allow-commands" runs your commands confined. Without --sandbox, they can overwrite your real WAL archive.';
+
+const FLAGS = [
+  ...LAB_FLAGS.filter(({ name }) => !/^(config|sync|failsafe|spread-ports|members)$/.test(name)),
+  flag(
+    'members',
+    'uint',
+    '1',
+    'number of etcd members; by default 3 with --sites, and in the sandbox those of the files',
+  ),
+  flag('etcd', 'string', '', 'your etcd program; the default is etcd-node, behaving as etcd 3.7'),
+];
+
+export const checkCommand: Command = {
+  use: 'check <patroni.yml>...',
+  short: 'Find out which failures a configuration survives, and what to change',
+  long: `Takes one patroni.yml for all nodes or one for each, and the output of "patronictl show-config".
+A directory counts as one file, as in Patroni. Where the system allows it, each node runs its own
+file in a sandbox that is cut off from this machine. The check runs a switchover, crashes, hangs, a
+partition and outages of etcd, and with --sites the loss of each site. For the bad results it
+proposes one change, and runs the failures again with it. It does not change your files or contact
+the hosts in them.
+
+Exit code 0: every failure was survived, perhaps on conditions. 1: one was not. 2: the lab could
+not run or judge one.`,
+  needsFullName: true,
+  usageExitCode: EXIT_CODES.error,
+  flags: [
+    ...FLAGS,
+    flag(
+      'sandbox',
+      'bool',
+      'true',
+      'run the files unedited and confined; if given, never run without',
+    ),
+    flag('pg-hba', 'strings', '', 'your pg_hba.conf: one for all nodes, or one for each'),
+    flag('env', 'strings', '', 'a file of PATRONI_* variables: one for all nodes, or one for each'),
+    flag('hosts', 'strings', '', 'a file like /etc/hosts, with the addresses of your host names'),
+    flag(
+      'share',
+      'strings',
+      '',
+      'further paths that the sandbox can read, such as those of scripts',
+    ),
+    flag('accept', 'strings', '', 'the IDs of conditions and warnings that you have verified'),
+    flag('only', 'string', '', 'run only these failures, separated by commas'),
+    flag('run', 'bool', 'true', 'run the failures; false only reads the files, and never passes'),
+    flag('advice', 'bool', 'true', 'propose and run a change for bad results'),
+    flag('wal', 'string', '256MB', 'the WAL that a node misses before it rejoins, or 0 for none'),
+    flag('max-downtime', 'string', '', 'fail a result whose downtime is longer, such as 45s'),
+    flag('fail-conditional', 'bool', 'false', 'fail a result that holds only on a condition'),
+    flag('parallel', 'uint', '0', 'the most labs at a time; 0 means three for each core'),
+    OUT_FLAG,
+  ],
+  run: (call) => exitWith(checkAndReport(call)),
+};
+
+/** What the reading and the runs fill in. */
+interface Progress {
+  sandbox: Mode | null;
+  readonly warnings: Warning[];
+  readonly accepted: readonly string[];
+  readonly unread: string[];
+  readonly readings: Reading[];
+  readonly nodes: Record<string, string>;
+  readonly failures: Trial[];
+  readonly advice: Advice[];
+  readonly notTested: string[];
+}
+
+async function checkAndReport(call: Call): Promise<Report['status']> {
+  const [first] = call.args;
+  if (first === undefined) throw new Error('check takes at least one patroni.yml');
+  const base = resolve(call.flag('out'), `${parse(resolve(first)).name}-check`);
+  const [startedAt, startMs] = [new Date().toISOString(), performance.now()];
+  const progress: Progress = {
+    ...{ readings: [], nodes: {}, failures: [], advice: [], notTested: [] },
+    ...{ sandbox: null, warnings: [], unread: [], accepted: listIn(call, 'accept') },
+  };
+  const write = (error: string | null): Report => {
+    const { readings, failures, advice } = progress;
+    const defects = readings
+      .filter(({ status }) => status === 'failed' || call.isSet('fail-conditional'))
+      .map(
+        (one): Check => ({ line: 0, text: one.rule, status: 'failed', observed: sentenceOf(one) }),
+      );
+    for (const { id, text } of call.isSet('fail-conditional') ? progress.warnings : []) {
+      defects.push({ line: 0, text: id, status: 'failed', observed: text });
+    }
+    const status = overallStatusOf(failures, defects, error);
+    const report: Report = {
+      ...{ name: call.args.join(', '), status, error, startedAt },
+      isConditional: status === 'passed' && failures.some(({ isConditional }) => isConditional),
+      durationMs: Math.round(performance.now() - startMs),
+      lab: failures.find(({ lab }) => lab !== null)?.lab ?? null,
+      ...progress,
+      advice: advice.map((one) => ({ recommendedFor: curedBy(one), ...one })),
+    };
+    const why = error ?? (failures.length === 0 ? 'no failure was run' : null);
+    const whole =
+      why === null && defects.length === 0 ? [] : [{ ...report, error: why, checks: defects }];
+    writeFileSync(`${base}.xml`, junitOf(...whole, ...failures));
+    writeFileSync(`${base}.json`, `${JSON.stringify(report)}\n`);
+    writeFileSync(`${base}.html`, pageOf(report));
+    return report;
+  };
+  // Safety: however this process exits, the results of an earlier check do not stand for this one.
+  mkdirSync(call.flag('out'), { recursive: true });
+  write('the check did not finish');
+  removeLogs(base);
+  const work = untilEnded((signal) => check(call, base, progress, signal));
+  const report = write(await work.then(() => null, errorMessage));
+  if (report.error !== null) throw new Error(report.error);
+  const logs = report.failures.length === 0 ? '' : `Logs: ${base}.*.log\n`;
+  call.out(`\n${textOf(report)}Results: ${base}.html, .json and .xml\n${logs}`);
+  return report.status;
+}
+
+async function check(call: Call, base: string, into: Progress, signal: AbortSignal) {
+  removeChangedFiles(base, call.args);
+  const given = subjectOf(call);
+  const names = failuresFor(given).map(({ name }) => name);
+  const only = call.isGiven('only') ? call.flag('only').split(',') : names;
+  for (const name of only) checkName('failure', name, names);
+  const around = { logPrefix: `${base}.`, print: call.out, signal };
+  const { subject, mode } = await chooseMode(call, given, around);
+  const { cluster } = subject;
+  into.sandbox = mode;
+  call.out(`${mode.text}\n`);
+  const chosen = failuresFor(subject).filter(({ name }) => only.includes(name));
+  const skipped = names.filter((name) => !only.includes(name));
+  into.notTested.push(...notTested(subject, skipped));
+  for (const [name, node] of cluster.names) into.nodes[node] = name;
+
+  read(call, subject, chosen, into);
+  if (!call.isSet('run')) return;
+
+  setMaxListeners(0, signal);
+  const wanted = Number(call.flag('parallel')) || LABS_PER_CORE * availableParallelism();
+  const { ttl, loop_wait: loop } = cluster.dynamic;
+  const trialMs = 1000 * ((Number(ttl) || 30) + 4 * (Number(loop) || 10) + 20);
+  const parallel = Math.min(wanted, LABS_MAX);
+  const runner = new Runner({ base, parallel, trialMs, print: call.out, signal });
+  const later = call.isSet('advice') ? ' Testing any advice takes about as long again.' : '';
+  call.out(`Checking ${call.args.join(', ')}.${later}\n`);
+  await runner.run(jobsFor(subject, chosen, () => into.failures));
+  const logged = into.failures.flatMap(({ warnings }) => warnings);
+  into.warnings.push(...logged.filter(({ id }) => !into.accepted.includes(id)));
+  const isDefective = subject.host && into.readings.some(({ status }) => status === 'failed');
+  if (
+    !isDefective &&
+    into.failures.every(({ record, status }) => record === null && status === 'error')
+  ) {
+    throw new Error(into.failures[0]?.error ?? 'no lab started');
+  }
+  if (!call.isSet('advice') || runner.hasGivenUp) return;
+  const plan = planAdvice(into.failures, subject, skipped.length > 0);
+  if (plan === null) return;
+  const { advice, changed, jobs } = plan;
+  into.advice.push(advice);
+  for (const [i, source] of changed.sources.entries()) {
+    if (cluster.sources.includes(source)) continue;
+    const file = `${base}.changed${changed.sources.length > 1 ? i + 1 : ''}.yml`;
+    // It has the passwords of the original.
+    writeFileSync(file, source.text, { mode: 0o600, flag: 'wx' });
+    advice.files.push({ original: source.path, changed: file });
+  }
+  call.out('Running the failures again with one combined change.\n');
+  await runner.run(jobs);
+}
+
+/** Fills in and prints what is known before any lab starts. */
+function read(call: Call, subject: Subject, chosen: readonly Failure[], into: Progress): void {
+  const { cluster, options } = subject;
+  const isOpen = ({ id }: Warning): boolean => !into.accepted.includes(id);
+  const readings = planned(subject).readings.filter(
+    (one) => one.status === 'failed' || isOpen(one),
+  );
+  into.readings.push(...readings.filter((one) => chosen.some((failure) => bearsOn(one, failure))));
+  const { warnings, unread } = misplacedIn(cluster);
+  into.warnings.push(...[...warnings, ...warningsOnEtcd(subject, chosen)].filter(isOpen));
+  into.unread.push(...unread);
+  const lines = [
+    ...into.readings.map(
+      (one) => `${one.status === 'failed' ? 'FAIL' : 'CONDITIONAL'} ${sentenceOf(one)}`,
+    ),
+    ...into.warnings.map((one) => `WARNING ${withId(one)}`),
+  ];
+  if (lines.length > 0) call.out(`${listOf('Found by reading', lines)}\n`);
+  else if (subject.host === undefined) call.out('Reading found no defect and no condition.\n');
+  if (!call.isSet('run')) for (const line of unreadIn(into)) call.out(`${line}\n`);
+  const heading = subject.host && 'These commands run confined in the sandbox:';
+  if (options.allowCommands)
+    call.out(describeCommands(cluster.optionsFor(options.nodes ?? 3), heading));
+  else if (into.readings.some(({ rule }) => rule === 'command'))
+    call.out(`${HOW_TO_RUN_COMMANDS}\n`);
+}
+
+/** Those of an earlier check must not stand for this one. */
+function removeChangedFiles(base: string, inputs: readonly string[]): void {
+  const files = readdirSync(dirname(base))
+    .filter((name) => /^(.*)\.changed\d*\.yml$/.exec(name)?.[1] === basename(base))
+    .map((name) => resolve(dirname(base), name));
+  const input = inputs.find((path) => files.includes(resolve(path)));
+  if (input !== undefined) throw new Error(`this check would replace ${input}: use another --out`);
+  for (const file of files) rmSync(file);
+}
+
+function subjectOf(call: Call): Subject {
+  if (call.isGiven('dir')) throw new Error('check uses temporary labs, and takes no --dir');
+  const budget = call.flag('max-downtime');
+  const maxDowntimeMs = call.isGiven('max-downtime') ? (parseDuration(budget) ?? -1) : null;
+  if (Number(maxDowntimeMs) < 0) throw new Error('--max-downtime must be a duration, such as 45s');
+  const cluster = readCluster(
+    call.args,
+    readSupplements((name) => listIn(call, name)),
+  );
+  return {
+    ...{
+      cluster,
+      options: optionsFor(call, cluster),
+      maxDowntimeMs,
+      accepted: listIn(call, 'accept'),
+    },
+    ...{ walBytes: walBytesOf(call.flag('wal')), failsConditional: call.isSet('fail-conditional') },
+  };
+}
+
+function optionsFor(call: Call, cluster: ClusterFiles): Options {
+  const given = optionsOf(call, FLAGS);
+  const sites = given.sites && cluster.withLabNames(given.sites);
+  // A layout names all nodes and members.
+  const count = (name: RegExp): number => sites?.match(name)?.length ?? 3;
+  const { length } = cluster.nodes;
+  const options = {
+    nodes: cluster.isPerNode ? length : count(/[=,]pg\d/g),
+    ...(sites !== undefined && { members: count(/[=,]etcd\d/g) }),
+    dcs: 'etcd' in cluster.merged ? 'etcd' : 'etcd3',
+    behavesAsEtcd: true,
+    ...given,
+    ...(sites && { sites }),
+  };
+  if (cluster.isPerNode && options.nodes !== length) {
+    throw new Error(`--nodes is ${options.nodes}, but there are files for ${length} nodes`);
+  }
+  checkOptions(options);
+  return options;
+}
+
+function* notTested(subject: Subject, skipped: readonly string[]): Generator<string> {
+  const { options, cluster, walBytes } = subject;
+  const { nodes, members, sites } = namesOf(planned(subject).options);
+  if (skipped.length > 0) yield `What --only left out: ${skipped.join(', ')}.`;
+  const files = cluster.isPerNode ? '' : ', with the same file on every node';
+  yield `Clusters other than ${[...nodes, ...members].join(', ')}${files}.`;
+  if (!cluster.sources.some(({ isDynamic }) => isDynamic)) {
+    yield 'The live settings of your cluster. Add the output of "patronictl show-config" as a file.';
+  }
+  yield 'What is not in the files: further variables (--env), ALTER SYSTEM, firewalls and DNS.';
+  if (subject.host !== undefined) {
+    yield 'Your real certificates, directories, database roles and permissions in etcd: the sandbox creates them.';
+  }
+  if (cluster.nodes.some((file) => file.hba && hbaOf(file) !== file.hba)) {
+    yield 'The file of --pg-hba, since Patroni overwrites it with postgresql.pg_hba.';
+  }
+  yield 'The loss of unsynced pages in a power cut, and disks that are lost, full or slow.';
+  yield 'A large database, whose recovery takes longer, and lag beyond maximum_lag_on_failover.';
+  yield walBytes === 0
+    ? 'A rejoin after much WAL (--wal).'
+    : `A rejoin after more than ${walBytes / MB} MB of WAL (--wal), or after much WAL in other failures than partition and standby-loss.`;
+  yield 'Other pairs of failures, and other moments of a failure: each ran once.';
+  if (sites.size === 0) yield 'The loss of a site or of one etcd member among several (--sites).';
+  if (!options.haproxy) yield 'Clients behind a load balancer (--haproxy).';
+  if (!options.allowCommands)
+    yield `Callbacks, fencing scripts and archives. ${HOW_TO_RUN_COMMANDS}`;
+  else yield 'What a callback does once it has started: Patroni ignores its exit code.';
+}

@@ -1,0 +1,307 @@
+/**
+ * The files of a user's cluster: one for all nodes or one for each, and the output of
+ * `patronictl show-config`. They become the options of a lab, and can be changed.
+ */
+
+import { readdirSync, statSync } from 'node:fs';
+import { join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
+import { yaml } from '../../../config/yaml.ts';
+import { labError, valueAt } from '../../config/directory.ts';
+import { isOn } from '../../config/features.ts';
+import type { LabOptions, Settings } from '../../config/options.ts';
+import { isMapping, nested, patched, readYaml, withValue, YAML } from '../../config/user-config.ts';
+import { isDynamicKey } from './settings-table.ts';
+import { NO_SUPPLEMENTS, type Supplements, supplemented } from './supplements.ts';
+
+export interface Source {
+  readonly path: string;
+  /** It is the output of `patronictl show-config`. */
+  readonly isDynamic: boolean;
+  readonly text: string;
+  readonly settings: Settings;
+}
+
+export interface NodeFile {
+  readonly path: string;
+  /** Its name in the lab. */
+  readonly node: string;
+  /** With the cluster's dynamic configuration under `bootstrap.dcs`, and with its variables. */
+  readonly settings: Settings;
+  /** Its variables that are not settings. */
+  readonly env: Readonly<Record<string, string>>;
+  /** The lines of its pg_hba.conf, if the user gave it. */
+  readonly hba: readonly string[] | undefined;
+}
+
+export const DCS = 'bootstrap.dcs';
+/** Patroni uses the first of these that is not empty. */
+const SLOT_KEYS = ['permanent_replication_slots', 'permanent_slots', 'slots'];
+/** The output of show-config has none of these. */
+const NODE_KEY =
+  /^(name|scope|namespace|restapi|ctl|log|bootstrap|etcd3?|consul|zookeeper|kubernetes|raft)$/;
+/** Patroni ignores a node's own value of these parameters. */
+const DYNAMIC_ONLY = /^(wal_level|wal_log_hints|wal_keep_(size|segments))$/;
+/** The slot as the lab creates it. Any PostgreSQL has this database and this plugin. */
+const LAB_SLOT = { database: 'postgres', plugin: 'test_decoding' };
+
+export const sectionOf = (settings: unknown, path: string): Settings => {
+  const section = valueAt(settings, path);
+  return isMapping(section) ? section : {};
+};
+
+function readSource(path: string, isAlone: boolean): Source {
+  const isDirectory = statSync(path, { throwIfNoEntry: false })?.isDirectory() === true;
+  const { text, settings } = isDirectory ? readFolder(path) : readYaml(path);
+  const keys = Object.keys(settings);
+  const dynamicKey = keys.find((key) => key !== 'postgresql' && isDynamicKey(key));
+  // Users also put these two into the dynamic configuration, where Patroni ignores them.
+  const hasOwn = dynamicKey === undefined && ('tags' in settings || 'watchdog' in settings);
+  const isOfNode = hasOwn || keys.some((key) => NODE_KEY.test(key));
+  if (isOfNode && 'ttl' in settings) {
+    throw labError(`cannot read ${path}: in a patroni.yml, dynamic settings go under ${DCS}`);
+  }
+  if (!isOfNode && dynamicKey === undefined && !keys.includes('postgresql')) {
+    throw labError(`cannot read ${path}: expected a patroni.yml, or the output of show-config`);
+  }
+  return { path, text, settings, isDynamic: !isOfNode && (dynamicKey !== undefined || !isAlone) };
+}
+
+function readFolder(path: string): Pick<Source, 'text' | 'settings'> {
+  const files = readdirSync(path)
+    .filter((name) => /\.ya?ml$/.test(name))
+    .sort()
+    .map((name) => join(path, name))
+    .filter((file) => statSync(file, { throwIfNoEntry: false })?.isFile());
+  if (files.length === 0) throw labError(`cannot read ${path}: it has no .yml or .yaml file`);
+  const parts = files.map((file) => readYaml(file).settings);
+  if (new Set(parts.flatMap((part) => part['name'] ?? [])).size > 1) {
+    throw labError(
+      `${path} has the files of several nodes, which Patroni would merge into one: name each file`,
+    );
+  }
+  const settings = parts.reduce(patched, {});
+  return { text: yaml().stringify(settings, YAML), settings };
+}
+
+export function readCluster(paths: readonly string[], supplements = NO_SUPPLEMENTS): ClusterFiles {
+  const sources = paths.map((path) => readSource(path, paths.length === 1));
+  const dynamic = sources.filter(({ isDynamic }) => isDynamic).map(({ path }) => path);
+  if (dynamic.length > 1) {
+    throw labError(`${dynamic.join(' and ')} both look like the output of show-config`);
+  }
+  return new ClusterFiles(sources, supplements);
+}
+
+export function canBePromoted(settings: unknown): boolean {
+  const { nofailover, failover_priority: priority = 1 } = sectionOf(settings, 'tags');
+  // Patroni ignores a priority that is not a number.
+  return nofailover === undefined ? !(Number(priority) <= 0) : !isOn(nofailover);
+}
+
+/** As Patroni names the slot of a member. */
+const slotNameOf = (name: string): string => name.toLowerCase().replace(/[-.]/g, '_');
+
+function logicalSlotsIn(section: Settings): [string, Settings][] {
+  const all = SLOT_KEYS.map((key) => Object.entries(sectionOf(section, key)));
+  return (all.find(({ length }) => length > 0) ?? [])
+    .map(([name, slot]): [string, Settings] => [name, Object(slot)])
+    .filter(([, { type, database, plugin }]) =>
+      type === undefined ? database || plugin : type === 'logical',
+    );
+}
+
+export class ClusterFiles {
+  readonly sources: readonly Source[];
+  readonly supplements: Supplements;
+  readonly dynamic: Settings;
+  /** If there is only one, all nodes of the lab use it. */
+  readonly nodes: readonly [NodeFile, ...NodeFile[]];
+
+  constructor(sources: readonly Source[], supplements = NO_SUPPLEMENTS) {
+    const files = sources.filter(({ isDynamic }) => !isDynamic);
+    const { variables, hba } = supplements;
+    // Containers often share one file, and differ in their variables.
+    const length = files.length > 1 ? files.length : Math.max(variables.length, 1);
+    for (const [flag, list] of Object.entries({ env: variables, 'pg-hba': hba })) {
+      if (list.length <= 1 || list.length === length) continue;
+      throw labError(`--${flag} takes one file for all nodes, or one for each node's file`);
+    }
+    const own = Array.from({ length }, (_, i) => {
+      const { path, settings } = files[i] ?? files[0] ?? { path: 'patroni.yml', settings: {} };
+      return { path, ...supplemented(settings, supplements, i) };
+    });
+    // The lab's first primary is pg1.
+    const first = own.find(({ settings }) => canBePromoted(settings));
+    if (first === undefined) {
+      const paths = own.map(({ path }) => path).join(', ');
+      throw labError(`the tags in ${paths} forbid a promotion: check the file of another node`);
+    }
+    const others = own.filter((source) => source !== first);
+    const initial = [first, ...others].map(({ settings }) => valueAt(settings, DCS));
+    this.sources = sources;
+    this.supplements = supplements;
+    this.dynamic =
+      sources.find(({ isDynamic }) => isDynamic)?.settings ?? initial.find(isMapping) ?? {};
+    const fileOf = ({ settings, ...rest }: typeof first, i: number): NodeFile => {
+      const bootstrap = { ...sectionOf(settings, 'bootstrap'), dcs: this.dynamic };
+      return { ...rest, node: `pg${i + 1}`, settings: { ...settings, bootstrap } };
+    };
+    this.nodes = [fileOf(first, 0), ...others.map((source, i) => fileOf(source, i + 1))];
+  }
+
+  get isPerNode(): boolean {
+    return this.nodes.length > 1;
+  }
+
+  /** The settings of all nodes in one. Those of pg1 win. */
+  get merged(): Settings {
+    return this.nodes.map(({ settings }) => settings).reduceRight(patched);
+  }
+
+  /** The lab's name for each real one. It is empty unless each node has a file. */
+  get names(): ReadonlyMap<string, string> {
+    const named = this.isPerNode ? this.nodes.filter(({ settings }) => 'name' in settings) : [];
+    return new Map(named.map(({ settings, node }) => [String(settings['name']), node]));
+  }
+
+  /** Everything that was meant as a logical slot, by name. */
+  get logicalSlots(): ReadonlyMap<string, Settings> {
+    return new Map([...logicalSlotsIn(this.dynamic), ...this.misplacedSlots]);
+  }
+
+  /** The logical slots that are declared only where Patroni does not look for them. */
+  get misplacedSlots(): ReadonlyMap<string, Settings> {
+    const declared = new Map(logicalSlotsIn(this.dynamic));
+    const sections = this.nodes.flatMap(({ settings }) => [
+      settings,
+      ...['bootstrap', 'postgresql', `${DCS}.postgresql`].map((path) => sectionOf(settings, path)),
+    ]);
+    return new Map(sections.flatMap(logicalSlotsIn).filter(([name]) => !declared.has(name)));
+  }
+
+  /** The settings for a lab with this many nodes. */
+  optionsFor(count: number): Pick<LabOptions, 'settings' | 'nodeOverrides'> {
+    const dcs = this.#inLab(sectionOf(this.withLabSlots(this.nodes[0].settings), DCS));
+    const [first] = this.nodes;
+    const bootstrap = { ...sectionOf(first.settings, 'bootstrap'), dcs };
+    if (!this.isPerNode) return { settings: { ...first.settings, bootstrap } };
+    const own = Array.from({ length: count }, (_, i) => {
+      // An added node is like the first.
+      const { bootstrap: _bootstrap, ...settings } = (this.nodes[i] ?? first).settings;
+      return [`pg${i + 1}`, this.#inLab(settings)];
+    });
+    return { settings: { bootstrap }, nodeOverrides: Object.fromEntries(own) };
+  }
+
+  /** Gives each complete logical slot a database and a plugin that the lab has. */
+  withLabSlots(file: Settings): Settings {
+    let settings = file;
+    for (const path of SLOT_KEYS.map((key) => `${DCS}.${key}`)) {
+      for (const name of Object.keys(sectionOf(file, path))) {
+        const { database, plugin } = this.logicalSlots.get(name) ?? {};
+        if (database && plugin) settings = withValue(settings, path, { [name]: LAB_SLOT });
+      }
+    }
+    return settings;
+  }
+
+  /** Replaces the real names of nodes in a list, a layout of sites or a parameter. */
+  withLabNames(text: string): string {
+    const { names } = this;
+    return text.replace(/[\w.-]+(?![\w.-]*=)/g, (word) => names.get(word) ?? word);
+  }
+
+  /** `set` has new values by their paths in a patroni.yml. */
+  changed(set: Settings): ClusterFiles {
+    const all = Object.entries(set);
+    const isDynamicPath = ([path]: [string, unknown]): boolean => path.startsWith(`${DCS}.`);
+    const hasDynamic = this.sources.some(({ isDynamic }) => isDynamic);
+    const ofNodes = hasDynamic ? all.filter((entry) => !isDynamicPath(entry)) : all;
+    const ofDynamic = all
+      .filter(isDynamicPath)
+      .map(([path, value]): [string, unknown] => [path.slice(DCS.length + 1), value]);
+    const needsFile = ofNodes.length > 0 && this.sources.every(({ isDynamic }) => isDynamic);
+    const added = { path: 'patroni.yml', isDynamic: false, text: '', settings: {} };
+    return new ClusterFiles(
+      [...this.sources, ...(needsFile ? [added] : [])].map((source) => {
+        if (source.isDynamic) return edited(source, ofDynamic);
+        // A file without that section must not get one that has only the change.
+        const lacksDcs = this.isPerNode && valueAt(source.settings, DCS) === undefined;
+        const isElsewhere = lacksDcs && Object.keys(this.dynamic).length > 0;
+        return edited(source, isElsewhere ? all.filter((one) => !isDynamicPath(one)) : ofNodes);
+      }),
+      this.supplements,
+    );
+  }
+
+  #inLab(settings: Settings): Settings {
+    let result = settings;
+    for (const path of ['tags.replicatefrom', 'postgresql.parameters.synchronous_standby_names']) {
+      const value = valueAt(settings, path);
+      if (typeof value !== 'string') continue;
+      result = patched(result, nested(path.split('.'), this.withLabNames(value)));
+    }
+    const slotNames = new Map([...this.names].map(([name, node]) => [slotNameOf(name), node]));
+    for (const key of SLOT_KEYS.filter((one) => isMapping(settings[one]))) {
+      const slots = Object.entries(sectionOf(settings, key)).map(([name, slot]) => [
+        slotNames.get(name) ?? name,
+        slot,
+      ]);
+      result = { ...result, [key]: Object.fromEntries(slots) };
+    }
+    return result;
+  }
+}
+
+/** Keeps the comments, unless an alias is in the way. */
+function edited(source: Source, values: readonly [path: string, value: unknown][]): Source {
+  if (values.length === 0) return source;
+  const settings = values.reduce(
+    (all, [path, value]) => patched(all, nested(path.split('.'), value)),
+    source.settings,
+  );
+  if (source.text === '') return { ...source, settings, text: yaml().stringify(settings, YAML) };
+  const document = yaml().parseDocument(source.text, YAML);
+  for (const [path, value] of values) {
+    const keys = path.split('.');
+    // The first key that is not a section yet gets the rest.
+    const end = keys.findIndex((_, i) => !yaml().isMap(document.getIn(keys.slice(0, i + 1)))) + 1;
+    const rest = nested(keys.slice(end), value);
+    document.setIn(keys.slice(0, end), end < keys.length ? document.createNode(rest) : value);
+  }
+  const kept = document.toString({ lineWidth: 0, flowCollectionPadding: false });
+  const isRight = isDeepStrictEqual(yaml().parse(kept, YAML), settings);
+  return { ...source, settings, text: isRight ? kept : yaml().stringify(settings, YAML) };
+}
+
+/** A key of the `postgresql` section. A node's own value overrides the dynamic one. */
+export function postgresqlOf({ settings }: Pick<NodeFile, 'settings'>, key: string): unknown {
+  return valueAt(settings, `postgresql.${key}`) ?? valueAt(settings, `${DCS}.postgresql.${key}`);
+}
+
+/** A parameter of PostgreSQL or of its recovery, as Patroni sets it on this node. */
+export function parameterOf({ settings }: NodeFile, name: string): unknown {
+  const places = [...(DYNAMIC_ONLY.test(name) ? [] : ['postgresql']), `${DCS}.postgresql`];
+  return places
+    .flatMap((place) => [`${place}.parameters`, `${place}.recovery_conf`])
+    .flatMap((path) => Object.entries(sectionOf(settings, path)))
+    .find(([key, value]) => key.toLowerCase() === name && value !== null)?.[1];
+}
+
+/** The rules that `initdb` writes. */
+const INITIAL_HBA = ['host all,replication all 127.0.0.1/32 trust'];
+
+/** Undefined if the files do not have the rules that PostgreSQL uses. */
+export function hbaOf(file: NodeFile): readonly unknown[] | undefined {
+  if (parameterOf(file, 'hba_file') !== undefined) return file.hba;
+  const [own, initial] = [postgresqlOf(file, 'pg_hba'), valueAt(file.settings, 'bootstrap.pg_hba')];
+  // Patroni overwrites pg_hba.conf with these.
+  if (Array.isArray(own) && own.length > 0) return own;
+  const isCopied = [undefined, postgresqlOf(file, 'data_dir')].includes(
+    postgresqlOf(file, 'config_dir'),
+  );
+  return (
+    file.hba ?? (Array.isArray(initial) && isCopied ? [...INITIAL_HBA, ...initial] : undefined)
+  );
+}

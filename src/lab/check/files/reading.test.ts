@@ -1,0 +1,160 @@
+import { readFileSync } from 'node:fs';
+import { expect, it } from 'vitest';
+import { clusterOf, DEMANDS, FAILOVER, trialOf } from '../../../../test/support/lab-result.ts';
+import {
+  A,
+  B,
+  DEFECT_CASES,
+  filesWith,
+  soundFile,
+  WITH_SLOT,
+  withValues,
+} from '../../../../test/support/patroni-rules.ts';
+import type { Settings } from '../../config/options.ts';
+import { fateOf } from '../../config/rules.ts';
+import { junitOf, labelOf } from '../../scenario/result.ts';
+import { admits } from './access.ts';
+import { readingsOf } from './reading.ts';
+import { SETTINGS_TABLE, treatmentOf } from './settings-table.ts';
+
+const PG = 'bootstrap.dcs.postgresql';
+const rulesOf = (files: Settings[], wanted: string, allowCommands = false): string[] =>
+  readingsOf(clusterOf(...files), allowCommands).flatMap(({ rule, status }) =>
+    status === wanted ? rule : [],
+  );
+
+it('finds nothing in sound files, or in a file without addresses', () => {
+  expect(readingsOf(clusterOf(...filesWith({ both: WITH_SLOT })))).toEqual([]);
+  expect(readingsOf(clusterOf({ bootstrap: { dcs: { ttl: 30 } } }))).toEqual([]);
+});
+
+it.each(DEFECT_CASES)('fails $rule, and quotes no password', (defect) => {
+  const files = filesWith(defect).slice(defect.rule === 'standby-cluster' ? 1 : 0);
+  expect(rulesOf(files, 'failed')).toContain(defect.rule);
+  expect(JSON.stringify(readingsOf(clusterOf(...files)))).not.toMatch(/secret-|api:/);
+  // One file is enough if all nodes have the defect.
+  if (defect.b === undefined) expect(rulesOf(files.slice(1), 'failed')).toContain(defect.rule);
+});
+
+it.each<[string, Settings]>([
+  ['command', { 'postgresql.pre_promote': '/fence' }],
+  ['command', { [`${PG}.callbacks.on_role_change`]: '/vip' }],
+  ['command', { [`${PG}.recovery_conf.restore_command`]: 'fetch %f' }],
+  ['command', { 'postgresql.parameters': { archive_mode: true, archive_command: 'push' } }],
+  ['command', { 'postgresql.parameters.recovery_end_command': 'notify' }],
+  ['trigger-file', { 'postgresql.recovery_conf.promote_trigger_file': '/promote' }],
+  ['other-dcs', { etcd3: null, consul: { host: 'consul:8500' } }],
+  ['etcd-hosts', { 'etcd3.hosts': `${A}:2379,${B}:2379` }],
+  ['etcd-credentials', { 'etcd3.username': 'patroni' }],
+  ['watchdog', { 'watchdog.mode': 'required' }],
+  ['citus', { 'citus.group': 0 }],
+  ['power-cut', { 'postgresql.parameters.fsync': false }],
+  ['checksums', { [`${PG}.parameters.wal_log_hints`]: 'off' }],
+  ['included-file', { 'postgresql.custom_conf': '/etc/more.conf' }],
+  ['program', { 'postgresql.bin_name.pg_rewind': 'rewind' }],
+  ['replicatefrom', { 'tags.replicatefrom': 'db-c' }],
+  ['forwarding', { 'postgresql.listen': '0.0.0.0:6432' }],
+  ['forwarding', { 'postgresql.listen': `127.0.0.1,${A}` }],
+  ['forwarding', { 'restapi.listen': '0.0.0.0:8009' }],
+  ['restapi-address', { 'restapi.connect_address': `${A}:8008` }],
+  ['pg_hba-unknown', { [`${PG}.pg_hba`]: null }],
+  ['pg_hba-unknown', { 'postgresql.parameters.hba_file': '/etc/hba' }],
+  ['pg_hba-local', { [`${PG}.pg_hba`]: ['host all,replication all 10.0.0.0/8 md5'] }],
+  ['pg_hba-replication', { [`${PG}.pg_hba`]: ['host all,replication all .example.org md5'] }],
+  ['rewind-role', { 'postgresql.authentication.rewind.username': 'postgres' }],
+  ['login-tls', { 'postgresql.authentication.replication.sslrootcert': '/ca' }],
+  ['password', { 'postgresql.authentication.replication.password': null }],
+  ['restapi-tls', { 'restapi.certfile': '/cert' }],
+  ['restapi-allowlist', { 'restapi.allowlist': ['db.example.org'] }],
+  ['no-address', { 'restapi.connect_address': null }],
+  ['slot-database', { ...WITH_SLOT, 'bootstrap.dcs.slots.feed.plugin': 'wal2json' }],
+])('has the condition %s for %j', (rule, both) => {
+  const files = filesWith({ both });
+  expect(rulesOf(files, 'conditional')).toContain(rule);
+  expect(rulesOf(files, 'failed')).toEqual([]);
+  expect(rulesOf(files, 'conditional', true)).not.toContain('command');
+});
+
+it('makes a failover conditional on a restore_command, which can stop the standbys', () => {
+  const readings = readingsOf(
+    clusterOf({ postgresql: { parameters: { restore_command: 'scp' } } }),
+  );
+  const { checks } = trialOf('node-crash', FAILOVER, { demands: { ...DEMANDS, readings } });
+  expect(checks.find(({ text }) => text === 'writes-resume')?.conditions).toEqual([
+    expect.stringContaining('stops the standby'),
+  ]);
+});
+
+it('judges the address of one file only against rules that all nodes share', () => {
+  const rules = ['host all all all md5', `host replication all ${B}/32 md5`];
+  const fileWith = (path: string) => [
+    withValues(soundFile('a', A), { [`${PG}.pg_hba`]: null, [path]: rules }),
+  ];
+  expect(rulesOf(fileWith(`${PG}.pg_hba`), 'failed')).toEqual(['pg_hba-replication']);
+  expect(rulesOf(fileWith('bootstrap.pg_hba'), 'failed')).toEqual(['pg_hba-replication']);
+  expect(rulesOf(fileWith('postgresql.pg_hba'), 'failed')).toEqual([]);
+  expect(rulesOf([soundFile('a', A)], 'conditional')).toContain('pg_hba-replication');
+});
+
+it.each([
+  ['no', ['host all all all md5']],
+  ['no', ['host replication other all md5', '# host replication all all md5']],
+  ['no', ['host replication all 10.0.0.0/8 reject', 'host replication all all md5']],
+  ['no', ['hostssl replication all all md5'], 'no'],
+  ['no', ['host replication all 10.0.1.0 255.255.255.0 md5', 'host replication all ::/0 md5']],
+  ['yes', ['host replication all 10.0.0.0 255.255.255.0 md5']],
+  ['yes', ['hostnossl replication all all reject', 'hostssl replication "rep" all md5'], 'yes'],
+  ['yes', ['host replication +staff all pam', 'host db, replication rep all md5']],
+  ['maybe', ['hostssl replication all all md5']],
+  ['maybe', ['host replication all samenet md5']],
+  ['maybe', ['host replication all all cert']],
+  ['maybe', ['include_dir more']],
+  ['maybe', ['host replication +old all reject', 'host replication all all md5']],
+] as const)('answers %s for replication with %j', (answer, rules, tls?: 'yes' | 'no') => {
+  const caller = { database: null, user: 'rep', host: B, tls: tls ?? 'maybe' } as const;
+  expect(admits(rules, caller).answer).toBe(answer);
+});
+
+it('keeps the status of a conditional pass, labels it, and fails it on demand', () => {
+  const readings = readingsOf(clusterOf({ postgresql: { pre_promote: '/fence' } }));
+  const trialWith = (name: string, failsConditional = false) =>
+    trialOf(name, FAILOVER, { demands: { ...DEMANDS, readings, failsConditional } });
+  const trial = trialWith('node-crash');
+  expect([trial.status, labelOf(trial)]).toEqual(['passed', 'CONDITIONAL']);
+  expect(junitOf(trial)).toMatch(/failures="0".*name="condition" value="pre_promote succeeds/s);
+  for (const name of ['postgres-crash', 'standby-then-primary']) {
+    expect(labelOf(trialWith(name)), `a promotion in ${name}`).toBe('CONDITIONAL');
+  }
+  expect(labelOf(trialWith('dcs-outage', true))).toBe('PASS');
+  expect(junitOf(trialWith('node-crash', true))).toMatch(/<failure message="Only if pre_promote/);
+});
+
+it('fails a result that the lab passed', () => {
+  const readings = readingsOf(
+    clusterOf({ postgresql: { parameters: { synchronous_commit: false } } }),
+  );
+  const { status, checks } = trialOf('postgres-crash', FAILOVER, {
+    demands: { ...DEMANDS, readings },
+  });
+  expect([status, checks[0]]).toMatchObject(['failed', { status: 'failed', labStatus: 'passed' }]);
+});
+
+it('calls a setting run only if the lab keeps it', () => {
+  const paths = SETTINGS_TABLE.filter(([, , treatment]) => treatment === 'run').flatMap(
+    ([section, keys]) =>
+      keys.split(' ').map((key) => `${section}.${key}`.replace(/^\.|\.\*$/g, '')),
+  );
+  const isKept = (path: string): boolean =>
+    typeof fateOf(path.split('.'), path.endsWith('replicatefrom') ? 'pg2' : true) === 'string';
+  expect(paths.filter((path) => !isKept(path))).toEqual([]);
+  expect(treatmentOf('restapi.novel')).toBeUndefined();
+});
+
+it('has the same table as its page', () => {
+  const code = (text: string): string => (text === '' ? '' : `\`${text}\``);
+  const rows = SETTINGS_TABLE.map(
+    ([section, keys, treatment, reason]) =>
+      `| ${code(section)} | ${keys.split(' ').map(code).join(', ')} | ${treatment} | ${reason} |\n`,
+  );
+  expect(readFileSync('test/patroni/settings.md', 'utf8')).toContain(`---|\n${rows.join('')}\n`);
+});

@@ -1,0 +1,530 @@
+/**
+ * Judges the settings that the lab replaces or leaves out. A setting that would defeat a result
+ * fails it, and one that cannot be judged from the files makes that result conditional.
+ */
+
+import { isIP } from 'node:net';
+import { isDeepStrictEqual } from 'node:util';
+import { valueAt } from '../../config/directory.ts';
+import { isOn, watchdogModeOf } from '../../config/features.ts';
+import type { Failure } from '../trials/failures.ts';
+import {
+  type Admission,
+  admits,
+  hostsOf,
+  isListed,
+  isLoopback,
+  isWildcard,
+  portOf,
+} from './access.ts';
+import {
+  type ClusterFiles,
+  DCS,
+  hbaOf,
+  type NodeFile,
+  parameterOf,
+  postgresqlOf,
+  sectionOf,
+} from './cluster-files.ts';
+import { isPlaceholder } from './supplements.ts';
+
+export interface Reading {
+  readonly rule: string;
+  /** What `--accept` takes. It is the rule, unless that has several kinds of condition. */
+  readonly id: string;
+  readonly status: 'failed' | 'conditional';
+  /** A sentence for a failure. For a condition, a clause that completes "only if". */
+  readonly text: string;
+  /** The names of the checks that it bears on, by kind of failure. */
+  readonly affects: Partial<Record<keyof typeof KINDS, readonly string[]>>;
+}
+
+type Named = Pick<Failure, 'name' | 'course'>;
+
+const KINDS = {
+  any: () => true,
+  failover: ({ name, course }: Named) => course === 'failover' || name === 'standby-then-primary',
+  switchover: ({ name }: Named) => name === 'switchover',
+  hang: ({ name }: Named) => name.endsWith('-hang'),
+  'postgres-crash': ({ name }: Named) => name === 'postgres-crash',
+  'power-cut': ({ name }: Named) => /^(node-crash|standby-then-primary|site-loss)/.test(name),
+  'standby-loss': ({ name }: Named) => name === 'standby-loss',
+  'dcs-outage': ({ name }: Named) => name === 'dcs-outage',
+};
+
+/** Without `check`, whether it bears on any check of the failure. */
+export function bearsOn({ affects }: Reading, failure: Named, check?: string): boolean {
+  return Object.entries(KINDS).some(
+    ([kind, isOfKind]) =>
+      isOfKind(failure) &&
+      affects[kind as keyof typeof KINDS]?.some((name) => check?.startsWith(name) ?? true),
+  );
+}
+
+const [LOST, SPLIT, RESUME] = ['no-lost-writes', 'one-primary', 'writes-resume'];
+const [REJOIN, SLOTS] = ['replicas-rejoin', 'no-missed-changes'];
+export const EVERYTHING = { any: [LOST, SPLIT, RESUME, 'writes-stop', REJOIN, SLOTS] };
+const PROMOTION = { failover: [RESUME], switchover: [RESUME] };
+const REPLICATION = { any: [REJOIN] };
+export const FOLLOWING = { ...REPLICATION, ...PROMOTION };
+export const CATCH_UP = { failover: [REJOIN], 'standby-loss': [REJOIN] };
+const REWIND = { failover: [REJOIN] };
+export const FAILSAFE = { 'dcs-outage': [RESUME] };
+const REST_CALLS = { failover: [LOST, RESUME], switchover: [RESUME], ...FAILSAFE };
+
+/** The rules that fail a result. A test confirms each on a real Patroni. */
+export type Defect =
+  | 'scope'
+  | `same-${'name' | 'address'}`
+  | 'standby-cluster'
+  | 'postgresql-address'
+  | `pg_hba-${Use['name']}`
+  | 'password'
+  | `restapi-${'address' | 'password' | 'allowlist'}`
+  | `slot-${'wal-level' | 'use-slots' | 'definition' | 'place'}`
+  | 'synchronous-commit';
+
+function fails(rule: Defect, affects: Reading['affects'], text: string): Reading {
+  return { rule, id: rule, status: 'failed', text, affects };
+}
+
+export function onlyIf(
+  rule: string,
+  affects: Reading['affects'],
+  text: string,
+  id = rule,
+): Reading {
+  return { rule, id, status: 'conditional', text, affects };
+}
+
+/** For a login that PostgreSQL itself has refused. */
+export const refusedLogin = (use: Use['name'], text: string): Reading =>
+  fails(`pg_hba-${use}`, use === 'replication' ? FOLLOWING : REWIND, text);
+
+/** Failures come first. With `allowCommands` the lab runs the commands, so they are not read. */
+export function readingsOf(cluster: ClusterFiles, allowCommands = false): Reading[] {
+  const all = [...onCluster(cluster), ...onSlots(cluster)];
+  for (const file of cluster.nodes) {
+    // With one file, nothing is known about the other nodes but that their files are alike.
+    const others = cluster.isPerNode ? cluster.nodes.filter((one) => one !== file) : [undefined];
+    all.push(...onAddresses(file), ...onForwarding(file), ...onDcs(file), ...onNode(file, cluster));
+    if (!allowCommands) all.push(...onCommands(file));
+    for (const other of others) all.push(...onLogins(file, other), ...onRest(file, other));
+  }
+  const unique = [...new Map(all.map((one) => [one.text, one])).values()];
+  return ['failed', 'conditional'].flatMap((wanted) =>
+    unique.filter(({ status }) => status === wanted),
+  );
+}
+
+const textAt = ({ settings }: NodeFile, path: string): string | undefined => {
+  const value = valueAt(settings, path);
+  return value === undefined || value === null || isPlaceholder(value) ? undefined : String(value);
+};
+const isOff = (value: unknown): boolean => /^(off|false|no|0)$/i.test(String(value));
+const hasFailsafe = (file: NodeFile): boolean => isOn(textAt(file, `${DCS}.failsafe_mode`));
+
+/** The address that the node publishes, if it is one that other machines can use. */
+function hostOf(file: NodeFile, section: 'postgresql' | 'restapi'): string | undefined {
+  const [host] = hostsOf(
+    textAt(file, `${section}.connect_address`) ?? textAt(file, `${section}.listen`),
+  );
+  return host === undefined || isLoopback(host) || isWildcard(host) ? undefined : host;
+}
+
+function* onCluster({ nodes, sources, dynamic }: ClusterFiles): Generator<Reading> {
+  const valuesOf = (path: string) => nodes.flatMap((file) => textAt(file, path) ?? []);
+  const prefixes = nodes
+    .filter((file) => textAt(file, 'scope') !== undefined)
+    .map((file) => `/${textAt(file, 'namespace') ?? 'service'}/${textAt(file, 'scope')}`)
+    .map((prefix) => prefix.replace(/\/+/g, '/'));
+  if (new Set(prefixes).size > 1) {
+    const text = 'The files differ in scope or namespace, so their nodes form separate clusters.';
+    yield fails('scope', { any: [SPLIT, REJOIN] }, text);
+  }
+  for (const path of ['name', 'postgresql.connect_address']) {
+    const twice = valuesOf(path).find((value, i, all) => all.indexOf(value) < i);
+    if (twice === undefined) continue;
+    const text = `Two nodes have the ${path} ${twice}, so one cannot follow the other.`;
+    yield fails(path === 'name' ? 'same-name' : 'same-address', REPLICATION, text);
+  }
+  const apis = nodes
+    .filter((file) => hostOf(file, 'restapi'))
+    .flatMap((file) => textAt(file, 'restapi.connect_address') ?? []);
+  if (new Set(apis).size < apis.length) {
+    const text =
+      'each REST call reaches the right node, although two have the same restapi.connect_address';
+    yield onlyIf('restapi-address', REST_CALLS, text);
+  }
+  const { host, port, restore_command: restore } = sectionOf(dynamic, 'standby_cluster');
+  if (host || port || restore) {
+    const text =
+      'With standby_cluster, no node accepts writes. The lab ran these settings as a primary ' +
+      'cluster, which is what they become when you remove that section.';
+    yield fails('standby-cluster', { any: [RESUME] }, text);
+  }
+  const initial = sources.flatMap(({ settings }) => valueAt(settings, DCS) ?? []);
+  const isLive = sources.some(({ isDynamic }) => isDynamic);
+  if (!isLive && initial.some((one) => !isDeepStrictEqual(one, dynamic))) {
+    const text = `the cluster was created from ${nodes[0].path}: the files differ in ${DCS}, so add the output of "patronictl show-config"`;
+    yield onlyIf('dynamic', EVERYTHING, text);
+  }
+}
+
+function* onSlots(cluster: ClusterFiles): Generator<Reading> {
+  const { logicalSlots, nodes, dynamic } = cluster;
+  if (logicalSlots.size === 0) return;
+  const affects = { any: [SLOTS] };
+  if (!/^logical$/i.test(String(parameterOf(nodes[0], 'wal_level')))) {
+    const text = `Patroni cannot create a logical slot without wal_level: logical under ${DCS}.postgresql.parameters.`;
+    yield fails('slot-wal-level', affects, text);
+  }
+  if (isOff(valueAt(dynamic, 'postgresql.use_slots'))) {
+    yield fails('slot-use-slots', affects, 'With use_slots off, Patroni creates no logical slot.');
+  }
+  for (const name of cluster.misplacedSlots.keys()) {
+    const text = `Patroni creates no logical slot ${name}: it reads slots only from the top of the dynamic configuration, which is ${DCS}.slots in a new cluster.`;
+    yield fails('slot-place', affects, text);
+  }
+  for (const [name, { database, plugin }] of logicalSlots) {
+    if (!database || !plugin || !/^[a-z0-9_]{1,63}$/.test(name)) {
+      const text = `Patroni creates no logical slot ${name}: it needs a database, a plugin, and a name of lower-case letters, digits and underscores.`;
+      yield fails('slot-definition', affects, text);
+    } else if (database !== 'postgres' || !/^(pgoutput|test_decoding)$/.test(String(plugin))) {
+      const text = `every node has the database ${database} and the plugin ${plugin} for the slot ${name}`;
+      yield onlyIf('slot-database', affects, text);
+    }
+  }
+}
+
+function* onAddresses(file: NodeFile): Generator<Reading> {
+  const problemOf = (section: 'postgresql' | 'restapi'): string | undefined => {
+    const listen = hostsOf(textAt(file, `${section}.listen`));
+    const published = textAt(file, `${section}.connect_address`);
+    if (listen.length > 0 && listen.every(isLoopback)) {
+      return `${section}.listen in ${file.path} is a loopback address`;
+    }
+    if (published === undefined || hostOf(file, section) !== undefined) return undefined;
+    return `${section}.connect_address in ${file.path} is ${published}`;
+  };
+  const [postgres, rest] = [problemOf('postgresql'), problemOf('restapi')];
+  if (postgres !== undefined) {
+    const text = `${postgres}, so no other machine can replicate from this node.`;
+    yield fails('postgresql-address', FOLLOWING, text);
+  }
+  if (rest !== undefined && hasFailsafe(file)) {
+    const text = `${rest}, so a leader cannot reach this node in failsafe mode, and steps down.`;
+    yield fails('restapi-address', FAILSAFE, text);
+  }
+  if (rest !== undefined) {
+    const text = `the nodes can compare their WAL through the REST API, although ${rest}`;
+    yield onlyIf('restapi-address', { failover: [LOST, RESUME], switchover: [RESUME] }, text);
+  }
+  for (const section of ['postgresql', 'restapi'] as const) {
+    const isUnnamed = textAt(file, `${section}.listen`) && !hostOf(file, section);
+    if (!isUnnamed || problemOf(section) !== undefined) continue;
+    const text = 'the environment gives each connect_address that the files lack (--env)';
+    yield onlyIf('no-address', FOLLOWING, text);
+  }
+}
+
+/** NAT can make it right to publish another address than the node listens on. A pooler cannot. */
+function* onForwarding(file: NodeFile): Generator<Reading> {
+  for (const section of ['postgresql', 'restapi'] as const) {
+    const listen = textAt(file, `${section}.listen`);
+    const published = textAt(file, `${section}.connect_address`);
+    const host = hostOf(file, section);
+    if (listen === undefined || published === undefined || host === undefined) continue;
+    const isOther = (one: string): boolean => isIP(one) !== 0 && !isWildcard(one) && one !== host;
+    const isOtherHost = isIP(host) !== 0 && hostsOf(listen).every(isOther);
+    if (!isOtherHost && (portOf(listen) ?? '5432') === (portOf(published) ?? '5432')) continue;
+    const text = `${section}.connect_address in ${file.path} (${published}) leads to that node's ${listen}`;
+    yield section === 'postgresql'
+      ? onlyIf(
+          'forwarding',
+          FOLLOWING,
+          `${text}, also for replication, which a connection pooler may refuse`,
+        )
+      : onlyIf('forwarding', REST_CALLS, text);
+  }
+}
+
+/** A connection that a standby makes to the primary. */
+interface Use {
+  readonly name: 'replication' | 'pg_rewind';
+  /** The key under `postgresql.authentication`. */
+  readonly role: string;
+  readonly database: string | null;
+  readonly affects: Reading['affects'];
+}
+
+const loginOf = ({ settings }: NodeFile, role: string) =>
+  sectionOf(settings, `postgresql.authentication.${role}`);
+
+/** Whether `server`, as the primary, admits `client`. Undefined stands for an unknown node. */
+function* onLogins(server: NodeFile, client: NodeFile | undefined): Generator<Reading> {
+  const caller = client ?? server;
+  const affects = FOLLOWING;
+  const uses: Use[] = [{ name: 'replication', role: 'replication', database: null, affects }];
+  if (isOn(postgresqlOf(caller, 'use_pg_rewind'))) {
+    const { username } = loginOf(caller, 'rewind');
+    const database = String(postgresqlOf(server, 'database') ?? 'postgres');
+    uses.push({
+      name: 'pg_rewind',
+      role: username ? 'rewind' : 'superuser',
+      database,
+      affects: REWIND,
+    });
+    const text = `the role ${username} exists and may run the functions that pg_rewind needs, which Patroni grants only in a new cluster`;
+    if (username) yield onlyIf('rewind-role', REWIND, text);
+  }
+  for (const use of uses) {
+    const login = loginOf(caller, use.role);
+    const hasFiles = Object.keys(login).some((key) => /^(ssl(?!mode)|gss|channel)/.test(key));
+    if (
+      hasFiles ||
+      /^verify/.test(String(login['sslmode'])) ||
+      postgresqlOf(caller, 'krbsrvname')
+    ) {
+      const text = `the TLS and Kerberos settings of the ${use.role} user work between any two nodes`;
+      yield onlyIf('login-tls', use.affects, text);
+    }
+    const admission = admissionOf(server, caller, use);
+    if (admission !== undefined) yield* onHba(server, client, use, admission);
+    // A file without addresses is not that of a real node, and says nothing about access.
+    else if (postgresqlOf(server, 'listen') ?? parameterOf(server, 'hba_file')) {
+      const text = `each node's pg_hba.conf, which the files do not show, admits the other nodes (--pg-hba)`;
+      yield onlyIf('pg_hba-unknown', affects, text);
+    }
+    const needsPassword =
+      admission?.(client && hostOf(client, 'postgresql')).needsPassword === true;
+    const { username, password } = loginOf(server, use.role);
+    const passwords = [login['password'] ?? [], password ?? []].flat().map(String);
+    if (login['username'] === username && new Set(passwords).size > 1) {
+      const subject = `password of the ${use.role} user differs between the files`;
+      yield needsPassword
+        ? fails('password', use.affects, `The ${subject}, so ${use.name} is refused.`)
+        : onlyIf('password', use.affects, `it does not matter that the ${subject}`);
+    } else if (needsPassword && login['username'] && login['password'] === undefined) {
+      const text = `the environment gives the ${use.role} user the password that pg_hba asks for (--env)`;
+      yield onlyIf('password', use.affects, text, 'no-password');
+    }
+  }
+}
+
+type Admit = (host: string | undefined) => Admission;
+
+function admissionOf(
+  server: NodeFile,
+  caller: NodeFile,
+  { role, database }: Use,
+): Admit | undefined {
+  const [rules, ssl] = [hbaOf(server), parameterOf(server, 'ssl')];
+  const tls = ssl === undefined ? 'maybe' : isOn(ssl) ? 'yes' : 'no';
+  const [user, sslmode] = ['username', 'sslmode'].map((key) =>
+    textAt(caller, `postgresql.authentication.${role}.${key}`),
+  );
+  return rules && ((host) => admits(rules, { database, user, host, tls, sslmode }));
+}
+
+function* onHba(
+  server: NodeFile,
+  client: NodeFile | undefined,
+  { name, role, affects }: Use,
+  from: Admit,
+): Generator<Reading> {
+  const { username } = loginOf(client ?? server, role);
+  const what = username === undefined ? name : `${name} as ${username}`;
+  // Rules that all nodes share must also admit this node, when it is a standby.
+  const isShared = valueAt(server.settings, 'postgresql.pg_hba') === undefined;
+  const host = client || isShared ? hostOf(client ?? server, 'postgresql') : undefined;
+  if (from(host).answer === 'no') {
+    const text = `The pg_hba for ${server.path} does not admit ${what} from ${host ?? 'another machine'}.`;
+    return yield fails(`pg_hba-${name}`, affects, text);
+  }
+  if (from(client && host).answer !== 'yes') {
+    const hint = client ? '' : ' (with a file for each node, the check compares their addresses)';
+    yield onlyIf(`pg_hba-${name}`, affects, `pg_hba admits ${what} from every other node${hint}`);
+  }
+  if (name !== 'replication' || postgresqlOf(server, 'use_unix_socket_repl')) return;
+  const listen = hostsOf(textAt(server, 'postgresql.listen') ?? '*');
+  const isLocal = listen.some((one) => isLoopback(one) || isWildcard(one));
+  const own = isLocal ? ['127.0.0.1', '::1'] : listen.slice(0, 1);
+  if (own.every((one) => from(one).answer === 'no')) {
+    const text = `Patroni can read its own node's timeline, although pg_hba does not admit replication from ${own[0]}`;
+    yield onlyIf('pg_hba-local', REWIND, text);
+  }
+}
+
+/** Whether `server` accepts the REST calls of `client`. Undefined stands for an unknown node. */
+function* onRest(server: NodeFile, client: NodeFile | undefined): Generator<Reading> {
+  const caller = client ?? server;
+  const authOf = (file: NodeFile, section: string): string | undefined => {
+    const { username, password } = sectionOf(file.settings, `${section}.authentication`);
+    return username === undefined ? textAt(file, `${section}.auth`) : `${username}:${password}`;
+  };
+  const wanted = authOf(server, 'restapi');
+  const sent = authOf(caller, 'ctl') ?? authOf(caller, 'restapi');
+  if (wanted !== undefined && sent !== wanted) {
+    const refusal = `the REST API of ${server.path} refuses the credentials in ${caller.path}`;
+    const text = `A leader steps down in failsafe mode, because ${refusal}.`;
+    if (hasFailsafe(server)) yield fails('restapi-password', FAILSAFE, text);
+    const condition = `patronictl has other credentials: ${refusal}`;
+    yield onlyIf('restapi-password', { switchover: [RESUME] }, condition);
+  }
+  const allowlist = valueAt(server.settings, 'restapi.allowlist');
+  if (Array.isArray(allowlist) && allowlist.length > 0) {
+    const host = client && hostOf(client, 'restapi');
+    const answer = hasFailsafe(server) ? isListed(allowlist, host) : 'yes';
+    if (answer === 'no') {
+      const text = `restapi.allowlist in ${server.path} does not admit ${host ?? 'another machine'}, so a leader steps down in failsafe mode. allowlist_include_members does not help there.`;
+      yield fails('restapi-allowlist', FAILSAFE, text);
+    } else if (answer === 'maybe') {
+      yield onlyIf('restapi-allowlist', FAILSAFE, 'restapi.allowlist admits every other node');
+    }
+  }
+  if (textAt(server, 'restapi.certfile') !== undefined) {
+    const needsCertificate = /^(required|optional)$/i.test(
+      textAt(server, 'restapi.verify_client') ?? '',
+    );
+    const lacksOne = needsCertificate && textAt(caller, 'ctl.certfile') === undefined;
+    const text = `the nodes accept each other's certificates for the REST API${lacksOne ? ', although verify_client is set and ctl.certfile is not' : ''}`;
+    yield onlyIf('restapi-tls', { ...PROMOTION, ...(hasFailsafe(server) && FAILSAFE) }, text);
+  }
+}
+
+function* onDcs(file: NodeFile): Generator<Reading> {
+  for (const name of ['consul', 'exhibitor', 'kubernetes', 'raft', 'zookeeper']) {
+    if (!(name in file.settings)) continue;
+    const text = `${name} keeps and expires the leader key as etcd does, on which the lab ran`;
+    yield onlyIf('other-dcs', { failover: [SPLIT, RESUME], 'dcs-outage': [SPLIT, RESUME] }, text);
+  }
+  const etcd = sectionOf(file.settings, 'etcd' in file.settings ? 'etcd' : 'etcd3');
+  const { hosts, host, url, proxy } = etcd;
+  const listed = String(proxy ?? url ?? hosts ?? host ?? '')
+    .split(',')
+    .filter(Boolean);
+  if (listed.length === 1 || listed.length === 2) {
+    const count = listed.length === 1 ? 'one address' : 'two addresses';
+    const text = `etcd stays reachable, with a quorum, when a node's machine dies: the file lists only ${count}`;
+    yield onlyIf('etcd-hosts', { 'power-cut': [RESUME] }, text);
+  }
+  if (['username', 'cacert', 'cert'].some((key) => key in etcd) || etcd['protocol'] === 'https') {
+    const text = "every etcd member accepts Patroni's credentials and TLS settings after a restart";
+    yield onlyIf('etcd-credentials', { 'dcs-outage': [RESUME] }, text);
+  }
+}
+
+function* onNode(file: NodeFile, { isPerNode, names }: ClusterFiles): Generator<Reading> {
+  const { settings } = file;
+  if (isOff(parameterOf(file, 'synchronous_commit'))) {
+    const text =
+      'With synchronous_commit off, a crash of PostgreSQL loses the commits that it has not ' +
+      'yet written. One run shows that only by chance.';
+    yield fails('synchronous-commit', { 'postgres-crash': [LOST] }, text);
+  }
+  for (const name of ['fsync', 'full_page_writes'].filter((one) => isOff(parameterOf(file, one)))) {
+    const text = `no power cut loses or tears pages, as it can with ${name} off`;
+    yield onlyIf('power-cut', { 'power-cut': [LOST, REJOIN] }, text);
+  }
+  if (/^remote_write$/i.test(String(parameterOf(file, 'synchronous_commit')))) {
+    const text = 'the standby keeps its power: with remote_write it has not synced a commit';
+    yield onlyIf('power-cut', { 'power-cut': [LOST] }, text);
+  }
+  const isOwnDatabase = valueAt(settings, 'bootstrap.initdb') !== undefined;
+  if (isOff(parameterOf(file, 'wal_log_hints')) && !isOwnDatabase) {
+    const text = 'the database has data checksums, which pg_rewind needs with wal_log_hints off';
+    yield onlyIf('checksums', REWIND, text);
+  }
+  const mode = 'watchdog' in settings ? watchdogModeOf(valueAt(settings, 'watchdog.mode')) : 'off';
+  if (mode !== 'off') {
+    const without =
+      mode === 'required' ? 'no node becomes the primary' : 'nothing stops a hung primary';
+    const text = `Patroni can open a watchdog device on every node: without one, ${without}`;
+    const hang = [LOST, SPLIT, RESUME];
+    yield onlyIf('watchdog', { hang, ...(mode === 'required' && PROMOTION) }, text);
+  }
+  const source = textAt(file, 'tags.replicatefrom');
+  if (source !== undefined && !(isPerNode ? names.has(source) : /^pg\d$/.test(source))) {
+    const text = `replicating from ${source} changes nothing: the lab needs that node's file to run it`;
+    yield onlyIf('replicatefrom', { any: [REJOIN], failover: [LOST, RESUME] }, text);
+  }
+  if (parameterOf(file, 'promote_trigger_file') ?? parameterOf(file, 'trigger_file')) {
+    const text = 'nothing creates the trigger file, which promotes a standby without Patroni';
+    yield onlyIf('trigger-file', { any: [SPLIT] }, text);
+  }
+  if ('citus' in settings) {
+    yield onlyIf('citus', EVERYTHING, 'Citus changes nothing: the lab ran one group without it');
+  }
+  const includes = ['include', 'include_dir', 'include_if_exists'];
+  for (const key of ['custom_conf', 'config_base_name', ...includes]) {
+    if ((postgresqlOf(file, key) ?? parameterOf(file, key)) === undefined) continue;
+    const text = `what PostgreSQL reads through ${key} does not concern commits, WAL or replication`;
+    yield onlyIf('included-file', { any: [LOST, REJOIN] }, text);
+  }
+  for (const program of ['pg_rewind', 'pg_basebackup']) {
+    if (postgresqlOf(file, `bin_name.${program}`) === undefined) continue;
+    yield onlyIf('program', REWIND, `bin_name.${program} names a program that works`);
+  }
+}
+
+function* onCommands(file: NodeFile): Generator<Reading> {
+  const command = (id: string, affects: Reading['affects'], text: string): Reading =>
+    onlyIf('command', affects, text, id);
+  if (postgresqlOf(file, 'pre_promote')) {
+    yield command(
+      'pre_promote',
+      PROMOTION,
+      'pre_promote succeeds in time, also while the old primary is unreachable',
+    );
+  }
+  if (parameterOf(file, 'recovery_end_command')) {
+    yield command(
+      'recovery_end_command',
+      PROMOTION,
+      'recovery_end_command returns in time: a promotion waits for it',
+    );
+  }
+  if (postgresqlOf(file, 'before_stop')) {
+    const affects = { failover: [SPLIT], switchover: [RESUME] };
+    yield command(
+      'before_stop',
+      affects,
+      'before_stop returns in time: a primary waits for it before it steps down',
+    );
+  }
+  const callbacks = ['on_role_change', 'on_start', 'on_stop', 'on_restart'].filter((name) =>
+    postgresqlOf(file, `callbacks.${name}`),
+  );
+  if (callbacks.length > 0) {
+    const text = `the callbacks do what clients need to reach the new primary (${callbacks.join(', ')})`;
+    yield command('callbacks', PROMOTION, text);
+  }
+  // In place of the user's command, the lab runs one that does nothing, as these do.
+  const isIdle = /^((\/usr)?(\/bin\/)?true|cd \.|:|)$/.test(
+    String(parameterOf(file, 'archive_command') ?? ''),
+  );
+  if (!isIdle || parameterOf(file, 'archive_library')) {
+    const isArchiving = /^(on|true|always)$/i.test(String(parameterOf(file, 'archive_mode')));
+    const text =
+      'archiving keeps up: PostgreSQL archives before it stops, and Patroni before a rewind';
+    if (isArchiving) yield command('archive_command', { switchover: [RESUME], ...REWIND }, text);
+  }
+  if (parameterOf(file, 'restore_command')) {
+    const text =
+      "restore_command returns the WAL that a node lacks, in time, also while the primary's machine " +
+      'is down: an exit code above 125, such as the 255 of ssh, stops the standby';
+    yield command('restore_command', { ...CATCH_UP, failover: [REJOIN, RESUME] }, text);
+  }
+  const methods = [
+    postgresqlOf(file, 'create_replica_methods') ??
+      postgresqlOf(file, 'create_replica_method') ??
+      [],
+  ].flat();
+  const rebuilds = ['rewind_failure', 'diverged_timelines'].some((when) =>
+    isOn(postgresqlOf(file, `remove_data_directory_on_${when}`)),
+  );
+  if (rebuilds && methods.length > 0 && !methods.includes('basebackup')) {
+    yield command('create_replica_methods', REWIND, `${methods.join(' or ')} can rebuild a node`);
+  }
+}

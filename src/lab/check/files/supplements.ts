@@ -1,0 +1,103 @@
+/** What a node has beside its patroni.yml: environment variables, a pg_hba.conf and host names. */
+
+import { isIPv4 } from 'node:net';
+import { labError, valueAt } from '../../config/directory.ts';
+import { isOn } from '../../config/features.ts';
+import type { Settings } from '../../config/options.ts';
+import { nested, patched, readText } from '../../config/user-config.ts';
+
+type Variables = Readonly<Record<string, string>>;
+
+/** Each list is empty, has one entry for all nodes, or has one for each. */
+export interface Supplements {
+  readonly variables: readonly Variables[];
+  readonly hba: readonly (readonly string[])[];
+  readonly hosts: ReadonlyMap<string, string>;
+  /** The check's own environment, which only fills placeholders. */
+  readonly inherited: Readonly<NodeJS.ProcessEnv>;
+}
+
+export const NO_SUPPLEMENTS: Supplements = {
+  variables: [],
+  hba: [],
+  hosts: new Map(),
+  inherited: {},
+};
+
+/** From Patroni's "Environment Configuration Settings". The names lack PATRONI_. */
+const PATHS: readonly (readonly [RegExp, string])[] = [
+  [/^(name|namespace|scope|thread_(pool|stack)_size)$/, '$1'],
+  [/^(restapi|ctl)_(username|password)$/, '$1.authentication.$2'],
+  [/^(superuser|replication|rewind)_(\w+)$/, 'postgresql.authentication.$1.$2'],
+  [/^postgresql_(listen|(connect|proxy)_address|(config|data|bin)_dir|pgpass)$/, 'postgresql.$1'],
+  [/^postgresql_bin_(\w+)$/, 'postgresql.bin_name.$1'],
+  [/^(restapi|ctl|etcd3?|citus)_(?!\w+_headers$)(\w+)$/, '$1.$2'],
+  [/^(consul|exhibitor|kubernetes|raft|zookeeper)_(\w+)$/, '$1.$2'],
+  [/^log_?(\w+)$/, 'log.$1'],
+];
+
+/** Patroni expands neither `${NAME}` nor `{{ name }}`. Something else must replace the value. */
+export const isPlaceholder = (value: unknown): boolean =>
+  typeof value === 'string' && /\$\{\w.*\}|\{\{.*\}\}|^\$[A-Z][A-Z_]+(:\d+)?$/.test(value);
+
+function pathOf(variable: string): string | undefined {
+  const name = /^PATRONI_([A-Z\d_]+)$/.exec(variable)?.[1]?.toLowerCase() ?? '';
+  const [pattern, path = ''] = PATHS.find(([one]) => one.test(name)) ?? [];
+  return pattern && name.replace(pattern, path);
+}
+
+function parsed(path: string, text: string): unknown {
+  if (/\.(hosts|allowlist)$/.test(path)) return text.replace(/^\[|\]$/g, '').match(/[^\s'",]+/g);
+  if (/\.(insecure|use_proxies|allowlist_include_members)$/.test(path)) return isOn(text);
+  return /(\.port|_size)$/.test(path) ? Number(text) : text;
+}
+
+const linesOf = (path: string): string[] =>
+  readText(path)
+    .replace(/^\uFEFF/, '')
+    .split(/\r?\n/);
+
+/** `NAME=value` lines, as Docker and systemd take them. Quotes around a whole value are removed. */
+function readVariables(path: string): Variables {
+  const entries = linesOf(path).flatMap((line, i) => {
+    if (/^\s*([#;]|$)/.test(line)) return [];
+    const [, name, value = ''] = /^\s*(?:export\s+)?([a-z_]\w*)=(.*)$/i.exec(line) ?? [];
+    if (name === undefined) throw labError(`${path}:${i + 1}: expected NAME=value`);
+    if (name === 'PATRONI_CONFIGURATION') throw labError(`${path}: give ${name} as a file`);
+    return [[name, value.trim().replace(/^"([^"]*)"$|^'([^']*)'$/, '$1$2')]];
+  });
+  return Object.fromEntries(entries);
+}
+
+function readHosts(path: string): [string, string][] {
+  return linesOf(path).flatMap((line) => {
+    const [address = '', ...names] = line.replace(/#.*/, '').trim().toLowerCase().split(/\s+/);
+    // Debian gives a machine's own name a loopback address, which says nothing to the others.
+    if (!isIPv4(address) || address.startsWith('127.')) return [];
+    return names.map((name): [string, string] => [name, address]);
+  });
+}
+
+export function readSupplements(pathsOf: (flag: string) => readonly string[]): Supplements {
+  return {
+    variables: pathsOf('env').map(readVariables),
+    hba: pathsOf('pg-hba').map(linesOf),
+    hosts: new Map(pathsOf('hosts').flatMap(readHosts)),
+    inherited: process.env,
+  };
+}
+
+/** The settings of the node at `index`, and those of its variables that are not settings. */
+export function supplemented(file: Settings, all: Supplements, index: number) {
+  const variables = Object.entries(all.variables[index] ?? all.variables[0] ?? {});
+  const fillers = Object.entries(all.inherited).filter(([name]) =>
+    isPlaceholder(valueAt(file, pathOf(name) ?? '')),
+  );
+  let settings = file;
+  for (const [name, text] of [...fillers, ...variables]) {
+    const path = pathOf(name);
+    if (path && text) settings = patched(settings, nested(path.split('.'), parsed(path, text)));
+  }
+  const env: Variables = Object.fromEntries(variables.filter(([name]) => !pathOf(name)));
+  return { settings, env, hba: all.hba[index] ?? all.hba[0] };
+}

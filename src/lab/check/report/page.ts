@@ -1,0 +1,81 @@
+/** The result of `check` as one HTML page, without scripts or other files. */
+
+import { basename } from 'node:path';
+import { chartOf } from '../../scenario/chart.ts';
+import { html, type Markup } from '../../scenario/markup.ts';
+import { badgeOf, checksOf, documentOf, logOf } from '../../scenario/page.ts';
+import type { Trial } from '../trials/trial.ts';
+import type { Advice } from './advice.ts';
+import {
+  type Cell,
+  describeFile,
+  findingsOf,
+  HOW_TO_APPLY,
+  namesIn,
+  type Report,
+  type Row,
+  recommendationOf,
+  sentenceOf,
+  summaryOf,
+  tablesOf,
+  termsOf,
+  unreadIn,
+} from './report.ts';
+
+const listOf = (id: string, title: string, items: readonly string[]): Markup | string =>
+  items.length === 0
+    ? ''
+    : html`<h2>${title}</h2><ul id="${id}">${items.map((text) => html`<li>${text}`)}</ul>`;
+
+export function pageOf(report: Report): string {
+  const { head, before, after, marks, notes } = tablesOf(report);
+  const trials = [...before, ...after].map(({ trial }) => trial);
+  const idOf = (trial: Trial): string => `t${trials.indexOf(trial)}`;
+  const cellOf = ({ text, isBad, marks: own }: Cell): Markup => {
+    const links = own.map((mark) => html` <a href="#m${mark}">(${mark})</a>`);
+    return html`<td><span class="${isBad ? 'bad' : ''}">${text}</span>${links}`;
+  };
+  const tableOf = (id: string, title: string, rows: readonly Row[]): Markup | string => {
+    if (rows.length === 0) return '';
+    const lines = rows.map(
+      ({ trial, cells }) => html`<tr><td>${badgeOf(trial)}
+<td><a href="#${idOf(trial)}" title="${trial.description}">${trial.name}</a>${cells.map(cellOf)}</tr>\n`,
+    );
+    return html`<section id="${id}"><h2>${title}</h2><div class="wide"><table class="grid">
+<tr><td>${head.map((column) => html`<th>${column}`)}</tr>${lines}</table></div></section>`;
+  };
+  // Without a table, no cell refers to the conditions.
+  const conditions = report.readings.filter(({ status }) => status === 'conditional');
+  const body = html`<p id="sandbox">${report.sandbox?.text ?? ''}</p>
+${listOf('findings', 'Findings', findingsOf(report))}
+${tableOf('failures', 'As it is', before)}${tableOf('changed', 'With the change', after)}
+${[...marks].map(([text, mark]) => html`<p class="mark" id="m${mark}">(${mark}) ${text}`)}
+${marks.size === 0 ? listOf('conditions', 'Conditions', conditions.map(sentenceOf)) : ''}
+<section class="advice">${report.advice.length > 0 ? html`<h2>The change</h2>` : ''}
+${recommendationOf(report).map((text) => html`<p>${text}</p>`)}${report.advice.map(changeOf)}</section>
+${listOf('accepted', 'Accepted', report.accepted ?? [])}
+${listOf('notes', 'Notes', [...unreadIn(report), ...notes, ...(namesIn(report) ? [namesIn(report)] : [])])}
+${listOf('not-tested', 'Not tested', report.notTested)}
+${before.map(({ trial }) => sectionOf(trial, trial.name, idOf(trial)))}
+${after.map(({ trial }) => sectionOf(trial, `${trial.name} with the change`, idOf(trial)))}`;
+  return documentOf(report, summaryOf(report), body);
+}
+
+function changeOf({ diff, parts, files, command }: Advice): Markup {
+  const terms = parts.map(
+    (part) => html`<h3>${part.change}</h3>
+<ul>${termsOf(part).map(([label, text]) => html`<li><b>${label}:</b> ${text}`)}</ul>`,
+  );
+  return html`<pre>${diff}</pre>${terms}
+${files.length > 0 ? html`<h3>Changed files</h3><ul>${files.map((file) => html`<li>${describeFile(file)}`)}</ul>` : ''}
+${command === null ? '' : html`<p>${HOW_TO_APPLY}</p><pre>${command}</pre>`}`;
+}
+
+function sectionOf(trial: Trial, title: string, id: string): Markup {
+  const { description, error, record, logs } = trial;
+  return html`<section class="trial" id="${id}"><h2>${title}</h2>
+<p>${description} <span class="bad">${error ?? ''}</span></p>${checksOf(trial, id)}
+${record === null ? '' : chartOf(trial, record, id)}
+<details><summary>Messages</summary><p class="note">Logs: ${basename(logs)}</p>
+${logOf(trial, id)}</details></section>\n`;
+}

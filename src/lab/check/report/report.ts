@@ -1,0 +1,334 @@
+/** The result of `check`, which is also its JSON file, and its sentences, tables and text. */
+
+import { describeChanges } from '../../config/user-config.ts';
+import { seconds } from '../../observe/record.ts';
+import { isUnknown, type Verdict, WRITE_EVERY_MS } from '../../observe/verdict.ts';
+import { type Check, labelOf, type Result, versionsOf } from '../../scenario/result.ts';
+import type { Reading } from '../files/reading.ts';
+import type { Mode } from '../sandboxed/mode.ts';
+import type { Warning } from '../trials/evidence.ts';
+import { countedIn, downtimeOf } from '../trials/findings.ts';
+import type { Trial } from '../trials/trial.ts';
+import { type Advice, curedBy } from './advice.ts';
+
+/** `name` is that of the checked files. The status is about them as they are, without advice. */
+export interface Report
+  extends Pick<Result, 'name' | 'status' | 'error' | 'startedAt' | 'durationMs' | 'lab'> {
+  /** It passed, and a result has a condition. */
+  readonly isConditional: boolean;
+  /** The findings by reading that bear on the chosen failures. */
+  readonly readings: readonly Reading[];
+  /** The real name of each node of the lab, if each has a file. */
+  readonly nodes: Readonly<Record<string, string>>;
+  readonly failures: readonly Trial[];
+  /** At most one: the combined change. */
+  readonly advice: readonly (Advice & { readonly recommendedFor: readonly string[] })[];
+  readonly notTested: readonly string[];
+  /** Null if the check ended before it had decided. */
+  readonly sandbox?: Mode | null;
+  readonly warnings?: readonly Warning[];
+  /** The IDs in `--accept`. */
+  readonly accepted?: readonly string[];
+  /** The keys that Patroni is not known to read. */
+  readonly unread?: readonly string[];
+}
+
+/** `defects` are the findings by reading that fail a result, whether it could be run or not. */
+export function overallStatusOf(
+  trials: readonly Trial[],
+  defects: readonly unknown[],
+  error: string | null,
+): Result['status'] {
+  if (error !== null) return 'error';
+  if (defects.length > 0 || trials.some(({ status }) => status === 'failed')) return 'failed';
+  return trials.length > 0 && trials.every(({ status }) => status === 'passed')
+    ? 'passed'
+    : 'error';
+}
+
+export function summaryOf({ error, failures, status }: Report): string {
+  if (error !== null) return error;
+  if (failures.length === 0) {
+    return `reading found ${status === 'failed' ? 'a' : 'no'} defect, and no failure was run`;
+  }
+  if (failures.every(isUnformed)) return 'the nodes do not form a cluster';
+  const count = (wanted: Trial['status']) => failures.filter((one) => one.status === wanted).length;
+  const { length } = failures.filter(({ isConditional }) => isConditional);
+  return [
+    `it survived ${count('passed')} of ${failures.length} failures`,
+    length === 0 ? '' : `, ${length} of them on conditions`,
+    count('error') === 0 ? '' : `; ${count('error')} could not be judged`,
+  ].join('');
+}
+
+export const withId = ({ id, text }: Warning): string => `${text} [${id}]`;
+
+export const sentenceOf = ({
+  id,
+  status,
+  text,
+}: Pick<Reading, 'id' | 'status' | 'text'>): string =>
+  status === 'failed' ? text : withId({ id, text: `Only if ${text}.` });
+
+export const unreadIn = ({ unread = [] }: Pick<Report, 'unread'>): string[] =>
+  unread.length === 0 ? [] : [`Patroni is not known to read ${unread.join(', ')}`];
+
+const isUnformed = ({ checks }: Trial): boolean => checks[0]?.text === 'cluster-forms';
+
+const asSentence = (part: string): string =>
+  `${part.replace(/^(?!pg\d)./, (c) => c.toUpperCase()).replace(/\.$/, '')}.`;
+
+/** The reasons that are not about one failure. Each is said once, however many runs it hit. */
+function commonReasonsOf(trials: readonly Trial[]): string[] {
+  const groups = new Map<string, { text: string; names: Set<string> }>();
+  for (const { name, error, verdict, checks } of trials) {
+    const unknown = checks.find(({ status }) => status === 'unknown');
+    const texts = [
+      ...(error === null ? [] : [`it could not be run: ${error}`]),
+      ...checks.flatMap((one) =>
+        verdict === null || one.text === 'commands-start' ? one.observed : [],
+      ),
+      ...(unknown === undefined ? [] : [`not everything could be judged: ${unknown.observed}`]),
+    ];
+    for (const text of texts) {
+      const kind = text.replace(/[\d.]+|(?<=too busy|did not form):.*/gs, '');
+      const group = groups.get(kind) ?? { text, names: new Set() };
+      groups.set(kind, group);
+      group.names.add(name);
+    }
+  }
+  return [...groups.values()].map(({ text, names }) => {
+    const isAll = names.size === trials.length && names.size > 1;
+    return `${isAll ? 'every failure' : [...names].join(', ')}: ${asSentence(text)}`;
+  });
+}
+
+/** What the run of one failure showed, if there is anything to say. */
+function outcomeOf(trial: Trial): string | null {
+  const { verdict, checks } = trial;
+  if (verdict === null) return null;
+  const parts = checks.flatMap((check) => {
+    const { text, status, labStatus = status, labObserved = check.observed } = check;
+    const isStop =
+      text === 'writes-resume-after-repair' && !trial.resumes && labStatus === 'passed';
+    const isRebuild =
+      text === 'replicas-rejoin' && labStatus === 'passed' && trial.rebuilt.length > 0;
+    if (text === 'commands-start' || (labStatus !== 'failed' && !isStop && !isRebuild)) return [];
+    const figure = figureOf({ ...check, status: labStatus }, verdict, trial);
+    if (text === 'no-lost-writes') {
+      return `${figure} acknowledged ${figure === '1' ? 'row was' : 'rows were'} lost`;
+    }
+    if (text === 'one-primary') return `two nodes took writes ${figure}`;
+    // The further parts quote the nodes' logs, which the page and the JSON file show.
+    return text === 'replicas-rejoin' ? labObserved.replace(/;.*/s, '') : labObserved;
+  });
+  return parts.map(asSentence).join(' ') || null;
+}
+
+/** The findings of the runs, and of the reading where it fails a result. */
+export function findingsOf({ readings, failures, warnings = [] }: Report): string[] {
+  const defects = readings.filter(({ status }) => status === 'failed').map(sentenceOf);
+  const refusals = failures.flatMap(({ checks }) => checks.flatMap((one) => one.defects ?? []));
+  const outcomes = failures.flatMap((trial) => {
+    const outcome = outcomeOf(trial);
+    return outcome === null ? [] : `${trial.name}: ${trial.description} ${outcome}`;
+  });
+  return [
+    ...new Set([...defects, ...refusals]),
+    ...commonReasonsOf(failures),
+    ...outcomes,
+    ...warnings.map(withId),
+  ];
+}
+
+/** The checks that each column shows. */
+const COLUMNS: Readonly<Record<string, RegExp>> = {
+  'lost writes': /^no-lost-writes/,
+  'two primaries': /^one-primary/,
+  downtime: /^(writes-|max-downtime)/,
+  'replicas rejoin': /^replicas-rejoin/,
+  'slots deliver': /^no-missed-changes/,
+};
+
+export interface Cell {
+  readonly text: string;
+  readonly isBad: boolean;
+  /** The letters of its conditions, and of the findings by reading that fail it. */
+  readonly marks: readonly string[];
+}
+
+export interface Row {
+  readonly trial: Trial;
+  readonly cells: readonly Cell[];
+}
+
+/** The figure for one check, over all clients but the cancelling one. */
+function figureOf(check: Check, verdict: Verdict, { resumes, steps, rebuilt }: Trial): string {
+  const { text, labStatus: status = check.status } = check;
+  if (status === 'unknown') return 'unknown';
+  if (text === 'replicas-rejoin' && status === 'passed' && rebuilt.length > 0) return 'rebuilt';
+  if (/^(replicas-rejoin|no-missed-changes)$/.test(text)) return status === 'passed' ? 'yes' : 'no';
+  const all = countedIn(verdict);
+  if (text === 'no-lost-writes') {
+    return String(all.flatMap(({ lost }) => (isUnknown(lost) ? [] : lost)).length || 'none');
+  }
+  if (text === 'one-primary') {
+    // If the lab's repair ended the split, its length says nothing about the configuration.
+    const repairMs = steps.find((step) => step.text === 'heal')?.atMs ?? Number.NaN;
+    const spans = all.flatMap(({ splitBrain }) => (isUnknown(splitBrain) ? [] : splitBrain.spans));
+    if (
+      spans.some(
+        ([from, to]) => from + WRITE_EVERY_MS < repairMs && to + 2 * WRITE_EVERY_MS >= repairMs,
+      )
+    )
+      return 'until repaired';
+    const times = all.map(({ splitBrain }) => (isUnknown(splitBrain) ? 0 : splitBrain.ms));
+    return status === 'passed' ? 'no' : `for ${seconds(Math.max(...times))}`;
+  }
+  if (!resumes) return 'until repaired';
+  const ms = downtimeOf(verdict);
+  if (isUnknown(ms)) return 'unknown';
+  return ms === 0 ? 'none' : seconds(ms);
+}
+
+/** a to z, then aa and so on. Numbers would read as part of a figure. */
+const letterOf = (i: number): string => String.fromCharCode(97 + (i % 26)).repeat(i / 26 + 1);
+
+/** The tables before and after the change, with one list of marks and one of notes. */
+export function tablesOf({ failures, advice: [advice] }: Pick<Report, 'failures' | 'advice'>) {
+  const place = ({ name }: Trial): number =>
+    failures.findIndex((one) => one.name === name) + 1 || Number.MAX_SAFE_INTEGER;
+  const changed = [...(advice?.reruns ?? []), ...(advice?.priceRuns ?? [])];
+  const checks = [...failures, ...changed].flatMap((trial) => trial.checks);
+  const hasSlots = checks.some(({ text }) => text === 'no-missed-changes');
+  const columns = Object.entries(COLUMNS).slice(0, hasSlots ? undefined : -1);
+  const marks = new Map<string, string>();
+  const markOf = (text: string): string =>
+    marks.get(text) ?? marks.set(text, letterOf(marks.size)).get(text) ?? '';
+  const cellOf = (trial: Trial, pattern: RegExp): Cell => {
+    const own = trial.checks.filter(({ text }) => pattern.test(text));
+    const [first] = own;
+    if (first === undefined || trial.verdict === null) {
+      return { text: 'unknown', isBad: false, marks: [] };
+    }
+    const texts = own.flatMap(({ defects = [], conditions = [], conditionIds = [] }) => [
+      ...defects,
+      ...conditions.map((text, i) =>
+        sentenceOf({ id: conditionIds[i] ?? '', status: 'conditional', text }),
+      ),
+    ]);
+    return {
+      text: figureOf(first, trial.verdict, trial),
+      isBad: own.some(({ status }) => status === 'failed'),
+      marks: [...new Set(texts)].map(markOf).sort(),
+    };
+  };
+  const rowOf = (trial: Trial): Row => ({
+    trial,
+    cells: columns.map(([, pattern]) => cellOf(trial, pattern)),
+  });
+  const before = failures.every(isUnformed) ? [] : failures.map(rowOf);
+  const after = changed.sort((a, b) => place(a) - place(b)).map(rowOf);
+  const notesIn = (trials: readonly Trial[]): string[] => [
+    ...new Set(trials.flatMap((trial) => trial.checks.flatMap(({ notes = [] }) => notes))),
+  ];
+  const head = ['failure', ...columns.map(([name]) => name)];
+  const notes = notesIn(failures);
+  const added = notesIn(changed).filter((note) => !notes.includes(note));
+  notes.push(...added.map((note) => `with the change, ${note}`));
+  return { head, before, after, marks, notes };
+}
+
+/** Whether to make the change, and what remains with it. */
+export function recommendationOf({ failures, advice: [advice] }: Report): string[] {
+  const cured = advice === undefined ? [] : curedBy(advice);
+  const isBad = ({ checks, verdict }: Trial) =>
+    verdict !== null && checks.some((c) => (c.labStatus ?? c.status) === 'failed');
+  const uncured = failures.filter((trial) => isBad(trial) && !cured.includes(trial.name));
+  const changed = [...(advice?.reruns ?? []), ...(advice?.priceRuns ?? [])];
+  const outcomes = changed.flatMap((trial) => {
+    const outcome = (isBad(trial) || trial.rebuilt.length > 0) && outcomeOf(trial);
+    return outcome ? `${trial.name}: ${outcome}` : [];
+  });
+  const remaining = [...outcomes, ...commonReasonsOf(changed)].map(
+    (one) => `With the change, ${one}`,
+  );
+  return [
+    ...(cured.length > 0 ? [`The change is recommended for ${cured.join(', ')}.`] : []),
+    ...(advice && cured.length === 0
+      ? ['The change is not recommended: its runs did not confirm it.']
+      : []),
+    ...remaining,
+    ...(uncured.length > 0
+      ? [`There is no tested advice for ${uncured.map(({ name }) => name).join(', ')}.`]
+      : []),
+  ];
+}
+
+export const termsOf = (part: Advice['parts'][number]): [label: string, text: string][] => [
+  ['Precondition', part.precondition],
+  ['Verify', part.verify],
+  ['Without it', part.otherwise],
+  ['Price', part.price],
+];
+
+export const describeFile = ({ original, changed }: Advice['files'][number]): string =>
+  `${changed}, for ${original}`;
+
+export const HOW_TO_APPLY =
+  'Patroni reads bootstrap.dcs only when it creates a cluster. For a running one:';
+
+export const namesIn = ({ nodes }: Report): string =>
+  Object.entries(nodes)
+    .map(([node, name]) => `${node} is ${name}`)
+    .join(', ');
+
+function textTable(head: readonly string[], rows: readonly Row[]): string {
+  const cellOf = ({ text, isBad, marks }: Cell): string =>
+    `${text}${isBad ? ' !' : ''}${marks.length > 0 ? ` (${marks.join()})` : ''}`;
+  const lines = [
+    ['', ...head],
+    ...rows.map(({ trial, cells }) => [labelOf(trial), trial.name, ...cells.map(cellOf)]),
+  ];
+  const widthOf = (i: number): number => Math.max(...lines.map((line) => line[i]?.length ?? 0));
+  const padded = lines.map((line) => line.map((cell, i) => cell.padEnd(widthOf(i))).join('  '));
+  return padded.map((line) => line.trimEnd()).join('\n');
+}
+
+export const listOf = (title: string, items: readonly string[]): string =>
+  items.length === 0 ? '' : [`${title}:`, ...items].join('\n- ');
+
+export function textOf(report: Report): string {
+  const { head, before, after, marks, notes } = tablesOf(report);
+  const { lab, advice } = report;
+  const last = `${labelOf(report)} ${report.name}: ${summaryOf(report)}`;
+  if (report.failures.length === 0) return `${last}\n`;
+  if (before.length === 0) {
+    return `${[listOf('Findings', findingsOf(report)), namesIn(report) || [], last].flat().join('\n\n')}\n`;
+  }
+  const parts = [
+    report.sandbox?.isUsed === false && report.sandbox.text,
+    listOf('Findings', findingsOf(report)),
+    `${after.length > 0 ? 'As it is:\n' : ''}${textTable(head, before)}`,
+    after.length > 0 && `With the change below:\n${textTable(head, after)}`,
+    [...marks].map(([text, mark]) => `(${mark}) ${text}`).join('\n'),
+    listOf('Accepted', report.accepted ?? []),
+    listOf('Notes', [...unreadIn(report), ...notes]),
+    listOf('Not tested', report.notTested),
+    lab &&
+      [versionsOf(lab), namesIn(report), describeChanges(lab.changes).trimEnd()]
+        .filter(Boolean)
+        .join('\n'),
+    recommendationOf(report).join('\n'),
+    ...advice.flatMap(({ diff, parts, files, command }) => [
+      diff,
+      ...parts.map((part) =>
+        [part.change, ...termsOf(part).map(([label, text]) => `${label}: ${text}`)].join('\n  '),
+      ),
+      listOf('Changed files', files.map(describeFile)),
+      command && `${HOW_TO_APPLY}\n  ${command}`,
+    ]),
+    last,
+  ];
+  return `${parts.filter(Boolean).join('\n\n')}\n`;
+}

@@ -1,0 +1,107 @@
+import { expect, it } from 'vitest';
+import { clusterOf } from '../../../../test/support/lab-result.ts';
+import { A, B, filesWith, soundFile, withValues } from '../../../../test/support/patroni-rules.ts';
+import { valueAt } from '../../config/directory.ts';
+import type { Settings } from '../../config/options.ts';
+import { NoSandbox } from '../../sandbox/layout.ts';
+import { ClusterFiles } from '../files/cluster-files.ts';
+import { readingsInSandbox } from '../files/sandbox-reading.ts';
+import { NO_SUPPLEMENTS } from '../files/supplements.ts';
+import { layoutOf } from './machines.ts';
+
+const HBA = 'bootstrap.dcs.postgresql.pg_hba';
+const only = (...hosts: string[]) => hosts.map((host) => `host all,replication all ${host} md5`);
+const single = (values: Settings) => clusterOf(withValues(soundFile('db-a', A), values));
+const addressesOf = (cluster: ClusterFiles, nodes = 3) =>
+  layoutOf(cluster, { nodes }).machines.map(({ addresses }) => addresses[0]);
+const idsOf = (cluster: ClusterFiles) =>
+  readingsInSandbox(cluster, layoutOf(cluster, { nodes: 2 })).map(({ id }) => id);
+
+it("changes nothing in complete files but the access of the lab's clients", () => {
+  const both = { 'postgresql.data_dir': '/pg', 'bootstrap.initdb': ['data-checksums'] };
+  const files = filesWith({ both });
+  const { machines, changes } = layoutOf(clusterOf(...files), { nodes: 2 });
+  const rules = [
+    expect.stringContaining('198.18.0.1/32'),
+    expect.stringContaining('127.198.18.1/32'),
+  ];
+  expect(machines.map(({ settings }) => settings)).toEqual(
+    files.map((file) =>
+      withValues(file, { 'postgresql.pg_hba': [rules, valueAt(file, HBA)].flat() }),
+    ),
+  );
+  expect(changes.map(({ path }) => path)).toEqual(['pg_hba']);
+});
+
+it.each<[Settings, string[]]>([
+  [{}, [A, B, '10.0.0.3']],
+  [{ [HBA]: only(`${A}/32`, '10.7.0.9/32', '10.8.0.9/32') }, [A, '10.7.0.9', '10.8.0.9']],
+  [{ 'restapi.allowlist': [A, '10.0.0.77', '10.0.0.99'] }, [A, '10.0.0.77', '10.0.0.99']],
+  [{ 'etcd3.hosts': `${A},10.0.0.50,10.0.0.60` }, [A, '10.0.0.50', '10.0.0.60']],
+  [{ 'etcd3.hosts': `${B},10.0.0.3,10.0.0.4` }, [A, '10.0.0.5', '10.0.0.6']],
+])('places the other nodes of one file with %j', (values, addresses) => {
+  expect(addressesOf(single(values))).toEqual(addresses);
+  expect(idsOf(single(values))).toContain('addresses');
+});
+
+it('admits the first node on a copy, if its own rules list only the others', () => {
+  const { machines } = layoutOf(single({ 'postgresql.pg_hba': only(`${B}/32`) }), { nodes: 2 });
+  expect(valueAt(machines[1]?.settings, 'postgresql.pg_hba')).toContain(only(`${A}/32`)[0]);
+});
+
+it('gives host names addresses on a condition, unless the user gives them', () => {
+  const cluster = clusterOf(soundFile('a', 'a.example'), soundFile('b', 'B.example'));
+  expect(idsOf(cluster)).toEqual(['addresses']);
+  const hosts = new Map(Object.entries({ 'a.example': '10.9.0.1', 'b.example': '10.9.0.2' }));
+  const resolved = new ClusterFiles(cluster.sources, { ...NO_SUPPLEMENTS, hosts });
+  expect([addressesOf(resolved, 2), idsOf(resolved)]).toEqual([[...hosts.values()], []]);
+});
+
+it('puts members on the machines of nodes only if the files name the whole of etcd', () => {
+  const membersWith = (hosts: string, options = {}) =>
+    layoutOf(clusterOf(...filesWith({ both: { 'etcd3.hosts': hosts } })), {
+      nodes: 2,
+      ...options,
+    }).machines.map(({ members }) => members);
+  expect(membersWith(`witness,db-b,${A}`)).toEqual([['etcd3'], ['etcd2']]);
+  expect(membersWith(`witness,db-b,${A}`, { members: 3 })).toEqual([[], []]);
+  expect(membersWith(`${A},${B}`)).toEqual([[], []]);
+});
+
+it.each<[Settings, string]>([
+  [{ 'postgresql.connect_address': '[2001:db8::1]:5432' }, 'IPv6'],
+  [{ name: '{{ inventory_hostname }}' }, 'name is a placeholder'],
+  [{ 'postgresql.authentication.replication': null }, 'no replication user'],
+  [{ [HBA]: only('db2.example') }, '--hosts'],
+  [{ 'restapi.allowlist': ['db2.example'] }, '--hosts'],
+  [{ [HBA]: ['host all,replication all all ldap', ...only('all')] }, 'ldap'],
+  [{ [HBA]: ['hostssl all,replication all all md5'] }, 'ssl'],
+  [
+    { [HBA]: ['hostssl all,replication all all cert'], 'postgresql.parameters.ssl': true },
+    'sslcert',
+  ],
+  [{ [HBA]: ['include_dir more'] }, '--pg-hba'],
+  [{ [HBA]: only(`${A}/32`, `${B}/32`) }, '--nodes 2'],
+])('does not stand for %j', (values, reason) => {
+  expect(() => addressesOf(single(values))).toThrow(NoSandbox);
+  expect(() => addressesOf(single(values))).toThrow(reason);
+});
+
+it('runs rules that it cannot follow if the nodes do not need them', () => {
+  const rules = ['host app all all ldap', ...only('backup.example', '10.0.0.0/24')];
+  expect(addressesOf(single({ [HBA]: rules }), 2)).toEqual([A, B]);
+});
+
+it('admits a node that the advice adds', () => {
+  const { machines } = layoutOf(single({ [HBA]: only(`${A}/32`, `${B}/32`) }), { nodes: 3 }, true);
+  expect(valueAt(machines[0]?.settings, 'postgresql.pg_hba')).toContain(only('10.0.0.3/32')[0]);
+});
+
+it.each<[Settings, string[]]>([
+  [{ 'postgresql.authentication.replication': { sslmode: 'verify-ca', sslrootcert: '/ca' } }, []],
+  [{ 'restapi.certfile': '/cert' }, ['restapi-tls']],
+  [{ 'postgresql.authentication.replication.sslmode': 'verify-ca' }, ['login-tls']],
+  [{ 'etcd3.hosts': 'x,y,z' }, ['one-etcd']],
+])('has a condition only for what it assumes, with %j', (b, ids) => {
+  expect(idsOf(clusterOf(...filesWith({ b })))).toEqual(ids);
+});

@@ -1,0 +1,89 @@
+/**
+ * Runs a lab in a process of its own, which has no network of the host, can write only to the lab's
+ * directory, and is the ancestor of all that runs there. The kernel ends all of it with this one.
+ */
+
+import { spawn } from 'node:child_process';
+import { dirname } from 'node:path';
+import { must } from '../../../base/assert.ts';
+import type { Blueprint } from '../../sandbox/build.ts';
+import { NoSandbox } from '../../sandbox/layout.ts';
+import type { Options } from '../../scenario/scenario.ts';
+import { type Surroundings, withDirectory } from '../../scenario/temporary.ts';
+import type { Outcome, TrialRunner } from '../trials/trial.ts';
+import { NotFormed } from './formation.ts';
+import { type Request, type Response, WORKER_WORD } from './sandbox-worker.ts';
+
+const ERROR_LENGTH_MAX = 2000;
+
+type Ask = (request: Request) => Promise<Outcome | null>;
+
+async function withWorker(
+  { host }: Blueprint,
+  dir: string,
+  signal: AbortSignal,
+  work: (ask: Ask) => Promise<void>,
+): Promise<void> {
+  const args = [
+    ...(host.programs.user === null ? ['--unshare-user', '--uid', '0', '--gid', '0'] : []),
+    ...['--unshare-net', '--unshare-pid', '--unshare-ipc', '--die-with-parent', '--cap-add', 'ALL'],
+    ...['--ro-bind', '/', '/', '--dev', '/dev', '--proc', '/proc', '--tmpfs', '/run'],
+    ...['--bind', dirname(dir), dirname(dir), '--setenv', 'TMPDIR', dirname(dir)],
+    ...[process.execPath, '--no-warnings', process.argv[1] ?? '', 'lab', WORKER_WORD],
+  ];
+  const child = spawn(host.tools.bwrap, args, {
+    serialization: 'advanced',
+    stdio: ['ignore', 'ignore', 'pipe', 'ipc'],
+    ...{ detached: true, signal },
+  });
+  let errors = '';
+  const note = (text: unknown): void => {
+    errors = (errors + text).slice(0, ERROR_LENGTH_MAX);
+  };
+  child.on('error', note).stderr?.on('data', note);
+  const closed = new Promise<null>((resolve) => child.once('close', () => resolve(null)));
+  const ask: Ask = async (request) => {
+    const responded = new Promise<Response>((resolve) => child.once('message', resolve));
+    // If the worker has exited, its output says why.
+    child.send(request, () => undefined);
+    const response = await Promise.race([responded, closed]);
+    signal.throwIfAborted();
+    if (response === null) throw new NoSandbox(errors.trim() || "the lab's process has exited");
+    if ('outcome' in response) return response.outcome;
+    throw new { NotFormed, NoSandbox, Error }[response.kind](response.message);
+  };
+  try {
+    await work(ask);
+  } finally {
+    child.kill('SIGKILL');
+    await closed;
+  }
+}
+
+/** Builds and verifies a sandbox, and starts no node. Throws `NoSandbox` if the system refuses. */
+export function trySandbox(options: Options, blueprint: Blueprint, around: Surroundings) {
+  return withDirectory(undefined, around.logPrefix, (dir) =>
+    withWorker(blueprint, dir, around.signal, async (ask) => {
+      await ask({ verb: 'try', options: { ...options, dir }, blueprint });
+    }),
+  );
+}
+
+/** Like `withLab`. Throws `NotFormed` if the nodes do not form a cluster. */
+export function withSandbox(
+  options: Options,
+  blueprint: Blueprint,
+  { logPrefix, signal }: Surroundings,
+  work: (run: TrialRunner) => Promise<void>,
+): Promise<void> {
+  return withDirectory(undefined, logPrefix, (dir) =>
+    withWorker(blueprint, dir, signal, async (ask) => {
+      await ask({ verb: 'start', options: { ...options, dir }, blueprint });
+      await work(async ({ name: failure, writesWal }, given, logs) => {
+        // The worker finds the failure by its name, but the advice may have changed this field.
+        const demands = writesWal ? given : { ...given, walBytes: 0 };
+        return must(await ask({ verb: 'run', failure, demands, logs }), 'a run has an outcome');
+      });
+    }),
+  );
+}

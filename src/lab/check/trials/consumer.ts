@@ -1,0 +1,138 @@
+/** Reads the logical slots of a lab through a failure, as a change-data-capture client does. */
+
+import { type Lab, poll } from '../../cluster/lab.ts';
+import { leaderOf, timingOf } from '../../cluster/nodes.ts';
+import { configOf } from '../../config/directory.ts';
+import type { Finding } from '../../scenario/expectations.ts';
+import { canBePromoted } from '../files/cluster-files.ts';
+
+const EVERY_MS = 1000;
+const MARGIN_MS = 15_000;
+/** The primary creates and publishes a slot, and a standby then copies it and restarts. */
+const COPY_CYCLES = 5;
+/** A slot moves on at records that PostgreSQL writes every 15 s, on the primary and then its copies. */
+const RESTART_MS_MAX = 60_000;
+const INSERT = /^table etcd_node_lab\.writes: INSERT: .* id\[integer\]:(\d+)$/;
+
+const quiet = (): void => undefined;
+
+/** Waits until each of `nodes` has all slots, needing no WAL before `lsn`. Returns why not. */
+function whoLacks(
+  lab: Lab,
+  slots: readonly string[],
+  nodes: readonly string[],
+  lsn: string,
+  ms: number,
+) {
+  const text = `select slot_name from pg_replication_slots
+    where confirmed_flush_lsn is not null and restart_lsn >= '${lsn}'`;
+  const obstacle = async (): Promise<string | null> => {
+    for (const node of nodes) {
+      const rows = await lab.probes.query<{ slot_name: string }>(node, text);
+      const missing = slots.find((slot) => rows.every((row) => row.slot_name !== slot));
+      if (missing !== undefined) return `${node} has no usable slot ${missing}`;
+    }
+    return null;
+  };
+  return poll(lab, quiet, 'the logical slots', obstacle, ms);
+}
+
+export class Consumer implements Disposable {
+  readonly #lab: Lab;
+  /** The IDs of the rows that each slot has delivered. */
+  readonly #seen: ReadonlyMap<string, Set<number>>;
+  #startLsn = '0/0';
+  #timer: NodeJS.Timeout | undefined;
+  #reading: Promise<string | null> | null = null;
+  /** Why the slots could not be used, or would not survive a failover, before the failure. */
+  #lacking: { onPrimary: string | null; onStandby: string | null } = {
+    onPrimary: null,
+    onStandby: null,
+  };
+
+  constructor(lab: Lab, slots: readonly string[]) {
+    this.#lab = lab;
+    this.#seen = new Map(slots.map((slot) => [slot, new Set()]));
+  }
+
+  /** Resolves when Patroni has had the time to create the slots and to copy them. */
+  async start(): Promise<void> {
+    const [lab, leader] = [this.#lab, leaderOf(this.#lab)];
+    const ms = timingOf(lab).loopMs + MARGIN_MS;
+    this.#lacking.onPrimary = await whoLacks(lab, [...this.#seen.keys()], [leader], '0/0', ms);
+    if (this.#lacking.onPrimary !== null) return;
+    const [row] = await lab.probes.query<{ lsn: string }>(
+      leader,
+      'select pg_current_wal_lsn() as lsn',
+    );
+    this.#startLsn = row?.lsn ?? this.#startLsn;
+    // It writes a record from which decoding can restart.
+    await lab.probes.query(leader, 'checkpoint');
+    this.#timer = setInterval(() => void this.#read(), EVERY_MS);
+    this.#lacking.onStandby = await this.untilCopied();
+  }
+
+  /**
+   * Patroni restarts a standby to copy a slot, which must not count as a failure to rejoin. It does
+   * so again while the copy needs WAL from before the standby was cloned, as in any new lab.
+   */
+  async untilCopied(): Promise<string | null> {
+    const lab = this.#lab;
+    if (this.#lacking.onPrimary !== null) return null;
+    const nodes = lab.nodes.filter((node) => canBePromoted(configOf(lab, node)));
+    const ms = COPY_CYCLES * timingOf(lab).loopMs + RESTART_MS_MAX;
+    return whoLacks(lab, [...this.#seen.keys()], nodes, this.#startLsn, ms);
+  }
+
+  /** `ids` are the acknowledged rows that the final primary has. */
+  async finding(ids: readonly number[], isFailover: boolean): Promise<Finding> {
+    const { onPrimary, onStandby } = this.#lacking;
+    const lacking = onPrimary ?? (isFailover ? onStandby : null);
+    if (lacking !== null) return { status: 'failed', observed: lacking };
+    const obstacle = async (): Promise<string | null> => {
+      const error = await this.#read();
+      const [slot, seen] = [...this.#seen].find(([, own]) => ids.some((id) => !own.has(id))) ?? [];
+      if (seen === undefined) return null;
+      const { length } = ids.filter((id) => !seen.has(id));
+      const cause = error === null ? '' : `: ${error}`;
+      return `the consumer of ${slot} missed ${length} of ${ids.length} changes${cause}`;
+    };
+    const problem = await poll(this.#lab, quiet, 'the changes', obstacle, MARGIN_MS);
+    if (problem !== null) return { status: 'failed', observed: problem };
+    if (ids.length === 0) return { status: 'unknown', observed: 'there was no change to read' };
+    return { status: 'passed', observed: `each slot delivered all ${ids.length} changes` };
+  }
+
+  [Symbol.dispose](): void {
+    clearInterval(this.#timer);
+  }
+
+  /** Resolves with the error, if there was one. */
+  #read(): Promise<string | null> {
+    this.#reading ??= this.#readAll()
+      .then(
+        () => null,
+        ({ message }: Error) => message,
+      )
+      .finally(() => {
+        this.#reading = null;
+      });
+    return this.#reading;
+  }
+
+  /** It confirms only what it has received, so a broken connection loses nothing. */
+  async #readAll(): Promise<void> {
+    const { probes } = this.#lab;
+    const node = leaderOf(this.#lab);
+    for (const [slot, seen] of this.#seen) {
+      // `start` has found the name in PostgreSQL, which allows only letters, digits and underscores.
+      const rows = await probes.query<{ lsn: string; data: string }>(
+        node,
+        `select lsn, data from pg_logical_slot_peek_changes('${slot}', null, null)`,
+      );
+      for (const { data } of rows) seen.add(Number(INSERT.exec(data)?.[1]));
+      const { lsn } = rows.findLast(({ data }) => data.startsWith('COMMIT')) ?? {};
+      if (lsn) await probes.query(node, `select pg_replication_slot_advance('${slot}', '${lsn}')`);
+    }
+  }
+}

@@ -1,0 +1,101 @@
+/** What the nodes' logs and statistics show, beyond what their clients can see. */
+
+import { type Lab, poll, sleep } from '../../cluster/lab.ts';
+import { errorsIn, followLog } from '../../cluster/logs.ts';
+import { leaderOf, timingOf } from '../../cluster/nodes.ts';
+import { withoutSecrets } from '../../config/commands.ts';
+
+/** A finding that changes no result by itself. `--accept` takes its ID. */
+export interface Warning {
+  readonly id: string;
+  readonly text: string;
+}
+
+export interface Evidence {
+  /** The nodes whose data Patroni deleted, each with the error of pg_rewind if there was one. */
+  readonly rebuilt: readonly { readonly node: string; readonly cause: string | undefined }[];
+  /** The programs that Patroni could not start. */
+  readonly notStarted: readonly string[];
+  /** Why a failure may be the sandbox's own. */
+  readonly doubt?: string | undefined;
+}
+
+const MARGIN_MS = 1000;
+
+/** A command that needs another host fails in the sandbox, and may well work in production. */
+export function whyConfined({ sandbox }: Lab, lines: readonly string[]): string | undefined {
+  if (!sandbox?.runsCommands) return undefined;
+  // PostgreSQL uses the same words for an invalid address in its own settings.
+  const others = lines.filter((line) => !line.includes('LOG:  '));
+  const pattern =
+    /Network is unreachable|Could not resolve|Name or service not known|no such host/i;
+  const message = pattern.exec(others.join('\n'))?.[0];
+  return message && `a program needs a host outside the sandbox ("${message}")`;
+}
+
+/** The returned function reads what has happened since. */
+export function watchEvidence(lab: Lab): () => Evidence {
+  const logs = lab.nodes.map((node) => ({ node, read: followLog(lab, node) }));
+  return () => ({
+    rebuilt: logs.flatMap(({ node, read }) => {
+      const lines = read();
+      const at = lines.findIndex((line) => /INFO: (Removing|renaming) data directory/.test(line));
+      const errors = lines
+        .slice(0, at)
+        .map((line) => /pg_rewind: (error|fatal): .*/.exec(line)?.[0]);
+      return at < 0 ? [] : { node, cause: errors.findLast(Boolean) };
+    }),
+    doubt: whyConfined(
+      lab,
+      logs.flatMap(({ read }) => read()),
+    ),
+    // The whole log counts, since on_start was due before any failure.
+    notStarted: [
+      ...new Set(
+        lab.nodes
+          .flatMap((node) => followLog(lab, node, 0)())
+          .flatMap((line) => /ERROR: Failed to execute \['([^']+)'/.exec(line)?.[1] ?? []),
+      ),
+    ],
+  });
+}
+
+/** In failsafe mode a cluster looks healthy without etcd, so its return has to be seen. */
+export async function renewsLeaderKey(lab: Lab, ms: number): Promise<boolean> {
+  const logs = lab.nodes.map((node) => followLog(lab, node));
+  const hasKey = (line: string): boolean =>
+    /leader with the lock|acquired session lock|self to leader/.test(line);
+  const obstacle = () => (logs.some((read) => read().some(hasKey)) ? null : 'no node has it');
+  return (await poll(lab, () => undefined, 'the leader key', obstacle, ms)) === null;
+}
+
+/** Watches a healthy cluster for one of Patroni's cycles, and for two more if it logs an error. */
+export async function recurringErrors(lab: Lab): Promise<Warning[]> {
+  const during = async () => {
+    const logs = lab.nodes.map((node) => followLog(lab, node));
+    await sleep(lab, timingOf(lab).loopMs + MARGIN_MS);
+    return errorsIn(logs.flatMap((read) => read()));
+  };
+  let errors = await during();
+  for (let cycle = 0; cycle < 2 && errors.length > 0; cycle++) {
+    const again = await during();
+    errors = errors.filter(({ kind }) => again.some((one) => one.kind === kind));
+  }
+  const quoted = errors.slice(0, 3).map(({ text }) => `"${withoutSecrets(text)}"`);
+  const warnings = [];
+  if (quoted.length > 0) {
+    warnings.push({
+      id: 'logged-error',
+      text: `The healthy cluster keeps logging ${quoted.join(' and ')}.`,
+    });
+  }
+  // The archiver pauses for a minute between its attempts.
+  const failing = `select from pg_stat_archiver where last_failed_time > coalesce(last_archived_time, '-infinity')`;
+  if ((await lab.probes.query(leaderOf(lab), failing)).length > 0) {
+    warnings.push({
+      id: 'archive-error',
+      text: 'archive_command keeps failing, so WAL is not archived.',
+    });
+  }
+  return warnings;
+}

@@ -1,0 +1,138 @@
+/** The failures that `check` runs, as steps of the lab. */
+
+import type { Names } from '../../config/sites.ts';
+import { isQuorum } from '../../config/sites.ts';
+
+export interface Failure {
+  readonly name: string;
+  readonly description: string;
+  /** Gets the nodes that are not the primary, with the synchronous standbys first. */
+  readonly steps: (standbys: readonly string[]) => readonly string[];
+  /**
+   * What ends the observation early: any successful writes (`brief`), those on a new primary
+   * (`failover`), or those after the leader key could have expired (`lasting`).
+   */
+  readonly course: 'brief' | 'failover' | 'lasting';
+  /** The result depends on the primary's site, so the primary must be pg1. */
+  readonly needsFirstLeader?: boolean;
+  /** etcd fails. Patroni remembers that for a while, which would affect another failure in the same lab. */
+  readonly losesDcs?: boolean;
+  /** The rejoin follows as much WAL as `--wal` says. A failover also has that much before it. */
+  readonly writesWal?: boolean;
+  /** Why writes may stop until the repair without any fault of the settings. */
+  readonly mayStop?: string;
+  /** If writes have stopped, this standby returns first. Otherwise chance would choose the primary. */
+  readonly returnsFirst?: (standbys: readonly string[]) => string | undefined;
+}
+
+/** Several writes long, and too short to count as downtime or to have a commit cancelled. */
+const LAG = 'delay-wal 700ms leader';
+
+const COMMON: readonly Failure[] = [
+  {
+    name: 'switchover',
+    description: 'A planned change of primary, while replication lags.',
+    steps: () => [LAG, 'switchover'],
+    course: 'brief',
+  },
+  {
+    name: 'postgres-crash',
+    description: "The primary's PostgreSQL crashes while replication lags.",
+    steps: () => ['crash-postgres leader'],
+    course: 'brief',
+  },
+  {
+    name: 'standby-loss',
+    description: 'The machines of all standbys die.',
+    steps: (standbys) => standbys.map((node) => `crash ${node}`),
+    course: 'lasting',
+    writesWal: true,
+  },
+  {
+    name: 'node-crash',
+    description: "The primary's machine dies while replication lags.",
+    steps: () => ['crash leader'],
+    course: 'failover',
+  },
+  {
+    name: 'patroni-hang',
+    description: "The primary's Patroni hangs while replication lags. Its PostgreSQL runs on.",
+    steps: () => [LAG, 'freeze-patroni leader'],
+    course: 'failover',
+  },
+  {
+    name: 'postgres-hang',
+    description: "The primary's PostgreSQL hangs while replication lags, until after the failover.",
+    steps: () => ['hang-postgres leader'],
+    course: 'failover',
+  },
+  {
+    name: 'partition',
+    description: 'The primary is cut off from etcd and the standbys, but not from its clients.',
+    steps: () => ['isolate leader'],
+    course: 'failover',
+    writesWal: true,
+  },
+  {
+    name: 'dcs-outage',
+    description: 'etcd is unavailable for longer than ttl.',
+    steps: () => ['lose-quorum'],
+    course: 'lasting',
+    losesDcs: true,
+  },
+  {
+    name: 'standby-and-dcs',
+    description: 'The machine of a standby dies, and etcd loses its quorum with it.',
+    steps: (standbys) => [`crash ${standbys.at(-1)}`, 'lose-quorum'],
+    course: 'lasting',
+    losesDcs: true,
+    mayStop:
+      'No setting prevents that: even in failsafe mode, a primary without etcd must reach every other node',
+  },
+];
+
+const STANDBY_THEN_PRIMARY: Failure = {
+  name: 'standby-then-primary',
+  description:
+    "The machine of a standby dies, the synchronous one if there is one, and then the primary's.",
+  steps: ([first]) => [`crash ${first}`, 'crash leader'],
+  course: 'lasting',
+  returnsFirst: ([first]) => first,
+  mayStop:
+    'That is as intended: Patroni promotes no node that may lack commits, and only a second synchronous standby would have them',
+};
+
+/** Outside strict mode, a cluster that survives `standby-loss` survives this too. */
+const STANDBY_CRASH: Failure = {
+  name: 'standby-crash',
+  description: 'The machine of a synchronous standby dies.',
+  steps: () => ['crash sync'],
+  course: 'lasting',
+};
+
+export function failuresOf(
+  { nodes, members, sites }: Required<Names>,
+  isStrict: boolean,
+): Failure[] {
+  const ofSites = [...sites].toReversed().flatMap(([site, names]): Failure[] => {
+    const subject = `The site ${site} (${names.join(', ')})`;
+    const loss: Failure = {
+      name: `site-loss-${site}`,
+      description: `${subject} loses power. The primary is pg1.`,
+      steps: () => [`lose-site ${site}`],
+      course: names.includes('pg1') ? 'failover' : 'lasting',
+      needsFirstLeader: true,
+    };
+    const cut: Failure = {
+      name: `site-cut-${site}`,
+      description: `${subject} has the primary, and is cut off from the other sites.`,
+      steps: () => [`cut-site ${site}`],
+      course: isQuorum(names, members) ? 'lasting' : 'failover',
+      needsFirstLeader: true,
+    };
+    return names.includes('pg1') ? [cut, loss] : [loss];
+  });
+  // With one standby, its crash is `standby-loss`, and no node outlives it and the primary.
+  if (nodes.length === 2) return [...ofSites, ...COMMON];
+  return [...ofSites, ...(isStrict ? [STANDBY_CRASH] : []), ...COMMON, STANDBY_THEN_PRIMARY];
+}

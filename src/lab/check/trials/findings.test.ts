@@ -1,0 +1,213 @@
+import { expect, it, onTestFinished, vi } from 'vitest';
+import {
+  DEMANDS,
+  FAILOVER,
+  finalOf,
+  recordOf,
+  SETTINGS,
+  SPLIT,
+  STEADY,
+  trialOf,
+} from '../../../../test/support/lab-result.ts';
+import { must } from '../../../base/assert.ts';
+import { namesOf } from '../../config/options.ts';
+import { UserConfig } from '../../config/user-config.ts';
+import { worstOrder } from '../../observe/libpq.ts';
+import { verdictOf } from '../../observe/verdict.ts';
+import { labelOf } from '../../scenario/result.ts';
+import { tablesOf, textOf } from '../report/report.ts';
+import { failuresOf } from './failures.ts';
+import { hasRecovered, hidesFailure } from './runner.ts';
+import { Strain } from './strain.ts';
+import type { Trial } from './trial.ts';
+
+const statusesOf = ({ checks }: Trial): string => checks.map(({ status }) => status).join(' ');
+
+it('passes nothing on a busy machine, but keeps lost rows and a second primary', () => {
+  const strain = 'too busy';
+  expect(trialOf('node-crash', FAILOVER).status).toBe('passed');
+  expect(statusesOf(trialOf('node-crash', FAILOVER, { strain }))).toMatch(/^(unknown ?){4}$/);
+  const busy = trialOf('node-crash', FAILOVER, { strain });
+  const report = { ...busy, readings: [], nodes: {}, failures: [busy], advice: [], notTested: [] };
+  expect(textOf(report)).toMatch(/^Findings:.*too busy.*^ERROR +node-crash +unknown/ms);
+  expect(statusesOf(trialOf('partition', SPLIT, { strain }))).toBe('failed failed unknown unknown');
+});
+
+it('does not pass a hang that led to no failover', () => {
+  expect(trialOf('patroni-hang', STEADY).status).toBe('error');
+});
+
+it('fails strict mode if a commit is acknowledged without a standby', () => {
+  const settings = { ...SETTINGS, synchronous_mode_strict: true };
+  const { checks } = trialOf('standby-loss', STEADY, { settings });
+  expect(checks[2]).toMatchObject({ text: 'writes-stop', status: 'failed' });
+});
+
+it('notices many short delays of its timer, and a slow query', async () => {
+  vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] });
+  let nowMs = 0;
+  const clock = vi.spyOn(performance, 'now').mockImplementation(() => nowMs);
+  onTestFinished(() => {
+    clock.mockRestore();
+    vi.useRealTimers();
+  });
+  using strain = new Strain();
+  const problemWith = (tickMs: number): string | null => {
+    for (let i = 0; i < 500; i++) {
+      nowMs += tickMs;
+      vi.advanceTimersToNextTimer();
+    }
+    return strain.problem();
+  };
+  expect(problemWith(110)).toBe(null);
+  expect(problemWith(200)).toContain('too busy');
+  const timed = strain.time(Promise.resolve());
+  nowMs += 1500;
+  await timed;
+  expect(strain.problem()).toContain('an empty query took 1.5 s');
+});
+
+it('does not let a second run replace lost rows with a pass', () => {
+  const first = trialOf('partition', SPLIT, { strain: 'too busy' });
+  expect(hidesFailure(trialOf('partition', FAILOVER), first)).toBe(true);
+  expect(hidesFailure(trialOf('partition', SPLIT), first)).toBe(false);
+});
+
+it('does not use a lab again in which the old primary has prevailed', () => {
+  expect(hasRecovered(trialOf('patroni-hang', SPLIT))).toBe(true);
+  expect(hasRecovered(trialOf('patroni-hang', [...STEADY, ['pg2', 'primary', 20, 30]]))).toBe(
+    false,
+  );
+});
+
+it.each([
+  [{ isWritable: false }, 'passed passed failed passed'],
+  [{ lost: { unknown: 'unreadable' } }, 'unknown passed passed passed'],
+])('does not pass if another client has %j', (own, statuses) => {
+  const good = must(trialOf('node-crash', FAILOVER).verdict, 'it has a verdict');
+  const verdict = { ...good, clients: { haproxy: { ...good, ...own } } };
+  expect(statusesOf(trialOf('node-crash', FAILOVER, { verdict }))).toBe(statuses);
+});
+
+it.each([
+  [25_000, /^until repaired$/],
+  [35_000, /^for \d/],
+])('gives the length of a split only if a repair at %i ms did not end it', (atMs, figure) => {
+  const trial = { ...trialOf('patroni-hang', SPLIT), steps: [{ line: 0, text: 'heal', atMs }] };
+  expect(tablesOf({ failures: [trial], advice: [] }).before[0]?.cells[1]?.text).toMatch(figure);
+});
+
+it('names another DCS, the emulated watchdog and replaced access rules beside their results', () => {
+  const overrides = { consul: {}, watchdog: { mode: 'required' }, postgresql: { pg_hba: [] } };
+  const { changes } = new UserConfig({ overrides });
+  const notes = trialOf('node-crash', FAILOVER, { changes }).checks.map((one) => String(one.notes));
+  expect(notes[1]).toMatch(/DCS is etcd.*emulated device/);
+  expect(notes[3]).toContain('pg_hba was replaced');
+});
+
+it('does not expect two nodes in strict mode to survive the crash of their only standby', () => {
+  const names = failuresOf(namesOf({ nodes: 2 }), true).map(({ name }) => name);
+  expect(names).not.toContain('standby-crash');
+});
+
+it.each([
+  ['has', true, []],
+  ['lacks', false, ['pg1', 'pg2']],
+])('judges a late acknowledgement of a row that the new primary %s', (_, isKept, nodes) => {
+  const record = recordOf(FAILOVER);
+  const without = finalOf(record, 'pg2');
+  record.writes.push({
+    id: 999,
+    node: 'pg1',
+    startMs: 9900,
+    endMs: 25_000,
+    outcome: 'acknowledged',
+  });
+  const final = isKept ? finalOf(record, 'pg2') : without;
+  expect(verdictOf(record, [0, 40_000], final).splitBrain).toMatchObject({ nodes });
+});
+
+it('says so if only the libpq client could not write', () => {
+  const record = recordOf(FAILOVER);
+  record.clients.libpq = record.writes.filter(({ node }) => node === 'pg1');
+  const { checks } = trialOf('patroni-hang', FAILOVER, { record, resumes: false });
+  expect(checks[2]).toMatchObject({
+    status: 'failed',
+    observed: expect.stringMatching(/stayed read-write.*libpq/),
+  });
+});
+
+it('puts a former primary before its successor, also after a hang', () => {
+  const hang = [
+    ['pg1', 'unresponsive', 10],
+    ['pg2', 'primary', 20],
+    ['pg1', 'primary', 30],
+  ] as const;
+  expect(worstOrder(recordOf([...STEADY, ...hang]))).toEqual(['pg1', 'pg2']);
+  const back = [...FAILOVER, ['pg1', 'primary', 35]] as const;
+  expect(worstOrder(recordOf(back))).toEqual(['pg2', 'pg1']);
+});
+
+it.each(['standby-then-primary', 'standby-and-dcs'])(
+  'lets writes stop in %s, but no more',
+  (name) => {
+    const stopped = trialOf(name, FAILOVER, { resumes: false });
+    expect(stopped.status).toBe('passed');
+    expect(stopped.checks[2]?.observed).toMatch(/^there were no writes until the repair/);
+    expect(trialOf(name, SPLIT, { resumes: false }).status).toBe('failed');
+    const verdict = { ...must(stopped.verdict, 'it has a verdict'), isWritable: false };
+    expect(trialOf(name, FAILOVER, { resumes: false, verdict }).status).toBe('failed');
+  },
+);
+
+it.each([
+  ['partition', 9, 'FAIL'],
+  ['partition', 15, 'CONDITIONAL'],
+  ['partition', 25, 'PASS'],
+  ['node-crash', 25, 'FAIL'],
+  ['node-crash', 30, 'PASS'],
+])('gives a downtime of 10 s in %s and a budget of %i s the label %s', (name, budget, label) => {
+  const demands = { ...DEMANDS, maxDowntimeMs: budget * 1000 };
+  expect(labelOf(trialOf(name, FAILOVER, { demands }))).toBe(label);
+});
+
+it('marks no cell for a note', () => {
+  const { before, notes } = tablesOf({ failures: [trialOf('partition', SPLIT)], advice: [] });
+  expect(before[0]?.cells.flatMap(({ marks }) => marks)).toEqual([]);
+  expect(notes.join()).toContain('replication is asynchronous');
+});
+
+it('notes the rows that a cancelling client still loses with the change', () => {
+  const good = must(trialOf('node-crash', FAILOVER).verdict, 'it has a verdict');
+  const verdict = { ...good, clients: { cancelling: { ...good, lost: [7] } } };
+  const failures = [trialOf('node-crash', SPLIT)];
+  const reruns = [trialOf('node-crash', FAILOVER, { verdict })];
+  const change = { diff: '', prices: [], parts: [], command: null, files: [], unsafeBefore: [] };
+  const { after, notes } = tablesOf({
+    failures,
+    advice: [{ ...change, reruns, priceRuns: [], recommendedFor: [] }],
+  });
+  expect(after[0]?.cells[0]?.text).toBe('none');
+  expect(notes.filter((note) => note.startsWith('with the change'))).toEqual([
+    'with the change, a client that cancels slow commits lost acknowledged rows',
+  ]);
+});
+
+it('tells of a node that was rebuilt, until the user accepts that', () => {
+  const evidence = { rebuilt: [{ node: 'pg1', cause: 'no WAL' }], notStarted: [] };
+  const trialWith = (...accepted: string[]) =>
+    trialOf('partition', FAILOVER, {
+      evidence,
+      demands: { ...DEMANDS, failsConditional: true, accepted },
+    });
+  expect(trialWith('timing').checks[3]).toMatchObject({
+    ...{ status: 'failed', conditionIds: ['rebuild'] },
+    observed: expect.stringMatching(/deleted the data directory of pg1.*no WAL/),
+  });
+  expect(labelOf(trialWith('rebuild'))).toBe('PASS');
+});
+
+it('fails a cluster that keeps writing, but does not find etcd again', () => {
+  expect(trialOf('dcs-outage', STEADY).status).toBe('passed');
+  expect(trialOf('dcs-outage', STEADY, { lacksDcs: true }).status).toBe('failed');
+});

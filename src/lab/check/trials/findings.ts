@@ -1,0 +1,269 @@
+/** Turns what the lab observed during one failure into the checks of its result. */
+
+import type { ConfigChange } from '../../config/user-config.ts';
+import { type LabRecord, seconds, type Write } from '../../observe/record.ts';
+import type { Effective } from '../../observe/settings.ts';
+import {
+  CLIENT_NAMES,
+  clientsOf,
+  isUnknown,
+  STALL_MS,
+  type Unknown,
+  type Verdict,
+} from '../../observe/verdict.ts';
+import { EXPECTATIONS, type Finding } from '../../scenario/expectations.ts';
+import { notesOn, type Topic } from '../../scenario/notes.ts';
+import type { Check } from '../../scenario/result.ts';
+import { bearsOn, type Reading } from '../files/reading.ts';
+import type { Evidence } from './evidence.ts';
+import type { Failure } from './failures.ts';
+import { MB } from './wal.ts';
+
+/** What the user and the files ask of a run, beyond surviving its failure. */
+export interface Demands {
+  readonly readings: readonly Reading[];
+  /** The names of the logical slots. */
+  readonly slots: readonly string[];
+  readonly walBytes: number;
+  readonly maxDowntimeMs: number | null;
+  readonly failsConditional: boolean;
+  /** The IDs of the conditions that the user has accepted. */
+  readonly accepted?: readonly string[];
+  /** Before the failure, look for errors that the healthy cluster keeps logging. */
+  readonly watchesHealthy?: boolean;
+}
+
+export interface Observation {
+  readonly failure: Pick<Failure, 'name' | 'course' | 'mayStop'>;
+  /** `walBytes` is what this run wrote. */
+  readonly demands: Omit<Demands, 'slots'>;
+  readonly settings: Effective;
+  readonly changes: readonly ConfigChange[];
+  readonly record: LabRecord;
+  readonly verdict: Verdict;
+  /** When the failure was in effect, and when its repair began. */
+  readonly struckMs: number;
+  readonly repairedMs: number;
+  /** Whether writes succeeded at the time of the repair. */
+  readonly resumes: boolean;
+  /** Why the machine was too busy, if it was. */
+  readonly strain: string | null;
+  /** A node's error about WAL that no longer exists. */
+  readonly missingWal?: string | undefined;
+  /** What the consumer of the logical slots found, if there are any. */
+  readonly consumed?: Finding | undefined;
+  readonly evidence?: Evidence;
+  /** No node renewed the leader key after etcd had returned. */
+  readonly lacksDcs?: boolean | undefined;
+}
+
+type Conditional = Finding & Pick<Check, 'conditions' | 'conditionIds'>;
+
+const WITHOUT_DCS: Finding = {
+  status: 'failed',
+  observed: 'no Patroni renewed the leader key after etcd had returned',
+};
+
+/** No setting protects a cancelled commit, so that client is reported and fails nothing. */
+export const countedIn = (verdict: Verdict): Verdict[] => [
+  verdict,
+  ...clientsOf(verdict).flatMap(([kind, own]) => (kind === 'cancelling' ? [] : own)),
+];
+
+/** That of the client that waited longest. */
+export function downtimeOf(verdict: Verdict): number | Unknown {
+  const all = countedIn(verdict).map(({ unavailableMs }) => unavailableMs);
+  return all.find(isUnknown) ?? Math.max(...all.map(Number));
+}
+
+/** Whether the run itself failed this check, whatever the reading of the files says. */
+export const failedInLab = ({ checks }: { checks: readonly Check[] }, wanted: string): boolean =>
+  checks.some(({ text, status, labStatus = status }) => text === wanted && labStatus === 'failed');
+
+/** Whether a second node has been a primary. */
+export const wasReplaced = (record: LabRecord | null): boolean =>
+  new Set(record?.roles.filter(({ role }) => role === 'primary').map(({ node }) => node)).size > 1;
+
+export function checksOf(observation: Observation): Check[] {
+  const { settings, changes, record, verdict, strain, failure, demands, consumed } = observation;
+  const doubt = strain ?? whyTooGentle(observation);
+  const checkOf = (text: string, topic: Topic | null, finding: Finding): Check => {
+    // A lost row or a second primary is a fact. Everything else depends on timing.
+    const isFact = finding.status === 'failed' && /durability|primaries/.test(topic ?? '');
+    const why = doubt ?? (finding.status === 'failed' && observation.evidence?.doubt);
+    const result: Finding = why && !isFact ? { status: 'unknown', observed: why } : finding;
+    // The table shows the longest downtime of the clients, so that needs no note.
+    const clients = topic === 'availability' ? null : verdict;
+    const notes = topic === null ? [] : notesOn(topic, settings, changes, clients);
+    notes.push(...notesOnRun(topic, observation));
+    return withReadings({ line: 0, text, ...result, notes }, observation);
+  };
+  const verdicts = countedIn(verdict);
+  const expected = (name: string, explain = (finding: Finding) => finding): Check[] =>
+    EXPECTATIONS.filter(({ use }) => use === name).map(({ check, topic }) =>
+      checkOf(name, topic, explain(worstOf(verdicts.map((own) => check(own, record, 0))))),
+    );
+  const mustStop = settings.synchronous_mode_strict && failure.name === 'standby-loss';
+  const resumption = failure.mayStop ? 'writes-resume-after-repair' : 'writes-resume';
+  const hasBudget = demands.maxDowntimeMs !== null && !mustStop && !failure.mayStop;
+  return [
+    ...expected('no-lost-writes'),
+    ...expected('one-primary'),
+    mustStop
+      ? checkOf('writes-stop', 'availability', writesStop(observation))
+      : checkOf(
+          resumption,
+          'availability',
+          worstOf(verdicts.map((own) => writesResume(observation, own))),
+        ),
+    ...expected('replicas-rejoin', (finding) => explainRejoin(finding, observation)),
+    ...(consumed === undefined ? [] : [checkOf('no-missed-changes', null, consumed)]),
+    ...(hasBudget ? [checkOf('max-downtime', null, withinBudget(observation))] : []),
+    ...(observation.lacksDcs ? [checkOf('dcs-returns', null, WITHOUT_DCS)] : []),
+    ...(observation.evidence?.notStarted ?? []).map((program): Check => {
+      const observed = `Patroni could not start the callback or command ${program}`;
+      return { line: 0, text: 'commands-start', status: 'failed', observed };
+    }),
+  ];
+}
+
+/** What the lab did not run is not passed. */
+function withReadings(check: Check, { failure, demands, changes, record }: Observation): Check {
+  // With a short primary_start_timeout, Patroni fails over instead of restarting PostgreSQL.
+  const hasFailedOver = failure.name === 'postgres-crash' && wasReplaced(record);
+  const actual = hasFailedOver ? ({ ...failure, course: 'failover' } as const) : failure;
+  const own = demands.readings.filter((reading) => bearsOn(reading, actual, check.text));
+  const defects = own.filter(({ status }) => status === 'failed').map(({ text }) => text);
+  // A result that has failed anyway has no condition.
+  const isOpen = check.status === 'passed' && defects.length === 0;
+  const tooNew = changes
+    .filter(({ kind, reason }) => kind === 'ignored' && reason.includes('needs Patroni'))
+    .map(({ path, reason }) => `your Patroni also ignores ${path}: ${reason} (use --patroni)`);
+  const open = [
+    ...(check.conditions ?? []).map((text, i) => ({ id: check.conditionIds?.[i] ?? '', text })),
+    ...own.filter(({ status }) => status === 'conditional'),
+    ...tooNew.map((text) => ({ id: 'patroni-version', text })),
+  ].filter(({ id }) => isOpen && !demands.accepted?.includes(id));
+  const conditions = open.map(({ text }) => text);
+  const result = { ...check, conditions, conditionIds: open.map(({ id }) => id), defects };
+  const unmet = demands.failsConditional ? conditions.map((text) => `Only if ${text}.`) : [];
+  if (defects.length + unmet.length === 0) return result;
+  const observed = [...defects, ...unmet, `In the lab: ${check.observed}`].join(' ');
+  return {
+    ...result,
+    status: 'failed',
+    observed,
+    labStatus: check.status,
+    labObserved: check.observed,
+  };
+}
+
+function* notesOnRun(topic: Topic | null, observation: Observation): Generator<string> {
+  const { failure, record, resumes, demands, settings, repairedMs } = observation;
+  const hasLostPrimary = failure.course === 'failover';
+  const roles = record.roles.filter(({ atMs }) => atMs < repairedMs);
+  if (topic === 'durability' && hasLostPrimary && !resumes && !wasReplaced({ ...record, roles })) {
+    yield `in ${failure.name}, the rows were counted after the old primary had come back with its disk`;
+  }
+  if (topic === 'rejoin' && demands.walBytes > 0) {
+    const kept =
+      settings.wal_keep_size === '' ? '' : `, with wal_keep_size ${settings.wal_keep_size} MB`;
+    const when = hasLostPrimary ? 'before the failure and as much during it' : 'during the failure';
+    yield `in ${failure.name}, the rejoin followed ${demands.walBytes / MB} MB of WAL ${when}${kept}`;
+  }
+}
+
+function explainRejoin(finding: Finding, observation: Observation): Conditional {
+  const { missingWal, demands, verdict, evidence } = observation;
+  if (finding.status === 'passed' && evidence?.rebuilt.length) {
+    const parts = evidence.rebuilt.map(
+      ({ node, cause }) =>
+        `Patroni deleted the data directory of ${node} and copied the whole database${cause ? `, after "${cause}"` : ''}`,
+    );
+    const condition = 'you can afford that a node deletes its data and copies the whole database';
+    return {
+      ...finding,
+      observed: parts.join('. '),
+      conditions: [condition],
+      conditionIds: ['rebuild'],
+    };
+  }
+  if (finding.status !== 'failed') return finding;
+  const nodes = [verdict.notRejoined].flat().join(' and ');
+  const cause = missingWal
+    ? `: after ${demands.walBytes / MB} MB of WAL, what it needed had been removed ("${missingWal}")`
+    : '';
+  return { ...finding, observed: `${nodes} did not rejoin${cause}; ${finding.observed}` };
+}
+
+function worstOf(findings: readonly Finding[]): Finding {
+  const rank = ({ status }: Finding): number => ['passed', 'unknown', 'failed'].indexOf(status);
+  return findings.reduce((worst, one) => (rank(one) > rank(worst) ? one : worst));
+}
+
+/** An old primary that kept writing and was never replaced has not been put to the test. */
+function whyTooGentle({ failure, record, resumes }: Observation): string | null {
+  if (failure.course !== 'failover' || !resumes || wasReplaced(record)) return null;
+  return 'no standby was promoted while the lab watched, so a failover was not tested';
+}
+
+function writesResume(observation: Observation, verdict: Verdict): Finding {
+  const { resumes, struckMs, repairedMs, failure, record } = observation;
+  const stop = `no writes until the repair, ${seconds(repairedMs - struckMs)} later`;
+  if (!resumes && failure.mayStop === undefined) {
+    const isLast = ({ outcome, startMs }: Write): boolean =>
+      outcome === 'acknowledged' &&
+      startMs > repairedMs - 2 * STALL_MS &&
+      startMs < repairedMs - STALL_MS;
+    const isOnlyLibpq = record.writes.some(isLast) && record.clients.libpq?.some(isLast) === false;
+    const stuck = `the old primary stayed read-write, so a client ${CLIENT_NAMES.libpq} had ${stop}`;
+    return { status: 'failed', observed: isOnlyLibpq ? stuck : `there were ${stop}` };
+  }
+  if (verdict.isWritable === true) {
+    const observed = resumes ? 'writes needed no repair' : `there were ${stop}. ${failure.mayStop}`;
+    return { status: 'passed', observed };
+  }
+  if (verdict.isWritable !== false)
+    return { status: 'unknown', observed: verdict.isWritable.unknown };
+  return { status: 'failed', observed: 'writes stopped after the repair' };
+}
+
+/**
+ * A run measures one moment in Patroni's cycle. So that the moment does not decide, the crash of
+ * the primary counts as at least `ttl`, and a downtime near the budget is only conditional.
+ */
+function withinBudget(observation: Observation): Conditional {
+  const { verdict, resumes, settings, failure } = observation;
+  const budgetMs = observation.demands.maxDowntimeMs ?? Infinity;
+  const budget = `the budget of ${seconds(budgetMs)}`;
+  if (!resumes) return { status: 'failed', observed: `that exceeds ${budget}` };
+  const ms = downtimeOf(verdict);
+  if (isUnknown(ms)) return { status: 'unknown', observed: ms.unknown };
+  const [ttlMs, loopMs] = [settings.ttl * 1000, settings.loop_wait * 1000];
+  const downtime = `the downtime of ${seconds(ms)}`;
+  if (ms > budgetMs) return { status: 'failed', observed: `${downtime} exceeds ${budget}` };
+  if (failure.name === 'node-crash' && ttlMs > budgetMs) {
+    return {
+      status: 'failed',
+      observed: `the leader key can last ${seconds(ttlMs)}, which exceeds ${budget}`,
+    };
+  }
+  const lucky = `the failure strikes at a good moment: at another, the downtime is up to loop_wait longer and exceeds ${budget}`;
+  const conditions = ms > 0 && ms + loopMs > budgetMs ? [lucky] : [];
+  return {
+    status: 'passed',
+    observed: `${downtime} is within ${budget}`,
+    conditions,
+    conditionIds: ['timing'],
+  };
+}
+
+/** Strict mode promises that no commit is acknowledged while it is on one node only. */
+function writesStop({ record, struckMs, repairedMs }: Observation): Finding {
+  const { length } = record.writes.filter(
+    ({ outcome, startMs, endMs }) =>
+      outcome === 'acknowledged' && startMs > struckMs && (endMs ?? Infinity) < repairedMs,
+  );
+  const observed = `${length} commits were acknowledged without a standby, in strict mode`;
+  return { status: length === 0 ? 'passed' : 'failed', observed };
+}

@@ -1,0 +1,36 @@
+/**
+ * Patroni does not know about sites, so its choice of synchronous standbys is a matter of chance.
+ * Before the primary's site fails, this arranges the worst choice: the standbys in that same site.
+ */
+
+import { type Print, until } from '../../cluster/lab.ts';
+import { leaderOf, untilModesApply } from '../../cluster/nodes.ts';
+import { startIfDown, stopProgram } from '../../cluster/programs.ts';
+import { nodeNamed } from '../../config/directory.ts';
+import type { Session } from '../../session.ts';
+
+export async function preferLocalStandbys({ lab }: Session, print: Print): Promise<void> {
+  const leader = leaderOf(lab);
+  const site = [...lab.sites.values()].find((names) => names.includes(leader)) ?? [];
+  const remote = lab.nodes.filter((node) => !site.includes(node));
+  const text = "select application_name as name from pg_stat_replication where sync_state = 'sync'";
+  const synchronous = () => lab.probes.query<{ name: string }>(leader, text);
+  const wanted = Math.min((await synchronous()).length, lab.nodes.length - remote.length - 1);
+  const obstacle = async (): Promise<string | null> => {
+    const { length } = (await synchronous()).filter(({ name }) =>
+      site.includes(nodeNamed(lab, name)),
+    );
+    return length >= wanted ? null : `${length} of ${wanted} are synchronous`;
+  };
+  if ((await obstacle()) === null) return;
+
+  // Patroni replaces a standby that disconnects, and then keeps the replacement.
+  await Promise.all(remote.map((node) => stopProgram(lab, node, 'SIGTERM')));
+  await until(lab, print, "the standbys in the primary's site", obstacle);
+  await startIfDown(lab, remote);
+  await until(lab, print, 'the other standbys to stream again', () => {
+    const missing = remote.find((node) => lab.probes.roleOf(node) !== 'replica');
+    return missing === undefined ? obstacle() : lab.probes.stateOf(missing);
+  });
+  await untilModesApply(lab, print);
+}

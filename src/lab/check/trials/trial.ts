@@ -1,0 +1,264 @@
+/** Runs one failure in a healthy lab: injects it, watches, repairs it and reads the outcome. */
+
+import { errorMessage } from '../../../base/errors.ts';
+import { type Lab, poll, sleep, until } from '../../cluster/lab.ts';
+import { DIVERGED } from '../../cluster/logs.ts';
+import {
+  dynamicConfigOf,
+  failoverMsOf,
+  leaderOf,
+  REFUSED,
+  untilModesApply,
+} from '../../cluster/nodes.ts';
+import { configOf, nameOf, valueAt } from '../../config/directory.ts';
+import { isOn } from '../../config/features.ts';
+import { parseStep } from '../../faults/actions.ts';
+import { readFinal, settle } from '../../observe/final.ts';
+import { excerptOf, type LabRecord, type Write } from '../../observe/record.ts';
+import { type Effective, readEffective } from '../../observe/settings.ts';
+import { isUnknown, STALL_MS, type Verdict, verdictOf } from '../../observe/verdict.ts';
+import { type Result, statusOf } from '../../scenario/result.ts';
+import type { Session } from '../../session.ts';
+import { Consumer } from './consumer.ts';
+import { recurringErrors, renewsLeaderKey, type Warning, watchEvidence } from './evidence.ts';
+import type { Failure } from './failures.ts';
+import { checksOf, type Demands, wasReplaced } from './findings.ts';
+import { preferLocalStandbys } from './standbys.ts';
+import { Strain } from './strain.ts';
+import { watchMissingWal, writeWalBefore, writeWalDuring } from './wal.ts';
+
+export interface Trial extends Result {
+  readonly lab: (Result['lab'] & { readonly settings: Effective }) | null;
+  /** Whether writes succeeded before the repair. Null if the run broke off. */
+  readonly resumes: boolean | null;
+  readonly wasTooBusy: boolean;
+  /** It passed, and one of its checks has a condition. */
+  readonly isConditional: boolean;
+  /** The WAL that the lab wrote during the failure, and also before a failover. */
+  readonly walBytes: number;
+  /** The paths of its lab's logs, as a pattern. */
+  readonly logs: string;
+  /** The nodes that rejoined only as a new copy of the database. */
+  readonly rebuilt: readonly string[];
+  readonly warnings: readonly Warning[];
+}
+
+export interface Outcome {
+  readonly trial: Trial;
+  /** Whether pg1 is the primary afterwards. */
+  readonly isFirstLeader: boolean;
+}
+
+/** Runs a failure in one lab, in this process or in a sandbox. */
+export type TrialRunner = (failure: Failure, demands: Demands, logs: string) => Promise<Outcome>;
+
+/** For what Patroni's timing does not cover: timeouts of its REST calls, promotion and recovery. */
+const MARGIN_MS = 15_000;
+const REJOIN_MS_MAX = 90_000;
+
+const quiet = (): void => undefined;
+
+export function unfinished({ name, description }: Failure, error: string, logs: string): Trial {
+  return {
+    ...{ name, description, status: 'error', error, logs },
+    ...{ startedAt: new Date().toISOString(), durationMs: 0, checks: [], steps: [] },
+    ...{ lab: null, verdict: null, record: null, resumes: null, wasTooBusy: false },
+    ...{ isConditional: false, walBytes: 0, rebuilt: [], warnings: [] },
+  };
+}
+
+/** The result of files that fail before anything can be measured. */
+export const failedAt = (
+  text: string,
+  observed: string,
+): Pick<Trial, 'checks' | 'status' | 'error'> => ({
+  ...judged([{ line: 0, text, status: 'failed', observed }]),
+  error: null,
+});
+
+export const runnerFor =
+  (session: Session): TrialRunner =>
+  async (failure, demands, logs) => ({
+    trial: await runTrial(session, failure, demands, logs),
+    isFirstLeader: session.lab.probes.roleOf('pg1') === 'primary',
+  });
+
+/** The fields that follow from the checks. */
+export function judged(
+  checks: Trial['checks'],
+): Pick<Trial, 'checks' | 'status' | 'isConditional'> {
+  const status = statusOf(checks, null);
+  const hasCondition = checks.some(({ conditions = [] }) => conditions.length > 0);
+  return { checks, status, isConditional: status === 'passed' && hasCondition };
+}
+
+async function runTrial(
+  session: Session,
+  failure: Failure,
+  given: Demands,
+  logs: string,
+): Promise<Trial> {
+  const demands = { ...given, walBytes: failure.writesWal ? given.walBytes : 0 };
+  const { walBytes, slots } = demands;
+  const { lab, versions, changes } = session;
+  const warnings: Warning[] = [];
+  const base = { ...unfinished(failure, '', logs), warnings };
+  const steps: Result['steps'][number][] = [];
+  let originMs = session.now();
+  const now = (): number => session.now() - originMs;
+  const perform = (text: string) => {
+    steps.push({ line: 0, text, atMs: now() });
+    return session.perform(parseStep(text, lab), quiet);
+  };
+  using monitor = new Strain();
+  using consumer = slots.length > 0 ? new Consumer(lab, slots) : null;
+  try {
+    await consumer?.start();
+    if (walBytes > 0 && failure.course === 'failover') await writeWalBefore(lab, walBytes);
+    await until(lab, quiet, 'the standbys to stream', () => whoIsDetached(lab));
+    await untilModesApply(lab, quiet);
+    if (failure.needsFirstLeader && failure.course === 'failover') {
+      await preferLocalStandbys(session, quiet);
+    }
+    await until(lab, quiet, 'a healthy cluster', () => whoCannotWrite(session, 0, lab.nodes));
+    if (demands.watchesHealthy) warnings.push(...(await recurringErrors(lab)));
+    const readEvidence = watchEvidence(lab);
+    const [settings, leader] = [await readEffective(lab), leaderOf(lab)];
+    originMs = session.now();
+    // Every client needs rows to lose.
+    await Promise.all([sleep(lab, STALL_MS), monitor.time(lab.probes.query(leader, 'select'))]);
+    const missingWal = walBytes > 0 ? watchMissingWal(lab) : () => undefined;
+    const synchronous: string[] = settings.synchronous_standby_names.match(/[^\s",()]+/g) ?? [];
+    const isSync = (node: string) => Number(synchronous.includes(nameOf(lab, node)));
+    const standbys = lab.nodes
+      .filter((node) => node !== leader)
+      .sort((a, b) => isSync(b) - isSync(a));
+    for (const text of failure.steps(standbys)) await perform(text);
+    const struckMs = now();
+    const resumes = await watch(session, failure, leader, settings);
+    // A primary whose commits wait for a standby writes WAL all the same, as in a bulk load.
+    const hasPrimary = resumes || lab.probes.roleOf(leader) === 'primary';
+    if (walBytes > 0 && hasPrimary) await writeWalDuring(lab, walBytes);
+    const repairedMs = now();
+    if (!resumes && failure.returnsFirst !== undefined) {
+      await perform(`start ${failure.returnsFirst(standbys)}`);
+      const obstacle = () => whoCannotWrite(session, 0, standbys);
+      await poll(lab, quiet, 'writes', obstacle, failoverMsOf(lab) + MARGIN_MS);
+    }
+    await perform('heal');
+    const lacksDcs =
+      failure.losesDcs && !(await renewsLeaderKey(lab, failoverMsOf(lab) + REJOIN_MS_MAX));
+    if ((await recover(session, settings, missingWal)) && consumer !== null) {
+      await consumer.untilCopied();
+      await recover(session, settings, missingWal);
+    }
+    const { toMs, final } = await readFinal(lab);
+    const record = excerptOf(session.record, originMs);
+    const verdict = verdictOf(record, [0, toMs - originMs], final);
+    const isFailover = failure.course === 'failover' || wasReplaced(record);
+    const consumed = await consumer?.finding(keptIn(record, verdict), isFailover);
+    const strain = monitor.problem();
+    const evidence = readEvidence();
+    const seen = { record, verdict, resumes, rebuilt: evidence.rebuilt.map(({ node }) => node) };
+    const checks = checksOf({
+      ...{ ...seen, failure, demands, settings, changes, struckMs, repairedMs, strain },
+      ...{ consumed, evidence, lacksDcs, missingWal: missingWal() },
+    });
+    return {
+      ...{ ...base, ...seen, ...judged(checks), error: null, steps, walBytes },
+      ...{ durationMs: now(), lab: { versions, settings, changes }, wasTooBusy: strain !== null },
+    };
+  } catch (cause) {
+    const strain = monitor.problem();
+    const error = errorMessage(cause) + (strain === null ? '' : `; ${strain}`);
+    const record = excerptOf(session.record, originMs);
+    // In a sandbox, the nodes call each other with the user's own addresses and credentials.
+    const isRefused = lab.sandbox !== undefined && strain === null && error.startsWith(REFUSED);
+    const ending = isRefused ? failedAt('switchover-starts', error) : { error };
+    return { ...base, ...ending, steps, record, durationMs: now(), wasTooBusy: strain !== null };
+  }
+}
+
+function whoIsDetached({ nodes, probes }: Lab): string | null {
+  const node = nodes.find((name) => !['primary', 'replica'].includes(probes.roleOf(name)));
+  return node === undefined ? null : probes.stateOf(node);
+}
+
+/** The acknowledged rows that the final primary has. */
+function keptIn({ writes }: LabRecord, { lost, toMs }: Verdict): number[] {
+  if (isUnknown(lost)) return [];
+  return writes
+    .filter(
+      ({ id, outcome, endMs }) =>
+        outcome === 'acknowledged' && Number(endMs) <= toMs && !lost.includes(id),
+    )
+    .map(({ id }) => id);
+}
+
+/**
+ * Null if each client has had two recent commits on one of `nodes`, both begun after `fromMs`.
+ * The libpq client stays with an old primary for as long as that one is read-write.
+ * Safety: its commits there count only if they began after the new primary's first commit. The
+ * earlier ones say nothing about whether it can write after the failover.
+ */
+export function whoCannotWrite(
+  session: { readonly record: Pick<LabRecord, 'writes' | 'clients'>; now(): number },
+  fromMs: number,
+  nodes: readonly string[],
+): string | null {
+  const { writes, clients } = session.record;
+  const commitsAfter = (ms: number, own: readonly Write[]): Write[] =>
+    own.filter(({ outcome, startMs }) => startMs > ms && outcome === 'acknowledged');
+  const isOnNodes = ({ node }: Write): boolean => nodes.includes(node);
+  const firstMs = commitsAfter(fromMs, writes).find(isOnNodes)?.endMs ?? Infinity;
+  const sinceMs = Math.max(fromMs, session.now() - 2 * STALL_MS);
+  const isStalled = ([kind, own]: [string, Write[]]): boolean =>
+    commitsAfter(sinceMs, own).filter(
+      (write) => isOnNodes(write) || (kind === 'libpq' && write.startMs > firstMs),
+    ).length < 2;
+  const [kind] = Object.entries({ persistent: writes, ...clients }).find(isStalled) ?? [];
+  return kind === undefined ? null : `the ${kind} client cannot write`;
+}
+
+/** Returns whether writes succeed while the failure lasts. */
+async function watch(session: Session, { course }: Failure, leader: string, settings: Effective) {
+  const { lab } = session;
+  const [ttlMs, loopMs] = [settings.ttl * 1000, settings.loop_wait * 1000];
+  const fromMs = session.now();
+  const standbys = lab.nodes.filter((node) => node !== leader);
+  const obstacle = () =>
+    whoCannotWrite(session, fromMs, course === 'failover' ? standbys : lab.nodes);
+  const isWritableWithin = async (ms: number): Promise<boolean> =>
+    (await poll(lab, quiet, 'writes', obstacle, ms)) === null;
+  // A leader that cannot renew its key has stepped down by then.
+  const demotionMs = Math.max(ttlMs, loopMs + 2000 * settings.retry_timeout) + loopMs + STALL_MS;
+  if (course === 'lasting') await sleep(lab, demotionMs);
+  const deadlineMs = fromMs + demotionMs + loopMs + MARGIN_MS;
+  if (await isWritableWithin(deadlineMs - session.now())) return true;
+  // A failover can take further cycles, for a second leader race or a new synchronous standby.
+  if (course === 'failover' && (await isWritableWithin(2 * loopMs + MARGIN_MS))) return true;
+  return whoCannotWrite(session, fromMs, lab.nodes) === null;
+}
+
+/** Waits for all nodes to follow one primary, but not for one that cannot. Returns if they do. */
+async function recover(
+  session: Session,
+  settings: Effective,
+  missingWal: () => string | undefined,
+) {
+  const { lab, faults } = session;
+  const configs = [dynamicConfigOf(lab), ...lab.nodes.map((node) => configOf(lab, node))];
+  const rebuilds = ['rewind_failure', 'diverged_timelines'].some((when) =>
+    configs.some((config) => isOn(valueAt(config, `postgresql.remove_data_directory_on_${when}`))),
+  );
+  const isHopeless = (reason: string): boolean =>
+    !rebuilds && (missingWal() !== undefined || (!settings.use_pg_rewind && DIVERGED.test(reason)));
+  const roundMs = 2000 * settings.loop_wait + MARGIN_MS;
+  const deadlineMs = session.now() + roundMs + settings.ttl * 1000 + REJOIN_MS_MAX;
+  let reason: string | null;
+  do reason = await settle(lab, faults, quiet, roundMs);
+  while (reason !== null && !isHopeless(reason) && session.now() < deadlineMs);
+  // HAProxy finds the primary later than the other clients.
+  await poll(lab, quiet, 'writes', () => whoCannotWrite(session, 0, lab.nodes), MARGIN_MS);
+  return reason === null;
+}

@@ -1,0 +1,80 @@
+/** Gives an idle lab the WAL of a busy database, which decides whether a node can rejoin. */
+
+import { type Lab, poll, until } from '../../cluster/lab.ts';
+import { followLog } from '../../cluster/logs.ts';
+import { leaderOf } from '../../cluster/nodes.ts';
+import { labError, loginOf } from '../../config/directory.ts';
+import { Connection } from '../../observe/sql.ts';
+
+export const MB = 2 ** 20;
+/** Limit: each node of a lab may keep twice this on disk. */
+const BYTES_MAX = 8192 * MB;
+const SEGMENT_MS_MAX = 60_000;
+/** A logical slot releases WAL only after a record that PostgreSQL writes every 15 s. */
+const RELEASE_MS_MAX = 60_000;
+/** The errors of pg_rewind and of a standby. */
+const MISSING =
+  /could not find previous WAL record|requested WAL segment \w+ has already been removed/;
+
+const quiet = (): void => undefined;
+
+export function walBytesOf(text: string): number {
+  const [, count, unit] = /^(\d+)(MB|GB)$/.exec(text) ?? [];
+  const bytes = text === '0' ? 0 : Number(count) * (unit === 'GB' ? 1024 : 1) * MB;
+  if (bytes <= BYTES_MAX) return bytes;
+  throw labError('--wal must be 0 or a size of up to 8GB, such as 256MB');
+}
+
+/**
+ * Advances the primary's WAL, and returns its end once the connected standbys have it. It switches
+ * segments instead of filling them, since PostgreSQL keeps and removes WAL by whole segments.
+ */
+async function advance(lab: Lab, bytes: number): Promise<string> {
+  const leader = leaderOf(lab);
+  const connection = new Connection(loginOf(lab, leader));
+  const timer = setTimeout(() => connection.close(), SEGMENT_MS_MAX);
+  const step = `select pg_logical_emit_message(false, 'etcd-node lab', ''), pg_switch_wal() as lsn,
+    pg_size_bytes(current_setting('wal_segment_size'))::int as size`;
+  const late = `select application_name as name from pg_stat_replication
+    where state = 'streaming' and flush_lsn < $1`;
+  let end = '0/0';
+  try {
+    // The first switch only ends the current segment.
+    for (let [written, size] = [0, 0]; written < bytes; ) {
+      written += size;
+      const [row] = await connection.query<{ lsn: string; size: number }>(step);
+      [end, size] = [row?.lsn ?? end, row?.size ?? bytes];
+      const obstacle = async (): Promise<string | null> =>
+        (await connection.query<{ name: string }>(late, [end]))[0]?.name ?? null;
+      await until(lab, quiet, 'a standby to receive the WAL', obstacle, SEGMENT_MS_MAX);
+      timer.refresh();
+    }
+  } finally {
+    clearTimeout(timer);
+    connection.close();
+  }
+  lab.timeline.action(`${leader} wrote ${bytes / MB} MB of WAL`);
+  return end;
+}
+
+/** pg_rewind will need this WAL, which follows the last checkpoint, from the old primary. */
+export async function writeWalBefore(lab: Lab, bytes: number): Promise<void> {
+  await lab.probes.query(leaderOf(lab), 'checkpoint');
+  const text = `select from pg_replication_slots
+    where slot_type = 'logical' and restart_lsn < '${await advance(lab, bytes)}'`;
+  const obstacle = async () => ((await lab.probes.query(leaderOf(lab), text)).length ? '' : null);
+  // A slot that never releases it is part of the configuration.
+  await poll(lab, quiet, 'the logical slots', obstacle, RELEASE_MS_MAX);
+}
+
+/** The absent node will need this WAL from the new primary, whose checkpoint may remove it. */
+export async function writeWalDuring(lab: Lab, bytes: number): Promise<void> {
+  await advance(lab, bytes);
+  await lab.probes.query(leaderOf(lab), 'checkpoint');
+}
+
+/** The returned function quotes the first error about missing WAL that a node has logged since. */
+export function watchMissingWal(lab: Lab): () => string | undefined {
+  const logs = lab.nodes.map((node) => followLog(lab, node));
+  return () => logs.map((read) => MISSING.exec(read().join('\n'))?.[0]).find(Boolean);
+}

@@ -1,0 +1,169 @@
+/**
+ * The proxies between a lab's programs. Patroni is sent through them by its environment and a
+ * member by a copy of its file, so the lab's own files stay fit for copying, and for patronictl.
+ */
+
+import { writeFileSync } from 'node:fs';
+import type { Fault } from '../../base/fault.ts';
+import { yaml } from '../../config/yaml.ts';
+import { FaultProxy } from '../../platform/fault-proxy.ts';
+import {
+  configOf,
+  type Directory,
+  dcsOf,
+  fileOf,
+  labError,
+  memberConfigOf,
+} from '../config/directory.ts';
+import { PROXY_PORT_OFFSET } from '../config/files.ts';
+import { type CallerOf, PeerProxy } from './peer-proxy.ts';
+
+/** The proxy from one node to one member. */
+export interface DcsLink {
+  /** The member's address, as host:port. */
+  readonly target: string;
+  readonly host: string;
+  readonly proxy: FaultProxy;
+  /** A fault without effect, whose hits show that the link is in use. */
+  readonly traffic: Fault;
+}
+
+const LOOPBACK = /^(127\.0\.0\.1|localhost):(\d+)$/;
+
+/** A standby's startup packet and the body of POST /failsafe name their node. */
+const nodeCalling: CallerOf = (head) => /(?:application_name\0|"name": ?")(pg\d+)/.exec(head)?.[1];
+
+/** A sandbox puts all ports behind `peers` itself, and has other client URLs for the members. */
+interface Sandbox {
+  urlsOf(member: string): readonly string[];
+}
+
+/** Faults on a link outlast restarts of its programs. */
+export class Links {
+  readonly peers = new PeerProxy();
+  readonly #lab: Directory;
+  readonly #sandbox: Sandbox | undefined;
+  readonly #dcs = new Map<string, DcsLink[]>();
+  readonly #env = new Map<string, Record<string, string>>();
+  /** The nodes and members whose ports are behind `peers`. */
+  readonly #proxied = new Set<string>();
+
+  constructor(lab: Directory, sandbox?: Sandbox) {
+    this.#sandbox = sandbox;
+    this.#lab = lab;
+  }
+
+  async open(): Promise<void> {
+    for (const node of this.#lab.nodes) {
+      this.#env.set(node, { ...(await this.#openDcs(node)), ...(await this.#openNode(node)) });
+    }
+    await this.#openMembers();
+  }
+
+  envOf(node: string): Readonly<Record<string, string>> {
+    return this.#env.get(node) ?? {};
+  }
+
+  dcsLinksOf(node: string): readonly DcsLink[] {
+    const links = this.#dcs.get(node);
+    if (links !== undefined) return links;
+    throw labError(`this fault needs "hosts" in ${node}.yml to be a list of 127.0.0.1:PORT`);
+  }
+
+  /** The address of etcd that the node's Patroni tries at its start, if the lab chose it. */
+  firstHostOf(node: string): string | undefined {
+    return this.#dcs.get(node)?.[0]?.host;
+  }
+
+  isProxied(name: string): boolean {
+    return this.#sandbox !== undefined || this.#proxied.has(name);
+  }
+
+  memberFile(member: string): string {
+    if (!this.isProxied(member)) return fileOf(this.#lab, member);
+    const port = this.#peerPortOf(member) + PROXY_PORT_OFFSET;
+    const config = memberConfigOf(this.#lab, member);
+    const urls = this.#sandbox && { 'advertise-client-urls': this.#sandbox.urlsOf(member).join() };
+    const text = yaml().stringify({
+      ...config,
+      ...urls,
+      'listen-peer-urls': `http://127.0.0.1:${port}`,
+    });
+    const file = fileOf(this.#lab, `${member}.proxied`);
+    const head = `# Written at each start from ${member}.yml. A proxy has the advertised port.`;
+    writeFileSync(file, `${head}\n${text}`, { mode: 0o600 });
+    return file;
+  }
+
+  heal(): void {
+    this.peers.heal();
+    for (const { proxy } of [...this.#dcs.values()].flat()) proxy.heal();
+  }
+
+  async close(): Promise<void> {
+    this.peers.close();
+    await Promise.all([...this.#dcs.values()].flat().map(({ proxy }) => proxy.close()));
+  }
+
+  /** A node gets links if its file lists `hosts` as host:port, as the lab writes them. */
+  async #openDcs(node: string): Promise<Record<string, string>> {
+    const dcs = dcsOf(this.#lab, node);
+    const targets = String(configOf(this.#lab, node)[dcs]?.hosts).split(/\s*,\s*/);
+    if (!targets.every((target) => LOOPBACK.test(target))) return {};
+    const links: DcsLink[] = [];
+    this.#dcs.set(node, links);
+    for (const target of targets) {
+      const proxy = new FaultProxy();
+      const { host } = new URL(await proxy.forward(`http://${target}`));
+      links.push({ target, host, proxy, traffic: proxy.delay(0) });
+    }
+    return {
+      [`PATRONI_${dcs.toUpperCase()}_HOSTS`]: links.map(({ host }) => host).join(),
+      // Otherwise Patroni switches to the URLs that the members advertise.
+      [`PATRONI_${dcs.toUpperCase()}_USE_PROXIES`]: 'true',
+    };
+  }
+
+  /** The node advertises the proxies' ports. Clients keep using its own. */
+  async #openNode(node: string): Promise<Record<string, string>> {
+    const config = configOf(this.#lab, node);
+    const env: Record<string, string> = {};
+    // TLS would hide who calls.
+    if (config.restapi.certfile !== undefined) return env;
+    for (const section of ['postgresql', 'restapi'] as const) {
+      const [, host, target] = LOOPBACK.exec(config[section].connect_address) ?? [];
+      if (host === undefined) return env;
+      const port = Number(target) + PROXY_PORT_OFFSET;
+      await this.#forward(node, port, Number(target), nodeCalling);
+      env[`PATRONI_${section.toUpperCase()}_CONNECT_ADDRESS`] = `${host}:${port}`;
+    }
+    this.#proxied.add(node);
+    return env;
+  }
+
+  /** Advertised peer URLs are part of the cluster's data, so the member moves to another port. */
+  async #openMembers(): Promise<void> {
+    const ports = new Map(this.#lab.members.map((member) => [this.#peerPortOf(member), member]));
+    if (ports.has(Number.NaN)) return;
+    const calling: CallerOf = (head) =>
+      ports.get(Number(/^x-peerurls: \S+:(\d+)\r/im.exec(head)?.[1]));
+    for (const [port, member] of ports) {
+      await this.#forward(member, port, port + PROXY_PORT_OFFSET, calling);
+      this.#proxied.add(member);
+    }
+  }
+
+  /** NaN unless the member listens at the one plain loopback URL that it advertises. */
+  #peerPortOf(member: string): number {
+    const config = memberConfigOf(this.#lab, member);
+    const url = config['listen-peer-urls'];
+    if (url !== config['initial-advertise-peer-urls']) return Number.NaN;
+    return Number(/^http:\/\/127\.0\.0\.1:(\d+)$/.exec(url)?.[1]);
+  }
+
+  async #forward(name: string, port: number, target: number, callerOf: CallerOf): Promise<void> {
+    await this.peers.forward(name, port, target, callerOf).catch(({ message }: Error) => {
+      throw labError(`cannot open a port for ${name}; is another lab using it? ${message}`);
+    });
+  }
+}

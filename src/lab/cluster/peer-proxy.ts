@@ -1,0 +1,181 @@
+/**
+ * Proxies in front of the ports at which a lab's programs call each other. On loopback all callers
+ * have the same address, so the proxy learns from a connection's first bytes who opened it.
+ */
+
+import { once } from 'node:events';
+import { connect, createServer, type Server, type Socket } from 'node:net';
+import { type Fault, FaultSet } from '../../base/fault.ts';
+import { Flow, type Shape } from './flow.ts';
+
+const HEAD_BYTES_MAX = 4096;
+/** Limit: callers keep opening connections. TCP would also give up on them. */
+const HELD_MS_MAX = 60_000;
+
+/** An SSLRequest and then a handshake, or a direct one. Such a connection may be for replication. */
+const POSTGRES_TLS = '\0\0\0\x08\x04\xd2\x16\x2f\x16';
+const POSTGRES_ALPN = '\0\x0b\x0apostgresql';
+
+interface Address {
+  readonly host: string;
+  readonly port: number;
+}
+
+/** The caller's name, if these first bytes of its connection show it. */
+export type CallerOf = (head: string) => string | undefined;
+
+interface Route {
+  /** Undefined if the caller has not named itself. */
+  from: string | undefined;
+  readonly to: string;
+  isReplication: boolean;
+  /** When the caller's keepalives would end a silent connection. The proxy's kernel responds to them. */
+  readonly silentMsMax?: number | undefined;
+}
+
+/** `isHeld` stops both directions. The delay and the rate apply to what the server sends. */
+export interface Rule extends Partial<Shape> {
+  readonly matches: (route: Readonly<Route>) => boolean;
+  readonly requestDelayMs?: number;
+}
+
+interface Connection extends Route {
+  readonly requests: Flow;
+  readonly responses: Flow;
+  readonly client: Socket;
+  readonly server: Socket;
+  /** The faults at the time it was opened. One that holds it would have prevented that. */
+  readonly initialRules: readonly Rule[];
+  heldTimer: NodeJS.Timeout | null;
+}
+
+export class PeerProxy {
+  readonly #rules = new FaultSet<Rule>(() => {
+    for (const connection of this.#connections) this.#update(connection);
+  });
+  readonly #servers: Server[] = [];
+  readonly #connections = new Set<Connection>();
+
+  forward(to: string, port: number, target: number, callerOf: CallerOf): Promise<void> {
+    return this.#listen({ host: '127.0.0.1', port }, (client) => {
+      const server = connect({ host: '127.0.0.1', port: target, noDelay: true });
+      this.#join({ from: undefined, to }, client, server, callerOf);
+    });
+  }
+
+  /** For callers with addresses of their own. `dial` names the caller and says how to go on. */
+  intercept(
+    to: string,
+    at: Address,
+    dial: (
+      address: string,
+    ) => Address & Pick<Route, 'from' | 'silentMsMax'> & { readonly localAddress?: string },
+  ): Promise<void> {
+    return this.#listen(at, (client) => {
+      if (client.remoteAddress === undefined) return void client.destroy();
+      const { from, silentMsMax, ...target } = dial(client.remoteAddress);
+      const server = connect({ ...target, noDelay: true });
+      this.#join({ from, to, silentMsMax }, client, server, () => from);
+    });
+  }
+
+  /** Connections from and to `name` stay open, but nothing arrives. */
+  isolate(name: string): Fault {
+    const matches: Rule['matches'] = ({ from, to }) => from !== to && [from, to].includes(name);
+    return this.add({ matches, isHeld: true });
+  }
+
+  add(rule: Rule): Fault {
+    return this.#rules.add(rule);
+  }
+
+  /** The route of the connection that `to` sees coming from `port`. */
+  routeAt(to: string, port: number): Readonly<Route> | undefined {
+    return [...this.#connections].find((one) => one.to === to && one.server.localPort === port);
+  }
+
+  /** WAL that a fault has kept back counts as unsent, so it dies with its sender. */
+  discardWalOf(node: string): void {
+    for (const { to, isReplication, responses } of this.#connections) {
+      if (to === node && isReplication) responses.discard();
+    }
+  }
+
+  heal(): void {
+    this.#rules.clear();
+  }
+
+  close(): void {
+    for (const server of this.#servers.splice(0)) server.close();
+    for (const connection of this.#connections) this.#destroy(connection);
+  }
+
+  async #listen({ host, port }: Address, accept: (client: Socket) => void): Promise<void> {
+    const server = createServer({ noDelay: true }, accept);
+    await once(server.listen(port, host), 'listening');
+    // A failed accept affects one connection, which its client retries.
+    this.#servers.push(server.on('error', () => undefined));
+  }
+
+  #join(route: Omit<Route, 'isReplication'>, client: Socket, server: Socket, callerOf: CallerOf) {
+    let head = '';
+    // This listener precedes that of the flow, which needs the route.
+    client.on('data', (chunk: Buffer) => {
+      if (connection.isReplication || head.length >= HEAD_BYTES_MAX) return;
+      head += chunk.toString('latin1', 0, HEAD_BYTES_MAX);
+      connection.from ??= callerOf(head);
+      connection.isReplication =
+        head.includes('\0replication\0') ||
+        head.includes(POSTGRES_TLS) ||
+        head.includes(POSTGRES_ALPN);
+      this.#update(connection);
+    });
+    const connection: Connection = {
+      ...{ ...route, isReplication: false, client, server, heldTimer: null },
+      initialRules: this.#rules.active.map(({ rule }) => rule),
+      requests: new Flow(client, server, () => this.#shapeOf(connection, true)),
+      responses: new Flow(server, client, () => this.#shapeOf(connection, false)),
+    };
+    this.#connections.add(connection);
+    for (const socket of [client, server]) {
+      // 'close' follows an error.
+      socket.on('error', () => undefined).on('close', () => this.#update(connection));
+    }
+    this.#update(connection);
+  }
+
+  #shapeOf(route: Route, isRequest: boolean): Shape {
+    let [isHeld, delayMs, bytesPerSecond] = [false, 0, Infinity];
+    for (const { rule } of this.#rules.active) {
+      if (!rule.matches(route)) continue;
+      isHeld ||= rule.isHeld === true;
+      delayMs += (isRequest ? rule.requestDelayMs : rule.delayMs) ?? 0;
+      if (!isRequest) bytesPerSecond = Math.min(bytesPerSecond, rule.bytesPerSecond ?? Infinity);
+    }
+    return { isHeld, delayMs, bytesPerSecond };
+  }
+
+  #update(connection: Connection): void {
+    const { client, server, initialRules, heldTimer, silentMsMax = HELD_MS_MAX } = connection;
+    const isClosed = client.destroyed && server.destroyed;
+    if (!isClosed && this.#shapeOf(connection, true).isHeld) {
+      connection.heldTimer ??= setTimeout(() => this.#destroy(connection), silentMsMax);
+    } else if (isClosed || initialRules.some((rule) => rule.isHeld && rule.matches(connection))) {
+      this.#destroy(connection);
+    } else {
+      clearTimeout(heldTimer ?? undefined);
+      connection.heldTimer = null;
+      connection.requests.flush();
+      connection.responses.flush();
+    }
+  }
+
+  #destroy(connection: Connection): void {
+    clearTimeout(connection.heldTimer ?? undefined);
+    connection.client.destroy();
+    connection.server.destroy();
+    connection.requests.discard();
+    connection.responses.discard();
+    this.#connections.delete(connection);
+  }
+}

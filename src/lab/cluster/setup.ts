@@ -1,0 +1,256 @@
+/** What a Patroni lab needs before it starts: programs, a user, free ports and its directory. */
+
+import { spawnSync } from 'node:child_process';
+import { createHash, randomBytes } from 'node:crypto';
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  realpathSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
+import { createServer, type Server } from 'node:net';
+import { delimiter, dirname, join, resolve } from 'node:path';
+import type { Call, CommandError } from '../../cli/commands/command.ts';
+import { describeCommands } from '../config/commands.ts';
+import {
+  configOf,
+  type Directory,
+  dcsOf,
+  isLab,
+  labError,
+  readDirectory,
+} from '../config/directory.ts';
+import { isOlder } from '../config/features.ts';
+import { type Plan, portsOf, writeFiles } from '../config/files.ts';
+import { inspectMachine } from '../config/machine.ts';
+import { checkOptions, type LabOptions, namesOf } from '../config/options.ts';
+import { parseSites, type Sites } from '../config/sites.ts';
+import {
+  type ConfigChange,
+  describeChanges,
+  readConfig,
+  UserConfig,
+} from '../config/user-config.ts';
+import { findHaproxy } from './haproxy.ts';
+import type { Lab, Print, Programs, Sandbox } from './lab.ts';
+import { asUser, type User } from './processes.ts';
+import { run } from './programs.ts';
+
+export const DEFAULT_DIR = 'patroni-lab';
+/** Ranges of ports. All end below those that the system hands out. */
+const USUAL = { first: 12_300, count: 20 };
+const SPREAD = { first: 24_000, count: 87 };
+const PORTS_STEP = 100;
+const TOOL_MS_MAX = 120_000;
+/** A hash of the user's configuration that the lab was created from. */
+const DIGEST = 'config.sha256';
+
+type Options = Omit<LabOptions, 'dir'>;
+
+export interface Prepared {
+  readonly sandbox?: Sandbox;
+  readonly directory: Directory;
+  readonly programs: Programs;
+  readonly versions: Lab['versions'];
+  readonly sites: Sites;
+  readonly isNew: boolean;
+  readonly changes: readonly ConfigChange[];
+  readonly releasePorts: () => void;
+}
+
+export async function prepare(options: LabOptions, print: Print): Promise<Prepared> {
+  const folder = resolve(options.dir);
+  const isNew = !isLab(folder);
+  // As the size of an existing lab is in its files, `--nodes` is not checked for it.
+  checkOptions(isNew ? options : { ...options, nodes: 9 });
+  const given = new UserConfig(options);
+  if (options.allowCommands) {
+    const file = options.config && { settings: readConfig(options.config) };
+    print(describeCommands({ ...options, ...file }));
+  }
+  const digest = createHash('sha256').update(given.identity).digest('hex');
+  const existing = isNew ? null : readDirectory(folder);
+  if (existing !== null) checkExisting(existing, options, given.isEmpty ? null : digest);
+  const sites = parseSites(options.sites, existing ?? namesOf(options));
+  if (options.haproxy) findHaproxy();
+  const own = existing === null ? undefined : configOf(existing, 'pg1').postgresql.bin_dir;
+  const programs = findPrograms(options, own);
+  const common = { programs, sites, isNew, versions: await versionsOf(options, programs) };
+  if (existing !== null) {
+    print(`Using the existing lab in ${folder}\n`);
+    return { ...common, directory: existing, changes: [], releasePorts: () => undefined };
+  }
+  if (existsSync(folder) && readdirSync(folder).length > 0) {
+    throw labError(`${folder} is not empty and is not a lab: choose another --dir`);
+  }
+  const config = new UserConfig(
+    options,
+    await inspectMachine(programs.binDir, common.versions.postgres),
+  );
+  const { nodes = 3, members = 3, tls: isTls = false } = options;
+  const ranges = options.spreadPorts ? rangesOf(SPREAD, folder) : rangesOf(USUAL);
+  const { firstPort, releasePorts } = await freePorts(ranges, { nodes, members });
+  const dcs = options.dcs === 'etcd' ? 'etcd' : 'etcd3';
+  const password = randomBytes(12).toString('hex');
+  const { binDir, user } = programs;
+  const server = options.etcd ? 'etcd' : options.behavesAsEtcd ? 'as-etcd' : 'etcd-node';
+  const plan: Plan = { folder, nodes, members, dcs, isTls, firstPort, binDir, password, server };
+  await makeFolder(plan, user, config, digest).catch((error: unknown) => {
+    releasePorts();
+    throw error;
+  });
+  print(`Wrote commented configuration files to ${folder}\n${describeChanges(config.changes)}`);
+  return { ...common, directory: readDirectory(folder), changes: config.changes, releasePorts };
+}
+
+/** Refuses options that differ from the existing lab's, since they would have no effect. */
+function checkExisting(lab: Directory, options: LabOptions, digest: string | null): void {
+  const refuse = (what: string): never => {
+    throw labError(`this lab uses ${what}: delete it or choose another --dir`);
+  };
+  const { dcs, members, postgresBin } = options;
+  if (dcs !== undefined && dcs !== dcsOf(lab, 'pg1')) refuse(`--dcs ${dcsOf(lab, 'pg1')}`);
+  if (members && members !== lab.members.length) refuse(`--members ${lab.members.length}`);
+  const binDir = configOf(lab, 'pg1').postgresql.bin_dir;
+  if (postgresBin && resolve(postgresBin) !== binDir) refuse(`--postgres-bin ${binDir}`);
+  const file = join(lab.folder, DIGEST);
+  if (digest !== null && !(existsSync(file) && readFileSync(file, 'utf8') === digest)) {
+    refuse('another --config');
+  }
+}
+
+/** PostgreSQL refuses to run as root. Null if this process is not root. */
+function postgresUser(): User | null {
+  if (process.getuid?.() !== 0) return null;
+  const script = 'id -u postgres && id -g postgres && echo ~postgres';
+  const { status, stdout } = spawnSync('sh', ['-c', script], { encoding: 'utf8' });
+  if (status !== 0) throw notInstalled('PostgreSQL');
+  const [uid, gid, home = ''] = stdout.split('\n');
+  return { uid: Number(uid), gid: Number(gid), home };
+}
+
+export function findPrograms({ patroni, postgresBin, etcd }: Options, binDir?: string): Programs {
+  const path = patroni?.includes('/') ? resolve(patroni) : undefined;
+  const [node = '', self = ''] = process.argv;
+  return {
+    etcd: etcd ? [etcd.includes('/') ? resolve(etcd) : etcd] : [node, '--no-warnings', self],
+    user: postgresUser(),
+    binDir: binDir ?? (postgresBin ? resolve(postgresBin) : postgresPrograms()),
+    patroni: path ?? (patroni || 'patroni'),
+    patronictl: path === undefined ? 'patronictl' : join(dirname(path), 'patronictl'),
+  };
+}
+
+/** The directory on the PATH, or else that of Debian's newest version. */
+export function postgresPrograms(): string {
+  const onPath = (process.env['PATH'] ?? '').split(delimiter);
+  const debian = '/usr/lib/postgresql';
+  const versions = existsSync(debian) ? readdirSync(debian) : [];
+  const newestFirst = versions.sort((a, b) => Number(b) - Number(a));
+  const folders = [...onPath, ...newestFirst.map((version) => join(debian, version, 'bin'))];
+  const postgres = folders.map((folder) => join(folder, 'postgres')).find(existsSync);
+  if (postgres === undefined) throw notInstalled('PostgreSQL');
+  return dirname(realpathSync(postgres));
+}
+
+export async function versionsOf(options: Options, programs: Programs): Promise<Lab['versions']> {
+  const [patroni, postgres, etcd] = await Promise.all([
+    versionOf('Patroni', programs.patroni, programs.user),
+    versionOf('PostgreSQL', join(programs.binDir, 'postgres'), programs.user),
+    describeEtcd(options, programs.etcd[0]),
+  ]);
+  return { patroni, postgres, etcd };
+}
+
+async function versionOf(what: string, program: string, user: User | null): Promise<string> {
+  const options = { cwd: '/', timeout: TOOL_MS_MAX, ...asUser(user) };
+  const { stdout } = await run(program, ['--version'], options).catch((error) => {
+    if (error.code === 'ENOENT' && program === 'patroni') throw notInstalled(what);
+    const as = user === null ? '' : ' as the user postgres';
+    throw labError(`cannot run ${program}${as}: ${error.message.trim().split('\n').at(-1)}`);
+  });
+  return /\d[\w.]*/.exec(stdout)?.[0] ?? 'unknown';
+}
+
+async function describeEtcd(options: Options, program: string): Promise<string> {
+  if (!options.etcd) return options.behavesAsEtcd ? 'etcd-node behaving as etcd 3.7' : 'etcd-node';
+  const version = await versionOf('etcd', program, null);
+  if (options.dcs === 'etcd' && !isOlder(version, '3.6')) {
+    throw labError(
+      `etcd ${version} has no v2 API, which Patroni's "etcd" section uses: use "etcd3"`,
+    );
+  }
+  return `etcd ${version} (${program})`;
+}
+
+function notInstalled(what: string): CommandError {
+  const advice = 'On Debian: apt-get install postgresql patroni python3-etcd';
+  return labError(`${what} is not installed. ${advice}`);
+}
+
+export const canEnter = (user: User | null, dir: string): boolean =>
+  spawnSync('test', ['-x', dir], asUser(user)).status === 0;
+
+/** Under root, the default is in the home of postgres if it cannot enter the current directory. */
+export function folderOf(call: Call): string {
+  const folder = resolve(call.flag('dir'));
+  const user = postgresUser();
+  if (user === null || call.isGiven('dir') || canEnter(user, dirname(folder))) return folder;
+  return join(user.home, call.flag('dir'));
+}
+
+/** Atomic: an interrupted start leaves no partial lab. */
+async function makeFolder(plan: Plan, user: User | null, config: UserConfig, digest: string) {
+  const parent = dirname(plan.folder);
+  mkdirSync(parent, { recursive: true });
+  if (user !== null && !canEnter(user, parent)) {
+    throw labError(`the user postgres cannot enter ${parent}: choose another --dir`);
+  }
+  // Only its owner can enter it, and no directory had this name before.
+  const unfinished = mkdtempSync(`${plan.folder}.new-`);
+  try {
+    writeFiles(plan, unfinished, (text, node) => config.mergeOver(text, node));
+    if (!config.isEmpty) writeFileSync(join(unfinished, DIGEST), digest);
+    const options = { timeout: TOOL_MS_MAX };
+    if (user !== null) await run('chown', ['-R', `${user.uid}:${user.gid}`, unfinished], options);
+    renameSync(unfinished, plan.folder);
+  } catch (error) {
+    rmSync(unfinished, { recursive: true, force: true });
+    throw error;
+  }
+}
+
+/** The first port of each range. With `seed`, a lab is unlikely to take a stopped lab's range. */
+function rangesOf({ first, count }: typeof USUAL, seed?: string): number[] {
+  const start = seed === undefined ? 0 : createHash('sha256').update(seed).digest().readUInt32BE();
+  return Array.from({ length: count }, (_, i) => first + ((start + i) % count) * PORTS_STEP);
+}
+
+/**
+ * The first port of a free range. The last port stays bound until `releasePorts`, so that a lab
+ * that starts at the same time takes another range.
+ */
+async function freePorts(ranges: readonly number[], size: Pick<Plan, 'nodes' | 'members'>) {
+  for (const firstPort of ranges) {
+    const reserved = await listenAt(firstPort + PORTS_STEP - 1);
+    if (reserved === null) continue;
+    const servers = await Promise.all(portsOf({ ...size, firstPort }).map(listenAt));
+    for (const server of servers) server?.close();
+    if (!servers.includes(null)) return { firstPort, releasePorts: () => void reserved.close() };
+    reserved.close();
+  }
+  throw labError(`no free ports from ${Math.min(...ranges)} on`);
+}
+
+function listenAt(port: number): Promise<Server | null> {
+  const server = createServer().unref();
+  return new Promise((resolve) => {
+    server.once('error', () => resolve(null));
+    server.listen(port, '127.0.0.1', () => resolve(server));
+  });
+}

@@ -1,0 +1,272 @@
+/**
+ * Merges a user's patroni.yml over the lab's. A production file must not make the lab contact
+ * other machines, write outside its directory or run commands, so unknown sections are left out.
+ */
+
+import { readFileSync, statSync } from 'node:fs';
+import { join } from 'node:path';
+import { yaml } from '../../config/yaml.ts';
+import { labError, parseYaml, valueAt } from './directory.ts';
+import { watchdogModeOf } from './features.ts';
+import { type Machine, misfitOf } from './machine.ts';
+import type { LabOptions, Settings } from './options.ts';
+import { COMMAND, fateOf, UNKNOWN } from './rules.ts';
+
+export interface ConfigChange {
+  /** Keys with dots between them. Values are not reported, because they may be secrets. */
+  readonly path: string;
+  readonly kind: 'replaced' | 'left out' | 'default' | 'added' | 'ignored';
+  readonly reason: string;
+}
+
+const FILE_BYTES_MAX = 1024 * 1024;
+/** As Patroni reads it: `on` and `off` are booleans. */
+export const YAML = { version: '1.1', merge: true, uniqueKeys: false, logLevel: 'error' } as const;
+
+/** Patroni's defaults where the lab's file differs. A production file without them has these. */
+const DEFAULTS = { ttl: 30, loop_wait: 10, retry_timeout: 10, 'postgresql.use_pg_rewind': false };
+
+/** The lab's file sets these, and not to Patroni's defaults. */
+const ADDED = {
+  'bootstrap.dcs.ttl': 'shorter than the default of Patroni',
+  'bootstrap.dcs.loop_wait': 'shorter than the default of Patroni',
+  'bootstrap.dcs.retry_timeout': 'shorter than the default of Patroni',
+  'bootstrap.dcs.postgresql.use_pg_rewind': 'on, unlike the default of Patroni',
+  'bootstrap.initdb': 'UTF8, no locale and data checksums',
+  'postgresql.pg_hba': 'only loopback, with a password',
+  watchdog: 'mode off, since your settings have no watchdog',
+};
+
+/** Wraps `value` in one mapping for each key, with the first key outermost. */
+export const nested = (keys: readonly string[], value: unknown): Settings =>
+  keys.reduceRight((inner, key) => ({ [key]: inner }), value) as Settings;
+
+export const isMapping = (value: unknown): value is Settings =>
+  typeof value === 'object' && value !== null && !Array.isArray(value);
+
+/** As Patroni merges files: mappings are merged, null deletes, and anything else replaces. */
+export function patched(settings: Settings, patch: Settings): Settings {
+  const result = new Map(Object.entries(settings));
+  for (const [key, value] of Object.entries(patch)) {
+    const old = result.get(key);
+    if (value === null) result.delete(key);
+    else result.set(key, isMapping(value) && isMapping(old) ? patched(old, value) : value);
+  }
+  return Object.fromEntries(result);
+}
+
+/** `path` has dots between its keys. */
+export const withValue = (settings: Settings, path: string, value: unknown): Settings =>
+  patched(settings, nested(path.split('.'), value));
+
+/** Without the space after its colon, `password:secret` is read as a key. */
+export const shownKey = (key: string): string => key.replace(/([:= ]).+/s, '$1***');
+
+type FateOf = (path: readonly string[], value: unknown) => ReturnType<typeof fateOf>;
+
+/** Takes from settings what a lab does not run, and keeps the list of the differences. */
+export class Filter {
+  readonly #fateOf: FateOf;
+  readonly #machine: Machine | undefined;
+  readonly #changes = new Map<string, ConfigChange>();
+
+  /** With `machine`, it also leaves out what PostgreSQL could not start with. */
+  constructor(decide: FateOf, machine?: Machine) {
+    this.#fateOf = decide;
+    this.#machine = machine;
+  }
+
+  get changes(): ConfigChange[] {
+    return [...this.#changes.values()];
+  }
+
+  apply(settings: unknown, path: readonly string[] = []): Settings {
+    if (!isMapping(settings)) throw labError(`${path.join('.') || 'overrides'} must be a mapping`);
+    const kept: [string, unknown][] = [];
+    for (const [key, value] of Object.entries(settings)) {
+      const at = [...path, key];
+      const fate = this.#fateOf(at, value);
+      if (fate === 'keep') {
+        const misfit = this.#machine && misfitOf(this.#machine, key, value);
+        if (misfit !== undefined) this.note(at, 'left out', misfit.reason);
+        if (misfit === undefined || 'value' in misfit) kept.push([key, misfit?.value ?? value]);
+      } else if (fate === 'enter') {
+        if (value !== null) kept.push([key, this.#enter(value, at)]);
+      } else if (/^archive_command$/i.test(key)) {
+        // Without a command, PostgreSQL would keep all WAL.
+        kept.push([key, 'true']);
+        this.note(at, 'replaced', COMMAND);
+      } else this.note(at, ...fate);
+    }
+    return Object.fromEntries(kept);
+  }
+
+  /** The options of initdb and pg_basebackup are lists of names and of mappings. */
+  #enter(value: unknown, path: readonly string[]): unknown {
+    if (!Array.isArray(value) || !/^(initdb|basebackup)$/.test(path.at(-1) ?? '')) {
+      return this.apply(value, path);
+    }
+    return value.flatMap((item) => {
+      const kept = this.apply(isMapping(item) ? item : { [item]: true }, path);
+      if (Object.keys(kept).length === 0) return [];
+      return [isMapping(item) ? kept : item];
+    });
+  }
+
+  note(keys: readonly string[], kind: ConfigChange['kind'], reason: string): void {
+    const path = keys.map(shownKey).join('.');
+    this.#changes.set(path, { path, kind, reason });
+  }
+}
+
+export class UserConfig {
+  readonly #options: Omit<LabOptions, 'dir'>;
+  readonly #filter: Filter;
+  /** The settings that the lab keeps. Later layers win. */
+  readonly #layers: readonly Settings[];
+  readonly #nodeLayers: ReadonlyMap<string, Settings>;
+
+  constructor(options: Omit<LabOptions, 'dir'>, machine?: Machine) {
+    const { config, overrides, nodeOverrides = {} } = options;
+    const file = options.settings ?? (config ? readConfig(config) : undefined);
+    this.#options = options;
+    this.#filter = new Filter((path, value) => fateOf(path, value, options.allowCommands), machine);
+    const given = [file, overrides].filter((settings) => settings !== undefined);
+    const layers = given.map((settings) => this.#filter.apply(settings));
+    this.#nodeLayers = new Map(
+      Object.entries(nodeOverrides).map(([node, settings]) => [node, this.#filter.apply(settings)]),
+    );
+    for (const [key, value] of Object.entries(file ? DEFAULTS : {})) {
+      const path = `bootstrap.dcs.${key}`;
+      // A node's own `postgresql` section overrides the dynamic one.
+      if (layers.some((layer) => (valueAt(layer, path) ?? valueAt(layer, key)) !== undefined))
+        continue;
+      layers.unshift(nested(path.split('.'), value));
+      const own = [...this.#nodeLayers.values()].filter((one) => valueAt(one, key) !== undefined);
+      if (own.length === (options.nodes ?? 3)) continue;
+      this.#filter.note([path], 'default', "not in your file, so Patroni's default applies");
+    }
+    this.#layers = layers;
+    if (!this.isEmpty) this.#noteAdded();
+  }
+
+  #noteAdded(): void {
+    const layers = [...this.#layers, ...this.#nodeLayers.values()];
+    for (const [path, reason] of Object.entries(ADDED)) {
+      const paths = [path, path.replace('bootstrap.dcs.', '')];
+      const isIn = (layer: Settings) => paths.some((one) => valueAt(layer, one) !== undefined);
+      if (!layers.some(isIn) && this.changes.every((one) => one.path !== path))
+        this.#filter.note([path], 'added', reason);
+    }
+    const own = layers.filter((layer) => 'watchdog' in layer);
+    if (own.length > 0 && watchdogModeOf(valueAt(own.at(-1), 'watchdog.mode')) !== 'off') {
+      this.#filter.note(['watchdog'], 'added', 'an emulated device, which always works');
+    }
+    for (const [key, state] of Object.entries(this.#modes)) {
+      if (state === undefined) continue;
+      this.#filter.note(
+        ['bootstrap.dcs', key],
+        'added',
+        `an option of the lab sets it to ${state}`,
+      );
+    }
+  }
+
+  get #modes() {
+    return { failsafe_mode: this.#options.failsafe, synchronous_mode: this.#options.sync };
+  }
+
+  get isEmpty(): boolean {
+    return this.#layers.length + this.#nodeLayers.size === 0;
+  }
+
+  /** Equal for two configurations that give the same lab. */
+  get identity(): string {
+    return JSON.stringify([this.#layers, [...this.#nodeLayers]], (key, value) =>
+      key === 'watchdog' && watchdogModeOf(value?.mode) === 'off' ? undefined : value,
+    );
+  }
+
+  get changes(): ConfigChange[] {
+    return this.#filter.changes;
+  }
+
+  /** Keeps the comments of the lab's file. */
+  mergeOver(text: string, node: string): string {
+    const document = yaml().parseDocument(text, YAML);
+    const merge = (settings: Settings, path: readonly string[]): void => {
+      for (const [key, value] of Object.entries(settings)) {
+        const at = [...path, key];
+        if (isMapping(value) && yaml().isMap(document.getIn(at))) merge(value, at);
+        else document.setIn(at, isMapping(value) ? document.createNode(value) : value);
+      }
+    };
+    const layers = [...this.#layers, this.#nodeLayers.get(node) ?? {}];
+    if (layers.some((layer) => 'watchdog' in layer)) {
+      const device = join(String(document.getIn(['postgresql', 'data_dir'])), '../watchdog');
+      merge({ watchdog: { mode: 'automatic', driver: 'testing', device } }, []);
+    }
+    for (const layer of layers) merge(layer, []);
+    for (const [key, state] of Object.entries(this.#modes)) {
+      const path = ['bootstrap', 'dcs', key];
+      // `quorum` is a kind of synchronous mode.
+      if (state === undefined || (state && document.getIn(path) === 'quorum')) continue;
+      document.setIn(path, state);
+    }
+    return document.toString({ lineWidth: 0, flowCollectionPadding: false });
+  }
+}
+
+/** Refuses a typo in settings that were written for the lab, which would test something else. */
+export function checkOverrides(overrides: Settings): void {
+  const mistake = new UserConfig({ overrides }).changes.find(({ reason }) => reason === UNKNOWN);
+  if (mistake !== undefined) throw labError(`${mistake.path}: ${UNKNOWN}`);
+}
+
+/** Refuses a `key=value` for the dynamic configuration that a merge would not keep. */
+export function checkSetting(setting: string, allowCommands = false): void {
+  const at = setting.indexOf('=');
+  // The names of parameters can have dots.
+  const keys = /^(postgresql)\.(parameters)\.(.+)/.exec(setting.slice(0, at))?.slice(1);
+  const path = ['bootstrap', 'dcs', ...(keys ?? setting.slice(0, at).split('.'))];
+  const overrides = nested(path, yaml().parse(setting.slice(at + 1), YAML));
+  const { changes } = new UserConfig({ overrides, allowCommands });
+  const change = changes.find(({ kind }) => kind !== 'added');
+  if (change !== undefined) throw labError(`cannot set ${setting.slice(0, at)}: ${change.reason}`);
+}
+
+export function readConfig(path: string): Settings {
+  const { settings } = readYaml(path);
+  if (['bootstrap', 'postgresql', 'tags'].some((key) => key in settings) && !('ttl' in settings)) {
+    return settings;
+  }
+  throw labError(
+    `cannot read ${path}: expected a patroni.yml; dynamic settings go under bootstrap.dcs`,
+  );
+}
+
+export function readText(path: string): string {
+  try {
+    if (statSync(path).size > FILE_BYTES_MAX) throw new Error('it is larger than 1 MiB');
+    return readFileSync(path, 'utf8');
+  } catch (error) {
+    throw labError(`cannot read ${path}: ${(error as Error).message}`);
+  }
+}
+
+export function readYaml(path: string): { text: string; settings: Settings } {
+  const text = readText(path);
+  const settings = parseYaml(path, text, YAML);
+  if (!isMapping(settings)) throw labError(`cannot read ${path}: expected a mapping of settings`);
+  return { text, settings };
+}
+
+/** One line for each kind and reason. */
+export function describeChanges(changes: readonly ConfigChange[]): string {
+  const groups = new Map<string, string[]>();
+  for (const { path, kind, reason } of changes) {
+    const head = `${kind.charAt(0).toUpperCase()}${kind.slice(1)} (${reason})`;
+    groups.set(head, [...(groups.get(head) ?? []), path]);
+  }
+  return [...groups].map(([head, paths]) => `${head}: ${paths.join(', ')}\n`).join('');
+}

@@ -1,0 +1,197 @@
+/**
+ * Builds a lab whose nodes are machines of a sandbox. It runs inside the lab's namespaces. The
+ * files pg1.yml and so on only tell the lab how to reach each node: Patroni's own is on its disk.
+ */
+
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { must } from '../../base/assert.ts';
+import { yaml } from '../../config/yaml.ts';
+import { systemClock } from '../../platform/clock.ts';
+import { type Authority, makeAuthority } from '../../tls/x509.ts';
+import type { CommandLine, Lab, Sandbox } from '../cluster/lab.ts';
+import { openClient } from '../cluster/members.ts';
+import { run } from '../cluster/programs.ts';
+import type { Prepared } from '../cluster/setup.ts';
+import { readDirectory, valueAt } from '../config/directory.ts';
+import { needsOlderEtcd } from '../config/features.ts';
+import { writeFiles } from '../config/files.ts';
+import { type LabOptions, namesOf, type Settings } from '../config/options.ts';
+import { fateInSandbox } from '../config/rules.ts';
+import { Filter, patched } from '../config/user-config.ts';
+import { Disk, HOME } from './disk.ts';
+import type { Host } from './host.ts';
+import {
+  LAB_ADDRESS,
+  type Layout,
+  MEMBER_PORTS,
+  type NodeMachine,
+  portOfMember,
+  textOf,
+} from './layout.ts';
+import { accessTo, createNetwork, inNetworkOf, openProxies } from './network.ts';
+import { archivesOf, CONFIG_FILE, dataDirIn, ENV_FILE, UID, writeNodeFiles } from './node-files.ts';
+import { Breach, problemsOf, verifyLab } from './verify.ts';
+
+const TOOL_MS_MAX = 120_000;
+
+export interface Blueprint {
+  readonly host: Host;
+  readonly layout: Layout;
+}
+
+/**
+ * An older Patroni can neither log in at etcd 3.7 nor read its errors. The files do not say which
+ * etcd they are for, so it gets one without users, and with the errors of 3.4.
+ */
+export const skipsLogin = (
+  { etcd }: Pick<LabOptions, 'etcd'>,
+  { host, layout }: Blueprint,
+): boolean => !etcd && layout.etcd.passwords.size > 0 && needsOlderEtcd(host.versions.patroni);
+
+export async function buildSandbox(
+  options: LabOptions,
+  blueprint: Blueprint,
+): Promise<Prepared & { sandbox: Sandbox }> {
+  const [{ dir: folder }, { host, layout }] = [options, blueprint];
+  const { programs, versions } = host;
+  verifyLab(host);
+  createNetwork(host, layout);
+  mkdirSync(join(folder, 'relay'), { recursive: true, mode: 0o700 });
+  const ca = makeAuthority('lab-ca', 1, systemClock.now());
+  const isLenient = skipsLogin(options, blueprint);
+  const hasUsers = layout.etcd.passwords.size > 0 && !isLenient;
+  writeMembers({ ...options, behavesAsEtcd: !isLenient }, layout, ca);
+  const filter = new Filter(
+    (path, value) => fateInSandbox(path, value, options.allowCommands),
+    host.machine,
+  );
+  const built = layout.machines.map((machine) => {
+    const disk = new Disk(join(folder, machine.node), host);
+    const settings = writeNodeFiles(machine, disk, { ...blueprint, filter, ca });
+    const view = viewOf({ ...machine, settings }, disk, layout);
+    writeFileSync(join(folder, `${machine.node}.yml`), yaml().stringify(view));
+    const [mounts, archives] = [disk.mounts(), archivesOf(settings)];
+    for (const path of archives) {
+      mkdirSync(join(folder, 'archives', path), { recursive: true });
+      mounts.push('--bind', join(folder, 'archives', path), path);
+      filter.note([path], 'added', 'an empty directory that all nodes share');
+    }
+    return { ...machine, mounts, writable: ['/', ...archives] };
+  });
+  const { user } = programs;
+  if (user) await run('chown', ['-R', `${user.uid}:${user.gid}`, folder], { timeout: TOOL_MS_MAX });
+  const machineOf = (name: string) =>
+    must(
+      built.find(({ node }) => node === name),
+      'a node',
+    );
+  for (const machine of built) {
+    const paths = { writable: machine.writable, absent: [join(folder, 'pg1.yml')] };
+    const problems = await problemsOf(confinement(host, machine, []), host, paths);
+    if (problems.length > 0) throw new Breach(problems);
+  }
+  const sandbox: Sandbox = {
+    configFile: CONFIG_FILE,
+    runsCommands: options.allowCommands === true,
+    commandOn: (node, command, tellsPid) => [
+      ...confinement(host, machineOf(node), tellsPid ? ['--info-fd', '3'] : []),
+      ...['/usr/bin/env', '-i', '/bin/sh', '-c', `. ${ENV_FILE}; exec "$@"`, 'sh', ...command],
+    ],
+    membersOn: (node) => built.find((one) => one.node === node)?.members ?? [],
+    urlsOf: (member) => layout.etcd.members.find(({ name }) => name === member)?.urls ?? [],
+    async open(lab) {
+      await Promise.all([openProxies(lab, host, layout), hasUsers && addUsers(lab, layout)]);
+    },
+  };
+  if (hasUsers) filter.note(['etcd3.username'], 'added', 'the role root');
+  return {
+    ...{ directory: readDirectory(folder), programs, sandbox, isNew: true },
+    versions: isLenient ? { ...versions, etcd: 'etcd-node' } : versions,
+    ...{ sites: namesOf(options).sites, changes: [...layout.changes, ...filter.changes] },
+    releasePorts: () => undefined,
+  };
+}
+
+/** The nodes share the lab's PID namespace, so the PIDs in their files are valid for its faults. */
+function confinement(
+  host: Host,
+  { node, hostname, mounts }: NodeMachine & { readonly mounts: readonly string[] },
+  flags: readonly string[],
+): CommandLine {
+  const { user } = host.programs;
+  return [
+    ...inNetworkOf(host, node),
+    ...(user === null ? [] : [`--setuid=${user.uid}`, `--setgid=${user.gid}`]),
+    ...[host.tools.bwrap, '--unshare-user', '--uid', UID, '--gid', UID, '--cap-drop', 'ALL'],
+    ...['--unshare-ipc', '--unshare-uts', '--hostname', hostname.slice(0, 64), ...flags],
+    ...[...mounts, '--dev', '/dev', '--proc', '/proc', '--chdir', HOME],
+  ];
+}
+
+/** Each member listens on the lab's loopback, behind the proxies at the addresses in the files. */
+function writeMembers(
+  { dir: folder, etcd: program, behavesAsEtcd }: LabOptions,
+  { etcd, hosts }: Layout,
+  ca: Authority,
+) {
+  const dcs = etcd.hasV2 ? 'etcd' : 'etcd3';
+  const server = program ? 'etcd' : behavesAsEtcd ? 'as-etcd' : 'etcd-node';
+  const unused = { nodes: 0, binDir: '', password: '', isTls: false };
+  writeFiles(
+    { ...unused, folder, dcs, server, members: etcd.members.length, firstPort: MEMBER_PORTS },
+    folder,
+  );
+  const names = [...hosts.keys(), ...etcd.entrances.map((one) => one.host), LAB_ADDRESS];
+  const { cert, key } = ca.issue('lab', [...new Set([...names, 'localhost', '127.0.0.1'])]);
+  for (const [name, text] of Object.entries({
+    'ca.crt': ca.cert,
+    'lab.crt': cert,
+    'lab.key': key,
+  })) {
+    writeFileSync(join(folder, name), text, { mode: 0o600 });
+  }
+  for (const { name } of etcd.isTls ? etcd.members : []) {
+    const [file, url] = [join(folder, `${name}.yml`), `https://127.0.0.1:${portOfMember(name)}`];
+    const config = {
+      ...yaml().parse(readFileSync(file, 'utf8')),
+      ...{ 'listen-client-urls': url, 'advertise-client-urls': url },
+      'client-transport-security': {
+        ...{ 'cert-file': 'lab.crt', 'key-file': 'lab.key' },
+        ...(etcd.needsCertificate && { 'trusted-ca-file': 'ca.crt' }),
+      },
+    };
+    writeFileSync(file, yaml().stringify(config));
+  }
+}
+
+/** The node's settings, with the addresses, paths and certificates by which the lab reaches it. */
+function viewOf(machine: NodeMachine, disk: Disk, { etcd }: Layout): Settings {
+  const { settings } = machine;
+  const hasWatchdog = valueAt(settings, 'watchdog.driver') === 'testing';
+  return patched(patched(settings, { etcd: null, etcd3: null, ctl: null }), {
+    restapi: { connect_address: textOf(accessTo(machine, 'restapi')) },
+    ctl: { certfile: 'lab.crt', keyfile: 'lab.key' },
+    etcd3: {
+      hosts: etcd.members.map(({ name }) => `127.0.0.1:${portOfMember(name)}`),
+      ...(etcd.isTls && { cacert: 'ca.crt', cert: 'lab.crt', key: 'lab.key' }),
+    },
+    postgresql: {
+      connect_address: textOf(accessTo(machine, 'postgresql')),
+      data_dir: disk.outside(dataDirIn(settings)),
+    },
+    watchdog: hasWatchdog
+      ? { device: disk.outside(String(valueAt(settings, 'watchdog.device'))) }
+      : { mode: 'off' },
+  });
+}
+
+async function addUsers(lab: Lab, { etcd: { passwords } }: Layout): Promise<void> {
+  await using client = openClient(lab);
+  await client.auth.addRole('root');
+  for (const [user, password] of new Map([['root', 'lab'], ...passwords])) {
+    await client.auth.addUser(user, password);
+    await client.auth.grantRole(user, 'root');
+  }
+  await client.auth.enable();
+}

@@ -1,0 +1,107 @@
+/** Reads the values of a YAML file so that every error names a line. */
+
+import { errorAt, lineAt, type TextFile } from '../../config/text-file.ts';
+import { parseYaml, yaml } from '../../config/yaml.ts';
+
+/** An item of a list in the file. */
+export interface Line {
+  readonly line: number;
+  readonly text: string;
+}
+
+type Path = readonly (string | number)[];
+type Mapping = Readonly<Record<string, unknown>>;
+
+const isMapping = (value: unknown): value is Mapping =>
+  typeof value === 'object' && value !== null && !Array.isArray(value);
+
+export class Source {
+  readonly file: TextFile;
+  readonly #document;
+  readonly #root: unknown;
+
+  constructor(file: TextFile) {
+    this.file = file;
+    // For its messages about syntax. Patroni reads YAML 1.1 too.
+    parseYaml(file, '1.1');
+    this.#document = yaml().parseDocument(file.text, { version: '1.1', prettyErrors: false });
+    const [error] = this.#document.errors;
+    if (error !== undefined) throw errorAt(file, error.pos[0], error.message);
+    this.#root = this.read([], () => this.#document.toJS());
+  }
+
+  /** Adds the line to what `convert` throws. */
+  read<T>(path: Path, convert: (value: unknown) => T): T {
+    try {
+      return convert(path.reduce((value, key) => (value as Mapping | null)?.[key], this.#root));
+    } catch (error) {
+      throw errorAt(this.file, this.#offsetOf(path), (error as Error).message);
+    }
+  }
+
+  mapping(path: Path, keys: readonly string[]): Mapping {
+    const mapping = this.read(path, (value) => mappingOf(value ?? {}));
+    for (const key of Object.keys(mapping)) {
+      this.read([...path, key], () => checkName('key', key, keys));
+    }
+    return mapping;
+  }
+
+  list<T>(key: string, convert: (text: string) => T): (Line & T)[] {
+    const items = this.read([key], (value): unknown[] => {
+      if (Array.isArray(value) && value.length > 0) return value;
+      throw new Error(`a scenario needs "${key}:" with a list of at least one "- " item`);
+    });
+    return items.map((item, i) =>
+      this.read([key, i], () => {
+        const text = wordsOf(item);
+        return { line: lineAt(this.file.text, this.#offsetOf([key, i])), text, ...convert(text) };
+      }),
+    );
+  }
+
+  /** The offset of the key or list item, or else of the nearest one around it. */
+  #offsetOf(path: Path): number {
+    if (path.length === 0) return 0;
+    const { isMap, isNode } = yaml();
+    const parent = this.#document.getIn(path.slice(0, -1), true);
+    const node = isMap(parent)
+      ? parent.items.find(({ key }) => String(key) === path.at(-1))?.key
+      : this.#document.getIn(path, true);
+    return (isNode(node) ? node.range?.[0] : undefined) ?? this.#offsetOf(path.slice(0, -1));
+  }
+}
+
+/** `- wait: 5s` means the same as `- wait 5s`. */
+function wordsOf(item: unknown): string {
+  const [entry, ...more] = isMapping(item) ? Object.entries(item) : [];
+  const isPair = entry !== undefined && more.length === 0 && typeof entry[1] !== 'object';
+  const text = isPair ? entry.join(' ') : item;
+  if (typeof text !== 'string') throw new Error('expected one line of text after "- "');
+  return text.trim().replace(/\s+/g, ' ');
+}
+
+export function checkName(kind: string, name: string, names: readonly string[]): void {
+  if (names.includes(name)) return;
+  throw new Error(`unknown ${kind} ${JSON.stringify(name)}; expected one of ${names.join(', ')}`);
+}
+
+export function numberOf(value: unknown): number {
+  if (typeof value === 'number') return value;
+  throw new Error('expected a number');
+}
+
+export function booleanOf(value: unknown): boolean {
+  if (typeof value === 'boolean') return value;
+  throw new Error('expected true or false');
+}
+
+export function textOf(value: unknown): string {
+  if (typeof value === 'string') return value;
+  throw new Error('expected text');
+}
+
+export function mappingOf(value: unknown): Mapping {
+  if (isMapping(value)) return value;
+  throw new Error('expected "key: value" lines');
+}

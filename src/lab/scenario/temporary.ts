@@ -1,0 +1,75 @@
+/** A lab for one run, in a directory that is removed even if this process is killed. */
+
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { chmodSync, mkdtempSync, realpathSync } from 'node:fs';
+import { rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { errorMessage } from '../../base/errors.ts';
+import type { Print } from '../cluster/lab.ts';
+import { keepLogs } from '../cluster/logs.ts';
+import type { LabOptions } from '../config/options.ts';
+import { type Session, startLab } from '../session.ts';
+
+/** Its input closes when this process dies. PostgreSQL is then stopped through its PID file. */
+const REMOVER = `read -r _
+for _ in $(seq 60); do ls "$1"/lab/*/data/postmaster.pid || break; sleep 1; done
+for _ in 1 2 3; do sleep 1; rm -rf "$1"; done`;
+
+export interface Surroundings {
+  /** The start of the paths to which the logs are copied. */
+  readonly logPrefix: string;
+  readonly print: Print;
+  readonly signal: AbortSignal;
+}
+
+/** Starts a lab, and stops it after `work`. Without `dir`, only its logs are kept. */
+export function withLab(
+  options: Partial<LabOptions>,
+  { logPrefix, print, signal }: Surroundings,
+  work: (session: Session) => Promise<void>,
+): Promise<void> {
+  return withDirectory(options.dir, logPrefix, async (dir) => {
+    const session = await startLab({ spreadPorts: true, ...options, dir }, print, signal);
+    await work(session).finally(() => session.close());
+  });
+}
+
+/** `work` gets `given`, or else a path in a temporary directory. Errors name the logs' copies. */
+export function withDirectory(
+  given: string | undefined,
+  logPrefix: string,
+  work: (dir: string) => Promise<void>,
+): Promise<void> {
+  const runIn = async (dir: string): Promise<void> => {
+    try {
+      await work(dir);
+    } catch (error) {
+      const [head, ...paths] = errorMessage(error).split(`${dir}/`);
+      const moved = paths.map((rest) => (/^\w+\.log/.test(rest) ? logPrefix : `${dir}/`) + rest);
+      if (moved.length > 0 && error instanceof Error) error.message = [head, ...moved].join('');
+      throw error;
+    } finally {
+      await keepLogs(dir, logPrefix);
+    }
+  };
+  return given === undefined ? inTemporaryDirectory(runIn) : runIn(given);
+}
+
+async function inTemporaryDirectory(work: (dir: string) => Promise<void>): Promise<void> {
+  const parent = mkdtempSync(join(realpathSync(tmpdir()), 'patroni-lab-'));
+  const remover = spawn('sh', ['-c', REMOVER, 'sh', parent], {
+    detached: true,
+    stdio: ['pipe', 'ignore', 'ignore'],
+  });
+  try {
+    await once(remover, 'spawn');
+    // Under root, PostgreSQL runs as another user.
+    chmodSync(parent, 0o755);
+    await work(join(parent, 'lab'));
+  } finally {
+    await rm(parent, { recursive: true, force: true, maxRetries: 3 });
+    remover.kill();
+  }
+}

@@ -1,0 +1,192 @@
+/**
+ * What `--ext-join` reads and writes in the data directory: the record of a join in progress, the
+ * token of a founding, the identity of damaged data, and the directories in which that is set aside.
+ */
+
+import { bucketRange, buckets, keyInBucket } from '../../base/buckets.ts';
+import { crc32c } from '../../base/bytes.ts';
+import type { Disk } from '../../base/ports.ts';
+import { type ClusterId, hexId, type MemberId } from '../../base/types.ts';
+import { decodeWalMetadata, type WalMetadata } from '../../codec/walpb.ts';
+import { DecodeError } from '../../codec/wire.ts';
+import type { Settings } from '../../config/flags.ts';
+import { effective } from '../../config/start.ts';
+import { type Member, memberOf } from '../../replica/apply/members.ts';
+import { decodeRecord, frameAt, RecordType } from '../../wal/record.ts';
+import { listSegments } from '../../wal/scan.ts';
+import type { Backends } from '../ports.ts';
+import { FOUNDING_TOKEN } from './bootstrap-agreement.ts';
+
+/** It exists from just before the first membership change until the member is a voter. */
+export interface JoinRecord {
+  readonly clusterId: ClusterId;
+  /** Set from just before the old ID is removed until its data is in the directory `aside`. */
+  readonly replacing: { readonly memberId: MemberId; readonly aside: string } | null;
+}
+
+const TOKEN = 'founding';
+const RECORD = 'joining';
+const RECORD_FORMAT = /^cluster ([\da-f]{1,16})(?: replacing ([\da-f]{1,16}) (set-aside-\d+))?\n$/;
+const ASIDE = /^set-aside-(\d+)$/;
+/** Enough for the record, and for the first two frames of a WAL segment. */
+const HEAD_BYTES = 256;
+
+export class JoinFiles {
+  readonly #disk: Disk;
+  readonly #config: Settings;
+  readonly #memberDir: string;
+
+  constructor(disk: Disk, config: Settings) {
+    this.#disk = disk;
+    this.#config = config;
+    this.#memberDir = effective(config).memberDir;
+  }
+
+  /** Returns `null` if there is no record, or if it is damaged. */
+  async readRecord(): Promise<JoinRecord | null> {
+    const [, cluster, member, aside] = RECORD_FORMAT.exec(await this.#read(RECORD)) ?? [];
+    if (cluster === undefined) return null;
+    return {
+      clusterId: BigInt(`0x${cluster}`) as ClusterId,
+      replacing:
+        aside === undefined ? null : { memberId: BigInt(`0x${member}`) as MemberId, aside },
+    };
+  }
+
+  writeRecord(record: JoinRecord | null): Promise<void> {
+    const old = record?.replacing;
+    const rest = old ? ` replacing ${hexId(old.memberId)} ${old.aside}` : '';
+    return this.#write(RECORD, record && `cluster ${hexId(record.clusterId)}${rest}\n`);
+  }
+
+  /** Returns `null` if there is no token, or if it is damaged. */
+  async readToken(): Promise<string | null> {
+    return FOUNDING_TOKEN.exec(await this.#read(TOKEN))?.[0] ?? null;
+  }
+
+  writeToken(token: string | null): Promise<void> {
+    return this.#write(TOKEN, token);
+  }
+
+  async #read(name: string): Promise<string> {
+    if (!(await this.#disk.list(this.#memberDir)).includes(name)) return '';
+    return (await this.#head(`${this.#memberDir}/${name}`)).toString();
+  }
+
+  /** Replaces the file atomically and durably. `null` removes it. */
+  async #write(name: string, text: string | null): Promise<void> {
+    const path = `${this.#memberDir}/${name}`;
+    if (text === null) await this.#disk.remove(path);
+    else {
+      await this.#disk.remove(`${path}.tmp`);
+      const file = await this.#disk.open(`${path}.tmp`, 'create');
+      try {
+        file.write(0, Buffer.from(text));
+        await file.sync();
+      } finally {
+        await file.close();
+      }
+      await this.#disk.rename(`${path}.tmp`, path);
+    }
+    await this.#disk.syncDir(this.#memberDir);
+  }
+
+  /** The IDs in the newest WAL segment whose header is intact. */
+  async walIdentity(): Promise<WalMetadata | null> {
+    const { walDir } = effective(this.#config);
+    for (const { file } of (await listSegments(this.#disk, walDir)).toReversed()) {
+      const metadata = metadataIn(await this.#head(`${walDir}/${file}`));
+      if (metadata !== null) return metadata;
+    }
+    return null;
+  }
+
+  /** The members that are still readable in the backend. */
+  async backendMembers(backends: Backends): Promise<readonly Member[]> {
+    const backend = await backends.openDamaged(`${effective(this.#config).snapDir}/db`);
+    const members: Member[] = [];
+    for await (const row of backend?.rows(bucketRange(buckets.members)) ?? []) {
+      const value = await backend?.valueOf(row);
+      const id = BigInt(`0x${keyInBucket(row.key)}`) as MemberId;
+      if (value) members.push(memberOf(value.toString(), id));
+    }
+    return members;
+  }
+
+  /** The names of the directories with data that was set aside, and an unused name. */
+  async asides(): Promise<{ readonly kept: readonly string[]; readonly next: string }> {
+    const kept = (await this.#disk.list(this.#config.dataDir)).filter((name) => ASIDE.test(name));
+    const last = Math.max(0, ...kept.map((name) => Number(ASIDE.exec(name)?.[1])));
+    return { kept, next: `set-aside-${last + 1}` };
+  }
+
+  /**
+   * Moves the member's data to `aside`, which gets the layout of a data directory, so that etcdutl
+   * can read it. It can be repeated after an interruption. The directories themselves stay, since
+   * they may be mount points or links. Returns where the data is now.
+   */
+  async setAside(aside: string): Promise<readonly string[]> {
+    const { dataDir } = this.#config;
+    const { snapDir, walDir } = effective(this.#config);
+    const root = `${dataDir}/${aside}`;
+    const target = `${root}/member`;
+    const made = [root, target, `${target}/wal`, `${target}/snap`];
+    for (const dir of made) await this.#disk.makeDir(dir);
+    for (const dir of [dataDir, root, target]) await this.#disk.syncDir(dir);
+    const stays = (name: string): boolean =>
+      ['lock', 'snap', 'wal', RECORD].includes(name) ||
+      `${walDir}/`.startsWith(`${this.#memberDir}/${name}/`);
+    const elsewhere = [
+      await this.#move(walDir, `${target}/wal`, aside, (name) => /\.(wal|tmp|broken)$/.test(name)),
+      await this.#move(snapDir, `${target}/snap`, aside, () => true),
+      await this.#move(this.#memberDir, target, aside, (name) => !stays(name)),
+    ];
+    return [root, ...elsewhere.flat()];
+  }
+
+  /** If `from` is on another file system than `to`, it uses and returns `from/aside` instead. */
+  async #move(from: string, to: string, aside: string, isData: (name: string) => boolean) {
+    const names = (await this.#disk.list(from)).filter(
+      (name) => isData(name) && name !== 'lost+found' && !ASIDE.test(name),
+    );
+    const moveAll = async (dir: string): Promise<void> => {
+      const taken = await this.#disk.list(dir);
+      for (const name of names) {
+        let unused = name;
+        for (let number = 2; taken.includes(unused); number++) unused = `${name}.${number}`;
+        await this.#disk.rename(`${from}/${name}`, `${dir}/${unused}`);
+      }
+      for (const changed of [dir, from]) await this.#disk.syncDir(changed);
+    };
+    try {
+      if (names.length > 0) await moveAll(to);
+      return [];
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'EXDEV') throw error;
+      await this.#disk.makeDir(`${from}/${aside}`);
+      await this.#disk.syncDir(from);
+      await moveAll(`${from}/${aside}`);
+      return [`${from}/${aside}`];
+    }
+  }
+
+  async #head(path: string): Promise<Buffer> {
+    const file = await this.#disk.open(path, 'read');
+    return Buffer.from(await file.read(0, HEAD_BYTES).finally(() => file.close()));
+  }
+}
+
+/** A segment begins with the rolling crc, and then the metadata. */
+function metadataIn(head: Buffer): WalMetadata | null {
+  const first = frameAt(head, 0);
+  const second = first.kind === 'frame' ? frameAt(head, first.end) : first;
+  if (first.kind !== 'frame' || second.kind !== 'frame') return null;
+  try {
+    const { type, crc, data } = decodeRecord(second.record);
+    const isIntact = crc === crc32c(data, decodeRecord(first.record).crc);
+    return type === RecordType.METADATA && isIntact ? decodeWalMetadata(data) : null;
+  } catch (error) {
+    if (error instanceof DecodeError) return null;
+    throw error;
+  }
+}

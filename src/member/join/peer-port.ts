@@ -1,0 +1,84 @@
+/** The peer port of a member that is joining, and its requests to the peer ports of others. */
+
+import { randomUUID } from 'node:crypto';
+import { createServer } from 'node:http';
+import { isIP } from 'node:net';
+import { networkInterfaces } from 'node:os';
+import { limits } from '../../base/limits.ts';
+import { EMPTY_BYTES } from '../../base/types.ts';
+import { localAddress } from '../../config/start.ts';
+import { splitUrl } from '../../config/url.ts';
+import { Dialer } from '../../peer/dialer.ts';
+import { exchange, type PeerResponse } from '../../peer/exchange.ts';
+import { callOf } from '../../peer/headers.ts';
+import { nameLookup } from '../../platform/name-lookup.ts';
+import type { Frontend } from '../frontend.ts';
+import type { JoinerParts } from '../ports.ts';
+import type { Security } from '../security.ts';
+import type { JoinPorts } from './joiner.ts';
+import type { Occupant } from './membership.ts';
+
+const TIMEOUT_MS = 3000;
+const GREETING_PATH = '/ext/founding';
+
+export function joinPeerPort(
+  { config, clock, signal }: JoinerParts,
+  frontend: Frontend,
+  security: Security,
+): Pick<JoinPorts, 'listen' | 'probe' | 'greetingAt'> {
+  // The random text shows whether a URL leads back to this process.
+  const ownText = `member is joining (${randomUUID()})\n`;
+  const get = (url: string, path: string): Promise<PeerResponse> => {
+    const dialer = new Dialer({ tls: security.toPeers(), localAddress: localAddress(config) });
+    return exchange(
+      { dialer, clock },
+      {
+        ...{ url, method: 'GET', path, headers: {}, body: EMPTY_BYTES, signal },
+        connection: 'kept',
+        timeoutMs: TIMEOUT_MS,
+        responseBytesMax: limits.peerResponseBytesMax,
+      },
+    ).finally(() => dialer.close());
+  };
+  return {
+    listen(reception) {
+      const options = { headersTimeout: limits.httpHeadersTimeoutMs };
+      const server = createServer(options, ({ url, headers }, response) => {
+        const call = callOf(headers);
+        if (call !== null) reception.called(call);
+        const greeting = url === GREETING_PATH ? reception.greeting() : null;
+        response.writeHead(greeting === null ? 503 : 200, { Connection: 'close' });
+        response.end(greeting ?? ownText);
+      });
+      frontend.servePeers(server);
+      return () => frontend.suspendPeers();
+    },
+    async probe(url): Promise<Occupant> {
+      try {
+        const { status, body } = await get(url, '/version');
+        if (body.toString() === ownText) return 'self';
+        // A proxy in between reports its failure to connect with 502 or 504.
+        return status === 502 || status === 504 ? 'unknown' : 'other';
+      } catch (error) {
+        const { code } = error as NodeJS.ErrnoException;
+        if (code !== 'ECONNREFUSED' && code !== 'ENOENT') return 'unknown';
+        return (await namesThisMachine(url)) ? 'nobody here' : 'nobody';
+      }
+    },
+    async greetingAt(url) {
+      const { status, body } = await get(url, GREETING_PATH);
+      if (status === 200) return body.toString();
+      throw new Error(`it is not waiting to found a cluster (status ${status})`);
+    },
+  };
+}
+
+/** Whether the URL has a host name that leads here, and may lead elsewhere on other machines. */
+async function namesThisMachine(url: string): Promise<boolean> {
+  const { scheme, host } = splitUrl(url);
+  if (scheme.startsWith('unix') || host === 'localhost' || isIP(host) !== 0) return false;
+  const own = Object.values(networkInterfaces()).flatMap((list) => list ?? []);
+  const isOwn = (found: string): boolean =>
+    found.startsWith('127.') || own.some(({ address }) => address === found);
+  return (await nameLookup.addresses(host).catch(() => [])).some(isOwn);
+}

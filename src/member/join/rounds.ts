@@ -1,0 +1,111 @@
+/** How `--ext-join` waits: it repeats a round until that succeeds, and logs what is in the way. */
+
+import { errorMessage, errors } from '../../base/errors.ts';
+import { type Clock, pause } from '../../base/ports.ts';
+import { type ClusterId, hexId } from '../../base/types.ts';
+import { ClientError } from '../../client/errors.ts';
+import type { Settings } from '../../config/flags.ts';
+import type { Log, LogFields } from '../../log/log.ts';
+import type { Member } from '../../replica/apply/members.ts';
+import { BootstrapError } from '../../replica/bootstrap/bootstrap.ts';
+import { isDenied } from './endpoints.ts';
+
+export interface RoundDeps {
+  readonly config: Settings;
+  readonly clock: Pick<Clock, 'every' | 'monotonic'>;
+  readonly log: Log;
+  readonly signal: AbortSignal;
+}
+
+/** Ends a round that cannot take its step yet. */
+export class NotYet extends Error {
+  readonly fields: LogFields;
+
+  constructor(reason: string, fields: LogFields = {}) {
+    super(reason);
+    this.fields = fields;
+  }
+}
+
+/** The pause between rounds doubles from the first of these to the second. */
+const RETRY_MS_MIN = 25;
+const RETRY_MS_MAX = 1000;
+const REMINDER_MS = 30_000;
+/** Short, because each member that is down costs this much. */
+export const PEER_TIMEOUT_MS = 2000;
+
+export const CREDENTIALS_ADVICE: string =
+  'changing the membership needs the root role: set --ext-join-user-file, or --ext-join-cert and ' +
+  '--ext-join-key';
+
+/** Rejects with a `BootstrapError` if waiting cannot help. */
+export async function inRounds<T>(
+  { clock, log, signal }: RoundDeps,
+  round: () => Promise<T>,
+): Promise<T> {
+  let logged = { reason: '', atMs: 0 };
+  for (let waitMs = RETRY_MS_MIN; ; waitMs = Math.min(2 * waitMs, RETRY_MS_MAX)) {
+    if (signal.aborted) throw errors.stopped;
+    try {
+      return await round();
+    } catch (error) {
+      if (signal.aborted) throw errors.stopped;
+      const { message: reason, fields } = obstacleOf(error);
+      const nowMs = clock.monotonic();
+      if (reason !== logged.reason || nowMs - logged.atMs >= REMINDER_MS) {
+        logged = { reason, atMs: nowMs };
+        log.warn('waiting to join the cluster', { reason, ...fields });
+      }
+    }
+    await pause(clock, waitMs, signal);
+  }
+}
+
+/** Returns why a round must be repeated. Throws if repeating it cannot help. */
+function obstacleOf(error: unknown): NotYet {
+  if (error instanceof NotYet) return error;
+  if (!(error instanceof ClientError)) throw error;
+  if (isDenied(error)) throw refusal(`${error.text}; ${CREDENTIALS_ADVICE}`);
+  const advice = error.is(errors.unhealthy)
+    ? 'the strict reconfiguration check needs the voters to have been connected for 5s; if this ' +
+      'lasts, start or remove the members that are down'
+    : undefined;
+  return new NotYet(`${error.method} failed: ${error.text}`, { advice });
+}
+
+/** The results of those requests that succeed within `ms`. Their signal is then aborted. */
+export async function resultsWithin<T>(
+  { clock, signal }: RoundDeps,
+  ms: number,
+  send: (signal: AbortSignal) => readonly Promise<T>[],
+): Promise<readonly T[]> {
+  const results: T[] = [];
+  const ended = new AbortController();
+  const either = AbortSignal.any([signal, ended.signal]);
+  const collecting = send(either).map(async (request) => results.push(await request));
+  void Promise.allSettled(collecting).then(() => ended.abort());
+  await pause(clock, ms, either);
+  ended.abort();
+  signal.throwIfAborted();
+  return [...results];
+}
+
+export function refusal(reason: string): BootstrapError {
+  return new BootstrapError(`cannot join the cluster: ${reason}`);
+}
+
+export function otherCluster(url: string, found: ClusterId, own: ClusterId): string {
+  return (
+    `${url} is in cluster ${hexId(found)}, but this data directory belongs to ` +
+    `cluster ${hexId(own)}. Correct --ext-join, or move the data directory away`
+  );
+}
+
+export function textOf(error: unknown): string {
+  if (error instanceof AggregateError) return error.errors.map(textOf).join('; ');
+  return error instanceof ClientError ? error.text : errorMessage(error);
+}
+
+export function describe({ id, name, peerUrls }: Member): string {
+  return `${hexId(id)} (${name || 'not started'}, ${peerUrls.join()})`;
+}

@@ -1,0 +1,319 @@
+/**
+ * Rebuilds a backend from peers. It requests both the lost rows and a full snapshot, and uses
+ * whichever arrives first.
+ */
+
+import { bucketRange, buckets, keyInBucket } from '../../base/buckets.ts';
+import { limits } from '../../base/limits.ts';
+import { pause } from '../../base/ports.ts';
+import { hexId, type Index, type MemberId } from '../../base/types.ts';
+import { decodeConfChange, decodeConfChangeV2 } from '../../codec/raftpb.ts';
+import type { WalMetadata } from '../../codec/walpb.ts';
+import { effective } from '../../config/start.ts';
+import type { PeerClient } from '../../peer/client.ts';
+import { changeMembership, EMPTY_CONF_STATE, memberIds } from '../../raft/membership.ts';
+import type { ConfState, Entry } from '../../raft/messages.ts';
+import type { Peers } from '../../raft/peers.ts';
+import {
+  compareLostRevisions,
+  compareRevisions,
+  type EvidenceSources,
+  Mismatch,
+  type Proof,
+} from '../../repair/evidence.ts';
+import { RowFetcher } from '../../repair/gather.ts';
+import type { KeyIndex } from '../../repair/lost-rows.ts';
+import type { Merge } from '../../repair/merge.ts';
+import { pageOfDamagedBackend } from '../../repair/pages.ts';
+import { compareHashes } from '../../repair/peer-hashes.ts';
+import { type Donors, RowExchange } from '../../repair/row-exchange.ts';
+import { walReach } from '../../repair/wal-reach.ts';
+import { memberOf } from '../../replica/apply/members.ts';
+import type { Rebuilding } from '../../replica/apply/replay.ts';
+import { type Fetched, fetchState } from '../../replica/snapshot/state-fetch.ts';
+import type { Recovered } from '../../wal/wal.ts';
+import { WITHOUT_QUORUM } from './advice.ts';
+import { catchUp, type Staging, type StagingOptions } from './staging.ts';
+
+export interface PeerOptions extends StagingOptions {
+  readonly keyIndex: KeyIndex;
+  readonly peerClient: Pick<PeerClient, 'members' | 'hashKv'>;
+  /** Creates a transport that serves the peer port. */
+  readonly connect: (
+    ids: WalMetadata,
+    onRemote: (id: MemberId, urls: readonly string[]) => void,
+  ) => Peers;
+}
+
+const GATHER_INTERVAL_MS = 100;
+const GATHER_INTERVAL_MS_MAX = 5000;
+/** How long peers that are up to date get to connect, before an older snapshot is accepted. */
+const OLDER_SNAPSHOT_AFTER_MS = 2500;
+const REMINDER_MS = 60_000;
+const WAITING = 'waiting for a snapshot from a peer; if none is left, restore a backup';
+const GATHERED = Symbol('the lost rows are there');
+
+/** Waits for peers until aborted. Returns `null` if there are none, or all sent bad snapshots. */
+export async function fromPeers(
+  options: PeerOptions,
+  site: Staging,
+  givenMerge: Merge | null,
+  damage: Error,
+): Promise<Proof | null> {
+  const { named, stored } = await site.withWal(async (recovered) => {
+    const stored = await storedPeers(site.witnesses, recovered);
+    return { stored, named: namedPeers(recovered, site.witnesses, stored) };
+  });
+  if (named?.length === 0 || options.config.forceNewCluster) return null;
+  options.log.warn(WAITING, { error: damage.message, advice: WITHOUT_QUORUM });
+  const cluster: Cluster = { named, stored, urls: new Map(), distrusted: new Set() };
+  let merge = givenMerge;
+  do {
+    await options.disk.remove(site.path);
+    const result = await site.withWal((recovered) =>
+      site.withState((target) => attempt({ options, site, cluster, recovered, merge }, target)),
+    );
+    const proof = result === GATHERED ? await (merge && site.buildMerged(merge)) : result;
+    if (proof !== null) return proof;
+    if (result === GATHERED) merge = null;
+  } while ([...(named ?? []), ...cluster.urls.keys()].some((id) => !cluster.distrusted.has(id)));
+  return null;
+}
+
+type PeerUrls = ReadonlyMap<MemberId, readonly string[]>;
+
+interface Cluster {
+  /** The other members according to the WAL. */
+  readonly named: readonly MemberId[] | null;
+  readonly stored: PeerUrls;
+  /** The peer URLs of the members that `connect` has admitted. */
+  readonly urls: Map<MemberId, readonly string[]>;
+  readonly distrusted: Set<MemberId>;
+}
+
+interface Attempt {
+  readonly options: PeerOptions;
+  readonly site: Staging;
+  readonly cluster: Cluster;
+  readonly recovered: Recovered;
+  readonly merge: Merge | null;
+}
+
+async function attempt(
+  given: Attempt,
+  target: Rebuilding,
+): Promise<Proof | typeof GATHERED | null> {
+  const { options, site, cluster, recovered } = given;
+  const { exchange, members } = connect(given);
+  const finished = new AbortController();
+  const signal = AbortSignal.any([options.signal, finished.signal]);
+  const { digest, position } = site.witnesses;
+  // After a mismatch, WAL replay is suspect, so the snapshot must cover all that was applied.
+  const applied = site.mismatch === null ? 0 : Math.max(digest?.index ?? 0, position?.index ?? 0);
+  const index = Math.max(1, recovered.snapshot.index, applied);
+  let oldest = index;
+  const end = (reason: unknown): void => finished.abort(reason);
+  const gathering = gather(given, exchange, signal, (older) => {
+    oldest = Math.min(oldest, older);
+  }).then(() => end(GATHERED), end);
+  const stopReminding = options.clock.every(REMINDER_MS, () => {
+    const connected = exchange.active().map(hexId);
+    options.log.warn(WAITING, { index, connected, advice: WITHOUT_QUORUM });
+  });
+  const { distrusted } = cluster;
+  const from = { peers: exchange.peers, members, distrusted, snapshotIndex: () => oldest };
+  let connected: readonly MemberId[];
+  let fetched: Fetched;
+  try {
+    fetched = await fetchState({ ...target, ...from, recovered, index, signal });
+    connected = exchange.active();
+  } catch (error) {
+    if (error === GATHERED) return GATHERED;
+    throw error;
+  } finally {
+    finished.abort();
+    stopReminding();
+    await gathering;
+    await exchange.peers.close();
+  }
+  return check(given, { ...target, state: fetched.state }, fetched, connected);
+}
+
+/**
+ * Resolves once peers have supplied all lost rows. Meanwhile it calls `onUsable` with the index of
+ * any older snapshot that a donor could send and the local WAL can bring up to date.
+ */
+async function gather(
+  { options, site, recovered, merge }: Attempt,
+  donors: Donors,
+  signal: AbortSignal,
+  onUsable: (index: Index) => void,
+): Promise<void> {
+  const { clock, config, disk, keyIndex } = options;
+  const walReaches = walReach(disk, effective(config).walDir, recovered.wal);
+  const acceptOlderAtMs = clock.monotonic() + OLDER_SNAPSHOT_AFTER_MS;
+  let usable = recovered.snapshot.index;
+  for (let waitMs = GATHER_INTERVAL_MS; ; ) {
+    await pause(clock, waitMs, signal);
+    signal.throwIfAborted();
+    if (donors.active().length === 0) continue;
+    const gathering = new RowFetcher(donors, signal);
+    await merge?.fetchMissing(gathering, keyIndex);
+    if (merge?.isComplete === true) return;
+    waitMs = Math.min(2 * waitMs, GATHER_INTERVAL_MS_MAX);
+    if (site.mismatch !== null || clock.monotonic() < acceptOlderAtMs) continue;
+    const index = await gathering.snapshotIndex(
+      async (index) => index < usable && walReaches(index, signal),
+    );
+    if (index === null) continue;
+    usable = index;
+    onUsable(index);
+  }
+}
+
+/**
+ * Checks a peer's snapshot. Members can differ in details such as password salts, so only some
+ * evidence applies. The donor may have diverged, so `isVerified` needs a second source for the
+ * keys.
+ */
+async function check(
+  given: Attempt,
+  target: Rebuilding,
+  fetched: Fetched,
+  connected: readonly MemberId[],
+): Promise<Proof | null> {
+  const { options, site, cluster, recovered } = given;
+  const { witnesses } = site;
+  const { state } = target;
+  const source = `member ${hexId(fetched.donor)}`;
+  const { clusterId } = recovered.metadata;
+  const { requestTimeoutMs, electionTimeoutMs } = effective(options.config);
+  const fetchHash = (id: MemberId, revision: number) => {
+    const ms = connected.includes(id) ? requestTimeoutMs : electionTimeoutMs;
+    const urls = cluster.urls.get(id) ?? [];
+    return Promise.any(
+      urls.map((url) => options.peerClient.hashKv(url, revision, clusterId, ms, options.signal)),
+    );
+  };
+  const others = { all: [...cluster.urls.keys()], distrusted: cluster.distrusted };
+  // An older snapshot is brought up to date by WAL replay, so it gets the checks of a replay.
+  const backend = state.appliedIndex < recovered.snapshot.index ? witnesses.backend : null;
+  const received = await site.nullOnMismatch(source, async () => {
+    const count = await compareRevisions(witnesses, state.rows, state.store);
+    const hashes = await compareHashes(target, fetched, others, fetchHash);
+    const revisions = count === 0 ? [] : [`${count} revisions of keys in the damaged backend`];
+    return { ...hashes, evidence: [...hashes.evidence, ...revisions] };
+  });
+  if (received === null) cluster.distrusted.add(fetched.donor);
+  if (received === null) return null;
+  const replayed = await site.nullOnMismatch(`${source} and the WAL`, async () => {
+    const proof = await catchUp(target, recovered, { ...witnesses, backend });
+    if (proof === null) throw new Mismatch('it is older than the damaged backend');
+    return proof;
+  });
+  if (replayed === null) return null;
+  const matches = await site.nullOnMismatch(source, () =>
+    compareLostRevisions(witnesses, state.rows),
+  );
+  if (matches === null) cluster.distrusted.add(fetched.donor);
+  if (matches === null) return null;
+  // An outdated backend has no digests for its missing revisions, so it cannot confirm them.
+  const reached = Math.max(1, recovered.snapshot.index, witnesses.digest?.index ?? 0);
+  const isCovered = matches && (witnesses.position?.index ?? 0) >= reached;
+  const digests = isCovered ? ['the digests of the damaged backend'] : [];
+  const isConfirmed = (isCovered || received.isConfirmedByOther) && !received.isDisputed;
+  return {
+    evidence: [...received.evidence, ...replayed.evidence, ...digests],
+    isVerified: isConfirmed && replayed.isVerified,
+  };
+}
+
+/**
+ * Peer URLs were in the backend and may be lost, but peers dial this member and announce theirs.
+ * Only members that the WAL names, or that one of those lists, are trusted: after
+ * `--force-new-cluster`, a removed member has the same cluster ID and a different history.
+ */
+function connect({ options, site, cluster, recovered }: Attempt) {
+  const { config, clock, log, peerClient } = options;
+  const { backend } = site.witnesses;
+  const self = recovered.metadata.memberId;
+  const members = new Set<MemberId>();
+  const admit = (id: MemberId, peerUrls: readonly string[]): void => {
+    if (id === self || members.size >= limits.peerRemotesMax) return;
+    members.add(id);
+    cluster.urls.set(id, peerUrls);
+    peers.setMembers([{ id, peerUrls }], new Set());
+  };
+  const onPeerFound = (id: MemberId, urls: readonly string[]): void => {
+    if (cluster.named?.includes(id) === false || id === self) return;
+    admit(id, urls);
+    const { requestTimeoutMs } = effective(config);
+    Promise.any(urls.map((url) => peerClient.members(url, requestTimeoutMs))).then(
+      (listed) => {
+        for (const member of listed.members) admit(member.id, member.peerUrls);
+      },
+      () => log.info('failed to get the member list of a peer', { 'remote-peer-urls': urls }),
+    );
+  };
+  const peers = options.connect(recovered.metadata, onPeerFound);
+  // Dial the stored peers too: if all members are under repair, none would dial this one.
+  for (const [id, urls] of cluster.stored) onPeerFound(id, urls);
+  const exchange = new RowExchange(peers, {
+    self,
+    clock,
+    log,
+    members: () => [...members],
+    read: (range) => pageOfDamagedBackend(backend, range),
+  });
+  return { exchange, members };
+}
+
+/** Returns the peer URLs that are readable in the damaged backend; none if it is outdated. */
+async function storedPeers(
+  { backend, position }: EvidenceSources,
+  wal: Recovered,
+): Promise<PeerUrls> {
+  const stored = new Map<MemberId, readonly string[]>();
+  if (backend === null || (position !== null && position.index < wal.snapshot.index)) return stored;
+  for await (const row of backend.rows(bucketRange(buckets.members))) {
+    const id = BigInt(`0x${keyInBucket(row.key)}`) as MemberId;
+    const json = await backend.valueOf(row);
+    if (json !== null) stored.set(id, memberOf(json.toString(), id).peerUrls);
+  }
+  return stored;
+}
+
+/** Returns the other members according to the WAL and digest, or `null` if they are unknown. */
+function namedPeers(
+  wal: Recovered,
+  { digest }: EvidenceSources,
+  stored: PeerUrls,
+): MemberId[] | null {
+  const { snapshot, hardState, metadata } = wal;
+  let { confState } = snapshot;
+  let { entries } = wal;
+  const recorded = digest !== null && digest.index >= snapshot.index ? digest : null;
+  if (recorded !== null) {
+    // Prefer the digest's members, because the WAL also holds changes that failed to apply.
+    const voters = recorded.memberIds.map((id) => BigInt(`0x${id}`) as MemberId);
+    confState = { ...EMPTY_CONF_STATE, voters };
+    entries = entries.filter(({ index }) => index > recorded.index);
+  } else if (snapshot.index > 0 && confState.voters.length === 0) {
+    // etcd 3.4 stores no configuration in its snapshot records.
+    if (stored.size === 0) return null;
+    confState = { ...confState, voters: [...stored.keys()] };
+  }
+  const committed = entries.filter(({ index }) => index <= hardState.commit);
+  return [committed, entries]
+    .flatMap((part) => memberIds(part.reduce(confStateAfter, confState)))
+    .filter((id) => id !== metadata.memberId);
+}
+
+/** The configuration after `entry`, assuming that the member table, which is lost, accepted it. */
+function confStateAfter(config: ConfState, entry: Entry): ConfState {
+  if (entry.type === 'normal') return config;
+  const change =
+    entry.type === 'conf-change' ? decodeConfChange(entry.data) : decodeConfChangeV2(entry.data);
+  const result = changeMembership(config, change);
+  return result.ok ? result.config : config;
+}

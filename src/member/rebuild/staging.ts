@@ -1,0 +1,124 @@
+/** The staging directory of a rebuild, where a base state is loaded, caught up and checked. */
+
+import type { Disk, RuntimePorts } from '../../base/ports.ts';
+import type { Settings } from '../../config/flags.ts';
+import { effective } from '../../config/start.ts';
+import type { Log } from '../../log/log.ts';
+import { type EvidenceSources, Mismatch, type Proof, ReplayCheck } from '../../repair/evidence.ts';
+import type { Merge } from '../../repair/merge.ts';
+import { openState } from '../../replica/apply/open-state.ts';
+import { receivedIndex } from '../../replica/apply/position.ts';
+import { flushState, type Rebuilding, replay, replayWal } from '../../replica/apply/replay.ts';
+import { RowTable } from '../../storage/rows.ts';
+import { v2Backend } from '../../v2/backend.ts';
+import { type Recovered, Wal } from '../../wal/wal.ts';
+import type { Backends, MemberPorts } from '../ports.ts';
+
+export interface StagingOptions extends RuntimePorts, Pick<MemberPorts, 'openAuth'> {
+  readonly config: Settings;
+  readonly disk: Disk;
+  readonly backends: Backends;
+  readonly log: Log;
+  readonly signal: AbortSignal;
+}
+
+export class Staging {
+  readonly options: StagingOptions;
+  readonly witnesses: EvidenceSources;
+  readonly path: string;
+  /** Why the last rebuilt backend was discarded. */
+  mismatch: string | null = null;
+
+  constructor(options: StagingOptions, witnesses: EvidenceSources) {
+    this.options = options;
+    this.witnesses = witnesses;
+    this.path = `${effective(options.config).snapDir}/db.rebuilding`;
+  }
+
+  /**
+   * `begin` writes the base state, if any, to `path` and returns the evidence for it. Resolves with
+   * `null` if the WAL does not continue from that state, or if the result fails a check.
+   */
+  async build(source: string, begin: () => Promise<readonly string[]>): Promise<Proof | null> {
+    await this.options.disk.remove(this.path);
+    const first = await begin();
+    const proof = await this.nullOnMismatch(source, () =>
+      this.withWal((wal) => this.withState((target) => catchUp(target, wal, this.witnesses))),
+    );
+    return proof && { ...proof, evidence: [...first, ...proof.evidence] };
+  }
+
+  async buildMerged(merge: Merge): Promise<Proof | null> {
+    const proof = await this.build('the intact rows of the backend', async () => {
+      const engine = await this.options.backends.open(this.path);
+      try {
+        const loaded = await engine.beginReplacement(merge.rows(this.path));
+        await loaded.commit(() => {});
+      } finally {
+        await engine.close();
+      }
+      return [
+        `the digests and checksums of the damaged backend (${merge.fetchedCount} rows from peers)`,
+      ];
+    });
+    if (proof === null || merge.unchecked === 0) return proof;
+    const gap = `nothing for the values of ${merge.unchecked} rows that an earlier release wrote`;
+    return { evidence: [...proof.evidence, gap], isVerified: false };
+  }
+
+  async nullOnMismatch<T>(source: string, make: () => Promise<T>): Promise<T | null> {
+    try {
+      return await make();
+    } catch (error) {
+      if (!(error instanceof Mismatch)) throw error;
+      this.mismatch = `the state rebuilt from ${source} is wrong: ${error.message}`;
+      this.options.log.error('discarded a rebuilt backend', { error: this.mismatch });
+      return null;
+    }
+  }
+
+  async withWal<T>(use: (wal: Recovered) => Promise<T>): Promise<T> {
+    const { config, disk, clock } = this.options;
+    const recovered = await Wal.open(disk, effective(config).walDir, { clock });
+    return use(recovered).finally(() => recovered.wal.close());
+  }
+
+  async withState<T>(use: (target: Rebuilding) => Promise<T>): Promise<T> {
+    // Use a separate token provider, so that replayed logins do not revive expired tokens.
+    const auth = this.options.openAuth();
+    const engine = await this.options.backends.open(this.path);
+    try {
+      const parts = { ...this.options, engine, auth, v2: v2Backend, space: () => true };
+      const rows = await RowTable.open(engine, { keepsSums: true });
+      return await use({ ...parts, state: await openState(parts, rows) });
+    } finally {
+      await auth.passwords.close();
+      await engine.close();
+    }
+  }
+}
+
+/**
+ * Replays the WAL up to its last snapshot record and on to the last index that can be checked.
+ * Startup applies the rest. Returns `null` if the WAL lacks entries. Rejects with a `Mismatch`.
+ */
+export async function catchUp(
+  given: Rebuilding,
+  { snapshot, entries }: Recovered,
+  witnesses: EvidenceSources,
+): Promise<Proof | null> {
+  const { state } = given;
+  const start = state.appliedIndex;
+  // An early state of a restored backend has the backup's index, which may be beyond this WAL.
+  const isReceived = receivedIndex((key) => state.rows.get(key)) === start;
+  if (start > snapshot.index + entries.length && !isReceived) return null;
+  const check = new ReplayCheck(witnesses, start);
+  const target = { ...given, onApplied: () => check.applied(state) };
+  if (!(await replayWal(target, snapshot.index))) return null;
+  const { appliedIndex } = state;
+  const rest = entries.filter(({ index }) => index > appliedIndex && index <= check.lastIndex);
+  await replay(target, rest);
+  if (state.appliedIndex < check.lastIndex) return null;
+  if (state.appliedIndex > start) await flushState(state);
+  return check.proofOf(state);
+}

@@ -1,0 +1,32 @@
+/** What the client ports serve during a repair or a join: failing health, liveness and metrics. */
+
+import { createServer, type Server } from 'node:http';
+import { Code } from '../../base/errors.ts';
+import { limits } from '../../base/limits.ts';
+import { CONTENT_TYPE } from '../../metrics/prom-registry.ts';
+import { STORAGE_DAMAGED } from '../../server/http/health.ts';
+
+const REPAIRING = { error: 'etcdserver: member is repairing its storage', reason: STORAGE_DAMAGED };
+const JOINING = { error: 'etcdserver: member is joining its cluster', reason: 'JOINING' };
+
+export function createRepairStatus(renderMetrics: () => Promise<string>, why?: 'joining'): Server {
+  const { error, reason } = why === 'joining' ? JOINING : REPAIRING;
+  const options = { headersTimeout: limits.httpHeadersTimeoutMs };
+  return createServer(options, (request, response) => {
+    const send = (status: number, type: string, body: string): void => {
+      response.writeHead(status, { Connection: 'close', 'Content-Type': type }).end(body);
+    };
+    const fail = (body: object): void => send(503, 'application/json', `${JSON.stringify(body)}\n`);
+    const path = request.url?.split('?')[0];
+    if (path === '/metrics') {
+      renderMetrics().then(
+        (text) => send(200, CONTENT_TYPE, text),
+        () => response.destroy(),
+      );
+    } else if (path === '/livez') {
+      // A liveness probe that restarted the process would only make the repair begin again.
+      send(200, 'text/plain; charset=utf-8', 'ok\n');
+    } else if (path === '/health') fail({ health: 'false', reason });
+    else fail({ error, code: Code.UNAVAILABLE, message: error });
+  });
+}

@@ -1,0 +1,373 @@
+/**
+ * The member table: current members with their names and URLs, and the IDs of removed members. It
+ * uses etcd's buckets (`members`, `members_removed`) and etcd's JSON for conf change contexts.
+ *
+ * All members accept or reject the same entries at apply, with one exception: an entry that adds a
+ * learner and carries no learner limit is checked against the local `--max-learners`. Raft's
+ * configuration is kept separately, in `Raft`.
+ */
+
+import { createHash } from 'node:crypto';
+import { bucketRange, buckets, keyInBucket, rowKey } from '../../base/buckets.ts';
+import { type EtcdError, errors } from '../../base/errors.ts';
+import { limits } from '../../base/limits.ts';
+import type { Rows } from '../../base/ports.ts';
+import { reached } from '../../base/rare-states.ts';
+import { type ClusterId, hexId, type MemberId } from '../../base/types.ts';
+import { goJson } from '../../go-forms/json-text.ts';
+import type { ConfChange, ConfState } from '../../raft/messages.ts';
+
+export interface Member {
+  readonly id: MemberId;
+  /** For a member added at run time, this is empty until it has published its attributes. */
+  readonly name: string;
+  readonly peerUrls: readonly string[];
+  readonly clientUrls: readonly string[];
+  readonly isLearner: boolean;
+}
+
+/** The decoded context of a conf change. */
+interface MemberContext {
+  readonly id: MemberId;
+  readonly name: string;
+  readonly peerUrls: readonly string[];
+  readonly clientUrls: readonly string[];
+  readonly isLearner: boolean;
+  readonly isPromote: boolean;
+  /** The proposer's learner limit, or `null` if the entry has none. */
+  readonly learnersMax: number | null;
+}
+
+interface ContextOptions {
+  readonly promote?: boolean;
+  /** The proposer's learner limit, so that local flags cannot affect apply. etcd ignores it. */
+  readonly learnersMax?: number | undefined;
+}
+
+function firstEightBytes(hash: Buffer): bigint {
+  return hash.readBigUInt64BE(0);
+}
+
+/** Derives the ID as etcd does. `unixSeconds` is `null` for the initial members of a cluster. */
+export function memberIdOf(
+  peerUrls: readonly string[],
+  token: string,
+  unixSeconds: number | null,
+): MemberId {
+  const hash = createHash('sha1')
+    .update([...peerUrls].sort().join(''))
+    .update(token);
+  if (unixSeconds !== null) hash.update(String(unixSeconds));
+  return firstEightBytes(hash.digest()) as MemberId;
+}
+
+/** Derives the ID as etcd does, from the SHA-1 of the sorted member IDs. */
+export function clusterIdOf(ids: readonly MemberId[]): ClusterId {
+  const hash = createHash('sha1');
+  for (const id of [...ids].sort(compareIds)) {
+    const bytes = Buffer.alloc(8);
+    bytes.writeBigUInt64BE(id);
+    hash.update(bytes);
+  }
+  return firstEightBytes(hash.digest()) as ClusterId;
+}
+
+export function compareIds(a: MemberId, b: MemberId): number {
+  return a < b ? -1 : a > b ? 1 : 0;
+}
+
+/** Encodes a member in etcd's JSON. The text is built by hand, because IDs can exceed 2^53. */
+export function memberJson(member: Member, options: ContextOptions = {}): string {
+  const parts = [`"id":${member.id}`, `"peerURLs":${goJson(member.peerUrls)}`];
+  if (member.isLearner) parts.push('"isLearner":true');
+  if (member.name !== '') parts.push(`"name":${goJson(member.name)}`);
+  if (member.clientUrls.length > 0) parts.push(`"clientURLs":${goJson(member.clientUrls)}`);
+  if (options.promote === true) parts.push('"isPromote":true');
+  else if (member.isLearner && options.learnersMax !== undefined) {
+    parts.push(`"maxLearners":${options.learnersMax}`);
+  }
+  return `{${parts.join(',')}}`;
+}
+
+function parseMember(text: string, id: MemberId): MemberContext {
+  // Go matches keys without regard to case.
+  const fields = new Map<string, unknown>();
+  for (const [name, value] of Object.entries(JSON.parse(text) as object)) {
+    fields.set(name.toLowerCase(), value);
+  }
+  const strings = (name: string): readonly string[] => {
+    const value = fields.get(name);
+    return Array.isArray(value) ? value.map(String) : [];
+  };
+  const learnersMax = fields.get('maxlearners');
+  return {
+    id,
+    learnersMax: typeof learnersMax === 'number' ? learnersMax : null,
+    name: typeof fields.get('name') === 'string' ? String(fields.get('name')) : '',
+    peerUrls: strings('peerurls'),
+    clientUrls: strings('clienturls'),
+    isLearner: fields.get('islearner') === true,
+    isPromote: fields.get('ispromote') === true,
+  };
+}
+
+export function memberOf(text: string, id: MemberId): Member {
+  const { isPromote: _, learnersMax: __, ...member } = parseMember(text, id);
+  return member;
+}
+
+/** Discards writes, for scratch and read-only tables. */
+const DISCARD_WRITES: Pick<Rows, 'put' | 'delete'> = { put() {}, delete() {} };
+
+export class Members {
+  readonly #rows: Pick<Rows, 'put' | 'delete'>;
+  readonly #members = new Map<MemberId, Member>();
+  readonly #removed = new Set<MemberId>();
+  /** The local `--max-learners`. At apply it is used only for entries that carry no limit. */
+  readonly learnersMax: number;
+
+  private constructor(rows: Pick<Rows, 'put' | 'delete'>, learnersMax: number) {
+    this.#rows = rows;
+    this.learnersMax = learnersMax;
+  }
+
+  static async open(rows: Rows, options: { readonly learnersMax: number }): Promise<Members> {
+    return Members.#read(rows, new Members(rows, options.learnersMax));
+  }
+
+  /** Loads the table from a backend view. Changes to it are not stored. */
+  static view(rows: Pick<Rows, 'scan'>): Promise<Members> {
+    return Members.#read(rows, new Members(DISCARD_WRITES, 0));
+  }
+
+  static async #read(rows: Pick<Rows, 'scan'>, members: Members): Promise<Members> {
+    for (const row of await rows.scan({
+      ...bucketRange(buckets.members),
+      limit: limits.membersMax,
+    })) {
+      const id = BigInt(`0x${keyInBucket(row.key)}`) as MemberId;
+      members.#members.set(id, memberOf(Buffer.from(row.value).toString('utf8'), id));
+    }
+    for (const row of await rows.scan({
+      ...bucketRange(buckets.membersRemoved),
+      limit: limits.membersMax,
+    })) {
+      members.#removed.add(BigInt(`0x${keyInBucket(row.key)}`) as MemberId);
+    }
+    return members;
+  }
+
+  replace(members: readonly Member[], removed: ReadonlySet<MemberId>): void {
+    for (const id of this.#members.keys()) this.#rows.delete(rowKey(buckets.members, hexId(id)));
+    for (const id of this.#removed) this.#rows.delete(rowKey(buckets.membersRemoved, hexId(id)));
+    const removedIds = [...removed];
+    this.#members.clear();
+    this.#removed.clear();
+    for (const member of members) this.#store(member);
+    for (const id of removedIds) this.#markRemoved(id);
+  }
+
+  /**
+   * Replaces the table with a snapshot's members. Raft's configuration decides which are learners:
+   * older etcd releases clear that flag when a learner is updated, or keep it after a promotion.
+   * A known name stays if the snapshot has none, as for an initial member that has never started.
+   */
+  adopt({ members, removed }: StoredMembers, { voters, learners, learnersNext }: ConfState): void {
+    const learnerIds = new Set([...learners, ...learnersNext]);
+    const adopted = members.map(({ id, name, isLearner, ...urls }) => ({
+      id,
+      name: name || (this.get(id)?.name ?? ''),
+      isLearner: learnerIds.has(id) || (isLearner && !voters.includes(id)),
+      ...urls,
+    }));
+    this.replace(adopted, removed);
+  }
+
+  get(id: MemberId): Member | null {
+    return this.#members.get(id) ?? null;
+  }
+
+  isRemoved(id: MemberId): boolean {
+    return this.#removed.has(id);
+  }
+
+  /** The IDs of removed members, which can never be added again. */
+  removed(): ReadonlySet<MemberId> {
+    return this.#removed;
+  }
+
+  list(): readonly Member[] {
+    return [...this.#members.values()].sort((a, b) => compareIds(a.id, b.id));
+  }
+
+  validate(change: ConfChange): EtcdError | null {
+    const id = change.nodeId;
+    if (id === null) return null;
+    if (this.#removed.has(id)) return errors.memberNotFound;
+    const existing = this.get(id);
+    if (change.type === 'remove-node') return existing === null ? errors.memberNotFound : null;
+    const context = parseMember(Buffer.from(change.context).toString('utf8'), id);
+    if (change.type === 'update-node') {
+      if (existing === null) return errors.memberNotFound;
+      return this.#urlInUse(context.peerUrls, id) ? errors.peerUrlExist : null;
+    }
+    if (context.isPromote) {
+      if (existing === null) return errors.memberNotFound;
+      return existing.isLearner ? null : errors.memberNotLearner;
+    }
+    if (existing !== null) return errors.memberExist;
+    if (this.#urlInUse(context.peerUrls, null)) return errors.peerUrlExist;
+    if (change.type === 'add-learner-node') {
+      const learners = this.list().filter((member) => member.isLearner).length;
+      if (learners + 1 > (context.learnersMax ?? this.learnersMax)) return errors.tooManyLearners;
+    }
+    return null;
+  }
+
+  /** Validates a joint change, checking each part as if the previous ones had been applied. */
+  validateAll(changes: readonly ConfChange[]): EtcdError | null {
+    const draft = new Members(DISCARD_WRITES, this.learnersMax);
+    for (const [id, member] of this.#members) draft.#members.set(id, member);
+    for (const id of this.#removed) draft.#removed.add(id);
+    for (const change of changes) {
+      const refused = draft.validate(change);
+      if (refused !== null) return refused;
+      draft.apply(change);
+    }
+    return null;
+  }
+
+  /** Applies a change that has passed `validate`. */
+  apply(change: ConfChange): void {
+    const id = change.nodeId;
+    if (id === null) return;
+    if (change.type === 'remove-node') {
+      this.#members.delete(id);
+      this.#rows.delete(rowKey(buckets.members, hexId(id)));
+      this.#markRemoved(id);
+      return;
+    }
+    const context = parseMember(Buffer.from(change.context).toString('utf8'), id);
+    const existing = this.get(id);
+    if (change.type === 'update-node' && existing !== null) {
+      reached('a member is updated');
+      this.#store({ ...existing, peerUrls: context.peerUrls });
+    } else if (context.isPromote && existing !== null) {
+      this.#store({ ...existing, isLearner: false });
+    } else {
+      const { isPromote: _, learnersMax: __, ...member } = context;
+      this.#store({ ...member, isLearner: change.type === 'add-learner-node' });
+    }
+  }
+
+  /** Sets a member's name and client URLs. Ignores unknown and removed members. */
+  publish(id: MemberId, name: string, clientUrls: readonly string[]): void {
+    const existing = this.get(id);
+    if (existing !== null) this.#store({ ...existing, name, clientUrls });
+  }
+
+  #store(member: Member): void {
+    this.#members.set(member.id, member);
+    this.#rows.put(rowKey(buckets.members, hexId(member.id)), Buffer.from(memberJson(member)));
+  }
+
+  #markRemoved(id: MemberId): void {
+    this.#removed.add(id);
+    this.#rows.put(rowKey(buckets.membersRemoved, hexId(id)), Buffer.from('removed'));
+  }
+
+  #urlInUse(urls: readonly string[], except: MemberId | null): boolean {
+    for (const member of this.#members.values()) {
+      if (member.id !== except && member.peerUrls.some((url) => urls.includes(url))) return true;
+    }
+    return false;
+  }
+}
+
+/**
+ * The membership in a snapshot message, where it is encoded as the JSON of etcd's v2 store, under
+ * the directory `/0`. etcd 3.4 and 3.5 treat it as authoritative; later versions do not.
+ */
+export interface Membership {
+  readonly members: readonly Member[];
+  readonly removed: ReadonlySet<MemberId>;
+  readonly clusterVersion: string;
+}
+
+type StoredMembers = Omit<Membership, 'clusterVersion'>;
+type Node = ReturnType<typeof dir> | ReturnType<typeof file>;
+
+/** Builds directory `/0` of the v2 store, which holds the members and the cluster version. */
+export function clusterDirectory({ members, removed, clusterVersion }: Membership): object {
+  const cluster: [string, Node][] = [];
+  const inMembers = [...members].sort((a, b) => compareIds(a.id, b.id)).map(memberNode);
+  cluster.push(['members', dir('/0/members', inMembers)]);
+  if (removed.size > 0) {
+    const names = [...removed].sort(compareIds).map(hexId);
+    const nodes = names.map((name): [string, Node] => [name, file(`${REMOVED}/${name}`, '')]);
+    cluster.push(['removed_members', dir(REMOVED, nodes)]);
+  }
+  if (clusterVersion !== '') cluster.push(['version', file('/0/version', clusterVersion)]);
+  return dir('/0', cluster);
+}
+
+export function membershipStoreJson(membership: Membership): Uint8Array {
+  const root = dir('/', [
+    ['0', clusterDirectory(membership)],
+    ['1', dir('/1', [])],
+  ]);
+  return Buffer.from(JSON.stringify({ Root: root, CurrentIndex: 1, CurrentVersion: 2 }));
+}
+
+/** Parses the v2 store JSON of etcd or `membershipStoreJson`. Throws on malformed JSON or IDs. */
+export function parseMembershipStore(json: Uint8Array): StoredMembers {
+  const { Root } = JSON.parse(Buffer.from(json).toString('utf8') || '{}') as { Root?: StoredNode };
+  const cluster = childrenOf(childrenOf(Root).get('0'));
+  const members: Member[] = [];
+  for (const [name, node] of childrenOf(cluster.get('members'))) {
+    const parts = childrenOf(node);
+    const parsePart = (part: string): object => JSON.parse(parts.get(part)?.Value ?? '{}');
+    const both = { ...parsePart('raftAttributes'), ...parsePart('attributes') };
+    members.push(memberOf(JSON.stringify(both), idOf(name)));
+  }
+  const removed = [...childrenOf(cluster.get('removed_members')).keys()].map(idOf);
+  return { members, removed: new Set(removed) };
+}
+
+interface StoredNode {
+  readonly Value?: string;
+  readonly Children?: Readonly<Record<string, StoredNode>> | null;
+}
+
+function childrenOf(node: StoredNode | undefined): ReadonlyMap<string, StoredNode> {
+  return new Map(Object.entries(node?.Children ?? {}));
+}
+
+function idOf(name: string): MemberId {
+  return BigInt(`0x${name}`) as MemberId;
+}
+
+function memberNode(member: Member): [string, Node] {
+  const path = `/0/members/${hexId(member.id)}`;
+  const raft = [`"peerURLs":${goJson(member.peerUrls)}`];
+  if (member.isLearner) raft.push('"isLearner":true');
+  const nodes: [string, Node][] = [];
+  const own: string[] = [];
+  if (member.name !== '') own.push(`"name":${goJson(member.name)}`);
+  if (member.clientUrls.length > 0) own.push(`"clientURLs":${goJson(member.clientUrls)}`);
+  // As in etcd, a member with neither a name nor client URLs has no `attributes` node.
+  if (own.length > 0) nodes.push(['attributes', file(`${path}/attributes`, `{${own.join(',')}}`)]);
+  nodes.push(['raftAttributes', file(`${path}/raftAttributes`, `{${raft.join(',')}}`)]);
+  return [hexId(member.id), dir(path, nodes)];
+}
+
+const REMOVED = '/0/removed_members';
+const NODE = { CreatedIndex: 1, ModifiedIndex: 1, ExpireTime: '0001-01-01T00:00:00Z' };
+
+function dir(path: string, children: readonly (readonly [string, unknown])[]) {
+  return { Path: path, ...NODE, Value: '', Children: Object.fromEntries(children) };
+}
+
+function file(path: string, value: string) {
+  return { Path: path, ...NODE, Value: value, Children: null };
+}

@@ -1,0 +1,51 @@
+/** The hash of a backend's buckets: keys, leases, users, members and alarms, but not v2 data. */
+
+import { allBuckets, bucketRange, buckets, metaRows } from '../../base/buckets.ts';
+import { crc32c } from '../../base/bytes.ts';
+import type { Engine, EngineSnapshot } from '../../base/ports.ts';
+import type { RowKey } from '../../base/types.ts';
+
+/** The rows that etcd 3.7 omits from the hash, because they can change without a client's write. */
+const EXCLUDED_ROWS: ReadonlySet<RowKey> = new Set([
+  metaRows.consistentIndex,
+  metaRows.term,
+  metaRows.storageVersion,
+]);
+
+export function hashDatabase(engine: Engine, yieldToLoop: () => Promise<void>): Promise<number> {
+  const view = engine.snapshot();
+  return hashView(view, yieldToLoop).finally(() => view.close());
+}
+
+/** Computes a CRC-32C of each bucket's name, keys and values in order, except `EXCLUDED_ROWS`. */
+export async function hashView(
+  view: EngineSnapshot,
+  yieldToLoop: () => Promise<void>,
+): Promise<number> {
+  let crc = 0;
+  for (const bucket of allBuckets) {
+    crc = crc32c(Buffer.from(bucket.name, 'latin1'), crc);
+    for await (const rows of view.walk({ ...bucketRange(bucket), isTransient: true })) {
+      if (bucket !== buckets.meta) crc = crc32c(rows.bytes, crc, rows.start, rows.end);
+      else {
+        for (let at = 0; at < rows.length; at++) {
+          if (EXCLUDED_ROWS.has(rows.keyAt(at))) continue;
+          const { bytes, start, end } = rows.part(at, at + 1);
+          crc = crc32c(bytes, crc, start, end);
+        }
+      }
+      await yieldToLoop();
+    }
+  }
+  return crc;
+}
+
+/** Adds the hash to the JSON object that is a snapshot's `data`. Other readers skip the field. */
+export function withHash(data: Uint8Array, hash: number): Uint8Array {
+  return Buffer.concat([Buffer.from(`{"BackendHash":${hash},`), data.subarray(1)]);
+}
+
+export function hashIn(data: Uint8Array): number | null {
+  const match = /^\{"BackendHash":(\d+),/.exec(Buffer.from(data.subarray(0, 32)).toString());
+  return match === null ? null : Number(match[1]);
+}

@@ -1,0 +1,302 @@
+/**
+ * Builds a replica's Raft, WAL and state machine: bootstraps a new cluster, joins an existing one,
+ * or recovers from the data directory.
+ *
+ * A WAL snapshot record is written only after a flush, so the WAL has every entry after the
+ * backend's applied index. Recovery starts Raft at that index and applies the entries up to the
+ * commit index again. The backend can be ahead of an intact WAL only after a snapshot was received,
+ * in which case recovery first writes the missing snapshot record.
+ */
+
+import { must } from '../../base/assert.ts';
+import { limits } from '../../base/limits.ts';
+import type { Disk, Engine, StagedRows } from '../../base/ports.ts';
+import { reached } from '../../base/rare-states.ts';
+import type { ClusterId, Index, MemberId } from '../../base/types.ts';
+import { clusterVersionProblem } from '../../base/version.ts';
+import { decodeConfChange, decodeConfChangeV2 } from '../../codec/raftpb.ts';
+import type { WalMetadata } from '../../codec/walpb.ts';
+import type { Settings } from '../../config/flags.ts';
+import { effective } from '../../config/start.ts';
+import type { Index as KeyIndex } from '../../mvcc/build-index.ts';
+import { EMPTY_CONF_STATE } from '../../raft/membership.ts';
+import type { Entry, HardState, SnapshotMetadata } from '../../raft/messages.ts';
+import type { PeerAddress } from '../../raft/peers.ts';
+import { type GiveWayReason, Raft, type RestoredState } from '../../raft/raft.ts';
+import { FOUNDING_TERM } from '../../raft/recovery.ts';
+import type { RecoveredLog } from '../../wal/recover.ts';
+import { type Recovered, Wal, type WalObserver, type WalOptions } from '../../wal/wal.ts';
+import { entryProblem } from '../apply/entry.ts';
+import { openState, type StateOptions } from '../apply/open-state.ts';
+import { receivedIndex, storedPosition } from '../apply/position.ts';
+import type { StateMachine } from '../apply/state-machine.ts';
+import { clearMarker, type Marker, readMarkers, setMarker } from '../data-loss/markers.ts';
+import { lostWalError, verdictOn } from '../data-loss/policy.ts';
+import { BootstrapError, StaleBackendError } from './bootstrap-error.ts';
+import { type Forced, forceSingleMember } from './force-new-cluster.ts';
+import { bootstrapLog, type NewCluster } from './new-cluster.ts';
+
+export { BootstrapError } from './bootstrap-error.ts';
+export {
+  type BootstrapMember,
+  bootstrapMembers,
+  type NamedMember,
+  type NewCluster,
+} from './new-cluster.ts';
+
+/** How a member without a WAL starts. Not used if the data directory has one. */
+export type Start =
+  | ({ readonly kind: 'new' } & NewCluster)
+  | {
+      /** Join a running cluster that has already added this member. The leader sends the data. */
+      readonly kind: 'existing';
+      readonly clusterId: ClusterId;
+      readonly memberId: MemberId;
+      /** The members and their peer URLs, as reported by the cluster. */
+      readonly remotes: readonly PeerAddress[];
+      /** Set if the member has run before, so other members may rely on the log that it lost. */
+      readonly hasLostWal?: boolean;
+    };
+
+export interface BootstrapOptions extends StateOptions {
+  readonly disk: Disk;
+  readonly engine: Engine;
+  readonly rows: StagedRows;
+  /** Decides whether to bootstrap or join a cluster. Called only if there is no WAL. */
+  readonly start: () => Promise<Start>;
+  readonly observer: {
+    readonly wal: WalObserver;
+    campaignRefused?(reason: string, term: number): void;
+    gaveWay?(successor: MemberId, reason: GiveWayReason): void;
+  };
+}
+
+export interface Bootstrapped {
+  readonly memberId: MemberId;
+  readonly clusterId: ClusterId;
+  readonly raft: Raft;
+  readonly wal: Wal;
+  readonly state: StateMachine;
+  readonly snapshotIndex: Index;
+  /** Whether the WAL existed before this start. */
+  readonly restarted: boolean;
+  /** Peer addresses that a joining member uses until it has applied the membership entries. */
+  readonly remotes: readonly PeerAddress[];
+  readonly repaired: Recovered['repaired'];
+  /** Set if this start applied `--force-new-cluster`. */
+  readonly forced: Forced | null;
+  /** Whether the data must be compared with the peers' before it is served. */
+  readonly isUncompared: boolean;
+}
+
+/** Where `snapshot restore` builds the member directory. */
+export const RESTORING_DIR = 'member.restoring';
+
+export async function makeMemberDirs(disk: Disk, config: Settings): Promise<void> {
+  const { memberDir, snapDir } = effective(config);
+  const isRestoring = (await disk.list(config.dataDir)).includes(RESTORING_DIR);
+  // Safety: after an unfinished restore, the member would otherwise start as a new, empty one.
+  if (isRestoring && (await disk.list(snapDir)).length === 0) {
+    throw new BootstrapError(
+      `a snapshot restore has not finished in ${config.dataDir}; if none is running, empty that ` +
+        'directory and any --wal-dir, and restore again',
+    );
+  }
+  for (const dir of [config.dataDir, memberDir, snapDir]) await disk.makeDir(dir);
+  await disk.syncDir(config.dataDir);
+}
+
+/** Data that the caller loaded while creating or converting the directory, to avoid rereading. */
+export interface PreloadedState {
+  readonly index?: KeyIndex | null;
+  readonly log?: RecoveredLog | null;
+}
+
+export async function bootstrap(
+  options: BootstrapOptions,
+  { index = null, log: read = null }: PreloadedState = {},
+): Promise<Bootstrapped> {
+  const recovered = await recover(options, read);
+  const start = recovered === null ? await options.start() : null;
+  const log = recovered ?? (await createWal(options, must(start, 'a log or a way to start')));
+  try {
+    return await assemble(options, log, start, index);
+  } catch (error) {
+    await log.wal.close();
+    throw error;
+  }
+}
+
+async function assemble(
+  options: BootstrapOptions,
+  recovered: Recovered,
+  start: Start | null,
+  index: KeyIndex | null,
+): Promise<Bootstrapped> {
+  const { config } = options;
+  checkPosition(positionOf(options.rows).index, recovered, effective(config).walDir);
+  const state = await openState(options, options.rows, index);
+  const problem = clusterVersionProblem(state.clusterVersion);
+  if (problem !== null) throw new BootstrapError(problem);
+  const { memberId, clusterId } = recovered.metadata;
+  const target = { ...options, state, signal: new AbortController().signal };
+  const { log, forced } =
+    start === null && config.forceNewCluster
+      ? await forceSingleMember(target, recovered, config.initialAdvertisePeerUrls)
+      : { log: recovered, forced: null };
+  let markers = await readMarkers(options);
+  // Forced data is the cluster's by decree, and a new WAL has nothing to do with earlier data.
+  const outdated = markers.filter((one) => forced !== null || (start && one !== 'wal-lost'));
+  for (const marker of outdated) await clearMarker(options, marker);
+  markers = markers.filter((marker) => !outdated.includes(marker));
+  const { appliedIndex: applied, confState } = state;
+  const raft = restoreRaft(options, memberId, { ...log, confState, applied }, markers);
+  const founders = raft.termAt(raft.lastIndex) === FOUNDING_TERM ? raft.lastIndex : 0;
+  const isUncompared =
+    !config.extSkipDataCheck && verdictOn.origin(markers, founders).action === 'compare first';
+  if (isUncompared) await setMarker(options, 'uncompared');
+  return {
+    memberId,
+    clusterId,
+    raft,
+    wal: log.wal,
+    state,
+    snapshotIndex: log.snapshot.index,
+    restarted: start === null,
+    remotes: start?.kind === 'existing' ? start.remotes : [],
+    repaired: log.repaired,
+    forced,
+    isUncompared,
+  };
+}
+
+/** Throws if the markers do not allow the member to take part. */
+export function restoreRaft(
+  options: Pick<BootstrapOptions, 'config' | 'random'> &
+    Partial<Pick<BootstrapOptions, 'observer'>>,
+  id: MemberId,
+  restored: RestoredState,
+  markers: readonly Marker[],
+): Raft {
+  const { config } = options;
+  const verdict = verdictOn.markers(config, markers);
+  if (verdict.action === 'stop') throw verdict.error;
+  return new Raft({
+    id,
+    electionTicks: effective(config).electionTicks,
+    heartbeatTicks: 1,
+    preVote: config.preVote,
+    checkQuorum: true,
+    random: options.random,
+    appendBytesMax: limits.appendBytesMax,
+    appendsInflightMax: limits.appendsInflightMax,
+    applyBytesMax: limits.applyBytesMax,
+    decodeConfChange: ({ type, data }) =>
+      type === 'conf-change' ? decodeConfChange(data) : decodeConfChangeV2(data),
+    entryProblem,
+    onCampaignRefused: (reason, term) => options.observer?.campaignRefused?.(reason, term),
+    onGaveWay: (successor, reason) => options.observer?.gaveWay?.(successor, reason),
+    abstains: verdict.action === 'recover',
+    restored,
+  });
+}
+
+/**
+ * Throws unless the WAL covers the backend's applied index. An empty backend passes if `snapshot`
+ * is at index 0, because the entries then rebuild it.
+ */
+export function checkPosition(
+  applied: Index,
+  { snapshot, entries }: Pick<Recovered, 'snapshot' | 'entries'>,
+  walDir: string,
+): void {
+  const lastIndex = entries.at(-1)?.index ?? snapshot.index;
+  if (applied < snapshot.index) {
+    throw new StaleBackendError(
+      `database is at index ${applied}, before the snapshot at ${snapshot.index} of the WAL`,
+    );
+  }
+  if (applied > lastIndex) {
+    throw lostWalError(
+      walDir,
+      `database is at index ${applied}, beyond the last entry ${lastIndex} of the WAL`,
+    );
+  }
+}
+
+/** Opens the WAL and completes an interrupted snapshot install. Returns `null` without a WAL. */
+async function recover(
+  options: BootstrapOptions,
+  read: RecoveredLog | null,
+): Promise<Recovered | null> {
+  const { disk, config } = options;
+  const { walDir } = effective(config);
+  const position = positionOf(options.rows);
+  if (!(await Wal.exists(disk, walDir))) {
+    if (position.index === 0) return null;
+    throw lostWalError(
+      walDir,
+      `it has no segments, but the database is at index ${position.index}`,
+    );
+  }
+  const log = await Wal.open(disk, walDir, walOptions(options), read);
+  const received = receivedIndex((key) => options.rows.get(key));
+  if (received !== position.index || received <= log.snapshot.index) return log;
+  reached('a start completes the install of a snapshot');
+  await writeSnapshotRecord(log, position);
+  return { ...(await Wal.open(disk, walDir, walOptions(options))), repaired: log.repaired };
+}
+
+/**
+ * Writes a snapshot record for `position` and closes the WAL. A received snapshot is installed in
+ * the backend before its record is written. After a crash in between, the WAL lacks the record and
+ * may hold conflicting entries. If the snapshot's term is higher than the WAL's, it is adopted
+ * without a vote. That is safe, because any vote in that term would be in the WAL.
+ */
+export async function writeSnapshotRecord(
+  { wal, hardState }: Pick<Recovered, 'wal' | 'hardState'>,
+  position: SnapshotMetadata,
+): Promise<void> {
+  const term = Math.max(hardState.term, position.term);
+  const vote = term === hardState.term ? hardState.vote : null;
+  const commit = Math.max(hardState.commit, position.index);
+  try {
+    await wal.saveSnapshot(position, { term, vote, commit });
+  } finally {
+    await wal.close();
+  }
+}
+
+function positionOf(rows: StagedRows): SnapshotMetadata {
+  return storedPosition((key) => rows.get(key));
+}
+
+function walOptions(options: BootstrapOptions): WalOptions {
+  const { clock, config, observer } = options;
+  const sync = config.extWalSyncInPool ? 'pool' : 'adaptive';
+  return { clock, sync, walsMax: config.maxWals, observer: observer.wal };
+}
+
+/** Creates the WAL atomically with its first entries. Only a joining member starts without any. */
+async function createWal(options: BootstrapOptions, start: Start): Promise<Recovered> {
+  const { metadata, entries, hardState } =
+    start.kind === 'new' ? bootstrapLog(start) : joiningLog(start);
+  const { disk, config } = options;
+  if (start.kind === 'existing' && start.hasLostWal === true) await setMarker(options, 'wal-lost');
+  const first = { entries, hardState };
+  const wal = await Wal.create(
+    disk,
+    effective(config).walDir,
+    metadata,
+    walOptions(options),
+    first,
+  );
+  const snapshot = { index: 0, term: 0, confState: EMPTY_CONF_STATE };
+  return { metadata, snapshot, wal, repaired: null, entries, hardState };
+}
+
+function joiningLog({ memberId, clusterId }: Extract<Start, { readonly kind: 'existing' }>) {
+  const hardState: HardState = { term: 0, vote: null, commit: 0 };
+  const metadata: WalMetadata = { memberId, clusterId };
+  return { metadata, entries: [] as Entry[], hardState };
+}
