@@ -57,6 +57,17 @@ const TIMER_OWNERS = [
   'lab/',
   'ui/',
 ];
+/** The places for which a rule below makes an exception. */
+const SPECIAL = {
+  memoryLimit: 'base/memory-limit.ts',
+  version: 'base/version.ts',
+  dev: 'kit/dev/',
+  kit: 'kit/embed/',
+  simulator: 'kit/simulation/',
+  warnings: 'kit/embed/warnings.ts',
+  replica: 'replica/',
+  offlineTools: 'cli/etcdutl/',
+};
 const TIMERS = /^(set(Timeout|Interval|Immediate)$|AbortSignal.timeout$|Math.random$|node:timers)/;
 
 interface Source {
@@ -133,15 +144,15 @@ for (const importer of deterministic) {
   }
 }
 // It sizes buffers from a value read at startup, which no result of an entry depends on.
-deterministic.delete('base/memory-limit.ts');
+deterministic.delete(SPECIAL.memoryLimit);
 
 function mayImport(from: string, { path, typeOnly }: Source['imports'][number]): boolean {
-  if (path === '../package.json') return from === 'base/version.ts';
+  if (path === '../package.json') return from === SPECIAL.version;
   if (path.endsWith('.test.ts')) return false;
-  if (moduleOf(from) === 'kit/dev/' && layerOf(path) === layerOf('kit/embed/'))
+  if (moduleOf(from) === SPECIAL.dev && layerOf(path) === layerOf(SPECIAL.kit))
     return KIT.includes(path);
   // The test kit and the simulator share a warning that appears only once.
-  if (moduleOf(from) === 'kit/simulation/' && path === 'kit/embed/warnings.ts') return true;
+  if (moduleOf(from) === SPECIAL.simulator && path === SPECIAL.warnings) return true;
   if (moduleOf(path) === moduleOf(from) || layerOf(path) < layerOf(from)) return true;
   return typeOnly && within(from, PURE) && within(path, PURE);
 }
@@ -150,7 +161,7 @@ function mayUse(path: string, name: string): boolean {
   if (name === 'await') return !within(path, SYNCHRONOUS);
   // The offline tools have no replica.
   if (STATE.includes(name))
-    return layerOf(path) <= layerOf('replica/') || moduleOf(path) === 'cli/etcdutl/';
+    return layerOf(path) <= layerOf(SPECIAL.replica) || moduleOf(path) === SPECIAL.offlineTools;
   if (!deterministic.has(path)) return !TIMERS.test(name) || within(path, TIMER_OWNERS);
   if (name.startsWith('node:')) return PURE_IMPORTS.includes(`${path}: ${name}`);
   return name in globalThis ? PURE_GLOBALS.includes(name) : !TIMERS.test(name);
@@ -165,6 +176,18 @@ function violations({ path, imports, names }: Source): string[] {
 
 it('the table of layers lists every module', () => {
   expect(new Set(sources.map(({ path }) => moduleOf(path)))).toEqual(new Set(LAYERS.keys()));
+});
+
+/** The places that no longer name any source file, so that a rule about them checks nothing. */
+const missing = (places: readonly string[]) =>
+  places.filter((place) => !sources.some(({ path }) => path.startsWith(place)));
+
+it('the lists of this test name only files, directories and classes that exist', () => {
+  const importers = PURE_IMPORTS.map((entry) => entry.split(':')[0] ?? entry);
+  const lists = [PURE, KIT, DETERMINISTIC, TIMER_OWNERS, importers, Object.values(SPECIAL)];
+  expect(missing(lists.flat())).toEqual([]);
+  expect(STATE.filter((name) => !sources.some(({ names }) => names.includes(name)))).toEqual([]);
+  expect(missing(['replica/txn.ts', 'replica/apply/txn.ts'])).toEqual(['replica/txn.ts']);
 });
 
 it('imports go down the layers, and the state machine is deterministic', () => {
