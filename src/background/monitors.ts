@@ -10,7 +10,7 @@ import { hexId } from '../base/types.ts';
 import { type ClusterVersion, finishDowngrade } from '../cluster/cluster-version.ts';
 import { CorruptionCheck } from '../cluster/corruption-check.ts';
 import { authRulesCheck } from '../cluster/peer-versions.ts';
-import { Periodic, type Upkeep } from '../cluster/periodic.ts';
+import { type BackgroundTasks, Periodic } from '../cluster/periodic.ts';
 import { AlarmAction, AlarmType } from '../codec/gen/etcdserverpb.ts';
 import type { Settings } from '../config/flags.ts';
 import { gateEnabled } from '../config/kinds.ts';
@@ -37,7 +37,7 @@ interface MonitorsDeps {
 export interface Monitors {
   /** Runs the startup checks. Rejects with `BootstrapError` if the member must not serve. */
   begin(isRestarted: boolean): Promise<void>;
-  readonly upkeep: Upkeep;
+  readonly backgroundTasks: BackgroundTasks;
   /** Stops the checks, and waits until none is using the member's data. */
   close(): Promise<void>;
 }
@@ -100,7 +100,7 @@ export function createMonitors(deps: MonitorsDeps): Monitors {
       });
     },
 
-    upkeep: {
+    backgroundTasks: {
       'cluster version': (nowMs) => clusterVersion.tick(nowMs),
       ...Object.fromEntries(
         Object.entries(tasks).map(([name, work]) => [name, (nowMs) => work.tick(nowMs)]),

@@ -16,7 +16,7 @@ type Checkpointer = Pick<Replica, 'propose' | 'term'> & { view(): Pick<View, 'le
 
 interface PrimaryLeasesDeps {
   readonly replica: Checkpointer &
-    Pick<Replica, 'commit' | 'isQuorumOverdue' | 'tenure' | 'readBarrier' | 'whenApplied'>;
+    Pick<Replica, 'commit' | 'isQuorumOverdue' | 'renewalWindow' | 'readBarrier' | 'whenApplied'>;
   /** The replica's `leaseClock`. */
   readonly clock: Pick<Clock, 'monotonic'>;
   /** Whether remaining TTLs are replicated (feature gate `LeaseCheckpoint`). */
@@ -57,7 +57,7 @@ export function createPrimaryLeases({
   /** Whether a successor that was elected early may have granted a lease that is missing here. */
   const mayBeElsewhere = (id: LeaseId): boolean => {
     const { lessor } = replica.view();
-    return replica.tenure.mayEndEarly && lessor.isPrimary && !lessor.has(id);
+    return replica.renewalWindow.isEnforced && lessor.isPrimary && !lessor.has(id);
   };
   return {
     caughtUp,
@@ -67,9 +67,9 @@ export function createPrimaryLeases({
       // Safety: a successor would not know of this renewal.
       if (replica.isQuorumOverdue) throw errors.notPrimaryLessor;
       // Safety: a successor adds only one election timeout to each lease.
-      if (!replica.tenure.covers(arrivedMs)) {
+      if (!replica.renewalWindow.covers(arrivedMs)) {
         extend(id);
-        await replica.tenure.whenCovers(arrivedMs);
+        await replica.renewalWindow.whenCovers(arrivedMs);
       }
       if (mayBeElsewhere(id)) await replica.readBarrier();
       const { lessor } = replica.view();
@@ -83,7 +83,7 @@ export function createPrimaryLeases({
     },
 
     renewNow(id) {
-      if (replica.isQuorumOverdue || !replica.tenure.covers()) return null;
+      if (replica.isQuorumOverdue || !replica.renewalWindow.covers()) return null;
       const { lessor } = replica.view();
       // Clearing a checkpoint on the other members takes a proposal, so `renew` is needed.
       if (mayHaveCheckpoint(lessor.get(id))) return null;

@@ -6,7 +6,7 @@
 import { errors } from '../base/errors.ts';
 
 /** Named background tasks. Each is called once per heartbeat interval, and may run for longer. */
-export type Upkeep = Readonly<Record<string, (nowMs: number) => void | Promise<void>>>;
+export type BackgroundTasks = Readonly<Record<string, (nowMs: number) => void | Promise<void>>>;
 
 interface PeriodicWork {
   /** The time from the start of one run to the start of the next. 0 disables the task. */

@@ -11,7 +11,7 @@ import { hexId } from '../base/types.ts';
 import { ClusterVersion } from '../cluster/cluster-version.ts';
 import { chooseStart } from '../cluster/first-start.ts';
 import type { LeaderTransfer } from '../cluster/leader.ts';
-import type { Periodic, Upkeep } from '../cluster/periodic.ts';
+import type { BackgroundTasks, Periodic } from '../cluster/periodic.ts';
 import { behaviorOf } from '../config/behavior.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
@@ -85,7 +85,7 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
   const availability = new AvailabilityLog(replica, log, effective(config).electionTimeoutMs);
   // A member that has just moved first gets time to learn of an update that it has missed.
   let urlCheckMs = clock.monotonic() + URL_CHECK_ELECTIONS * effective(config).electionTimeoutMs;
-  const upkeep: Upkeep = {
+  const backgroundTasks: BackgroundTasks = {
     availability: (nowMs) => availability.tick(nowMs),
     'peer URLs'(nowMs) {
       if (
@@ -97,16 +97,16 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
       if (options.directory.backends === null) return;
       return checkPeerUrls({ replica, clock }, config, network.resolve, log);
     },
-    ...served.upkeep,
+    ...served.backgroundTasks,
     connections: () => network.tick(),
     traces: (nowMs) => observation.tracer?.tick(nowMs),
     'v2 expiry': parts.v2.expire,
-    ...monitors.upkeep,
+    ...monitors.backgroundTasks,
     'data comparison': () => (options.isDamaged() ? undefined : dataCheck?.tick()),
     backups: (nowMs) => parts.backups.tick(nowMs),
     scrub: (nowMs) => (options.isDamaged() ? undefined : parts.scrub?.tick(nowMs)),
   };
-  const tasks = Object.entries(upkeep);
+  const tasks = Object.entries(backgroundTasks);
   const tick = (): void => {
     const nowMs = clock.monotonic();
     for (const [name, work] of tasks) boundary.run(name, () => work(nowMs));

@@ -14,7 +14,7 @@ import {
   createJointChanges,
   MemberChanges,
 } from '../cluster/member-changes.ts';
-import type { Upkeep } from '../cluster/periodic.ts';
+import type { BackgroundTasks } from '../cluster/periodic.ts';
 import { AlarmAction, AlarmType } from '../codec/gen/etcdserverpb.ts';
 import * as rows from '../codec/gen/methods.ts';
 import { behaviorOf } from '../config/behavior.ts';
@@ -78,7 +78,7 @@ export interface Served {
   readonly nameOf: (caller: Caller) => string;
   /** Applies several membership changes atomically, by joint consensus. */
   readonly changeMembers: ChangeMembers;
-  readonly upkeep: Upkeep;
+  readonly backgroundTasks: BackgroundTasks;
 }
 
 export function createServices(options: ServiceOptions): Served {
@@ -155,7 +155,7 @@ export function createServices(options: ServiceOptions): Served {
     peerApi: createPeerApi({ replica, access, cluster, primary, maintenance }),
     changeMembers: createJointChanges({ replica, changes, peers, requestTimeoutMs, log }),
     nameOf: (caller) => access.nameOf(caller),
-    upkeep: {
+    backgroundTasks: {
       tokens: (nowMs) => given.tokens.tick(nowMs),
       watch: (nowMs) => watch.tick(nowMs),
       election: () => election.tick(),

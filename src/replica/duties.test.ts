@@ -14,7 +14,7 @@ import { EMPTY_CONF_STATE } from '../raft/membership.ts';
 import { CompactionRunner } from './apply/compaction-runner.ts';
 import { FirstElection } from './first-election.ts';
 import { LeaseClock, LeaseKeeper } from './lease/lease-keeper.ts';
-import { Roster } from './peer-list.ts';
+import { PeerList } from './peer-list.ts';
 
 const ids = (...list: number[]) => list.map((id) => BigInt(id) as MemberId);
 
@@ -113,21 +113,21 @@ describe('the lease keeper', () => {
   });
 });
 
-describe('the roster', () => {
-  function newRoster() {
+describe('the peer list', () => {
+  function newPeerList() {
     const clock = new HandClock();
     const calls = { members: [] as unknown[], removals: 0 };
     const setMembers = (members: readonly { id: MemberId }[], gone: ReadonlySet<MemberId>) => {
       calls.members = [members.map(({ id }) => id), [...gone]];
     };
-    const roster = new Roster(
+    const peerList = new PeerList(
       1n as MemberId,
       { setMembers },
       { clock, onRemoved: () => calls.removals++ },
     );
     /** Member 2 is current. Of the leaving voters, the URLs of member 4 are unknown. */
     const update = ({ removed = ids(), leaving = ids(), votersOutgoing = ids() }) =>
-      roster.update({
+      peerList.update({
         members: { removed: () => new Set(removed), list: () => [{ id: 2n }] },
         leaving: {
           has: (id: MemberId) => leaving.includes(id),
@@ -136,15 +136,15 @@ describe('the roster', () => {
         confState: { ...EMPTY_CONF_STATE, votersOutgoing },
       } as never);
     const settled = () =>
-      roster.whenSettled(100).then(
+      peerList.whenSettled(100).then(
         () => 'settled',
         (error) => error,
       );
-    return { roster, clock, calls, update, settled };
+    return { peerList, clock, calls, update, settled };
   }
 
   it('keeps the addresses of leaving voters, and drops other removed members', () => {
-    const { calls, update } = newRoster();
+    const { calls, update } = newPeerList();
     update({ removed: ids(3, 4, 5), leaving: ids(3, 4) });
     expect(calls.members).toEqual([ids(2, 3), ids(5)]);
   });
@@ -152,38 +152,38 @@ describe('the roster', () => {
   it.each([{ votersOutgoing: ids(2) }, { leaving: ids(3) }])(
     'is not settled with %o',
     async (state) => {
-      const { roster, clock, update, settled } = newRoster();
+      const { peerList, clock, update, settled } = newPeerList();
       expect(await settled()).toBe('settled');
       update(state);
       const first = settled();
       await clock.advance(50);
       const second = settled();
       update(state);
-      roster.expire(100);
+      peerList.expire(100);
       update({});
       expect([await first, await second]).toEqual([errors.timeout, 'settled']);
     },
   );
 
   it('rejects waits once it is stopped', async () => {
-    const { roster, update, settled } = newRoster();
+    const { peerList, update, settled } = newPeerList();
     update({ leaving: ids(3) });
     const before = settled();
-    roster.stop();
+    peerList.stop();
     expect([await before, await settled()]).toEqual([errors.stopped, errors.stopped]);
   });
 
   it('reports its own removal once, a second after it has learned of it', async () => {
-    const { roster, clock, calls, update, settled } = newRoster();
+    const { peerList, clock, calls, update, settled } = newPeerList();
     update({ removed: ids(1), leaving: ids(1) });
     const before = settled();
-    roster.expire(0);
+    peerList.expire(0);
     update({ removed: ids(1), leaving: ids(3) });
     expect([await before, await settled()]).toEqual(['settled', 'settled']);
     await clock.advance(500);
-    roster.removed();
+    peerList.removed();
     const removals = [999, 1000, 5000].map((nowMs) => {
-      roster.expire(nowMs);
+      peerList.expire(nowMs);
       return calls.removals;
     });
     expect(removals).toEqual([0, 1, 1]);

@@ -11,22 +11,22 @@ import { Waiters } from './waiting.ts';
 /** As in etcd, a removed member keeps running this long, so that its peers learn of the commit. */
 const REMOVED_GRACE_MS = 1000;
 
-interface RosterOptions {
+interface PeerListOptions {
   readonly clock: Pick<Clock, 'monotonic'>;
   readonly onRemoved: () => void;
 }
 
-export class Roster {
+export class PeerList {
   readonly #self: MemberId;
   readonly #peers: Pick<Peers, 'setMembers'>;
-  readonly #options: RosterOptions;
+  readonly #options: PeerListOptions;
   readonly #waiters = new Waiters<object>();
   #isChanging = false;
   #isStopped = false;
   /** When to call `onRemoved`, or `null` if this member has not been removed. */
   #shutdownAtMs: number | null = null;
 
-  constructor(self: MemberId, peers: Pick<Peers, 'setMembers'>, options: RosterOptions) {
+  constructor(self: MemberId, peers: Pick<Peers, 'setMembers'>, options: PeerListOptions) {
     this.#self = self;
     this.#peers = peers;
     this.#options = options;

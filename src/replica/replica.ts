@@ -55,9 +55,9 @@ import { Durability } from './durability.ts';
 import { FirstElection } from './first-election.ts';
 import { LeaderLink } from './leader-link.ts';
 import { LeaseClock, LeaseKeeper, STALL_HEARTBEATS } from './lease/lease-keeper.ts';
-import { Tenure } from './lease/renewal-window.ts';
+import { RenewalWindow } from './lease/renewal-window.ts';
 import type { ReplicaOptions } from './options.ts';
-import { Roster } from './peer-list.ts';
+import { PeerList } from './peer-list.ts';
 import { type Conditions, lostProposalError, Proposals, type QueuedProposal } from './proposals.ts';
 import { ReadBarriers } from './read-barriers.ts';
 import { removeReceived, Snapshots } from './snapshot/snapshot.ts';
@@ -74,7 +74,7 @@ export class Replica {
   readonly peers: Peers;
   /** The clock for every time that is passed to the lessor. */
   readonly leaseClock: Pick<Clock, 'monotonic'>;
-  readonly tenure: Tenure;
+  readonly renewalWindow: RenewalWindow;
   /** Set by the test kit. Called when the revocation of an expired lease has been proposed. */
   onLeaseExpiry?: (id: LeaseId, revoked: Promise<Outcomes['leaseRevoke']>) => void;
   readonly #options: ReplicaOptions;
@@ -92,7 +92,7 @@ export class Replica {
   readonly #leases: LeaseKeeper;
   readonly #compaction: CompactionRunner;
   readonly #snapshots: Snapshots;
-  readonly #roster: Roster;
+  readonly #peerList: PeerList;
   readonly #walGuard: WalGuard;
   readonly #firstElection: FirstElection | null;
   #raisingNoSpace: Promise<void> | null = null;
@@ -167,8 +167,8 @@ export class Replica {
     const stepMsMax = options.toleratesStalls
       ? STALL_HEARTBEATS * config.heartbeatInterval
       : Number.POSITIVE_INFINITY;
-    this.tenure = new Tenure(options, this.#raft, this.#times.electionTimeoutMs);
-    const isStopped = (): boolean => this.#raft.isQuorumOverdue || this.tenure.isLapsed;
+    this.renewalWindow = new RenewalWindow(options, this.#raft, this.#times.electionTimeoutMs);
+    const isStopped = (): boolean => this.#raft.isQuorumOverdue || this.renewalWindow.isLapsed;
     this.leaseClock = new LeaseClock(clock, stepMsMax, isStopped);
     const revoke = async (id: LeaseId): Promise<void> => {
       // Propose only in this term, because a later leader may have renewed the lease.
@@ -200,7 +200,7 @@ export class Replica {
       failed,
     });
     this.#snapshots = new Snapshots(options, peers, this.#durability, this.stopping);
-    this.#roster = new Roster(this.memberId, peers, options);
+    this.#peerList = new PeerList(this.memberId, peers, options);
     this.#firstElection = config.initialElectionTickAdvance
       ? new FirstElection(this.#times.electionTicks)
       : null;
@@ -357,7 +357,7 @@ export class Replica {
 
   /** Resolves once no joint change is under way. Rejects with `timeout` or `stopped`. */
   whenMembersSettled(): Promise<void> {
-    return this.#roster.whenSettled(this.#times.requestTimeoutMs);
+    return this.#peerList.whenSettled(this.#times.requestTimeoutMs);
   }
 
   #addProposal<T>(id: bigint, offer: QueuedProposal): Promise<T> {
@@ -487,8 +487,8 @@ export class Replica {
     this.#reads.rejectAll(errors.stopped);
     this.#appliedWaiters.rejectAll(errors.stopped);
     this.#transfers.rejectAll(errors.stopped);
-    this.#roster.stop();
-    this.tenure.stop();
+    this.#peerList.stop();
+    this.renewalWindow.stop();
     this.#leases.demote();
   }
 
@@ -573,8 +573,8 @@ export class Replica {
     const ticks = Math.floor((this.#nowMs - this.#tickedMs) / tickMs);
     if (ticks === 0) return;
     this.#tickedMs += ticks * tickMs;
-    this.#raft.tick(ticks, this.tenure.mayEndEarly ? this.#nowMs : null);
-    this.tenure.tick(this.#nowMs, this.leaseClock.monotonic());
+    this.#raft.tick(ticks, this.renewalWindow.isEnforced ? this.#nowMs : null);
+    this.renewalWindow.tick(this.#nowMs, this.leaseClock.monotonic());
     this.#link.notePeers();
     this.#firstElection?.maybeAdvanceTicks(this.#raft, this.peers, this.confState.voters);
   }
@@ -586,8 +586,8 @@ export class Replica {
     this.#reads.expire(nowMs);
     this.#appliedWaiters.expire(nowMs, () => errors.timeoutWaitAppliedIndex);
     this.#transfers.expire(nowMs, () => errors.timeoutLeaderTransfer);
-    this.#roster.expire(nowMs);
-    this.tenure.release(nowMs);
+    this.#peerList.expire(nowMs);
+    this.renewalWindow.release(nowMs);
   }
 
   #step(message: Message): void {
@@ -722,7 +722,7 @@ export class Replica {
     this.#snapshots.installed();
     this.#proposals.snapshotInstalled();
     this.#options.observer.snapshotInstalled(this.applied);
-    this.#roster.update(this.#durability.state);
+    this.#peerList.update(this.#durability.state);
     this.#reads.release(this.applied);
     this.#releaseApplied();
     this.#compaction.start(this.#durability.state.store);
@@ -824,7 +824,7 @@ export class Replica {
 
   #reconfigure(change: ConfChange | ConfChangeV2): void {
     this.#durability.state.confState = this.#raft.applyConfChange(change);
-    this.#roster.update(this.#durability.state);
+    this.#peerList.update(this.#durability.state);
   }
 
   #startPeers(): void {
@@ -835,10 +835,10 @@ export class Replica {
       refused: () => this.#link.seemsDead && this.#schedule(),
       snapshot: (message, body) =>
         this.#snapshots.receive(message, body, () => this.#stepSnapshot(message)),
-      removed: () => this.#roster.removed(),
+      removed: () => this.#peerList.removed(),
     });
     this.peers.setMembers(this.remotes, new Set());
-    this.#roster.update(this.#durability.state);
+    this.#peerList.update(this.#durability.state);
   }
 
   #onRole(role: NonNullable<Ready['role']>): void {

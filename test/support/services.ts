@@ -112,7 +112,7 @@ export async function startServices(
   const { config } = member.options;
   const log = silentLog();
   const yields = { count: 0, between: () => {} };
-  const { services, methods, upkeep } = createServices({
+  const { services, methods, backgroundTasks } = createServices({
     config,
     clock,
     random: { below: () => 0, u64: () => 0n },
@@ -131,7 +131,7 @@ export async function startServices(
     pacesWatches: true,
     peers: { ...NOBODY, ...peerCalls },
   });
-  clock.every(TICK_MS, () => upkeep['leases']?.(clock.monotonic()));
+  clock.every(TICK_MS, () => backgroundTasks['leases']?.(clock.monotonic()));
   const { replica, size, space } = storage;
   const { store, hub } = member.state;
   const run = <T>(promise: T | Promise<T>): Promise<T> =>

@@ -41,7 +41,7 @@ export async function readWal({ disk, walDir }: StoppedMember): Promise<Recovere
 }
 
 /** Throws if the member has found that its data is not its cluster's. It can still be restored. */
-export async function checkStanding({ disk, dataDir }: StoppedMember): Promise<void> {
+export async function checkDataLossMarkers({ disk, dataDir }: StoppedMember): Promise<void> {
   const { config } = configFromOptions({ dataDir });
   const verdict = verdictOn.markers(config, await readMarkers({ disk, config }));
   if (verdict.action === 'stop') throw verdict.error;

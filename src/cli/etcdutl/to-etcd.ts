@@ -20,7 +20,7 @@ import { openPeerSnapshot } from '../../replica/snapshot/snapshot-file.ts';
 import { v2Backend } from '../../v2/backend.ts';
 import { Wal } from '../../wal/wal.ts';
 import { statOf } from '../commands/files.ts';
-import { backendPosition, checkConsistency, checkStanding, readWal } from './consistency.ts';
+import { backendPosition, checkConsistency, checkDataLossMarkers, readWal } from './consistency.ts';
 import { keepingOwner } from './ownership.ts';
 import { databaseOf, findDatabase, openDatabase } from './stopped-member.ts';
 import { v2Problem } from './v2-data.ts';
@@ -62,7 +62,7 @@ async function convert(options: ToEtcdOptions, path: string, snapDir: string): P
     const member = { disk, dataDir, walDir };
     const wal = await readWal(member);
     const get: GetRow = (key) => engine.get(key);
-    await checkStanding(member);
+    await checkDataLossMarkers(member);
     await checkConsistency(member, backendPosition(get), wal);
     refuseJointChange(storedPosition(get), wal.entries);
     const problem = await v2Problem(engine, wal.entries);

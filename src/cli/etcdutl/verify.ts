@@ -16,7 +16,7 @@ import { exists, join, statOf } from '../commands/files.ts';
 import {
   backendPosition,
   checkConsistency,
-  checkStanding,
+  checkDataLossMarkers,
   DamageError,
   readWal,
   type StoppedMember,
@@ -74,7 +74,7 @@ export async function verify(options: VerifyOptions): Promise<readonly Finding[]
     await check('old wal segments', () => verifyOldSegments(walDir, wal.log, signal));
     if (backend === null) return;
     await check('consistency', async () => {
-      await checkStanding(member);
+      await checkDataLossMarkers(member);
       await checkConsistency(member, backend, wal.log);
       return { detail: 'the WAL continues from the backend' };
     });

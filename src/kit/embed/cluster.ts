@@ -19,8 +19,8 @@ import type { DiskFault } from './faults/disk.ts';
 import type { PeerRule } from './faults/peers.ts';
 import { Group } from './group/group.ts';
 import type { Host } from './group/host.ts';
+import { membersToStart, type StoredMembers, writeMembersFile } from './group/members-file.ts';
 import { hasQuorum, isRejoining, leaderOf } from './group/quorum.ts';
-import { type Roster, readRoster, writeRoster } from './group/roster.ts';
 import type { ServerLog } from './group/server-logs.ts';
 import type { ClientLink, LinkOptions } from './link.ts';
 import { EmbeddedEtcd, type Etcd } from './member.ts';
@@ -230,9 +230,9 @@ class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
   #lastNumber = 0;
 
   static async start(size: number, plan: Plan): Promise<EmbeddedCluster> {
-    const roster = readRoster(plan.settings.dataDir, size);
+    const members = membersToStart(plan.settings.dataDir, size);
     const cluster = new EmbeddedCluster(new Group(plan, true));
-    for (const entry of roster) cluster.#addHost(entry);
+    for (const entry of members) cluster.#addHost(entry);
     try {
       await cluster.#group.start();
       await cluster.#membersChanged();
@@ -498,7 +498,7 @@ class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
     return new MemberChanges({ replica, strict: false, clock, log: silentLog() });
   }
 
-  #addHost({ name, peerUrls }: Roster[number]): Host {
+  #addHost({ name, peerUrls }: StoredMembers[number]): Host {
     const group = this.#group;
     const { isInMemory, settings } = group.plan;
     this.#lastNumber = Math.max(this.#lastNumber, Number(name.slice(1)));
@@ -520,7 +520,7 @@ class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
   async #membersChanged(): Promise<void> {
     const group = this.#group;
     const { dataDir } = group.plan.settings;
-    if (dataDir !== undefined) writeRoster(dataDir, group.hosts);
+    if (dataDir !== undefined) writeMembersFile(dataDir, group.hosts);
     if (this.#client === null) this.#client = group.connect(this.#allClientUrls());
     else this.#client.setEndpoints(this.#allClientUrls());
     await group.rerouteLinks();

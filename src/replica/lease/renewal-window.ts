@@ -12,9 +12,9 @@ import { Waiters } from '../waiting.ts';
 /** How many election timeouts one attempt at a renewal waits for a quorum. */
 const WAIT_ELECTIONS = 3;
 
-export class Tenure {
-  /** Whether the followers may replace this member before their election timeout. */
-  readonly mayEndEarly: boolean;
+export class RenewalWindow {
+  /** True if the followers may replace this member before their election timeout. */
+  readonly isEnforced: boolean;
   /** Set while the quorum has stopped returning stamps. Renewals then wait, so leases must too. */
   isLapsed = false;
   readonly #clock: Clock;
@@ -25,7 +25,7 @@ export class Tenure {
   #latest = { stamp: 0, leaseMs: 0 };
 
   constructor({ failsOverFast, clock }: ReplicaOptions, raft: Raft, electionTimeoutMs: number) {
-    this.mayEndEarly = failsOverFast === true;
+    this.isEnforced = failsOverFast === true;
     this.#clock = clock;
     this.#raft = raft;
     this.#electionTimeoutMs = electionTimeoutMs;
@@ -33,7 +33,7 @@ export class Tenure {
 
   /** Whether any successor would honor a renewal that has arrived then. A follower renews nothing. */
   covers(arrivedMs: number = this.#clock.monotonic()): boolean {
-    if (!this.mayEndEarly || this.#raft.state !== 'leader') return true;
+    if (!this.isEnforced || this.#raft.state !== 'leader') return true;
     return arrivedMs - this.#raft.quorumStamp < this.#electionTimeoutMs;
   }
 
@@ -44,7 +44,7 @@ export class Tenure {
   }
 
   tick(nowMs: number, leaseMs: number): void {
-    if (!this.mayEndEarly) return;
+    if (!this.isEnforced) return;
     const stamp = this.#raft.state === 'leader' ? Math.min(this.#raft.quorumStamp, nowMs) : nowMs;
     if (stamp !== this.#latest.stamp) this.#latest = { stamp, leaseMs };
     this.isLapsed = leaseMs - this.#latest.leaseMs >= this.#electionTimeoutMs;

@@ -71,7 +71,7 @@ export const mutations = {
   'a leader renews leases until its quorum check fails': [
     {
       file: 'src/cluster/leases.ts',
-      from: 'if (!replica.tenure.covers(arrivedMs)) {',
+      from: 'if (!replica.renewalWindow.covers(arrivedMs)) {',
       to: 'if (false) {',
     },
   ],

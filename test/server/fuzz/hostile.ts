@@ -278,7 +278,7 @@ const logins: Attack = (context) =>
   });
 
 /** Maintenance calls. */
-const upkeep: Attack = (context) =>
+const maintenance: Attack = (context) =>
   together(context, 4, (random) => [
     `${MAINTENANCE}/${random.pick(['Snapshot', 'Hash', 'HashKV', 'Defragment', 'Status'])}`,
     Buffer.alloc(0),
@@ -293,5 +293,5 @@ export const ATTACKS: Readonly<Record<string, Attack>> = {
   heldBodies,
   unreadAnswers,
   logins,
-  upkeep,
+  maintenance,
 };

@@ -7,12 +7,15 @@ import { existsSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { ValueError } from '../../../config/go-text.ts';
 
-export type Roster = readonly { readonly name: string; readonly peerUrls?: readonly string[] }[];
+export type StoredMembers = readonly {
+  readonly name: string;
+  readonly peerUrls?: readonly string[];
+}[];
 
 const FILE = 'members.json';
 
 /** The members to start: those recorded in `dataDir`, or new ones. */
-export function readRoster(dataDir: string | undefined, size: number): Roster {
+export function membersToStart(dataDir: string | undefined, size: number): StoredMembers {
   const fresh = Array.from({ length: size }, (_, i) => ({ name: `m${i + 1}` }));
   if (dataDir === undefined) return fresh;
   if (!existsSync(join(dataDir, FILE))) {
@@ -24,27 +27,28 @@ export function readRoster(dataDir: string | undefined, size: number): Roster {
         'or etcd-node --data-dir DIR --force-new-cluster',
     );
   }
-  const roster = parse(join(dataDir, FILE));
-  if (!roster.some(({ name }) => existsSync(join(dataDir, name)))) return fresh;
-  if (roster.length === size) return roster;
-  throw new ValueError(`${dataDir} holds a cluster of ${roster.length} members, not ${size}`);
+  const members = parse(join(dataDir, FILE));
+  if (!members.some(({ name }) => existsSync(join(dataDir, name)))) return fresh;
+  if (members.length === size) return members;
+  throw new ValueError(`${dataDir} holds a cluster of ${members.length} members, not ${size}`);
 }
 
-function parse(path: string): Roster {
+function parse(path: string): StoredMembers {
   const invalid = `${path} is not a member list written by startCluster`;
-  let roster: unknown;
+  let members: unknown;
   try {
-    roster = JSON.parse(readFileSync(path, 'utf8'));
+    members = JSON.parse(readFileSync(path, 'utf8'));
   } catch (cause) {
     throw new ValueError(invalid, { cause });
   }
-  if (Array.isArray(roster) && roster.every((entry) => /^m\d+$/.test(entry?.name))) return roster;
+  if (Array.isArray(members) && members.every((entry) => /^m\d+$/.test(entry?.name)))
+    return members;
   throw new ValueError(invalid);
 }
 
-export function writeRoster(dataDir: string, roster: Roster): void {
+export function writeMembersFile(dataDir: string, members: StoredMembers): void {
   const path = join(dataDir, FILE);
-  const entries = roster.map(({ name, peerUrls }) => ({ name, peerUrls }));
+  const entries = members.map(({ name, peerUrls }) => ({ name, peerUrls }));
   writeFileSync(`${path}.tmp`, `${JSON.stringify(entries)}\n`, { flush: true });
   renameSync(`${path}.tmp`, path);
 }
