@@ -1,6 +1,6 @@
 /**
  * The seeded choices that stand in for Go's scheduler, maps and tickers when a member behaves as
- * etcd (`keepsOrder` in `config/behavior.ts`). Other members have no `Disorder`.
+ * etcd (`keepsOrder` in `config/behavior.ts`). Other members have no `OrderPolicy`.
  *
  * Safety: it only delays and permutes what etcd leaves open. Nothing is lost or repeated.
  */
@@ -16,7 +16,7 @@ const TURNS_MAX = 8;
 const SLOW_ONE_IN = 4;
 const LANE_STEPS_MAX = 128;
 
-export class Disorder {
+export class OrderPolicy {
   readonly #clock: Clock;
   readonly #randomFor: (topic: Topic) => Random;
   readonly #randoms = new Map<Topic, Random>();
@@ -87,13 +87,13 @@ export class Disorder {
 
 /** Steps that run a moment later but in order, like those of one goroutine. */
 export class Lane {
-  readonly #disorder: Disorder;
+  readonly #orderPolicy: OrderPolicy;
   readonly #topic: Topic;
   readonly #steps: (() => void)[] = [];
   #isClosed = false;
 
-  constructor(disorder: Disorder, topic: Topic) {
-    this.#disorder = disorder;
+  constructor(orderPolicy: OrderPolicy, topic: Topic) {
+    this.#orderPolicy = orderPolicy;
     this.#topic = topic;
   }
 
@@ -102,7 +102,7 @@ export class Lane {
     if (this.#isClosed) return;
     const count = this.#steps.push(step);
     if (!mayWait || count >= LANE_STEPS_MAX) this.#run();
-    else if (count === 1) this.#disorder.soon(this.#topic, () => this.#run());
+    else if (count === 1) this.#orderPolicy.soon(this.#topic, () => this.#run());
   }
 
   /** Drops the waiting steps and all later ones. */

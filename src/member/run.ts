@@ -6,7 +6,7 @@ import { createMonitors, type Monitors } from '../background/monitors.ts';
 import { createScrub } from '../background/scrub.ts';
 import { must } from '../base/assert.ts';
 import { EtcdError, errors } from '../base/errors.ts';
-import type { Disorder } from '../base/order-policy.ts';
+import type { OrderPolicy } from '../base/order-policy.ts';
 import { hexId } from '../base/types.ts';
 import { ClusterVersion } from '../cluster/cluster-version.ts';
 import { chooseStart } from '../cluster/first-start.ts';
@@ -22,13 +22,13 @@ import { type Donors, RowExchange } from '../repair/row-exchange.ts';
 import { walReach } from '../repair/wal-reach.ts';
 import type { Start } from '../replica/bootstrap/bootstrap.ts';
 import type { Replica } from '../replica/replica.ts';
-import { disordered } from '../server/calls/disordered.ts';
+import { withJitter } from '../server/calls/jitter.ts';
 import { isRepairable } from '../storage/repairable.ts';
 import { v2Backend } from '../v2/backend.ts';
 import { Traffic } from '../v2/traffic.ts';
 import { AvailabilityLog } from './availability-log.ts';
 import { debugVars } from './observation.ts';
-import { disorderOf } from './order-policy.ts';
+import { orderPolicyOf } from './order-policy.ts';
 import type { MemberPorts, PeerRequester, PeerTransport, SelfJoin } from './ports.ts';
 import { checkPeerUrls, publish, whenPeersKnown } from './publish.ts';
 import { createServices, type Served } from './services.ts';
@@ -57,7 +57,7 @@ export interface Parts {
   readonly backups: Backups;
   readonly v2: V2Parts;
   readonly donors: Donors;
-  readonly disorder?: Disorder | undefined;
+  readonly orderPolicy?: OrderPolicy | undefined;
   /** `null` for an in-memory member. */
   readonly scrub: Periodic | null;
 }
@@ -129,11 +129,11 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
       await network.close();
     } else {
       // Up-to-date watchers still get the events of acknowledged writes.
-      parts.disorder?.end();
+      parts.orderPolicy?.end();
       await network.drain();
       if (stopMode === 'alone') await tryTransferLeadership(served.leaderTransfer, log);
     }
-    parts.disorder?.end();
+    parts.orderPolicy?.end();
     stopTicking();
     await closeParts(parts);
   };
@@ -160,7 +160,7 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
       if (stopped !== null) throw errors.stopped;
     }
     network.serve({
-      methods: parts.disorder ? disordered(served.methods, parts.disorder) : served.methods,
+      methods: parts.orderPolicy ? withJitter(served.methods, parts.orderPolicy) : served.methods,
       nameOf: served.nameOf,
       kv: served.services.kv,
       replica,
@@ -188,12 +188,12 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
 async function openParts(options: RunOptions): Promise<Parts> {
   const { config, log, clock, boundary, observation, directory, network, probe } = options;
   const { requestTimeoutMs } = effective(config);
-  const disorder = disorderOf(config, clock);
+  const orderPolicy = orderPolicyOf(config, clock);
   const runtimePorts = {
     clock,
     random: options.random,
     yieldToLoop: options.yieldToLoop,
-    disorder,
+    orderPolicy,
   };
   const peerClient = network.openPeerClient();
   const { auth } = options;
@@ -285,7 +285,7 @@ async function openParts(options: RunOptions): Promise<Parts> {
   });
   const v3 = { replica, passwords: auth.passwords, methods: served.methods };
   const v2 = createV2({ ...runtimePorts, ...v3, config, log, boundary, traffic }, peerClient);
-  const rest = { v2, scrub, backups, peerClient, served, clusterVersion, monitors, disorder };
+  const rest = { v2, scrub, backups, peerClient, served, clusterVersion, monitors, orderPolicy };
   const parts = {
     storage,
     auth,

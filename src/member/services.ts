@@ -3,7 +3,7 @@
 import { startAutoCompaction } from '../background/auto-compaction.ts';
 import { compactionsFinished, type Defragmentation } from '../background/defragmentation.ts';
 import { SpaceWatch } from '../background/space-watch.ts';
-import type { Disorder } from '../base/order-policy.ts';
+import type { OrderPolicy } from '../base/order-policy.ts';
 import type { RuntimePorts } from '../base/ports.ts';
 import { createAutoPromotion } from '../cluster/auto-promotion.ts';
 import { createLeaderTransfer, type LeaderTransfer } from '../cluster/leader.ts';
@@ -63,7 +63,7 @@ interface ServiceOptions extends RuntimePorts {
   readonly auth: AuthParts;
   readonly observation: Observation;
   readonly peers: PeerCalls;
-  readonly disorder?: Disorder | undefined;
+  readonly orderPolicy?: OrderPolicy | undefined;
   readonly pacesWatches?: boolean;
   readonly isDamaged?: () => boolean;
 }

@@ -10,7 +10,7 @@
  * Lagging watchers are grouped by the span of revisions that they need next. Groups are served
  * round-robin, so a watcher far behind does not delay those that lag a little.
  *
- * With a `Disorder`, the hub does as etcd: a live watcher gets each revision by itself, watchers
+ * With an `OrderPolicy`, the hub does as etcd: a live watcher gets each revision by itself, watchers
  * are served in any order, and one that starts in the past waits for the next sync.
  *
  * Invariant: a live watcher has received all its events up to the store's revision, except between
@@ -21,7 +21,7 @@ import { must } from '../base/assert.ts';
 import { EtcdError } from '../base/errors.ts';
 import { type Interval, IntervalTree } from '../base/interval-tree.ts';
 import { limits } from '../base/limits.ts';
-import type { Disorder } from '../base/order-policy.ts';
+import type { OrderPolicy } from '../base/order-policy.ts';
 import type { Key, Revision } from '../base/types.ts';
 import type { Event } from './event.ts';
 import { EventsByKey } from './history.ts';
@@ -59,7 +59,7 @@ export interface Watcher {
 interface WatchHubOptions {
   readonly yieldToLoop: () => Promise<void>;
   readonly monotonic: () => number;
-  readonly disorder?: Disorder | undefined;
+  readonly orderPolicy?: OrderPolicy | undefined;
 }
 
 const WATCHERS_PER_CLOCK_READ = 32;
@@ -80,7 +80,7 @@ export class WatchHub {
    * served next. Cancelled watchers are dropped when their group is served.
    */
   readonly #lagging = new Map<number, Set<Watcher>>();
-  /** With a `Disorder`: the watchers that wait for a sync, and each one's responses in this batch. */
+  /** With an `OrderPolicy`: the watchers that wait for a sync, and each one's responses in this batch. */
   readonly #unsynced = new Set<Watcher>();
   readonly #queued = new Map<Watcher, number>();
   readonly #recent = new RecentEvents(limits.watchRecentBytesMax);
@@ -126,9 +126,9 @@ export class WatchHub {
       state: 'catching-up',
     };
     this.#count++;
-    const { disorder } = this.#options;
-    if (disorder && watcher.nextRevision <= this.#store.revision)
-      this.#awaitSync(watcher, disorder);
+    const { orderPolicy } = this.#options;
+    if (orderPolicy && watcher.nextRevision <= this.#store.revision)
+      this.#awaitSync(watcher, orderPolicy);
     else this.#place(watcher);
     return watcher;
   }
@@ -159,8 +159,8 @@ export class WatchHub {
       this.deliverGathered();
       return this.#allFallBehind(revision);
     }
-    const { disorder } = this.#options;
-    if (disorder) return this.#deliverAsEtcd(revision, events, disorder);
+    const { orderPolicy } = this.#options;
+    if (orderPolicy) return this.#deliverAsEtcd(revision, events, orderPolicy);
     const gathered = this.#batch;
     if (gathered === null) return this.#deliver(events);
     for (const event of events) {
@@ -217,18 +217,18 @@ export class WatchHub {
     }
   }
 
-  #deliverAsEtcd(revision: Revision, events: readonly Event[], disorder: Disorder): void {
+  #deliverAsEtcd(revision: Revision, events: readonly Event[], orderPolicy: OrderPolicy): void {
     const deliveries = [...this.#affectedWatchers(events)].flatMap(([watchers, own]) =>
       [...watchers].map((watcher) => ({ watcher, own })),
     );
-    for (const { watcher, own } of disorder.shuffled('map', deliveries)) {
+    for (const { watcher, own } of orderPolicy.shuffled('map', deliveries)) {
       if (watcher.state !== 'live' || watcher.nextRevision > revision) continue;
       const queued = this.#queued.get(watcher) ?? 0;
       if (queued > ETCD_QUEUED_MAX) {
         // A burst has outrun the goroutine that sends the responses.
         this.#leaveLive(watcher);
         watcher.nextRevision = revision;
-        this.#awaitSync(watcher, disorder);
+        this.#awaitSync(watcher, orderPolicy);
       } else {
         this.#queued.set(watcher, queued + 1);
         this.#deliverLive(watcher, own, { first: revision, revision });
@@ -236,11 +236,11 @@ export class WatchHub {
     }
   }
 
-  #awaitSync(watcher: Watcher, disorder: Disorder): void {
+  #awaitSync(watcher: Watcher, orderPolicy: OrderPolicy): void {
     watcher.state = 'catching-up';
     if (this.#unsynced.add(watcher).size > 1) return;
-    disorder.within('sync', ETCD_SYNC_MS, () => {
-      const watchers = disorder.shuffled('map', this.#unsynced);
+    orderPolicy.within('sync', ETCD_SYNC_MS, () => {
+      const watchers = orderPolicy.shuffled('map', this.#unsynced);
       this.#unsynced.clear();
       for (const each of watchers) if (!hasEnded(each)) this.#place(each);
     });

@@ -179,7 +179,7 @@ export class Replica {
       observer.leaseExpired();
     };
     const { electionTimeoutMs } = this.#times;
-    this.#leases = new LeaseKeeper(this.leaseClock, electionTimeoutMs, revoke, options.disorder);
+    this.#leases = new LeaseKeeper(this.leaseClock, electionTimeoutMs, revoke, options.orderPolicy);
     this.#compaction = new CompactionRunner({
       clock,
       pauseMs: this.#times.compactionSleepMs,

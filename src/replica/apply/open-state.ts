@@ -3,7 +3,7 @@
 import { AuthStore, type AuthStoreOptions } from '../../auth/auth-store.ts';
 import { type Bucket, bucketRange, buckets, clusterVersionRow } from '../../base/buckets.ts';
 import { limits } from '../../base/limits.ts';
-import type { Disorder } from '../../base/order-policy.ts';
+import type { OrderPolicy } from '../../base/order-policy.ts';
 import type { Row, RuntimePorts, StagedRows } from '../../base/ports.ts';
 import type { RowKey } from '../../base/types.ts';
 import type { Settings } from '../../config/flags.ts';
@@ -22,7 +22,7 @@ import type { V2Backend } from './v2-port.ts';
 export interface StateOptions extends RuntimePorts {
   readonly config: Settings;
   readonly v2?: V2Backend;
-  readonly disorder?: Disorder | undefined;
+  readonly orderPolicy?: OrderPolicy | undefined;
   readonly auth: Omit<AuthStoreOptions, 'rows'>;
   readonly checkpointSizes?: StoreOptions['checkpointSizes'];
   /** Whether `cost` more bytes fit within the quota, and the member has memory to spare. */
@@ -39,7 +39,7 @@ export async function openState(
   index: KeyIndex | null = null,
   former: StateMachine | null = null,
 ): Promise<StateMachine> {
-  const { config, clock, yieldToLoop, checkpointSizes, disorder } = options;
+  const { config, clock, yieldToLoop, checkpointSizes, orderPolicy } = options;
   const { compactionBatchLimit, electionTicks } = effective(config);
   resumeSums(rows);
   const store = await KvStore.open(rows, {
@@ -68,7 +68,8 @@ export async function openState(
       store,
       lessor,
       hub:
-        former?.hub ?? new WatchHub(store, { yieldToLoop, monotonic: clock.monotonic, disorder }),
+        former?.hub ??
+        new WatchHub(store, { yieldToLoop, monotonic: clock.monotonic, orderPolicy }),
       counts: former?.counts ?? { puts: 0, deletes: 0, txns: 0, ranges: 0, putBytes: 0 },
       alarms: await Alarms.open(rows),
       auth,

@@ -8,7 +8,7 @@
  */
 
 import { limits } from '../../base/limits.ts';
-import type { Disorder } from '../../base/order-policy.ts';
+import type { OrderPolicy } from '../../base/order-policy.ts';
 import type { Clock } from '../../base/ports.ts';
 import type { LeaseId, Term } from '../../base/types.ts';
 import type { Lessor } from '../../lease/lessor.ts';
@@ -21,7 +21,7 @@ const GRACE_MS = 250;
 /** A failed revocation is retried after this delay plus `GRACE_MS`. */
 const RETRY_MS = 500;
 /**
- * With a `Disorder`, leases expire together at this interval, and have no grace. With the wait for
+ * With an `OrderPolicy`, leases expire together at this interval, and have no grace. With the wait for
  * the next heartbeat, they are at most as late as by etcd's poll.
  */
 const POLL_MS = 400;
@@ -64,7 +64,7 @@ export class LeaseKeeper {
   /** Set while this member, as the leader, tracks lease expiry (etcd's "primary" lessor). */
   #primary: { readonly lessor: Lessor; readonly term: Term } | null = null;
   #revokes = 0;
-  readonly #disorder: Disorder | undefined;
+  readonly #orderPolicy: OrderPolicy | undefined;
   #polledMs = 0;
 
   /** `revoke` proposes the revocation of a lease. */
@@ -72,9 +72,9 @@ export class LeaseKeeper {
     clock: Pick<Clock, 'monotonic'>,
     electionTimeoutMs: number,
     revoke: (id: LeaseId) => Promise<void>,
-    disorder?: Disorder,
+    orderPolicy?: OrderPolicy,
   ) {
-    this.#disorder = disorder;
+    this.#orderPolicy = orderPolicy;
     this.#clock = clock;
     this.#electionTimeoutMs = electionTimeoutMs;
     this.#revoke = revoke;
@@ -85,7 +85,7 @@ export class LeaseKeeper {
     if (this.#primary?.term === term) return;
     this.#primary = { lessor, term };
     const nowMs = this.#clock.monotonic();
-    this.#polledMs = nowMs - (this.#disorder?.below('lease', POLL_MS) ?? 0);
+    this.#polledMs = nowMs - (this.#orderPolicy?.below('lease', POLL_MS) ?? 0);
     lessor.promote(nowMs, this.#electionTimeoutMs);
   }
 
@@ -98,7 +98,7 @@ export class LeaseKeeper {
     if (this.#primary === null) return;
     const { lessor } = this.#primary;
     const nowMs = this.#clock.monotonic();
-    if (this.#disorder) return this.#pollAsEtcd(lessor, nowMs, this.#disorder);
+    if (this.#orderPolicy) return this.#pollAsEtcd(lessor, nowMs, this.#orderPolicy);
     while (this.#revokes < limits.leaseRevokesInflightMax) {
       const id = lessor.nextExpired(nowMs - GRACE_MS);
       if (id === null) return;
@@ -107,7 +107,7 @@ export class LeaseKeeper {
   }
 
   /** Makes up for each missed poll, so that a leap of manual time mixes no distant expiries. */
-  #pollAsEtcd(lessor: Lessor, nowMs: number, disorder: Disorder): void {
+  #pollAsEtcd(lessor: Lessor, nowMs: number, orderPolicy: OrderPolicy): void {
     while (this.#revokes < limits.leaseRevokesInflightMax) {
       const ids: LeaseId[] = [];
       while (this.#revokes + ids.length < limits.leaseRevokesInflightMax) {
@@ -115,7 +115,7 @@ export class LeaseKeeper {
         if (id === null) break;
         ids.push(id);
       }
-      for (const id of disorder.shuffled('lease', ids)) this.#startRevoke(lessor, id);
+      for (const id of orderPolicy.shuffled('lease', ids)) this.#startRevoke(lessor, id);
       if (ids.length > 0) continue;
       if (this.#polledMs + POLL_MS > nowMs) return;
       this.#polledMs += POLL_MS;

@@ -2,7 +2,7 @@
 
 import type { Space } from '../../background/space.ts';
 import type { EtcdError } from '../../base/errors.ts';
-import type { Disorder } from '../../base/order-policy.ts';
+import type { OrderPolicy } from '../../base/order-policy.ts';
 import type { RuntimePorts } from '../../base/ports.ts';
 import type { Revision } from '../../base/types.ts';
 import type { RangeRequest, ResponseHeader, TxnRequest } from '../../codec/gen/etcdserverpb.ts';
@@ -19,7 +19,7 @@ export interface ServiceContext extends RuntimePorts {
   readonly replica: Replica;
   readonly space: Space;
   readonly access: Access;
-  readonly disorder?: Disorder | undefined;
+  readonly orderPolicy?: OrderPolicy | undefined;
   readonly observation: {
     readonly kv: KvObserver;
     readonly watch: WatchObserver;

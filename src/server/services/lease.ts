@@ -53,13 +53,13 @@ export interface LeaseService extends Service<typeof Lease> {
 export function createLease(
   context: Pick<
     ServiceContext,
-    'config' | 'clock' | 'yieldToLoop' | 'replica' | 'space' | 'access' | 'disorder'
+    'config' | 'clock' | 'yieldToLoop' | 'replica' | 'space' | 'access' | 'orderPolicy'
   >,
   primary: PrimaryLeases,
   callLeader: CallLeader,
   peers: LeasePeers,
 ): LeaseService {
-  const { config, clock, yieldToLoop, replica, access, space, disorder } = context;
+  const { config, clock, yieldToLoop, replica, access, space, orderPolicy } = context;
   const leaseOf = (id: LeaseId): LeaseView | null => replica.view().lessor.get(id);
   const header = (revision?: Revision): ResponseHeader => headerAt(context, revision);
   const renewsFast = gateEnabled(config.featureGates, 'FastLeaseKeepAlive');
@@ -111,7 +111,7 @@ export function createLease(
       const id = request.id === NO_LEASE ? replica.requestIds.nextLease() : request.id;
       const who = await access.requireUser(caller);
       // In etcd, another grant can get between the choice of the ID and the proposal.
-      if (disorder && caller?.keepsOrder !== true) await disorder.moment('call');
+      if (orderPolicy && caller?.keepsOrder !== true) await orderPolicy.moment('call');
       const ttl = Math.max(request.ttl, replica.view().lessor.minTtlSeconds);
       const granted = await replica.propose('leaseGrant', { id, ttl }, who, { caller });
       return {
@@ -175,7 +175,7 @@ export function createLease(
       // Yield first: applying one entry may wake many calls, and a lease may have 100 000 keys.
       await yieldToLoop();
       // The leader may return keys not yet attached on this member. Unlike etcd, check those too.
-      const named = { keys: disorder?.shuffled('map', found.keys) ?? found.keys };
+      const named = { keys: orderPolicy?.shuffled('map', found.keys) ?? found.keys };
       await checkLeases(access, caller, 'read', () => [named]);
       return { header: header(), id, ttl, grantedTtl, ...named };
     },
@@ -184,7 +184,7 @@ export function createLease(
       const ids = await inTurns(replica.view().lessor.leasesByExpiry(), yieldToLoop);
       await checkLeases(access, caller, 'read', () => ids.map((id) => leaseOf(id)));
       // Only the leader knows the expiries, so a follower of etcd lists them in the order of a map.
-      const listed = replica.isLeader ? ids : (disorder?.shuffled('map', ids) ?? ids);
+      const listed = replica.isLeader ? ids : (orderPolicy?.shuffled('map', ids) ?? ids);
       return { header: header(), leases: listed.map((id) => ({ id })) };
     },
 

@@ -59,7 +59,7 @@ export function createMaintenance(
   serving: Serving,
   leaderTransfer: LeaderTransfer,
 ): Maintenance {
-  const { config, clock, yieldToLoop, log, replica, access, disorder } = context;
+  const { config, clock, yieldToLoop, log, replica, access, orderPolicy } = context;
   const observer = context.observation.maintenance;
   const header = (revision?: Revision): ResponseHeader => headerAt(context, revision);
   let hashes = 0;
@@ -97,7 +97,7 @@ export function createMaintenance(
       const { action, alarm } = request;
       const isListing = action === GET && (alarm === AlarmType.NONE || alarm === AlarmType.CORRUPT);
       const alarms = isListing ? withDamage(outcome.alarms) : outcome.alarms;
-      return { header: header(), alarms: disorder?.shuffled('map', alarms) ?? alarms };
+      return { header: header(), alarms: orderPolicy?.shuffled('map', alarms) ?? alarms };
     },
 
     status() {
@@ -105,7 +105,8 @@ export function createMaintenance(
       const { alarms, members, clusterVersion, downgradeInfo } = replica.view();
       if (replica.lead === null) messages.push(errors.noLeader.message);
       if (isDamaged()) messages.push(errors.storageDamaged.message);
-      for (const { memberId, alarm } of disorder?.shuffled('map', alarms.list()) ?? alarms.list()) {
+      for (const { memberId, alarm } of orderPolicy?.shuffled('map', alarms.list()) ??
+        alarms.list()) {
         messages.push(`memberID:${memberId} alarm:${ALARM_NAMES[alarm] ?? alarm}`);
       }
       return {

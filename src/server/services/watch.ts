@@ -287,7 +287,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     this.#nextProgressMs = nowMs - lateMs + this.#progressPeriodMs;
     const started = this.#context.clock.monotonic();
     const watches = this.#watches.values();
-    for (const watch of this.#context.disorder?.shuffled('map', watches) ?? watches) {
+    for (const watch of this.#context.orderPolicy?.shuffled('map', watches) ?? watches) {
       if (!watch.progressNotify) continue;
       if (watch.quiet && this.#isSynced(watch) && !this.#isFull) {
         this.#pacer.release(watch);

@@ -3,12 +3,12 @@
  * client does, so that a serializable read would never be stale.
  */
 
-import { type Disorder, Lane } from '../../../base/order-policy.ts';
+import { Lane, type OrderPolicy } from '../../../base/order-policy.ts';
 import type { Peers } from '../../../raft/peers.ts';
 
-export function lagging(peers: Peers, disorder: Disorder | undefined): Peers {
-  if (disorder === undefined) return peers;
-  const lane = new Lane(disorder, 'peer');
+export function lagging(peers: Peers, orderPolicy: OrderPolicy | undefined): Peers {
+  if (orderPolicy === undefined) return peers;
+  const lane = new Lane(orderPolicy, 'peer');
   return {
     ...peers,
     start: (events) =>

@@ -15,7 +15,7 @@ import {
   openMember,
   type StopMode,
 } from '../../../member/member.ts';
-import { disorderOf } from '../../../member/order-policy.ts';
+import { orderPolicyOf } from '../../../member/order-policy.ts';
 import { MemoryDataDir } from '../../../member/storage.ts';
 import { keepingAlive, systemClock } from '../../../platform/clock.ts';
 import type { Caller } from '../../../server/calls/access.ts';
@@ -130,7 +130,7 @@ export class Host {
       clock,
       memory: this.directory,
       bootstrapsTogether: isCluster && plan.isInMemory,
-      wrapPeers: (peers) => lagging(network.peers(this, peers), disorderOf(config, clock)),
+      wrapPeers: (peers) => lagging(network.peers(this, peers), orderPolicyOf(config, clock)),
       aroundRequest: network.requests(this),
       wrapDisk: this.disk.over,
       before: (gate) => this.#intercept(this.writes.gate(gate)),

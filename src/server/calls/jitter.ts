@@ -6,38 +6,44 @@
  * of its requests and of its responses.
  */
 
-import { type Disorder, Lane } from '../../base/order-policy.ts';
+import { Lane, type OrderPolicy } from '../../base/order-policy.ts';
 import { isDownload, type Method, type StreamMethod, type UnaryMethod } from './rpc.ts';
 
 /** A larger message of a stream never waits, because backpressure does not count a lane. */
 const WAITING_BYTES_MAX = 8 * 1024;
 
-export function disordered(methods: readonly Method[], disorder: Disorder): readonly Method[] {
+export function withJitter(
+  methods: readonly Method[],
+  orderPolicy: OrderPolicy,
+): readonly Method[] {
   return methods.map((method) => {
-    if (method.kind === 'unary') return unary(method, disorder);
-    return isDownload(method) ? method : stream(method, disorder);
+    if (method.kind === 'unary') return unary(method, orderPolicy);
+    return isDownload(method) ? method : stream(method, orderPolicy);
   });
 }
 
-function unary(method: UnaryMethod, disorder: Disorder): UnaryMethod {
+function unary(method: UnaryMethod, orderPolicy: OrderPolicy): UnaryMethod {
   return {
     ...method,
     async call(request, caller) {
       if (caller.keepsOrder === true) return method.call(request, caller);
       const kept = Buffer.from(request);
-      await disorder.moment('call');
+      await orderPolicy.moment('call');
       const response = await method.call(kept, caller);
-      await disorder.moment('response');
+      await orderPolicy.moment('response');
       return response;
     },
   };
 }
 
-function stream(method: StreamMethod, disorder: Disorder): StreamMethod {
+function stream(method: StreamMethod, orderPolicy: OrderPolicy): StreamMethod {
   return {
     ...method,
     open(caller, output) {
-      const [requests, responses] = [new Lane(disorder, 'request'), new Lane(disorder, 'event')];
+      const [requests, responses] = [
+        new Lane(orderPolicy, 'request'),
+        new Lane(orderPolicy, 'event'),
+      ];
       const end = (error: unknown): void => responses.add(() => output.end(error), false);
       const add = (lane: Lane, bytes: number, step: () => void): void =>
         lane.add(() => {
