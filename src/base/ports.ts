@@ -51,7 +51,7 @@ export interface Cancellable {
   /** If set, the call's writes are proposed even after it was cancelled. */
   readonly keepsWrites?: boolean;
   /** Set by the test kit, to learn what etcd would have done to this call (`config/behavior.ts`). */
-  onSpared?: ((outcome: string) => void) | undefined;
+  onDeviation?: ((outcome: string) => void) | undefined;
 }
 
 export interface Random {

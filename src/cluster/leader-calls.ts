@@ -14,7 +14,7 @@ import { AssertionError } from '../base/assert.ts';
 import { type EtcdError, errors } from '../base/errors.ts';
 import { type Cancellable, type Clock, pause, type Stop } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
-import { SPARED } from '../config/behavior.ts';
+import { ETCD_OUTCOMES } from '../config/behavior.ts';
 import type { Member } from '../replica/apply/members.ts';
 import type { Replica } from '../replica/replica.ts';
 
@@ -93,7 +93,7 @@ export function createLeaderCalls({
     try {
       const response = await atAnyUrl(call, target.peerUrls, attempt.signal);
       const wasMoved = response === null && attempt.signal.aborted && !signal.aborted;
-      if (wasMoved) call.caller?.onSpared?.(SPARED.leaderCall);
+      if (wasMoved) call.caller?.onDeviation?.(ETCD_OUTCOMES.leaderCall);
       return response;
     } finally {
       attempts.delete(attempt);

@@ -1,9 +1,9 @@
 /**
  * The policy behind `--ext-behave-as` and the test kit's `behaveAs`.
  *
- * In a few situations this server is kinder to clients than etcd, so a program that passes its
- * tests here could fail there. Each such difference has a switch below, named after what this
- * server does, and `3.7` turns all of them off. The IDs are those of `docs/compat.md`.
+ * In a few situations this server deviates from etcd in the client's favor, so a program that
+ * passes its tests here could fail there. Each such deviation has a switch below, named after what
+ * this server does, and `3.7` turns all of them off. The IDs are those of `docs/compat.md`.
  */
 
 /** The values of the setting. */
@@ -59,8 +59,8 @@ export function behaviorOf({ extBehaveAs }: { readonly extBehaveAs: string }): B
   return extBehaveAs === '3.7' ? ETCD_BEHAVIOR : OWN_BEHAVIOR;
 }
 
-/** What a call would have met on etcd. Each is passed to `Cancellable.onSpared`. */
-export const SPARED = {
+/** What a call would have met on etcd. Each is passed to `Cancellable.onDeviation`. */
+export const ETCD_OUTCOMES = {
   read: 'failed with "leader changed"',
   write: 'waited for the request timeout, and failed',
   writeInTransfer: 'failed with "raft proposal dropped"',

@@ -6,14 +6,19 @@ import { settle } from '../../test/support/gate.ts';
 import { must } from '../base/assert.ts';
 import { errors } from '../base/errors.ts';
 import type { MemberId } from '../base/types.ts';
-import { SPARED } from '../config/behavior.ts';
+import { ETCD_OUTCOMES } from '../config/behavior.ts';
 import { type Conditions, lostProposalError, Proposals } from './proposals.ts';
 import { ReadBarriers } from './read-barriers.ts';
 import { RequestIds, Waiters } from './waiting.ts';
 
 function newCaller(more = {}) {
-  const spared: string[] = [];
-  return { cancelled: false, spared, onSpared: (how: string) => spared.push(how), ...more };
+  const deviations: string[] = [];
+  return {
+    cancelled: false,
+    deviations,
+    onDeviation: (how: string) => deviations.push(how),
+    ...more,
+  };
 }
 
 /** Returns a function that tells how the promise has settled so far. */
@@ -74,23 +79,26 @@ describe('a proposal', () => {
       const { submit } = proposed(conditions);
       expect([submit({ isTransferring: true }), submit()]).toEqual([false, true]);
     }
-    expect(caller.spared).toEqual([SPARED.writeInTransfer]);
+    expect(caller.deviations).toEqual([ETCD_OUTCOMES.writeInTransfer]);
     const asEtcd = proposed({}, false);
     asEtcd.submit({ isTransferring: true });
     expect([await asEtcd.outcome(), asEtcd.submit()]).toEqual([errors.proposalDropped, false]);
   });
 
   it.each([
-    [10, 4, [SPARED.write]],
+    [10, 4, [ETCD_OUTCOMES.write]],
     [10, 3, []],
     [9, 4, []],
-  ])('withheld at %d ms and submitted in term %d spares %j', (atMs, term, spared) => {
-    const caller = newCaller();
-    const { proposals, submit } = proposed({ caller });
-    proposals.withhold(atMs, 3);
-    submit({ term });
-    expect(caller.spared).toEqual(spared);
-  });
+  ])(
+    'withheld at %d ms and submitted in term %d reports the deviations %j',
+    (atMs, term, deviations) => {
+      const caller = newCaller();
+      const { proposals, submit } = proposed({ caller });
+      proposals.withhold(atMs, 3);
+      submit({ term });
+      expect(caller.deviations).toEqual(deviations);
+    },
+  );
 
   it('that never left counts as lost only if it was withheld', async () => {
     const [queued, withheld] = [proposed(), proposed()];
@@ -107,7 +115,7 @@ describe('a proposal', () => {
       for (const term of [4, 5]) proposals.reachedTerm(term, 20);
       expect([submit({ term: 5 }), submit({ term: 5 })]).toEqual([true, false]);
     }
-    expect(caller.spared).toEqual([SPARED.write]);
+    expect(caller.deviations).toEqual([ETCD_OUTCOMES.write]);
   });
 
   it('is not overtaken in the next term if it was bound before its own term was applied', () => {
@@ -192,9 +200,9 @@ describe('a read', () => {
   });
 
   it.each([
-    [undefined, 'resolved', [SPARED.read]],
+    [undefined, 'resolved', [ETCD_OUTCOMES.read]],
     [false, errors.leaderChanged, []],
-  ])('meets a new leader with followsNewLeader %s', async (follows, expected, spared) => {
+  ])('meets a new leader with followsNewLeader %s', async (follows, expected, deviations) => {
     const { reads, open } = newReads(follows);
     const [early, late] = [newCaller(), newCaller()];
     const confirmed = watched(reads.join(0, early));
@@ -209,7 +217,7 @@ describe('a read', () => {
     reads.release(5);
     const outcomes = await Promise.all([confirmed, ...waiting].map((outcome) => outcome()));
     expect(outcomes).toEqual(['resolved', expected, expected, 'resolved']);
-    expect([early.spared, late.spared]).toEqual([[], spared]);
+    expect([early.deviations, late.deviations]).toEqual([[], deviations]);
   });
 
   it('is reported as failed by a new leader only if its request was sent', () => {

@@ -21,7 +21,7 @@
 import { type EtcdError, errors } from '../base/errors.ts';
 import type { Cancellable } from '../base/ports.ts';
 import type { MemberId, Term } from '../base/types.ts';
-import { SPARED } from '../config/behavior.ts';
+import { ETCD_OUTCOMES } from '../config/behavior.ts';
 import type { Raft } from '../raft/raft.ts';
 import { Waiters } from './waiting.ts';
 
@@ -105,7 +105,7 @@ export class Proposals {
         continue;
       }
       if (raft.isTransferring) {
-        if (this.#rescuesWrites) caller?.onSpared?.(SPARED.writeInTransfer);
+        if (this.#rescuesWrites) caller?.onDeviation?.(ETCD_OUTCOMES.writeInTransfer);
         else this.#refuse(id, errors.proposalDropped);
         continue;
       }
@@ -119,8 +119,8 @@ export class Proposals {
       this.#unaccepted.delete(id);
       this.#inFlight.set(id, { term, retry: isBound ? offer : null });
       if (isBound) this.#boundTerm = term;
-      if (caller?.onSpared === undefined || this.#withheld.term === term) continue;
-      if (this.#wasWithheld(this.outcomes.sinceMs(id))) caller.onSpared(SPARED.write);
+      if (caller?.onDeviation === undefined || this.#withheld.term === term) continue;
+      if (this.#wasWithheld(this.outcomes.sinceMs(id))) caller.onDeviation(ETCD_OUTCOMES.write);
     }
   }
 
@@ -155,7 +155,7 @@ export class Proposals {
     }
     for (const [id, { caller }] of retries) {
       this.#inFlight.delete(id);
-      caller?.onSpared?.(SPARED.write);
+      caller?.onDeviation?.(ETCD_OUTCOMES.write);
     }
     this.#unaccepted = new Map([...retries, ...this.#unaccepted]);
     return true;

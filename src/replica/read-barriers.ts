@@ -11,7 +11,7 @@ import { bytesFromU64 } from '../base/bytes.ts';
 import { type EtcdError, errors } from '../base/errors.ts';
 import type { Cancellable } from '../base/ports.ts';
 import type { Index } from '../base/types.ts';
-import { SPARED } from '../config/behavior.ts';
+import { ETCD_OUTCOMES } from '../config/behavior.ts';
 import { type RequestIds, Waiters } from './waiting.ts';
 
 /** All reads of one turn. They share one request and one promise. */
@@ -85,7 +85,8 @@ export class ReadBarriers {
     const confirmed = this.#joining;
     if (caller === undefined) return confirmed;
     if (this.#followsNewLeader) {
-      if (caller.onSpared !== undefined) this.#onLeaderChange(() => caller.onSpared?.(SPARED.read));
+      if (caller.onDeviation !== undefined)
+        this.#onLeaderChange(() => caller.onDeviation?.(ETCD_OUTCOMES.read));
       return confirmed;
     }
     return new Promise((resolve, reject) => {

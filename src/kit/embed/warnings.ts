@@ -9,12 +9,12 @@ export function warn(code: string, text: string): void {
   else standardQueue(STDERR).write(Buffer.from(`[${code}] Warning: ${text}\n`), () => undefined);
 }
 
-let hasWarnedOfSparedCall = false;
+let hasWarnedOfDeviation = false;
 
-/** Warns once per thread that a call fared better than on etcd. `outcome` is one of `SPARED`. */
-export function warnOfSparedCall(method: string, outcome: string): void {
-  if (hasWarnedOfSparedCall) return;
-  hasWarnedOfSparedCall = true;
+/** Warns once per thread that a call fared better than on etcd. `outcome` is one of `ETCD_OUTCOMES`. */
+export function warnOfDeviation(method: string, outcome: string): void {
+  if (hasWarnedOfDeviation) return;
+  hasWarnedOfDeviation = true;
   warn(
     'ETCD_NODE_SPARED_CALL',
     `On etcd, a ${method} call would have ${outcome}. This server spared it that, so a test may ` +

@@ -3,7 +3,7 @@ import { describe, expect, it, vi } from 'vitest';
 import { failureOf, QUIET } from '../../../test/cluster/sim/quiet.ts';
 import type { LeaseId } from '../../base/types.ts';
 import type { EtcdClient } from '../../client/client.ts';
-import { SPARED } from '../../config/behavior.ts';
+import { ETCD_OUTCOMES } from '../../config/behavior.ts';
 import * as warnings from '../embed/warnings.ts';
 import type { SimulationOptions, SimulationWorker } from './options.ts';
 import { simulate } from './simulate.ts';
@@ -86,9 +86,9 @@ it.each(['member-pause', 'member-partition'] as const)(
   },
 );
 
-it('warns of a spared call, unless behaveAs is given', async () => {
+it('warns of a deviation from etcd, unless behaveAs is given', async () => {
   // The real warning appears once in a process, which other test files share.
-  using warn = vi.spyOn(warnings, 'warnOfSparedCall').mockImplementation(() => undefined);
+  using warn = vi.spyOn(warnings, 'warnOfDeviation').mockImplementation(() => undefined);
   const options = optionsOf(put, 'member-crash');
   const explicit = await simulate({ ...options, behaveAs: 'etcd-node' });
   await simulate({ ...options, faults: [] });
@@ -97,9 +97,9 @@ it('warns of a spared call, unless behaveAs is given', async () => {
   await simulate(optionsOf(get, 'member-crash'));
   await simulate(optionsOf(timeToLive, 'member-partition'));
   expect(warn.mock.calls).toEqual([
-    ['Put', SPARED.write],
-    ['Range', SPARED.read],
-    ['LeaseTimeToLive', SPARED.leaderCall],
+    ['Put', ETCD_OUTCOMES.write],
+    ['Range', ETCD_OUTCOMES.read],
+    ['LeaseTimeToLive', ETCD_OUTCOMES.leaderCall],
   ]);
 });
 

@@ -42,7 +42,7 @@ export interface Origin {
   /** Called when a call starts, or dials in order to start. */
   onCall(): void;
   /** Called in the member's process, with what the call would have met on etcd. */
-  onSpared(rpc: string, outcome: string): void;
+  onDeviation(rpc: string, outcome: string): void;
 }
 
 export interface SentRequest {
@@ -117,7 +117,7 @@ export class Connection {
     const { answerBytesMax = Number.POSITIVE_INFINITY } = this.#options;
     const method = must(this.#frontend.methods.get(path), 'members serve every client method');
     const caller = remoteCaller(metadata);
-    caller.onSpared = (outcome) => this.#origin.onSpared(rpcName(path), outcome);
+    caller.onDeviation = (outcome) => this.#origin.onDeviation(rpcName(path), outcome);
     const fail = (error: ClientError): void => {
       if (!this.#calls.delete(fail)) return;
       this.#toMember(caller.cancel);

@@ -20,7 +20,7 @@ import { startRandomFaults } from './random-faults.ts';
 import type { Fault } from './schedule.ts';
 import { runSlice, trapErrors } from './slice.ts';
 import type { Trace } from './trace.ts';
-import { type Program, type SparedCall, Worker } from './worker.ts';
+import { type Deviation, type Program, Worker } from './worker.ts';
 
 const RECOVERY_MS_MAX = 120_000;
 
@@ -39,7 +39,7 @@ export interface Outcome {
   /** Whether any worker made a call while faults could strike. */
   readonly hasCalls: boolean;
   /** A call that fared better than it would have on etcd, if there was one. */
-  readonly spared: SparedCall | undefined;
+  readonly deviation: Deviation | undefined;
   /** Whether real timers were started during the run. A replay then finds their source. */
   readonly isSuspect: boolean;
 }
@@ -96,7 +96,7 @@ export class Run<State> {
       failure,
       ...this.#faults,
       hasCalls: this.#hasCalls,
-      spared: this.#processes.find(({ spared }) => spared !== undefined)?.spared,
+      deviation: this.#processes.find(({ deviation }) => deviation !== undefined)?.deviation,
       isSuspect: this.#isSuspect,
     };
   }

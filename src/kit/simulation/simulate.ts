@@ -3,7 +3,7 @@
 import { createHash } from 'node:crypto';
 import { inspect, types } from 'node:util';
 import { ValueError } from '../../config/go-text.ts';
-import { warn, warnOfSparedCall } from '../embed/warnings.ts';
+import { warn, warnOfDeviation } from '../embed/warnings.ts';
 import { keepConfined, trapNetwork } from './confinement.ts';
 import { Escape } from './escapes.ts';
 import { simulateEtcd3 } from './etcd3.ts';
@@ -131,11 +131,11 @@ async function runSeeds<State>(plan: Plan<State>): Promise<SimulationResult> {
   const seedsWithoutCalls: number[] = [];
   const hash = createHash('sha256');
   let simulatedMs = 0;
-  let spared: Outcome['spared'];
+  let deviation: Outcome['deviation'];
   for (let seed = plan.seed; ; seed++) {
     const outcome = await runSeed(plan, seed);
     simulatedMs += outcome.simulatedMs;
-    spared ??= outcome.spared;
+    deviation ??= outcome.deviation;
     hash.update(outcome.trace.hash);
     for (const fault of outcome.injected) unused.delete(fault);
     for (const fault of outcome.effective) {
@@ -163,7 +163,7 @@ async function runSeeds<State>(plan: Plan<State>): Promise<SimulationResult> {
       timeline: timelineOf(outcome),
     };
     warnOfUntested(result);
-    if (spared && plan.behaveAs === undefined) warnOfSparedCall(spared.rpc, spared.outcome);
+    if (deviation && plan.behaveAs === undefined) warnOfDeviation(deviation.rpc, deviation.outcome);
     return result;
   }
 }

@@ -19,7 +19,7 @@ import type { Detail } from './trace.ts';
 
 export type Program = (context: Omit<SimulationContext, 'state'>) => unknown;
 
-export interface SparedCall {
+export interface Deviation {
   readonly rpc: string;
   readonly outcome: string;
 }
@@ -51,7 +51,7 @@ export class Worker {
   isDone = false;
   hasCalled = false;
   /** The first call that fared better than it would have on etcd. */
-  spared: SparedCall | undefined;
+  deviation: Deviation | undefined;
   onRequest: Origin['onRequest'] = () => false;
   onProgress: Origin['onProgress'] = () => {};
 
@@ -212,8 +212,8 @@ export class Worker {
       onCall: () => {
         this.hasCalled = true;
       },
-      onSpared: (rpc, outcome) => {
-        this.spared ??= { rpc, outcome };
+      onDeviation: (rpc, outcome) => {
+        this.deviation ??= { rpc, outcome };
       },
     };
   }

@@ -56,9 +56,9 @@ export const LOCAL_CALLER: Caller = {
 
 /** The same caller, for a cleanup or a delayed request whose writes outlive its cancellation. */
 export function keepingWrites(caller: Caller): Caller {
-  const { commonName, overGateway, address, onSpared } = caller;
+  const { commonName, overGateway, address, onDeviation } = caller;
   return {
-    ...{ commonName, overGateway, address, onSpared, keepsWrites: true },
+    ...{ commonName, overGateway, address, onDeviation, keepsWrites: true },
     get cancelled() {
       return caller.cancelled;
     },

@@ -37,7 +37,7 @@ import {
   keyOf,
   valueBytesOf,
 } from '../../codec/key-value.ts';
-import { type Behavior, SPARED } from '../../config/behavior.ts';
+import { type Behavior, ETCD_OUTCOMES } from '../../config/behavior.ts';
 import type { Event } from '../../mvcc/event.ts';
 import { readOptions } from '../../mvcc/range.ts';
 import type { Watcher } from '../../mvcc/watch-hub.ts';
@@ -73,7 +73,7 @@ async function leaveQueue(
 ): Promise<void> {
   if (access.enabled || !isTriedByEtcd) {
     if (!leavesLockQueue) return;
-    caller.onSpared?.(SPARED.lockKey);
+    caller.onDeviation?.(ETCD_OUTCOMES.lockKey);
   }
   await remove(keepingWrites(caller)).catch(expectEtcdError);
 }
@@ -230,8 +230,8 @@ class Observer implements Caller {
     return this.#caller.overGateway;
   }
 
-  get onSpared(): Caller['onSpared'] {
-    return this.#caller.onSpared;
+  get onDeviation(): Caller['onDeviation'] {
+    return this.#caller.onDeviation;
   }
 
   metadata(name: string): string | null {
@@ -338,7 +338,7 @@ async function enqueue(
   const [response, renewed] = await Promise.all([written, renewal]);
   const header = must(response.header, 'a response has a header');
   const termBefore = renewed?.header?.raftTerm ?? header.raftTerm;
-  if (deps.rescuesWrites && termBefore < header.raftTerm) caller.onSpared?.(SPARED.write);
+  if (deps.rescuesWrites && termBefore < header.raftTerm) caller.onDeviation?.(ETCD_OUTCOMES.write);
   const [pair = null] = response.succeeded ? [] : pairsRead(response, 0);
   const revision = pair === null ? header.revision : createRevisionOf(pair);
   return { header, lease, key, revision, pair, response };

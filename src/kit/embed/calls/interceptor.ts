@@ -13,11 +13,11 @@ import { type Caller, keepingWrites } from '../../../server/calls/access.ts';
 import type { Output, StreamMethod, UnaryMethod } from '../../../server/calls/rpc.ts';
 import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
 import type { Pause } from '../faults/pause.ts';
+import { noticingDeviations } from './deviations.ts';
 import type { Journal } from './journal.ts';
 import { nameOf, type Scope } from './match.ts';
 import { CallRecord } from './record.ts';
 import { Failure, Holding, type RuleFault, Rules } from './rules.ts';
-import { noticingSpared } from './spared.ts';
 import { InterceptedStream } from './stream.ts';
 import { StreamRecords } from './stream-records.ts';
 import type { CallFault, CallHold, CallHoldOptions } from './types.ts';
@@ -29,7 +29,7 @@ interface Target {
   readonly gate: RpcGate;
   readonly pause: Pause;
   /** Whether to mark and warn of calls that would have fared worse on etcd. */
-  readonly reportsSpared: boolean;
+  readonly reportsDeviations: boolean;
   /** The name of the link that the call came through. */
   linkOf(caller: Caller): string | null;
 }
@@ -110,7 +110,9 @@ export class Interceptor {
   #unary(target: Target, method: UnaryMethod, request: Uint8Array, caller: Caller): Response {
     const { gate } = target;
     const hasRules = this.rules.active.length > 0;
-    const noteOutcome = target.reportsSpared ? noticingSpared(caller, nameOf(method)) : null;
+    const noteOutcome = target.reportsDeviations
+      ? noticingDeviations(caller, nameOf(method))
+      : null;
     if (!hasRules && !this.log.isEnabled) {
       const response = gate.unary(method, request, caller);
       if (noteOutcome !== null && response instanceof Promise) {
@@ -206,8 +208,8 @@ export class Interceptor {
     const { log, rules } = this;
     const opening = recordOf(target, method, caller);
     const records = new StreamRecords(method, opening.origin, log);
-    const { pause, reportsSpared } = target;
-    const noteOutcome = reportsSpared ? noticingSpared(caller, opening.method) : null;
+    const { pause, reportsDeviations } = target;
+    const noteOutcome = reportsDeviations ? noticingDeviations(caller, opening.method) : null;
     const stream = new InterceptedStream({ opening, records, rules, pause, output, noteOutcome });
     try {
       const failure = rules.failure(opening, false);

@@ -6,6 +6,7 @@ import { EMPTY_BYTES } from '../../../base/types.ts';
 import { isMarkedAsBackground } from '../../../client/transport/background.ts';
 import type { Input, Output } from '../../../server/calls/rpc.ts';
 import type { Pause } from '../faults/pause.ts';
+import type { NoteOutcome } from './deviations.ts';
 import type { CallRecord } from './record.ts';
 import {
   type Failure,
@@ -14,7 +15,6 @@ import {
   type Message,
   type Rules,
 } from './rules.ts';
-import type { NoteOutcome } from './spared.ts';
 import type { StreamRecords } from './stream-records.ts';
 
 interface StreamParts {

@@ -171,7 +171,7 @@ export class Host {
     const intercepted = this.#around.calls.gate({
       name,
       pause,
-      reportsSpared: this.settings.extBehaveAs === undefined,
+      reportsDeviations: this.settings.extBehaveAs === undefined,
       gate: advertisingLinks(noted, (address) => linkOf(address)?.advertisedRoutes),
       linkOf: (caller) => holderOf(caller)?.name ?? null,
     });
