@@ -108,7 +108,7 @@ function resolve(member: Member, name: string, targets: readonly Member[]): void
 }
 
 describe.each([tested, released, ...others])('in a cluster of $label', (program) => {
-  it('takes the seat of a voter that the quorum needs', () =>
+  it('takes the ID of an unstarted voter that the quorum needs', () =>
     withCluster({ ctl }, async (cluster) => {
       await cluster.found([program]);
       const member = await cluster.newMember(tested);

@@ -492,8 +492,8 @@ describe('the promotion', () => {
   });
 });
 
-describe('a seat that an operator has added', () => {
-  function seated(isLearner: boolean, initialClusterState: 'new' | 'existing'): World {
+describe('an unstarted member that an operator has added', () => {
+  function withUnstarted(isLearner: boolean, initialClusterState: 'new' | 'existing'): World {
     const world = new World();
     world.members[2] = memberAt(3, { id: 100n as MemberId, name: '', clientUrls: [], isLearner });
     world.config = {
@@ -515,7 +515,7 @@ describe('a seat that an operator has added', () => {
   ] as const)(
     'for a %s is taken with the state %s, and ends as a %s',
     async (added, state, end) => {
-      const world = seated(added === 'learner', state);
+      const world = withUnstarted(added === 'learner', state);
       world.config = { ...world.config, extJoinMayFound: true };
       await world.start();
       expect(world.members[2]).toMatchObject({
@@ -528,13 +528,13 @@ describe('a seat that an operator has added', () => {
   );
 
   it('ends as a voter under --ext-join alone, also with the state existing', async () => {
-    const world = seated(true, 'existing');
+    const world = withUnstarted(true, 'existing');
     await world.start();
     await world.expectJoined();
   });
 
   it('is taken although no endpoint responds', async () => {
-    const world = Object.assign(seated(false, 'existing'), { onCall: noQuorum });
+    const world = Object.assign(withUnstarted(false, 'existing'), { onCall: noQuorum });
     await world.start();
     await world.expectJoined();
   });
@@ -543,14 +543,14 @@ describe('a seat that an operator has added', () => {
     ['is down', noQuorum],
     ['has seen it start', () => [memberAt(1), memberAt(2), memberAt(3, { id: 100n as MemberId })]],
   ])('is not taken without a quorum if a voter %s', async (_, list) => {
-    const world = Object.assign(seated(false, 'existing'), { onCall: noQuorum });
+    const world = Object.assign(withUnstarted(false, 'existing'), { onCall: noQuorum });
     world.listAt = (url) => (url.includes('10.0.0.2') ? list() : world.members);
     await expect(world.start()).rejects.toBe(errors.stopped);
     expect(await Wal.exists(world.disk, WAL_DIR)).toBe(false);
   });
 
   it('is not taken by a copy, which the peers do not reach', async () => {
-    const world = Object.assign(seated(false, 'existing'), { reaches: () => false });
+    const world = Object.assign(withUnstarted(false, 'existing'), { reaches: () => false });
     await expect(world.start()).rejects.toBe(errors.stopped);
     expect(await Wal.exists(world.disk, WAL_DIR)).toBe(false);
   });

@@ -34,7 +34,7 @@ import {
 } from './checks.ts';
 import { JoinEndpoints } from './endpoints.ts';
 import { JoinFiles, type JoinRecord } from './files.ts';
-import { Admission, type Occupant, type OldIdentity } from './membership.ts';
+import { MembershipChanges, type Occupant, type OldIdentity } from './membership.ts';
 import { inRounds, refusal } from './rounds.ts';
 
 /** What a joining member needs beyond its other ports. */
@@ -63,7 +63,7 @@ export class Joiner implements SelfJoin {
   readonly #ports: JoinPorts;
   readonly #files: JoinFiles;
   readonly #endpoints: JoinEndpoints;
-  readonly #admission: Admission;
+  readonly #membership: MembershipChanges;
   readonly #callers: Callers;
   readonly #peers: PeerRequester;
   #record: JoinRecord | null = null;
@@ -78,7 +78,7 @@ export class Joiner implements SelfJoin {
     this.#callers = new Callers(parts);
     this.#peers = network.openPeerClient();
     signal.addEventListener('abort', () => this.#peers.close());
-    this.#admission = new Admission(this.#deps);
+    this.#membership = new MembershipChanges(this.#deps);
   }
 
   async resume(): Promise<void> {
@@ -130,7 +130,7 @@ export class Joiner implements SelfJoin {
       if (this.#record === null) await this.#write({ clusterId, replacing: null });
     };
     const round = async (): Promise<Start> =>
-      (await founding?.round()) ?? this.#admission.admit(this.#record?.clusterId ?? null, begin);
+      (await founding?.round()) ?? this.#membership.join(this.#record?.clusterId ?? null, begin);
     const stopListening = this.#listen(() => founding?.greeting ?? null);
     return inRounds(this.#parts, round).finally(stopListening);
   }
@@ -158,12 +158,12 @@ export class Joiner implements SelfJoin {
   }
 
   async whenReached(replica: Replica): Promise<void> {
-    if (this.#record !== null) await this.#admission.whenReached(replica);
+    if (this.#record !== null) await this.#membership.whenReached(replica);
   }
 
   async finish(replica: Replica): Promise<void> {
     this.#hasCaughtUp = true;
-    if (this.#record !== null) await this.#admission.promote(replica);
+    if (this.#record !== null) await this.#membership.promote(replica);
     this.close();
     if (this.#record === null) return this.#checkCredentials();
     // From now on the backend must say whose data this is, in case the WAL is lost.
@@ -200,7 +200,7 @@ export class Joiner implements SelfJoin {
     const before = this.#record;
     network.suspendClients('joining');
     const stopListening = this.#listen(() => null);
-    const clusterId = await this.#admission
+    const clusterId = await this.#membership
       .retire(old, {
         isBegun: Boolean(before?.replacing),
         begin: (id, memberId) => this.#write({ clusterId: id, replacing: { memberId, aside } }),

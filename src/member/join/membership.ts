@@ -4,7 +4,7 @@
  * so a lost response or a restart needs no special handling.
  *
  * Safety: an empty member never takes over an ID that has started. Whatever was acknowledged or voted
- * under that ID may be lost. Before it removes a member, takes a seat or has
+ * under that ID may be lost. Before it removes a member, takes the ID of an unstarted member or has
  * itself promoted, it must see the voters dial this process.
  */
 
@@ -36,7 +36,7 @@ import {
   resultsWithin,
   textOf,
 } from './rounds.ts';
-import { isOwnSeat, listWithSeat, sharesUrl } from './unstarted-member.ts';
+import { isUnstartedSelf, listWithUnstartedSelf, sharesUrl } from './unstarted-member.ts';
 
 /**
  * Who listens at a peer URL. `nobody` means that its host refused the connection, and `nobody here`
@@ -51,7 +51,7 @@ export interface OldIdentity {
   readonly memberId: MemberId | null;
 }
 
-interface AdmissionDeps extends RoundDeps {
+interface MembershipChangesDeps extends RoundDeps {
   readonly endpoints: JoinEndpoints;
   readonly callers: Callers;
   readonly peers: PeerRequests;
@@ -85,8 +85,8 @@ const NO_QUORUM_ADVICE =
   'restore a backup. An endpoint that sends no server preface is a peer URL, or is itself joining';
 
 /** The methods reject with a `BootstrapError` if waiting cannot help. */
-export class Admission {
-  readonly #deps: AdmissionDeps;
+export class MembershipChanges {
+  readonly #deps: MembershipChangesDeps;
   readonly #peerUrls: readonly string[];
   /** The member whose peer URLs have refused every connection since `sinceMs`. */
   #refusing: { readonly id: MemberId; readonly sinceMs: number } | null = null;
@@ -94,7 +94,7 @@ export class Admission {
   #lentTo: MemberId | null = null;
   #unreached: { readonly error: unknown; readonly untilMs: number } | null = null;
 
-  constructor(deps: AdmissionDeps) {
+  constructor(deps: MembershipChangesDeps) {
     this.#deps = deps;
     this.#peerUrls = normalUrls(deps.config.initialAdvertisePeerUrls);
   }
@@ -133,21 +133,22 @@ export class Admission {
   }
 
   /**
-   * One round, in which this member takes its seat. If it has none, it adds a learner, in place of
-   * any member that has its name or a peer URL of it. `expected` is the only cluster that it may
-   * join, if any. `begin` records that it is to be promoted, and precedes the first change.
+   * One round, in which this member takes the ID of the unstarted member that was added for it. If
+   * there is none, it adds a learner, in place of any member that has its name or a peer URL of it.
+   * `expected` is the only cluster that it may join, if any. `begin` records that it is to be
+   * promoted, and precedes the first change.
    */
-  async admit(expected: ClusterId | null, begin: (id: ClusterId) => Promise<void>): Promise<Start> {
+  async join(expected: ClusterId | null, begin: (id: ClusterId) => Promise<void>): Promise<Start> {
     const { config, log, endpoints } = this.#deps;
     const list = await this.#list(expected, async (urls, signal) => {
-      const { clusterId, members } = await listWithSeat(this.#deps, urls, signal);
+      const { clusterId, members } = await listWithUnstartedSelf(this.#deps, urls, signal);
       return { clusterId, members, endpoint: null };
     });
     if (list.endpoint !== null) await this.#takeUrlsBack(list);
     const { clusterId } = list;
     const old = this.#predecessor(list);
     await this.#checkJoinable(list, old);
-    if (old !== undefined && isOwnSeat(config, old)) {
+    if (old !== undefined && isUnstartedSelf(config, old)) {
       // An operator who follows etcd's procedure sets `existing`, and promotes the learner later.
       // With `--ext-join` alone, a member ends as a voter whatever its state.
       const staysLearner =
@@ -339,7 +340,7 @@ export class Admission {
     });
   }
 
-  /** A member that its peers cannot dial gets no snapshot, and would hold a learner's seat. */
+  /** A member that its peers cannot dial gets no snapshot, and would remain a learner. */
   async #checkOwnUrls(): Promise<void> {
     const found = await Promise.all(this.#peerUrls.map(this.#deps.probe));
     if (found.includes('self')) return;

@@ -1,6 +1,6 @@
 /**
- * A seat is a member that was added and has never started. After `member add`, the quorum may need
- * that voter, so its seat has to be found without one.
+ * An unstarted member is one that was added and has never run. After `member add`, the quorum may
+ * need that voter, so a joiner has to find its own unstarted member without a quorum.
  */
 
 import { normalUrls } from '../../cluster/member-changes.ts';
@@ -12,7 +12,7 @@ import { isStartedVoter } from './callers.ts';
 import type { JoinEndpoints } from './endpoints.ts';
 import { PEER_TIMEOUT_MS } from './rounds.ts';
 
-interface SeatDeps {
+interface UnstartedMemberDeps {
   readonly config: Settings;
   readonly peers: PeerRequests;
   readonly endpoints: JoinEndpoints;
@@ -22,7 +22,7 @@ export function sharesUrl(config: Settings, { peerUrls }: Member): boolean {
   return normalUrls(config.initialAdvertisePeerUrls).some((url) => peerUrls.includes(url));
 }
 
-export function isOwnSeat(config: Settings, member: Member): boolean {
+export function isUnstartedSelf(config: Settings, member: Member): boolean {
   return member.name === '' && sharesUrl(config, member);
 }
 
@@ -32,22 +32,23 @@ export function listAt(peers: PeerRequests, peerUrls: readonly string[]): Promis
 }
 
 /**
- * Returns a list with a voter's seat for this member, or rejects. The peers of `--initial-cluster`
- * are asked beside the endpoints at `urls`, because a login needs a quorum.
+ * Returns a member list that has an unstarted voter with a peer URL of this member, or rejects. The
+ * peers of `--initial-cluster` are asked beside the endpoints at `urls`, because a login needs a
+ * quorum.
  */
-export function listWithSeat(
-  { config, peers, endpoints }: SeatDeps,
+export function listWithUnstartedSelf(
+  { config, peers, endpoints }: UnstartedMemberDeps,
   urls: readonly string[],
   signal: AbortSignal,
 ): Promise<PeerMembers> {
-  const seatIn = ({ members }: PeerMembers) =>
-    members.find((one) => !one.isLearner && isOwnSeat(config, one))?.id;
-  // Safety: a member that lags may not know that the seat was taken, so all voters must agree.
+  const unstartedIdIn = ({ members }: PeerMembers) =>
+    members.find((one) => !one.isLearner && isUnstartedSelf(config, one))?.id;
+  // Safety: a member that lags may not know that the voter has started, so all voters must agree.
   const confirmed = async (list: PeerMembers): Promise<PeerMembers> => {
-    const voters = seatIn(list) === undefined ? [] : list.members.filter(isStartedVoter);
+    const voters = unstartedIdIn(list) === undefined ? [] : list.members.filter(isStartedVoter);
     const lists = await Promise.all(voters.map(({ peerUrls }) => listAt(peers, peerUrls)));
     const agrees = (other: PeerMembers): boolean =>
-      other.clusterId === list.clusterId && seatIn(other) === seatIn(list);
+      other.clusterId === list.clusterId && unstartedIdIn(other) === unstartedIdIn(list);
     if (lists.length > 0 && lists.every(agrees)) return list;
     throw new Error('there is no seat');
   };

@@ -86,7 +86,7 @@ interface Cluster {
   /** The other members according to the WAL. */
   readonly named: readonly MemberId[] | null;
   readonly stored: PeerUrls;
-  /** The peer URLs of the members that `connect` has admitted. */
+  /** The peer URLs of the members that `connect` has added as peers. */
   readonly urls: Map<MemberId, readonly string[]>;
   readonly distrusted: Set<MemberId>;
 }
@@ -238,7 +238,7 @@ function connect({ options, site, cluster, recovered }: Attempt) {
   const { backend } = site.witnesses;
   const self = recovered.metadata.memberId;
   const members = new Set<MemberId>();
-  const admit = (id: MemberId, peerUrls: readonly string[]): void => {
+  const addPeer = (id: MemberId, peerUrls: readonly string[]): void => {
     if (id === self || members.size >= limits.peerRemotesMax) return;
     members.add(id);
     cluster.urls.set(id, peerUrls);
@@ -246,11 +246,11 @@ function connect({ options, site, cluster, recovered }: Attempt) {
   };
   const onPeerFound = (id: MemberId, urls: readonly string[]): void => {
     if (cluster.named?.includes(id) === false || id === self) return;
-    admit(id, urls);
+    addPeer(id, urls);
     const { requestTimeoutMs } = effective(config);
     Promise.any(urls.map((url) => peerClient.members(url, requestTimeoutMs))).then(
       (listed) => {
-        for (const member of listed.members) admit(member.id, member.peerUrls);
+        for (const member of listed.members) addPeer(member.id, member.peerUrls);
       },
       () => log.info('failed to get the member list of a peer', { 'remote-peer-urls': urls }),
     );
