@@ -11,7 +11,7 @@ import type { Settings } from '../config/flags.ts';
 import { closingFields } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
 import type { Registry } from '../metrics/prom-registry.ts';
-import type { KeyIndex } from '../repair/lost-rows.ts';
+import type { KeyIndexLookup } from '../repair/lost-rows.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { Unlock } from '../storage/lock.ts';
 import type { Backends, MemberPorts } from './ports.ts';
@@ -139,7 +139,7 @@ async function rebuild(
   options: AssemblyOptions,
   backends: Backends,
   damage: Error,
-  keyIndex: KeyIndex,
+  keyIndex: KeyIndexLookup,
 ) {
   const { config, clock, random, yieldToLoop, log, openAuth, directory, network, stopping } =
     options;

@@ -12,7 +12,7 @@ import { effective } from '../config/start.ts';
 import { openTokenProvider } from '../credentials/auth-token.ts';
 import { BcryptPasswords } from '../credentials/passwords.ts';
 import type { Log } from '../log/log.ts';
-import { copyIndex, type Index as KeyIndex } from '../mvcc/build-index.ts';
+import { copyIndex, type KeyIndex } from '../mvcc/build-index.ts';
 import { systemClock } from '../platform/clock.ts';
 import { MemoryDisk } from '../platform/memory-disk.ts';
 import { systemRandom } from '../platform/random.ts';

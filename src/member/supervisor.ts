@@ -14,7 +14,7 @@ import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
 import type { RepairMetrics } from '../metrics/repair-families.ts';
-import type { KeyIndex } from '../repair/lost-rows.ts';
+import type { KeyIndexLookup } from '../repair/lost-rows.ts';
 import { isInValues, type OnlineRepair } from '../repair/online-repair.ts';
 import { walReach } from '../repair/wal-reach.ts';
 import {
@@ -61,7 +61,7 @@ interface SupervisorOptions<R> {
   readonly stopping: AbortController;
   readonly open: (hooks: RunHooks) => Promise<R>;
   /** `null` for a member in memory. */
-  readonly rebuild: ((damage: Error, index: KeyIndex) => Promise<Rebuilt>) | null;
+  readonly rebuild: ((damage: Error, index: KeyIndexLookup) => Promise<Rebuilt>) | null;
   /** Empties the data directory, so that the next run joins anew. Only with `--ext-join`. */
   readonly replace?: ((loss: Error) => Promise<void>) | undefined;
   readonly onFatal: (error: unknown) => void;
@@ -83,7 +83,7 @@ export class Supervisor<R extends Run> {
   #repairsMs: number[] = [];
   /** Why the last rebuild failed. Set while the member serves its intact data instead. */
   #rebuildError: BootstrapError | null = null;
-  /** The startup or recovery in progress. */
+  /** The startup or repair in progress. */
   #work: Promise<void> | null = null;
   #isStarting = false;
   /** A `#repairOnline` that began while the run was waiting for a quorum. */
@@ -117,7 +117,7 @@ export class Supervisor<R extends Run> {
     isDamaged: () => this.#damage !== null,
     onDamage: (error) => {
       this.#noteDamage(error);
-      if (this.#isServing) this.#beginRecovery();
+      if (this.#isServing) this.#beginRepair();
       // Abandoning the replica cancels startup's wait for a quorum.
       else if (this.#mustRebuild && this.#run?.replica.stopping.aborted === false) {
         this.#run.replica.abandon();
@@ -131,7 +131,7 @@ export class Supervisor<R extends Run> {
       this.#failure = { error };
       this.#noteDamage(error);
       if (!this.#isServing) return;
-      if (this.#mayBeDamage(error) || error instanceof DivergedError) this.#beginRecovery();
+      if (this.#mayBeDamage(error) || error instanceof DivergedError) this.#beginRepair();
       else onFatal(error);
     },
   };
@@ -202,7 +202,7 @@ export class Supervisor<R extends Run> {
       if (this.#mustRebuild || this.#failure !== null) throw errors.stopped;
       this.#isServing = true;
       this.#work = null;
-      if (this.#damage !== null) this.#beginRecovery();
+      if (this.#damage !== null) this.#beginRepair();
       return true;
     } catch (thrown) {
       const error = this.#failure === null ? thrown : this.#failure.error;
@@ -244,10 +244,10 @@ export class Supervisor<R extends Run> {
       });
   }
 
-  #beginRecovery(): void {
+  #beginRepair(): void {
     const { stopping, onFatal } = this.#options;
     if (stopping.signal.aborted) return;
-    this.#work ??= this.#recover().catch((error: unknown) => {
+    this.#work ??= this.#repairOrReplace().catch((error: unknown) => {
       if (!stopping.signal.aborted) onFatal(error);
     });
   }
@@ -267,7 +267,7 @@ export class Supervisor<R extends Run> {
     return true;
   }
 
-  async #recover(): Promise<void> {
+  async #repairOrReplace(): Promise<void> {
     if (await (this.#startupRepair ?? this.#repairOnline())) return;
     this.#startupRepair = null;
     this.#options.stopping.signal.throwIfAborted();
@@ -296,7 +296,7 @@ export class Supervisor<R extends Run> {
     this.#rebuildError = rebuildError;
     if (!(await this.#tryRun())) throw rebuildError;
     this.#damage ??= damage;
-    this.#beginRecovery();
+    this.#beginRepair();
   }
 
   /**

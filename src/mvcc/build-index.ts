@@ -21,7 +21,7 @@ import {
 } from './record.ts';
 import { Tree } from './tree.ts';
 
-export interface Index {
+export interface KeyIndex {
   readonly tree: Tree;
   /** The newest main revision among the rows; 0 if there are none. */
   readonly revision: Revision;
@@ -32,7 +32,7 @@ export interface Index {
 }
 
 /** Returns an independent copy, for a store forked from the same rows. */
-export function copyIndex(index: Index): Index {
+export function copyIndex(index: KeyIndex): KeyIndex {
   return { ...index, tree: index.tree.copy(), chunks: [] };
 }
 
@@ -43,7 +43,7 @@ export async function buildIndex(
   rows: Rows,
   compaction: Omit<StoreRevisions, 'revision'>,
   yieldToLoop: () => Promise<void>,
-): Promise<Index> {
+): Promise<KeyIndex> {
   const copy = await readCheckpoint(rows, compaction, yieldToLoop);
   const index = copy === null ? new IndexBuilder() : new IndexBuilder(copy);
   const from = copy === null ? keyRecords.from : firstRowOf(copy.revision + 1);
@@ -54,13 +54,13 @@ export async function buildIndex(
   return index;
 }
 
-export class IndexBuilder implements Index {
+export class IndexBuilder implements KeyIndex {
   readonly tree: Tree;
   readonly chunks: readonly CheckpointChunk[];
   revision: Revision;
   rowsRead = 0;
 
-  constructor(initial: Omit<Index, 'rowsRead'> = { tree: new Tree(), revision: 0, chunks: [] }) {
+  constructor(initial: Omit<KeyIndex, 'rowsRead'> = { tree: new Tree(), revision: 0, chunks: [] }) {
     this.tree = initial.tree;
     this.chunks = initial.chunks;
     this.revision = initial.revision;

@@ -7,7 +7,7 @@ import type { Random, RowWrite } from '../base/ports.ts';
 import { finish } from '../base/steps.ts';
 import { type Key, type LeaseId, NO_LEASE, type RowKey } from '../base/types.ts';
 import { seededRandom } from '../platform/random.ts';
-import { buildIndex, type Index } from './build-index.ts';
+import { buildIndex, type KeyIndex } from './build-index.ts';
 import { trimIndex } from './compaction.ts';
 import { decodeCompactRevision } from './record.ts';
 import { KvStore } from './store.ts';
@@ -49,7 +49,7 @@ function withoutCopy(rows: MemoryRows): MemoryRows {
   return others;
 }
 
-function contentOf({ tree, revision }: Index, compactRevision: number) {
+function contentOf({ tree, revision }: KeyIndex, compactRevision: number) {
   tree.assertInvariants();
   const entries: unknown[] = [];
   tree.scan('', null, (entry) => {

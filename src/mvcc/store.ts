@@ -19,7 +19,7 @@ import { finish, type Steps } from '../base/steps.ts';
 import { EMPTY_KEY, type Key, type LeaseId, NO_LEASE, type Revision } from '../base/types.ts';
 import type { KeySizesRequest } from '../codec/gen/extpb.ts';
 import { decodeKeyState, type EncodedKeyValue } from '../codec/key-value.ts';
-import { buildIndex, copyIndex, type Index, keyRecords } from './build-index.ts';
+import { buildIndex, copyIndex, type KeyIndex, keyRecords } from './build-index.ts';
 import { type CompactionProgress, Compactor } from './compaction.ts';
 import {
   type CompactionHash,
@@ -72,7 +72,7 @@ export interface StoreOptions {
   /** Yields to the event loop. Awaited between the steps of long scans. */
   readonly yieldToLoop?: () => Promise<void>;
   /** A prebuilt key index, which must match the rows. If absent, `open` builds one. */
-  readonly index?: Index | null;
+  readonly index?: KeyIndex | null;
   readonly checkpointSizes?: CheckpointSizes | undefined;
   /** The store that this one replaces, from which it inherits the compaction hashes. */
   readonly former?: KvStore | null;
@@ -101,7 +101,7 @@ export class KvStore {
 
   private constructor(
     rows: Rows,
-    index: Index,
+    index: KeyIndex,
     { scheduled, finished }: CompactRevisions,
     options: Required<Omit<StoreOptions, 'index'>>,
   ) {
@@ -195,7 +195,7 @@ export class KvStore {
   }
 
   /** Copies the index for another store. Returns `null` during a write or a compaction. */
-  copyIndex(): Index | null {
+  copyIndex(): KeyIndex | null {
     if (this.#writing || this.#compactor.pending) return null;
     return copyIndex({ tree: this.#tree(), revision: this.#revision, rowsRead: 0, chunks: [] });
   }

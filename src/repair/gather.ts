@@ -13,7 +13,7 @@ import type { DigestRange } from '../storage/damaged-backend.ts';
 import { isWriteOnce, type KeyRange } from '../storage/digests.ts';
 import { isValueOf } from '../storage/value-reader.ts';
 import type { LostValue } from '../storage/view.ts';
-import { type KeyIndex, type Picked, pickLostRows } from './lost-rows.ts';
+import { type KeyIndexLookup, type Picked, pickLostRows } from './lost-rows.ts';
 import type { Donors, Page } from './row-exchange.ts';
 
 /** Limit: fetched rows are held in memory. A member that has lost more needs a snapshot. */
@@ -75,7 +75,7 @@ export class RowFetcher {
   }
 
   /** Returns the rows missing from a range, or `null` if the donors cannot supply them all. */
-  async missingRows(stretch: DigestRange, index: KeyIndex): Promise<Picked | null> {
+  async missingRows(stretch: DigestRange, index: KeyIndexLookup): Promise<Picked | null> {
     const own = new Set(stretch.rows.map(({ key }) => key));
     const combined = new Map<RowKey, Row>();
     for await (const [donor] of this.#responders()) {

@@ -16,7 +16,7 @@ import {
 } from '../storage/digests.ts';
 
 /** The key index of the damaged backend; `null` if the member could not start on it. */
-export type KeyIndex = Pick<StoreView, 'isIndexed'> | null;
+export type KeyIndexLookup = Pick<StoreView, 'isIndexed'> | null;
 
 export interface Picked {
   readonly rows: readonly Row[];
@@ -28,7 +28,11 @@ const SEARCH_STEPS_MAX = 200_000;
 const SEARCH_DEPTH_MAX = 16;
 
 /** `offered` must exclude the rows that are still intact in `range`. */
-export function pickLostRows(range: DigestRange, offered: readonly Row[], index: KeyIndex): Picked {
+export function pickLostRows(
+  range: DigestRange,
+  offered: readonly Row[],
+  index: KeyIndexLookup,
+): Picked {
   const { digest } = range;
   const own = range.rows.map(shareOfRecord);
   const picked = (rows: readonly Row[]): Picked => ({

@@ -10,7 +10,7 @@ import type { DamagedBackend, DigestRange, IntactRow } from '../storage/damaged-
 import { corrupt } from '../storage/errors.ts';
 import type { LostValue } from '../storage/view.ts';
 import { FETCHED_BYTES_MAX, type RowFetcher } from './gather.ts';
-import type { KeyIndex } from './lost-rows.ts';
+import type { KeyIndexLookup } from './lost-rows.ts';
 
 /** Limit: each gap keeps up to a few hundred records in memory. */
 const GAPS_MAX = 256;
@@ -61,7 +61,7 @@ export class Merge {
   }
 
   /** Makes one attempt to fetch the rows that are still missing. */
-  async fetchMissing(fetcher: RowFetcher, index: KeyIndex): Promise<void> {
+  async fetchMissing(fetcher: RowFetcher, index: KeyIndexLookup): Promise<void> {
     for (const { key, value } of await fetcher.values(this.#lost)) this.#values.set(key, value);
     this.#lost = this.#lost.filter(({ key }) => !this.#values.has(key));
     for (const gap of this.#gaps) {

@@ -10,7 +10,7 @@ import type { RepairableEngine } from '../storage/repairable.ts';
 import { isValueFile } from '../storage/value-reader.ts';
 import type { LostValue } from '../storage/view.ts';
 import { FETCHED_BYTES_MAX, RowFetcher } from './gather.ts';
-import type { KeyIndex } from './lost-rows.ts';
+import type { KeyIndexLookup } from './lost-rows.ts';
 import { Merge } from './merge.ts';
 import type { Donors } from './row-exchange.ts';
 import type { WalReach } from './wal-reach.ts';
@@ -24,7 +24,7 @@ type RepairOutcome = 'mended' | 'waiting' | 'soon' | 'rebuild';
 interface OnlineRepairOptions {
   readonly engine: RepairableEngine;
   readonly donors: Donors;
-  readonly index: KeyIndex;
+  readonly index: KeyIndexLookup;
   readonly walReaches: WalReach;
   readonly yieldToLoop: () => Promise<void>;
 }

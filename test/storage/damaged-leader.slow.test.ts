@@ -63,7 +63,7 @@ it.each([
   ['a large value', 'large', /replaced damaged values/],
   ['a small one, in a range that it has compacted', 'small', /1 rows from peers.*can be deleted/],
   ['a value that is only in its own WAL', 'late', /hash of the whole backend.*can be deleted/],
-] as const)('a leader recovers %s', { timeout: 90_000 }, async (_, key, line) => {
+] as const)('a leader repairs %s', { timeout: 90_000 }, async (_, key, line) => {
   const { leader, follower, third } = await withoutQuorum();
   await silence(third);
   damage(leader, VALUES[key]);

@@ -22,7 +22,7 @@ import {
   type Proof,
 } from '../../repair/evidence.ts';
 import { RowFetcher } from '../../repair/gather.ts';
-import type { KeyIndex } from '../../repair/lost-rows.ts';
+import type { KeyIndexLookup } from '../../repair/lost-rows.ts';
 import type { Merge } from '../../repair/merge.ts';
 import { pageOfDamagedBackend } from '../../repair/pages.ts';
 import { compareHashes } from '../../repair/peer-hashes.ts';
@@ -36,7 +36,7 @@ import { WITHOUT_QUORUM } from './advice.ts';
 import { catchUp, type Staging, type StagingOptions } from './staging.ts';
 
 export interface PeerOptions extends StagingOptions {
-  readonly keyIndex: KeyIndex;
+  readonly keyIndex: KeyIndexLookup;
   readonly peerClient: Pick<PeerClient, 'members' | 'hashKv'>;
   /** Creates a transport that serves the peer port. */
   readonly connect: (

@@ -9,7 +9,7 @@ import type { RowKey } from '../../base/types.ts';
 import type { Settings } from '../../config/flags.ts';
 import { effective } from '../../config/start.ts';
 import { Lessor } from '../../lease/lessor.ts';
-import type { Index as KeyIndex } from '../../mvcc/build-index.ts';
+import type { KeyIndex } from '../../mvcc/build-index.ts';
 import { KvStore, type StoreOptions } from '../../mvcc/store.ts';
 import { WatchHub } from '../../mvcc/watch-hub.ts';
 import { Alarms } from './alarms.ts';

@@ -18,7 +18,7 @@ import { decodeConfChange, decodeConfChangeV2 } from '../../codec/raftpb.ts';
 import type { WalMetadata } from '../../codec/walpb.ts';
 import type { Settings } from '../../config/flags.ts';
 import { effective } from '../../config/start.ts';
-import type { Index as KeyIndex } from '../../mvcc/build-index.ts';
+import type { KeyIndex } from '../../mvcc/build-index.ts';
 import { EMPTY_CONF_STATE } from '../../raft/membership.ts';
 import type { Entry, HardState, SnapshotMetadata } from '../../raft/messages.ts';
 import type { PeerAddress } from '../../raft/peers.ts';

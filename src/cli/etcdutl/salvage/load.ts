@@ -5,7 +5,7 @@ import { PackedRows } from '../../../base/packed-rows.ts';
 import type { Engine, Row, StagedRows } from '../../../base/ports.ts';
 import { type LeaseId, NO_LEASE, type Revision, type RowKey } from '../../../base/types.ts';
 import { Lessor } from '../../../lease/lessor.ts';
-import { type Index, IndexBuilder } from '../../../mvcc/build-index.ts';
+import { IndexBuilder, type KeyIndex } from '../../../mvcc/build-index.ts';
 import { readCheckpoint } from '../../../mvcc/index-checkpoint.ts';
 import { decodeCompactRevision, encodeCompactRevision } from '../../../mvcc/record.ts';
 import { KvStore } from '../../../mvcc/store.ts';
@@ -36,7 +36,7 @@ export interface LoadOptions {
 export interface Loaded {
   readonly engine: Engine;
   readonly rows: StagedRows;
-  readonly index: Index;
+  readonly index: KeyIndex;
   readonly damage: Damage;
   readonly losses: Losses;
   /** The backend's applied position. Unless `isExact`, it is a lower bound. */
