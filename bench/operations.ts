@@ -203,13 +203,13 @@ const compared: Row = {
     await p99();
     const [usualP99] = await Promise.all([p99(), p99(peer)]);
     const comparisons = (): number => follower.log.split('same keys as a quorum').length - 1;
-    const atFounding = comparisons();
+    const atBootstrap = comparisons();
     await follower.stop('SIGKILL');
     const restartMs = await elapsedMs(() => follower.start(side));
     const [atLeader, peerP99] = await Promise.all([p99(), p99(peer)]);
     // A hash that outlasts the window has held up puts, and its result follows them.
-    if (comparisons() < 2 * atFounding) await sleep(COMPARED_MS);
-    check('comparisons', comparisons(), 2 * atFounding);
+    if (comparisons() < 2 * atBootstrap) await sleep(COMPARED_MS);
+    check('comparisons', comparisons(), 2 * atBootstrap);
     return { restartMs, usualP99, p99: atLeader, peerP99 };
   },
 };

@@ -79,7 +79,7 @@ spec:
             - --listen-peer-urls=http://0.0.0.0:2380
             - --advertise-client-urls=http://$(POD).$(DOMAIN):2379
             - --initial-advertise-peer-urls=http://$(POD).$(DOMAIN):2380
-            # The founders. Further replicas join, and need not be listed.
+            # The initial members. Further replicas join, and need not be listed.
             - --initial-cluster=etcd-0=http://etcd-0.$(DOMAIN):2380,etcd-1=http://etcd-1.$(DOMAIN):2380,etcd-2=http://etcd-2.$(DOMAIN):2380
             - --ext-join=http://$(DOMAIN):2379
             - --ext-join-may-found

@@ -84,7 +84,7 @@ async function bootstrapNew(deps: JoinDeps, urls: PeerUrls): Promise<Start> {
   const self = localMember(initialMembers, config);
   if (deps.bootstrapsTogether !== true) {
     const list = await firstList(deps, otherUrls(initialMembers, self));
-    const verdict = verdictOn.listBeforeFounding(list, self.id);
+    const verdict = verdictOn.listBeforeBootstrap(list, self.id);
     if (verdict.action === 'stop') throw verdict.error;
   }
   checkLearners(config, []);

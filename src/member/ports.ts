@@ -52,7 +52,7 @@ export interface SelfJoin {
   resume(): Promise<void>;
   /** Removes the member from its cluster and empties its directory. The data must be closed. */
   replace(loss: Error): Promise<void>;
-  /** Adds a member without data to the cluster, or agrees with the others to found it. */
+  /** Adds a member without data to the cluster, or agrees with the others to bootstrap it. */
   start(): Promise<Start>;
   /** Called when the member has a WAL, before its replica starts. */
   opened(replica: Replica): Promise<void>;

@@ -95,7 +95,7 @@ export interface Recovery {
    * Its snapshot then has the same index and term, but holds data. So appends are rejected until
    * the leader sends its first entry or a snapshot.
    */
-  doubtsFounding: boolean;
+  doubtsBootstrap: boolean;
 }
 
 /** A member that asks for votes, and the end of its log. */

@@ -135,22 +135,22 @@ describe('under a confirmed leader', () => {
   });
 });
 
-describe('a founder, whose first entries may stand for a restored backup,', () => {
-  const founder = (): Raft => confirmed(member(ONE, [entry(1, 1)]));
+describe('an initial member, whose first entries may stand for a restored backup,', () => {
+  const initialMember = (): Raft => confirmed(member(ONE, [entry(1, 1)]));
   const next = append(1, 1, [entry(2)], 2);
 
   test.each([
     ['sends them', append(0, 0, [entry(1, 1)], 2)],
     ['has counted them', heartbeat(1)],
   ])('keeps them if the leader %s', (_, proof) => {
-    const raft = founder();
+    const raft = initialMember();
     expect(exchange(raft, next)).toMatchObject([{ reject: true, rejectHint: 0 }]);
     exchange(raft, proof);
     expect(exchange(raft, next)).toMatchObject([{ reject: false, index: 2 }]);
   });
 
   test('otherwise waits for a snapshot that replaces them', () => {
-    const raft = founder();
+    const raft = initialMember();
     expect(exchange(raft, snapshot(1, 1), next)).toMatchObject([{ reject: true }]);
     expect(exchange(raft, snapshot(2, 2))).toMatchObject([{ reject: false, index: 2 }]);
     expect(exchange(raft, append(2, 2, [entry(3)], 3))).toMatchObject([

@@ -18,7 +18,7 @@ import { followLeader, handleApp, handleSnapshot } from './follower.ts';
 import type { Message } from './messages.ts';
 
 /** The term of the entries that the founders of a cluster derive from their flags. */
-export const FOUNDING_TERM: Term = 1;
+export const BOOTSTRAP_TERM: Term = 1;
 
 const CONTEXT_PREFIX = 'recovery ';
 
@@ -29,7 +29,7 @@ export function beginRecovery(core: Core): void {
     // The random part tells a response from one that was meant for an earlier process.
     context: Buffer.from(`${CONTEXT_PREFIX}${settings.random.u64()}`, 'latin1'),
     isLeaderConfirmed: false,
-    doubtsFounding: log.first === 1 && log.lastTerm === FOUNDING_TERM,
+    doubtsBootstrap: log.first === 1 && log.lastTerm === BOOTSTRAP_TERM,
   };
 }
 
@@ -62,13 +62,13 @@ export function stepRecovering(core: Core, recovery: Recovery, message: Message)
     case 'heartbeat':
       // The commit index is not taken, because it may rest on acknowledgements of the lost log.
       // It does show that the leader has counted entries, and will not send those again.
-      if (message.commit > 0) recovery.doubtsFounding = false;
+      if (message.commit > 0) recovery.doubtsBootstrap = false;
       sendNow(core, { type: 'heartbeat-resp', ...response, context: EMPTY_BYTES });
       break;
     case 'app': {
       const { index } = message;
-      if (index === 0) recovery.doubtsFounding = false;
-      if (!recovery.doubtsFounding) handleApp(core, message);
+      if (index === 0) recovery.doubtsBootstrap = false;
+      if (!recovery.doubtsBootstrap) handleApp(core, message);
       else
         sendNow(core, {
           type: 'app-resp',
@@ -81,8 +81,8 @@ export function stepRecovering(core: Core, recovery: Recovery, message: Message)
       break;
     }
     case 'snap':
-      if (recovery.doubtsFounding && message.snapshot.metadata.index <= core.log.commit) break;
-      recovery.doubtsFounding = false;
+      if (recovery.doubtsBootstrap && message.snapshot.metadata.index <= core.log.commit) break;
+      recovery.doubtsBootstrap = false;
       handleSnapshot(core, from, message.snapshot);
       break;
     default:

@@ -553,8 +553,13 @@ describe('snapshots', () => {
 describe('bootstrap', () => {
   it('refuses a name that is not in the initial cluster', async () => {
     const initialCluster = [{ name: 'one', peerUrls: ['http://127.0.0.1:2380'] }];
-    const founding = { kind: 'new', name: 'two', clusterToken: 'token', initialCluster } as const;
-    const start = LoneReplica.start({ start: founding });
+    const bootstrapping = {
+      kind: 'new',
+      name: 'two',
+      clusterToken: 'token',
+      initialCluster,
+    } as const;
+    const start = LoneReplica.start({ start: bootstrapping });
     await expect(start).rejects.toThrow(BootstrapError);
     await expect(start).rejects.toThrow('couldn\'t find local name "two"');
   });

@@ -74,7 +74,7 @@ describe.each(etcd)('with $label', (other) => {
   it('shares users, passwords and tokens', { timeout: TEST_MS_MAX }, async () => {
     await withCluster({ ctl, flags: ['--snapshot-count=100'] }, async (cluster) => {
       const host = { ...other };
-      await cluster.found([host, host]);
+      await cluster.bootstrap([host, host]);
       for (const line of [
         'user add root:secret',
         'user add u:first',
@@ -86,7 +86,7 @@ describe.each(etcd)('with $label', (other) => {
         await cluster.ctl(line.split(' '));
       }
       const [first] = cluster.members;
-      if (first === undefined) throw new Error('nobody was founded');
+      if (first === undefined) throw new Error('the cluster has no member');
       await cluster.fill(first, ENTRIES_KEPT + 1_000);
       await cluster.ctl(['auth', 'enable']);
       cluster.user = 'root:secret';

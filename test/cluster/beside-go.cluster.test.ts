@@ -27,7 +27,7 @@ describe('beside Go members with 110 000 keys', () => {
   const flags = ['--max-txn-ops=5000', '--snapshot-count=100', '--snapshot-catchup-entries=100'];
 
   async function large(cluster: Cluster) {
-    await cluster.found([newest, newest, tested]);
+    await cluster.bootstrap([newest, newest, tested]);
     const [leader, follower, ours] = cluster.members as [Member, Member, Member];
     await cluster.moveLeader(leader);
     await ours.stop();
@@ -108,7 +108,7 @@ describe('with authentication', () => {
 
   it('warns of an older patch release, and keeps data that differs from it in place', () =>
     withCluster({ ctl, flags }, async (cluster) => {
-      await cluster.found([older, older, tested]);
+      await cluster.bootstrap([older, older, tested]);
       const [old, , ours] = cluster.members as [Member, Member, Member];
       await expect.poll(() => ours.log, WAIT).toContain('same keys as a quorum');
       expect(ours.log).not.toContain(OLDER_RULES);
@@ -142,7 +142,7 @@ describe('with authentication', () => {
 
   it('warns a member that joins an older patch release', () =>
     withCluster({ ctl, flags }, async (cluster) => {
-      await cluster.found([older]);
+      await cluster.bootstrap([older]);
       await enableAuth(cluster, must(cluster.members[0], 'a member'));
       cluster.user = 'root:p';
       const joiner = await cluster.join(tested, true);

@@ -81,7 +81,7 @@ for (const [side, program, isProxied] of isFull ? SIDES : SIDES.slice(0, 1)) {
     const flags = ['--bcrypt-cost=4', `--auth-token-ttl=${TOKEN_TTL}`];
     it(`${side}: no lock or event is lost to ${name}`, ({ onTestFinished }) =>
       withCluster({ ctl, flags }, async (cluster) => {
-        await cluster.found([program, program, program]);
+        await cluster.bootstrap([program, program, program]);
         for (const proxy of isProxied ? cluster.members.map(startProxy) : []) {
           onTestFinished(() => proxy.kill('SIGKILL'));
         }

@@ -28,7 +28,7 @@ const newest = others.filter(({ version }) => version.startsWith('3.7.'));
 describe.each([tested, ...newest])('beside $label', (other) => {
   const clusterOf = (flags: readonly string[], story: (cluster: Cluster) => Promise<void>) =>
     withCluster({ ctl, flags }, async (cluster) => {
-      await cluster.found([other, other, tested]);
+      await cluster.bootstrap([other, other, tested]);
       await story(cluster);
     });
 

@@ -15,7 +15,7 @@ import { findPrograms } from './support/programs.ts';
 
 const { tested } = await findPrograms();
 const READY_MS = 90_000;
-const FOUNDERS = [0, 1, 2];
+const INITIAL_MEMBERS = [0, 1, 2];
 
 const { services } = parse(readFileSync('docs/patroni/compose.yaml', 'utf8'), { merge: true });
 const { spec } = parseAllDocuments(readFileSync('examples/statefulset/etcd.yaml', 'utf8'))
@@ -118,14 +118,16 @@ class Observer {
 it.each([
   ['the compose file', composeService],
   ['the StatefulSet', pod],
-])('%s founds, restarts, replaces and grows', { timeout: 600_000 }, async (label, specOf) => {
+])('%s bootstraps, restarts, replaces and grows', { timeout: 600_000 }, async (label, specOf) => {
   const dir = await mkdtemp(join(tmpdir(), 'etcd-deployment-'));
   const network = await Network.create();
   expect(network.canCut, 'it needs npm run cluster').toBe(true);
   const containers = new Containers(network, dir, tested.command, specOf);
   const observer = new Observer(containers);
   const ended = new AbortController();
-  const writers = [...FOUNDERS, 3, 4].map((number) => observer.keepWriting(number, ended.signal));
+  const writers = [...INITIAL_MEMBERS, 3, 4].map((number) =>
+    observer.keepWriting(number, ended.signal),
+  );
   onTestFinished(async ({ task }) => {
     ended.abort();
     await containers.kill(...containers.running.keys()).finally(() => network.close());
@@ -134,14 +136,14 @@ it.each([
     else await rm(dir, { recursive: true });
   });
 
-  await containers.start(...FOUNDERS);
+  await containers.start(...INITIAL_MEMBERS);
   await observer.expectWhole(3);
 
-  await containers.kill(...FOUNDERS);
-  await containers.start(...FOUNDERS);
+  await containers.kill(...INITIAL_MEMBERS);
+  await containers.start(...INITIAL_MEMBERS);
   await observer.expectWhole(3);
 
-  for (const number of FOUNDERS) {
+  for (const number of INITIAL_MEMBERS) {
     await containers.kill(number);
     containers.loseVolume(number);
     await containers.start(number);
@@ -149,7 +151,7 @@ it.each([
   }
 
   // The member without data comes back first. It is alive, but not ready.
-  await containers.kill(...FOUNDERS);
+  await containers.kill(...INITIAL_MEMBERS);
   containers.loseVolume(0);
   await containers.start(0);
   await containers.running.get(0)?.program.saw('not every founder is empty and waiting');

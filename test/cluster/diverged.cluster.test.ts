@@ -19,8 +19,8 @@ const IS_ODD = "this member's data is not its cluster's";
 const put = (member: Member, key: string) =>
   member.api.must('KV/Put', { key: Buffer.from(key), value: Buffer.from('v') });
 
-async function found(cluster: Cluster, peers: Program) {
-  await cluster.found([peers, peers, tested]);
+async function bootstrap(cluster: Cluster, peers: Program) {
+  await cluster.bootstrap([peers, peers, tested]);
   const [one, two, odd] = cluster.members as [Member, Member, Member];
   await cluster.moveLeader(one);
   await put(one, 'lock');
@@ -48,7 +48,7 @@ async function expectStop(cluster: Cluster, odd: Member, cause: string): Promise
 describe.each([tested, ...others])('beside $label', (peers) => {
   it('a member that is restored alone never serves', () =>
     withCluster({ ctl }, async (cluster) => {
-      const { one, two, odd } = await found(cluster, peers);
+      const { one, two, odd } = await bootstrap(cluster, peers);
       await odd.stop();
       await cluster.restore(odd, await save(cluster, one), ETCDUTL);
       await cluster.moveLeader(two);
@@ -65,7 +65,7 @@ describe.each([tested, ...others])('beside $label', (peers) => {
 
   it('a member with one wrong byte replaces itself with --ext-join', () =>
     withCluster({ ctl }, async (cluster) => {
-      const { one, odd } = await found(cluster, peers);
+      const { one, odd } = await bootstrap(cluster, peers);
       await odd.stop();
       await damageNewestPair(odd);
       cluster.launch(odd, [`--ext-join=${one.url}`]);
@@ -76,87 +76,92 @@ describe.each([tested, ...others])('beside $label', (peers) => {
 });
 
 it.each(['at once', 'before the others', 'after a replacement'])(
-  'an emptied founder stops if it starts %s',
+  'an emptied initial member stops if it starts %s',
   (when) =>
     withCluster({ ctl, flags: ['--strict-reconfig-check=false'] }, async (cluster) => {
-      await cluster.found([tested]);
-      const [founder] = cluster.members as [Member];
-      await put(founder, 'old');
+      await cluster.bootstrap([tested]);
+      const [initialMember] = cluster.members as [Member];
+      await put(initialMember, 'old');
       const leader = await cluster.join(must(others.at(-1), 'there is an etcd'), false);
       const joined = [leader, await cluster.join(tested, false)];
       await cluster.moveLeader(leader);
-      await founder.kill();
-      await founder.wipe();
+      await initialMember.kill();
+      await initialMember.wipe();
       if (when === 'after a replacement') {
-        cluster.launch(founder, [`--ext-join=${leader.url}`]);
-        await founder.ready();
-        await founder.kill();
-        await founder.wipe();
+        cluster.launch(initialMember, [`--ext-join=${leader.url}`]);
+        await initialMember.ready();
+        await initialMember.kill();
+        await initialMember.wipe();
       }
-      if (when !== 'before the others') cluster.launch(founder);
+      if (when !== 'before the others') cluster.launch(initialMember);
       else {
         await Promise.all(joined.map((member) => member.kill()));
-        await cluster.restart(founder);
-        await put(founder, 'new');
+        await cluster.restart(initialMember);
+        await put(initialMember, 'new');
         await Promise.all(joined.map((member) => cluster.restart(member)));
       }
-      await expectStop(cluster, founder, 'founded the cluster again');
+      await expectStop(cluster, initialMember, 'founded the cluster again');
     }),
 );
 
-describe('a lone founder with --ext-join-may-found, after an outage', () => {
-  const start = (founder: Member) =>
-    founder.launch(founder.entry, 'new', [`--ext-join=${founder.url}`, '--ext-join-may-found']);
+describe('a lone initial member with --ext-join-may-found, after an outage', () => {
+  const start = (initialMember: Member) =>
+    initialMember.launch(initialMember.entry, 'new', [
+      `--ext-join=${initialMember.url}`,
+      '--ext-join-may-found',
+    ]);
 
   async function expectToServeWhileDialed(member: Member): Promise<void> {
-    // Each caller dials ten times a second, so this takes several of the founder's checks.
+    // Each caller dials ten times a second, so this takes several of the initial member's checks.
     const refusals = () => member.log.split('request cluster ID mismatch').length;
     await expect.poll(refusals, { timeout: 30_000 }).toBeGreaterThan(100);
     await put(member, 'new');
   }
 
-  /** Grows a cluster from the founder, and stops it. */
+  /** Grows a cluster from the initial member, and stops it. */
   async function grown(cluster: Cluster) {
-    const founder = await cluster.newMember(tested);
-    cluster.members.push(founder);
-    start(founder);
-    await founder.ready();
+    const initialMember = await cluster.newMember(tested);
+    cluster.members.push(initialMember);
+    start(initialMember);
+    await initialMember.ready();
     const go = await cluster.join(must(others.at(-1), 'there is an etcd'), false);
     const ours = await cluster.join(tested, false);
-    await put(founder, 'old');
+    await put(initialMember, 'old');
     await cluster.agree();
-    const backup = await save(cluster, founder);
+    const backup = await save(cluster, initialMember);
     await Promise.all(cluster.members.map((member) => member.kill()));
-    return { founder, go, ours, backup };
+    return { initialMember, go, ours, backup };
   }
 
   it('only warns of one old member, and stops for good when a quorum calls', () =>
     withCluster({ ctl, flags: ['--strict-reconfig-check=false'] }, async (cluster) => {
-      const { founder, go, ours } = await grown(cluster);
-      await founder.wipe();
-      start(founder);
-      await founder.ready();
+      const { initialMember, go, ours } = await grown(cluster);
+      await initialMember.wipe();
+      start(initialMember);
+      await initialMember.ready();
       cluster.launch(go);
-      await expect.poll(() => founder.log, { timeout: 30_000 }).toContain('of another cluster');
-      await put(founder, 'new');
+      await expect
+        .poll(() => initialMember.log, { timeout: 30_000 })
+        .toContain('of another cluster');
+      await put(initialMember, 'new');
       await cluster.restart(ours);
-      expect(await founder.ended(30_000)).toMatchObject({ code: 1 });
-      expect(founder.log).toContain('founded a second cluster');
-      start(founder);
-      expect(await founder.ended()).toMatchObject({ code: 1 });
-      expect(founder.log).toContain(IS_ODD);
-      expect(founder.log).not.toContain('now serving peer');
+      expect(await initialMember.ended(30_000)).toMatchObject({ code: 1 });
+      expect(initialMember.log).toContain('founded a second cluster');
+      start(initialMember);
+      expect(await initialMember.ended()).toMatchObject({ code: 1 });
+      expect(initialMember.log).toContain(IS_ODD);
+      expect(initialMember.log).not.toContain('now serving peer');
 
-      await rename(founder.dataDir, `${founder.dataDir}.old`);
-      founder.launch(founder.entry, 'new', [`--ext-join=${go.url}`]);
-      await founder.ready();
+      await rename(initialMember.dataDir, `${initialMember.dataDir}.old`);
+      initialMember.launch(initialMember.entry, 'new', [`--ext-join=${go.url}`]);
+      await initialMember.ready();
       await cluster.agree();
     }));
 
   it('keeps serving under another name, at an address that the other cluster has lost', () =>
     withCluster({ ctl, flags: ['--strict-reconfig-check=false'] }, async (cluster) => {
-      const { founder, go, ours } = await grown(cluster);
-      const unrelated = await cluster.newMember(tested, founder.host);
+      const { initialMember, go, ours } = await grown(cluster);
+      const unrelated = await cluster.newMember(tested, initialMember.host);
       start(unrelated);
       await unrelated.ready();
       await Promise.all([cluster.restart(go), cluster.restart(ours)]);
@@ -165,19 +170,19 @@ describe('a lone founder with --ext-join-may-found, after an outage', () => {
 
   it('keeps serving a backup that was restored as a new cluster', () =>
     withCluster({ ctl, flags: ['--strict-reconfig-check=false'] }, async (cluster) => {
-      const { founder, go, ours, backup } = await grown(cluster);
+      const { initialMember, go, ours, backup } = await grown(cluster);
       cluster.members.splice(1);
-      await cluster.restore(founder, backup, ETCDUTL);
+      await cluster.restore(initialMember, backup, ETCDUTL);
       for (const member of [go, ours]) cluster.launch(member);
       await Promise.all([go.ready(), ours.ready()]);
-      start(founder);
-      await expectToServeWhileDialed(founder);
+      start(initialMember);
+      await expectToServeWhileDialed(initialMember);
     }));
 });
 
 it('members that are restored from different backups say so', () =>
   withCluster({ ctl }, async (cluster) => {
-    await found(cluster, tested);
+    await bootstrap(cluster, tested);
     for (const member of cluster.members) {
       await put(member, 'more');
       await save(cluster, member);
@@ -201,7 +206,7 @@ it.each((await findBinaries()).restorers)(
         others.find((one) => one.version === version),
         'its etcd',
       );
-      const { one, two, odd: late } = await found(cluster, program);
+      const { one, two, odd: late } = await bootstrap(cluster, program);
       const backup = await save(cluster, one);
       for (const member of cluster.members) {
         await member.kill();

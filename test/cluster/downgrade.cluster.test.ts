@@ -21,7 +21,7 @@ describe.each(sameLine)('with $label', (other) => {
   ] as const) {
     it(`is led by ${leads.label} and cancelled`, { timeout: TEST_MS_MAX }, async () => {
       await withCluster({ ctl, flags: FLAGS }, async (cluster) => {
-        await cluster.found([leads, follows, follows]);
+        await cluster.bootstrap([leads, follows, follows]);
         await everywhere(cluster, '3.7.0', false);
         const leader = only(cluster, leads);
         await cluster.moveLeader(leader);

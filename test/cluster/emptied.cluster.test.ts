@@ -34,8 +34,8 @@ const logged = (member: Member, text: string) =>
   expect.poll(() => member.log, { timeout: 40_000 }).toContain(text);
 
 /** The member that will be emptied is down, and the leader expects nothing of its log. */
-async function found(cluster: Cluster, peers: Program) {
-  await cluster.found([peers, peers, tested]);
+async function bootstrap(cluster: Cluster, peers: Program) {
+  await cluster.bootstrap([peers, peers, tested]);
   const [one, two, emptied] = cluster.members as [Member, Member, Member];
   await cluster.moveLeader(one);
   expect((await put(one, 'old')).ok).toBe(true);
@@ -75,7 +75,7 @@ async function expectRecovery(cluster: Cluster, emptied: Member, value: string):
 describe.each([tested, released, ...others])('beside $label, an emptied member', (peers) => {
   it('does not elect a lagging member', () =>
     withCluster({ ctl }, async (cluster) => {
-      const { leader, follower, emptied } = await found(cluster, peers);
+      const { leader, follower, emptied } = await bootstrap(cluster, peers);
       await cluster.restart(emptied);
       await follower.stop();
       expect((await put(leader, 'acknowledged')).ok).toBe(true);
@@ -93,7 +93,7 @@ describe.each([tested, released, ...others])('beside $label, an emptied member',
 
   it('does not let a deposed leader read or write', () =>
     withCluster({ ctl }, async (cluster) => {
-      const { leader, follower, emptied } = await found(cluster, peers);
+      const { leader, follower, emptied } = await bootstrap(cluster, peers);
       leader.freeze();
       await cluster.network.cutBothWays([leader.host], [follower.host, emptied.host]);
       await cluster.restart(emptied);
@@ -112,7 +112,7 @@ describe.each([tested, released, ...others])('beside $label, an emptied member',
 
   it('recovers under a leader, with the cluster state existing', () =>
     withCluster({ ctl }, async (cluster) => {
-      const { emptied } = await found(cluster, peers);
+      const { emptied } = await bootstrap(cluster, peers);
       await emptied.wipe();
       emptied.launch(cluster.members.map(({ entry }) => entry).join(), 'existing');
       await logged(emptied, 'the member has run before');
@@ -124,7 +124,7 @@ it.each([tested, ...others.slice(-1)])(
   'beside $label, it gets the keys of a restored backup',
   (peers) =>
     withCluster({ ctl }, async (cluster) => {
-      const { leader, follower, emptied } = await found(cluster, peers);
+      const { leader, follower, emptied } = await bootstrap(cluster, peers);
       const backup = `${leader.dataDir}.db`;
       await cluster.ctl(['snapshot', 'save', backup], [leader]);
       await Promise.all([leader.kill(), follower.kill()]);

@@ -65,8 +65,11 @@ async function expectRefusal(member: Member, text: string): Promise<void> {
   expect(member.log).toContain(text);
 }
 
-async function foundThree(cluster: Cluster, program = tested): Promise<[Member, Member, Member]> {
-  await cluster.found([program, program, tested]);
+async function bootstrapThree(
+  cluster: Cluster,
+  program = tested,
+): Promise<[Member, Member, Member]> {
+  await cluster.bootstrap([program, program, tested]);
   await cluster.ctl(['put', 'key', 'value']);
   await cluster.agree();
   return cluster.members as [Member, Member, Member];
@@ -110,7 +113,7 @@ function resolve(member: Member, name: string, targets: readonly Member[]): void
 describe.each([tested, released, ...others])('in a cluster of $label', (program) => {
   it('takes the ID of an unstarted voter that the quorum needs', () =>
     withCluster({ ctl }, async (cluster) => {
-      await cluster.found([program]);
+      await cluster.bootstrap([program]);
       const member = await cluster.newMember(tested);
       const added = await cluster.ctl(['member', 'add', 'new', `--peer-urls=${member.peerUrl}`]);
       await joined(cluster, member);
@@ -120,12 +123,12 @@ describe.each([tested, released, ...others])('in a cluster of $label', (program)
 
   it('a copy on which the name of its original leads to itself removes nobody', () =>
     withCluster({ ctl }, async (cluster) => {
-      const founder = await cluster.newMember(program);
+      const initialMember = await cluster.newMember(program);
       const [original, copy] = [await cluster.newMember(tested), await cluster.newMember(tested)];
-      for (const member of [founder, original]) resolve(member, 'db', [original]);
+      for (const member of [initialMember, original]) resolve(member, 'db', [original]);
       resolve(copy, 'db', [copy]);
-      founder.launch(founder.entry, 'new');
-      cluster.members.push(founder);
+      initialMember.launch(initialMember.entry, 'new');
+      cluster.members.push(initialMember);
       const flags = [
         '--name=db',
         '--initial-advertise-peer-urls=http://db:2380',
@@ -150,7 +153,7 @@ describe.each([tested, released, ...others])('in a cluster of $label', (program)
 
   it('a machine with another URL replaces a member only once the peers dial it instead', () =>
     withCluster({ ctl }, async (cluster) => {
-      const [first, second, old] = await foundThree(cluster, program);
+      const [first, second, old] = await bootstrapThree(cluster, program);
       const successor = await cluster.newMember(tested);
       const list = () => cluster.ctl(['member', 'list'], [first, second]);
       const before = await list();
@@ -167,7 +170,7 @@ describe.each([tested, released, ...others])('in a cluster of $label', (program)
 
   it('two members join at once, and one then replaces its lost disk', () =>
     withCluster({ ctl }, async (cluster) => {
-      await cluster.found([program]);
+      await cluster.bootstrap([program]);
       await cluster.fill(await cluster.leader(), 300);
       const [a, b] = [await cluster.newMember(tested), await cluster.newMember(tested)];
       await Promise.all([joined(cluster, a), joined(cluster, b)]);
@@ -186,7 +189,7 @@ describe.each([tested, released, ...others])('in a cluster of $label', (program)
 
   it('changes nothing without a quorum, and continues when it returns', () =>
     withCluster({ ctl }, async (cluster) => {
-      const [, second, lost] = await foundThree(cluster, program);
+      const [, second, lost] = await bootstrapThree(cluster, program);
       await Promise.all([second.kill(), lost.kill()]);
       const segment = damageWal(walOf(lost));
       launch(cluster, lost);
@@ -208,7 +211,7 @@ describe.each([tested, released, ...others])('in a cluster of $label', (program)
 
   it('needs a user with the root role when authentication is enabled', () =>
     withCluster({ ctl, flags: ['--bcrypt-cost=4'] }, async (cluster) => {
-      await cluster.found([program]);
+      await cluster.bootstrap([program]);
       for (const user of ['root:se:cret', 'app:app']) await cluster.ctl(['user', 'add', user]);
       await cluster.ctl(['auth', 'enable']);
       cluster.user = 'root:se:cret';
@@ -261,9 +264,9 @@ describe.each([tested, released, ...others])('in a cluster of $label', (program)
 });
 
 describe('a member with --ext-join', () => {
-  it('starts on intact data while the endpoints are down, and never founds a cluster', () =>
+  it('starts on intact data while the endpoints are down, and never bootstraps a cluster', () =>
     withCluster({ ctl }, async (cluster) => {
-      await cluster.found([tested]);
+      await cluster.bootstrap([tested]);
       const member = await cluster.leader();
       const before = await listed(cluster);
       const absent = await cluster.newMember(tested);
@@ -285,7 +288,7 @@ describe('a member with --ext-join', () => {
 
   it('tries every address of a name, and warns on the directory of another cluster', () =>
     withCluster({ ctl }, async (cluster) => {
-      await cluster.found([tested]);
+      await cluster.bootstrap([tested]);
       const member = await cluster.newMember(tested);
       resolve(member, 'etcd', [member, ...cluster.members]);
       member.launch(member.entry, 'new');
@@ -304,7 +307,7 @@ describe('a member with --ext-join', () => {
 
   it('fails on a disk that returns after the member was replaced', () =>
     withCluster({ ctl }, async (cluster) => {
-      const [, , member] = await foundThree(cluster);
+      const [, , member] = await bootstrapThree(cluster);
       await member.stop();
       await rename(member.dataDir, `${member.dataDir}.disk`);
       await joined(cluster, member);
@@ -320,7 +323,7 @@ describe('a member with --ext-join', () => {
       await expectVoters(cluster);
     }));
 
-  it('founds a cluster with the other founders, but not as the copy of one', () =>
+  it('bootstraps a cluster with the other initial members, but not as the copy of one', () =>
     withCluster({ ctl }, async (cluster) => {
       for (const _ of [1, 2]) cluster.members.push(await cluster.newMember(tested));
       const [first, second] = cluster.members as [Member, Member];
@@ -342,7 +345,7 @@ describe('a member with --ext-join', () => {
 
   it('is not promoted by the leader while the voters cannot dial it', () =>
     withCluster({ ctl, flags: ['--ext-auto-promote-learners'] }, async (cluster) => {
-      const voters = [...(await foundThree(cluster))];
+      const voters = [...(await bootstrapThree(cluster))];
       const [joiner, absent] = [await cluster.newMember(tested), await cluster.newMember(tested)];
       const hosts = [...voters, joiner].map(({ host }) => host);
       await cluster.network.cutBothWays([absent.host], hosts);
@@ -354,7 +357,7 @@ describe('a member with --ext-join', () => {
 
   it('gets in although it is killed after each step', () =>
     withCluster({ ctl }, async (cluster) => {
-      const [, , member] = await foundThree(cluster);
+      const [, , member] = await bootstrapThree(cluster);
       await member.kill();
       damageWal(walOf(member));
       // A kill may come a step late, so each start is killed at whichever step it logs first.
@@ -371,7 +374,7 @@ describe('a member with --ext-join', () => {
 
   it('replaces a lost WAL, an old copy and a separate WAL, and then stops replacing', () =>
     withCluster({ ctl }, async (cluster) => {
-      const [first, , member] = await foundThree(cluster);
+      const [first, , member] = await bootstrapThree(cluster);
       const ids = new Set([await cluster.idOf(member)]);
       const expectReplaced = async (more?: readonly string[]): Promise<void> => {
         await joined(cluster, member, more);
@@ -410,7 +413,7 @@ describe('a member with --ext-join', () => {
 
   it('stays out after an operator has removed it, until its data is gone', () =>
     withCluster({ ctl }, async (cluster) => {
-      const [, , member] = await foundThree(cluster);
+      const [, , member] = await bootstrapThree(cluster);
       const id = await cluster.idOf(member);
       await member.stop();
       await cluster.remove(member, id);
@@ -432,15 +435,15 @@ describe('a member with --ext-join', () => {
 
   it('does not join another cluster than that of its damaged data', () =>
     withCluster({ ctl }, async (cluster) => {
-      await cluster.found([tested]);
+      await cluster.bootstrap([tested]);
       const member = await cluster.newMember(tested);
       // A member that has only just joined must be as loyal as an old one.
       await joined(cluster, member);
       await member.kill();
       await rm(walOf(member), { recursive: true });
-      const [founder] = cluster.members.splice(0) as [Member];
-      await founder.kill();
-      await cluster.found([tested]);
+      const [initialMember] = cluster.members.splice(0) as [Member];
+      await initialMember.kill();
+      await cluster.bootstrap([tested]);
       launch(cluster, member);
       await expectRefusal(member, 'so it was removed or is of another cluster');
 
@@ -457,7 +460,7 @@ describe('a member with --ext-join', () => {
 
   it('does not remove the member that it was cloned from, until that one is down', () =>
     withCluster({ ctl }, async (cluster) => {
-      const [first, second, original] = await foundThree(cluster);
+      const [first, second, original] = await bootstrapThree(cluster);
       await cluster.moveLeader(first);
       const before = await listed(cluster);
       const clone = await cluster.newMember(tested);
@@ -485,7 +488,7 @@ describe('a member with --ext-join', () => {
 
   it('waits in a cluster of two, until the survivor is forced to be a cluster', () =>
     withCluster({ ctl }, async (cluster) => {
-      await cluster.found([tested, tested]);
+      await cluster.bootstrap([tested, tested]);
       const [survivor, member] = cluster.members as [Member, Member];
       await member.kill();
       await member.wipe();
@@ -502,7 +505,7 @@ describe('a member whose address has changed', () => {
   it('warns, also without a quorum', () =>
     withCluster({ ctl }, async (cluster) => {
       const WARNING = 'the cluster has other peer URLs for this member';
-      await cluster.found([tested, tested]);
+      await cluster.bootstrap([tested, tested]);
       const [first, moved] = cluster.members as [Member, Member];
       await moved.stop();
       await cluster.restart(moved);

@@ -90,14 +90,14 @@ async function errorsDuring(cluster: Cluster, fault: Fault): Promise<string[]> {
 describe('the clients of followers', ALONE, () => {
   it.each(Object.keys(FAULTS) as Fault[])('see no error when the leader %s', (fault) =>
     withCluster({ ctl }, async (cluster) => {
-      await cluster.found([tested, tested, tested]);
+      await cluster.bootstrap([tested, tested, tested]);
       expect(await errorsDuring(cluster, fault)).toEqual([]);
     }),
   );
 
   const expectUnknownOutcome = (program: Program) =>
     withCluster({ ctl }, async (cluster) => {
-      await cluster.found([program, tested, tested]);
+      await cluster.bootstrap([program, tested, tested]);
       const failures = await errorsDuring(cluster, 'drops off the network');
       expect(failures).toEqual([`kv/put: ${UNKNOWN_OUTCOME}`]);
     });
@@ -111,7 +111,7 @@ describe('the clients of followers', ALONE, () => {
 
   it("lose no write through Go's etcd when the leader stops on SIGTERM", () =>
     withCluster({ ctl }, async (cluster) => {
-      await cluster.found([tested, go, go]);
+      await cluster.bootstrap([tested, go, go]);
       const failures = await errorsDuring(cluster, 'stops on SIGTERM');
       expect(failures.filter((one) => one.startsWith('kv/put'))).toEqual([]);
     }));
@@ -126,7 +126,7 @@ except Exception as error: print(type(error).__name__)`;
 it("Go's client, ours and Patroni do not take an unknown outcome for a refusal", ALONE, () =>
   // Time for the clients to send their writes before the followers miss the leader.
   withCluster({ ctl, flags: ['--election-timeout=3000'] }, async (cluster) => {
-    await cluster.found([go, tested, tested]);
+    await cluster.bootstrap([go, tested, tested]);
     const [leader, follower] = cluster.members as Three;
     await cluster.moveLeader(leader);
     await using client = await connect([`http://${follower.endpoint}`], { timeoutMs: 30_000 });
@@ -152,7 +152,7 @@ it(
   ALONE,
   () =>
     withCluster({ ctl }, async (cluster) => {
-      await cluster.found([tested, tested, tested]);
+      await cluster.bootstrap([tested, tested, tested]);
       const leader = await cluster.leader();
       const follower = must(cluster.followersOf(leader)[0], 'there is a follower');
       // On an open gRPC connection, the member reads the writes before the ends of its streams.
@@ -170,7 +170,7 @@ it(
 );
 
 describe('a silent host', () => {
-  async function founders(cluster: Cluster) {
+  async function initialMembers(cluster: Cluster) {
     for (let i = 0; i < 3; i++) cluster.members.push(await cluster.newMember(tested));
     const [one, two, silent] = cluster.members as Three;
     for (const { host } of [one, two]) await cluster.network.cut(host, silent.host);
@@ -179,7 +179,7 @@ describe('a silent host', () => {
 
   it('is named in the log while there is no quorum, and does not keep a new one from serving', () =>
     withCluster({ ctl }, async (cluster) => {
-      const { one, two, silent, initial } = await founders(cluster);
+      const { one, two, silent, initial } = await initialMembers(cluster);
       one.launch(initial, 'new');
       await expect
         .poll(() => one.log)
@@ -193,7 +193,7 @@ describe('a silent host', () => {
 
   it('does not delay the SIGTERM of a member that waits for it', () =>
     withCluster({ ctl }, async (cluster) => {
-      const { one, silent } = await founders(cluster);
+      const { one, silent } = await initialMembers(cluster);
       one.launch(`${one.entry},${silent.entry}`, 'existing', ['--election-timeout=50000']);
       await expect.poll(() => one.log).toContain('starting an etcd server');
       await one.stop();
@@ -202,7 +202,7 @@ describe('a silent host', () => {
 
   it.each(['http', 'https'])('costs a joining member only the connect timeout, over %s', (scheme) =>
     withCluster({ ctl, flags: ['--peer-auto-tls'] }, async (cluster) => {
-      const { one, silent } = await founders(cluster);
+      const { one, silent } = await initialMembers(cluster);
       one.launch(`${one.entry},${silent.entry.replace('http', scheme)}`, 'existing');
       expect(await one.ended()).toMatchObject({ code: 1 });
       expect(one.log).toMatch(/failed to get cluster response.*dial tcp: i\/o timeout/);

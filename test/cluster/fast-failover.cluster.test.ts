@@ -42,7 +42,7 @@ it.each([3, 5])(
   { timeout: 900_000 },
   (size) =>
     withCluster({ ctl }, async (cluster) => {
-      await cluster.found(Array(size).fill(tested));
+      await cluster.bootstrap(Array(size).fill(tested));
       const terms: number[] = [];
       while (terms.length < KILLS) {
         const leader = await cluster.leader();
@@ -73,7 +73,7 @@ it.each([3, 5])(
 
 it('a killed leader is replaced long before the election timeout', { tags: 'ci-alone' }, () =>
   withCluster({ ctl, flags: ['--election-timeout=50000'] }, async (cluster) => {
-    await cluster.found([tested, tested, tested]);
+    await cluster.bootstrap([tested, tested, tested]);
     const [leader, follower] = await led(cluster);
     await leader.kill();
     await expectWrite(follower);
@@ -82,7 +82,7 @@ it('a killed leader is replaced long before the election timeout', { tags: 'ci-a
 
 it("one follower's rejected link causes no election", () =>
   withCluster({ ctl, flags: ['--election-timeout=3000'] }, async (cluster) => {
-    await cluster.found([tested, tested, tested]);
+    await cluster.bootstrap([tested, tested, tested]);
     const [leader, near, far] = await led(cluster);
     const before = await termAt(leader);
     await cluster.network.reject(leader.host, [far.host]);
@@ -101,7 +101,7 @@ it.each([
   'a lease outlasts its last renewal by a leader behind a firewall: %s',
   (_, programs, isForgotten) =>
     withCluster({ ctl }, async (cluster) => {
-      await cluster.found(programs);
+      await cluster.bootstrap(programs);
       const [leader, one, other] = await led(cluster);
       const TTL = 3;
       const { ID } = await post(leader, 'lease/grant', { TTL });

@@ -48,7 +48,7 @@ async function underLoad(size: number, what: string, story: Story): Promise<read
   console.log(`${tested.label} × ${size}, seed ${SEED}`);
   const prng = new Prng(SEED);
   return withCluster({ ctl, flags: FLAGS }, async (cluster) => {
-    await cluster.found(Array.from({ length: size }, () => tested));
+    await cluster.bootstrap(Array.from({ length: size }, () => tested));
     const load = new Load({ clients: CLIENTS, seed: SEED, members: () => cluster.members });
     try {
       load.start();

@@ -32,7 +32,7 @@ async function force(cluster: Cluster, survivor: Member): Promise<void> {
 
 it.each(['leader', 'follower'])('keeps what the %s acknowledged just before', OPTIONS, (role) =>
   withCluster({ ctl }, async (cluster) => {
-    await cluster.found([tested, tested, tested]);
+    await cluster.bootstrap([tested, tested, tested]);
     const leader = await cluster.leader();
     const survivor = role === 'leader' ? leader : (cluster.followersOf(leader)[0] as Member);
     for (const value of ['first', 'last']) expect((await put(survivor, value)).ok).toBe(true);
@@ -56,7 +56,7 @@ describe('after a log that ends with', () => {
     ['a joint change', () => ({ type: 'conf-change-v2', data: joint }) as const],
   ])('%s, members of both servers join', OPTIONS, (_, entryFor) =>
     withCluster({ ctl }, async (cluster) => {
-      await cluster.found([tested, tested]);
+      await cluster.bootstrap([tested, tested]);
       const survivor = await cluster.leader();
       const id = BigInt(`0x${await cluster.idOf(survivor)}`) as MemberId;
       await killAll(cluster);
@@ -86,7 +86,7 @@ it.each([
   [go.label, 'committed', go],
 ])('%s ends with the %s value if the majority overwrote an entry', OPTIONS, (_, value, program) =>
   withCluster({ ctl }, async (cluster) => {
-    await cluster.found([program, program, program]);
+    await cluster.bootstrap([program, program, program]);
     const survivor = await cluster.leader();
     const majority = cluster.followersOf(survivor);
     expect((await put(survivor, 'committed')).ok).toBe(true);

@@ -25,8 +25,8 @@ function timeouts({ log }: Member): string[] {
     .filter((line) => line.includes('failed to reach the peer URL') && TIMED_OUT.test(line));
 }
 
-async function found(cluster: Cluster, programs: readonly Program[]): Promise<Member> {
-  await cluster.found(programs);
+async function bootstrap(cluster: Cluster, programs: readonly Program[]): Promise<Member> {
+  await cluster.bootstrap(programs);
   const leader = await cluster.leader();
   await hasVersion(leader, '3.7.0');
   return leader;
@@ -53,7 +53,7 @@ function launch({ members }: Cluster, joiner: Member): void {
 describe.each(pairs)('$joins.label joins $runs.label', ({ runs, joins }) => {
   it('as the second voter', TEST, () =>
     withCluster({ ctl }, async (cluster) => {
-      await found(cluster, [runs]);
+      await bootstrap(cluster, [runs]);
       expect(timeouts(await cluster.join(joins, false))).toEqual([]);
       await cluster.agree();
     }),
@@ -61,7 +61,7 @@ describe.each(pairs)('$joins.label joins $runs.label', ({ runs, joins }) => {
 
   it('as the third voter, while the second is down', TEST, () =>
     withCluster({ ctl, flags: ['--strict-reconfig-check=false'] }, async (cluster) => {
-      const leader = await found(cluster, [runs, runs]);
+      const leader = await bootstrap(cluster, [runs, runs]);
       const [down] = cluster.followersOf(leader);
       const joiner = await add(cluster, joins);
       await down?.kill();
@@ -76,7 +76,7 @@ describe.each(pairs)('$joins.label joins $runs.label', ({ runs, joins }) => {
 
   it('during a downgrade only if the quorum needs it, as in etcd', TEST, () =>
     withCluster({ ctl, flags: ['--strict-reconfig-check=false'] }, async (cluster) => {
-      const leader = await found(cluster, [runs]);
+      const leader = await bootstrap(cluster, [runs]);
       await cluster.ctl(['downgrade', 'enable', '3.6']);
       await hasVersion(leader, '3.6.0');
       expect(timeouts(await cluster.join(joins, false))).toEqual([]);

@@ -26,7 +26,7 @@ describe.each(others)('with $label', (other) => {
     const host: Program = { ...other };
     const guest: Program = { ...tested };
     await withCluster({ ctl, flags: FLAGS }, async (cluster) => {
-      await cluster.found(Array.from({ length: SIZE }, () => host));
+      await cluster.bootstrap(Array.from({ length: SIZE }, () => host));
       // Clients use only voters, because a learner rejects their requests.
       const members = () => cluster.members.filter((member) => cluster.isVoter(member));
       const load = new Load({ clients: CLIENTS, seed: SEED, members });

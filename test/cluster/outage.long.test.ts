@@ -53,7 +53,7 @@ async function withClusters<T>(
   const [program, ...rest] = programs;
   if (program === undefined) return story(sides);
   return withCluster({ ctl }, async (cluster) => {
-    await cluster.found(Array.from({ length: SIZE }, () => program));
+    await cluster.bootstrap(Array.from({ length: SIZE }, () => program));
     return withClusters(rest, story, [...sides, { program, cluster, outages: [] }]);
   });
 }

@@ -51,7 +51,7 @@ const strangers: Record<string, Stranger> = {
 describe.each([tested, ...others])('$label', (program) => {
   const withThree = (story: (cluster: Cluster, follower: Member) => Promise<void>) =>
     withCluster({ ctl }, async (cluster) => {
-      await cluster.found([program, program, program]);
+      await cluster.bootstrap([program, program, program]);
       const [follower] = cluster.followersOf(await cluster.leader());
       if (follower === undefined) throw new Error('no follower');
       await story(cluster, follower);

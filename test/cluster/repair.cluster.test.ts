@@ -51,7 +51,7 @@ async function underLoad(cluster: Cluster, story: (load: Load) => Promise<void>)
 describe.each([tested, ...others])('with peers of $label', (other) => {
   it('heals under load, then at startup with auth on and one peer down', SLOW, () =>
     withCluster(OPTIONS, async (cluster) => {
-      await cluster.found([tested, other, other]);
+      await cluster.bootstrap([tested, other, other]);
       const [member, peer, third] = cluster.members as [Member, Member, Member];
       const id = await cluster.idOf(member);
       await loseHistory(cluster, member);
@@ -81,7 +81,7 @@ describe.each([tested, ...others])('with peers of $label', (other) => {
 
 it.each(others)('detects a running $label without the flock program', SLOW, (other) =>
   withCluster(OPTIONS, async (cluster) => {
-    await cluster.found([other]);
+    await cluster.bootstrap([other]);
     const { dataDir } = must(cluster.members[0], 'the member');
     await expect(startOn(dataDir)).rejects.toThrow('an etcd is running on it');
     await cluster.ctl(['put', 'still', 'running']);
@@ -103,7 +103,7 @@ it.for(['50064bc', NEWEST_RELEASE] as const)(
     const command = [process.execPath, join(await builtRelease(release), 'dist/etcd.js')];
     const old = { ...tested, label: release, command };
     await withCluster({ ctl, flags: ['--snapshot-count=20'] }, async (cluster) => {
-      await cluster.found([old, old, old]);
+      await cluster.bootstrap([old, old, old]);
       await cluster.ctl(['put', 'large', VALUE]);
       await underLoad(cluster, async (load) => {
         for (const [at, member] of cluster.members.entries()) {

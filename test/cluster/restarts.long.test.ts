@@ -41,7 +41,7 @@ async function churn(members: readonly Member[], prng: Prng, signal: AbortSignal
 
 it.each([tested, released, ...others])('beside $label', { timeout: RESTARTS * 30_000 }, (peers) =>
   withCluster({ ctl }, async (cluster) => {
-    await cluster.found([peers, peers, tested]);
+    await cluster.bootstrap([peers, peers, tested]);
     const [one, two, member] = cluster.members as [Member, Member, Member];
     const prng = new Prng(Number(process.env['SEED'] ?? 1));
     const ended = new AbortController();

@@ -40,7 +40,7 @@ describe.each(others)('with $label', (other) => {
   it('migrates data directories in place, and back', { timeout: TEST_MS_MAX }, async () => {
     console.log(`${other.label} and ${tested.label}, seed ${SEED}`);
     await withCluster({ ctl, flags: FLAGS }, async (cluster) => {
-      await cluster.found(Array.from({ length: SIZE }, () => other));
+      await cluster.bootstrap(Array.from({ length: SIZE }, () => other));
       const { members } = cluster;
       const load = new Load({ clients: CLIENTS, seed: SEED, members: () => members });
       try {
@@ -101,7 +101,7 @@ function minorOf({ version }: Program): string {
 
 it('migrates back to 3.6 after a downgrade', { timeout: TEST_MS_MAX }, async () => {
   await withCluster({ ctl }, async (cluster) => {
-    await cluster.found([tested]);
+    await cluster.bootstrap([tested]);
     const member = await cluster.leader();
     await cluster.ctl(['downgrade', 'enable', '3.6']);
     const versions = async () => (await fetch(`http://${member.endpoint}/version`)).text();

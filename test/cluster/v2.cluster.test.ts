@@ -36,7 +36,7 @@ function compared(
   return withCluster(options, async (cluster) => {
     const reference = await cluster.newMember(go);
     reference.launch(reference.entry, 'new');
-    await cluster.found(programs);
+    await cluster.bootstrap(programs);
     await reference.ready();
     const { endpoint } = reference;
     await story(cluster, new V2Differential(endpoint, cluster, SEED), endpoint);
@@ -222,7 +222,7 @@ it('ETCDCTL_API=2 etcdctl prints what etcdctl 3.4 prints', () =>
 
 it('refuses writes beside etcd 3.7, which survives v2 entries and snapshots', () =>
   withCluster(options, async (cluster) => {
-    await cluster.found([ours]);
+    await cluster.bootstrap([ours]);
     const leader = await cluster.leader();
     for (const entries of [0, ENTRIES_KEPT + 500]) {
       await expectWrite(leader).toContain('"set"');
@@ -239,7 +239,7 @@ it('starts v2 after a rolling upgrade, and never serves a store with gaps', asyn
   const command = ['node', join(await builtRelease('50064bc'), 'dist/etcd.js')];
   const older = { ...tested, label: '50064bc', command };
   await withCluster(options, async (cluster) => {
-    await cluster.found([ours, older, older]);
+    await cluster.bootstrap([ours, older, older]);
     const first = memberOf(cluster, 0);
     for (const member of cluster.members.slice(1)) {
       await expectWrite(first).toContain('has no v2 store');

@@ -33,7 +33,7 @@ export function flagsFor(go: Program): string[] {
  * `removed` is the ID of a former member.
  */
 export async function startMembers(cluster: Cluster, go: Program) {
-  await cluster.found([go, go]);
+  await cluster.bootstrap([go, go]);
   const [first, updated] = cluster.members as [Member, Member];
   const gone = await cluster.join(go, true);
   const removed = await cluster.idOf(gone);

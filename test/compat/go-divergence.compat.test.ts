@@ -46,7 +46,7 @@ describe.each(RELEASES)('etcd %s', (version) => {
   it.each(['etcd', 'this server'])(txnThrough, async (target) => {
     const { ours, go, ctl } = await programsWith(version);
     await withCluster({ ctl }, async (cluster) => {
-      await cluster.found([go, go, ours]);
+      await cluster.bootstrap([go, go, ours]);
       const [first, , third] = cluster.members as [Member, Member, Member];
       const proposer = target === 'etcd' ? first : third;
       const success = [{ request_put: { key } }, { request_range: { key, revision: 100 } }];
@@ -65,7 +65,7 @@ describe.each(RELEASES)('etcd %s', (version) => {
     async (_, refusePut) => {
       const { go, ctl } = await programsWith(version);
       await withCluster({ ctl }, async (cluster) => {
-        await cluster.found([go, go, go]);
+        await cluster.bootstrap([go, go, go]);
         const [member] = cluster.members as [Member];
         await member.api.must('KV/Put', { key: other });
         await refusePut(member);
@@ -81,7 +81,7 @@ it('G4: patch releases with different permission rules', async () => {
   const { ours, go: older, ctl } = await programsWith('3.5.16');
   const { go: newer } = await programsWith('3.5.37');
   await withCluster({ ctl, flags: ['--bcrypt-cost=4'] }, async (cluster) => {
-    await cluster.found([older, newer, ours]);
+    await cluster.bootstrap([older, newer, ours]);
     const [{ api }] = cluster.members as [Member];
     for (const name of ['root', 'app']) {
       await api.must('Auth/UserAdd', { name, password: name });

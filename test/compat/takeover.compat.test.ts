@@ -96,7 +96,7 @@ describe.each(RELEASES)('etcd %s', (version) => {
 it('keeps a learner that etcd 3.5.16 lists as a voter since its update', async () => {
   const { ours, go, ctl } = await programsWith('3.5.16');
   await withCluster({ ctl, flags: [OFTEN] }, async (cluster) => {
-    await cluster.found([go]);
+    await cluster.bootstrap([go]);
     const [member] = cluster.members as [Member];
     const learner = await cluster.join(go, true);
     const id = await cluster.idOf(learner);

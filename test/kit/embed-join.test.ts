@@ -8,25 +8,25 @@ it.each([
   ['manual', 'etcd-node'],
   ['manual', '3.7'],
 ] as const)('joins in %s time as %s, and serves as a voter', async (time, behaveAs) => {
-  await using founder = await startEtcd({ name: 'founder', time, behaveAs });
-  await founder.client.put('key', 'value');
+  await using initialMember = await startEtcd({ name: 'founder', time, behaveAs });
+  await initialMember.client.put('key', 'value');
   await using member = await startEtcd({
     name: 'joiner',
     time,
     behaveAs,
-    extJoin: founder.clientUrls,
+    extJoin: initialMember.clientUrls,
   });
   await member.client.put('reply', 'value');
   expect(await member.client.get('key')).not.toBeNull();
-  expect(await founder.client.get('reply')).not.toBeNull();
+  expect(await initialMember.client.get('reply')).not.toBeNull();
 });
 
 it("joins in manual time, although the leader's first append came too early", async () => {
-  await using founder = await startEtcd({ name: 'founder', time: 'manual' });
-  const link = await founder.link();
+  await using initialMember = await startEtcd({ name: 'founder', time: 'manual' });
+  const link = await initialMember.link();
   // The response to the addition is late, and the append is not.
   link.delay('30ms');
   await using member = await startEtcd({ time: 'manual', extJoin: link.clientUrls });
   await member.client.put('reply', 'value');
-  expect(await founder.client.get('reply')).toBe('value');
+  expect(await initialMember.client.get('reply')).toBe('value');
 });

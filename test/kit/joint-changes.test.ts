@@ -19,8 +19,10 @@ it.each([
   await using cluster = await startCluster(3, SETTINGS);
   const leader = await cluster.leader();
   await leader.client.put('k', 'before');
-  const founders = cluster.names.map((name) => cluster.member(name));
-  const followers = founders.filter(({ name }) => name !== leader.name).slice(0, followerCount);
+  const initialMembers = cluster.names.map((name) => cluster.member(name));
+  const followers = initialMembers
+    .filter(({ name }) => name !== leader.name)
+    .slice(0, followerCount);
   const removed = withLeader ? [leader, ...followers] : followers;
   const added: Etcd[] = [];
   for (const _ of removed) added.push(await cluster.addMember({ isLearner: true }));
@@ -31,7 +33,7 @@ it.each([
   ]);
   await Promise.all(removed.map(({ name }) => cluster.stop(name)));
 
-  const staying = [...founders.filter((one) => !removed.includes(one)), ...added];
+  const staying = [...initialMembers.filter((one) => !removed.includes(one)), ...added];
   expect([...ids].sort()).toEqual(staying.map(({ memberId }) => memberId).sort());
   for (const { client } of staying) {
     await expect.poll(() => client.count({ prefix: 'k' })).toBe(1);

@@ -43,16 +43,16 @@ interface Start {
   readonly user?: number;
   readonly env?: Readonly<Record<string, string>>;
   /** Its index in a cluster of two. By default it is a single member. */
-  readonly founder?: 0 | 1;
+  readonly position?: 0 | 1;
 }
 
-async function start({ command = [etcd], user = NOBODY, env = {}, founder }: Start) {
-  const index = founder ?? 0;
+async function start({ command = [etcd], user = NOBODY, env = {}, position }: Start) {
+  const index = position ?? 0;
   const data = join(folder, `data${index}`);
   await mkdir(data, { mode: 0o700 });
   await chown(data, user, user);
   const url = (port: number): string => `http://127.0.0.1:${ports[port]}`;
-  const members = founder === undefined ? [0] : [0, 1];
+  const members = position === undefined ? [0] : [0, 1];
   const flags = memberFlags({
     name: `m${index}`,
     dataDir: data,
@@ -96,10 +96,10 @@ it.each(['path', 'abstract'])(
 it('does not come before there is a quorum', async () => {
   const first = await listen(join(folder, 'first'));
   const second = await listen(join(folder, 'second'));
-  const one = await start({ founder: 0, env: { NOTIFY_SOCKET: join(folder, 'first') } });
+  const one = await start({ position: 0, env: { NOTIFY_SOCKET: join(folder, 'first') } });
   await one.saw('now serving peer/client/metrics');
   expect(first.received).toEqual([]);
-  const two = await start({ founder: 1, env: { NOTIFY_SOCKET: join(folder, 'second') } });
+  const two = await start({ position: 1, env: { NOTIFY_SOCKET: join(folder, 'second') } });
   expect(await first.first()).toMatchObject({ text: 'READY=1', pid: one.pid });
   expect(await second.first()).toMatchObject({ text: 'READY=1', pid: two.pid });
 });
@@ -162,7 +162,7 @@ it.each([
   const program = await start({
     command: [...unshare, etcd],
     user: 0,
-    ...(waits ? { founder: 0 as const } : {}),
+    ...(waits ? { position: 0 as const } : {}),
   });
   await program.saw(waits ? 'now serving peer/client/metrics' : READY);
   const children = readFileSync(`/proc/${program.pid}/task/${program.pid}/children`, 'utf8');

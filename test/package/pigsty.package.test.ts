@@ -64,9 +64,9 @@ beforeAll(async () => {
   authority = await Authority.create(join(folder, 'ca'), 'pigsty-ca');
   const hosts = await openHosts(folder, IPS);
   [one, two, three] = hosts as [Host, Host, Host];
-  const founders = [one, two].map(({ name, ip }) => `${name}=https://${ip}:2380`).join(',');
+  const initialCluster = [one, two].map(({ name, ip }) => `${name}=https://${ip}:2380`).join(',');
   for (const host of [one, two]) {
-    const files = { deb, etcdctl, authority, initialCluster: founders, state: 'new' as const };
+    const files = { deb, etcdctl, authority, initialCluster, state: 'new' as const };
     await prepareHost(host, files);
   }
 }, PREPARE_MS_MAX);

@@ -26,7 +26,7 @@ import { putRequest } from './put-request.ts';
 
 export const TICK_MS = 100;
 
-const FOUNDING: Start = {
+const NEW_CLUSTER: Start = {
   kind: 'new',
   name: 'one',
   clusterToken: 'token',
@@ -125,7 +125,7 @@ export class LoneReplica {
 
   /** Recovers from the disk, or bootstraps a new cluster, and lets the member elect itself. */
   async open(options: LoneOptions = {}): Promise<void> {
-    const { settings, start = FOUNDING, observer, peers, auth = authOptions() } = options;
+    const { settings, start = NEW_CLUSTER, observer, peers, auth = authOptions() } = options;
     const life = this.#life;
     const { clock, disk, engine } = this;
     const config = { ...DEFAULTS, compactionBatchLimit: 10, ...settings };

@@ -34,7 +34,7 @@ it('an unexpected error in one member fails a cluster, and all members are remov
 
 it.runIf(process.platform === 'linux')('an unexpected error fails the cluster suite', async () => {
   const program = { label: 'planted', command: PLANTED, version: '' };
-  const run = withCluster({ ctl: '' }, (cluster) => cluster.found([program]));
+  const run = withCluster({ ctl: '' }, (cluster) => cluster.bootstrap([program]));
   await expect(run).rejects.toThrow(FAILURE);
 });
 

@@ -48,7 +48,7 @@ export interface Environment extends Wiring {
   readonly toleratesStalls: boolean;
   /** Whether a dead leader is replaced early, as in the server program. */
   readonly failsOverFast: boolean;
-  /** Whether founders skip the "already bootstrapped" check. */
+  /** Whether initial members skip the "already bootstrapped" check. */
   readonly bootstrapsTogether: boolean;
   timerLateMs(): number;
   /** Whether an injected fault explains why a member refuses to run, or refuses a message. */

@@ -84,7 +84,7 @@ function memberFile(plan: Plan, name: string, i: number): string {
   const { folder, members, firstPort, isTls, dcs, server = 'etcd-node' } = plan;
   const scheme = isTls ? 'https' : 'http';
   const { client, peer } = portsFrom(firstPort);
-  const founders = numbers(members).map((n) => `etcd${n}=${scheme}://127.0.0.1:${peer(n)}`);
+  const initialCluster = numbers(members).map((n) => `etcd${n}=${scheme}://127.0.0.1:${peer(n)}`);
   return `# An etcd member: etcd-node --config-file ${folder}/${name}.yml
 # Each key is the name of a flag. In production, give each member its own machine, that machine's
 # address instead of 127.0.0.1, and the usual ports 2379 and 2380.
@@ -101,7 +101,7 @@ listen-peer-urls: ${scheme}://127.0.0.1:${peer(i)}
 initial-advertise-peer-urls: ${scheme}://127.0.0.1:${peer(i)}
 
 # The initial members, identical in all members' files. Only read at the first start.
-initial-cluster: ${founders.join(',')}
+initial-cluster: ${initialCluster.join(',')}
 initial-cluster-token: ${SCOPE}
 initial-cluster-state: new
 

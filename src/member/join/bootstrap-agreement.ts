@@ -2,7 +2,7 @@
  * `--ext-join-may-found`: the members of `--initial-cluster` agree that all of them are empty, and
  * on a random token from which the new cluster's IDs derive.
  *
- * 1. A founder stores a token only while all others say that they are empty and reach it. It takes
+ * 1. An initial member stores a token only while all others say that they are empty and reach it. It takes
  *    the lowest one that any of them has, or draws one.
  * 2. It creates its WAL once all have stored its token, or one runs the cluster of that token.
  * 3. It deletes the token before it takes part in Raft (`member/join/joiner.ts`).
@@ -24,19 +24,19 @@ import { isDenied, type JoinEndpoints } from './endpoints.ts';
 import { NotYet, type RoundDeps, refusal, resultsWithin, textOf } from './rounds.ts';
 import { listAt } from './unstarted-member.ts';
 
-/** What a founder says on its peer port while it is empty and waiting. */
+/** What an initial member says on its peer port while it is empty and waiting. */
 interface Greeting {
   readonly name: string;
   /** `--initial-cluster-token` and `--initial-cluster`, in a normal form. */
   readonly settings: string;
   /** Random, so that it differs on a copy of the machine. */
   readonly process: string;
-  /** The processes that it found at the other founders' URLs. */
+  /** The processes that it found at the other initial members' URLs. */
   readonly reaches: readonly unknown[];
   readonly token: string | null;
 }
 
-/** What was found at a founder's peer URLs. `problem` is set unless there is a greeting. */
+/** What was found at an initial member's peer URLs. `problem` is set unless there is a greeting. */
 interface Finding {
   readonly name: string;
   readonly greeting?: Greeting;
@@ -44,7 +44,7 @@ interface Finding {
   readonly problem?: string;
 }
 
-interface FoundingDeps extends RoundDeps {
+interface AgreementDeps extends RoundDeps {
   readonly random: Random;
   readonly endpoints: JoinEndpoints;
   readonly callers: Callers;
@@ -55,20 +55,20 @@ interface FoundingDeps extends RoundDeps {
   readonly store: (token: string) => Promise<void>;
 }
 
-export const FOUNDING_TOKEN: RegExp = /^[\da-f]{1,16}$/;
+export const BOOTSTRAP_TOKEN: RegExp = /^[\da-f]{1,16}$/;
 const ENDPOINTS_MS = 1000;
-/** How many election timeouts a founder leaves the members of an existing cluster to dial it. */
+/** How many election timeouts an initial member leaves the members of an existing cluster to dial it. */
 const LISTEN_ELECTIONS = 2;
 
-export class Founding {
-  readonly #deps: FoundingDeps;
+export class BootstrapAgreement {
+  readonly #deps: AgreementDeps;
   readonly #cluster: NewCluster;
   readonly #earliestMs: number;
   #own: Greeting;
   #logged = '';
 
   /** `token` is the one that an earlier start has stored. */
-  constructor(deps: FoundingDeps, token: string | null) {
+  constructor(deps: AgreementDeps, token: string | null) {
     const { config, clock, random } = deps;
     this.#deps = deps;
     this.#cluster = bootstrapOf(config);
@@ -89,7 +89,7 @@ export class Founding {
     if (others.length === this.#cluster.initialCluster.length) {
       return this.#join('--initial-cluster does not list this member');
     }
-    // Safety: `--initial-cluster` defaults to the member alone, so each would found its own cluster.
+    // Safety: `--initial-cluster` defaults to the member alone, so each would bootstrap its own cluster.
     if (others.length === 0 && !(await this.#namesOnlyItself())) {
       return this.#join('--initial-cluster lists only this member, but --ext-join names others');
     }
@@ -97,7 +97,7 @@ export class Founding {
     const greetings = found.flatMap(({ greeting }) => greeting ?? []);
     this.#own = { ...this.#own, reaches: greetings.map(({ process }) => process) };
     if (found.some(({ list }) => list !== undefined && this.#awaitsThis(list)))
-      return this.#found();
+      return this.#bootstrap();
     const running = found.find(({ list }) => list !== undefined && list.members.length > 0);
     if (running !== undefined) return this.#join(`${running.name} has data`);
     const call = callers.recent().find(({ clusterId }) => this.#isOther(clusterId));
@@ -117,7 +117,7 @@ export class Founding {
     const blind = greetings.filter(({ reaches }) => !reaches.includes(this.#own.process));
     if (blind.length === 0 && clock.monotonic() >= this.#earliestMs) {
       const token = await this.#agree(greetings);
-      if (greetings.every((one) => one.token === token)) return this.#found();
+      if (greetings.every((one) => one.token === token)) return this.#bootstrap();
     }
     throw new NotYet('all founders are empty, and have yet to agree', {
       'not-calling': blind.map(({ name }) => name),
@@ -147,7 +147,7 @@ export class Founding {
     }
   }
 
-  /** What the endpoints show of another cluster, whose members need not be founders. */
+  /** What the endpoints show of another cluster, whose members need not be initial members. */
   async #serving(): Promise<readonly string[]> {
     const { endpoints } = this.#deps;
     const urls = await endpoints.others();
@@ -186,14 +186,14 @@ export class Founding {
     return this.#own.token === null || clusterId !== bootstrapLog(this.#agreed).metadata.clusterId;
   }
 
-  /** Whether the list is of the agreed cluster, in which this founder has not run. */
+  /** Whether the list is of the agreed cluster, in which this initial member has not run. */
   #awaitsThis({ clusterId, members }: PeerMembers): boolean {
     if (this.#isOther(clusterId)) return false;
     const { memberId } = bootstrapLog(this.#agreed).metadata;
     return members.some(({ id, clientUrls }) => id === memberId && clientUrls.length === 0);
   }
 
-  #found(): Start {
+  #bootstrap(): Start {
     this.#deps.log.warn('every founder was empty; founding a new cluster', {
       'cluster-id': hexId(bootstrapLog(this.#agreed).metadata.clusterId),
     });
@@ -212,7 +212,7 @@ function parseGreeting(text: string): Greeting {
   const isValid =
     [name, settings, process].every((field) => typeof field === 'string') &&
     Array.isArray(reaches) &&
-    (token === null || (typeof token === 'string' && FOUNDING_TOKEN.test(token)));
+    (token === null || (typeof token === 'string' && BOOTSTRAP_TOKEN.test(token)));
   if (isValid) return { name, settings, process, reaches, token };
   throw new Error('its response is malformed');
 }

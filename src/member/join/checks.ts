@@ -51,7 +51,7 @@ export async function keepCheckingEndpoints(
   };
   await pause(clock, FIRST_CHECK_MS, signal);
   while (!signal.aborted) {
-    if (couldFoundBeside(config, replica.view().members.list())) {
+    if (couldBootstrapBeside(config, replica.view().members.list())) {
       log.warn('the founders could found a second cluster if they lose their disks', {
         advice: 'list at least half of the voters in --initial-cluster, on all members',
       });
@@ -71,8 +71,8 @@ export async function keepCheckingEndpoints(
 }
 
 /**
- * A founder cannot see a cluster whose members are all down, so after the loss of its disk it may
- * found a second one. It stops once a quorum of another cluster dials it for a member of its name.
+ * An initial member cannot see a cluster whose members are all down, so after the loss of its disk it may
+ * bootstrap a second one. It stops once a quorum of another cluster dials it for a member of its name.
  * Fewer callers may be forgotten members of a cluster that was given up, and only cause a warning.
  */
 export async function stopBesideEarlierCluster(
@@ -100,12 +100,12 @@ export async function stopBesideEarlierCluster(
   }
 }
 
-/** Whether the voters that are no founders would keep their quorum during another founding. */
-function couldFoundBeside(config: Settings, members: readonly Member[]): boolean {
+/** Whether the voters that are not initial members would keep their quorum during another bootstrap. */
+function couldBootstrapBeside(config: Settings, members: readonly Member[]): boolean {
   if (!config.extJoinMayFound || config.initialClusterState !== 'new') return false;
-  const founders = initialClusterUrls(config.initialCluster);
+  const initialMembers = initialClusterUrls(config.initialCluster);
   return isQuorum(
-    members.filter(({ name }) => !founders.has(name)),
+    members.filter(({ name }) => !initialMembers.has(name)),
     members,
   );
 }

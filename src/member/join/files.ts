@@ -1,6 +1,6 @@
 /**
  * What `--ext-join` reads and writes in the data directory: the record of a join in progress, the
- * token of a founding, the identity of damaged data, and the directories in which that is set aside.
+ * token of a bootstrap, the identity of damaged data, and the directories in which that is set aside.
  */
 
 import { bucketRange, buckets, keyInBucket } from '../../base/buckets.ts';
@@ -15,7 +15,7 @@ import { type Member, memberOf } from '../../replica/apply/members.ts';
 import { decodeRecord, frameAt, RecordType } from '../../wal/record.ts';
 import { listSegments } from '../../wal/scan.ts';
 import type { Backends } from '../ports.ts';
-import { FOUNDING_TOKEN } from './bootstrap-agreement.ts';
+import { BOOTSTRAP_TOKEN } from './bootstrap-agreement.ts';
 
 /** It exists from just before the first membership change until the member is a voter. */
 export interface JoinRecord {
@@ -61,7 +61,7 @@ export class JoinFiles {
 
   /** Returns `null` if there is no token, or if it is damaged. */
   async readToken(): Promise<string | null> {
-    return FOUNDING_TOKEN.exec(await this.#read(TOKEN))?.[0] ?? null;
+    return BOOTSTRAP_TOKEN.exec(await this.#read(TOKEN))?.[0] ?? null;
   }
 
   writeToken(token: string | null): Promise<void> {

@@ -572,14 +572,17 @@ describe('an intact member', () => {
   it.each([
     [[3], 1],
     [[2, 3], 0],
-  ])('with the founders %j of three warns of a second cluster %d times', async (numbers, count) => {
-    const world = new World();
-    await world.start();
-    const initialCluster = numbers.map((n) => `m${n}=https://10.0.0.${n}:2380`).join();
-    world.config = { ...world.config, extJoinMayFound: true, initialCluster };
-    await world.start(30_000);
-    expect(world.warnings).toHaveLength(count);
-  });
+  ])(
+    'with the initial members %j of three warns of a second cluster %d times',
+    async (numbers, count) => {
+      const world = new World();
+      await world.start();
+      const initialCluster = numbers.map((n) => `m${n}=https://10.0.0.${n}:2380`).join();
+      world.config = { ...world.config, extJoinMayFound: true, initialCluster };
+      await world.start(30_000);
+      expect(world.warnings).toHaveLength(count);
+    },
+  );
 
   it('warns of an endpoint in another cluster', async () => {
     expect(await warnings(FOREIGN, () => {})).toMatch(/^https:..10.0.1.1:2379 is in cluster ff/);
@@ -604,7 +607,7 @@ describe('an intact member', () => {
   });
 });
 
-it('a sole founder does not take the name of a service for its own', async () => {
+it('a sole initial member does not take the name of a service for its own', async () => {
   const world = new World();
   const urls = ['https://etcd:2379'];
   const alone = { extJoinMayFound: true, initialCluster: 'm3=https://10.0.0.3:2380' };

@@ -24,7 +24,7 @@ import { LostDataError } from '../../replica/bootstrap/bootstrap-error.ts';
 import { hasMarker, setMarker } from '../../replica/data-loss/markers.ts';
 import type { Replica } from '../../replica/replica.ts';
 import type { JoinerParts, PeerRequester, SelfJoin } from '../ports.ts';
-import { Founding } from './bootstrap-agreement.ts';
+import { BootstrapAgreement } from './bootstrap-agreement.ts';
 import { Callers } from './callers.ts';
 import {
   COULD_NOT_REPLACE,
@@ -51,7 +51,7 @@ export interface JoinPorts {
 }
 
 export interface Reception extends Pick<SelfJoin, 'called'> {
-  /** `null` unless this member is empty, and waits to found a cluster. */
+  /** `null` unless this member is empty, and waits to bootstrap a cluster. */
   greeting(): string | null;
 }
 
@@ -121,17 +121,17 @@ export class Joiner implements SelfJoin {
     network.suspendClients('joining');
     const store = (token: string): Promise<void> => this.#files.writeToken(token);
     // Safety: a member with a record belongs to a cluster, and so is never counted as empty.
-    let founding =
+    let agreement =
       config.extJoinMayFound && config.initialClusterState === 'new' && this.#record === null
-        ? new Founding({ ...this.#deps, store }, await this.#files.readToken())
+        ? new BootstrapAgreement({ ...this.#deps, store }, await this.#files.readToken())
         : null;
     const begin = async (clusterId: ClusterId): Promise<void> => {
-      founding = null;
+      agreement = null;
       if (this.#record === null) await this.#write({ clusterId, replacing: null });
     };
     const round = async (): Promise<Start> =>
-      (await founding?.round()) ?? this.#membership.join(this.#record?.clusterId ?? null, begin);
-    const stopListening = this.#listen(() => founding?.greeting ?? null);
+      (await agreement?.round()) ?? this.#membership.join(this.#record?.clusterId ?? null, begin);
+    const stopListening = this.#listen(() => agreement?.greeting ?? null);
     return inRounds(this.#parts, round).finally(stopListening);
   }
 

@@ -23,7 +23,7 @@ import { EMPTY_CONF_STATE } from '../../raft/membership.ts';
 import type { Entry, HardState, SnapshotMetadata } from '../../raft/messages.ts';
 import type { PeerAddress } from '../../raft/peers.ts';
 import { type GiveWayReason, Raft, type RestoredState } from '../../raft/raft.ts';
-import { FOUNDING_TERM } from '../../raft/recovery.ts';
+import { BOOTSTRAP_TERM } from '../../raft/recovery.ts';
 import type { RecoveredLog } from '../../wal/recover.ts';
 import { type Recovered, Wal, type WalObserver, type WalOptions } from '../../wal/wal.ts';
 import { entryProblem } from '../apply/entry.ts';
@@ -151,9 +151,10 @@ async function assemble(
   markers = markers.filter((marker) => !outdated.includes(marker));
   const { appliedIndex: applied, confState } = state;
   const raft = restoreRaft(options, memberId, { ...log, confState, applied }, markers);
-  const founders = raft.termAt(raft.lastIndex) === FOUNDING_TERM ? raft.lastIndex : 0;
+  const initialMembers = raft.termAt(raft.lastIndex) === BOOTSTRAP_TERM ? raft.lastIndex : 0;
   const isUncompared =
-    !config.extSkipDataCheck && verdictOn.origin(markers, founders).action === 'compare first';
+    !config.extSkipDataCheck &&
+    verdictOn.origin(markers, initialMembers).action === 'compare first';
   if (isUncompared) await setMarker(options, 'uncompared');
   return {
     memberId,

@@ -26,15 +26,15 @@ const TAILS = Number(process.env['OPS'] ?? 100);
 const FORCED = { settings: { forceNewCluster: true } };
 
 const urlOf = (n: number): string => `http://10.0.0.${n}:2380`;
-const founding = {
+const bootstrapping = {
   kind: 'new',
   name: 'm1',
   clusterToken: 'token',
   initialCluster: [1, 2, 3].map((n) => ({ name: `m${n}`, peerUrls: [urlOf(n)] })),
 } as const;
-const founders = bootstrapMembers(founding);
+const initialMembers = bootstrapMembers(bootstrapping);
 const [SELF, B, C] = ['m1', 'm2', 'm3'].map(
-  (wanted) => founders.find(({ name }) => name === wanted)?.id,
+  (wanted) => initialMembers.find(({ name }) => name === wanted)?.id,
 ) as [MemberId, MemberId, MemberId];
 const [D, E] = [4n as MemberId, 5n as MemberId];
 const joining = { kind: 'existing', clusterId: 1n as never, memberId: SELF, remotes: [] } as const;
@@ -57,7 +57,7 @@ const MALFORMED: readonly Payload[] = [
   },
 ];
 
-async function stopped(start: typeof founding | typeof joining): Promise<LoneReplica> {
+async function stopped(start: typeof bootstrapping | typeof joining): Promise<LoneReplica> {
   const lone = await LoneReplica.start({ start });
   await lone.close();
   return lone;
@@ -104,7 +104,7 @@ async function expectFaithfulReplay(lone: LoneReplica): Promise<boolean> {
 
 describe('a forced start', () => {
   it('applies and counts the entries beyond the stored commit index', async () => {
-    const lone = await stopped(founding);
+    const lone = await stopped(bootstrapping);
     await append(lone, [putEntry('a', ''), putEntry('b', ''), add(D, 4), putEntry('c', '')], 1);
     await open(lone, FORCED);
     const { removed, ...forced } = must(lone.started.forced, 'it was forced');
@@ -116,7 +116,7 @@ describe('a forced start', () => {
   });
 
   it.each(['uncommitted', 'committed', 'applied'])('undoes its own removal, if %s', async (is) => {
-    const lone = await stopped(founding);
+    const lone = await stopped(bootstrapping);
     await append(lone, [removalOf(SELF), putEntry('a', '')], is === 'uncommitted' ? 0 : 2);
     if (is === 'applied') {
       await open(lone);
@@ -143,7 +143,7 @@ describe('a forced start', () => {
 
   it('skips an unreadable request, unless that is known to be committed', async () => {
     const tail = [{ type: 'normal', data: GARBAGE } as const, putEntry('a', '')];
-    const [lone, other] = [await stopped(founding), await stopped(founding)];
+    const [lone, other] = [await stopped(bootstrapping), await stopped(bootstrapping)];
     await append(lone, tail);
     await open(lone, FORCED);
     expect(lone.started.forced).toMatchObject({ skipped: [4], uncertain: 1 });
@@ -219,7 +219,7 @@ it('keeps every write and yields a working member, whatever the log holds', {
         return [randomEntry(random), putEntry(`k${keys.length - 1}`, '')];
       });
     const isJoiner = random.below(3) === 0;
-    const lone = await stopped(isJoiner ? joining : founding);
+    const lone = await stopped(isJoiner ? joining : bootstrapping);
     try {
       // A joiner is a learner, unless the table rejects its URL.
       const learner = changeEntry(change('add-learner-node', SELF, 1 + random.below(3)));

@@ -7,13 +7,13 @@ import { effective } from '../../config/start.ts';
 const MARKERS = [
   /** The member has lost its WAL, and has not recovered yet. */
   'wal-lost',
-  /** The member has founded or restored its data, and no quorum has confirmed it yet. */
+  /** The member has bootstrapped or restored its data, and no quorum has confirmed it yet. */
   'uncompared',
   /** The data is not the cluster's. */
   'diverged',
   /** The data is not the cluster's, and may be the only copy of acknowledged writes. */
   'disputed',
-  /** The member has founded its cluster through `--ext-join-may-found`. */
+  /** The member has bootstrapped its cluster through `--ext-join-may-found`. */
   'founded',
 ] as const;
 

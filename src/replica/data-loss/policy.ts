@@ -54,14 +54,16 @@ export const verdictOn = {
     return { action: found.includes('wal-lost') ? 'recover' : 'continue' };
   },
 
-  /** Where the data is from. `founders` is 0 unless the log has nothing but the founding entries. */
-  origin(found: readonly Marker[], founders: number): Verdict<'continue' | 'compare first'> {
-    // A lone founder's data is the cluster's, unless it hears of `anotherLeader`.
-    return { action: founders > 1 || found.includes('uncompared') ? 'compare first' : 'continue' };
+  /** Where the data is from. `initialMembers` is 0 unless the log has nothing but the bootstrap entries. */
+  origin(found: readonly Marker[], initialMembers: number): Verdict<'continue' | 'compare first'> {
+    // A lone initial member's data is the cluster's, unless it hears of `anotherLeader`.
+    return {
+      action: initialMembers > 1 || found.includes('uncompared') ? 'compare first' : 'continue',
+    };
   },
 
-  /** A peer's member list, before this member founds a cluster. As in etcd. */
-  listBeforeFounding(list: readonly Member[], self: MemberId): Verdict<'continue'> | StopVerdict {
+  /** A peer's member list, before this member bootstraps a cluster. As in etcd. */
+  listBeforeBootstrap(list: readonly Member[], self: MemberId): Verdict<'continue'> | StopVerdict {
     if (!hasRun(list, self)) return { action: 'continue' };
     const error = new BootstrapError(`member ${hexId(self)} has already been bootstrapped`);
     return { action: 'stop', error };
@@ -91,7 +93,7 @@ export const verdictOn = {
     );
   },
 
-  /** A founder that drew a random cluster ID is dialed by a quorum of a cluster with another ID. */
+  /** An initial member that drew a random cluster ID is dialed by a quorum of a cluster with another ID. */
   anotherCluster(clusterId: ClusterId): StopVerdict {
     return diverged(
       `a quorum of cluster ${hexId(clusterId)} expects one of its members at this peer URL`,

@@ -15,7 +15,7 @@ const start = {
 const idOf = (wanted: string) =>
   must(
     bootstrapMembers(start).find(({ name }) => name === wanted),
-    'a founder',
+    'an initial member',
   ).id;
 const [from, to] = [idOf('m2'), idOf('m1')];
 const HEARTBEAT = { type: 'heartbeat', from, to, term: 2, context: EMPTY_BYTES } as const;

@@ -15,7 +15,7 @@ import { effective, initialClusterUrls } from '../../config/start.ts';
 import type { HardState, Message } from '../../raft/messages.ts';
 import type { PeerAddress } from '../../raft/peers.ts';
 import type { Raft } from '../../raft/raft.ts';
-import { FOUNDING_TERM } from '../../raft/recovery.ts';
+import { BOOTSTRAP_TERM } from '../../raft/recovery.ts';
 import type { Member } from '../apply/members.ts';
 import type { View } from '../apply/state-machine.ts';
 import type { Bootstrapped } from '../bootstrap/bootstrap.ts';
@@ -76,7 +76,7 @@ export class WalGuard {
     this.#updateBlank();
   }
 
-  /** Whether the member has founded or restored its data, and no quorum has confirmed it yet. */
+  /** Whether the member has bootstrapped or restored its data, and no quorum has confirmed it yet. */
   get isUncompared(): boolean {
     return this.#isUncompared;
   }
@@ -137,7 +137,7 @@ export class WalGuard {
       case 'pre-vote':
         // A blank candidate knows nothing, and neither does a leader that has committed nothing
         // more. This spares a new cluster all requests.
-        isUnaware ||= message.logTerm <= FOUNDING_TERM;
+        isUnaware ||= message.logTerm <= BOOTSTRAP_TERM;
         break;
       case 'app':
         isUnaware ||= message.commit <= this.#raft.commit;
@@ -161,7 +161,7 @@ export class WalGuard {
 
   /**
    * Whether the sender leads or campaigns, although this member is the only voter. A leader stops it,
-   * also with a message for the ID under which this member has rejoined since it founded the cluster.
+   * also with a message for the ID under which this member has rejoined since it bootstrapped the cluster.
    */
   noticeRival({ type, from }: Message): boolean {
     const leads = type === 'app' || type === 'heartbeat';
@@ -324,7 +324,7 @@ export class WalGuard {
 
   #updateBlank(): void {
     const raft = this.#raft;
-    this.#isBlank = raft.snapshotPending || (raft.termAt(raft.durableIndex) ?? 0) <= FOUNDING_TERM;
+    this.#isBlank = raft.snapshotPending || (raft.termAt(raft.durableIndex) ?? 0) <= BOOTSTRAP_TERM;
   }
 
   /** After a restart, a member that has received nothing yet knows the others only by its flags. */

@@ -55,22 +55,22 @@ class Group {
     this.duplication = random.below(3) * 10;
     this.crashes = random.below(2) === 0;
     this.changes = (['none', 'simple', 'joint'] as const)[random.below(3)] ?? 'none';
-    const founders = 3 + random.below(3);
+    const initialMembers = 3 + random.below(3);
     const preVote = random.below(2) === 0;
     const checkQuorum = random.below(2) === 0;
     const voters: MemberId[] = [];
-    for (let i = 1; i <= founders; i++) voters.push(BigInt(i) as MemberId);
+    for (let i = 1; i <= initialMembers; i++) voters.push(BigInt(i) as MemberId);
     for (let i = 1; i <= 5; i++) {
       const id = BigInt(i) as MemberId;
-      const founding = i <= founders;
-      // A founder starts from an agreed first snapshot; others start empty and wait to be added.
-      const confState = founding ? { ...EMPTY_CONF_STATE, voters } : EMPTY_CONF_STATE;
+      const isInitial = i <= initialMembers;
+      // An initial member starts from an agreed first snapshot; others start empty and wait to be added.
+      const confState = isInitial ? { ...EMPTY_CONF_STATE, voters } : EMPTY_CONF_STATE;
       const member = new Member({
         id,
         random,
         text: '0',
         fold: foldHash,
-        start: { index: founding ? 1 : 0, term: founding ? 1 : 0, confState },
+        start: { index: isInitial ? 1 : 0, term: isInitial ? 1 : 0, confState },
         settings: {
           electionTicks: 5,
           heartbeatTicks: 1,

@@ -29,7 +29,7 @@ const EVERYTHING: Options = new Map();
 type Fate = 'arrives' | 'lost' | 'quietly';
 
 const commands: Readonly<Record<string, Command>> = {
-  group: (world, _args, options) => world.found(options),
+  group: (world, _args, options) => world.bootstrap(options),
   member: (world, args, options) => world.addEmpty(idOf(args[0]), options),
   campaign: (world, args) => {
     if (!world.at(args).raft.campaign()) world.print('refused');
@@ -114,8 +114,8 @@ export class World {
     return this.member(idOf(args[0]));
   }
 
-  /** Founders that agree on a first snapshot: `voters=1,2,3 learners=4 index=10`. */
-  found(options: Options): void {
+  /** Initial members that agree on a first snapshot: `voters=1,2,3 learners=4 index=10`. */
+  bootstrap(options: Options): void {
     this.#settings = options;
     const voters = idsOf(options.get('voters'));
     const learners = idsOf(options.get('learners'));

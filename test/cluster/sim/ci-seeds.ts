@@ -42,7 +42,7 @@ const EARLY = /^lease \d+ expired after/m;
 
 /** The planted bugs that the slow suite checks, with the failure that each must cause. */
 export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
-  'a silent founder outlasts each attempt to publish': {
+  'a silent initial member outlasts each attempt to publish': {
     mode: 'liveness',
     seed: 4,
     failure: /^no quorum serves after first start/,

@@ -178,18 +178,18 @@ it('at worst, two members that could serve wait for the third', async () => {
 });
 
 describe('a member that has never run', () => {
-  function founded(extSkipDataCheck = false): {
+  function newCluster(extSkipDataCheck = false): {
     cluster: Cluster;
-    founders: [Machine, Machine, Machine];
+    initialMembers: [Machine, Machine, Machine];
   } {
     const plan = { initialMembers: 3, isStorm: false, isVerbose: false, lateMsMax: 0, flushMs: 0 };
     const cluster = new Cluster(1, { ...plan, settings: { preVote: true, extSkipDataCheck } });
-    return { cluster, founders: cluster.machines.slice(0, 3) as [Machine, Machine, Machine] };
+    return { cluster, initialMembers: cluster.machines.slice(0, 3) as [Machine, Machine, Machine] };
   }
 
-  it('founds a cluster without asking a peer whether it has run', async () => {
-    const { cluster, founders } = founded(true);
-    for (const machine of founders) machine.boot();
+  it('bootstraps a cluster without asking a peer whether it has run', async () => {
+    const { cluster, initialMembers } = newCluster(true);
+    for (const machine of initialMembers) machine.boot();
     await cluster.until(1000, () => cluster.running.length === 3);
     const lists = [...cluster.peerPorts.values()].map(({ api }) => vi.spyOn(api, 'members'));
     expect(await cluster.until(3000, () => cluster.frontends.size === 3)).toBe(true);
@@ -197,8 +197,8 @@ describe('a member that has never run', () => {
   });
 
   it('completes a quorum at once, although the cluster has run without it', async () => {
-    const { cluster, founders } = founded();
-    const [one, two, late] = founders;
+    const { cluster, initialMembers } = newCluster();
+    const [one, two, late] = initialMembers;
     for (const machine of [one, two]) machine.boot();
     await cluster.until(5000);
     expect(await put(cluster, one, 'early')).toHaveProperty('header');
@@ -210,8 +210,8 @@ describe('a member that has never run', () => {
   });
 
   it('needs the member list of the leader or of another peer, and says so', async () => {
-    const { cluster, founders } = founded();
-    const [one, two, late] = founders;
+    const { cluster, initialMembers } = newCluster();
+    const [one, two, late] = initialMembers;
     for (const machine of [one, two]) machine.boot();
     await cluster.until(5000);
     const leader = must(cluster.leader, 'there is a leader');

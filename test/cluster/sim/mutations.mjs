@@ -14,7 +14,7 @@ const DROPPED_ENTRY = {
 /** @type {Readonly<Record<string, readonly Patch[]>>} */
 export const mutations = {
   // Node fires equal timers in the order of their start. Simulated ones jitter, hence the 1 ms.
-  'a silent founder outlasts each attempt to publish': [
+  'a silent initial member outlasts each attempt to publish': [
     {
       file: 'src/member/publish.ts',
       from: 'await clusterVersion.publishForm()',

@@ -85,7 +85,7 @@ export class Cluster {
   }
 
   /** Bootstraps the cluster with one member for each program. */
-  async found(programs: readonly Program[]): Promise<void> {
+  async bootstrap(programs: readonly Program[]): Promise<void> {
     for (const program of programs) this.members.push(await this.newMember(program));
     const initial = this.members.map(({ entry }) => entry).join(',');
     for (const member of this.members) this.#initialFlags.set(member, [initial, 'new']);

@@ -156,7 +156,7 @@ async function withSite(
   story: (site: Site) => Promise<void>,
 ): Promise<void> {
   await withCluster({ ctl: '', flags }, async (cluster) => {
-    await cluster.found(Array.from({ length: members }, () => subject.program));
+    await cluster.bootstrap(Array.from({ length: members }, () => subject.program));
     const member = await cluster.leader();
     const api = new Api(member.endpoint, CALL_MS_MAX);
     try {

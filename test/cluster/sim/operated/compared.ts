@@ -7,17 +7,21 @@ import type { Machine } from '../../../../src/kit/simulation/machine.ts';
 import { restore, save } from './backups.ts';
 import { IS_ODD } from './checks.ts';
 import { STARTS } from './mistakes.ts';
-import { foundTogether } from './procedures.ts';
+import { bootstrapTogether } from './procedures.ts';
 import { Site } from './site.ts';
 
 /** No snapshot replaces the wrong data by chance. */
 export const LONG_LOG = { snapshotCount: 10_000, snapshotCatchupEntries: 5000 };
 
-export async function running(found = foundTogether, size = 3, settings: Partial<Settings> = {}) {
+export async function running(
+  bootstrap = bootstrapTogether,
+  size = 3,
+  settings: Partial<Settings> = {},
+) {
   const site = new Site(1, { ...LONG_LOG, ...settings });
   const info = vi.fn();
   Object.assign(site, { log: { ...site.log, info } });
-  await found(site, size);
+  await bootstrap(site, size);
   const [a, b, c] = site.members as [Machine, Machine, Machine];
   await site.write(a, 20);
   await site.until(2000);

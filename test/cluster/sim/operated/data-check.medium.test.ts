@@ -9,7 +9,7 @@ import { restore, save } from './backups.ts';
 import { checkNoAlarm, checkSameData, checkServing, read, saysSo } from './checks.ts';
 import { apiOf, CONFIRMED, files, LONG_LOG, restoreAlone, running, stopped } from './compared.ts';
 import { MISTAKES, STARTS } from './mistakes.ts';
-import { foundTogether, grow, PROCEDURES, whenServing } from './procedures.ts';
+import { bootstrapTogether, grow, PROCEDURES, whenServing } from './procedures.ts';
 import { Site } from './site.ts';
 
 /** Restores each member from a backup that has `writes` more keys than the one before. */
@@ -68,7 +68,7 @@ it('a forced member does not stop for a leader that it has removed', async () =>
 });
 
 it('one of two voters recovers, although the leader has revealed its loss', async () => {
-  const { site } = await running(foundTogether, 2, { electionTimeout: 5000 });
+  const { site } = await running(bootstrapTogether, 2, { electionTimeout: 5000 });
   const [follower] = site.others(must(site.leader, 'there is a leader')) as [Machine];
   await MISTAKES['emptied, with the state existing'](site, follower);
   site.start(follower);
@@ -102,7 +102,7 @@ describe('a member that is restored alone', () => {
   });
 
   it('stops although one of its four peers hangs', async () => {
-    const { site, a, b } = await running(foundTogether, 5);
+    const { site, a, b } = await running(bootstrapTogether, 5);
     await restoreAlone(site, a);
     vi.spyOn(apiOf(site, b), 'hashKv').mockReturnValue(new Promise(() => {}));
     site.start(a);
@@ -207,7 +207,9 @@ describe('an ordinary restart', () => {
     ['at the current revision', 'k0', 0],
     ['in progress, with no key left', { prefix: '' }, 20_000],
   ])('is confirmed after a compaction %s', async (_, target, compactionSleepInterval) => {
-    const { site, a, b, hasLogged } = await running(foundTogether, 3, { compactionSleepInterval });
+    const { site, a, b, hasLogged } = await running(bootstrapTogether, 3, {
+      compactionSleepInterval,
+    });
     await site.call(b, async ({ served: { services }, replica }) => {
       await services.kv.deleteRange(deleteRequest(target), LOCAL_CALLER);
       await services.kv.compact({ revision: replica.view().store.revision, physical: false });
@@ -221,7 +223,7 @@ describe('an ordinary restart', () => {
     checkNoAlarm(site);
   });
 
-  it('serves as a late founder, although one peer hangs and the other must be asked again', async () => {
+  it('serves as a late initial member, although one peer hangs and the other must be asked again', async () => {
     const site = new Site(1, LONG_LOG);
     site.members = site.machines.slice(0, 3);
     const [a, b, c] = site.members as [Machine, Machine, Machine];

@@ -8,7 +8,7 @@ import type { Machine } from '../../../../src/kit/simulation/machine.ts';
 import { checkNoAlarm, checkSameData, checkServing, saysSo } from './checks.ts';
 import { apiOf, CONFIRMED, restoreAlone, running, stopped } from './compared.ts';
 import { MISTAKES, STARTS } from './mistakes.ts';
-import { foundTogether, grow, PROCEDURES, whenServing } from './procedures.ts';
+import { bootstrapTogether, grow, PROCEDURES, whenServing } from './procedures.ts';
 import type { Site } from './site.ts';
 
 const SKIPPED = 'not comparing the keys with Go members';
@@ -43,8 +43,8 @@ function disguiseAsGo(site: Site, machines: readonly Machine[]): Hash[] {
 }
 
 /** `a` runs etcd-node, and the others look like Go's etcd. `b` leads. */
-async function besideGo(size = 3, settings: Partial<Settings> = {}, found = foundTogether) {
-  const all = await running(found, size, settings);
+async function besideGo(size = 3, settings: Partial<Settings> = {}, bootstrap = bootstrapTogether) {
+  const all = await running(bootstrap, size, settings);
   const { site, a, b } = all;
   await PROCEDURES['move the leader'](site, b);
   Object.assign(limits, { quickHashRowsMax: 10 });
@@ -130,8 +130,8 @@ it('a large store is still compared with the members that run etcd-node', async 
 });
 
 describe('with a reason', () => {
-  /** `a` is a founder that has not started yet. */
-  async function lateFounder(size: number) {
+  /** `a` is an initial member that has not started yet. */
+  async function lateInitialMember(size: number) {
     const withoutFirst = async (site: Site): Promise<void> => {
       site.members = site.machines.slice(0, size);
       for (const machine of site.members) site.configure(machine, 'new');
@@ -144,7 +144,7 @@ describe('with a reason', () => {
   }
 
   it.each([3, 5])('only followers are asked, until a quorum of %d agrees', async (size) => {
-    const { site, a, b, hasLogged, hashes } = await lateFounder(size);
+    const { site, a, b, hasLogged, hashes } = await lateInitialMember(size);
     site.start(a);
     await whenServing(site);
     expect(hasLogged(CONFIRMED)).toBe(true);
@@ -155,7 +155,7 @@ describe('with a reason', () => {
   });
 
   it('the leader is asked if the follower is down', async () => {
-    const { site, a, b, c, hasLogged, hashes } = await lateFounder(3);
+    const { site, a, b, c, hasLogged, hashes } = await lateInitialMember(3);
     await site.stop(c);
     site.start(a);
     await site.until(30_000);
@@ -163,7 +163,7 @@ describe('with a reason', () => {
   });
 
   it('attempts that fail take turns, with a growing pause, and end', async () => {
-    const { site, a, b, c, hashes } = await lateFounder(3);
+    const { site, a, b, c, hashes } = await lateInitialMember(3);
     for (const at of [b, c]) {
       vi.spyOn(apiOf(site, at), 'hashKv').mockImplementation(() => {
         hashes.push({ at, atMs: site.timeline.nowMs });
@@ -237,16 +237,16 @@ describe('with a reason', () => {
 });
 
 describe.each([
-  ['was founded together', foundTogether],
+  ['was bootstrapped together', bootstrapTogether],
   ['has grown from it', grow],
-])('in a cluster that %s, no member differs in silence', (_, found) => {
+])('in a cluster that %s, no member differs in silence', (_, bootstrap) => {
   const cases = (
     ['emptied', 'emptied, with the state existing', 'restored alone'] as const
   ).flatMap((mistake) =>
     (['at once', 'before the others'] as const).map((start) => [mistake, start] as const),
   );
   it.each(cases)('if it is %s, and starts %s', async (mistake, start) => {
-    const { site, a } = await besideGo(3, {}, found);
+    const { site, a } = await besideGo(3, {}, bootstrap);
     const acknowledged = new Map(site.acknowledged);
     await MISTAKES[mistake](site, a);
     await STARTS[start](site, [a]);

@@ -13,7 +13,7 @@ const WAYS_TO_JOIN = ['voter', 'learner', '--ext-join'] as const;
 export const whenServing = (site: Site, machines: readonly Machine[] = site.members) =>
   site.until(PATIENCE_MS / 2, () => machines.every((one) => site.accepts(one)));
 
-export async function foundTogether(site: Site, size: number): Promise<void> {
+export async function bootstrapTogether(site: Site, size: number): Promise<void> {
   site.members = site.machines.slice(0, size);
   for (const machine of site.members) site.configure(machine, 'new');
   await site.startInAnyOrder();
@@ -21,8 +21,8 @@ export async function foundTogether(site: Site, size: number): Promise<void> {
 }
 
 export async function grow(site: Site, size: number): Promise<void> {
-  await foundTogether(site, 1);
-  await site.write(must(site.members[0], 'there is a founder'), site.random.below(20));
+  await bootstrapTogether(site, 1);
+  await site.write(must(site.members[0], 'there is an initial member'), site.random.below(20));
   for (const machine of site.machines.slice(1, size)) await add(site, machine);
 }
 
@@ -135,6 +135,6 @@ export const PROCEDURES = {
     const isGrown = site.machines[0]?.bootstrapFlags?.initialCluster.includes(',') === false;
     await site.empty(...site.machines);
     site.acknowledged = new Map();
-    await (isGrown ? grow : foundTogether)(site, length);
+    await (isGrown ? grow : bootstrapTogether)(site, length);
   },
 } satisfies Record<string, Step>;

@@ -7,7 +7,7 @@ import { seededRandom } from '../../../../src/platform/random.ts';
 import { useRealSyncLimits, useSmallLimits } from '../small-limits.ts';
 import { checkNoAlarm, checkSameData, checkServing, IS_ODD, SAYS_SO } from './checks.ts';
 import { MISTAKES, STARTS } from './mistakes.ts';
-import { foundTogether, grow, PROCEDURES } from './procedures.ts';
+import { bootstrapTogether, grow, PROCEDURES } from './procedures.ts';
 import { Site } from './site.ts';
 
 const SETTLE_MS = 12_000;
@@ -19,8 +19,8 @@ export async function operate(seed: number, isVerbose: boolean) {
   useRealSyncLimits();
   const site = new Site(seed);
   const { random, trace, timeline } = site;
-  site.mayFound = Math.ceil(seed / 40) % 3 === 0;
-  if (site.mayFound) site.note('has --ext-join-may-found in its template');
+  site.mayBootstrap = Math.ceil(seed / 40) % 3 === 0;
+  if (site.mayBootstrap) site.note('has --ext-join-may-found in its template');
   const initialMembers = oneOf(random, [2, 3, 3, 3, 5]);
   const failure = await play(site, initialMembers).then(
     () => null,
@@ -39,7 +39,7 @@ export async function operate(seed: number, isVerbose: boolean) {
 
 async function play(site: Site, size: number): Promise<void> {
   const { random } = site;
-  await (site.plan.seed % 2 === 0 ? grow : foundTogether)(site, size);
+  await (site.plan.seed % 2 === 0 ? grow : bootstrapTogether)(site, size);
   for (let left = oneOf(random, [0, 0, 1, 2, 4]); ; left--) {
     await site.write(oneOf(random, site.members), random.below(10));
     await checkServing(site, site.members);
@@ -68,7 +68,7 @@ async function oneMistake(site: Site): Promise<void> {
     'a member',
   );
   const others = site.others(victim);
-  // Any 40 consecutive seeds combine each mistake with each start and each way to found.
+  // Any 40 consecutive seeds combine each mistake with each start and each way to bootstrap.
   const turn = site.plan.seed >> 1;
   const [mistake, start] = [choose(site, MISTAKES, turn), choose(site, STARTS, turn)];
   const isWithinLimits = !BEYOND_THE_LIMITS.includes(mistake.name);
@@ -98,8 +98,8 @@ async function oneMistake(site: Site): Promise<void> {
 }
 
 function roleOf({ members }: Site, { bootstrapFlags }: Machine): string {
-  const isFounder = bootstrapFlags?.initialCluster.includes(',') === false;
-  return `${isFounder ? 'the lone founder' : 'one'} of ${members.length}`;
+  const isLoneInitialMember = bootstrapFlags?.initialCluster.includes(',') === false;
+  return `${isLoneInitialMember ? 'the lone initial member' : 'one'} of ${members.length}`;
 }
 
 /** A procedure on a cluster that may be broken, or mistakes on any number of members. */

@@ -39,7 +39,7 @@ export class Site extends SimulatedCluster {
   /** Whether a client writes and compacts in the background. */
   isBusy = false;
   /** Whether every configuration has `--ext-join` and `--ext-join-may-found`. */
-  mayFound = false;
+  mayBootstrap = false;
   /** The earlier data directories of each host. */
   readonly copies = new Map<Machine, DiskContents[]>(this.machines.map((one) => [one, []]));
   readonly #enabled = new Set<Machine>();
@@ -135,10 +135,10 @@ export class Site extends SimulatedCluster {
       initialCluster,
       initialClusterState,
       initialClusterToken: token,
-      extJoinMayFound: this.mayFound,
+      extJoinMayFound: this.mayBootstrap,
     };
     this.#flags.set(machine, machine.bootstrapFlags);
-    machine.selfJoin = this.mayFound ? selfJoinOf(this, machine, this.members) : null;
+    machine.selfJoin = this.mayBootstrap ? selfJoinOf(this, machine, this.members) : null;
   }
 
   addExtJoin(machine: Machine): void {

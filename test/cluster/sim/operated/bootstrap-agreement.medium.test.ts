@@ -1,10 +1,10 @@
-/** `--ext-join-may-found` on simulated hosts. `founding.long.test.ts` has all interruptions. */
+/** `--ext-join-may-found` on simulated hosts. `bootstrap-agreement.long.test.ts` has all interruptions. */
 
 import { describe, expect, it } from 'vitest';
 import { must } from '../../../../src/base/assert.ts';
 import type { Machine } from '../../../../src/kit/simulation/machine.ts';
+import { initialMembers, interruptEachStep } from './bootstrap-agreement.ts';
 import { checkServing } from './checks.ts';
-import { founders, interruptEachStep } from './founding.ts';
 
 const WAIT_MS = 20_000;
 
@@ -12,9 +12,9 @@ function change(machine: Machine, flags: Partial<NonNullable<Machine['bootstrapF
   machine.bootstrapFlags = { ...must(machine.bootstrapFlags, 'it is configured'), ...flags };
 }
 
-/** Three founders, and `more` members that have joined with the same settings. */
+/** Three initial members, and `more` members that have joined with the same settings. */
 async function running(more = 0) {
-  const all = founders(3);
+  const all = initialMembers(3);
   const { site, a } = all;
   const added = site.machines.slice(3, 3 + more);
   for (const machine of added) site.configure(machine, 'new');
@@ -26,19 +26,19 @@ async function running(more = 0) {
   return { ...all, added };
 }
 
-it('two founders form one cluster after a power loss at any step', async () => {
+it('two initial members form one cluster after a power loss at any step', async () => {
   expect(await interruptEachStep('a power loss', 2, 1)).toBeGreaterThan(30);
 });
 
-describe('no cluster is founded', () => {
+describe('no cluster is bootstrapped', () => {
   it.each([
     ['lacks the setting', { extJoinMayFound: false }],
     ['has the state existing', { initialClusterState: 'existing' }],
     ['has another token', { initialClusterToken: 'other' }],
     ['lists only itself', { initialCluster: 'm3=http://10.0.0.3:2380' }],
     ['lists fewer', { initialCluster: 'm2=http://10.0.0.2:2380,m3=http://10.0.0.3:2380' }],
-  ] as const)('while a founder %s, or is down', async (_, flags) => {
-    const { site, clusterIds, c } = founders(3);
+  ] as const)('while an initial member %s, or is down', async (_, flags) => {
+    const { site, clusterIds, c } = initialMembers(3);
     change(c, flags);
     await site.startInAnyOrder();
     await site.until(WAIT_MS);
@@ -59,7 +59,7 @@ describe('no cluster is founded', () => {
     expect([a.running, b.running, memberIds.size]).toEqual([null, null, 3]);
   });
 
-  it('by all founders while a later member calls them', async () => {
+  it('by all initial members while a later member calls them', async () => {
     const { site, clusterIds, a, b, c } = await running(1);
     await site.empty(a, b, c);
     await site.startInAnyOrder();
@@ -67,7 +67,7 @@ describe('no cluster is founded', () => {
     expect(clusterIds.size).toBe(1);
   });
 
-  it('by all founders while an endpoint serves a cluster that has forgotten them', async () => {
+  it('by all initial members while an endpoint serves a cluster that has forgotten them', async () => {
     const { site, clusterIds, a, b, c, added } = await running(1);
     await site.stop(...added);
     await site.empty(a, b, c);
@@ -81,8 +81,8 @@ describe('no cluster is founded', () => {
   });
 });
 
-it('an emptied founder forms no quorum with one that has never seen it run', async () => {
-  const { site, a, b, c } = founders(3);
+it('an emptied initial member forms no quorum with one that has never seen it run', async () => {
+  const { site, a, b, c } = initialMembers(3);
   for (const machine of site.members) site.start(machine);
   expect(await site.until(WAIT_MS, () => a.running !== null)).toBe(true);
   a.kill();
@@ -98,7 +98,7 @@ it('an emptied founder forms no quorum with one that has never seen it run', asy
   await checkServing(site, site.members);
 });
 
-it('the loss of all disks founds a cluster that an old disk cannot take part in', async () => {
+it('the loss of all disks bootstraps a cluster that an old disk cannot take part in', async () => {
   const { site, clusterIds, a, b, c } = await running();
   await site.empty(a, b, c);
   site.acknowledged.clear();

@@ -1,4 +1,4 @@
-/** Interrupts a founding under `--ext-join-may-found` at each of its disk operations. */
+/** Interrupts a bootstrap under `--ext-join-may-found` at each of its disk operations. */
 
 import { expect } from 'vitest';
 import { must } from '../../../../src/base/assert.ts';
@@ -8,10 +8,10 @@ import { PATIENCE_MS, Site } from './site.ts';
 
 export const FAULTS = ['a kill', 'a power loss', 'a power loss of all', 'a lost disk'] as const;
 
-/** Configured founders that have not started, and the IDs under which any host has opened a WAL. */
-export function founders(size: number, seed = 1) {
+/** Configured initial members that have not started, and the IDs under which any host has opened a WAL. */
+export function initialMembers(size: number, seed = 1) {
   const site = new Site(seed);
-  site.mayFound = true;
+  site.mayBootstrap = true;
   site.members = site.machines.slice(0, size);
   for (const machine of site.members) site.configure(machine, 'new');
   const [clusterIds, memberIds] = [new Set<bigint>(), new Set<bigint>()];
@@ -30,8 +30,8 @@ export async function interruptEachStep(
   position: number,
 ): Promise<number> {
   for (let step = 0; ; step++) {
-    const { site, clusterIds, memberIds } = founders(size);
-    const victim = must(site.members[position], 'a founder');
+    const { site, clusterIds, memberIds } = initialMembers(size);
+    const victim = must(site.members[position], 'an initial member');
     site.isBusy = true;
     for (const machine of site.members) site.start(machine);
     victim.interruptAfter(step, fault === 'a kill' ? 'kill' : 'power loss');
