@@ -10,8 +10,8 @@
  * Lagging watchers are grouped by the span of revisions that they need next. Groups are served
  * round-robin, so a watcher far behind does not delay those that lag a little.
  *
- * With an `OrderPolicy`, the hub does as etcd: a live watcher gets each revision by itself, watchers
- * are served in any order, and one that starts in the past waits for the next sync.
+ * With an `OrderPolicy`, the hub does as etcd: a live watcher gets each revision by itself,
+ * watchers are served in any order, and one that starts in the past waits for the next sync.
  *
  * Invariant: a live watcher has received all its events up to the store's revision, except between
  * `beginBatch` and `endBatch`. Streams, watch IDs, filters and responses belong to the caller.
@@ -80,7 +80,10 @@ export class WatchHub {
    * served next. Cancelled watchers are dropped when their group is served.
    */
   readonly #lagging = new Map<number, Set<Watcher>>();
-  /** With an `OrderPolicy`: the watchers that wait for a sync, and each one's responses in this batch. */
+  /**
+   * With an `OrderPolicy`: the watchers that wait for a sync, and each one's responses in this
+   * batch.
+   */
   readonly #unsynced = new Set<Watcher>();
   readonly #queued = new Map<Watcher, number>();
   readonly #recent = new RecentEvents(limits.watchRecentBytesMax);

@@ -11,7 +11,9 @@ export function warn(code: string, text: string): void {
 
 let hasWarnedOfDeviation = false;
 
-/** Warns once per thread that a call fared better than on etcd. `outcome` is one of `ETCD_OUTCOMES`. */
+/**
+ * Warns once per thread that a call fared better than on etcd. `outcome` is one of `ETCD_OUTCOMES`.
+ */
 export function warnOfDeviation(method: string, outcome: string): void {
   if (hasWarnedOfDeviation) return;
   hasWarnedOfDeviation = true;

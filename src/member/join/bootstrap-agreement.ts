@@ -1,9 +1,10 @@
 /**
  * `--ext-join-may-found`: the members of `--initial-cluster` agree that all of them are empty, and
- * on a random token from which the new cluster's IDs derive.
+ * on a random token from which the new cluster's IDs derive. Log messages call these initial
+ * members "founders", and their bootstrap "founding".
  *
- * 1. An initial member stores a token only while all others say that they are empty and reach it. It takes
- *    the lowest one that any of them has, or draws one.
+ * 1. An initial member stores a token only while all others say that they are empty and reach it.
+ *    It takes the lowest one that any of them has, or draws one.
  * 2. It creates its WAL once all have stored its token, or one runs the cluster of that token.
  * 3. It deletes the token before it takes part in Raft (`member/join/joiner.ts`).
  *
@@ -57,7 +58,10 @@ interface AgreementDeps extends RoundDeps {
 
 export const BOOTSTRAP_TOKEN: RegExp = /^[\da-f]{1,16}$/;
 const ENDPOINTS_MS = 1000;
-/** How many election timeouts an initial member leaves the members of an existing cluster to dial it. */
+/**
+ * How many election timeouts an initial member leaves the members of an existing cluster to dial
+ * it.
+ */
 const LISTEN_ELECTIONS = 2;
 
 export class BootstrapAgreement {
@@ -89,7 +93,8 @@ export class BootstrapAgreement {
     if (others.length === this.#cluster.initialCluster.length) {
       return this.#join('--initial-cluster does not list this member');
     }
-    // Safety: `--initial-cluster` defaults to the member alone, so each would bootstrap its own cluster.
+    // Safety: `--initial-cluster` defaults to the member alone, so each would bootstrap its own
+    // cluster.
     if (others.length === 0 && !(await this.#namesOnlyItself())) {
       return this.#join('--initial-cluster lists only this member, but --ext-join names others');
     }

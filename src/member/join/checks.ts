@@ -71,9 +71,10 @@ export async function keepCheckingEndpoints(
 }
 
 /**
- * An initial member cannot see a cluster whose members are all down, so after the loss of its disk it may
- * bootstrap a second one. It stops once a quorum of another cluster dials it for a member of its name.
- * Fewer callers may be forgotten members of a cluster that was given up, and only cause a warning.
+ * An initial member cannot see a cluster whose members are all down, so after the loss of its disk
+ * it may bootstrap a second one. It stops once a quorum of another cluster dials it for a member of
+ * its name. Fewer callers may be forgotten members of a cluster that was given up, and only cause a
+ * warning.
  */
 export async function stopBesideEarlierCluster(
   deps: RoundDeps & { readonly callers: Callers; readonly peers: PeerRequests },
@@ -100,7 +101,9 @@ export async function stopBesideEarlierCluster(
   }
 }
 
-/** Whether the voters that are not initial members would keep their quorum during another bootstrap. */
+/**
+ * Whether the voters that are not initial members would keep their quorum during another bootstrap.
+ */
 function couldBootstrapBeside(config: Settings, members: readonly Member[]): boolean {
   if (!config.extJoinMayFound || config.initialClusterState !== 'new') return false;
   const initialMembers = initialClusterUrls(config.initialCluster);

@@ -1,6 +1,7 @@
 /**
  * What `--ext-join` reads and writes in the data directory: the record of a join in progress, the
- * token of a bootstrap, the identity of damaged data, and the directories in which that is set aside.
+ * token of a bootstrap, the identity of damaged data, and the directories in which that is set
+ * aside.
  */
 
 import { bucketRange, buckets, keyInBucket } from '../../base/buckets.ts';

@@ -54,7 +54,10 @@ export const verdictOn = {
     return { action: found.includes('wal-lost') ? 'recover' : 'continue' };
   },
 
-  /** Where the data is from. `initialMembers` is 0 unless the log has nothing but the bootstrap entries. */
+  /**
+   * Where the data is from. `initialMembers` is 0 unless the log has nothing but the bootstrap
+   * entries.
+   */
   origin(found: readonly Marker[], initialMembers: number): Verdict<'continue' | 'compare first'> {
     // A lone initial member's data is the cluster's, unless it hears of `anotherLeader`.
     return {
@@ -93,7 +96,10 @@ export const verdictOn = {
     );
   },
 
-  /** An initial member that drew a random cluster ID is dialed by a quorum of a cluster with another ID. */
+  /**
+   * An initial member that drew a random cluster ID is dialed by a quorum of a cluster with another
+   * ID.
+   */
   anotherCluster(clusterId: ClusterId): StopVerdict {
     return diverged(
       `a quorum of cluster ${hexId(clusterId)} expects one of its members at this peer URL`,

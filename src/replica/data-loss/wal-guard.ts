@@ -76,7 +76,9 @@ export class WalGuard {
     this.#updateBlank();
   }
 
-  /** Whether the member has bootstrapped or restored its data, and no quorum has confirmed it yet. */
+  /**
+   * Whether the member has bootstrapped or restored its data, and no quorum has confirmed it yet.
+   */
   get isUncompared(): boolean {
     return this.#isUncompared;
   }
@@ -161,7 +163,8 @@ export class WalGuard {
 
   /**
    * Whether the sender leads or campaigns, although this member is the only voter. A leader stops it,
-   * also with a message for the ID under which this member has rejoined since it bootstrapped the cluster.
+   * also with a message for the ID under which this member has rejoined since it bootstrapped the
+   * cluster.
    */
   noticeRival({ type, from }: Message): boolean {
     const leads = type === 'app' || type === 'heartbeat';

@@ -21,8 +21,8 @@ const GRACE_MS = 250;
 /** A failed revocation is retried after this delay plus `GRACE_MS`. */
 const RETRY_MS = 500;
 /**
- * With an `OrderPolicy`, leases expire together at this interval, and have no grace. With the wait for
- * the next heartbeat, they are at most as late as by etcd's poll.
+ * With an `OrderPolicy`, leases expire together at this interval, and have no grace. With the wait
+ * for the next heartbeat, they are at most as late as by etcd's poll.
  */
 const POLL_MS = 400;
 

@@ -34,7 +34,9 @@ export interface Caller extends Cancellable {
   readonly address?: string | undefined;
   /** Where to ask for room for a response. Absent for embedded callers, who never wait. */
   readonly account?: CallAccount | undefined;
-  /** Set by the test kit for a call that a test has released, which `OrderPolicy` must not delay. */
+  /**
+   * Set by the test kit for a call that a test has released, which `OrderPolicy` must not delay.
+   */
   readonly keepsOrder?: boolean;
   /** True once the call is cancelled. Long tasks and queued writes check it. */
   readonly cancelled: boolean;

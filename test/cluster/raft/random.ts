@@ -63,7 +63,8 @@ class Group {
     for (let i = 1; i <= 5; i++) {
       const id = BigInt(i) as MemberId;
       const isInitial = i <= initialMembers;
-      // An initial member starts from an agreed first snapshot; others start empty and wait to be added.
+      // An initial member starts from an agreed first snapshot; others start empty and wait to be
+      // added.
       const confState = isInitial ? { ...EMPTY_CONF_STATE, voters } : EMPTY_CONF_STATE;
       const member = new Member({
         id,

@@ -1,4 +1,7 @@
-/** `--ext-join-may-found` on simulated hosts. `bootstrap-agreement.long.test.ts` has all interruptions. */
+/**
+ * `--ext-join-may-found` on simulated hosts. `bootstrap-agreement.long.test.ts` has all
+ * interruptions.
+ */
 
 import { describe, expect, it } from 'vitest';
 import { must } from '../../../../src/base/assert.ts';

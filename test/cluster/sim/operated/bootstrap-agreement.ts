@@ -8,7 +8,10 @@ import { PATIENCE_MS, Site } from './site.ts';
 
 export const FAULTS = ['a kill', 'a power loss', 'a power loss of all', 'a lost disk'] as const;
 
-/** Configured initial members that have not started, and the IDs under which any host has opened a WAL. */
+/**
+ * Configured initial members that have not started, and the IDs under which any host has opened a
+ * WAL.
+ */
 export function initialMembers(size: number, seed = 1) {
   const site = new Site(seed);
   site.mayBootstrap = true;
