@@ -1,10 +1,23 @@
 /**
- * The state of one Raft member and its pending outputs, as one plain object. `Raft` owns it, and
- * the functions in this directory operate on it.
+ * The state of one Raft member and its pending outputs, as one plain object. It corresponds to the
+ * `raft` struct of etcd-io/raft. The `Raft` class owns the object, and the functions in this
+ * directory operate on it.
  *
- * Safety: a message is queued in either `outbox.now` or `outbox.afterPersist`. Votes and
- * acknowledgements are promises, and vote requests cite the end of the log, so all three wait until
- * the state that they depend on is durable (Raft thesis 3.8).
+ * These terms are not from etcd-io/raft:
+ * - A `Persist` is one write to the WAL that Raft asks its caller to make, like upstream's
+ *   `MsgStorageAppend`. Raft keeps running while the write is in flight (`ready.ts`).
+ * - A *stamp* is a reading of the leader's monotonic clock. The leader sends it in heartbeats and
+ *   the followers echo it, so the leader knows when a quorum last followed it (`stamps.ts`).
+ * - *Recovery* is the state of a member that has lost its WAL. The member follows a leader, but
+ *   counts towards no quorum until it has caught up (`recovery.ts`).
+ * - A leader *gives way* when it steps down of its own accord, because the other voters can
+ *   probably make more progress without it (`timers.ts`).
+ *
+ * Safety: an outgoing message is queued in either `outbox.now` or `outbox.afterPersist`. Votes,
+ * acknowledgements of appends and vote requests go to `afterPersist`, where they wait until the
+ * state that they depend on is durable (Raft thesis 3.8). Otherwise a crash could make this member
+ * forget a vote or an entry that it has promised to keep, or the last entry that its vote request
+ * cited.
  */
 
 import { assert, must } from '../base/assert.ts';
@@ -17,12 +30,22 @@ import { newProgress, type Progress } from './progress.ts';
 import type { RaftLog } from './raft-log.ts';
 import type { ReadQueue } from './reads.ts';
 
+/** A WAL write counts as hung, rather than slow, after this many election timeouts. */
 const HUNG_ELECTIONS = 5;
-/** The most messages that wait for one write. A hung disk would otherwise collect them forever. */
+/**
+ * The limit on messages that wait in `outbox.afterPersist` for the next WAL write. Beyond it the
+ * oldest is dropped, which Raft tolerates as message loss. Without a limit, the queue would grow
+ * for as long as the disk hangs.
+ */
 export const AFTER_PERSIST_MAX = 1024;
 
 export type StateName = 'follower' | 'pre-candidate' | 'candidate' | 'leader';
 
+/**
+ * Why a leader stepped down of its own accord. `slower`: its WAL write has stalled, while the
+ * followers commit much faster without it. `stuck`: its WAL write or a commit has hung, and the
+ * other voters may be able to elect a leader that works.
+ */
 export type GiveWayReason = 'slower' | 'stuck';
 
 export interface Role {
@@ -61,39 +84,64 @@ interface Outbox {
   reads: ReadState[];
   /** Proposals to forward to the leader, batched into messages of up to `appendBytesMax`. */
   forward: Entry[];
-  /** Followers may need new entries or a new commit index. Checked once per `takeReady`. */
+  /**
+   * Set when the leader may have new entries or a new commit index for its followers. The next
+   * `takeReady` sends the appends, so that everything since the previous call is batched.
+   */
   appendsDue: boolean;
-  /** A read was queued, so the next `takeReady` must confirm it or start a heartbeat round. */
+  /**
+   * Set when the leader has queued a ReadIndex request. The next `takeReady` responds to it if the
+   * leader alone is a quorum, and otherwise sends heartbeats to confirm the leadership.
+   */
   readsDue: boolean;
-  /** Set by a tick, cleared by a `Persist`. If set, a new commit index alone causes a `Persist`. */
+  /**
+   * Whether a change of the commit index alone justifies a WAL write. Each tick sets this flag and
+   * each write clears it, so such writes happen at most once per tick, not after every commit.
+   */
   commitDue: boolean;
 }
 
-/** The durable hard state and the one being written. At most one `Persist` is in flight. */
+/**
+ * The hard state that is known to be on disk (`durable`), the hard state of the WAL write in flight
+ * (`inFlight`), and for how many ticks that write has run. At most one write is in flight.
+ */
 interface PersistState {
   inFlight: HardState | null;
   inFlightTicks: number;
   durable: HardState;
 }
 
-/** Samples how long the leader's entries take to commit, one entry at a time. */
+/**
+ * Measures how many ticks the leader's entries take from being appended to being committed. Only
+ * one entry is timed at once. `timers.ts` uses the result to decide whether a slow or stuck leader
+ * should step down.
+ */
 interface CommitTimer {
-  /** The entry being timed, or `null` if none is. */
+  /** The index of the entry that is being timed, or `null` if no entry is. */
   index: Index | null;
   ticks: number;
-  /** How long the previous sample took. */
+  /** How many ticks the previously timed entry took to commit. */
   lastTicks: number;
 }
 
-/** The state of `recovery.ts`. */
+/**
+ * The state of a member that has lost its WAL and is catching up. Such a member counts towards no
+ * quorum, because it has forgotten its votes and the entries that it acknowledged (`recovery.ts`).
+ */
 export interface Recovery {
-  /** The context of the read that confirms the leader. */
+  /**
+   * The context of the ReadIndex request that the recovering member sends to the leader. A response
+   * with this context proves that a quorum still follows that leader, and sets `isLeaderConfirmed`.
+   */
   readonly context: Uint8Array;
   isLeaderConfirmed: boolean;
   /**
-   * The log has only the founding entries, and the cluster may have been restored from a backup.
-   * Its snapshot then has the same index and term, but holds data. So appends are rejected until
-   * the leader sends its first entry or a snapshot.
+   * Set while the log has only the bootstrap entries, which an initial member derives from
+   * `--initial-cluster`, and they may not match the leader's history. If the cluster was restored
+   * from a backup, the leader's log starts with a snapshot that has the same index and term as the
+   * last bootstrap entry, but that also holds the restored keys. Appends would then seem to match,
+   * and this member would never get those keys. So it rejects appends until the leader sends either
+   * the log from index 1 or a snapshot.
    */
   doubtsBootstrap: boolean;
 }
@@ -113,7 +161,10 @@ export interface Core {
   readonly durability: PersistState;
   term: Term;
   vote: MemberId | null;
-  /** Set while this member counts for no quorum, because it has lost its WAL. */
+  /**
+   * Non-null while this member is recovering from the loss of its WAL. Meanwhile it grants no
+   * votes, and its responses help to commit no entry and to confirm no read.
+   */
   recovery: Recovery | null;
   lead: MemberId | null;
   state: StateName;
@@ -126,25 +177,52 @@ export interface Core {
   readonly preVotes: Map<MemberId, boolean>;
   reads: ReadQueue;
   electionElapsed: number;
-  /** The ticks by which syncs, above all this member's own, have put off the election timeout. */
+  /**
+   * How many ticks of `electionElapsed` do not count towards the election timeout, because they
+   * were spent waiting for a disk. These are the ticks of this member's own WAL writes and, on a
+   * candidate, an allowance for the voters' writes (`countOwnVote`). Without this, an fsync that
+   * takes longer than the election timeout could make every election time out.
+   */
   electionDiskTicks: number;
   heartbeatElapsed: number;
-  /** Random in [electionTicks, 2 * electionTicks). `resetForTerm` draws a new value. */
+  /**
+   * The randomized election timeout, in [electionTicks, 2 * electionTicks). `resetForTerm` draws a
+   * new value.
+   */
   electionTimeout: number;
   commitTimer: CommitTimer;
-  /** The caller's time at the last tick, or `null` if heartbeats get no stamps (`stamps.ts`). */
+  /**
+   * The monotonic time that the caller passed to the last tick. A leader puts it into its periodic
+   * heartbeats as the stamp (`stamps.ts`). `null` if the caller passes no time, in which case the
+   * heartbeats have no stamps.
+   */
   stamp: number | null;
-  /** Whether the leader of this term has sent a stamp. */
+  /**
+   * Whether this member has sent or received a heartbeat with a stamp (the leader's clock reading)
+   * in the current term. A follower may replace a dead leader before the election timeout only if
+   * this is set, because only a leader that sends stamps stops renewing leases in time.
+   */
   isTermStamped: boolean;
-  /** The latest stamp that each follower has returned to this leader. */
+  /**
+   * On a leader, the latest stamp (a reading of the leader's clock, sent in a heartbeat) that each
+   * follower has echoed in a heartbeat response.
+   */
   readonly returnedStamps: Map<MemberId, number>;
-  /** Set from `forgetLeader` until that leader's lease would have ended (`succession.ts`). */
+  /**
+   * The candidate that this member supports in an early election, which replaces a leader that
+   * seems dead before the election timeout (`succession.ts`). `forgetLeader` sets it to this
+   * member, and a better candidate can replace it. It is `null` again once the election timer is
+   * reset, or the minimum election timeout has passed since the leader was last heard.
+   */
   favorite: Candidate | null;
   transferee: MemberId | null;
   /** The leader accepts no conf change until this index is applied. */
   pendingConfIndex: Index;
   uncommittedBytes: number;
-  /** The last refusal passed to `onCampaignRefused`, kept to suppress repeats. */
+  /**
+   * The reason and term that were last passed to `onCampaignRefused`. They are kept so that the
+   * same refusal is not reported again on every tick.
+   */
   refusedCampaign: { readonly reason: string; readonly term: Term } | null;
 }
 
@@ -181,12 +259,15 @@ export function hasHeardFromLeader(core: Core): boolean {
   return core.lead !== null && core.electionElapsed < core.settings.electionTicks;
 }
 
-/** Whether the `Persist` in flight has taken longer than an election timeout. */
+/** Whether the WAL write in flight has already taken longer than an election timeout. */
 export function diskStalled(core: Core): boolean {
   return core.durability.inFlightTicks > core.settings.electionTicks;
 }
 
-/** After this many ticks, a write counts as hung rather than slow. */
+/**
+ * The number of ticks after which a WAL write counts as hung rather than slow. It limits the extra
+ * time that the timers allow for slow disks.
+ */
 export function hungTicks(core: Core): number {
   return HUNG_ELECTIONS * core.settings.electionTicks;
 }
@@ -252,7 +333,10 @@ export function resetElectionTimer(core: Core): void {
   core.favorite = null;
 }
 
-/** Whether the election timer has run for `ticks`, not counting syncs. */
+/**
+ * Whether the election timer has run for at least `ticks`, not counting the time that was spent
+ * waiting for WAL writes (`electionDiskTicks`).
+ */
 export function hasWaited(core: Core, ticks: number): boolean {
   return core.electionElapsed - core.electionDiskTicks >= ticks;
 }

@@ -2,8 +2,14 @@
  * Elections (thesis 3.4, 9.6): campaigning with or without pre-vote, and granting and counting
  * votes. `timers.ts` decides when a member campaigns or steps down.
  *
- * Safety: a candidate counts its own vote only once it is durable (`countOwnVote`). A pre-candidate
- * counts its own immediately, because a pre-vote promises nothing.
+ * Two extensions of etcd-io/raft appear here. In a joint configuration, vote messages carry a
+ * *commit hint*, which is the index and term of the sender's last committed entry
+ * (`commit-hints.ts`). And a member in *recovery*, which has lost its WAL and may have forgotten a
+ * vote, neither campaigns nor grants votes (`recovery.ts`).
+ *
+ * Safety: a candidate counts its own vote only once that vote is durable (`countOwnVote`).
+ * Otherwise it could win, crash, and vote for another member in the same term. A pre-candidate
+ * counts its own pre-vote immediately, because a pre-vote promises nothing.
  */
 
 import { assert } from '../base/assert.ts';
@@ -32,7 +38,10 @@ import { appendAsLeader } from './replication.ts';
 type CampaignKind = 'pre-election' | 'election' | 'transfer';
 type VoteRequest = Extract<Message, { type: 'vote' | 'pre-vote' }>;
 
-/** As in etcd, a vote request with this context bypasses the leader lease. */
+/**
+ * The context of a vote request during a leadership transfer. As in etcd, a voter handles such a
+ * request even if it has heard from the leader within the election timeout (`inLeaderLease`).
+ */
 const TRANSFER_CONTEXT: Uint8Array = Buffer.from('CampaignTransfer', 'latin1');
 
 function isTransfer(context: Uint8Array): boolean {
@@ -45,7 +54,8 @@ function isTransfer(context: Uint8Array): boolean {
 export function maybeCampaign(core: Core, kind: CampaignKind): boolean {
   if (core.state === 'leader') return false;
   let reason = unpromotableReason(core);
-  // The configuration is about to change; counting votes by the old one would not be safe.
+  // As in etcd, do not campaign while a committed conf change is still unapplied. The votes would
+  // be counted against an outdated set of voters, whose majority need not overlap the current one.
   if (reason === null && core.log.hasUnappliedConfChange) {
     reached('an unapplied membership change prevents a campaign');
     reason = 'there are still pending configuration changes to apply';
@@ -95,7 +105,10 @@ export function recordVote(core: Core, from: MemberId, granted: boolean): void {
   if (tally(core, core.votes, from, granted)) becomeLeader(core);
 }
 
-/** Adds a vote, ignoring duplicates. Returns whether this member has won. A loser steps down. */
+/**
+ * Records a vote or pre-vote, ignoring duplicates, and returns whether this member has won. If so
+ * many voters have rejected it that it cannot win, the member becomes a follower.
+ */
 function tally(
   core: Core,
   votes: Map<MemberId, boolean>,
@@ -112,13 +125,15 @@ function tally(
   return result === 'won';
 }
 
-/** Counts a candidate's vote for itself once it is durable. Called after each `Persist`. */
+/** Counts a candidate's vote for itself once that vote is durable. Called after each WAL write. */
 export function countOwnVote(core: Core): void {
   const { term, vote } = core.durability.durable;
   if (core.state !== 'candidate' || term !== core.term || vote !== core.id) return;
   if (core.votes.has(core.id)) return;
-  // The requests leave only now. Allow the voters as long for their syncs as ours has taken, but
-  // with a limit, so that a long hang does not delay the next campaign as long again.
+  // The vote requests have waited for this write, so they are sent only now, and each voter must
+  // fsync its vote before it responds. The voters' disks may be as slow as ours, so extend the
+  // election timeout by the time that we have waited for our own disk. The extension is capped, so
+  // that after a long disk hang the next campaign is not delayed for equally long.
   core.electionDiskTicks += Math.min(core.electionDiskTicks, hungTicks(core));
   recordVote(core, core.id, true);
 }

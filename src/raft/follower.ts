@@ -2,6 +2,11 @@
  * The follower's handling of appends, heartbeats and snapshots from the current leader. Appends and
  * snapshots are acknowledged once they are durable. A heartbeat response claims nothing about the
  * log, so it is sent immediately.
+ *
+ * Two extensions of etcd-io/raft appear here. A heartbeat's context may end with a *stamp*, which
+ * is a reading of the leader's clock that the follower echoes (`stamps.ts`). And a member in
+ * *recovery* has lost its WAL, and must count towards no quorum until it has caught up
+ * (`recovery.ts`).
  */
 
 import { reached } from '../base/rare-states.ts';
@@ -39,7 +44,9 @@ export function handleApp(core: Core, message: App): void {
     acknowledge(core, from, matched);
     return;
   }
-  // The hint skips our entries with a term above `logTerm`, which cannot match the leader's.
+  // Reject the append, and tell the leader where to probe next (`rejectHint`). The hint skips our
+  // entries with a term above `logTerm`. They cannot match, because the leader's entries up to
+  // `index` have no higher term than that.
   const guess = core.log.findConflictByTerm(Math.min(index, core.log.last), logTerm);
   sendAfterPersist(core, {
     type: 'app-resp',
@@ -54,13 +61,16 @@ export function handleApp(core: Core, message: App): void {
 }
 
 /**
- * Queues an acknowledgement of `index`. Acknowledgements are cumulative, so it is merged with the
- * previous one if that is still queued. On a slow disk, one response thus covers many appends.
+ * Queues an append response that acknowledges the log up to `index`. Acknowledgements are
+ * cumulative, so if the previous one is still waiting for the disk, the two are merged. On a slow
+ * disk, one response thus covers many appends.
  */
 export function acknowledge(core: Core, to: MemberId, index: Index): void {
   const waiting = core.outbox.afterPersist;
   const last = waiting.at(-1);
-  // Safety: a recovering member helps to commit nothing (`recovery.ts`).
+  // Safety: a member that is recovering from a lost WAL acknowledges only entries that are already
+  // committed. It may have forgotten a later term, so its acknowledgement of a new entry could give
+  // a deposed leader a quorum (`recovery.ts`).
   let acknowledged = core.recovery === null ? index : Math.min(index, core.log.commit);
   if (last?.type === 'app-resp' && !last.reject && last.to === to && last.term === core.term) {
     waiting.pop();
@@ -95,7 +105,11 @@ export function handleSnapshot(core: Core, from: MemberId, snapshot: Snapshot): 
   acknowledge(core, from, restored ? core.log.last : core.log.commit);
 }
 
-/** Restores the snapshot, unless the log covers it or its configuration lacks this member. */
+/**
+ * Replaces the log and the configuration with the snapshot's, and returns whether it did. It does
+ * not if the log already has the snapshot's entries, or if the snapshot's configuration does not
+ * include this member.
+ */
 function maybeRestore(core: Core, snapshot: Snapshot): boolean {
   const { index, term, confState } = snapshot.metadata;
   if (index <= core.log.commit) return false;

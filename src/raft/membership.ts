@@ -1,11 +1,12 @@
 /**
- * Configuration changes (thesis chapter 4): simple changes of one voter, and joint consensus for
- * more. The functions are pure. A configuration is an immutable `ConfState` with sorted lists, and
- * a change returns either a new one or the reason for its rejection.
+ * Configuration changes (thesis chapter 4), as in the `confchange` package of etcd-io/raft. A
+ * simple change adds or removes at most one voter, and a larger change needs joint consensus. The
+ * functions are pure. A configuration is an immutable `ConfState` with sorted lists, and a change
+ * returns either a new configuration or the reason why the change was rejected.
  *
- * Invariants: a learner is neither an incoming nor an outgoing voter. A staged learner
- * (`learnersNext`) is an outgoing voter. A configuration that is not joint has no outgoing voters,
- * no staged learners and no `autoLeave`.
+ * Invariants: a learner is neither an incoming nor an outgoing voter. A member in `learnersNext`,
+ * which becomes a learner when the joint configuration is left, is an outgoing voter. A
+ * configuration that is not joint has no outgoing voters, no `learnersNext` and no `autoLeave`.
  */
 
 import { assert } from '../base/assert.ts';
@@ -94,7 +95,8 @@ export function enterJoint(
   autoLeave: boolean,
 ): ChangeResult {
   if (isJoint(config)) return refused('config is already joint');
-  // The outgoing set would be empty, which means "not joint". Add the first voter by simple change.
+  // The current voters become the outgoing voters, and a configuration without outgoing voters does
+  // not count as joint. So the first voter of a cluster must be added with a simple change.
   if (config.voters.length === 0) return refused("can't make a zero-voter config joint");
   const draft = mutableCopy(config);
   draft.outgoing = new Set(config.voters);

@@ -2,8 +2,9 @@
  * Raft's data types: entries, hard state, membership and messages. `codec/raftpb.ts` has their wire
  * format, and `wal/` has their format on disk.
  *
- * `Message` is a discriminated union, so each type has only the fields that it uses. Local inputs
- * such as ticks are methods of `Raft`, so a peer cannot spoof them.
+ * `Message` is a discriminated union, so each message type has only the fields that it uses.
+ * etcd-io/raft also uses messages for local inputs, such as `MsgHup` and `MsgBeat`. Here those are
+ * methods of `Raft`, so a peer cannot spoof them.
  */
 
 import type { Index, MemberId, Term } from '../base/types.ts';
@@ -67,7 +68,11 @@ interface Envelope {
   readonly to: MemberId;
 }
 
-/** The sender's last committed entry. etcd ignores it (`commit-hints.ts`). */
+/**
+ * An extension of the vote and pre-vote messages: the index and term of the sender's last committed
+ * entry. It lets a member learn that a conf change is committed while there is no leader to tell it
+ * (`commit-hints.ts`). Go's etcd ignores the fields that carry it.
+ */
 export interface CommitHint {
   readonly committed?: { readonly index: Index; readonly term: Term };
 }

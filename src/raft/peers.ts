@@ -1,4 +1,11 @@
-/** The port through which a member exchanges Raft messages and snapshots with the others. */
+/**
+ * The interface through which a member exchanges Raft messages and snapshots with the other
+ * members. It corresponds to etcd's `rafthttp.Transporter`, and `peer/transport.ts` implements it
+ * over HTTP.
+ *
+ * A *bound* proposal is one that a follower forwards with its current term in the entry. The leader
+ * of that term appends it, and every other member drops it (`proposals.ts`).
+ */
 
 import type { SnapshotImage } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
@@ -7,19 +14,31 @@ import type { Message } from './messages.ts';
 export type SnapMessage = Extract<Message, { readonly type: 'snap' }>;
 
 /**
- * Whether messages get to a peer. `closed`: its stream to take them has ended, and no request has
- * reached it since. `refused`: it also turns new connections away, as the host of a dead process does.
+ * Whether the messages that this member sends can reach a peer.
+ * - `open`: the stream on which the peer receives our messages is open or, without that stream, our
+ *   last HTTP request to the peer succeeded.
+ * - `closed`: that stream is not open, and no request has reached the peer since it closed, or the
+ *   last request failed.
+ * - `refused`: the peer also refuses our new connections, or closes them without a response. This
+ *   is how a running host behaves when the member's process has died.
  */
 export type LinkState = 'open' | 'closed' | 'refused';
 
 /** Callbacks through which the transport delivers input from peers. */
 export interface PeerEvents {
   message(message: Message): void;
-  /** A message of this cluster has arrived for another member ID. Raft must not see it. */
+  /**
+   * Reports a message that has this cluster's ID, but is addressed to a different member ID. It
+   * must not be passed to Raft. It is reported because it can reveal another leader to a member
+   * that believes itself to be the only voter.
+   */
   misaddressed?(message: Message): void;
   /** Messages to peer `id` may have been lost. */
   unreachable(id: MemberId): void;
-  /** A peer has turned a connection away, so `linkTo` may have a new result. */
+  /**
+   * Reports that a peer has refused a connection. `Peers.linkTo` may now return `refused` for that
+   * peer, so a follower can check at once whether its leader has died.
+   */
   refused?(): void;
   /**
    * Delivers a snapshot, whose `body` is a bbolt file. Resolves once the file is validated and
@@ -30,8 +49,11 @@ export interface PeerEvents {
   /** A peer reports that this member was permanently removed from the cluster. */
   removed(): void;
   /**
-   * Whether the connections with peer `id` are known to work, so that they need no link heartbeats
-   * or probes. Only the test kit knows that. Both ends must get the same result. Default: false.
+   * Whether the connections with peer `id` are known to work. If so, the transport skips the link
+   * heartbeats and probes with which it would otherwise detect a broken connection. Only the test
+   * kit can know this, because it runs both members and injects the network faults itself. Both
+   * members must get the same result, or one would time out waiting for heartbeats that the other
+   * does not send. Default: false.
    */
   isLinkSound?(id: MemberId): boolean;
 }
@@ -61,12 +83,15 @@ export interface Peers {
   /** Monotonic time at which the connection to the peer became active, or `null` if it is down. */
   activeSinceMs(id: MemberId): number | null;
   /**
-   * Whether peer `id` is known to drop a forwarded proposal that is bound to a term other than its
-   * own (see `proposals.ts`). The result holds only for a proposal that is sent now. If it is false
-   * because a stream has closed, `unreachable` has been called by the time this returns.
+   * Whether peer `id` supports bound proposals: it drops a forwarded proposal whose entry has a
+   * term other than the peer's own (`proposals.ts`). Go's etcd does not.
+   *
+   * A peer announces its support when it opens a stream, and it may restart as a different program.
+   * The result therefore holds only for a proposal that is sent immediately. If the result is false
+   * because the stream has closed, `PeerEvents.unreachable` has been called before this returns.
    */
   checksProposalTerms(id: MemberId): boolean;
-  /** `open` for an unknown peer. */
+  /** Whether messages can currently reach peer `id`. Returns `open` if the peer is unknown. */
   linkTo(id: MemberId): LinkState;
   close(): Promise<void>;
 }

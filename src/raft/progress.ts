@@ -1,13 +1,15 @@
 /**
- * The leader's view of one member's replication progress, and its state transitions. Other files
- * assign only to `recentActive`, `checkedMatch` and `learner`.
+ * The leader's view of one member's replication progress, like `tracker.Progress` in etcd-io/raft.
+ * Other files assign directly only to `recentActive`, `checkedMatch` and `learner`, and change the
+ * other fields through the functions here. A follower is in one of three states (`flow.kind`):
  *
  * - probe: the last matching index is unknown. The leader sends one append at a time to find it.
  * - replicate: appends are pipelined, up to the inflight window.
  * - snapshot: the follower needs compacted entries. Appends pause while a snapshot is sent.
  *
- * Invariant: `match < next`. In the replicate state, entries in (match, next) are in flight. The
- * snapshot state begins with `next == pending + 1`.
+ * Invariant: `match < next`. In the replicate state, the entries after `match` and before `next`
+ * are in flight. The snapshot state begins with `next == pending + 1`, where `pending` is the index
+ * of the snapshot.
  */
 
 import { assert } from '../base/assert.ts';
@@ -28,7 +30,10 @@ export interface Progress {
   sentCommit: Index;
   /** Whether the follower has responded since the last quorum check. */
   recentActive: boolean;
-  /** `match` at the last quorum check. */
+  /**
+   * The value of `match` at the leader's last quorum check. Comparing the two shows whether the
+   * follower has acknowledged new entries since then.
+   */
   checkedMatch: Index;
   learner: boolean;
   flow: Flow;
@@ -112,8 +117,9 @@ export function freeInflights(progress: Progress, index: Index): void {
 }
 
 /**
- * Lowers `next` after the follower rejected the append that follows index `rejected`. The logs may
- * match at `hint`. Returns false if the rejection is stale (duplicated or reordered).
+ * Lowers `next` after the follower has rejected an append. `rejected` is the index that preceded
+ * the entries of that append, and `hint` is the highest index at which the two logs may still
+ * match. Returns false, and changes nothing, if the rejection is stale (duplicated or reordered).
  */
 export function maybeDecrease(progress: Progress, rejected: Index, hint: Index): boolean {
   if (progress.flow.kind === 'replicate') {

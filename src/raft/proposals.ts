@@ -1,12 +1,16 @@
 /**
- * A leader appends a proposal, a follower with a leader forwards it, and other members drop it.
+ * Handles proposals. A leader appends a proposal to its log, a follower that knows a leader
+ * forwards the proposal to it, and any other member drops the proposal.
  *
- * As in etcd, the leader replaces a conf change with an empty entry if another one is pending or
- * the rules of joint consensus forbid it. The proposer of the replaced change times out.
+ * As in etcd, the leader replaces a conf change with an empty entry if another conf change is
+ * pending or the rules of joint consensus forbid the change. Its proposer then times out.
  *
- * Unlike in etcd, a follower can bind a proposal to the current term by setting the entry's term
- * field, which etcd leaves at 0. A bound proposal is either appended by the leader of that term or
- * dropped. It is never forwarded again, so its proposer can detect a loss (`replica/proposals.ts`).
+ * Unlike in etcd, a follower can *bind* a proposal to its current term, by setting the `term` field
+ * of the forwarded entry, which etcd leaves at 0. A *bound* proposal is either appended by the
+ * leader of that term or dropped, and no member forwards it a second time. So once the proposer
+ * applies an entry of a later term without having seen its proposal, it knows that the proposal is
+ * lost, and can retry without the risk of applying it twice (`replica/proposals.ts`). An *unbound*
+ * proposal has term 0, and is handled as in etcd.
  */
 
 import { reached } from '../base/rare-states.ts';
@@ -35,10 +39,11 @@ function proposeAsLeader(core: Core, type: EntryType, data: Uint8Array): boolean
 }
 
 /**
- * Whether `bytes` more would exceed the limit on uncommitted bytes. Despite the name, an entry
- * counts until it is applied. A proposal always fits if the count is 0, so that an oversized one
- * can succeed. An empty proposal always fits too, so that the limit cannot prevent leaving a joint
- * configuration.
+ * Whether a proposal of `bytes` would exceed the leader's limit on uncommitted bytes. Despite the
+ * name of the limit, an entry counts against it until the entry is applied. Two kinds of proposal
+ * are always accepted: any proposal while no bytes are counted, so that one larger than the limit
+ * can still succeed, and an empty proposal, so that the limit cannot block the empty conf change
+ * that leaves a joint configuration.
  */
 function exceedsUncommitted(core: Core, bytes: number): boolean {
   if (bytes === 0 || core.uncommittedBytes === 0) return false;
@@ -55,8 +60,9 @@ function appendConfChange(core: Core, type: EntryType, data: Uint8Array): void {
 }
 
 /**
- * Whether a conf change may be appended. If none is pending, the active configuration is the latest
- * in the log, so a change that is valid now is still valid when it is applied.
+ * Whether the leader may append this conf change. It may not while an earlier conf change is
+ * unapplied. Otherwise the active configuration is the latest one in the log, so a change that is
+ * valid against it now will still be valid when the change is applied.
  */
 function canAppendConfChange(core: Core, entry: Entry): boolean {
   if (core.pendingConfIndex > core.log.applied) {
@@ -68,7 +74,11 @@ function canAppendConfChange(core: Core, entry: Entry): boolean {
   return changeMembership(core.config, change).ok;
 }
 
-/** Handles forwarded proposals. A follower forwards the unbound ones to its own leader. */
+/**
+ * Handles proposals that another member has forwarded (`MsgProp`). A leader appends them, except
+ * those that are bound to a different term. A follower passes only the unbound proposals (term 0)
+ * on to its own leader, because a bound proposal must never be forwarded twice.
+ */
 export function handleProp(core: Core, from: MemberId, entries: readonly Entry[]): void {
   if (core.state === 'leader') {
     for (const entry of entries) if (isCurrent(core, entry)) propose(core, entry.type, entry.data);
@@ -110,8 +120,9 @@ export function flushForwarded(core: Core): void {
 }
 
 /**
- * Once an `autoLeave` joint configuration is applied, proposes the empty change that leaves it.
- * Called after every apply and tick, because a leadership transfer may have dropped an attempt.
+ * Once the leader has applied a joint configuration with `autoLeave`, proposes the empty conf
+ * change that leaves it. Called after every tick as well as after every apply, because a leader
+ * drops proposals during a leadership transfer, so the first attempt may have been lost.
  */
 export function maybeLeaveJoint(core: Core): void {
   if (core.state !== 'leader' || !core.config.autoLeave) return;
@@ -119,7 +130,14 @@ export function maybeLeaveJoint(core: Core): void {
   propose(core, 'conf-change-v2', EMPTY_BYTES);
 }
 
-/** Implements `Raft.confirmMembership`. A leader that was removed does this too. */
+/**
+ * Appends an empty conf change after a joint configuration has been left. The entry does not alter
+ * the configuration. Its commit shows that a quorum of the new voters knows that the joint
+ * configuration is over, so the removed voters are no longer needed for elections and can stop.
+ *
+ * This bypasses `propose`, which would refuse an empty change outside a joint configuration, and
+ * any proposal of a leader that has been removed. Such a leader must append this entry too.
+ */
 export function confirmMembership(core: Core): void {
   if (core.state !== 'leader' || core.transferee !== null || isJoint(core.config)) return;
   if (core.log.applied < core.pendingConfIndex) return;

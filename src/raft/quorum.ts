@@ -2,15 +2,16 @@
  * Majority and joint quorums (thesis 4.3): computes the index that a quorum has acknowledged, and
  * the result of a vote.
  *
- * An empty set of voters commits everything and wins every vote. It is thus the neutral element of
- * a joint quorum, and a configuration that is not joint needs no special case.
+ * As in etcd-io/raft, an empty set of voters counts as having acknowledged every index and granted
+ * every vote. A configuration that is not joint has an empty set of outgoing voters, so the joint
+ * functions give the right result for it without a special case.
  */
 
 import type { Index, MemberId } from '../base/types.ts';
 
 type VoteResult = 'won' | 'lost' | 'pending';
 
-/** The quorum index of an empty set of voters. It exceeds every real index. */
+/** What `majorityIndex` returns for an empty set of voters. It exceeds every real index. */
 export const MAX_INDEX: Index = Number.MAX_SAFE_INTEGER;
 
 /** The largest index that more than half of the voters have acknowledged. */
@@ -27,7 +28,8 @@ export function majorityIndex(
     while (at > 0 && (sorted[at - 1] ?? 0) > index) at--;
     sorted.splice(at, 0, index);
   }
-  // The list ascends, so the voters from this position on are a majority with at least this index.
+  // `sorted` is in ascending order, so its last `floor(size / 2) + 1` values belong to a majority.
+  // The lowest of those values is the highest index that this whole majority has acknowledged.
   return sorted[size - (Math.floor(size / 2) + 1)] ?? 0;
 }
 

@@ -1,16 +1,20 @@
 /**
- * The in-memory Raft log: an array of the entries after a compacted base position.
+ * The in-memory Raft log, which corresponds to `raftLog`, `unstable` and `MemoryStorage` in
+ * etcd-io/raft. It is an array of entries, with these indexes into it:
+ * - `base`: the last entry that was compacted away. The array starts after it.
+ * - `applying`: the last entry that was handed to the caller to be applied.
+ * - `applied`: the last entry that the caller has reported as applied.
+ * - `durable`: the index up to which the WAL is known to match this log. Overwriting an entry
+ *   lowers it. As an exception, `restore` sets it to a snapshot's index before the snapshot is
+ *   written.
  *
- * Unless a snapshot is pending: base <= applied <= applying <= min(commit, durable) <= last.
- * `applying` is the last index that was handed out to be applied.
- *
- * `durable` is the index up to which the disk is known to match this log, except that `restore`
- * sets it before the snapshot is written. Overwriting an entry lowers it. Only one `Persist` is in
- * flight at a time, and its completion never marks an entry as durable that was overwritten in the
- * meantime.
+ * A `Persist` is one write to the WAL that Raft asks its caller to make. At most one is in flight.
+ * If an entry is overwritten while it is being written, the completion of that write does not mark
+ * its index as durable, because the WAL has the old entry there.
  *
  * Invariants: indexes are consecutive, terms never decrease, committed entries are never
- * overwritten, and `commit` never decreases.
+ * overwritten, and `commit` never decreases. Unless a received snapshot is still being installed,
+ * base <= applied <= applying <= min(commit, durable) <= last.
  */
 
 import { assert } from '../base/assert.ts';
@@ -39,7 +43,10 @@ export class RaftLog {
   #applying: Index;
   #applied: Index;
   #durable: Index;
-  /** The last index of the `Persist` in flight, lowered if its entries are overwritten. */
+  /**
+   * The index that becomes durable when the WAL write in flight completes. It is lowered if a
+   * leader overwrites some of the entries in that write meanwhile.
+   */
   #persistingTo: Index;
   /** A snapshot that replaced the log and is not durable yet. */
   #snapshot: Snapshot | null = null;
@@ -59,7 +66,8 @@ export class RaftLog {
     assert(restored.applied >= this.#baseIndex, 'what is compacted has been applied');
     assert(restored.applied <= this.last, 'what is applied is in the log');
     assert(restored.commit <= this.last, 'what is committed is in the log');
-    // The commit index is written lazily, so the stored value may lag behind the applied index.
+    // A new commit index is not written to the WAL at once, so after a crash the stored value may
+    // be lower than the applied index. Every applied entry was committed, so take the higher one.
     this.#commit = Math.max(restored.commit, restored.applied);
     this.#applied = restored.applied;
     this.#applying = restored.applied;
@@ -100,7 +108,10 @@ export class RaftLog {
     return this.#snapshot !== null;
   }
 
-  /** Returns `null` outside [base, last]. The term at the base is kept after compaction. */
+  /**
+   * Returns the term of the entry at `index`, or `null` if that entry is compacted or beyond the
+   * end of the log. As an exception, the term of the last compacted entry is still known.
+   */
   termAt(index: Index): Term | null {
     if (index === this.#baseIndex) return this.#baseTerm;
     return this.#entries[index - this.#baseIndex - 1]?.term ?? null;
@@ -155,8 +166,10 @@ export class RaftLog {
   }
 
   /**
-   * Returns the last position at or below `index` whose term is at most `term` or unknown (0). This
-   * is the best guess at the last match with a log that has `term` at `index`.
+   * Finds where this log may match another log whose entry at `index` has `term`. Returns the last
+   * position at or below `index` whose term is at most `term`. Entries with a higher term cannot
+   * match, because terms never decrease along the other log. If the search reaches an index whose
+   * term is unknown, as after a compaction, it returns that index with term 0.
    */
   findConflictByTerm(index: Index, term: Term): Position {
     for (let at = index; at > 0; at--) {
@@ -167,7 +180,10 @@ export class RaftLog {
     return { index: 0, term: 0 };
   }
 
-  /** Returns entries starting at `from`, up to `bytesMax`. The first may exceed that limit. */
+  /**
+   * Returns the entries from index `from` on, up to a total size of `bytesMax`. The first entry is
+   * returned even if it alone exceeds that size.
+   */
   entriesFrom(from: Index, bytesMax: number): readonly Entry[] {
     return this.#slice(from, this.last, bytesMax);
   }
@@ -217,7 +233,10 @@ export class RaftLog {
     return this.#snapshot !== null || this.last > this.#durable;
   }
 
-  /** Returns what is not durable yet. Must not be called while a `Persist` is in flight. */
+  /**
+   * Returns the snapshot and entries that are not durable yet, and records that they are now being
+   * written. Must not be called while an earlier WAL write is in flight.
+   */
   takeUnstable(): { readonly snapshot: Snapshot | null; readonly entries: readonly Entry[] } {
     const entries = this.#entries.slice(this.#durable - this.#baseIndex);
     this.#persistingTo = this.last;
@@ -225,7 +244,10 @@ export class RaftLog {
     return { snapshot: this.#snapshot, entries };
   }
 
-  /** Marks the `Persist` in flight as durable, and its snapshot, if any, as applied. */
+  /**
+   * Records that the WAL write in flight has completed: its entries are now durable, and its
+   * snapshot, if it had one, counts as applied.
+   */
   persisted(): void {
     this.#durable = Math.max(this.#durable, this.#persistingTo);
     const snapshot = this.#persistingSnapshot;
@@ -237,7 +259,9 @@ export class RaftLog {
   }
 
   get hasApplicable(): boolean {
-    // Applying one batch at a time bounds memory, and keeps conf changes in step with `applied`.
+    // The next batch is handed out only when the previous one is fully applied. This bounds the
+    // memory in use, and keeps the active configuration in step with `applied`, because the caller
+    // applies conf changes as it works through a batch.
     return (
       this.#snapshot === null &&
       this.#applying === this.#applied &&

@@ -1,15 +1,25 @@
 /**
- * One Raft member as a pure state machine: inputs are method calls, and `takeReady` returns the
- * outputs. It uses no I/O, clock, promises or logging, and `random` only for election timeouts. It
- * is wire-compatible with etcd, so a cluster can include Go members. See docs/raft.md.
+ * One Raft member as a pure state machine, like `RawNode` in etcd-io/raft: inputs are method calls,
+ * and `takeReady` returns the outputs. It uses no I/O, clock, promises or logging, and `random`
+ * only for election timeouts and for the nonce of a recovery. It is wire-compatible with etcd, so a
+ * cluster can include Go members. See docs/raft.md.
  *
  * The caller must:
- * - send or drop `ready.send` without waiting for the disk;
- * - write `ready.persist`, sync it if `mustSync` is set, and only then call `persisted()` and send
- *   its `thenSend`;
- * - apply `ready.apply` in order, calling `applyConfChange` for each valid conf change, and then
- *   call `applied()` with the last index;
- * - assume on `ready.role` that reads and proposals sent to the previous leader may be lost.
+ * - send or drop the messages in `ready.send` without waiting for the disk;
+ * - write `ready.persist` to the WAL, fsync it if `mustSync` is set, and only then call
+ *   `persisted()` and send the messages in its `thenSend`;
+ * - apply the entries in `ready.apply` in order, calling `applyConfChange` for each valid conf
+ *   change, and then call `applied()` with the last index;
+ * - assume, whenever `ready.role` is set, that reads and proposals sent to the previous leader may
+ *   be lost.
+ *
+ * These terms are not from etcd-io/raft:
+ * - A member is in *recovery*, or *abstains*, after it has lost its WAL. It follows a leader, but
+ *   counts towards no quorum until it has caught up (`recovery.ts`).
+ * - A *stamp* is a reading of the leader's monotonic clock. The leader sends it in heartbeats and
+ *   the followers echo it, so the leader knows when a quorum last followed it (`stamps.ts`).
+ * - A *bound* proposal is forwarded with the follower's term, and is appended in that term or not
+ *   at all. This lets the follower retry it safely after a leader change (`proposals.ts`).
  */
 
 import { assert } from '../base/assert.ts';
@@ -77,11 +87,21 @@ export interface RaftOptions {
   readonly decodeConfChange: (entry: Entry) => ConfChange | ConfChangeV2 | null;
   /** Returns the reason to reject a peer's entry, or `null`. By default all are accepted. */
   readonly entryProblem?: (entry: Entry) => string | null;
-  /** Reports why this member did not campaign. Consecutive repeats within a term are omitted. */
+  /**
+   * Called with the reason when this member wanted to start an election but was not allowed to, for
+   * example because it is not a voter. The same reason is not reported twice in a row in one term.
+   */
   readonly onCampaignRefused?: (reason: string, term: Term) => void;
-  /** Reports that this leader has stepped down, because it is `slower` than the others or `stuck`. */
+  /**
+   * Called when this leader has stepped down of its own accord and asked `successor` to campaign.
+   * The reason is `slower` if its disk is much slower than the followers', and `stuck` if its WAL
+   * write or a commit has hung.
+   */
   readonly onGaveWay?: (successor: MemberId, reason: GiveWayReason) => void;
-  /** If set, the member starts as after `beginRecovery`. */
+  /**
+   * Set this if the member has lost its WAL and has not caught up yet. The member then starts in
+   * recovery and counts towards no quorum, as if `beginRecovery` had been called.
+   */
   readonly abstains?: boolean;
   readonly restored: RestoredState;
 }
@@ -91,9 +111,12 @@ export interface RestoredState {
   /** The position before the first entry. Index and term are 0 if the log was never compacted. */
   readonly snapshot: SnapshotMetadata;
   readonly confState: ConfState;
-  /** Everything after `snapshot.index`. */
+  /** All log entries after `snapshot.index`. */
   readonly entries: readonly Entry[];
-  /** May be ahead of `hardState.commit`, which is written lazily. */
+  /**
+   * The index of the last entry that the state machine has applied. It may be higher than
+   * `hardState.commit`, because a new commit index is not written to the WAL at once.
+   */
   readonly applied: Index;
 }
 
@@ -124,14 +147,19 @@ export class Raft {
     return this.#core.recovery !== null;
   }
 
-  /** Makes this member count for no quorum until `resumeVoting`, because it has lost its WAL. */
+  /**
+   * Starts the recovery of a member that has lost its WAL, and with it its votes and acknowledged
+   * entries. Until `resumeVoting` is called, the member follows a leader but does not campaign,
+   * grants no votes, and helps to commit no entry and to confirm no read.
+   */
   beginRecovery(): void {
     beginRecovery(this.#core);
   }
 
   /**
-   * Stops abstaining. A member abstains after losing its WAL, which may have held a vote in this
-   * term, so that vote counts as cast.
+   * Ends the recovery from a lost WAL, so that this member counts towards quorums again. The lost
+   * WAL may have held a vote in the current term. To rule out a second vote in that term, the
+   * member records a vote for the current leader, or for itself if it knows no leader.
    */
   resumeVoting(): void {
     this.#core.recovery = null;
@@ -152,19 +180,24 @@ export class Raft {
   }
 
   /**
-   * Whether this leader remains in office only because its own disk is slow, without a quorum
-   * check that it has passed in time. Another leader may have been elected.
+   * Whether this leader's quorum check is due, but has been postponed because the leader's own WAL
+   * writes are slow (`timers.ts`). The leader may have lost its quorum meanwhile, and another may
+   * have been elected, so the caller must not renew leases while this is true.
    */
   get isQuorumOverdue(): boolean {
     return isQuorumCheckDue(this.#core);
   }
 
-  /** For a leader, a time before which no successor was elected. See `stamps.ts`. */
+  /**
+   * On a leader, the latest stamp (a reading of its own clock, sent in a heartbeat) that a quorum
+   * has echoed. The quorum still followed this leader at that time, so no other leader can have
+   * been elected before it. The caller uses this to decide whether it may renew leases.
+   */
   get quorumStamp(): number {
     return quorumStamp(this.#core);
   }
 
-  /** Whether the write in flight has taken longer than an election timeout. */
+  /** Whether the WAL write in flight has already taken longer than an election timeout. */
   get isDiskStalled(): boolean {
     return diskStalled(this.#core);
   }
@@ -214,7 +247,9 @@ export class Raft {
     return this.#core.log.snapshotPending;
   }
 
-  /** Returns `null` outside [firstIndex - 1, lastIndex]. */
+  /**
+   * The term of the entry at `index`, or `null` if `index` is outside [firstIndex - 1, lastIndex].
+   */
   termAt(index: Index): Term | null {
     return this.#core.log.termAt(index);
   }
@@ -230,11 +265,13 @@ export class Raft {
   /**
    * Advances the logical clock. As in etcd, one tick is one heartbeat interval.
    *
-   * One call advances it by at most half an election timeout, however long the process was paused.
-   * A timer that was reset just before the pause therefore does not expire, and delayed messages
-   * can still arrive in time to prevent an election or a failed quorum check.
+   * One call advances the clock by at most half an election timeout, however long the process was
+   * paused. A timer that was reset just before the pause therefore does not expire, and delayed
+   * messages can still arrive in time to prevent an election or a failed quorum check.
    *
-   * With `stamp`, a monotonic time, the caller makes the promise of `stamps.ts`.
+   * `stamp` is the caller's monotonic time, which a leader sends in its heartbeats. Followers that
+   * see a stamp may replace the leader before their election timeout. So a caller that passes one
+   * must renew leases only within an election timeout of `quorumStamp` (`stamps.ts`).
    */
   tick(ticks = 1, stamp: number | null = this.#core.stamp): void {
     const core = this.#core;
@@ -252,8 +289,9 @@ export class Raft {
 
   /**
    * Proposes an entry. Returns false if it was dropped; true does not guarantee that it commits.
-   * With `isBound`, a follower forwards the entry marked with the current term. A leader that
-   * checks this mark appends the entry in that term or not at all (`proposals.ts`).
+   * With `isBound`, a follower puts its current term into the entry that it forwards. A leader that
+   * supports this appends the entry in that term or not at all, so that the caller can later tell
+   * whether the proposal was lost (`proposals.ts`).
    */
   propose(data: Uint8Array, isBound = false): boolean {
     return propose(this.#core, 'normal', data, isBound);
@@ -272,8 +310,11 @@ export class Raft {
   }
 
   /**
-   * Appends a conf change without effect, if this member leads and no other change is under way.
-   * Once it is committed, a quorum durably knows that the current configuration is committed.
+   * Appends an empty conf change, which does not alter the configuration. Does nothing unless this
+   * member is the leader, the configuration is not joint, and no conf change or leadership transfer
+   * is in flight. Once the entry is committed, a quorum knows, even after a restart, that the
+   * previous conf change is committed. The caller waits for that before it stops the voters that a
+   * joint change has removed, because until then an election may still need their votes.
    */
   confirmMembership(): void {
     confirmMembership(this.#core);
@@ -289,7 +330,11 @@ export class Raft {
     return maybeCampaign(this.#core, this.#core.settings.preVote ? 'pre-election' : 'election');
   }
 
-  /** Reports that the leader seems dead. Returns whether this member now seeks to replace it. */
+  /**
+   * Tells a follower that its leader seems to be dead, so that it starts a pre-vote without waiting
+   * for the election timeout. Returns false, and does nothing, if an early election is not allowed
+   * (`succession.ts`).
+   */
   forgetLeader(): boolean {
     return forgetLeader(this.#core);
   }
@@ -314,9 +359,9 @@ export class Raft {
   }
 
   /**
-   * Applies a committed conf change and returns the new configuration. `null` stands for a change
-   * that failed validation. A change that is invalid for the configuration is ignored, whereas
-   * etcd-io/raft panics.
+   * Applies a committed conf change and returns the new configuration. Pass `null` for a change
+   * that the state machine has rejected, which leaves the configuration as it is. A change that is
+   * invalid for the current configuration is also ignored, whereas etcd-io/raft panics.
    */
   applyConfChange(change: ConfChange | ConfChangeV2 | null): ConfState {
     const core = this.#core;
@@ -355,7 +400,10 @@ export class Raft {
     this.#core.log.compact(index);
   }
 
-  /** Compacts the log by entry count and size. See `RaftLog.trim`. */
+  /**
+   * Discards applied entries until at most `entriesMax` of them remain, and further while the log
+   * is larger than `bytesMax`. Unapplied entries are always kept.
+   */
   trimLog(entriesMax: number, bytesMax: number): void {
     this.#core.log.trim(entriesMax, bytesMax);
   }
@@ -443,11 +491,14 @@ function createCore(options: RaftOptions): Core {
 }
 
 /**
- * Returns the index of the last conf change but one, or 0. It is committed, because a leader appends
- * a change only after applying the one before.
+ * Returns the index of the second-to-last conf change in `entries`, or 0 if there is none. That
+ * entry must be committed, because a leader appends a conf change only after it has applied the
+ * previous one. At startup, the commit index is raised to at least this index.
  *
- * Safety: a torn write may keep a change and lose the commit index that came with it. The member
- * would then campaign two configurations behind, whose quorums need not overlap the current ones.
+ * Safety: a torn WAL write may keep a conf change, but lose the commit index that was written with
+ * it. Without this correction, the member could campaign with a configuration that is two changes
+ * old. Only the quorums of consecutive configurations are sure to overlap, so two leaders could
+ * then be elected in one term.
  */
 function impliedCommit(entries: readonly Entry[]): Index {
   return entries.filter(({ type }) => type !== 'normal').at(-2)?.index ?? 0;

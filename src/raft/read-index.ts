@@ -1,10 +1,15 @@
 /**
- * ReadIndex requests, local or forwarded by a follower. The leader postpones them until it has
- * committed an entry in its term, confirms them with a heartbeat round, and responds. Requests
- * between two `takeReady` calls share one round, and a follower's request may need none.
+ * Handles ReadIndex requests, both the leader's own and those that followers forward. The leader
+ * postpones a request until it has committed an entry in its term, confirms its leadership with a
+ * round of heartbeats, and then responds with the commit index. All requests between two
+ * `takeReady` calls share one round, and a follower's request may need no round (`isQuorumWith`).
  *
- * Unlike in etcd, a single voter also waits for the first commit of its term, because the commit
- * index that it restored from disk may be stale.
+ * Unlike in etcd, a leader that is the only voter also waits for the first commit of its term. The
+ * commit index is not written to the WAL at once, so the value that it restored may be stale.
+ *
+ * A member in *recovery* has lost its WAL, and must count towards no quorum (`recovery.ts`). It
+ * serves no linearizable reads. It sends a ReadIndex request only to verify the leader, and the
+ * leader always confirms that request with a round of heartbeats.
  */
 
 import type { MemberId } from '../base/types.ts';
@@ -13,7 +18,11 @@ import { jointIndex } from './quorum.ts';
 import type { ConfirmedRead, PendingRead } from './reads.ts';
 import { isRecoveryRead } from './recovery.ts';
 
-/** Returns false if the request was dropped: without a leader, in recovery, or by a full queue. */
+/**
+ * Handles a ReadIndex request of member `from`: a leader queues it, and a follower forwards it to
+ * the leader. Returns false if the request was dropped, because no leader is known, this member is
+ * recovering from a lost WAL, or the leader's queue of reads is full.
+ */
 export function requestRead(core: Core, from: MemberId, context: Uint8Array): boolean {
   if (core.state !== 'leader') {
     if (core.state !== 'follower' || core.lead === null || core.recovery !== null) return false;
@@ -37,11 +46,14 @@ function addRead(core: Core, read: PendingRead): void {
 }
 
 /**
- * Whether this leader and the requesting follower form a quorum, as they do among three voters.
- * Such a read needs no heartbeat round.
+ * Whether this leader and the requesting follower together form a quorum, as they do among three
+ * voters. If so, the leader can respond to the follower's read without a round of heartbeats.
  *
- * Safety: a follower, in Go's etcd too, drops a response from an earlier term. So a follower that
- * accepts ours had voted in no later term when the read began. A heartbeat would prove no more.
+ * Safety: the read could be stale only if a later leader was elected before the read began. This
+ * leader is still in its term when it responds. A follower, in Go's etcd too, drops a response from
+ * an earlier term than its own, so a follower that accepts the response has not passed that term
+ * either. The two are a quorum, and neither had voted in a later term when the read began, so there
+ * was no later leader. A round of heartbeats would prove no more than that.
  */
 function isQuorumWith(core: Core, from: MemberId): boolean {
   if (from === core.id) return false;

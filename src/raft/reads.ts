@@ -1,12 +1,15 @@
 /**
- * The leader's ReadIndex queue (thesis 6.4). A read may be served at the commit index recorded when
- * it was queued, once a quorum has confirmed the leadership after that moment.
+ * The leader's ReadIndex queue (thesis 6.4), like `readOnly` in etcd-io/raft. Each read records the
+ * commit index at the time when it is queued. The read may be served at that index once a quorum
+ * has responded to a later heartbeat, which confirms that this member was still the leader.
  *
- * Reads are numbered. A heartbeat carries the latest number as 8 little-endian bytes, and a
- * response that echoes n acknowledges every read up to n. Followers do not interpret the bytes, so
- * this works with followers of any version.
+ * The reads of a term are numbered from 1. A heartbeat's context has the number of the latest read,
+ * as 8 little-endian bytes, and a response that echoes the number n acknowledges every read up to
+ * n. Followers echo the context without interpreting it, so this works with followers of any
+ * version.
  *
- * At most `pendingMax` reads are postponed or unconfirmed. More are dropped, and requesters retry.
+ * The queue holds at most `pendingMax` reads, counting both postponed and unconfirmed ones. Further
+ * reads are dropped, and the members that requested them retry.
  */
 
 import { EMPTY_BYTES, type Index, type MemberId } from '../base/types.ts';
@@ -29,7 +32,10 @@ export class ReadQueue {
   /** Reads postponed until this leader has committed an entry in its term. */
   #postponed: PendingRead[] = [];
   #unconfirmed: ConfirmedRead[] = [];
-  /** How many reads of this term are confirmed. */
+  /**
+   * How many reads of this term a quorum has confirmed. The first read in `#unconfirmed` has the
+   * next number.
+   */
   #confirmed = 0;
   readonly #acks = new Map<MemberId, number>();
 
@@ -64,7 +70,10 @@ export class ReadQueue {
     this.#unconfirmed.push(read);
   }
 
-  /** The heartbeat context that covers all unconfirmed reads. Empty if there are none. */
+  /**
+   * The context for the next heartbeat: the number of the latest read, so that a response to the
+   * heartbeat acknowledges all unconfirmed reads. Empty if no read is unconfirmed.
+   */
   heartbeatContext(): Uint8Array {
     if (this.#unconfirmed.length === 0) return EMPTY_BYTES;
     return encodeCount(this.#confirmed + this.#unconfirmed.length);
@@ -75,7 +84,10 @@ export class ReadQueue {
     if (count > (this.#acks.get(from) ?? 0)) this.#acks.set(from, count);
   }
 
-  /** Removes and returns the reads that a quorum has confirmed. `self` acknowledges all reads. */
+  /**
+   * Removes and returns the reads that a quorum has confirmed. `self` is the leader's ID. The
+   * leader sends itself no heartbeats, so it counts as having acknowledged every read.
+   */
   takeConfirmed(
     self: MemberId,
     voters: readonly MemberId[],
@@ -105,7 +117,10 @@ function encodeCount(count: number): Uint8Array {
   return bytes;
 }
 
-/** Returns 0, which confirms nothing, if the context is malformed. */
+/**
+ * Decodes the read number in the context of a heartbeat response. Returns 0 for a malformed
+ * context. Reads are numbered from 1, so such a response confirms no read.
+ */
 function decodeCount(bytes: Uint8Array): number {
   if (bytes.length !== READ_COUNT_BYTES) return 0;
   let count = 0;

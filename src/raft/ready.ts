@@ -1,12 +1,15 @@
 /**
  * Builds a `Ready` from the core's pending outputs, and tracks which state is durable.
  *
- * Only one `Persist` is in flight at a time. Everything that needs the disk in the meantime
- * accumulates into the next one, which is how writes are batched.
+ * A `Persist` is one write to the WAL that Raft asks its caller to make, like `MsgStorageAppend` in
+ * etcd-io/raft. Only one is in flight at a time. Everything that needs the disk in the meantime
+ * accumulates into the next `Persist`, which is how writes are batched.
  *
- * A new commit index goes out with the next `Persist` or, after a tick, in one of its own, which
- * the WAL only buffers. Safety does not depend on the stored index, because a leader determines it
- * again. It is used for replay after a restart and by offline tools.
+ * A new commit index does not cause a write at once. It is included in the next `Persist`. If there
+ * is none before the next tick, it gets a `Persist` of its own, which the WAL only buffers and does
+ * not fsync. Safety does not depend on the stored commit index, because a leader determines the
+ * commit index again. The stored value only tells a restarting member and the offline tools how
+ * many entries they can apply.
  */
 
 import { assert } from '../base/assert.ts';
@@ -55,7 +58,8 @@ export function takeReady(core: Core, reported: Role | null): Ready {
   const send = outbox.now;
   outbox.now = [];
   if (persist === null && core.durability.inFlight === null) {
-    // The state that these messages depend on is already durable.
+    // No WAL write is needed or in flight, so the term, vote and entries that the messages in
+    // `afterPersist` were waiting for are already durable. The messages can be sent now.
     for (const message of outbox.afterPersist) send.push(message);
     outbox.afterPersist = [];
   }
@@ -107,7 +111,10 @@ function nextPersist(core: Core): Persist | null {
   };
 }
 
-/** Marks the `Persist` in flight as durable, and counts this member's own vote or entries. */
+/**
+ * Records that the WAL write in flight has completed. Only now does a candidate count its vote for
+ * itself, and a leader count its own copy of the written entries towards the commit quorum.
+ */
 export function persisted(core: Core): void {
   const { durability } = core;
   const written = durability.inFlight;
@@ -144,7 +151,10 @@ function changedRole(core: Core, reported: Role | null): Role | null {
   return { state, lead, term };
 }
 
-/** Whether the `Ready` has at most messages to send, so handling it cannot produce another. */
+/**
+ * Whether the `Ready` contains nothing except, possibly, messages to send. Sending messages does
+ * not change Raft's state, so the caller need not ask for another `Ready` after handling this one.
+ */
 export function isIdle({ persist, apply, reads, role }: Ready): boolean {
   return persist === null && apply.length === 0 && reads.length === 0 && role === null;
 }

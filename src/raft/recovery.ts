@@ -1,15 +1,26 @@
 /**
- * A member that has lost its WAL has forgotten its entries, its term and its vote. Until it has
- * recovered, it follows a leader but counts for no quorum. etcd-io/raft has no such state.
+ * *Recovery* is how a member rejoins its cluster under its old ID after it has lost its WAL. Such a
+ * member has forgotten its entries, its term and its vote. If it took part in Raft as usual, it
+ * could vote twice in a term, elect a leader that lacks committed entries, or give a deposed leader
+ * a quorum. So until it has recovered, it follows a leader but counts towards no quorum.
+ * etcd-io/raft has no such state.
  *
- * 1. It responds to no leader until one has confirmed a read for it. A quorum without this member
- *    has then followed that leader since the loss, so the leader is not a deposed one.
- * 2. It then takes entries, but acknowledges only committed ones, and confirms no reads.
- * 3. The caller ends the recovery once a proposal of this member is applied.
+ * 1. The member sends the leader a ReadIndex request, and responds to no append, heartbeat or
+ *    snapshot until it gets the response. The response shows that a quorum without this member has
+ *    followed that leader since the loss, so the leader had not been deposed.
+ * 2. The member then accepts entries and snapshots. It acknowledges only entries that are already
+ *    committed, and does not echo the context of heartbeats, so it helps to confirm no read.
+ * 3. The member makes a proposal. Once that is applied, the caller ends the recovery with
+ *    `Raft.resumeVoting`.
  *
- * Safety: a quorum without this member has committed that proposal, after the loss. The log
- * therefore has every entry that was committed with this member's help, and no candidate that holds
- * a forgotten vote can still win, because its log lacks the proposal. See docs/raft.md.
+ * Safety: a quorum without this member has committed the proposal of step 3, after the loss. The
+ * member's log therefore has every entry that was committed with its help before the loss. And a
+ * candidate that got one of its forgotten votes can no longer win, because that candidate's log
+ * lacks the proposal. docs/raft.md has the full argument.
+ *
+ * The *bootstrap entries* are the conf changes that each initial member of a cluster derives from
+ * `--initial-cluster` and writes to its own log. A member that restarts with an empty data
+ * directory and its original flags writes them again.
  */
 
 import { EMPTY_BYTES, type Term } from '../base/types.ts';
@@ -17,7 +28,10 @@ import { becomeFollower, type Core, type Recovery, sendNow } from './core.ts';
 import { followLeader, handleApp, handleSnapshot } from './follower.ts';
 import type { Message } from './messages.ts';
 
-/** The term of the entries that the founders of a cluster derive from their flags. */
+/**
+ * The term of the bootstrap entries: the conf changes that each initial member of a new cluster
+ * derives from `--initial-cluster`. As in etcd, the first leader is elected in a later term.
+ */
 export const BOOTSTRAP_TERM: Term = 1;
 
 const CONTEXT_PREFIX = 'recovery ';
@@ -26,14 +40,19 @@ export function beginRecovery(core: Core): void {
   const { log, settings } = core;
   becomeFollower(core, core.term, null);
   core.recovery = {
-    // The random part tells a response from one that was meant for an earlier process.
+    // The context has a random nonce. Without it, a delayed response to a request from before a
+    // restart could be mistaken for the response to this request.
     context: Buffer.from(`${CONTEXT_PREFIX}${settings.random.u64()}`, 'latin1'),
     isLeaderConfirmed: false,
     doubtsBootstrap: log.first === 1 && log.lastTerm === BOOTSTRAP_TERM,
   };
 }
 
-/** Whether a read was requested by a recovering member, which must not count towards its quorum. */
+/**
+ * Whether a ReadIndex request comes from a member that is recovering from a lost WAL. The leader
+ * normally counts the requesting follower towards the quorum that confirms a read (`isQuorumWith`
+ * in `read-index.ts`), but must not count a recovering member.
+ */
 export function isRecoveryRead(context: Uint8Array): boolean {
   const { length } = CONTEXT_PREFIX;
   return (
@@ -41,13 +60,20 @@ export function isRecoveryRead(context: Uint8Array): boolean {
   );
 }
 
-/** Asks once per tick. Asking on each heartbeat would loop, because a read causes a heartbeat. */
+/**
+ * Sends the ReadIndex request with which a recovering member verifies the leader, once per tick
+ * until the response arrives. Sending it on each heartbeat instead would cause an endless loop,
+ * because the leader reacts to each ReadIndex request by sending heartbeats.
+ */
 export function tickRecovery(core: Core, { context, isLeaderConfirmed }: Recovery): void {
   if (isLeaderConfirmed || core.lead === null) return;
   sendNow(core, { type: 'read-index', from: core.id, to: core.lead, context });
 }
 
-/** Handles a message of the current term that is no vote request. */
+/**
+ * Handles a message on a member that is recovering from a lost WAL, in place of the usual follower
+ * logic. `step` has already checked the message's term, and handles vote requests itself.
+ */
 export function stepRecovering(core: Core, recovery: Recovery, message: Message): void {
   const { type, from } = message;
   if (type === 'read-index-resp' && Buffer.compare(message.context, recovery.context) === 0) {
@@ -55,13 +81,16 @@ export function stepRecovering(core: Core, recovery: Recovery, message: Message)
   }
   if (type !== 'app' && type !== 'heartbeat' && type !== 'snap') return;
   followLeader(core, from);
-  // Any response would pass a deposed leader's quorum check, and let it go on renewing leases.
+  // Do not respond until the leader is verified. Any response would count towards the leader's
+  // quorum check, so a deposed leader could stay in office and go on renewing leases.
   if (!recovery.isLeaderConfirmed) return;
   const response = { from: core.id, to: from, term: core.term };
   switch (type) {
     case 'heartbeat':
-      // The commit index is not taken, because it may rest on acknowledgements of the lost log.
-      // It does show that the leader has counted entries, and will not send those again.
+      // Do not adopt the heartbeat's commit index. The leader bases it on what this member has
+      // acknowledged, possibly before the WAL was lost, so our log may not match up to there. A
+      // commit index above 0 does show that the leader has a match index for this member. It never
+      // resends entries up to that index in its term, so stop waiting for it to send entry 1.
       if (message.commit > 0) recovery.doubtsBootstrap = false;
       sendNow(core, { type: 'heartbeat-resp', ...response, context: EMPTY_BYTES });
       break;

@@ -1,7 +1,10 @@
 /**
  * The leader's side of log replication (thesis 3.5, 10.2): sends appends, heartbeats and snapshots,
- * and handles the responses. New entries are broadcast in `takeReady`, so the proposals of one turn
- * are batched for each follower.
+ * and handles the responses. New entries are not sent when they are proposed, but in `takeReady`,
+ * so all proposals since the previous `Ready` go to each follower as one batch.
+ *
+ * A *stamp* is a reading of the leader's monotonic clock, which it adds to the context of periodic
+ * heartbeats. Followers echo it, so the leader knows when a quorum last followed it (`stamps.ts`).
  */
 
 import { assert } from '../base/assert.ts';
@@ -59,12 +62,17 @@ export function maybeCommit(core: Core): boolean {
   }
   core.outbox.appendsDue = true;
   releasePostponedReads(core);
-  // Renewals and a fast failover should not have to wait for a new leader's first tick.
+  // Send the first stamped heartbeat of this term now, instead of at the next tick. The new leader
+  // cannot renew leases until a quorum has echoed a stamp, and its followers cannot replace it
+  // early, should it die, until they have seen one.
   if (core.stamp !== null && !core.isTermStamped) broadcastHeartbeat(core, core.stamp);
   return true;
 }
 
-/** Sends every follower what it lacks, as far as its window allows. */
+/**
+ * Sends every follower the entries that it lacks, as far as its inflight window allows. A follower
+ * that is sent no entries gets an empty append if that would advance its commit index.
+ */
 export function broadcastAppends(core: Core): void {
   for (const id of core.members) {
     if (id === core.id) continue;
@@ -113,8 +121,9 @@ function maybeSendAppend(
 }
 
 /**
- * Sends a snapshot at the applied index, unless the follower is inactive. The message has only the
- * metadata. The replica streams the data, at this index or a later one.
+ * Sends a snapshot message for the applied index, unless the follower has not responded since the
+ * last quorum check. The message has only the snapshot's metadata. Raft's caller streams the
+ * backend's data with it, and may send a snapshot of a later index instead.
  */
 function maybeSendSnapshot(core: Core, id: MemberId, progress: Progress): boolean {
   if (!progress.recentActive) return false;
@@ -138,8 +147,12 @@ function appliedMetadata(core: Core): SnapshotMetadata {
 }
 
 /**
- * Safety: the commit index is capped at the follower's `match`, because a heartbeat, unlike an
- * append, does not check that the logs match.
+ * Sends a heartbeat to every other member. Its context has the number of the latest unconfirmed
+ * read, if there is one, followed by `stamp`, if that is given.
+ *
+ * Safety: the commit index in a heartbeat is capped at the follower's `match`. Unlike an append, a
+ * heartbeat does not check that the logs match, so a higher index could make the follower commit
+ * entries that differ from the leader's.
  */
 export function broadcastHeartbeat(core: Core, stamp: number | null = null): void {
   const reads = core.reads.heartbeatContext();
@@ -163,9 +176,10 @@ export function handleAppResp(core: Core, message: AppResp): void {
 }
 
 /**
- * Backtracks by whole terms (end of thesis 3.5). The follower's hint is its last position that
- * could match, and the leader probes at its own last position that could match the hint. An etcd
- * 3.4 follower sends no term, and its hint is its last index.
+ * Handles a rejected append by lowering the follower's `next`, skipping whole terms at a time (end
+ * of thesis 3.5). `rejectHint` and `logTerm` give the last entry of the follower's log that could
+ * match ours. The leader probes next at its own last entry that could match that one. An etcd 3.4
+ * follower sends no `logTerm`, and its `rejectHint` is simply its last index.
  */
 function handleRejection(core: Core, message: AppResp, progress: Progress): void {
   const { rejectHint, logTerm } = message;
@@ -185,7 +199,8 @@ function handleAcknowledgement(core: Core, from: MemberId, index: Index, progres
       becomeReplicate(progress, core.settings.window);
       break;
     case 'snapshot':
-      // Resume if our log continues from `match`, regardless of which snapshot the follower got.
+      // Resume appends if our log still has the entries after the follower's `match`. It does not
+      // matter whether the follower got there through the pending snapshot or in another way.
       if (progress.match + 1 >= core.log.first) {
         becomeReplicate(progress, core.settings.window);
       }
@@ -204,7 +219,9 @@ export function handleHeartbeatResp(core: Core, message: HeartbeatResp): void {
   if (progress === undefined) return;
   progress.recentActive = true;
   resume(progress);
-  // If the window is full, this append is empty. Its response shows if earlier appends were lost.
+  // Send an append to a follower that is behind, even if its inflight window is full. In that case
+  // the append has no entries. The follower's response either frees the window, or shows that
+  // earlier appends were lost and must be sent again.
   if (progress.match < core.log.last || progress.flow.kind === 'probe') {
     sendAppend(core, message.from, progress);
   }

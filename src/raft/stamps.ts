@@ -1,17 +1,26 @@
 /**
- * Tells a leader how recently a quorum has followed it. Its periodic heartbeats carry the caller's
- * time at the end of their context, which followers of any version return unchanged.
+ * Stamps, an extension that tells a leader how recently a quorum has followed it. A *stamp* is a
+ * reading of the leader's monotonic clock, which the caller passes to `Raft.tick`. The leader
+ * appends the stamp to the context of its periodic heartbeats, after the number that confirms
+ * reads, if there is one. Followers of any version, including Go's etcd, echo the context
+ * unchanged.
  *
- * Safety: no successor was elected before the stamp that a quorum has returned in this term. A
- * leader that sends stamps promises to renew leases only within an election timeout of that stamp,
- * so its followers may replace it at any time (`succession.ts`).
+ * Safety: if a quorum has echoed a stamp in this term, no later leader was elected before the time
+ * of that stamp. A leader that sends stamps must renew leases only within an election timeout of
+ * the latest such stamp. A new leader extends every lease by an election timeout, so it then honors
+ * every renewal of the old leader, however early it is elected. That is why the followers of a
+ * leader that sends stamps need not wait for the election timeout to replace it (`succession.ts`).
  */
 
 import type { Core } from './core.ts';
 import { jointIndex, MAX_INDEX } from './quorum.ts';
 import { READ_COUNT_BYTES } from './reads.ts';
 
-/** Leaders before etcd 3.7 put a reader's context into heartbeats. That has 8 bytes, or is text. */
+/**
+ * The first byte of an encoded stamp. With the length of the context (7 or 15 bytes), it keeps a
+ * follower from mistaking another context for a stamp. Leaders before etcd 3.7 put the context of a
+ * ReadIndex request into their heartbeats, and that either has 8 bytes or is ASCII text.
+ */
 const MARK = 0xff;
 const TIME_BYTES = 6;
 const STAMP_BYTES = 1 + TIME_BYTES;
@@ -33,7 +42,12 @@ export function withoutStamp(context: Uint8Array): Uint8Array {
   return stampOf(context) === null ? context : context.subarray(0, -STAMP_BYTES);
 }
 
-/** The latest stamp that a quorum has returned to this leader. It counts for all stamps itself. */
+/**
+ * Returns the latest stamp (a reading of this leader's clock) that a quorum has echoed in heartbeat
+ * responses, or -Infinity if no quorum has echoed any. The leader sends itself no heartbeats, so it
+ * counts as having echoed every stamp. If it is the only voter, the result is therefore
+ * `MAX_INDEX`, which is later than any real time.
+ */
 export function quorumStamp(core: Core): number {
   const { voters, votersOutgoing } = core.config;
   return jointIndex(voters, votersOutgoing, (id) =>

@@ -1,9 +1,18 @@
 /**
- * Processes one incoming message. The term check comes first, and may drop the message or make this
- * member a follower. The message is then dispatched by role.
+ * Processes one incoming message, like `Step` in etcd-io/raft. The message's term is checked first,
+ * which may drop the message or make this member a follower. The message is then dispatched by this
+ * member's role.
  *
  * Messages addressed to another member and responses from non-members are dropped silently, because
  * delayed messages are normal.
+ *
+ * Three extensions of etcd-io/raft appear here:
+ * - A *commit hint* in a vote message names the sender's last committed entry. It is valid in any
+ *   term, so it is handled before the term check (`commit-hints.ts`).
+ * - A member in *recovery* has lost its WAL, and handles messages by rules that keep it out of
+ *   every quorum (`recovery.ts`).
+ * - While a dead leader is being replaced early, a member ignores pre-vote requests from candidates
+ *   that rank below the one that it supports (`yieldsTo` in `succession.ts`).
  */
 
 import type { Term } from '../base/types.ts';
@@ -66,7 +75,8 @@ function isResponseFromNonMember(core: Core, message: Message): boolean {
     case 'heartbeat-resp':
       return !core.progress.has(message.from);
     case 'read-index-resp':
-      // A recovering member may know no members yet.
+      // A member that is recovering from a lost WAL may have no configuration yet, so even the
+      // leader is unknown to it. It needs the leader's ReadIndex response to begin catching up.
       return core.recovery === null && !core.progress.has(message.from);
     default:
       return false;
@@ -75,7 +85,8 @@ function isResponseFromNonMember(core: Core, message: Message): boolean {
 
 /** Compares the message's term with ours, and may step down. Returns false to drop the message. */
 function checkTerm(core: Core, message: Message): boolean {
-  // Forwarded proposals and reads have no message term. `handleProp` checks the entries' terms.
+  // As in etcd, forwarded proposals and ReadIndex requests have no message term. A proposal may
+  // have a term in its entries instead, which `handleProp` checks.
   if (message.type === 'prop' || message.type === 'read-index') return true;
   const { term } = message;
   if (term === core.term) return true;
@@ -86,10 +97,12 @@ function checkTerm(core: Core, message: Message): boolean {
 function handleHigherTerm(core: Core, message: Message, term: Term): boolean {
   switch (message.type) {
     case 'pre-vote':
-      // A pre-vote request carries a future term, and does not change ours.
+      // A pre-vote request carries the term in which its sender would campaign, so it does not
+      // change our term. Ignore it if we still hear a leader, or support a better candidate.
       return !inLeaderLease(core, message) && yieldsTo(core, message);
     case 'pre-vote-resp':
-      // A grant echoes the future term that we requested. A rejection carries the sender's term.
+      // A granted pre-vote echoes the future term that we asked about, so our term stays. A
+      // rejection carries the voter's real term, which is higher than ours, so we adopt it.
       if (message.reject) becomeFollower(core, term, null);
       return true;
     case 'vote':
@@ -110,8 +123,9 @@ function handleHigherTerm(core: Core, message: Message, term: Term): boolean {
 function handleLowerTerm(core: Core, message: Message): false {
   const { checkQuorum, preVote } = core.settings;
   if (message.type === 'app' || message.type === 'heartbeat') {
-    // With leader leases or pre-vote, our vote requests cannot raise the stale leader's term, so
-    // tell it our term in a response. Otherwise a member with a higher term could never rejoin.
+    // The sender leads an earlier term than ours. With CheckQuorum it ignores our vote requests,
+    // and with pre-vote they do not raise its term. So, as in etcd, send it an append response,
+    // whose higher term makes it step down. Otherwise this member could never rejoin the cluster.
     if (checkQuorum || preVote) acknowledge(core, message.from, 0);
   } else if (message.type === 'pre-vote') {
     sendAfterPersist(core, {
@@ -149,11 +163,16 @@ function stepLeader(core: Core, message: Message): void {
 }
 
 /**
- * A candidate ignores pre-vote responses, as stale. A pre-candidate still counts the votes of a
- * campaign that timed out in this term, because a voter's sync may take longer than any timeout.
+ * Handles a message on a candidate or pre-candidate. A candidate ignores pre-vote responses, which
+ * belong to the pre-vote that it has already won.
  *
- * Safety: its own vote is in the tally only from that campaign until the member next becomes a
- * follower or the leader. So its log is the one that the voters saw, and it has not led this term.
+ * Unlike in etcd, a pre-candidate still counts real votes. They belong to its previous campaign in
+ * the current term, which has timed out. A voter must fsync its vote before it responds, and that
+ * may take longer than any election timeout, so dropping late votes could prevent every election.
+ *
+ * Safety: a pre-candidate counts a late vote only if `core.votes` still has its own vote from that
+ * campaign. The map is cleared whenever the member becomes a follower or the leader. So its log is
+ * still the one that the voters compared with theirs, and it has not already led this term.
  */
 function stepCandidate(core: Core, message: Message): void {
   switch (message.type) {

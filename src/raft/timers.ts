@@ -1,10 +1,16 @@
 /**
- * What happens as time passes: a follower campaigns, and a leader sends heartbeats, checks its
- * quorum, and gives way if the others can do better without it.
+ * What happens on each tick. A follower campaigns when its election timeout expires. A leader sends
+ * heartbeats, checks that it still has a quorum, and may *give way*: unlike in etcd, it steps down
+ * of its own accord if it is slow or stuck and the other voters can probably do better without it.
  *
- * Time that a member waits for its own disk does not count against its peers, whose disks may be
- * just as slow, and which send nothing during a sync if they run Go's etcd. etcd has the same
- * effect, because its Raft loop takes no ticks during a sync.
+ * The time that a member spends waiting for its own WAL writes does not count towards its election
+ * timeout or quorum check. The peers' disks may be just as slow, and Go members send nothing during
+ * an fsync, so silence for that long does not mean that a peer has failed. etcd gets the same
+ * effect because its Raft loop processes no ticks during an fsync.
+ *
+ * The tick also drives two other extensions: the *recovery* of a member that has lost its WAL
+ * (`recovery.ts`), and the early election that replaces a dead leader (`succession.ts`). The
+ * *stamp* in a periodic heartbeat is a reading of the leader's clock (`stamps.ts`).
  */
 
 import type { MemberId } from '../base/types.ts';
@@ -26,7 +32,10 @@ import { tickRecovery } from './recovery.ts';
 import { broadcastHeartbeat, sendTimeoutNow } from './replication.ts';
 import { pursueSuccession } from './succession.ts';
 
-/** A leader gives way if its write has taken this many times as long as a commit without it. */
+/**
+ * A leader with a stalled disk steps down once its WAL write has taken more than this many times as
+ * long as the followers need to commit an entry without the leader's copy.
+ */
 const SLOWER_FACTOR = 2;
 
 export function tick(core: Core, ticks: number): void {
@@ -34,7 +43,9 @@ export function tick(core: Core, ticks: number): void {
   core.outbox.commitDue = true;
   core.electionElapsed += ticks;
   if (durability.inFlight !== null) {
-    // The first tick of a write counts, so that a stream of short writes does not stop the timer.
+    // Exempt the time of this WAL write from the election timeout, except for the write's first
+    // tick. A busy member may have some short write in flight at every tick, and exempting those
+    // ticks too would stop its election timer altogether.
     if (durability.inFlightTicks > 0) core.electionDiskTicks += ticks;
     durability.inFlightTicks += ticks;
   }
@@ -64,15 +75,22 @@ function tickLeader(core: Core, ticks: number): void {
   }
 }
 
-/** Between ticks, this holds only while `checkQuorum` gives the followers more time. */
+/**
+ * Whether this member is the leader, and an election timeout has passed since its last quorum
+ * check. A tick normally runs the check at once and resets the timer. So between ticks, this is
+ * true only while `checkQuorum` is postponing its decision because the leader's disk is slow.
+ */
 export function isQuorumCheckDue(core: Core): boolean {
   return core.state === 'leader' && core.electionElapsed >= core.settings.electionTicks;
 }
 
 /**
- * Steps down if no quorum has responded since the last check (thesis 6.2), and aborts a leadership
- * transfer that has not finished. Both wait for an election timeout beyond this member's own syncs,
- * up to `hungTicks` in all.
+ * The leader's periodic quorum check (thesis 6.2). The leader steps down if no quorum has responded
+ * since the last check, and aborts a leadership transfer that has not finished.
+ *
+ * Before it does either, the leader waits until a full election timeout has passed outside its own
+ * WAL writes, because the followers' disks may be just as slow. It waits at most `hungTicks` in
+ * total, so that a hung disk cannot postpone the check forever.
  */
 function checkQuorum(core: Core): void {
   const hasQuorum = !core.settings.checkQuorum || hasActiveQuorum(core);
@@ -98,8 +116,14 @@ function hasActiveQuorum(core: Core): boolean {
 }
 
 /**
- * Whether this leader's disk has stalled and the others can do better: they commit without it, and
- * much sooner. A commit may wait for two syncs of a follower, so equal disks never qualify.
+ * Whether this leader should step down because its disk is much slower than the followers'. That is
+ * the case if its WAL write has taken longer than an election timeout, the followers have committed
+ * entries that are not durable here yet, and the write has taken more than `SLOWER_FACTOR` times as
+ * long as such a commit.
+ *
+ * A commit waits for one fsync of a follower, or for two if an earlier one was still running. So if
+ * all disks are equally slow, a commit takes at least as long as the leader's write, and the leader
+ * stays in office.
  */
 function isSlowerThanFollowers(core: Core): boolean {
   if (!diskStalled(core) || core.log.commit <= core.log.durable) return false;
@@ -108,9 +132,19 @@ function isSlowerThanFollowers(core: Core): boolean {
 }
 
 /**
- * Whether this leader is stuck, and the other voters may be a working quorum, which its heartbeats
- * keep from electing another. A silent voter may be just cut off from this member. One that
- * responds and gets no further is stuck itself, unless it waits for a snapshot from our disk.
+ * Whether this leader should step down because it is stuck, while the other voters might form a
+ * working quorum without it. They cannot elect another leader as long as its heartbeats reach some
+ * of them. The leader is stuck if its own WAL write or a commit has hung.
+ *
+ * Another voter might be working in any of these cases:
+ * - It has not responded since the last quorum check. It may be cut off from this leader only.
+ * - It has entries that this leader cannot apply yet, and it has either acknowledged more since the
+ *   last check or has the whole log.
+ * - It is waiting for a snapshot, which this leader's stalled disk holds up.
+ *
+ * Any other voter responds without making progress, so it is stuck itself. If a quorum needs such
+ * voters, no other leader could commit either, and this one stays to serve reads and lease
+ * renewals.
  */
 function isInTheWay(core: Core): boolean {
   const { config, log } = core;
@@ -126,8 +160,13 @@ function isInTheWay(core: Core): boolean {
 }
 
 /**
- * A commit may wait for two syncs. The first of a term may also wait for a snapshot, or leaders would
- * take turns, and each would begin it again.
+ * Whether the entry that the leader is timing has stayed uncommitted for too long. The limit is
+ * twice that of a WAL write, because a commit may have to wait for two fsyncs of a follower in a
+ * row.
+ *
+ * The first commit of a term has no limit while a responsive follower is being sent a snapshot,
+ * because the commit may need that follower. Otherwise each new leader would step down before a
+ * large snapshot has arrived, and its successor would start the transfer from the beginning.
  */
 function isCommitHung(core: Core): boolean {
   const { commitTimer, log, progress } = core;
@@ -140,8 +179,10 @@ function awaitsSnapshot({ flow, recentActive }: Progress): boolean {
 }
 
 /**
- * Steps down, and tells the voter with the longest log to campaign at once. If that fails, the
- * followers' election timers expire, which they would not after an aborted transfer.
+ * Steps down, and sends `MsgTimeoutNow` to the voter with the highest match index, so that it
+ * campaigns at once. An ordinary leadership transfer would not do: if it failed, this member would
+ * remain the leader and its heartbeats would go on preventing an election. After stepping down it
+ * sends no heartbeats, so the followers' election timers expire even if that voter does not win.
  */
 function giveWay(core: Core, reason: GiveWayReason): void {
   const match = (id: MemberId): number => progressOf(core, id).match;

@@ -23,7 +23,8 @@ export function transferLeadership(core: Core, to: MemberId): void {
 function startTransfer(core: Core, to: MemberId): void {
   const progress = core.progress.get(to);
   if (progress === undefined || progress.learner || core.transferee === to) return;
-  // Abort any transfer in progress. A transfer to the leader itself does only that.
+  // Abort any transfer in progress. As in etcd, a request to transfer the leadership to the current
+  // leader has no other effect.
   core.transferee = null;
   if (to === core.id) return;
   resetElectionTimer(core);

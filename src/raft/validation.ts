@@ -1,8 +1,9 @@
 /**
- * Validates incoming messages. One that contradicts itself or this member's state comes from a
- * faulty or hostile peer, or shows that this member has lost acknowledged entries. Raft drops it
- * without a response, because an assertion would let anyone with access to the peer port crash the
- * member.
+ * Validates incoming messages before Raft processes them. A message that contradicts itself or this
+ * member's state either comes from a faulty or hostile peer, or shows that this member has lost
+ * entries that it once acknowledged. Raft drops such a message without a response. Without these
+ * checks the message could fail an assertion, so anyone with access to the peer port could crash
+ * the member.
  *
  * This is not Byzantine fault tolerance: a plausible but false message passes.
  */
@@ -41,9 +42,10 @@ export function validateMessage(core: Core, message: Message): string | null {
 }
 
 /**
- * Whether the message may carry the local ID in `from`. As in etcd, forwarding keeps `from`, so a
- * newly elected leader can get its own request back from the previous leader. In `transfer-leader`,
- * `from` is the transferee.
+ * Whether a message of this type may have this member's own ID in `from`. As in etcd, a forwarded
+ * proposal or ReadIndex request keeps its original sender in `from`, so a newly elected leader can
+ * get its own request back from the previous leader. In `transfer-leader`, `from` is the transferee
+ * rather than the sender.
  */
 function isForwarded({ type }: Message): boolean {
   return type === 'prop' || type === 'read-index' || type === 'transfer-leader';
@@ -81,8 +83,10 @@ function payloadProblem(
 }
 
 /**
- * A heartbeat's commit index never exceeds what this member has acknowledged. If it is beyond the
- * log, entries were lost. Earlier terms are exempt, because `step` ignores their commit indexes.
+ * Detects from a heartbeat that this member has lost entries. A leader caps the commit index in a
+ * heartbeat at what this member has acknowledged. So a commit index beyond the end of our log means
+ * that acknowledged entries are gone. Heartbeats of earlier terms are not checked, because `step`
+ * ignores their commit index.
  */
 function heartbeatProblem(
   core: Core,
