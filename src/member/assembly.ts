@@ -1,6 +1,7 @@
 /**
- * Builds a member from its configuration and ports. The program, the test kit and the simulator all
- * call `assembleMember`, and differ only in the ports that they pass.
+ * Builds a member from its configuration and its ports, which are its interfaces to the clock, the
+ * disk and the network (`ports.ts`). The server program, the test kit and the simulator all call
+ * `assembleMember`, and differ only in the ports that they pass.
  */
 
 import { must } from '../base/assert.ts';
@@ -23,9 +24,13 @@ import { type StopMode, Supervisor } from './supervisor.ts';
 
 interface AssemblyOptions extends MemberPorts {
   readonly config: Settings;
-  /** All initial members start together, so the "already bootstrapped" check is skipped. */
+  /**
+   * Set by the test kit and the simulator when they start all initial members of a new cluster at
+   * once. The member then skips etcd's check with its peers that it has not "already been
+   * bootstrapped".
+   */
   readonly bootstrapsTogether: boolean;
-  /** Aborting it cancels startup. Closing the member aborts it. */
+  /** Aborting this controller cancels startup. Closing the member also aborts it. */
   readonly stopping: AbortController;
   /** Called when the member serves its peers and begins to wait for a quorum. */
   readonly onRunning: (member: AssembledMember) => void;
@@ -36,10 +41,16 @@ interface AssemblyOptions extends MemberPorts {
 }
 
 export interface AssembledMember {
-  /** With `--ext-join`, it changes if the member is replaced. */
+  /**
+   * The ID can change: with `--ext-join`, a member whose data is beyond repair removes itself from
+   * the cluster and joins again under a new ID.
+   */
   readonly memberId: MemberId;
   readonly clusterId: ClusterId;
-  /** A repair replaces `replica`, `engine` and `served`, so do not cache them. */
+  /**
+   * When a damaged backend is rebuilt, `replica`, `engine` and `served` are replaced by new
+   * objects. Read these properties at each use instead of keeping their values.
+   */
   readonly replica: Replica;
   readonly engine: Engine;
   readonly served: Pick<Served, 'services' | 'methods'>;
@@ -49,8 +60,9 @@ export interface AssembledMember {
 }
 
 /**
- * Resolves when the member serves clients. The member owns the resources that outlive a repair: the
- * network, the directory lock and the metrics. They are also closed if startup fails.
+ * Starts a member, and resolves when it serves clients. The member owns the network, the lock on
+ * the data directory and the metrics, which stay open while a damaged backend is rebuilt. They are
+ * closed when the member is closed, and also if startup fails.
  */
 export async function assembleMember(options: AssemblyOptions): Promise<AssembledMember> {
   const { log, directory, network, observation, openAuth, stopping } = options;
@@ -70,7 +82,8 @@ export async function assembleMember(options: AssemblyOptions): Promise<Assemble
       const auth = firstAuth ?? openAuth();
       firstAuth = null;
       const run = await openRun({ ...options, ...hooks, config, auth, joiner, signal });
-      // Safety: the run after a repair must not remove the members that have been added since.
+      // Safety: `--force-new-cluster` applies only to the first time that the backend is opened. If
+      // it applied again after a rebuild, it would remove the members that were added since.
       if (config.forceNewCluster) config = { ...config, forceNewCluster: false };
       return run;
     },
@@ -93,7 +106,8 @@ export async function assembleMember(options: AssemblyOptions): Promise<Assemble
     return closed;
   };
   try {
-    // An invalid --auth-token must fail before anything is created on disk.
+    // `openAuth` validates `--auth-token`. Call it first, so that an invalid value fails the start
+    // before anything is created on disk.
     firstAuth = openAuth();
     unlock = await directory.lock();
     if (joiner !== undefined) await joiner.resume();
@@ -164,7 +178,10 @@ async function rebuild(
   }
 }
 
-/** Runs `close` between etcd's two shutdown log lines, which a failed startup also logs. */
+/**
+ * Runs `close` between etcd's two log lines for a shutdown. As in etcd, a failed startup logs these
+ * lines too.
+ */
 export async function closeWithLog(
   { config, log }: { readonly config: Settings; readonly log: Log },
   close: () => Promise<void>,

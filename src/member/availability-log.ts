@@ -1,15 +1,20 @@
-/** While a member cannot serve, logs what it is waiting for, at a fixed interval. */
+/**
+ * While a member cannot serve requests, logs at a fixed interval what the member is waiting for.
+ */
 
 import { hexId } from '../base/types.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import type { Log } from '../log/log.ts';
 import type { Replica } from '../replica/replica.ts';
 
-/** The interval, in election timeouts. An ordinary election is over long before the first line. */
+/**
+ * The time before the first warning and between warnings, in election timeouts. An ordinary
+ * election is over long before that, so it causes no warning.
+ */
 const INTERVAL_ELECTIONS = 5;
 
 export class AvailabilityLog {
-  /** The member has published itself, and accepts clients. */
+  /** Set by the owner once the member has published its name and client URLs through Raft. */
   isPublished = false;
   readonly #replica: Replica;
   readonly #log: Log;

@@ -1,4 +1,8 @@
-/** A member's error boundary. Backend corruption is not a bug, and the supervisor logs it. */
+/**
+ * A member's error boundary, which turns an exception in a call into an error for the client. The
+ * base class logs every unexpected exception as a bug. Corruption of the backend is not a bug, and
+ * `supervisor.ts` already logs it, so this class only returns `storageDamaged` for it.
+ */
 
 import { Boundary } from '../base/boundary.ts';
 import { type EtcdError, errors } from '../base/errors.ts';

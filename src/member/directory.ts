@@ -1,4 +1,4 @@
-/** A member's data directory as a port: on disk with LevelDB, or in memory. */
+/** The two implementations of `DataDirectory`: on disk with LevelDB, and in memory. */
 
 import { statSync } from 'node:fs';
 import type { Disk } from '../base/ports.ts';
@@ -27,7 +27,8 @@ export function memoryDirectory(config: Settings, memory: MemoryDataDir): DataDi
     lock: async () => null,
     async open() {
       await makeMemberDirs(memory.disk, config);
-      // Sync the root, which on a real disk would already be durable.
+      // The in-memory disk loses unsynced directory entries in a simulated power loss. Sync its
+      // root, so that the path to the data directory survives, as it would on a real disk.
       await memory.disk.syncDir('');
       return memory.reopen();
     },
@@ -43,7 +44,8 @@ export function diskDirectory(config: Settings, log: Log): DataDirectory {
   const backends: Backends = {
     open: (path, onDamage) =>
       LevelEngine.open(path, onDamage === undefined ? { syncs } : { syncs, onDamage, onNotice }),
-    // The backend of Go's etcd is a file, not a directory.
+    // In a data directory of Go's etcd, `db` is a bbolt file instead of a directory. Such a backend
+    // is not missing: `takeOver` converts it.
     isMissing: async () =>
       statSync(`${snapDir}/db`, { throwIfNoEntry: false })?.isFile() !== true &&
       isDatabaseMissing(disk, snapDir),
@@ -83,7 +85,9 @@ export async function openBackend(
 ): Promise<OpenDataDir> {
   const { snapDir, walDir } = effective(config);
   const hasWal = await Wal.exists(disk, walDir);
-  // The backend is created before the WAL, so it was lost. Only a checked repair may recreate it.
+  // A member creates its backend before its WAL, so a WAL without a backend means that the backend
+  // was lost. Do not create an empty one here: this error starts a rebuild, whose result is
+  // verified.
   if (hasWal && (await backends.isMissing())) throw new StaleBackendError('it is missing');
   const known = await backends.takeOver();
   const engine = await backends.open(`${snapDir}/db`, onDamage);

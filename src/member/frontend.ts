@@ -1,4 +1,8 @@
-/** The client, HTTP-only, metrics and peer listeners. They are bound first and served later. */
+/**
+ * A member's listeners: for clients, for HTTP-only clients (`--listen-client-http-urls`), for
+ * metrics and for peers. They are all bound when the member is opened, and get their handlers
+ * later, when the member is ready to serve.
+ */
 
 import { createServer, type Server as HttpServer } from 'node:http';
 import type { Socket } from 'node:net';
@@ -57,7 +61,10 @@ export interface Served {
   readonly v2: (gate: RpcGate) => V2Api;
   readonly debugVars: () => string;
   readonly monotonic: () => number;
-  /** Wraps the gate that client calls pass through, so that tests can inject faults. */
+  /**
+   * Wraps the `RpcGate`, through which every client call passes before it reaches its service, so
+   * that tests can inject faults.
+   */
   readonly before: (gate: RpcGate) => RpcGate;
   /** Called with each client connection before it is served. */
   readonly onClient?: ((socket: Socket) => void) | undefined;
@@ -68,10 +75,16 @@ export interface Frontend {
   readonly clientUrls: readonly string[];
   readonly advertisedUrls: readonly string[];
   readonly peerUrls: readonly string[];
-  /** Peers are served before clients, because serving clients requires a quorum. */
+  /**
+   * Starts serving the peer listeners with `http`. Peers are served before clients, because the
+   * member needs a quorum before it can serve clients.
+   */
   servePeers(http: HttpServer): void;
   serve(served: Served): void;
-  /** Disconnects all clients. Until the next `serve`, `status` serves HTTP and gRPC is refused. */
+  /**
+   * Disconnects all clients. Until the next call of `serve`, the server `status` answers their HTTP
+   * requests, and gRPC connections are refused.
+   */
   suspendClients(status: HttpServer): void;
   /** Disconnects all peers, and responds with 503 until the next `servePeers`. */
   suspendPeers(): void;
@@ -160,8 +173,9 @@ async function giveUp({ log, opened, peers }: PartlyOpened, error: unknown): Pro
 }
 
 /**
- * Responds to peers with 503 until this member can serve them. Without a response, their own
- * startup would block. All members in the process share this server, which is never closed.
+ * The HTTP server that responds to peers with 503 until a member can serve them. A peer that is
+ * starting asks the other members for information, and would be held up if it got no response. All
+ * members in the process share this server, which is never closed.
  */
 let notReady: HttpServer | null = null;
 
@@ -273,7 +287,9 @@ function frontendOf(given: Opened): Frontend {
       // While draining, close the connections whose requests have finished.
       for (const http of https) http.closeIdleConnections();
       end.startMs ??= nowMs;
-      // As in etcd, a response gets the request timeout. Nothing else is worth that wait.
+      // As in etcd, wait up to the request timeout while a client may still be waiting for a
+      // response or reading one. Other open connections, such as those with only watches, get a
+      // short grace period.
       const graceMs = accounts?.isResponding
         ? effective(config).requestTimeoutMs
         : limits.closeGraceMs;
@@ -344,7 +360,7 @@ function reported({ onClient }: Served, serve: OnConnection): OnConnection {
   };
 }
 
-/** The same address without TLS. */
+/** Returns the URL with `https` or `unixs` replaced by the corresponding scheme without TLS. */
 function plainUrl(url: string): string {
   return url.replace(/^(http|unix)s:/, '$1:');
 }
@@ -357,19 +373,27 @@ function addressOf({ url }: Listener): string {
   return url.replace(/^\w+:\/\//, '');
 }
 
-/** The grace period for requests in flight at shutdown. It starts at the next tick. */
+/**
+ * The grace period for the requests that are in flight at shutdown. `startMs` is set by the first
+ * `tick` after `drain` was called, and `giveUp` makes `drain` stop waiting.
+ */
 interface DrainDeadline {
   startMs: number | null;
   readonly giveUp: () => void;
 }
 
 function withPort(url: string, clients: readonly Listener[]): string {
-  // The name of a Unix socket can look like a host with any number as its port.
+  // Replace port 0 in an advertised URL with the port of the first TCP client listener. Only HTTP
+  // and HTTPS URLs count, because the name of a Unix socket can also end in a colon and a number.
   const port = clients.map((one) => /^https?:.*(:\d+)$/.exec(one.url)?.[1]).find(Boolean);
   return url.startsWith('http') ? url.replace(/:0$/, port ?? ':0') : url;
 }
 
-/** Builds the chain of gates. Auditing is outermost, so that it also records rejected calls. */
+/**
+ * Builds the chain of `RpcGate`s through which every client call passes before it reaches its
+ * service. The audit log is the outermost, so that it also records the calls that the others
+ * reject.
+ */
 function gateOf({ config, boundary, audit }: Opened, served: Served): RpcGate {
   const { nameOf, monotonic } = served;
   const { tracer } = served.observation;
@@ -441,8 +465,10 @@ function httpDeps(config: Settings, served: Served, calls: Calls): HttpDeps {
 }
 
 /**
- * The built web UI, next to the program. An application that bundles the client may have no
- * `import.meta.url`, and webpack would take a literal path for a file to include.
+ * Returns the directory of the built web UI, which lies next to the program. This is a function
+ * because an application that bundles this package for its client may have no `import.meta.url`.
+ * The URL goes through a variable because webpack treats `new URL('./ui/', import.meta.url)` as a
+ * file to include in the bundle.
  */
 function webUiDirectory(): URL {
   const program = import.meta.url;

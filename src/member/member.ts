@@ -1,4 +1,7 @@
-/** Starts a member for the server or the test kit: `assembleMember` with real system I/O. */
+/**
+ * Starts a member for the server program or the test kit, by calling `assembleMember` with the
+ * operating system's network and, unless the member is in memory, its disk.
+ */
 
 import { availableParallelism } from 'node:os';
 import { getHeapStatistics } from 'node:v8';
@@ -30,19 +33,36 @@ import type { StopMode } from './supervisor.ts';
 interface MemberOptions extends NetworkOptions {
   /** The storage of an in-memory member; `null` to use the data directory. */
   readonly memory: MemoryDataDir | null;
-  /** Opens the connections of `--ext-join`. By default they use grpc-js. */
+  /**
+   * Opens the client connections with which `--ext-join` changes the cluster's membership. By
+   * default they use grpc-js.
+   */
   readonly openChannel?: ClientRuntime['openChannel'];
   /** Wraps the replica's disk, so that tests can inject faults. */
   readonly wrapDisk?: (disk: Disk) => Disk;
   /** Called during `start`, when the member serves its peers and begins to wait for a quorum. */
   readonly onRunning?: (member: Member) => void;
-  /** Enables `WatchPacer`. Must be off if the clock can be paused. */
+  /**
+   * Lets `WatchPacer` delay the events of busy watches briefly under load, to merge their
+   * responses. Must be off if a test can pause the clock, because delayed events would then never
+   * be sent.
+   */
   readonly pacesWatches?: boolean;
-  /** Keeps stalls from expiring leases. Must be off if a test pauses the member or skips time. */
+  /**
+   * If set, time during which the process did not run does not count against leases. Must be off if
+   * a test pauses the member or skips time, which would look like such a stall.
+   */
   readonly toleratesStalls?: boolean;
-  /** Replaces a dead leader before the election timeout, if the settings allow it. */
+  /**
+   * Lets the member seek a new leader before the election timeout when the current one refuses
+   * connections. The settings can still turn this off.
+   */
   readonly failsOverFast?: boolean;
-  /** All initial members start together and empty, so none looks for an earlier history. */
+  /**
+   * Set when all initial members of a new cluster start together with empty storage. The member
+   * then neither asks its peers whether it was bootstrapped before, nor compares its data with
+   * theirs.
+   */
   readonly bootstrapsTogether?: boolean;
   /** Called when a disk failure or a bug has stopped the replica. The member should be closed. */
   readonly onFatal: (error: unknown) => void;
@@ -56,8 +76,8 @@ export interface OpenedMember {
   readonly clientUrls: readonly string[];
   readonly peerUrls: readonly string[];
   /**
-   * Resolves when the member has published itself and can serve writes, which requires a quorum.
-   * Closes the listeners if it fails.
+   * Resolves when the member has published its client URLs and can serve writes, which requires a
+   * quorum. If the start fails, the listeners are closed.
    */
   start(config: Settings): Promise<Member>;
   close(): Promise<void>;
@@ -97,7 +117,8 @@ export async function openMember(options: MemberOptions): Promise<OpenedMember> 
       const { clientUrls, peerUrls, unref, severClients } = frontend;
       const listening = (member: AssembledMember): Member =>
         Object.assign(member, { clientUrls, peerUrls, unref, severClients });
-      // Imported lazily, because the client that it needs is slow to load.
+      // The code for `--ext-join` is imported only when needed, because it uses the etcd client,
+      // which is slow to load.
       const join = resolved.extJoin.length > 0 ? await import('./join/open-joiner.ts') : undefined;
       const member = await assembleMember({
         config: options.bootstrapsTogether ? { ...resolved, extSkipDataCheck: true } : resolved,
@@ -206,8 +227,9 @@ async function resolveSettings(
 }
 
 /**
- * Fills in `--initial-cluster` for a member without a WAL that uses DNS or v3 discovery. With v3
- * discovery it also sets the cluster token, from which IDs derive. Rejects with `BootstrapError`.
+ * Fills in `--initial-cluster` for a member that has no WAL and uses DNS or v3 discovery. With v3
+ * discovery it also sets the cluster token, from which the member and cluster IDs are derived.
+ * Rejects with a `BootstrapError` if the DNS discovery fails.
  */
 async function withInitialCluster(
   config: Settings,

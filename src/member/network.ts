@@ -24,19 +24,31 @@ import type { Security } from './security.ts';
 export interface NetworkOptions {
   readonly config: Settings;
   readonly log: Log;
-  /** The member's clock. Client connections use the system clock instead. */
+  /**
+   * The member's clock, which a test may control. Client connections use the system clock instead.
+   */
   readonly clock: Clock;
   /** Wraps the Raft transport, so that tests can inject faults. */
   readonly wrapPeers: (peers: Peers) => Peers;
-  /** Wraps the gate that client calls pass through, so that tests can inject faults. */
+  /**
+   * Wraps the `RpcGate`, through which every client call passes before it reaches its service, so
+   * that tests can inject faults.
+   */
   readonly before?: (gate: RpcGate) => RpcGate;
   /** Wraps non-Raft requests to peers, so that tests can inject faults. */
   readonly aroundRequest?: AroundRequest | undefined;
   /** Called with each client connection, after any TLS handshake and before it is served. */
   readonly onClient?: (socket: Socket) => void;
-  /** Called, perhaps repeatedly, when `--ext-join` has work to do before the member serves. */
+  /**
+   * Called when `--ext-join` has to add or replace this member before it can serve clients. It may
+   * be called more than once.
+   */
   readonly onJoining?: () => void;
-  /** Lets `Pacer` delay messages. Must be off if the clock can be paused. */
+  /**
+   * Lets `peer/pacer.ts` delay Raft messages that no client is waiting for by a few milliseconds,
+   * to merge them. Must be off if a test can pause the clock, because a delayed message might then
+   * never be sent.
+   */
   readonly holdsCommits?: boolean;
 }
 

@@ -178,7 +178,10 @@ export class Observation {
     showSpaceWarning(this.#metrics, isActive);
   }
 
-  /** Sets the components from which scrapes read their gauges. */
+  /**
+   * Sets the components from which the gauges are read on each scrape. Called again with the new
+   * components after the backend has been rebuilt.
+   */
   observe(parts: Observed): void {
     this.#stopObserving?.();
     this.#stopObserving = this.#metrics.onScrape(() => readGauges(this.#metrics, parts));
@@ -226,7 +229,8 @@ const GRPC_TYPES = {
 
 function grpcMethods(): readonly GrpcMethod[] {
   return methodSchemas.map(({ service, name, kind }) => {
-    // As in etcd, lock and election series appear only on first use. So do those of extensions.
+    // The metrics of most methods are exported from the start, with the value 0. As in etcd, those
+    // of the lock and election services appear only on first use. So do those of our extensions.
     const preset = !/^(v3|extpb)/.test(service);
     return { service, method: name, type: GRPC_TYPES[kind], preset };
   });
@@ -238,7 +242,8 @@ const SLOW_SYNC_SECONDS = 1;
 function walObserver({ disk, snap }: Metrics, log: Log): WalObserver {
   return {
     snapshotSaved(seconds) {
-      // etcd times writing a snapshot file. Here it is the write and fsync of the WAL record.
+      // In etcd, these metrics time the writing of a snapshot file. This server writes no such
+      // file, so they time the write and fsync of the WAL's snapshot record.
       snap.saveTotalDurationSeconds.observe(seconds);
       snap.fsyncDurationSeconds.observe(seconds);
     },
@@ -312,7 +317,8 @@ function replicaObserver(
   return {
     rowsFlushed(seconds) {
       disk.backendCommitDurationSeconds.observe(seconds);
-      // etcd's other commit phases, spill and rebalance, exist only in a B+tree.
+      // etcd also has metrics for the spill and rebalance phases of a commit. Those phases exist
+      // only in bbolt's B+tree, so the whole commit counts as its write phase here.
       disk.backendCommitWriteDurationSeconds.observe(seconds);
     },
     entryApplied(applied, seconds, entry) {
@@ -413,7 +419,10 @@ function callObserver({ grpc, network, server }: Metrics, stats: RequestStats): 
     }
     return known;
   };
-  /** Caches the last counter, because clients rarely differ in API version. */
+  /**
+   * Returns a lookup of the request counter for a client API version. It remembers the last
+   * counter, because nearly all clients report the same version.
+   */
   const requestsOf = (type: 'unary' | 'stream') => {
     let version = 'unknown';
     let counter = server.clientRequestsTotal.with({ type, client_api_version: version });
@@ -445,8 +454,9 @@ function callObserver({ grpc, network, server }: Metrics, stats: RequestStats): 
       network.clientGrpcSentBytesTotal.value += bytes;
     },
     handled(method, code: Code, seconds) {
-      // etcd counts attempts to send and receive. That includes the response to a failed unary
-      // call, and the read that finds the end of a request stream.
+      // etcd's message counters count attempts to send and receive, even if no message results. So
+      // a failed unary call counts as one sent message, and the read that finds the end of a
+      // request stream counts as one received message.
       if (method.kind === 'unary' && code !== Code.OK) of(method).sent++;
       if (method.kind === 'bidi') of(method).received++;
       of(method).handled(code, seconds);
@@ -507,7 +517,10 @@ function readGauges(metrics: Metrics, { replica, size, watch }: Observed): void 
   mvcc.dbTotalSizeInUseInBytes.set(size.inUse);
 }
 
-/** Logs role and leader changes with etcd's messages, which harnesses and operators wait for. */
+/**
+ * Logs changes of role and leader with etcd's exact messages, because test harnesses and operators'
+ * scripts wait for those lines.
+ */
 function createRoleLog(log: Log): (role: Role, self: MemberId) => void {
   const raftLog = log.named('raft');
   let before: Role | null = null;
@@ -613,7 +626,10 @@ function showSpaceWarning({ disk }: Metrics, isActive: boolean): void {
   disk.spaceWarning.with({}).set(Number(isActive));
 }
 
-/** etcd labels these failures with its internal error messages, not those that clients get. */
+/**
+ * The `Reason` labels for failed learner promotions. For these two errors etcd uses its internal
+ * error message as the label, which differs from the message that the client gets.
+ */
 const REASONS: ReadonlyMap<EtcdError, string> = new Map([
   [errors.memberNotFound, 'membership: ID not found'],
   [errors.memberNotLearner, 'membership: can only promote a learner member'],
@@ -648,7 +664,10 @@ function logQuota({ quotaBackendBytes: bytes }: Settings, log: Log): void {
   log.info('enabled backend quota', fields);
 }
 
-/** As etcd does, logs the quota as configured, and an error other than the one clients get. */
+/**
+ * Logs that a request exceeded the quota. As in etcd, the line shows the flag's value (0 for the
+ * default quota), and an internal error text that differs from the one that the client gets.
+ */
 export function logQuotaExceeded(quotaBackendBytes: number, log: Log): void {
   log.warn('message exceeded backend quota; raising alarm', {
     ...sized('quota-size', quotaBackendBytes),

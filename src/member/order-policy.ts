@@ -1,4 +1,8 @@
-/** Creates the `OrderPolicy` of a member from its settings. */
+/**
+ * Creates the `OrderPolicy` of a member from its settings. The policy adds seeded scheduling
+ * jitter: it varies the order of calls, responses and events wherever etcd guarantees none, so that
+ * tests notice a client that depends on one. A member that keeps a fixed order has no policy.
+ */
 
 import { OrderPolicy } from '../base/order-policy.ts';
 import type { Clock } from '../base/ports.ts';
@@ -9,7 +13,8 @@ import { seededRandom } from '../platform/random.ts';
 export function orderPolicyOf(config: Settings, clock: Clock): OrderPolicy | undefined {
   if (behaviorOf(config).keepsOrder) return undefined;
   return new OrderPolicy(clock, (topic) => {
-    // The members of a cluster share the seed, but must not make the same choices.
+    // All members of a cluster get the same seed, but must not make the same random choices. The
+    // member's name is therefore mixed into the seed, along with the kind of choice (`topic`).
     const salt = Buffer.from(`${config.name}/${topic}`);
     const mix = (seed: bigint, byte: number): bigint => seed * 257n + BigInt(byte);
     return seededRandom(salt.reduce(mix, BigInt(config.extOrderSeed)));

@@ -53,8 +53,8 @@ export function createPeerApi(deps: PeerApiDeps): PeerApi {
 
     async leaseKeepAlive(id) {
       primary.extend(id);
-      // As in etcd, a forwarded renewal always waits for committed entries, which may hold the
-      // grant.
+      // As in etcd, a renewal that a follower has forwarded always waits until the committed
+      // entries are applied, because one of them may grant the lease.
       await primary.caughtUp();
       const ttl = await primary.renew(id);
       if (ttl === 0) throw errors.leaseNotFound;
@@ -71,8 +71,10 @@ export function createPeerApi(deps: PeerApiDeps): PeerApi {
     hashKv: async (revision) => maintenance.hashKV({ revision }),
 
     async downgradeEnabled() {
-      // The read would time out, while the joiner that asks holds back the missing vote. After an
-      // error it asks the next member, and finally assumes that there is no downgrade.
+      // A new member asks this while it starts, before it takes part in Raft. If the cluster has no
+      // quorum without that member, the linearizable read below could only time out, and would
+      // delay the very start that restores the quorum. So fail at once. The new member then asks
+      // the next peer, and assumes that no downgrade is in progress if all of them fail.
       if (quorumNeedsJoiner(replica)) throw errors.unhealthy;
       await replica.readBarrier();
       return replica.view().downgradeInfo.enabled;
@@ -80,7 +82,10 @@ export function createPeerApi(deps: PeerApiDeps): PeerApi {
   };
 }
 
-/** Whether a voter has never started, and the connected members are no quorum without it. */
+/**
+ * Whether some voting member was added but has never started (it has no name and is not connected),
+ * and the members that are connected do not form a quorum.
+ */
 function quorumNeedsJoiner(replica: PeerApiDeps['replica']): boolean {
   const members = replica.view().members.list();
   const isConnected = ({ id }: Member): boolean =>

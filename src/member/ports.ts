@@ -1,4 +1,10 @@
-/** A member's interfaces to the outside world. `assembly.ts` builds a member from these. */
+/**
+ * A member's ports: its interfaces to the disk, the network and the rest of the outside world.
+ * `assembly.ts` builds a member from them, so that the simulator can substitute its own.
+ *
+ * A *run* is the time from the opening of the member's backend to its closing. A *rebuild* replaces
+ * a damaged backend with a new one, between two runs.
+ */
 
 import type { Boundary } from '../base/boundary.ts';
 import type { Disk, Engine, RuntimePorts } from '../base/ports.ts';
@@ -24,7 +30,10 @@ import type { AuthParts, OpenDataDir } from './storage.ts';
 export interface MemberPorts extends RuntimePorts {
   readonly directory: DataDirectory;
   readonly network: MemberNetwork;
-  /** Creates the token provider and password hasher for one run or one rebuild. */
+  /**
+   * Creates a token provider and a password hasher. It is called again each time that a backend is
+   * opened, whether to serve requests or to be rebuilt.
+   */
   readonly openAuth: () => AuthParts;
   /** V8's heap size limit. */
   readonly heapBytes: number;
@@ -35,7 +44,10 @@ export interface MemberPorts extends RuntimePorts {
   readonly toleratesStalls?: boolean | undefined;
   readonly failsOverFast?: boolean | undefined;
   readonly probe?: Probe;
-  /** Set for `--ext-join`. It is passed in, so that other members do not load the client. */
+  /**
+   * Creates the object that carries out `--ext-join`, and is set only with that flag. Joining needs
+   * the etcd client, which is slow to load, so this function is passed in instead of imported.
+   */
   readonly openJoiner?: ((parts: JoinerParts) => SelfJoin) | undefined;
 }
 
@@ -46,7 +58,11 @@ export interface JoinerParts
   readonly signal: AbortSignal;
 }
 
-/** The steps of `--ext-join`. Each waits for the cluster, or rejects with a `BootstrapError`. */
+/**
+ * The steps of `--ext-join`, with which a member adds itself to its cluster, or replaces itself
+ * after losing its data. A step waits for as long as the cluster is not ready for it, and rejects
+ * with a `BootstrapError` if the join cannot succeed.
+ */
 export interface SelfJoin {
   /** Called before the data is opened. Completes a `replace` that was interrupted. */
   resume(): Promise<void>;
@@ -56,13 +72,26 @@ export interface SelfJoin {
   start(): Promise<Start>;
   /** Called when the member has a WAL, before its replica starts. */
   opened(replica: Replica): Promise<void>;
-  /** Called when a peer asks this process for a Raft stream. */
+  /**
+   * Called when a peer dials this process to open a Raft stream. Such requests show that the other
+   * members reach this process at its peer URL.
+   */
   readonly called: (call: Call) => void;
-  /** Called when the member learns of its removal. Rejects if that is no reason for a clean exit. */
+  /**
+   * Called when the member learns that it was removed from the cluster, after which it normally
+   * exits cleanly. Rejects instead if the member is still starting and the cluster has a newer
+   * member at the same peer URL, because a clean exit would leave that member down unnoticed.
+   */
   removed(replica: Replica): Promise<void>;
-  /** Called before the member publishes its name, which allows its promotion. */
+  /**
+   * If the member is joining as a learner, waits until most voters have dialed it. Called before
+   * the member publishes its name, because a learner that has a name can be promoted.
+   */
   whenReached(replica: Replica): Promise<void>;
-  /** Called when the member has caught up. Promotes it, if it is in the middle of a join. */
+  /**
+   * Called when the member has caught up with the leader. If the member has joined as a learner and
+   * is not promoted yet, promotes it to a voter.
+   */
   finish(replica: Replica): Promise<void>;
   close(): void;
 }
@@ -73,15 +102,23 @@ export interface DataDirectory {
   readonly backends: Backends | null;
   /** Creates the directory if needed, and locks it. Returns `null` if it needs no lock. */
   lock(): Promise<Unlock | null>;
-  /** Opens the backend for one run. */
+  /**
+   * Opens the backend that serves requests. The backend calls `onDamage` if it finds corruption.
+   */
   open(onDamage: (error: Error) => void): Promise<OpenDataDir>;
 }
 
 /** Operations on backends. Each backend is a directory that `Disk` can rename and remove. */
 export interface Backends {
-  /** Opens or creates a backend. `onDamage` is passed only for the one that serves requests. */
+  /**
+   * Opens or creates a backend. `onDamage` is passed only for the backend that serves requests, and
+   * not for a backend that is being rebuilt.
+   */
   open(path: string, onDamage?: (error: Error) => void): Promise<Engine>;
-  /** Whether there is neither a backend nor a replacement waiting to be renamed into place. */
+  /**
+   * Whether the data directory has no backend, and also no complete replacement (`db.next`) that is
+   * waiting to be renamed into place.
+   */
   isMissing(): Promise<boolean>;
   /** Finishes an interrupted backend replacement, or converts the database of Go's etcd. */
   takeOver(): Promise<PreloadedState>;
@@ -89,7 +126,11 @@ export interface Backends {
   openDamaged(path: string): Promise<DamagedBackend | null>;
   /** Copies an older, intact state out of a damaged backend. Rejects if there is none. */
   copyIntactPrefix(from: string, to: string): Promise<unknown>;
-  /** Stores the latest state digest outside the backend, so it survives the backend's loss. */
+  /**
+   * Stores the latest state digest: the totals and checksums of the applied state, against which a
+   * rebuilt backend is verified. It is kept outside the backend, so that it survives the backend's
+   * loss.
+   */
   recordDigest(digest: Uint8Array): void;
   readDigest(): Promise<StateDigest | null>;
   removeDigest(): Promise<void>;
@@ -117,7 +158,10 @@ export type PeerRequester = Pick<PeerClient, keyof PeerClient>;
 
 export interface PeerTransport {
   readonly peers: Peers;
-  /** Serves the peer port until `suspendPeers`. Without `api`, serves only Raft traffic. */
+  /**
+   * Serves the peer port until `MemberNetwork.suspendPeers` is called. If `api` is `null`, only
+   * Raft traffic is served, and not the endpoints for members, versions, leases and hashes.
+   */
   serve(api: PeerApi | null): void;
 }
 
@@ -125,7 +169,7 @@ export interface PeerTransport {
 export interface Probe extends Pick<ReplicaOptions, 'checkpointSizes'> {
   /** Overrides methods of `Observation.replica`. */
   readonly observer: Partial<ReplicaObserver>;
-  /** Called when a run has started its replica, before the member publishes itself. */
+  /** Called each time that a replica has started, before the member publishes its client URLs. */
   started(run: { readonly replica: Replica; readonly served: Served }): void;
   /** Called when the replica fails, before the supervisor handles the failure. */
   failed(error: unknown): void;

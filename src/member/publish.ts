@@ -1,4 +1,7 @@
-/** Publishes a member's name and client URLs through Raft, which precedes serving clients. */
+/**
+ * Publishes a member's name and client URLs to the cluster through Raft. As in etcd, a member does
+ * this before it serves clients.
+ */
 
 import { EtcdError, errors } from '../base/errors.ts';
 import { type Clock, pause } from '../base/ports.ts';
@@ -12,8 +15,9 @@ import type { Replica } from '../replica/replica.ts';
 
 const RETRY_MS = 100;
 /**
- * How long to wait before proposing again. A lagging member may never see its proposal applied,
- * because the entry can reach it inside a snapshot. Publishing is idempotent.
+ * How long to wait for the proposal to be applied before proposing it again. A lagging member may
+ * never see its own proposal applied, because the entry's effect can reach it inside a snapshot.
+ * Publishing is idempotent, so a duplicate does no harm.
  */
 const RESPONSE_MS_MAX = 1000;
 
@@ -35,7 +39,8 @@ export async function publish(
 ): Promise<void> {
   const { replica, clock } = member;
   const attributes = { name: config.name, clientUrls };
-  // Set by the first proposal with a final outcome, however long that one took.
+  // Several proposals can be in flight. The first one that succeeds or fails permanently sets this,
+  // even if it took so long that another has been proposed since.
   let isSettled = false;
   let failure: unknown = null;
   const onError = (error: unknown): void => {
@@ -44,7 +49,9 @@ export async function publish(
     isSettled = true;
   };
   await retryUntilDone(member, async () => {
-    // This runs before the retry timer starts, since an unresponsive member would use it all up.
+    // `publishForm` asks the peers for their versions, to choose between the v2 and the v3 form of
+    // the request. It runs before the `RESPONSE_MS_MAX` timer starts, because waiting for an
+    // unresponsive peer would use up that whole time, and nothing would ever be proposed.
     const form = isSettled ? null : await clusterVersion.publishForm();
     if (form !== null && !isSettled) {
       const ended = new AbortController();
@@ -58,7 +65,8 @@ export async function publish(
     }
     return isSettled;
   });
-  // etcd retries this forever, and never serves clients.
+  // etcd retries a proposal that is too large forever, and so never serves clients. Fail the start
+  // instead, with a message that names the flag.
   if (failure === errors.requestTooLarge) {
     throw new ValueError(
       '--max-request-bytes is too small for the member to publish its name and client URLs',
@@ -75,7 +83,8 @@ export async function publish(
 
 /**
  * Waits until the WAL is replayed and the other members are known. A member with a new or rebuilt
- * backend would otherwise publish as if it were alone, in a form that crashes etcd 3.4.
+ * backend starts with an empty member list. If it published at that point, it would not notice a
+ * peer that runs etcd 3.4, and would use the v3 form of the request, which crashes that version.
  */
 export function whenPeersKnown(replica: Replica, clock: Clock): Promise<void> {
   const { commit } = replica;
@@ -86,8 +95,9 @@ export function whenPeersKnown(replica: Replica, clock: Clock): Promise<void> {
 }
 
 /**
- * Warns if the cluster has other peer URLs for this member than its settings give it, as after a
- * change of address. The settings count only at the first start, so peers still dial the old ones.
+ * Warns if the peer URLs that the cluster has for this member differ from those in its settings, as
+ * happens when the member's address changes. `--initial-advertise-peer-urls` takes effect only at
+ * the first start, so the peers keep dialing the old URLs.
  */
 export async function checkPeerUrls(
   { replica, clock }: Publisher & { readonly replica: Pick<Replica, 'memberId'> },
@@ -97,7 +107,8 @@ export async function checkPeerUrls(
 ): Promise<void> {
   const known = replica.view().members.get(replica.memberId)?.peerUrls ?? [];
   if (known.every((url) => config.listenPeerUrls.includes(url))) return;
-  // A name that does not resolve is compared as text, without retries.
+  // `PeerUrls` would retry a host name that does not resolve. Return the name itself instead, so
+  // that it is compared as text at once.
   const urls = new PeerUrls((host) => resolve(host).catch(() => host), clock);
   if ((await urls.difference(known, config.initialAdvertisePeerUrls)) === null) return;
   const id = hexId(replica.memberId);

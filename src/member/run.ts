@@ -1,4 +1,9 @@
-/** One run of a member, from the opening of its backend to the closing. A repair begins another. */
+/**
+ * Opens, serves and stops one run of a member. A run lasts from the opening of the backend to its
+ * closing, and has its own replica, services and background tasks. A member normally has a single
+ * run. If the backend must be rebuilt, `supervisor.ts` stops the run and opens a new one
+ * afterwards.
+ */
 
 import { Backups } from '../background/backups.ts';
 import { DataCheck } from '../background/data-check.ts';
@@ -56,9 +61,13 @@ export interface Parts {
   readonly monitors: Monitors;
   readonly backups: Backups;
   readonly v2: V2Parts;
+  /** The other members, as a source of the backend records that this member has lost. */
   readonly donors: Donors;
   readonly orderPolicy?: OrderPolicy | undefined;
-  /** `null` for an in-memory member. */
+  /**
+   * The background task that reads the backend and the WAL to find damage before a client does. It
+   * is `null` for an in-memory member.
+   */
   readonly scrub: Periodic | null;
 }
 
@@ -66,7 +75,11 @@ interface MemberRun extends Run {
   readonly parts: Parts;
 }
 
-/** How many election timeouts a member without a quorum waits before it checks its peer URLs. */
+/**
+ * A member compares its configured peer URLs with those in the cluster's member list once it has
+ * published itself. If it cannot publish, for lack of a quorum, it compares them after this many
+ * election timeouts.
+ */
 const URL_CHECK_ELECTIONS = 3;
 
 export async function openRun(options: RunOptions): Promise<MemberRun> {
@@ -83,7 +96,8 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
   replica.start();
   options.probe?.started({ replica, served });
   const availability = new AvailabilityLog(replica, log, effective(config).electionTimeoutMs);
-  // A member that has just moved first gets time to learn of an update that it has missed.
+  // The check of the peer URLs is delayed. If this member's URLs were updated while it was down, it
+  // needs time to receive that update, or it would warn about a difference that is already fixed.
   let urlCheckMs = clock.monotonic() + URL_CHECK_ELECTIONS * effective(config).electionTimeoutMs;
   const backgroundTasks: BackgroundTasks = {
     availability: (nowMs) => availability.tick(nowMs),
@@ -115,7 +129,8 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
   const stop = async (stopMode: StopMode | 'repair'): Promise<void> => {
     if (stopMode === 'repair') {
       network.suspendClients();
-      // Yield first: damage is reported from inside a read, possibly during the replica's turn.
+      // Yield to the event loop before the replica is stopped. Damage is reported synchronously
+      // from inside a read of the backend, so the replica's loop may still be on the call stack.
       await yieldToLoop();
       if (!replica.stopping.aborted) await tryTransferLeadership(served.leaderTransfer, log);
       replica.abandon();
@@ -128,7 +143,9 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
       replica.abandon();
       await network.close();
     } else {
-      // Up-to-date watchers still get the events of acknowledged writes.
+      // Release the watch events that the order policy (scheduling jitter for tests) is delaying,
+      // before `drain` cancels the watches. Synced watchers then still receive the events of all
+      // acknowledged writes.
       parts.orderPolicy?.end();
       await network.drain();
       if (stopMode === 'alone') await tryTransferLeadership(served.leaderTransfer, log);
@@ -169,7 +186,8 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
       debugVars: () => debugVars(replica),
       isDamaged: options.isDamaged,
     });
-    // Tick now, so that a first leader sets the cluster version, which others may be waiting for.
+    // Run the background tasks now instead of at the next heartbeat. In a new cluster, one of them
+    // makes the leader set the cluster version, which other members may be waiting for.
     tick();
   };
   const onlineRepair = (damage: Error): OnlineRepair | null => {
@@ -227,7 +245,10 @@ async function openParts(options: RunOptions): Promise<Parts> {
         log,
         members() {
           const known = storage.replica.view().members.list();
-          // A new member has no rows but must respond, or peers would take it for Go's etcd.
+          // These are the members whose requests for backend records are answered. A member that
+          // has just joined has an empty member list, so it uses the peers that it was given when
+          // it joined. It has no records to offer but must respond, because a peer that gets no
+          // response assumes that this member is Go's etcd.
           return (known.length > 0 ? known : storage.replica.remotes).map(({ id }) => id);
         },
         read: (range) => pageOfEngine(dataDir.engine, range),
@@ -243,7 +264,8 @@ async function openParts(options: RunOptions): Promise<Parts> {
       if (options.joiner === undefined) return options.onRemoved();
       options.joiner.removed(storage.replica).then(options.onRemoved, (error: unknown) => {
         options.onFatal(error);
-        // This ends the start's wait for a quorum.
+        // If the member is still starting, it is waiting for a quorum that will never accept it.
+        // Stopping the replica makes that wait fail.
         storage.replica.abandon();
       });
     },
@@ -335,7 +357,7 @@ async function untilStopped<T>(
   });
 }
 
-/** Closes a run's components. Pending requests fail with `stopped`. */
+/** Closes the components that `openParts` created. Pending requests fail with `stopped`. */
 async function closeParts(parts: Parts): Promise<void> {
   const { storage, auth, peerClient, monitors, scrub } = parts;
   const scrubbed = scrub?.close();
@@ -383,7 +405,11 @@ async function tryTransferLeadership(leaderTransfer: LeaderTransfer, log: Log): 
   }
 }
 
-/** Without pre-vote, one member's broken link would cause an election. */
+/**
+ * Whether the member may campaign before the election timeout when the leader refuses connections.
+ * That requires pre-vote: without it, one follower with a broken link to a healthy leader would
+ * force an election on the whole cluster.
+ */
 function allowsFastFailover(config: Settings): boolean {
   return config.preVote && !config.extDisableFastFailover && behaviorOf(config).failsOverFast;
 }

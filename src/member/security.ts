@@ -22,7 +22,10 @@ export interface Security {
   readonly forPeers: () => ServerTls;
   /** The TLS configuration for dialing peers. */
   readonly toPeers: () => ClientTls;
-  /** These log the TLS settings at startup, just before the respective listeners open. */
+  /**
+   * This function and `logClientSettings` log the TLS settings at startup. Each is called just
+   * before the listeners that it describes are opened.
+   */
   readonly logPeerSettings: () => void;
   readonly logClientSettings: () => void;
 }
@@ -37,7 +40,8 @@ interface SecurityOptions {
 export function openSecurity(config: Settings, given: SecurityOptions): Security {
   const { log, boundary, inMemory } = given;
   const now = realTimeMs;
-  // As in etcd, the peer and client certificates are each generated as their listeners open.
+  // As in etcd, self-signed certificates for peers are generated only when the peer listeners open,
+  // and those for clients when the client listeners open. `once` defers the work until then.
   const options = { inMemory, nowMs: now() };
   const peer = once(() => peerTls(config, log, options));
   const client = once(() => clientTls(config, log, options));

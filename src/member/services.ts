@@ -53,7 +53,7 @@ export interface Services {
   readonly auth: AuthService;
 }
 
-/** The requests that services send to peers. */
+/** The requests that the services send to other members' peer ports. */
 export type PeerCalls = LeasePeers & PromotePeers & Pick<PeerRequests, 'version'>;
 
 interface ServiceOptions extends RuntimePorts {

@@ -1,6 +1,7 @@
 /**
- * etcd's checks and log lines before it listens: the type of the data directory, and a second
- * validation of the settings. Nothing is written to disk, and `member/` is not read.
+ * The checks and log lines with which etcd starts, before it opens its listeners: it determines
+ * whether the data directory is empty or belongs to a member or a v2 proxy, and it validates the
+ * settings a second time. Nothing is written to disk, and the `member/` subdirectory is not read.
  */
 
 import { readdirSync } from 'node:fs';
@@ -27,7 +28,8 @@ export function announceStart(config: Settings, log: Log): void {
 function dirTypeOf(dataDir: string, log: Log): DirType {
   const names = new Set(namesIn(dataDir, log));
   for (const filename of names) {
-    // `--ext-join` keeps old data in `set-aside-N`.
+    // When `--ext-join` replaces a member, it moves the old data to a directory `set-aside-N`, so
+    // those directories are expected too.
     if (/^(member|proxy|set-aside-\d+)$/.test(filename)) continue;
     log.warn('found invalid file under data directory', { filename, 'data-dir': dataDir });
   }

@@ -1,6 +1,7 @@
 /**
- * Opens a replica on a data directory, with its quota and defragmentation. Real and test members
- * share this code, and differ only in the directory and ports that they pass.
+ * Opens a replica on a data directory, together with its quota and defragmentation. The server
+ * program, the test kit and the simulator share this code, and differ only in the directory, clock
+ * and other interfaces that they pass.
  */
 
 import type { Passwords, TokenProvider } from '../auth/token-provider.ts';
@@ -60,7 +61,7 @@ export interface Storage {
   readonly replica: Replica;
 }
 
-/** Takes ownership of the directory's backend, and closes it on failure. */
+/** Takes ownership of the backend in `options.dataDir`, and closes it if opening fails. */
 export async function openStorage(options: StorageOptions): Promise<Storage> {
   try {
     return await openReplica(options);
@@ -74,7 +75,8 @@ async function openReplica(options: StorageOptions): Promise<Storage> {
   const { dataDir, ...given } = options;
   const { config, clock, heapBytes, log, observation } = given;
   const { disk, engine, recordDigest } = dataDir;
-  // An in-memory backend needs no row cache.
+  // Only an in-memory member has no `recordDigest`, and its backend needs no cache of records. A
+  // member on disk keeps checksums of its writes, with which a rebuilt backend can be verified.
   const rows = await RowTable.open(
     engine,
     recordDigest === undefined ? { cacheBytes: 0 } : { keepsSums: true },
@@ -108,7 +110,10 @@ async function openReplica(options: StorageOptions): Promise<Storage> {
 export interface OpenDataDir extends PreloadedState {
   readonly disk: Disk;
   readonly engine: Engine;
-  /** Omitted for an in-memory member, whose backend is never rebuilt. */
+  /**
+   * Stores the totals and checksums of the applied state, against which a rebuilt backend is
+   * verified. Omitted for an in-memory member, whose backend is never rebuilt.
+   */
   readonly recordDigest?: (digest: Uint8Array) => void;
 }
 
@@ -134,7 +139,8 @@ export class MemoryDataDir {
     const engine = this.#engine.copy();
     const position = storedPosition((key) => engine.get(key));
     const { appliedIndex, store } = replica.view();
-    // The key index is reusable only if nothing was applied, even partly, since the flush.
+    // The replica's key index matches the copied backend only if no entry has been applied since
+    // the flush, not even in part. Otherwise the new member builds its own index at startup.
     const index = appliedIndex === position.index ? store.copyIndex() : null;
     const disk = new MemoryDisk();
     await makeMemberDirs(disk, config);
@@ -150,7 +156,10 @@ export class MemoryDataDir {
     return new MemoryDataDir(this.disk.copy(), this.#engine.copy(), index);
   }
 
-  /** Returns a copy as a power loss would leave it. The member can keep using the original. */
+  /**
+   * Returns a copy of the directory as a power loss would leave it, without the writes that were
+   * not synced. The member can keep using the original.
+   */
   afterPowerLoss(): MemoryDataDir {
     const left = this.copy();
     left.disk.crash(() => false);

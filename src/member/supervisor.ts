@@ -1,9 +1,14 @@
 /**
- * Decides what happens when a member fails. Damaged values are replaced while it runs. For other
- * damage to its backend, the current run is stopped, the backend is rebuilt, and a new run begins
- * with the same listeners and directory lock.
- * With `--ext-join`, data that is beyond repair or not the cluster's is replaced likewise.
- * Any other failure rejects the start or, later, goes to the member's owner.
+ * Starts a member, and decides what happens when it fails. A *run* is the time from the opening of
+ * the member's backend to its closing.
+ *
+ * - Damage to large values, which the backend keeps in separate files, is repaired online: the run
+ *   continues while the values are fetched from peers.
+ * - After other damage to the backend, the run is stopped, the backend is rebuilt, and a new run
+ *   begins with the same listeners and the same lock on the data directory.
+ * - With `--ext-join`, a member whose data is beyond repair, or has diverged from the cluster's,
+ *   sets that data aside and begins a new run as a new member.
+ * - Any other failure rejects `start`, or is passed to `onFatal` if the member has already started.
  */
 
 import { AssertionError, must } from '../base/assert.ts';
@@ -30,8 +35,12 @@ import { adviceFor } from './rebuild/advice.ts';
 import { NO_SOURCE, type Rebuilt, unrepairable } from './rebuild/rebuild.ts';
 
 /**
- * How a member stops. `alone`: a leader first transfers leadership. `together`: all members stop,
- * so it does not. `killed`: the member sends no more responses and writes nothing more.
+ * How a member stops.
+ *
+ * - `alone`: the rest of the cluster keeps running, so a leader first transfers its leadership.
+ * - `together`: all members are stopping, so a leader does not transfer its leadership.
+ * - `killed`: as if the process were killed, the member sends no more responses and writes nothing
+ *   more.
  */
 export type StopMode = 'alone' | 'together' | 'killed';
 

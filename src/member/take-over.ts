@@ -1,11 +1,12 @@
 /**
- * Converts a data directory of Go's etcd in place, keeping the member's identity. The WAL format is
- * shared, so only `member/snap/db` changes, from a bbolt file to a LevelDB directory. The applied
- * state is loaded from the file, and later WAL entries are applied as on any startup.
+ * Converts a data directory of Go's etcd in place, keeping the member's identity. Both programs use
+ * the same WAL format, so only `member/snap/db` changes, from a bbolt file to a LevelDB directory.
+ * The applied state is loaded from the file, and later WAL entries are applied as on any startup.
  *
- * Invariant: the old database is moved only when its replacement is complete. After a crash,
- * startup either finds the old one and converts it again, or finds none and renames the replacement
- * into place. The old one is kept as `db.old` until the operator deletes it.
+ * Invariant: the old database is moved away only when its replacement, `db.next`, is complete.
+ * After a crash, startup either finds the old database and converts it again, or finds no database
+ * and renames the replacement into place. The old database is kept as `db.old` until the operator
+ * deletes it.
  */
 
 import { spawnSync } from 'node:child_process';
@@ -37,8 +38,9 @@ const NEXT = 'db.next';
 const OLD = 'db.old';
 
 /**
- * Resolves with the key index and WAL that the conversion read, so that startup need not read them
- * again. The result is empty if there was nothing to convert. Rejects with a `BootstrapError`.
+ * Converts the database if Go's etcd wrote it. Resolves with the key index and the WAL entries that
+ * the conversion read, so that startup need not read them again. The result is empty if there was
+ * nothing to convert. Rejects with a `BootstrapError` if the conversion fails.
  */
 export async function takeOver(disk: Disk, config: Settings, log: Log): Promise<PreloadedState> {
   const { snapDir } = effective(config);
@@ -82,8 +84,10 @@ export function nextDatabase(snapDir: string): string {
 }
 
 /**
- * Replaces the database with the complete `db.next`, and returns the path of the old one. It
- * overwrites an earlier `keepAs`, but never a `db.old`, which may be an operator's copy.
+ * Replaces the database with `db.next`, which must be complete, and returns the path to which the
+ * old database was moved. If `keepAs` is given, the old database gets that name, and anything that
+ * already has the name is deleted. Otherwise it gets the first unused name of `db.old`, `db.old.2`
+ * and so on, because an existing `db.old` may be an operator's copy.
  */
 export async function replaceDatabase(
   disk: Disk,
@@ -105,7 +109,12 @@ function unusedName(names: readonly string[]): string {
   return name;
 }
 
-/** An empty `db` counts as missing even beside `db.next`, which `finishReplacement` would not move. */
+/**
+ * Whether there is no database to open. If `db` is absent but `db.next` exists, the database is not
+ * missing, because `finishReplacement` renames `db.next` into place. An empty `db` directory counts
+ * as missing even if `db.next` exists, because `finishReplacement` does nothing while there is a
+ * `db`.
+ */
 export async function isDatabaseMissing(disk: Disk, snapDir: string): Promise<boolean> {
   const names = await disk.list(snapDir);
   if (!names.includes(CURRENT)) return !names.includes(NEXT);
@@ -127,7 +136,9 @@ async function checkNotInUse(disk: Disk, config: Settings): Promise<void> {
   for (const { file } of (await listSegments(disk, walDir)).slice(-2)) {
     if (await isFileLocked(`${walDir}/${file}`, snapDir)) throw new Error(IN_USE);
   }
-  // Go's etcdutl locks only the database. Without a flock program, that goes unnoticed.
+  // Go's etcdutl locks only the database file and not the WAL, so test that lock too. Node has no
+  // `flock` call, so this runs the `flock` program. If it is not installed, the lock goes
+  // unnoticed.
   if (spawnSync('flock', ['-n', `${snapDir}/${CURRENT}`, 'true']).status === 1)
     throw new Error(IN_USE);
 }
@@ -135,8 +146,9 @@ async function checkNotInUse(disk: Disk, config: Settings): Promise<void> {
 const IN_USE = 'an etcd is running on it: stop that first';
 
 /**
- * Whether etcd stopped before it wrote to its database, so that the WAL, if any, holds everything.
- * A WAL with a later snapshot record depends on a received snapshot, or on state that is lost.
+ * Whether etcd stopped before it wrote anything to its database, so that the WAL, if there is one,
+ * holds the whole history. That is not so if the WAL has a snapshot record beyond index 0: the
+ * state up to that index is then in a snapshot file that etcd had received, or is lost.
  */
 async function hasNothingToConvert(disk: Disk, config: Settings): Promise<boolean> {
   const { snapDir, walDir } = effective(config);
@@ -166,7 +178,8 @@ async function convertDatabase(path: string, disk: Disk, config: Settings) {
   await checkNotInUse(disk, config);
   if (await hasNothingToConvert(disk, config)) return null;
   await disk.remove(path);
-  // Read the WAL while LevelDB creates its files. `load` awaits it and reports any error.
+  // Read the WAL while LevelDB creates its files. `load` awaits the promise and reports any error,
+  // so the empty handler only prevents an unhandled rejection in the meantime.
   const reading = readLog(disk, config);
   reading.catch(() => {});
   const engine = await LevelEngine.open(path);
@@ -178,7 +191,8 @@ async function convertDatabase(path: string, disk: Disk, config: Settings) {
 async function load(engine: Engine, reading: Promise<RecoveredLog>, disk: Disk, config: Settings) {
   const { snapDir } = effective(config);
   const log = await reading;
-  // etcd writes a received snapshot's WAL record before renaming its file. Finish that rename.
+  // When etcd receives a snapshot, it writes the snapshot record to the WAL before it renames the
+  // received file to `db`. If etcd stopped between the two steps, do the rename now.
   const received = receivedFile(log.snapshot);
   if ((await disk.list(snapDir)).includes(received)) {
     await disk.rename(`${snapDir}/${received}`, `${snapDir}/${CURRENT}`);

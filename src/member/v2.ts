@@ -1,4 +1,7 @@
-/** The v2 parts of a member. The store and key expiry always run; the API needs --enable-v2. */
+/**
+ * The parts of a member that implement etcd's v2 API. The v2 store is always maintained and its
+ * keys always expire, but clients are served only with `--enable-v2`.
+ */
 
 import type { PeerRequests } from '../peer/client.ts';
 import type { RpcGate } from '../server/calls/rpc-gate.ts';
@@ -11,7 +14,7 @@ import { Replication } from '../v2/replication.ts';
 
 export interface V2Parts {
   readonly api: (gate: RpcGate) => V2Api;
-  /** Expires v2 keys. Called on every tick. */
+  /** Expires the v2 keys whose TTL has passed. Called once per heartbeat interval. */
   readonly expire: () => Promise<void>;
   /** Returns the status of the v2 store that is reported to peers. */
   readonly status: () => string;

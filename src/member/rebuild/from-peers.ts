@@ -1,6 +1,14 @@
 /**
- * Rebuilds a backend from peers. It requests both the lost rows and a full snapshot, and uses
- * whichever arrives first.
+ * Rebuilds a backend from peers. The member asks both for the rows that it has lost and for a full
+ * snapshot, and uses whichever arrives first.
+ *
+ * - A *row* is one record of the backend, such as a revision of a key, a lease or a user.
+ * - A *donor* is a peer that supplies rows or a snapshot.
+ * - A `Merge` combines the intact rows of the damaged backend with the rows from donors.
+ * - The *state digest* (`witnesses.digest`) has the applied index, the member IDs and checksums of
+ *   the state at the last flush. It is stored outside the backend.
+ * - A *range digest* has the count and checksums of a range of rows. It is stored in the backend,
+ *   and can confirm a copy of rows that are lost.
  */
 
 import { bucketRange, buckets, keyInBucket } from '../../base/buckets.ts';
@@ -47,13 +55,20 @@ export interface PeerOptions extends StagingOptions {
 
 const GATHER_INTERVAL_MS = 100;
 const GATHER_INTERVAL_MS_MAX = 5000;
-/** How long peers that are up to date get to connect, before an older snapshot is accepted. */
+/**
+ * How long the member waits for up-to-date peers to connect, before it accepts a snapshot that is
+ * older than its WAL's last snapshot record.
+ */
 const OLDER_SNAPSHOT_AFTER_MS = 2500;
 const REMINDER_MS = 60_000;
 const WAITING = 'waiting for a snapshot from a peer; if none is left, restore a backup';
 const GATHERED = Symbol('the lost rows are there');
 
-/** Waits for peers until aborted. Returns `null` if there are none, or all sent bad snapshots. */
+/**
+ * Builds a backend in the staging directory `site` from the data of peers, and returns what it was
+ * checked against. Waits for peers until `options.signal` is aborted. Returns `null` if the member
+ * has no peers, or if every peer has sent a snapshot that failed the checks.
+ */
 export async function fromPeers(
   options: PeerOptions,
   site: Staging,
@@ -83,11 +98,13 @@ export async function fromPeers(
 type PeerUrls = ReadonlyMap<MemberId, readonly string[]>;
 
 interface Cluster {
-  /** The other members according to the WAL. */
+  /** The IDs of the other members according to the WAL, or `null` if they are unknown. */
   readonly named: readonly MemberId[] | null;
+  /** The peer URLs that could still be read from the damaged backend. */
   readonly stored: PeerUrls;
   /** The peer URLs of the members that `connect` has added as peers. */
   readonly urls: Map<MemberId, readonly string[]>;
+  /** The peers whose snapshot has failed a check. No further snapshot is accepted from them. */
   readonly distrusted: Set<MemberId>;
 }
 
@@ -108,7 +125,9 @@ async function attempt(
   const finished = new AbortController();
   const signal = AbortSignal.any([options.signal, finished.signal]);
   const { digest, position } = site.witnesses;
-  // After a mismatch, WAL replay is suspect, so the snapshot must cover all that was applied.
+  // If an earlier attempt produced a wrong state, replaying the WAL may be the cause. In that case,
+  // require a snapshot that includes every entry that this member had applied, so that none of them
+  // has to be replayed.
   const applied = site.mismatch === null ? 0 : Math.max(digest?.index ?? 0, position?.index ?? 0);
   const index = Math.max(1, recovered.snapshot.index, applied);
   let oldest = index;
@@ -140,8 +159,10 @@ async function attempt(
 }
 
 /**
- * Resolves once peers have supplied all lost rows. Meanwhile it calls `onUsable` with the index of
- * any older snapshot that a donor could send and the local WAL can bring up to date.
+ * Keeps asking peers for the backend records that are lost, and resolves once all have arrived.
+ * Meanwhile it looks for a peer whose state is older than the WAL's last snapshot record, but
+ * recent enough for the local WAL to bring it up to date. It calls `onUsable` with that peer's
+ * applied index, so that a snapshot from that peer is accepted too.
  */
 async function gather(
   { options, site, recovered, merge }: Attempt,
@@ -172,9 +193,12 @@ async function gather(
 }
 
 /**
- * Checks a peer's snapshot. Members can differ in details such as password salts, so only some
- * evidence applies. The donor may have diverged, so `isVerified` needs a second source for the
- * keys.
+ * Checks a peer's snapshot, and brings it up to date from the WAL. Returns `null` if a check fails.
+ *
+ * Healthy members can differ in details such as password salts, so of the damaged backend's records
+ * only the revisions of keys are compared with the snapshot. The sender may have diverged from the
+ * cluster, so the result counts as verified only if a second source confirms its keys: either the
+ * damaged backend's checksums, or another peer's HashKV.
  */
 async function check(
   given: Attempt,
@@ -196,7 +220,9 @@ async function check(
     );
   };
   const others = { all: [...cluster.urls.keys()], distrusted: cluster.distrusted };
-  // An older snapshot is brought up to date by WAL replay, so it gets the checks of a replay.
+  // A snapshot that is older than the WAL's last snapshot record is brought up to date by replaying
+  // the WAL. Like any replay, the result is then compared with the damaged backend record by
+  // record. For a newer snapshot, `null` turns that comparison off.
   const backend = state.appliedIndex < recovered.snapshot.index ? witnesses.backend : null;
   const received = await site.nullOnMismatch(source, async () => {
     const count = await compareRevisions(witnesses, state.rows, state.store);
@@ -217,7 +243,9 @@ async function check(
   );
   if (matches === null) cluster.distrusted.add(fetched.donor);
   if (matches === null) return null;
-  // An outdated backend has no digests for its missing revisions, so it cannot confirm them.
+  // The damaged backend's range digests (checksums of ranges of records) confirm the snapshot only
+  // if that backend is as recent as the WAL's last snapshot record and the last recorded flush. An
+  // older backend has no checksums for the revisions that it never stored.
   const reached = Math.max(1, recovered.snapshot.index, witnesses.digest?.index ?? 0);
   const isCovered = matches && (witnesses.position?.index ?? 0) >= reached;
   const digests = isCovered ? ['the digests of the damaged backend'] : [];
@@ -229,9 +257,12 @@ async function check(
 }
 
 /**
- * Peer URLs were in the backend and may be lost, but peers dial this member and announce theirs.
- * Only members that the WAL names, or that one of those lists, are trusted: after
- * `--force-new-cluster`, a removed member has the same cluster ID and a different history.
+ * Opens the transport to the peers for one attempt. The peers' URLs were stored in the backend and
+ * may be lost, but each peer announces its URLs when it dials this member.
+ *
+ * A peer is trusted only if the WAL names it as a member, or if such a member lists it. The cluster
+ * ID is not enough: a member that `--force-new-cluster` removed has the same cluster ID, but a
+ * different history.
  */
 function connect({ options, site, cluster, recovered }: Attempt) {
   const { config, clock, log, peerClient } = options;
@@ -256,7 +287,8 @@ function connect({ options, site, cluster, recovered }: Attempt) {
     );
   };
   const peers = options.connect(recovered.metadata, onPeerFound);
-  // Dial the stored peers too: if all members are under repair, none would dial this one.
+  // Also dial the peers whose URLs are still readable in the damaged backend. If all members were
+  // being rebuilt and only waited to be dialed, none would ever connect.
   for (const [id, urls] of cluster.stored) onPeerFound(id, urls);
   const exchange = new RowExchange(peers, {
     self,
@@ -268,7 +300,10 @@ function connect({ options, site, cluster, recovered }: Attempt) {
   return { exchange, members };
 }
 
-/** Returns the peer URLs that are readable in the damaged backend; none if it is outdated. */
+/**
+ * Returns the peer URLs that are readable in the damaged backend. Returns none if that backend is
+ * older than the WAL's last snapshot record, because its member list may then be outdated.
+ */
 async function storedPeers(
   { backend, position }: EvidenceSources,
   wal: Recovered,
@@ -283,7 +318,11 @@ async function storedPeers(
   return stored;
 }
 
-/** Returns the other members according to the WAL and digest, or `null` if they are unknown. */
+/**
+ * Returns the IDs of the other members, or `null` if they are unknown. They are computed from the
+ * configuration in the state digest (the summary written at the last flush) or in the WAL's last
+ * snapshot record, and from the configuration changes that follow it in the WAL.
+ */
 function namedPeers(
   wal: Recovered,
   { digest }: EvidenceSources,
@@ -294,12 +333,14 @@ function namedPeers(
   let { entries } = wal;
   const recorded = digest !== null && digest.index >= snapshot.index ? digest : null;
   if (recorded !== null) {
-    // Prefer the digest's members, because the WAL also holds changes that failed to apply.
+    // Prefer the member IDs that were recorded at the last flush. The WAL also holds configuration
+    // changes that were rejected when they were applied, and does not show which those are.
     const voters = recorded.memberIds.map((id) => BigInt(`0x${id}`) as MemberId);
     confState = { ...EMPTY_CONF_STATE, voters };
     entries = entries.filter(({ index }) => index > recorded.index);
   } else if (snapshot.index > 0 && confState.voters.length === 0) {
-    // etcd 3.4 stores no configuration in its snapshot records.
+    // etcd 3.4 stores no configuration in the WAL's snapshot records, so fall back on the members
+    // that are readable in the damaged backend.
     if (stored.size === 0) return null;
     confState = { ...confState, voters: [...stored.keys()] };
   }
@@ -309,7 +350,10 @@ function namedPeers(
     .filter((id) => id !== metadata.memberId);
 }
 
-/** The configuration after `entry`, assuming that the member table, which is lost, accepted it. */
+/**
+ * Returns the Raft configuration after `entry`. A change is normally validated against the member
+ * list in the backend when it is applied. That list is lost, so this assumes that it passed.
+ */
 function confStateAfter(config: ConfState, entry: Entry): ConfState {
   if (entry.type === 'normal') return config;
   const change =

@@ -1,9 +1,11 @@
 /**
  * Builds a new backend beside a damaged one: from local data if possible, otherwise from peers.
- * Each result is checked (`repair/evidence.ts`), and discarded on a mismatch.
+ * Each result is compared with the data that survives (`repair/evidence.ts`). If they differ, the
+ * result is discarded and the next source is tried.
  *
  * Invariant: the damaged backend stays in place, unchanged, until its replacement is complete and
- * durable. It is then kept as `db.damaged`. The caller holds the directory lock.
+ * durable. The damaged backend is then kept as `db.damaged`. The caller must hold the lock on the
+ * data directory.
  */
 
 import { effective } from '../../config/start.ts';
@@ -36,7 +38,12 @@ export function unrepairable(damage: Error, reason: string): BootstrapError {
 export const NO_SOURCE =
   'the WAL does not reach back far enough and no other member can supply the data';
 
-/** Rejects with a `BootstrapError` if there is nothing to rebuild from. */
+/**
+ * Rebuilds the backend and moves the result into place. The sources are tried in this order: an
+ * older intact state of the backend plus the WAL, the WAL alone, the backend's intact records if
+ * none that is needed is lost, and the peers. Rejects with a `BootstrapError` if none of them gives
+ * a correct result.
+ */
 export async function rebuildBackend(options: RebuildOptions, damage: Error): Promise<Rebuilt> {
   const { config, disk, backends, yieldToLoop, signal } = options;
   const { walDir, snapDir } = effective(config);
@@ -70,7 +77,8 @@ export async function rebuildBackend(options: RebuildOptions, damage: Error): Pr
     }
     if (proof === null) throw unrepairable(damage, site.mismatch ?? NO_SOURCE);
     await disk.syncDir(site.path);
-    // `replaceDatabase` needs a directory to rename, and the damaged one may be missing.
+    // `replaceDatabase` renames the damaged backend's directory. The damage may be that this
+    // directory is missing, so create it if necessary.
     await disk.makeDir(`${snapDir}/db`);
     await disk.remove(nextDatabase(snapDir));
     await disk.rename(site.path, nextDatabase(snapDir));

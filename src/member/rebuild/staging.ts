@@ -1,4 +1,12 @@
-/** The staging directory of a rebuild, where a base state is loaded, caught up and checked. */
+/**
+ * The staging directory, `db.rebuilding`, in which a new backend is built while the damaged one
+ * stays in place. An attempt loads a base state, which may be empty, replays the WAL on top of it,
+ * and checks the result against the *witnesses*: the readable records of the damaged backend, and
+ * the totals and checksums that the member recorded at its last flush.
+ *
+ * A successful attempt returns a `Proof`. Its `evidence` describes, for the log, what the result
+ * was compared with.
+ */
 
 import type { Disk, RuntimePorts } from '../../base/ports.ts';
 import type { Settings } from '../../config/flags.ts';
@@ -36,8 +44,10 @@ export class Staging {
   }
 
   /**
-   * `begin` writes the base state, if any, to `path` and returns the evidence for it. Resolves with
-   * `null` if the WAL does not continue from that state, or if the result fails a check.
+   * Makes one attempt to build a backend. `begin` writes the base state, if there is one, to
+   * `path`, and returns descriptions of the checks that this state has passed. The WAL is then
+   * replayed on top of it. Resolves with `null` if the WAL does not continue from the base state,
+   * or if the result fails a check. `source` names the attempt in the log.
    */
   async build(source: string, begin: () => Promise<readonly string[]>): Promise<Proof | null> {
     await this.options.disk.remove(this.path);
@@ -84,7 +94,8 @@ export class Staging {
   }
 
   async withState<T>(use: (target: Rebuilding) => Promise<T>): Promise<T> {
-    // Use a separate token provider, so that replayed logins do not revive expired tokens.
+    // Replaying an `Authenticate` entry registers its token again. Use a token provider of its own
+    // for the replay, so that expired tokens do not become valid on the member.
     const auth = this.options.openAuth();
     const engine = await this.options.backends.open(this.path);
     try {
@@ -99,8 +110,10 @@ export class Staging {
 }
 
 /**
- * Replays the WAL up to its last snapshot record and on to the last index that can be checked.
- * Startup applies the rest. Returns `null` if the WAL lacks entries. Rejects with a `Mismatch`.
+ * Replays the WAL onto a state that is being rebuilt: up to the WAL's last snapshot record, and
+ * then on to the last index at which the state can be compared with the damaged backend or with its
+ * recorded checksums. Later entries are left for the normal startup to apply. Returns `null` if the
+ * WAL lacks entries that are needed. Rejects with a `Mismatch` if a comparison fails.
  */
 export async function catchUp(
   given: Rebuilding,
@@ -109,7 +122,9 @@ export async function catchUp(
 ): Promise<Proof | null> {
   const { state } = given;
   const start = state.appliedIndex;
-  // An early state of a restored backend has the backup's index, which may be beyond this WAL.
+  // Refuse a base state that is ahead of the WAL. In a backend that was restored from a backup, an
+  // early state still has the backup's applied index, which does not refer to this WAL. A snapshot
+  // from a peer is the exception, because it may be ahead of the WAL legitimately.
   const isReceived = receivedIndex((key) => state.rows.get(key)) === start;
   if (start > snapshot.index + entries.length && !isReceived) return null;
   const check = new ReplayCheck(witnesses, start);

@@ -1,4 +1,7 @@
-/** What the client ports serve during a repair or a join: failing health, liveness and metrics. */
+/**
+ * The HTTP server that answers on the client ports while the member rebuilds its backend or joins
+ * its cluster. `/metrics` and `/livez` work as usual. `/health` and all other paths return 503.
+ */
 
 import { createServer, type Server } from 'node:http';
 import { Code } from '../../base/errors.ts';
@@ -24,7 +27,8 @@ export function createRepairStatus(renderMetrics: () => Promise<string>, why?: '
         () => response.destroy(),
       );
     } else if (path === '/livez') {
-      // A liveness probe that restarted the process would only make the repair begin again.
+      // Report the process as alive. If a failed liveness probe restarted it, the repair would only
+      // begin again.
       send(200, 'text/plain; charset=utf-8', 'ok\n');
     } else if (path === '/health') fail({ health: 'false', reason });
     else fail({ error, code: Code.UNAVAILABLE, message: error });
