@@ -302,8 +302,15 @@ async function openParts(options: RunOptions): Promise<Parts> {
     ? createScrub({ config, clock, disk, engine, replica, log, metrics: observation.repair })
     : null;
   const backups = new Backups({
-    ...{ config, clock, log, disk, engine, replica, metrics: observation.backup },
-    ...{ inMemory: directory.backends === null, isDamaged: options.isDamaged },
+    config,
+    clock,
+    log,
+    disk,
+    engine,
+    replica,
+    metrics: observation.backup,
+    inMemory: directory.backends === null,
+    isDamaged: options.isDamaged,
   });
   const v3 = { replica, passwords: auth.passwords, methods: served.methods };
   const v2 = createV2({ ...runtimePorts, ...v3, config, log, boundary, traffic }, peerClient);
