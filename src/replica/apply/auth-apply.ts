@@ -1,6 +1,8 @@
 /**
- * Auth at apply time: checks that an entry's user still has the permissions for it, and applies the
- * commands that manage users and roles. Every member reaches the same decision.
+ * The part of auth that runs when a committed entry is applied. It checks that the user who
+ * proposed the entry has the permissions for it, which may have changed since the proposal, and
+ * applies the commands that manage users and roles. Both depend only on replicated state, so every
+ * member reaches the same decision.
  */
 
 import { type AuthStore, ROOT } from '../../auth/auth-store.ts';
@@ -53,8 +55,9 @@ export function checkCommand(command: Command, who: Identity, state: AuthState):
     case 'authRoleRevokePermission':
     case 'authRoleList':
       return auth.checkAdmin(who);
-    // These commands are open to anyone, authorized before they are proposed, or internal. There is
-    // no default case, so a new command does not compile until it has an access rule.
+    // The following commands need no check here: each is open to anyone, is authorized before it is
+    // proposed, or is proposed only by the server itself. The switch has no default case on
+    // purpose, so that a new command does not compile until it has an access rule.
     case 'range':
     case 'compaction':
     case 'leaseGrant':
@@ -70,7 +73,10 @@ export function checkCommand(command: Command, who: Identity, state: AuthState):
   }
 }
 
-/** Authorizes the compares and both branches, regardless of which branch will run. */
+/**
+ * Checks that the user may run a transaction's compares and the operations of both its branches,
+ * regardless of which branch will run. Returns the first error, or `null`.
+ */
 export function checkTxnAccess(
   request: TxnRequest,
   who: Identity,
@@ -139,7 +145,10 @@ function checkLeaseKeys(id: LeaseId, who: Identity, { auth, lessor }: AuthState)
 type AuthCommand = Extract<Command, { readonly case: keyof AuthOutcomes }>;
 type AuthResult = AuthOutcomes[keyof AuthOutcomes] | EtcdError;
 
-/** `previous` is the index of the entry before this one. */
+/**
+ * Applies a command of the Auth API and returns its result. `previous` is the Raft index of the
+ * entry before the one being applied, which becomes part of a simple token.
+ */
 export function applyAuth(
   command: AuthCommand,
   auth: AuthStore,
@@ -154,8 +163,10 @@ export function applyAuth(
     case 'authStatus':
       return { enabled: auth.enabled, revision: auth.revision };
     case 'authenticate': {
-      // etcd: a simple token ends with the previous index since 3.5, but with its entry's own index
-      // in 3.4. Where a member may run 3.4, both are valid and the client gets the one that it knows.
+      // etcd: a simple token ends with a Raft index. Since 3.5 that is the index of the previous
+      // entry, but in 3.4 it is the index of the Authenticate entry itself. While the cluster
+      // version is 3.4, some member may run 3.4. This member then registers both forms of the
+      // token, and gives the client the 3.4 form, which that member accepts too.
       const outcome = auth.authenticate(command.value, previous);
       const needsOldForm = command.value.simpleToken !== '' && clusterVersion.startsWith('3.4.');
       return needsOldForm ? auth.authenticate(command.value, previous + 1) : outcome;

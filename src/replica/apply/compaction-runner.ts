@@ -10,9 +10,12 @@ export interface CompactionObserver {
   began(revision: Revision): void;
   /** Reports how long the compaction of the key index took. */
   indexTrimmed(milliseconds: number): void;
-  /** Reports how long one batch of rows took. */
+  /** Reports how long it took to compact one batch of revisions in the backend. */
   batchCompacted(milliseconds: number): void;
-  /** Reports the result and the time since `indexTrimmed`, including pauses. */
+  /**
+   * Reports the result of a compaction, and how long its work in the backend took. That is the time
+   * since `indexTrimmed` was called, including the pauses between batches.
+   */
   finished(compaction: FinishedCompaction, milliseconds: number): void;
 }
 
@@ -33,7 +36,9 @@ export class CompactionRunner {
 
   constructor(options: CompactionRunnerOptions) {
     this.#options = options;
-    // On Node 20, `AbortSignal.any` would leave a reference in `stopping` for every compaction.
+    // Forward the member's shutdown to the running compaction with a single listener. Combining the
+    // signals with `AbortSignal.any` would leak memory on Node 20, where each call leaves a
+    // reference in the long-lived `stopping` signal.
     const { stopping } = options;
     stopping.addEventListener('abort', () => this.#stop.abort(stopping.reason), { once: true });
   }
@@ -48,14 +53,16 @@ export class CompactionRunner {
       await pause(workClock(clock), pauseMs, signal);
       stopwatch.paused();
     };
-    // On corruption, which the backend reports itself, retry later. Waiting costs only disk space.
+    // If the compaction reads corrupt data, try it again later instead of failing the member. The
+    // backend reports the corruption itself, and a delayed compaction costs only disk space.
     const postpone = (error: unknown): Promise<void> =>
       isDamage(error) ? pause(clock, DAMAGE_RETRY_MS, signal) : Promise.reject(error);
     const running = store.runCompaction(between, signal, stopwatch).catch(postpone);
     this.#running = running.then(
       () => {
         this.#running = null;
-        // Another compaction may have been scheduled while this one was finishing.
+        // Another compaction may have been scheduled while this one was finishing. `start` did
+        // nothing then, because `#running` was still set, so call it again.
         if (!signal.aborted) this.start(store);
       },
       (error: unknown) => {
@@ -65,7 +72,10 @@ export class CompactionRunner {
     );
   }
 
-  /** Interrupts the running compaction. The next `start` resumes it. */
+  /**
+   * Interrupts the running compaction and waits until it has stopped. The compaction stays
+   * scheduled in the store, so the next call of `start` resumes it.
+   */
   async stop(): Promise<void> {
     this.#stop.abort();
     await this.#running;

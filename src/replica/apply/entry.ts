@@ -43,8 +43,8 @@ import { type Member, memberJson, memberOf } from './members.ts';
 import type { V2Outcome } from './v2-port.ts';
 
 /**
- * The result of an applied put. Like the other outcomes, it is the response without the header,
- * which the service on the proposing member adds.
+ * The result of applying a put. Like the other `Outcome` types, it has the contents of the RPC's
+ * response without the response header, which the gRPC service on the proposing member adds.
  */
 export interface PutOutcome {
   readonly revision: Revision;
@@ -147,7 +147,10 @@ export function leaseGrantCost(_request: LeaseGrantRequest): number {
   return LEASE_BYTES;
 }
 
-/** The quota cost of the more expensive branch, including nested transactions. */
+/**
+ * The bytes that a transaction may add to the backend, for the quota check: the cost of the puts in
+ * whichever of its two branches costs more, including nested transactions.
+ */
 export function txnCost(request: TxnRequest): number {
   return Math.max(opsCost(request.success), opsCost(request.failure));
 }
@@ -162,9 +165,10 @@ function opsCost(ops: readonly RequestOp[]): number {
 }
 
 /**
- * Returns why this member could not apply the entry, or `null` if it could. Applying such an entry
- * stops the member, because skipping it would make the state diverge. Entries from peers are
- * therefore checked before they enter the log.
+ * Returns a description of why this member could not apply the entry, such as a decoding error or
+ * an unsupported cluster version, or `null` if it could. Applying such an entry stops the member,
+ * because skipping it would make the state diverge. Entries from peers are therefore checked with
+ * this function before they enter the log.
  */
 export function entryProblem({ type, data }: Entry): string | null {
   // An empty entry is a no-op, such as the first entry of a new leader.
@@ -181,7 +185,8 @@ export function entryProblem({ type, data }: Entry): string | null {
         return null;
     }
   } catch (error) {
-    // Applying the entry would throw the same decoding error.
+    // The state machine uses the same decoders, so it would throw this error too if it applied the
+    // entry.
     return `an entry cannot be read: ${error instanceof Error ? error.message : error}`;
   }
 }
@@ -235,7 +240,10 @@ const ATTRIBUTES_PATH = /^\/0\/members\/([0-9a-fA-F]{1,16})\/attributes$/;
 
 type V2Command = Extract<Command, { readonly case: 'clusterVersionSet' | 'clusterMemberAttrSet' }>;
 
-/** The equivalent v3 command, or `null` for a request to the v2 store itself. */
+/**
+ * Translates a v2 request that sets the cluster version or a member's attributes into the
+ * equivalent v3 command. Returns `null` for any other v2 request, which is for the v2 store.
+ */
 export function commandOf({
   method,
   path,
@@ -251,7 +259,10 @@ export function commandOf({
   };
 }
 
-/** Parses member attributes. JSON keys are matched case-insensitively, as in Go. */
+/**
+ * Parses the JSON with a member's name and client URLs. Field names are matched without regard to
+ * case, because Go's `encoding/json` matches them that way.
+ */
 function attributesOf(json: string): { name: string; clientUrls: string[] } {
   const attributes = { name: '', clientUrls: [] as string[] };
   const parsed: unknown = parseJson(json);
@@ -295,7 +306,10 @@ function encodePut(id: bigint, path: string, value: string): Uint8Array {
   return encodeV2Request({ ...EMPTY_V2_REQUEST, id, method: 'PUT', path, value }, 'bare');
 }
 
-/** One part of a joint membership change. `member` is `null` for a removal. */
+/**
+ * The change to one member, within an entry that changes several members at once (joint consensus).
+ * `member` is `null` for a removal.
+ */
 export interface MemberChange {
   readonly type: Exclude<ConfChange['type'], 'update-node'>;
   readonly nodeId: MemberId;
@@ -311,13 +325,14 @@ interface JointChange {
 }
 
 /**
- * Encodes an entry that makes all `changes` atomically (joint consensus). Every member must be an
- * etcd-node, because Go's etcd exits on such an entry.
+ * Encodes an entry that makes all `changes` atomically (joint consensus). It may be proposed only
+ * if every member runs etcd-node, because Go's etcd exits on such an entry.
  *
- * The entry is a `ConfChangeV2`, which has no request ID and no context per change. Its own context
- * therefore holds both as JSON: `{"requestId":"<decimal>","members":[…]}`. For each change,
- * `members` has the member in etcd's JSON format, or null for a removal. The entry that leaves the
- * joint configuration has no changes and no context.
+ * The entry is a `ConfChangeV2`. Unlike a `ConfChange`, that has no request ID, and no context for
+ * each change to carry the member's attributes. Its single context therefore holds both as JSON:
+ * `{"requestId":"<decimal>","members":[…]}`. For each change, `members` has the member in etcd's
+ * JSON format, or null for a removal. The later entry that leaves the joint configuration has no
+ * changes and no context.
  */
 export function encodeJointChange(
   requestId: bigint,
@@ -334,14 +349,18 @@ export function encodeJointChange(
   });
 }
 
-/** Splits a joint change into single `ConfChange`s, each with its own member context. */
+/**
+ * Decodes a `ConfChangeV2` from `encodeJointChange` into its request ID and one `ConfChange` per
+ * member. Each has that member's JSON as its context, like an ordinary membership change.
+ */
 export function jointChangeOf({ changes, context }: ConfChangeV2): JointChange {
   if (changes.length === 0) return { requestId: null, changes: [] };
   const parsed = JSON.parse(Buffer.from(context).toString('utf8')) as {
     requestId: string;
     members: readonly (object | null)[];
   };
-  // `JSON.parse` rounds the 64-bit IDs in `members`. That is harmless, as only `nodeId` is used.
+  // `JSON.parse` has rounded the 64-bit IDs in `members`. That is harmless, because the code that
+  // reads a context ignores its ID and takes the exact one from the change's `nodeId`.
   const contextOf = (member: object | null): Uint8Array =>
     member === null ? EMPTY_BYTES : Buffer.from(JSON.stringify(member));
   return {

@@ -1,7 +1,8 @@
 /**
- * What a command reads and changes, for the state machine and for tools that must reason about an
- * entry without applying it. A new command, or a new field of a put, a delete or a compare, does
- * not compile until it is listed here.
+ * Describes which parts of the state a command reads and changes, which is called its *footprint*.
+ * The state machine uses this, and so does `etcdutl salvage`, which must decide without applying an
+ * entry whether it depends on lost data. A new command, or a new field of a put, a delete or a
+ * compare, does not compile until it is listed here, so that it cannot be overlooked.
  */
 
 import {
@@ -14,7 +15,10 @@ import {
 } from '../../codec/gen/etcdserverpb.ts';
 import type { Command } from './entry.ts';
 
-/** The part of the state that each command can change. `leaseRevoke` also deletes keys. */
+/**
+ * The part of the state that each command can change, or `null` if the command changes no stored
+ * data. `leaseRevoke` is listed under `lease`, but also deletes the lease's keys.
+ */
 export const CHANGES = {
   put: 'key',
   deleteRange: 'key',
@@ -48,11 +52,18 @@ export const CHANGES = {
   downgradeVersionTest: null,
 } as const satisfies Record<Command['case'], string | null>;
 
-/** `T`, or `never` if it has a field that is not among `Fields`. */
+/**
+ * The type `T` if `Fields` lists all its fields, and `never` otherwise. When a request message
+ * gains a field, this file therefore stops compiling until the field is listed, which is a reminder
+ * to check whether it changes what the request reads or writes.
+ */
 type Only<T, Fields extends keyof T> = keyof T extends Fields ? T : never;
 type Put = Only<PutRequest, 'key' | 'value' | 'lease' | 'prevKv' | 'ignoreValue' | 'ignoreLease'>;
 
-/** The operations of a command, in all branches of a transaction. */
+/**
+ * The compares, puts, deletes and ranges that a command contains. For a transaction, these are the
+ * ones in both branches and in all nested transactions, whether or not they will run.
+ */
 export interface Footprint {
   readonly compares: Only<Compare, 'key' | 'rangeEnd' | 'result' | 'target' | 'targetUnion'>[];
   readonly puts: Put[];
@@ -65,7 +76,11 @@ export function keepsPrevious({ ignoreValue, ignoreLease }: Put): boolean {
   return ignoreValue || ignoreLease;
 }
 
-/** Whether a range in a txn can fail as compacted. Even one with a negative revision can. */
+/**
+ * Whether a range inside a transaction names a revision, so that it can fail with "required
+ * revision has been compacted". As in etcd, that includes a negative revision, which outside a
+ * transaction would mean the current one.
+ */
 export function readsHistory({ revision }: RangeRequest): boolean {
   return revision !== 0;
 }

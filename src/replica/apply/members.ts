@@ -1,10 +1,12 @@
 /**
- * The member table: current members with their names and URLs, and the IDs of removed members. It
- * uses etcd's buckets (`members`, `members_removed`) and etcd's JSON for conf change contexts.
+ * The member table: the current members with their names and URLs, and the IDs of removed members.
+ * It is stored in etcd's buckets `members` and `members_removed`, with one backend record (a *row*)
+ * per member, and uses etcd's JSON for the contexts of conf changes. Raft's configuration, which
+ * has only the IDs of voters and learners, is kept separately in `Raft`.
  *
- * All members accept or reject the same entries at apply, with one exception: an entry that adds a
- * learner and carries no learner limit is checked against the local `--max-learners`. Raft's
- * configuration is kept separately, in `Raft`.
+ * All members accept or reject the same conf changes when they apply them, with one exception. If
+ * an entry adds a learner and does not carry the proposer's learner limit, each member checks it
+ * against its own `--max-learners`.
  */
 
 import { createHash } from 'node:crypto';
@@ -19,7 +21,10 @@ import type { ConfChange, ConfState } from '../../raft/messages.ts';
 
 export interface Member {
   readonly id: MemberId;
-  /** For a member added at run time, this is empty until it has published its attributes. */
+  /**
+   * The member's name. For a member added at run time, it is empty until that member has started
+   * and published its name and client URLs through Raft.
+   */
   readonly name: string;
   readonly peerUrls: readonly string[];
   readonly clientUrls: readonly string[];
@@ -34,13 +39,20 @@ interface MemberContext {
   readonly clientUrls: readonly string[];
   readonly isLearner: boolean;
   readonly isPromote: boolean;
-  /** The proposer's learner limit, or `null` if the entry has none. */
+  /**
+   * The `--max-learners` of the member that proposed the change, or `null` if the entry does not
+   * carry it, as in entries from Go's etcd.
+   */
   readonly learnersMax: number | null;
 }
 
 interface ContextOptions {
   readonly promote?: boolean;
-  /** The proposer's learner limit, so that local flags cannot affect apply. etcd ignores it. */
+  /**
+   * The proposer's `--max-learners`, to be stored in the entry. Members check a new learner against
+   * this value instead of their own flag, so that they decide alike even if their flags differ.
+   * Go's etcd ignores the field.
+   */
   readonly learnersMax?: number | undefined;
 }
 
@@ -48,7 +60,11 @@ function firstEightBytes(hash: Buffer): bigint {
   return hash.readBigUInt64BE(0);
 }
 
-/** Derives the ID as etcd does. `unixSeconds` is `null` for the initial members of a cluster. */
+/**
+ * Derives a member ID as etcd does, from the SHA-1 of the sorted peer URLs, `token` and the time.
+ * For the initial members of a cluster, `token` is the cluster token and `unixSeconds` is `null`,
+ * so that all of them compute the same IDs. For a member added later, `token` is empty.
+ */
 export function memberIdOf(
   peerUrls: readonly string[],
   token: string,
@@ -61,7 +77,7 @@ export function memberIdOf(
   return firstEightBytes(hash.digest()) as MemberId;
 }
 
-/** Derives the ID as etcd does, from the SHA-1 of the sorted member IDs. */
+/** Derives the cluster ID as etcd does, from the SHA-1 of the sorted member IDs. */
 export function clusterIdOf(ids: readonly MemberId[]): ClusterId {
   const hash = createHash('sha1');
   for (const id of [...ids].sort(compareIds)) {
@@ -76,7 +92,10 @@ export function compareIds(a: MemberId, b: MemberId): number {
   return a < b ? -1 : a > b ? 1 : 0;
 }
 
-/** Encodes a member in etcd's JSON. The text is built by hand, because IDs can exceed 2^53. */
+/**
+ * Encodes a member in etcd's JSON. The text is built by hand, because the ID is a 64-bit JSON
+ * number, which `JSON.stringify` cannot write exactly.
+ */
 export function memberJson(member: Member, options: ContextOptions = {}): string {
   const parts = [`"id":${member.id}`, `"peerURLs":${goJson(member.peerUrls)}`];
   if (member.isLearner) parts.push('"isLearner":true');
@@ -90,7 +109,8 @@ export function memberJson(member: Member, options: ContextOptions = {}): string
 }
 
 function parseMember(text: string, id: MemberId): MemberContext {
-  // Go matches keys without regard to case.
+  // Lower-case the field names, because etcd decodes this JSON with Go's `encoding/json`, which
+  // matches them without regard to case.
   const fields = new Map<string, unknown>();
   for (const [name, value] of Object.entries(JSON.parse(text) as object)) {
     fields.set(name.toLowerCase(), value);
@@ -116,14 +136,20 @@ export function memberOf(text: string, id: MemberId): Member {
   return member;
 }
 
-/** Discards writes, for scratch and read-only tables. */
+/**
+ * Stands in for the backend and discards all writes. It is for member tables whose changes must not
+ * be stored: the temporary copy in `validateAll`, and the read-only table of `Members.view`.
+ */
 const DISCARD_WRITES: Pick<Rows, 'put' | 'delete'> = { put() {}, delete() {} };
 
 export class Members {
   readonly #rows: Pick<Rows, 'put' | 'delete'>;
   readonly #members = new Map<MemberId, Member>();
   readonly #removed = new Set<MemberId>();
-  /** The local `--max-learners`. At apply it is used only for entries that carry no limit. */
+  /**
+   * This member's `--max-learners`. When an entry that adds a learner is applied, this value is
+   * used only if the entry does not carry the proposer's limit.
+   */
   readonly learnersMax: number;
 
   private constructor(rows: Pick<Rows, 'put' | 'delete'>, learnersMax: number) {
@@ -135,7 +161,10 @@ export class Members {
     return Members.#read(rows, new Members(rows, options.learnersMax));
   }
 
-  /** Loads the table from a backend view. Changes to it are not stored. */
+  /**
+   * Loads the member table from a read-only source, such as a point-in-time view of the backend.
+   * Changes to the returned table stay in memory.
+   */
   static view(rows: Pick<Rows, 'scan'>): Promise<Members> {
     return Members.#read(rows, new Members(DISCARD_WRITES, 0));
   }
@@ -168,9 +197,12 @@ export class Members {
   }
 
   /**
-   * Replaces the table with a snapshot's members. Raft's configuration decides which are learners:
-   * older etcd releases clear that flag when a learner is updated, or keep it after a promotion.
-   * A known name stays if the snapshot has none, as for an initial member that has never started.
+   * Replaces the member table with the members listed in a snapshot.
+   *
+   * Raft's configuration decides which of them are learners, because the snapshot's `isLearner`
+   * flag can be wrong: older etcd releases clear it when a learner is updated, or keep it after a
+   * promotion. If the snapshot has no name for a member, as for an initial member that has never
+   * started, the name already in this table is kept.
    */
   adopt({ members, removed }: StoredMembers, { voters, learners, learnersNext }: ConfState): void {
     const learnerIds = new Set([...learners, ...learnersNext]);
@@ -224,7 +256,10 @@ export class Members {
     return null;
   }
 
-  /** Validates a joint change, checking each part as if the previous ones had been applied. */
+  /**
+   * Validates the changes of a joint consensus entry, and returns the first error or `null`. Each
+   * is checked against a copy of the table to which the previous ones have been applied.
+   */
   validateAll(changes: readonly ConfChange[]): EtcdError | null {
     const draft = new Members(DISCARD_WRITES, this.learnersMax);
     for (const [id, member] of this.#members) draft.#members.set(id, member);
@@ -285,8 +320,9 @@ export class Members {
 }
 
 /**
- * The membership in a snapshot message, where it is encoded as the JSON of etcd's v2 store, under
- * the directory `/0`. etcd 3.4 and 3.5 treat it as authoritative; later versions do not.
+ * The membership as carried in the `data` of a Raft snapshot, where it is encoded as the JSON of
+ * etcd's v2 store, under the directory `/0`. etcd 3.4 and 3.5 take their members from there when
+ * they receive a snapshot. Later versions take them from the backend.
  */
 export interface Membership {
   readonly members: readonly Member[];
@@ -319,7 +355,10 @@ export function membershipStoreJson(membership: Membership): Uint8Array {
   return Buffer.from(JSON.stringify({ Root: root, CurrentIndex: 1, CurrentVersion: 2 }));
 }
 
-/** Parses the v2 store JSON of etcd or `membershipStoreJson`. Throws on malformed JSON or IDs. */
+/**
+ * Extracts the members and the removed IDs from the JSON of a v2 store, as written into a snapshot
+ * by Go's etcd or by `membershipStoreJson`. Throws if the JSON or an ID is malformed.
+ */
 export function parseMembershipStore(json: Uint8Array): StoredMembers {
   const { Root } = JSON.parse(Buffer.from(json).toString('utf8') || '{}') as { Root?: StoredNode };
   const cluster = childrenOf(childrenOf(Root).get('0'));

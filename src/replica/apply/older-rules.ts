@@ -1,7 +1,11 @@
 /**
- * Older etcd releases check fewer permissions in a transaction: none for a put's `prev_kv` or
- * lease, and none in nested transactions. The log does not show which patch release applied an
- * entry, so we refuse a takeover if replay would reject what etcd may have acknowledged.
+ * A safety check for taking over the data directory of Go's etcd, whose WAL may have entries that
+ * its backend lacks and that this server must therefore apply again.
+ *
+ * Older etcd releases check fewer permissions in a transaction than this server does: none for a
+ * put's `prev_kv` or lease, and none in nested transactions. So etcd may have acknowledged a
+ * transaction that this server would reject, and its writes would be lost. The log does not show
+ * which patch release applied an entry, so the takeover is refused if there is such a transaction.
  */
 
 import type { StagedRows } from '../../base/ports.ts';
@@ -20,8 +24,10 @@ const NO_SECRETS: StateOptions['auth'] = {
 };
 
 /**
- * Returns the index of the first entry that an older etcd would authorize and this server would
- * not, or `null`. It applies entries to `rows`, which must not be flushed afterwards.
+ * Returns the index of the first of `entries` that an older etcd would authorize and this server
+ * would not, or `null` if there is none. Permissions can change from entry to entry, so this
+ * applies the entries as a trial to the backend records in `rows`. That changes them only in
+ * memory, and the caller must not write `rows` to disk afterwards.
  */
 export async function ambiguousEntry(
   options: Pick<StateOptions, 'config' | 'clock' | 'yieldToLoop'>,

@@ -1,4 +1,4 @@
-/** Loads the state machine from backend rows. */
+/** Builds the in-memory state machine from the backend's key-value records, called *rows*. */
 
 import { AuthStore, type AuthStoreOptions } from '../../auth/auth-store.ts';
 import { type Bucket, bucketRange, buckets, clusterVersionRow } from '../../base/buckets.ts';
@@ -30,8 +30,10 @@ export interface StateOptions extends RuntimePorts {
 }
 
 /**
- * Loads a state machine at startup or from a received snapshot. `former` is the state that the
- * snapshot replaces, whose watchers and counters carry over. `index` is a prebuilt key index.
+ * Loads a state machine from the backend, at startup or after a snapshot was received. In the
+ * latter case, `former` is the state machine that the snapshot replaces, whose watchers and metrics
+ * counters carry over. `index` is the MVCC key index, if the caller has already built it while
+ * loading the data.
  */
 export async function openState(
   options: Omit<StateOptions, 'random'>,

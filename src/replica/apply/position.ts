@@ -1,7 +1,10 @@
 /**
- * The backend's metadata rows: the index and term of the last applied entry, and Raft's
- * configuration at that entry. They are written in the same batch as the data that they describe.
- * The downgrade status is also encoded here.
+ * Reads and encodes the backend's *applied position*: the index and term of the last applied entry
+ * (etcd's consistent index and term), and Raft's configuration at that entry. Each of the three is
+ * a *row*, which is one key-value record of the backend. They are written in the same batch as the
+ * data that they describe, so after a crash they show exactly which entries the backend contains.
+ *
+ * The cluster's downgrade status and the index of the last received snapshot are also encoded here.
  */
 
 import { assert } from '../../base/assert.ts';
@@ -23,7 +26,10 @@ export function positionRows({ index, term, confState }: SnapshotMetadata): read
   ];
 }
 
-/** Reads the applied position. Its index is 0 if nothing was ever applied. */
+/**
+ * Reads the index and term of the last applied entry from the backend, and Raft's configuration at
+ * that entry. The index is 0 if nothing was ever applied.
+ */
 export function storedPosition(get: GetRow): SnapshotMetadata {
   const index = storedNumber(get, metaRows.consistentIndex);
   if (index === 0) return { index, term: 0, confState: EMPTY_CONF_STATE };
@@ -40,8 +46,10 @@ export function storedText(get: GetRow, key: RowKey): string {
 }
 
 /**
- * Returns the index of the last received snapshot, or 0 if there was none. If it equals the applied
- * index, the WAL may still lack that snapshot's record.
+ * Returns the index of the last snapshot that this member received from a peer, or 0 if there was
+ * none. A snapshot is installed in the backend before its record is written to the WAL. So if this
+ * index equals the applied index, the member may have crashed in between, and the WAL may lack that
+ * record.
  */
 export function receivedIndex(get: GetRow): Index {
   return storedNumber(get, RECEIVED_ROW);
@@ -51,7 +59,11 @@ export function receivedRow(index: Index): RowWrite {
   return { key: RECEIVED_ROW, value: Buffer.from(u64Key(index), 'latin1') };
 }
 
-/** A member-local row. It sorts before all buckets and is excluded from the row totals. */
+/**
+ * The backend key under which the index of the last received snapshot is stored. It is local to
+ * this member: the `!` sorts before all of etcd's buckets, so the row is not sent in snapshots, and
+ * does not count towards the backend's stored row count and size.
+ */
 const RECEIVED_ROW = '!receivedIndex' as RowKey;
 
 /** Encodes the configuration in etcd's JSON format. */
@@ -65,7 +77,10 @@ function confStateJson(state: ConfState): string {
   return `{${parts.join(',')}}`;
 }
 
-/** Parses the stored configuration without `JSON.parse`, which would round IDs above 2^53. */
+/**
+ * Parses Raft's configuration from its JSON in the `meta` bucket. It uses regular expressions,
+ * because `JSON.parse` would round member IDs above 2^53.
+ */
 function storedConfState(get: GetRow): ConfState {
   const text = storedText(get, metaRows.confState);
   assert(text !== '', 'a database that has applied entries knows its configuration');
@@ -97,7 +112,7 @@ export function downgradeJson({ enabled, targetVersion }: DowngradeInfo): string
   return `{"target-version":${goJson(targetVersion)},"enabled":${enabled}}`;
 }
 
-/** Reads the downgrade status. Throws if the row is malformed. */
+/** Reads the downgrade status from the backend. Throws if the stored JSON is malformed. */
 export function storedDowngrade(get: GetRow): DowngradeInfo {
   const text = storedText(get, downgradeRow);
   if (text === '') return NO_DOWNGRADE;

@@ -1,4 +1,10 @@
-/** Applies entries outside the Raft loop: in a rebuild, a forced start or an offline tool. */
+/**
+ * Applies log entries to a state machine without a running Raft loop. This is needed to rebuild a
+ * damaged backend, to start with `--force-new-cluster`, and in the offline `etcdutl` commands.
+ *
+ * Applying an entry only changes backend records (*rows*) in memory. A *flush* writes the changed
+ * rows to disk in one synced batch, together with the applied index.
+ */
 
 import { limits } from '../../base/limits.ts';
 import type { Disk, Engine, RowWrite } from '../../base/ports.ts';
@@ -12,7 +18,10 @@ import { positionRows } from './position.ts';
 import { digestRow } from './state-digest.ts';
 import type { StateMachine } from './state-machine.ts';
 
-/** A state machine that no Raft drives. */
+/**
+ * What `replay` needs: a state machine that no running Raft loop is applying entries to, a way to
+ * yield to the event loop, and a signal that cancels the replay.
+ */
 export interface Replaying extends Pick<StateOptions, 'clock' | 'yieldToLoop'> {
   readonly state: StateMachine;
   readonly signal: AbortSignal;
@@ -20,13 +29,21 @@ export interface Replaying extends Pick<StateOptions, 'clock' | 'yieldToLoop'> {
   readonly onApplied?: (state: StateMachine) => Promise<void>;
 }
 
-/** A backend under construction, and the state machine over it. */
+/**
+ * A new backend (`engine`) that is being built to replace a damaged one, and the state machine that
+ * writes to it.
+ */
 export interface Rebuilding extends Replaying, StateOptions {
   readonly disk: Disk;
   readonly engine: Engine;
 }
 
-/** Replays the WAL up to its snapshot record at `upTo`. Returns false if history is missing. */
+/**
+ * Applies the old entries in the WAL's segment files, from the one after the state machine's
+ * applied index up to `upTo`, which is the index of a snapshot record in the WAL. Returns false if
+ * the WAL cannot reproduce the state at `upTo`, because segments were purged or are damaged, or
+ * because that state came from a restore or a peer. The state machine must then be discarded.
+ */
 export async function replayWal(target: Rebuilding, upTo: Index): Promise<boolean> {
   const { disk, config, state } = target;
   const range = { after: state.appliedIndex, upTo };
@@ -34,7 +51,10 @@ export async function replayWal(target: Rebuilding, upTo: Index): Promise<boolea
   return readHistory(disk, walDir, range, (entries) => replay(target, entries));
 }
 
-/** Applies `entries`, flushing periodically. The caller must call `flushState` at the end. */
+/**
+ * Applies `entries`, and writes the changes to disk whenever enough have accumulated in memory. The
+ * caller must call `flushState` at the end, to write the rest.
+ */
 export async function replay(target: Replaying, entries: readonly Entry[]): Promise<void> {
   const { state, clock, yieldToLoop, signal } = target;
   let untilMs = clock.monotonic() + limits.turnMsMax;
@@ -61,7 +81,11 @@ export async function replay(target: Replaying, entries: readonly Entry[]): Prom
   }
 }
 
-/** `local` are member-local rows to write in the same batch. */
+/**
+ * Writes the changes that the state machine holds in memory to the backend, in one synced batch
+ * with the applied index. `local` are further records for the same batch, which belong to this
+ * member only and are not part of the replicated state.
+ */
 export function flushState(state: StateMachine, local: readonly RowWrite[] = []): Promise<void> {
   const rows = local.concat(digestRow(state) ?? [], state.leaving.takeRows());
   return state.rows.flush(positionRows(state.position), rows);

@@ -1,6 +1,11 @@
 /**
- * A summary of the state at one index, in a few hundred bytes. A healthy member records it with
- * each flush, so that a backend rebuilt from the WAL can be verified against it.
+ * The *state digest* is a summary of the state machine at one applied index, in a few hundred
+ * bytes: some totals, such as the revision and the number of keys, and running checksums of the
+ * applied writes. etcd has no equivalent.
+ *
+ * A healthy member records the digest with each *flush*, which is the periodic write of the changed
+ * backend records (*rows*) to disk. If the backend is later damaged and rebuilt from the WAL, the
+ * rebuilt state is verified against the recorded digest.
  */
 
 import { crc32c } from '../../base/bytes.ts';
@@ -12,16 +17,29 @@ import type { StateMachine } from './state-machine.ts';
 
 export interface StateDigest {
   readonly index: Index;
-  /** Values such as the revision and key count. Unlike `sums`, they do not depend on `since`. */
+  /**
+   * Values such as the revision and the number of keys. They describe the whole state, so two
+   * digests at the same index can be compared by them even if their checksums (`sums`) start at
+   * different indexes (`since`).
+   */
   readonly totals: Readonly<Record<string, number | string>>;
   /** Member IDs in hexadecimal. */
   readonly memberIds: readonly string[];
-  /** The index at which `sums` start: 0, or that of a restore, snapshot, takeover or upgrade. */
+  /**
+   * The checksums in `sums` cover the writes of the entries after this index. It is 0 if they cover
+   * the whole log. Otherwise it is the index at which they had to start over, because the backend
+   * was restored from a backup, received as a snapshot, converted from Go's etcd, or upgraded from
+   * a release that kept no checksums.
+   */
   readonly since: Index;
   readonly sums: Sums;
 }
 
-/** A member-local row. It sorts before all buckets and is excluded from the row totals. */
+/**
+ * The backend key under which the digest is stored. It is local to this member: the `!` sorts
+ * before all of etcd's buckets, so the row is not sent in snapshots, and does not count towards the
+ * backend's stored row count and size.
+ */
 const DIGEST_ROW = '!digest' as RowKey;
 
 export function digestOf(state: StateMachine, { since, sums }: WriteSums): StateDigest {
@@ -40,7 +58,11 @@ export function digestOf(state: StateMachine, { since, sums }: WriteSums): State
   return { index, totals, memberIds: members.list().map(({ id }) => hexId(id)), since, sums };
 }
 
-/** Returns the digest row to flush with `state`, or `null` if its rows track no checksums. */
+/**
+ * Returns the backend record that holds the digest of `state`, to be written in the same batch as
+ * the state's changes. Its value is a line of JSON and a line with that JSON's CRC. Returns `null`
+ * for a backend that keeps no checksums of its writes, because it is never rebuilt.
+ */
 export function digestRow(state: StateMachine): (RowWrite & { value: Buffer }) | null {
   const { writes } = state.rows;
   if (writes === null) return null;
@@ -48,7 +70,11 @@ export function digestRow(state: StateMachine): (RowWrite & { value: Buffer }) |
   return { key: DIGEST_ROW, value: Buffer.from(`${line}\n${checksumText(line)}\n`) };
 }
 
-/** Returns `null` if the digest is corrupt. Text after the checksum line is ignored. */
+/**
+ * Parses a digest in the format of `digestRow`, and returns `null` if it is missing or fails its
+ * CRC. Text after the CRC line is ignored: the file `db.digest` is overwritten without being
+ * truncated, so the end of a longer, earlier digest may follow.
+ */
 export function parseDigest(text: string): StateDigest | null {
   const [line = '', checksum] = text.split('\n');
   return line !== '' && checksum === checksumText(line) ? JSON.parse(line) : null;
@@ -58,7 +84,11 @@ function checksumText(line: string): string {
   return crc32c(Buffer.from(line)).toString(16);
 }
 
-/** Resumes the stored checksums, or restarts them if there is no digest for the applied index. */
+/**
+ * Initializes the running checksums of applied writes when a backend is opened. If the backend
+ * holds a digest for its applied index, they continue from that digest's values. Otherwise they
+ * start from zero, and cover only the entries after the applied index.
+ */
 export function resumeSums(rows: StagedRows): void {
   if (rows.writes === null) return;
   const get = rows.get.bind(rows);

@@ -1,11 +1,21 @@
-/** The hash of a backend's buckets: keys, leases, users, members and alarms, but not v2 data. */
+/**
+ * Computes a hash of all of etcd's buckets in a backend: keys, leases, users, members and alarms,
+ * but not v2 data. The Maintenance `Hash` RPC returns it, and a member that repairs its backend
+ * uses it to verify a peer's snapshot.
+ *
+ * A *row* is one key-value record of the backend, and a *view* is a read-only image of all rows at
+ * one moment.
+ */
 
 import { allBuckets, bucketRange, buckets, metaRows } from '../../base/buckets.ts';
 import { crc32c } from '../../base/bytes.ts';
 import type { Engine, EngineSnapshot } from '../../base/ports.ts';
 import type { RowKey } from '../../base/types.ts';
 
-/** The rows that etcd 3.7 omits from the hash, because they can change without a client's write. */
+/**
+ * The keys of the `meta` bucket that are left out of the hash. etcd 3.7 omits them too, because
+ * they can change without any write by a client.
+ */
 const EXCLUDED_ROWS: ReadonlySet<RowKey> = new Set([
   metaRows.consistentIndex,
   metaRows.term,
@@ -40,7 +50,11 @@ export async function hashView(
   return crc;
 }
 
-/** Adds the hash to the JSON object that is a snapshot's `data`. Other readers skip the field. */
+/**
+ * Inserts the backend's hash as the first field, `BackendHash`, of the JSON object in a Raft
+ * snapshot's `data`. The receiver extracts it with `hashIn`. A receiver that does not know the
+ * field, such as Go's etcd, ignores it.
+ */
 export function withHash(data: Uint8Array, hash: number): Uint8Array {
   return Buffer.concat([Buffer.from(`{"BackendHash":${hash},`), data.subarray(1)]);
 }

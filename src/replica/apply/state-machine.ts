@@ -1,12 +1,18 @@
 /**
- * Applies committed entries to the replicated state: the store, leases, alarms, auth, membership
- * and the cluster version. Entries are applied one at a time, and all members reach the same state.
- * The exception is a plaintext password from etcd 3.4, which each member hashes with its own salt.
- * An entry that touches many keys takes several steps, between which readers of the store see the
- * previous revision.
+ * Applies committed Raft entries to the replicated state: the MVCC store, leases, alarms, auth,
+ * membership and the cluster version. Entries are applied one at a time, and all members reach the
+ * same state. The exception is a plaintext password in an entry from etcd 3.4, which each member
+ * hashes with its own salt.
  *
- * Expected errors are returned as results, not thrown. An entry that cannot be decoded stops the
- * member, because skipping it would make the state diverge.
+ * A *row* is one key-value record of the backend. Applying an entry only changes rows in memory. A
+ * later *flush* writes the changed rows to disk in one batch, together with the applied index.
+ *
+ * An entry that touches many keys is applied by a generator in several *steps*, so that the caller
+ * can let the event loop run in between. Until the last step, readers of the store see the revision
+ * before that entry.
+ *
+ * Errors that a client can cause are returned as the entry's result, not thrown. An entry that
+ * cannot be decoded stops the member, because skipping it would make the state diverge.
  */
 
 import type { AuthLogEntry, AuthStore } from '../../auth/auth-store.ts';
@@ -55,7 +61,10 @@ import { applyDeleteRange, applyPut, applyTxn, deleteKeys, type MvccCounts } fro
 import type { V2State } from './v2-port.ts';
 
 export interface Applied {
-  /** `null` for entries without a request ID, such as a leader's no-op. */
+  /**
+   * The ID by which the proposing member finds the request that waits for this result. It is `null`
+   * for entries without a request ID, such as a new leader's empty entry.
+   */
   readonly requestId: bigint | null;
   /** The request's name in metrics and log lines. */
   readonly kind: string;
@@ -67,8 +76,9 @@ export interface Applied {
 }
 
 /**
- * Read access to the replicated state for code outside the replica. Changes go through the log.
- * Call `replica.view()` again after each `await`, because installing a snapshot replaces the state.
+ * The read-only interface to the state machine, for code outside the Raft loop. Changes must be
+ * proposed through the Raft log. Do not keep a `View` across an `await`, but call `replica.view()`
+ * again, because installing a snapshot from the leader replaces the state machine.
  */
 export interface View {
   readonly store: StoreView;
@@ -76,7 +86,10 @@ export interface View {
   readonly alarms: Pick<Alarms, 'has' | 'list'>;
   readonly auth: AuthView;
   readonly members: MembersView;
-  /** The hub is kept when a snapshot is installed, so watchers survive. */
+  /**
+   * The registry of this member's watchers. The same hub stays in use when a snapshot replaces the
+   * rest of the state, so open watches continue.
+   */
   readonly hub: Pick<
     WatchHub,
     'watch' | 'cancel' | 'resume' | 'watcherCount' | 'laggingCount' | 'eventsSent'
@@ -113,7 +126,11 @@ export type StoreView = Pick<
   | 'copyIndex'
   | 'isIndexed'
 >;
-/** Includes the methods that need no log entry, as they change only the leader's local state. */
+/**
+ * The methods of the lessor that code outside the state machine may call. Some of them, such as
+ * `renew`, do change the lessor. They need no Raft entry, because they change only the expiry
+ * tracking in the leader's memory, which is not replicated.
+ */
 type LessorView = Pick<
   Lessor,
   | 'isPrimary'
@@ -151,7 +168,10 @@ interface StateMachineParts {
   readonly v2?: V2State | undefined;
 }
 
-/** etcd stores a storage version, which follows the cluster version, only since 3.6. */
+/**
+ * Matches cluster versions before 3.6. Since 3.6, etcd stores a storage version in the `meta`
+ * bucket, which follows the cluster version. For an older cluster version, that key is absent.
+ */
 const BEFORE_3_6 = /^3\.[0-5]\./;
 
 const EMPTY_ENTRY: Applied = { requestId: null, kind: 'noop', result: null, confChange: null };
@@ -167,7 +187,10 @@ export class StateMachine implements View {
   readonly leaving: LeavingVoters;
   readonly counts: MvccCounts;
   readonly v2: V2State | undefined;
-  /** Raft's configuration at the applied index. The caller of `apply` keeps it up to date. */
+  /**
+   * Raft's configuration (voters and learners) at the applied index. `apply` does not update it:
+   * when `apply` returns a conf change, the caller must store the resulting configuration here.
+   */
   confState: ConfState;
   #isApplying = false;
   #appliedIndex: Index;
@@ -176,7 +199,10 @@ export class StateMachine implements View {
   #downgradeInfo: DowngradeInfo;
   #space: (cost: number) => boolean;
 
-  /** `space` returns whether `cost` more bytes fit within this member's quota and memory. */
+  /**
+   * `space` returns whether `cost` more bytes fit within this member's backend quota and its
+   * available memory.
+   */
   constructor(parts: StateMachineParts, space: (cost: number) => boolean) {
     this.rows = parts.rows;
     this.store = parts.store;
@@ -209,12 +235,17 @@ export class StateMachine implements View {
     return { index: this.#appliedIndex, term: this.#appliedTerm, confState: this.confState };
   }
 
-  /** Whether an entry is partly applied, in which case the rows must not be flushed. */
+  /**
+   * Whether an entry is partly applied. The backend must not be flushed to disk while this is true,
+   * because it would then hold some of the entry's writes under the previous applied index.
+   */
   get isApplying(): boolean {
     return this.#isApplying;
   }
 
-  /** Empty until the first leader has decided it. */
+  /**
+   * The cluster version, such as `3.6.0`. It is empty until a leader has set it for the first time.
+   */
   get clusterVersion(): string {
     return this.#clusterVersion;
   }
@@ -223,7 +254,10 @@ export class StateMachine implements View {
     return this.#downgradeInfo;
   }
 
-  /** Applies one entry in steps. Between steps, readers of `store` see the previous revision. */
+  /**
+   * Applies one entry. This is a generator that yields during long work, so that the caller can let
+   * the event loop run. Until it finishes, readers of `store` see the revision before the entry.
+   */
   *apply(entry: Entry): Steps<Applied> {
     assert(!this.#isApplying, 'one entry is applied at a time');
     assert(entry.index === this.#appliedIndex + 1, 'entries are applied without gaps');
@@ -244,7 +278,8 @@ export class StateMachine implements View {
     return entry.data.length === 0 ? EMPTY_ENTRY : null;
   }
 
-  // Checks run in etcd's order: CORRUPT alarm, NOSPACE alarm, auth, quota.
+  // Applies a v3 request. The checks run in the same order as in etcd, so that a request that fails
+  // several gets the same error: CORRUPT alarm, NOSPACE alarm, permissions, quota.
   *#applyRequest({ data }: Entry): Steps<Applied> {
     const { header, request } = decode(decodeInternalRaftRequest, data);
     assert(header !== null && request !== null, 'an entry holds a header and a request');
@@ -258,8 +293,9 @@ export class StateMachine implements View {
     if (refused === null) {
       const fits = cost === 0 || this.#space(cost);
       result = isLong(request) ? yield* this.#runInSteps(request) : this.#run(request);
-      // As in etcd, a request that exceeds the quota is still applied, so that members with
-      // different backend sizes do not diverge. A client of this member gets `noSpace`.
+      // As in etcd, a request that exceeds the quota is still applied. Backend sizes differ between
+      // members, so they would diverge if each rejected requests by its own size. Only the result
+      // changes: if this member proposed the request, its client gets the `noSpace` error.
       if (!fits && !(result instanceof EtcdError)) result = errors.noSpace;
     }
     const notes = this.auth.takeLogEntries();
@@ -267,8 +303,9 @@ export class StateMachine implements View {
   }
 
   /**
-   * Takes over the watchers and still-valid tokens of `former`. Called at the moment when this
-   * snapshot's rows replace the backend's.
+   * Called on a state machine that was loaded from a received snapshot, at the moment when it
+   * replaces the state machine `former`. It takes over the watchers of `former` and the auth tokens
+   * that are still valid, so that clients need not watch or log in again.
    */
   inherit(former: StateMachine): void {
     assert(!former.#isApplying, 'a state is replaced between two entries');
@@ -280,7 +317,10 @@ export class StateMachine implements View {
     if (former.v2 !== undefined) this.v2?.inherit(former.v2);
   }
 
-  /** The error with which an alarm or a missing permission rejects the command, if any. */
+  /**
+   * Returns the error with which the command must be rejected because of an active CORRUPT or
+   * NOSPACE alarm, or because the user `who` lacks a permission. Returns `null` if it may run.
+   */
   refusal(command: Command, who: Identity, cost = costOf(command)): EtcdError | null {
     if (this.alarms.has(AlarmType.CORRUPT) && changesData(command)) return errors.corrupt;
     if (cost > 0 && this.alarms.has(AlarmType.NOSPACE)) return errors.noSpace;
@@ -303,7 +343,8 @@ export class StateMachine implements View {
       case 'put':
         return applyPut(command.value, this);
       case 'compaction':
-        // Deliver pending events first, because their `prev_kv` may be about to be compacted.
+        // Deliver the watch events that the hub has batched before compacting. A watcher may want
+        // the `prev_kv` of such an event, and the compaction may delete that revision.
         this.hub.deliverGathered();
         return this.store.compact(command.value.revision) ?? { revision: this.store.revision };
       case 'leaseGrant': {
@@ -357,7 +398,10 @@ export class StateMachine implements View {
     }
   }
 
-  /** Deletes the keys before the lease, so that readers never see a key whose lease is gone. */
+  /**
+   * Revokes a lease. Its keys are deleted first and the lease last, because readers can run while
+   * this generator yields, and must never see a key whose lease is gone.
+   */
   *#revoke(id: LeaseId): Steps<LeaseRevokeOutcome | EtcdError> {
     const lease = this.lessor.get(id);
     if (lease === null) return errors.leaseNotFound;
@@ -372,7 +416,11 @@ export class StateMachine implements View {
     return { alarms: this.alarms.apply(request) };
   }
 
-  /** Applies a v2 request. etcd up to 3.5 also uses these for attributes and cluster versions. */
+  /**
+   * Applies an entry in the format of etcd's v2 API. Besides writes to the v2 store, etcd up to 3.5
+   * uses that format to publish a member's name and client URLs and to set the cluster version.
+   * Those two are translated into the equivalent v3 commands.
+   */
   *#applyV2(entry: Entry): Steps<Applied> {
     const request = decodeV2Request(entry.data);
     if (request.method === 'SYNC') reached('a v2 entry expires keys');
@@ -410,7 +458,10 @@ export class StateMachine implements View {
     );
   }
 
-  /** Applies a joint change atomically: one invalid part rejects all of it. */
+  /**
+   * Applies a `ConfChangeV2` entry, which changes several members at once (joint consensus). If any
+   * of its changes is invalid, none of them is applied.
+   */
   #applyJointMembership(entry: Entry): Applied {
     const confChange = decodeConfChangeV2(entry.data);
     const { requestId, changes } = jointChangeOf(confChange);
@@ -425,7 +476,7 @@ export class StateMachine implements View {
   }
 }
 
-/** Requests that may touch many keys. */
+/** Requests that may touch many keys, and are therefore applied by a generator that can yield. */
 type LongCommand = Extract<Command, { readonly case: 'deleteRange' | 'txn' | 'leaseRevoke' }>;
 
 function isLong(command: Command): command is LongCommand {

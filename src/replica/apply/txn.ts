@@ -1,10 +1,13 @@
 /**
- * Applies transactions as etcd does. All compares on the chosen path see the state before the
- * transaction. All operations on that path are then validated before anything is written. A failed
- * check rejects the whole transaction without consuming a revision.
+ * Applies puts, deletes and transactions as etcd does. A transaction first evaluates its compares,
+ * and those of the nested transactions in the chosen branch, all against the state before the
+ * transaction. The chosen branches are called its *path*. All operations on the path are then
+ * validated before anything is written. A failed check rejects the whole transaction without
+ * consuming a revision.
  *
- * Work on many keys runs in steps. No other write runs between them, and readers see the previous
- * revision until the last step is done.
+ * Work on many keys is done by generators, which yield between *steps* so that the event loop can
+ * run. No other write runs between the steps, and readers see the previous revision until the last
+ * step is done.
  */
 
 import { must } from '../../base/assert.ts';
@@ -44,8 +47,9 @@ import type { DeleteRangeOutcome, PutOutcome, TxnOutcome } from './entry.ts';
 import { keepsPrevious, readsHistory } from './footprint.ts';
 
 /**
- * A transaction yields after this many compares. `applyTxn` counts its operations separately, and
- * also yields after this many of those.
+ * A transaction's generator yields after this many compares, so that a large transaction does not
+ * block the event loop. `applyTxn` also yields after this many operations, which it counts
+ * separately from the compares.
  */
 const OPS_PER_STEP = 50;
 
@@ -70,9 +74,9 @@ export interface MvccCounts {
   puts: number;
   /** Delete operations. A range delete counts once, however many keys it removes. */
   deletes: number;
-  /** Store transactions with more than one operation. */
+  /** The number of MVCC store transactions that had more than one operation. */
   txns: number;
-  /** Reads, including those for compares and previous values. */
+  /** Reads of the store, including those made for compares and to fetch a key's previous value. */
   ranges: number;
   /** The total size of the keys and values put. */
   putBytes: number;
@@ -90,7 +94,8 @@ export function* applyTxn(request: TxnRequest, state: TxnState): Steps<TxnOutcom
   const before = operations(counts);
   const path = yield* choosePath(request, state, store.revision);
   const refused = checkOps(path, state, store.revision);
-  // As in etcd's metrics, the compares and checks count as a separate store transaction.
+  // etcd evaluates the compares and checks in a read transaction of their own, before the write
+  // transaction. Count them separately too, so that the transaction metric matches etcd's.
   countTxn(counts, before);
   if (refused !== null) return refused;
   const change = begin(state);
@@ -99,8 +104,9 @@ export function* applyTxn(request: TxnRequest, state: TxnState): Steps<TxnOutcom
 }
 
 /**
- * Runs a read-only transaction without going through the log. It reads at the revision at which it
- * starts, so the caller must protect that revision from compaction until it finishes.
+ * Runs a read-only transaction without going through the Raft log. All its reads use the revision
+ * that is current when it starts. Other entries can be applied while this generator yields, so the
+ * caller must protect that revision from compaction until it finishes.
  */
 export function* readTxn(request: TxnRequest, state: ReadState): Steps<TxnOutcome | EtcdError> {
   const { store, counts } = state;
@@ -134,7 +140,10 @@ export function* applyDeleteRange(
   return unlessDamaged(change, { revision: finish(change), ...deleted });
 }
 
-/** Deletes a lease's keys in one revision, without detaching them: the caller drops the lease. */
+/**
+ * Deletes the keys of a lease that is being revoked, all in one revision. The keys are not detached
+ * from the lease one by one, because the caller removes the whole lease afterwards.
+ */
 export function* deleteKeys(keys: readonly Key[], state: TxnState): Steps<void> {
   const change = begin(state);
   let deleted = 0;
@@ -149,7 +158,10 @@ export function* deleteKeys(keys: readonly Key[], state: TxnState): Steps<void> 
 interface Change {
   readonly write: WriteTxn;
   readonly state: TxnState;
-  /** The operation count when the write began, for `countTxn`. */
+  /**
+   * The total of the range, put and delete counters when this write began. `countTxn` subtracts it
+   * from the total at the end, to find how many operations the write had.
+   */
   readonly before: number;
 }
 
@@ -157,7 +169,10 @@ function begin(state: TxnState, before = operations(state.counts)): Change {
   return { write: state.store.write(), state, before };
 }
 
-/** Ends the write and notifies watchers in the same step. Returns the store's revision. */
+/**
+ * Ends the write transaction, which makes its revision visible, and passes its events to the
+ * watchers without yielding in between. Returns the store's revision.
+ */
 function finish({ write, state, before }: Change): Revision {
   const { revision, events, hasAllEvents } = write.end();
   countTxn(state.counts, before);
@@ -166,7 +181,11 @@ function finish({ write, state, before }: Change): Revision {
   return revision;
 }
 
-/** Returns `storageDamaged` if a value for the response was unreadable. The write still applies. */
+/**
+ * Returns `outcome`, or the `storageDamaged` error if a value needed only for the response, such as
+ * a `prev_kv`, was corrupt on disk. The write itself has been applied either way, as it is on the
+ * other members.
+ */
 function unlessDamaged<T>({ write }: Change, outcome: T): T | EtcdError {
   return write.lacksPair ? errors.storageDamaged : outcome;
 }
@@ -217,8 +236,8 @@ function* evaluateCompare(
   return found ? all : compareMissing(compare);
 }
 
-// As in etcd, a missing key has version, revisions and lease 0, and every compare of its value
-// fails, even NOT_EQUAL.
+// Evaluates a compare on a key that does not exist. As in etcd, its version, create revision, mod
+// revision and lease count as 0, and every compare of its value fails, even NOT_EQUAL.
 function compareMissing(compare: Compare): boolean {
   if (compare.target === CompareTarget.VALUE) return false;
   if (compare.target === CompareTarget.LEASE)
@@ -253,7 +272,10 @@ function compareFound(
   }
 }
 
-/** Returns the compare's numeric operand, or 0 if `targetUnion` does not match `target`. */
+/**
+ * Returns the version or revision that the compare tests against. If the request sets another field
+ * of `targetUnion` than the one that its `target` names, or none, the result is 0.
+ */
 function numericOperand(compare: Compare): number {
   const union = compare.targetUnion;
   const wanted = ['version', 'createRevision', 'modRevision'][compare.target];
@@ -313,8 +335,10 @@ function checkOp(
   }
 }
 
-// As in etcd, and unlike in a plain Range, only revision 0 means "current". A negative revision
-// fails as compacted, except for -1 before the first compaction.
+// Validates the revision of a range inside a transaction. As in etcd, and unlike in a plain Range
+// call, only revision 0 means "current". A negative revision is below the compacted revision, and
+// fails as compacted. The exception is -1 before the first compaction, because the compacted
+// revision is then -1 itself.
 function checkRange(
   request: RangeRequest,
   store: ReadState['store'],
@@ -325,7 +349,11 @@ function checkRange(
   return request.revision < store.compactRevision ? errors.compacted : null;
 }
 
-/** Validates a put. etcd reads the previous value here, so that read is counted in the metrics. */
+/**
+ * Validates a put: its lease must exist, and so must its key if it sets `ignore_value` or
+ * `ignore_lease`. etcd reads the key's previous value during this check if the put needs it, so the
+ * range counter goes up here too, to keep the metric the same as etcd's.
+ */
 function checkPut(request: PutRequest, { store, lessor, counts }: ReadState): EtcdError | null {
   if (request.lease !== NO_LEASE && !lessor.has(request.lease)) return errors.leaseNotFound;
   if (readsPrevious(request)) counts.ranges++;
@@ -342,7 +370,8 @@ function readsPrevious(request: PutRequest): boolean {
 function* runOps(path: Path, change: Change): Steps<ResponseOp[]> {
   const responses: ResponseOp[] = [];
   for (const op of path.ops) {
-    // A put takes one step, so it skips the generator, which would double its cost.
+    // A put never needs to yield, so it is run by a plain function. Going through the `runOp`
+    // generator would double its cost.
     const response =
       op.request?.case === 'requestPut'
         ? runPut(op.request.value, change)
@@ -402,8 +431,9 @@ function put(request: PutRequest, { write, state }: Change): EncodedKeyValue | n
   let { value, lease: leaseId } = request;
   if (keepsPrevious(request)) {
     const kv = write.latest(request.key);
-    // The key existed when it was checked, but an open-ended range delete in the same transaction
-    // may have removed it. There is then nothing to keep. (etcd 3.7.1 panics here.)
+    // The key existed when `checkPut` ran, but an open-ended range delete earlier in the same
+    // transaction may have removed it. There is then no value or lease to keep, and the put uses
+    // those of the request. (etcd 3.7.1 panics here.)
     if (kv !== null && request.ignoreValue) value = valueBytesOf(kv);
     if (kv !== null && request.ignoreLease) leaseId = leaseOf(kv);
   }

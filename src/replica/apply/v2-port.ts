@@ -1,6 +1,11 @@
 /**
- * What the replica needs from the v2 store. `src/v2` implements it and the member passes it in, so
- * v3 code does not import v2. A replica without it skips v2 entries.
+ * The interface through which the state machine and the snapshot code use the store of etcd's v2
+ * API. `src/v2` implements it and the member passes it in at startup, so that v3 code does not
+ * import v2 code. Without an implementation, entries for the v2 store are skipped.
+ *
+ * The v2 store is held in memory, and also saved in the backend as key-value records, called
+ * *rows*. To *stage* a row is to change it in memory. A later *flush* writes all staged rows to
+ * disk, together with the applied index.
  */
 
 import type { EngineSnapshot, Rows, RuntimePorts } from '../../base/ports.ts';
@@ -10,20 +15,36 @@ import type { V2Request } from '../../codec/v2-request.ts';
 import type { ConfChange, Snapshot } from '../../raft/messages.ts';
 import type { Membership } from './members.ts';
 
-/** The rows of the v2 store. They sort after all buckets; `v2-bucket.ts` puts them in a backup. */
+/**
+ * The range of backend keys under which the v2 store is saved. It sorts after all of etcd's buckets
+ * and belongs to none of them, so `v2-bucket.ts` adds it to backups separately.
+ */
 export const V2_ROWS = { from: 'v' as RowKey, to: 'w' as RowKey } as const;
 
-/** The result of a v2 entry. Only the v2 API looks inside. */
+/**
+ * The result of applying a v2 request. The state machine only passes it on to the code that serves
+ * the v2 API, so its type is opaque here.
+ */
 export interface V2Outcome {
   readonly v2: unknown;
 }
 
-/** Rows of applied entries that are not staged yet. Nothing may be flushed while there are any. */
+/**
+ * A queue of backend writes for v2 entries that are already applied to the in-memory v2 store.
+ * Deleting the records of a large directory is slow, so it is queued instead of delaying later
+ * entries. The backend must not be flushed to disk until the queue is empty, because the stored
+ * applied index would then cover entries whose writes are missing.
+ */
 export interface RowBacklog {
   readonly isEmpty: boolean;
-  /** Enables the backlog. Until then, each entry stages all its rows while it is applied. */
+  /**
+   * Lets writes remain in the queue after their entry is applied. The caller must then drain the
+   * queue with `step`. Until this is called, each entry makes all its writes while it is applied.
+   */
   allow(): void;
-  /** Stages a small batch of rows from the backlog. */
+  /**
+   * Takes a small batch of writes from the queue, and adds them to the next flush of the backend.
+   */
   step(): void;
 }
 
@@ -31,27 +52,42 @@ export interface V2State {
   readonly backlog: RowBacklog;
   /** Whether there are v2 keys or users, which etcd 3.6 and later cannot serve. */
   readonly hasData: boolean;
-  /** The index up to which this member may have missed v2 entries, or 0 if it missed none. */
+  /**
+   * The Raft index up to which this member's v2 store may lack the effects of entries, or 0 if the
+   * store is complete. That happens if the backend came without the v2 store, for example from a
+   * backup or from a server that skipped v2 entries.
+   */
   readonly missedUpTo: Index;
   apply(request: V2Request, index: Index): Steps<V2Outcome>;
-  /** Advances the v2 index to match etcd 3.4, which keeps members and the cluster version in v2. */
+  /**
+   * Called after a change to the members or the cluster version. etcd 3.4 keeps both in its v2
+   * store, so such a change advances that store's index (`X-Etcd-Index`). This advances the index
+   * in the same way, so that it agrees with that of etcd 3.4 members.
+   */
   clusterChanged(change: ConfChange['type'] | 'attributes' | 'version'): void;
-  /** Called when this state, loaded from a snapshot, replaces `former`. */
+  /**
+   * Called when this v2 store, which was loaded from a received snapshot, replaces the store
+   * `former`. It takes over the statistics of `former`, and wakes the clients that wait on it.
+   */
   inherit(former: V2State): void;
 }
 
 export interface V2Backend {
-  /** Loads the store from rows that reflect the log up to `applied`. */
+  /** Loads the v2 store from a backend whose applied index is `applied`. */
   open(
     rows: Rows,
     applied: Index,
     ports: Pick<RuntimePorts, 'clock' | 'yieldToLoop'>,
   ): Promise<V2State>;
-  /** Stages the store that a Raft snapshot carries, in rows that have no v2 store yet. */
+  /**
+   * Converts the v2 store in a Raft snapshot's `data` into backend records, and puts them into
+   * `rows`, which must not contain a v2 store yet. The caller must then flush `rows` to disk.
+   */
   restore(rows: Rows, snapshot: Snapshot, yieldToLoop: RuntimePorts['yieldToLoop']): Promise<void>;
   /**
-   * Returns a Raft snapshot's `data` as v2 store JSON. It always lists the members, and includes
-   * the v2 data only if this member has missed no v2 entries.
+   * Builds the `data` of an outgoing Raft snapshot, which is the JSON of a v2 store, from the
+   * backend image `view`. The JSON always lists the members. It includes the v2 keys and users only
+   * if this member's v2 store is complete (see `missedUpTo`).
    */
   save(
     view: EngineSnapshot,

@@ -5,12 +5,23 @@ export class BootstrapError extends Error {
   override readonly name = 'BootstrapError';
 }
 
-/** The backend is missing, or is older than the WAL's last snapshot record or the state digest. */
+/**
+ * The backend is missing, or has lost writes. The latter shows in an applied index below that of
+ * the WAL's last snapshot record, or below the index recorded in the file `db.digest`, since both
+ * are written only after the backend has reached that index on disk.
+ */
 export class StaleBackendError extends BootstrapError {}
 
-/** The member's data is lost or damaged beyond repair. Only a replacement brings the member back. */
+/**
+ * The member's data is lost or damaged beyond repair, so it cannot start from this data directory.
+ * It has to be removed from the cluster and added again with an empty directory, or be restored
+ * from a backup.
+ */
 export class LostDataError extends BootstrapError {
-  /** The message without the remedy, which does not apply to a member that replaces itself. */
+  /**
+   * The part of the error message that says what is wrong, without the advice to the operator. A
+   * member with `--ext-join` reports only this part, because it replaces itself automatically.
+   */
   readonly evidence: string;
 
   constructor(evidence: string, remedy: string, options?: ErrorOptions) {
@@ -19,8 +30,14 @@ export class LostDataError extends BootstrapError {
   }
 }
 
-/** The member's data is intact, but has another history than its cluster's. */
+/**
+ * The member's data is readable, but results from a different history of writes than the rest of
+ * its cluster's, for example because only this member was restored from a backup.
+ */
 export class DivergedError extends LostDataError {}
 
-/** The data differs from the cluster's, and may be the only copy of acknowledged writes. */
+/**
+ * The member's data differs from the cluster's, and may be the only copy of writes that were
+ * acknowledged to clients. So even with `--ext-join`, the member does not replace itself.
+ */
 export class DisputedError extends DivergedError {}

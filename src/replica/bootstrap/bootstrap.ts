@@ -1,11 +1,17 @@
 /**
- * Builds a replica's Raft, WAL and state machine: bootstraps a new cluster, joins an existing one,
- * or recovers from the data directory.
+ * Builds a member's Raft instance, WAL and state machine at startup. It bootstraps a new cluster,
+ * joins an existing one, or restarts from the data directory.
  *
- * A WAL snapshot record is written only after a flush, so the WAL has every entry after the
- * backend's applied index. Recovery starts Raft at that index and applies the entries up to the
- * commit index again. The backend can be ahead of an intact WAL only after a snapshot was received,
- * in which case recovery first writes the missing snapshot record.
+ * A snapshot record is written to the WAL only after the backend is on disk up to that index, so
+ * the WAL has every entry after the backend's applied index. A restart begins Raft at that index,
+ * and applies the entries up to the commit index again. The backend can be ahead of an intact WAL
+ * only if the member crashed while installing a received snapshot. In that case the missing
+ * snapshot record is written first.
+ *
+ * A *row* is one key-value record of the backend, and the backend's *position* is its applied
+ * index, term and Raft configuration. A *marker* is an empty file in the member directory that
+ * records a fact about the data across restarts, such as that the WAL was lost
+ * (`data-loss/markers.ts`).
  */
 
 import { must } from '../../base/assert.ts';
@@ -44,7 +50,10 @@ export {
   type NewCluster,
 } from './new-cluster.ts';
 
-/** How a member without a WAL starts. Not used if the data directory has one. */
+/**
+ * How a member without a WAL starts: by bootstrapping a new cluster, or by joining an existing one.
+ * This is not used if the data directory already has a WAL.
+ */
 export type Start =
   | ({ readonly kind: 'new' } & NewCluster)
   | {
@@ -54,7 +63,11 @@ export type Start =
       readonly memberId: MemberId;
       /** The members and their peer URLs, as reported by the cluster. */
       readonly remotes: readonly PeerAddress[];
-      /** Set if the member has run before, so other members may rely on the log that it lost. */
+      /**
+       * Set if the cluster knows this member to have run before, although it has no WAL now. The
+       * other members may rely on votes and entries that it has lost, so it must count towards no
+       * quorum until it has caught up.
+       */
       readonly hasLostWal?: boolean;
     };
 
@@ -85,17 +98,25 @@ export interface Bootstrapped {
   readonly repaired: Recovered['repaired'];
   /** Set if this start applied `--force-new-cluster`. */
   readonly forced: Forced | null;
-  /** Whether the data must be compared with the peers' before it is served. */
+  /**
+   * Whether this member must try to compare its keys with those of its peers before it serves
+   * clients. That is the case if it has bootstrapped or restored its data, and no quorum has
+   * confirmed yet that the rest of the cluster has the same data.
+   */
   readonly isUncompared: boolean;
 }
 
-/** Where `snapshot restore` builds the member directory. */
+/**
+ * The directory, inside the data directory, in which `etcdutl snapshot restore` builds the `member`
+ * directory. If it exists, a restore is running or was interrupted.
+ */
 export const RESTORING_DIR = 'member.restoring';
 
 export async function makeMemberDirs(disk: Disk, config: Settings): Promise<void> {
   const { memberDir, snapDir } = effective(config);
   const isRestoring = (await disk.list(config.dataDir)).includes(RESTORING_DIR);
-  // Safety: after an unfinished restore, the member would otherwise start as a new, empty one.
+  // Safety: refuse to start after an unfinished restore. The data directory has no member data yet,
+  // so the member would start as a new, empty one in place of the data from the backup.
   if (isRestoring && (await disk.list(snapDir)).length === 0) {
     throw new BootstrapError(
       `a snapshot restore has not finished in ${config.dataDir}; if none is running, empty that ` +
@@ -106,7 +127,10 @@ export async function makeMemberDirs(disk: Disk, config: Settings): Promise<void
   await disk.syncDir(config.dataDir);
 }
 
-/** Data that the caller loaded while creating or converting the directory, to avoid rereading. */
+/**
+ * The MVCC key index and the contents of the WAL, if the caller already has them in memory from
+ * creating the data directory or converting it from Go's etcd. They are then not read again.
+ */
 export interface PreloadedState {
   readonly index?: KeyIndex | null;
   readonly log?: RecoveredLog | null;
@@ -145,7 +169,10 @@ async function assemble(
       ? await forceSingleMember(target, recovered, config.initialAdvertisePeerUrls)
       : { log: recovered, forced: null };
   let markers = await readMarkers(options);
-  // Forced data is the cluster's by decree, and a new WAL has nothing to do with earlier data.
+  // Remove the marker files that no longer apply. After `--force-new-cluster`, none applies,
+  // because the operator has declared this member's data to be the cluster's. If the WAL was just
+  // created, the markers are about earlier data, except `wal-lost`: that one must stay until the
+  // member has caught up.
   const outdated = markers.filter((one) => forced !== null || (start && one !== 'wal-lost'));
   for (const marker of outdated) await clearMarker(options, marker);
   markers = markers.filter((marker) => !outdated.includes(marker));
@@ -171,7 +198,12 @@ async function assemble(
   };
 }
 
-/** Throws if the markers do not allow the member to take part. */
+/**
+ * Creates the Raft instance from the state read from disk. `markers` are the marker files found in
+ * the member directory. Throws if one of them says that this member's data has diverged from the
+ * cluster's. If one says that the WAL was lost, Raft starts in a mode in which the member counts
+ * towards no quorum until it has caught up.
+ */
 export function restoreRaft(
   options: Pick<BootstrapOptions, 'config' | 'random'> &
     Partial<Pick<BootstrapOptions, 'observer'>>,
@@ -203,8 +235,9 @@ export function restoreRaft(
 }
 
 /**
- * Throws unless the WAL covers the backend's applied index. An empty backend passes if `snapshot`
- * is at index 0, because the entries then rebuild it.
+ * Throws unless the backend's applied index lies between the WAL's last snapshot record and its
+ * last entry, because otherwise the WAL cannot continue from the backend's state. An empty backend
+ * passes if the snapshot record is at index 0, because the WAL then has all entries to rebuild it.
  */
 export function checkPosition(
   applied: Index,
@@ -225,7 +258,11 @@ export function checkPosition(
   }
 }
 
-/** Opens the WAL and completes an interrupted snapshot install. Returns `null` without a WAL. */
+/**
+ * Opens the WAL, or returns `null` if the member has neither a WAL nor applied entries. If the
+ * member crashed after installing a received snapshot in the backend, but before writing the
+ * snapshot's record to the WAL, this writes the missing record.
+ */
 async function recover(
   options: BootstrapOptions,
   read: RecoveredLog | null,
@@ -249,10 +286,13 @@ async function recover(
 }
 
 /**
- * Writes a snapshot record for `position` and closes the WAL. A received snapshot is installed in
- * the backend before its record is written. After a crash in between, the WAL lacks the record and
- * may hold conflicting entries. If the snapshot's term is higher than the WAL's, it is adopted
- * without a vote. That is safe, because any vote in that term would be in the WAL.
+ * Writes a snapshot record for the backend's applied index and term (`position`), and closes the
+ * WAL. A received snapshot is installed in the backend before its record is written. After a crash
+ * in between, the WAL lacks the record and may hold entries that conflict with the snapshot.
+ *
+ * If the snapshot's term is higher than that of the WAL's hard state, the hard state moves to the
+ * snapshot's term with no vote. That cannot lead to a second vote in one term, because any vote
+ * that this member had cast in that term would be in the WAL.
  */
 export async function writeSnapshotRecord(
   { wal, hardState }: Pick<Recovered, 'wal' | 'hardState'>,
@@ -278,7 +318,11 @@ function walOptions(options: BootstrapOptions): WalOptions {
   return { clock, sync, walsMax: config.maxWals, observer: observer.wal };
 }
 
-/** Creates the WAL atomically with its first entries. Only a joining member starts without any. */
+/**
+ * Creates the WAL together with its first entries, atomically, so that a crash cannot leave a WAL
+ * with only some of a new cluster's initial members. The WAL of a member that joins an existing
+ * cluster starts without entries, because the leader sends them.
+ */
 async function createWal(options: BootstrapOptions, start: Start): Promise<Recovered> {
   const { metadata, entries, hardState } =
     start.kind === 'new' ? bootstrapLog(start) : joiningLog(start);

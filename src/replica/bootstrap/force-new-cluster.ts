@@ -1,12 +1,15 @@
 /**
- * `--force-new-cluster`: makes this member the only one, after the others are permanently lost.
+ * Implements `--force-new-cluster`, which makes this member the only member of its cluster after
+ * the others are permanently lost. A start with that flag is called a *forced start*.
  *
- * The commit index is written lazily, so any entry in the WAL may have been acknowledged. All are
- * therefore applied, whereas etcd discards those beyond the stored index. Only then is it known
- * which membership changes took effect, and which members are left to remove.
+ * This server does not write every new commit index to the WAL, so an entry beyond the stored
+ * commit index may have been committed and acknowledged to a client. All entries in the WAL are
+ * therefore applied, whereas etcd discards those beyond the stored index. Only after that is it
+ * known which membership changes took effect, and which members are left to remove.
  *
- * Invariants: the member and cluster IDs are kept. No entry is overwritten, because a crash during
- * that would lose the later ones. After a crash at any point, another forced start completes it.
+ * Invariants: the member and cluster IDs are kept. No entry in the WAL is overwritten, because that
+ * discards all later entries, and a crash at that moment would lose them. After a crash at any
+ * point, another forced start completes the work.
  */
 
 import { reached } from '../../base/rare-states.ts';
@@ -23,7 +26,9 @@ import { flushState, type Replaying, replay } from '../apply/replay.ts';
 import type { StateMachine } from '../apply/state-machine.ts';
 import { BootstrapError } from './bootstrap-error.ts';
 
-/** What a forced start found and did, for the log. */
+/**
+ * What a start with `--force-new-cluster` found and did, so that it can be logged for the operator.
+ */
 export interface Forced {
   /** The WAL's commit index before the forced start. */
   readonly foundCommit: Index;
@@ -32,7 +37,10 @@ export interface Forced {
   /** The indexes of entries that were skipped because they cannot be read. */
   readonly skipped: readonly Index[];
   readonly removed: readonly MemberId[];
-  /** The log had removed this member, or had not added it yet. */
+  /**
+   * True if this member was not in the member table after all entries were applied, because an
+   * entry had removed it or no entry had added it yet.
+   */
   readonly wasMissing: boolean;
 }
 
@@ -41,8 +49,9 @@ type Change = Pick<Entry, 'type' | 'data'>;
 const NO_OP: Change = { type: 'normal', data: EMPTY_BYTES };
 
 /**
- * Applies the whole log to `target.state`, and leaves the state flushed with this member as its
- * only one. `peerUrls` are for this member if the member table lacks it.
+ * Applies all remaining entries of the WAL to `target.state`, makes this member the cluster's only
+ * member, and writes the resulting state to disk. `peerUrls` become this member's peer URLs if the
+ * member table does not list it.
  */
 export async function forceSingleMember(
   target: Replaying,
@@ -59,8 +68,11 @@ export async function forceSingleMember(
   const before = state.members.get(id);
   const committed = Math.max(hardState.commit, state.appliedIndex);
   const tail = log.entries.filter(({ index }) => index > state.appliedIndex);
-  // This member never got past such an entry. A committed request must still stop it, because
-  // another release may have applied that.
+  // Decide which unreadable entries to skip. This member has not applied any entry of `tail`, and
+  // could never get past an unreadable one. It is skipped if it is not known to be committed, or if
+  // it is a conf change, since the membership is about to be replaced anyway. An unreadable request
+  // that is committed must still stop the member: another release may have applied and acknowledged
+  // it, and skipping it would silently lose that write.
   const isSkipped = (entry: Entry): boolean =>
     (entry.type !== 'normal' || entry.index > committed) && entryProblem(entry) !== null;
   await replay(
@@ -89,7 +101,8 @@ export async function forceSingleMember(
     await replay(target, added);
     entries = [...entries, ...added];
   }
-  // The other members are lost, so none of them is waited for.
+  // Voters that a joint membership change has removed normally remain peers until the cluster can
+  // do without their votes (`leaving-voters.ts`). All other members are lost, so forget them now.
   state.leaving.set([]);
   const needsReset = !isReplayable || !isAlone(state, id);
   if (needsReset) {
@@ -100,7 +113,9 @@ export async function forceSingleMember(
     await flushState(state);
   }
   const result = { ...log, entries, hardState: { ...hardState, commit: state.appliedIndex } };
-  // New members get a snapshot in place of entries that would mislead them, or that Go cannot read.
+  // Write a snapshot record and drop the entries before it, so that members added later receive a
+  // snapshot instead of those entries. After `resetMembers`, applying the entries would give them a
+  // different membership than this member has. And Go's etcd cannot apply a `ConfChangeV2` entry.
   if (needsReset || entries.some(({ type }) => type === 'conf-change-v2')) {
     await wal.saveSnapshot(state.position, result.hardState);
     return { log: { ...result, snapshot: state.position, entries: [] }, forced };
@@ -108,7 +123,11 @@ export async function forceSingleMember(
   return { log: result, forced };
 }
 
-/** `self` becomes a voter before the others are removed, because a configuration needs a voter. */
+/**
+ * Returns the conf changes that make `self` the only member: leave a joint configuration, promote
+ * `self` if it is a learner, and remove all others. The promotion comes before the removals,
+ * because Raft rejects a configuration without a voter.
+ */
 function singleMemberChanges({ confState }: StateMachine, self: Member): readonly Change[] {
   const changes: Change[] = [];
   if (isJoint(confState)) changes.push({ type: 'conf-change-v2', data: EMPTY_BYTES });
@@ -135,11 +154,14 @@ function isAlone({ members, confState }: StateMachine, id: MemberId): boolean {
 }
 
 /**
- * Sets the membership directly, which no entry can do: a removed ID is rejected for ever.
+ * Makes `self` the only member by overwriting the member table and Raft's configuration. This is
+ * for cases that conf change entries cannot handle. For example, if the log has removed this
+ * member, any entry that adds its ID again is rejected.
  *
- * Safety: the log does not lead to this state, so it is stored as a received snapshot beyond the
- * last entry. A repair then does not take the log for its history, and startup writes the snapshot
- * record if a crash came first.
+ * Safety: replaying the log does not produce this state. It is therefore stored as if it were a
+ * snapshot received from a peer, at an index beyond the last entry. A later repair of the backend
+ * then does not try to rebuild it from the earlier entries. And if the member crashes before the
+ * snapshot record is in the WAL, the next start writes that record, as for any received snapshot.
  */
 function resetMembers(state: StateMachine, self: Member, term: number): Promise<void> {
   const { members } = state;

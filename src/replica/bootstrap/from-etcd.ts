@@ -1,10 +1,13 @@
 /**
- * Completes a backend taken over from Go's etcd, using its WAL. That backend may lack the applied
- * term, and never contains the v2 store. Up to etcd 3.5 its members may be ahead of the applied
- * index, be those from before a restore, or lack every change since they were added.
+ * Part of taking over the data directory of Go's etcd. After the key-value records (*rows*) of its
+ * bbolt file have been imported, this fills in from its WAL and snapshot file what they lack. The
+ * imported backend may have no applied term, and never contains the v2 store. Up to etcd 3.5, its
+ * member list is also unreliable: it may be ahead of the applied index, date from before a restore,
+ * or lack every change to a member since that member was added.
  *
- * The members and the v2 store therefore come from the last snapshot file and the entries after it,
- * as in those releases. From cluster version 3.6 on, the backend's members suffice without the file.
+ * The members and the v2 store are therefore rebuilt from the last `.snap` file and the entries
+ * after it, as those releases do themselves at startup. From cluster version 3.6 on, the backend's
+ * member list is reliable, so the `.snap` file may be missing.
  */
 
 import { clusterVersionRow, metaRows } from '../../base/buckets.ts';
@@ -25,7 +28,11 @@ import { ambiguousEntry } from '../apply/older-rules.ts';
 import { positionRows, storedNumber, storedText } from '../apply/position.ts';
 import type { V2Backend, V2State } from '../apply/v2-port.ts';
 
-/** Completes the imported `rows` and returns their applied index. Rejects if they are unusable. */
+/**
+ * Adds the applied term, Raft's configuration, the correct members and the v2 store to the backend
+ * records (`rows`) imported from Go's etcd, and returns their applied index. Rejects if the data
+ * directory cannot be taken over.
+ */
 export async function completeImport(
   rows: StagedRows,
   log: RecoveredLog,
@@ -64,7 +71,10 @@ export async function completeImport(
   return index;
 }
 
-/** Returns the applied index and its term. The term is from the WAL, as etcd 3.4 stores none. */
+/**
+ * Returns the backend's applied index and the term of that entry. The term is looked up in the WAL,
+ * because etcd 3.4 does not store it in the backend. Throws if the WAL lacks the entry.
+ */
 function positionIn(rows: StagedRows, log: RecoveredLog): Pick<SnapshotMetadata, 'index' | 'term'> {
   const index = storedNumber((key) => rows.get(key), metaRows.consistentIndex);
   const { snapshot, entries } = log;
@@ -74,7 +84,10 @@ function positionIn(rows: StagedRows, log: RecoveredLog): Pick<SnapshotMetadata,
   throw new Error(`it is at index ${index}, but the WAL covers ${snapshot.index} to ${end}`);
 }
 
-/** Returns the snapshot that the WAL continues, or `null` if it has no file, as with etcd 3.8. */
+/**
+ * Reads the `.snap` file that belongs to the WAL's snapshot record `metadata`. Returns `null` if
+ * there is no such file, as with etcd 3.8. A record at index 0 stands for an empty snapshot.
+ */
 async function readSnapshot(disk: Disk, config: Settings, metadata: SnapshotMetadata) {
   if (metadata.index === 0) return { metadata, data: EMPTY_BYTES };
   const { snapDir } = effective(config);
@@ -87,7 +100,11 @@ async function readSnapshot(disk: Disk, config: Settings, metadata: SnapshotMeta
   }
 }
 
-/** Repeats what an entry that etcd has applied did to the members and the v2 store. */
+/**
+ * Applies an entry that Go's etcd has already applied, but only to the member table and the v2
+ * store, which are being rebuilt from the last snapshot. The imported backend already has the
+ * entry's other effects.
+ */
 function replay({ type, data, index }: Entry, members: Members, v2: V2State): void {
   if (type === 'conf-change') {
     const change = decodeConfChange(data);

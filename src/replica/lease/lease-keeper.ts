@@ -1,10 +1,11 @@
 /**
- * Keeps the time by which leases expire, and revokes expired leases while this member is the
- * leader. It starts when the leader has applied an entry of its own term, because only then is the
- * set of leases up to date.
+ * Lease expiry on the leader. `LeaseClock` is the clock against which TTLs are measured, and
+ * `LeaseKeeper` proposes the revocation of each expired lease. A new leader starts to expire leases
+ * only when it has applied an entry of its own term, because until then it may not have applied all
+ * committed grants and revocations.
  *
- * The number of revocations in flight is bounded, so they share WAL writes with client requests
- * without starving them.
+ * The number of revocations in flight is bounded. When many leases expire at once, their
+ * revocations therefore share WAL writes with client requests without starving them.
  */
 
 import { limits } from '../../base/limits.ts';
@@ -14,24 +15,33 @@ import type { LeaseId, Term } from '../../base/types.ts';
 import type { Lessor } from '../../lease/lessor.ts';
 
 /**
- * The delay between a lease's expiry and its revocation. A client that counts the TTL from the
- * response would otherwise see an early expiry. etcd's 500 ms poll has the same average delay.
+ * How long after its expiry a lease is revoked. The server starts the TTL before the client
+ * receives the response, so without this delay, a client that counts the TTL from the response
+ * would see the lease expire early. etcd looks for expired leases every 500 ms, which gives the
+ * same delay on average.
  */
 const GRACE_MS = 250;
 /** A failed revocation is retried after this delay plus `GRACE_MS`. */
 const RETRY_MS = 500;
 /**
- * With an `OrderPolicy`, leases expire together at this interval, and have no grace. With the wait
- * for the next heartbeat, they are at most as late as by etcd's poll.
+ * The interval at which expired leases are collected when the member imitates etcd's timing for
+ * tests, which is when it has an `OrderPolicy`. The leases that expired within one interval are
+ * then revoked together, and `GRACE_MS` is not added. The revocation may wait for the next
+ * heartbeat (100 ms by default), so in total it is no later than with etcd's 500 ms interval.
  */
 const POLL_MS = 400;
 
-/** A process that has not run for this many heartbeat intervals has stalled, as in etcd. */
+/**
+ * If the Raft loop has not run for this many heartbeat intervals, the member is considered to have
+ * stalled, for example because its process was paused. etcd uses the same threshold.
+ */
 export const STALL_HEARTBEATS = 3;
 
 /**
- * The time by which leases expire. It stands still while the leader cannot process renewals, so
- * that it does not expire a lease whose renewals are waiting. It is never faster than real time.
+ * The clock against which lease TTLs are measured. It follows the monotonic clock, but stands still
+ * while the leader cannot process renewals. Otherwise the leader could expire a lease whose client
+ * has sent a renewal in time that is still waiting. It is never faster than real time, so it can
+ * only make leases last longer.
  */
 export class LeaseClock {
   readonly #clock: Pick<Clock, 'monotonic'>;
@@ -40,7 +50,11 @@ export class LeaseClock {
   #readMs: number;
   #leaseMs: number;
 
-  /** Of the time between two readings, at most `stepMsMax` counts, and none if `isStopped`. */
+  /**
+   * Each call of `monotonic` advances the lease clock by the time since the previous call, but by
+   * at most `stepMsMax`, so that a long pause of the process does not count against leases. If
+   * `isStopped` returns true, the call does not advance the lease clock at all.
+   */
   constructor(clock: Pick<Clock, 'monotonic'>, stepMsMax: number, isStopped: () => boolean) {
     this.#clock = clock;
     this.#stepMsMax = stepMsMax;
@@ -80,7 +94,10 @@ export class LeaseKeeper {
     this.#revoke = revoke;
   }
 
-  /** Promotes the lessor, once per term. Called when the leader applies an entry of its term. */
+  /**
+   * Makes the lessor the primary, so that it tracks lease expiry. Called whenever the leader
+   * applies an entry of its own term. Only the first call in a term has an effect.
+   */
   promote(lessor: Lessor, term: Term): void {
     if (this.#primary?.term === term) return;
     this.#primary = { lessor, term };
@@ -106,7 +123,14 @@ export class LeaseKeeper {
     }
   }
 
-  /** Makes up for each missed poll, so that a leap of manual time mixes no distant expiries. */
+  /**
+   * Revokes expired leases as etcd does, for tests: every `POLL_MS`, it collects the leases that
+   * have expired and revokes them in random order.
+   *
+   * If more than one interval has passed, as when a test advances a manual clock by a long time,
+   * each missed poll is run separately, in order. A single poll would shuffle together leases that
+   * expired far apart, and could revoke them in an order that etcd never would.
+   */
   #pollAsEtcd(lessor: Lessor, nowMs: number, orderPolicy: OrderPolicy): void {
     while (this.#revokes < limits.leaseRevokesInflightMax) {
       const ids: LeaseId[] = [];
@@ -130,7 +154,8 @@ export class LeaseKeeper {
         this.revokeExpired();
       },
       () => {
-        // Leave other leases to the next turn, because they might now fail for the same reason.
+        // Unlike after a success, do not start more revocations right away, because they might fail
+        // for the same reason. The next pass of the Raft loop calls `revokeExpired` again.
         this.#revokes--;
         lessor.revokeFailed(id, this.#clock.monotonic() + RETRY_MS);
       },

@@ -1,13 +1,15 @@
 /**
- * Converts between backend rows and a bbolt file, the snapshot format of etcd and its tools.
+ * Converts between this server's backend and a bbolt file, the snapshot format of etcd and its
+ * tools. A *row* is one key-value record of the backend. A *view* is a read-only image of all rows
+ * at one moment, which later writes do not change.
  *
- * The file is streamed in one pass over a backend view, so later writes do not appear in it. A
- * bbolt file starts with its page count, which is computed in advance from the number and size of
- * the rows. That is an upper bound, so a few pages stay free. Only one batch of rows and its output
- * chunks are held in memory.
+ * The file is streamed in one pass over a view, and only one batch of rows and its output chunks
+ * are held in memory. A bbolt file starts with its page count, so that is computed in advance from
+ * the number and size of the rows. The result is an upper bound, so a few pages stay free.
  *
- * The backend uses etcd's keys and values, so rows are copied unchanged. Only the applied position,
- * the members, the cluster version and the v2 store are interpreted.
+ * The backend uses etcd's keys and values, so rows are copied unchanged. The only ones that are
+ * decoded are the applied index, term and Raft configuration, the members, the cluster version and
+ * the v2 store.
  */
 
 import {
@@ -49,15 +51,24 @@ const PEER_CHUNK_BYTES = 256 * 1024;
 export interface PeerSnapshot {
   /** The applied index, term and configuration of the snapshot. */
   readonly metadata: SnapshotMetadata;
-  /** The Raft snapshot's `data`: the v2 store, from which etcd 3.4 and 3.5 read the members. */
+  /**
+   * The `data` field of the Raft snapshot. It is the JSON of the v2 store, from which etcd 3.4 and
+   * 3.5 read the cluster's members.
+   */
   readonly membership: Uint8Array;
   readonly image: SnapshotImage;
 }
 
-/** Yields to the event loop and the consumer. Rejects if the transfer was cancelled. */
+/**
+ * Awaited after each batch of a snapshot transfer, so that the event loop and the reader of the
+ * snapshot can run. It rejects if the transfer was cancelled, which ends the work.
+ */
 export type Pace = () => Promise<void>;
 
-/** Opens a backup of the backend as of this call. All chunks but the last have the full size. */
+/**
+ * Opens a backup: a bbolt file with the backend's contents as of this call, which is generated as
+ * it is read. Every chunk of the file except the last has exactly `CLIENT_CHUNK_BYTES` bytes.
+ */
 export async function openImage(
   engine: Pick<Engine, 'snapshot'>,
   pace: Pace,
@@ -69,8 +80,10 @@ export async function openImage(
 }
 
 /**
- * Opens a snapshot to send to a peer. Its metadata and data come from one view. `isHashed` adds a
- * hash of the backend, which costs a second pass.
+ * Opens a Raft snapshot to send to a peer. Its metadata, its member list and its bbolt file are all
+ * read from the same point-in-time view of the backend, so they agree with each other. With
+ * `isHashed`, it also carries a hash by which the receiver can verify the transfer. Computing the
+ * hash reads the whole backend a second time.
  */
 export async function openPeerSnapshot(
   engine: Pick<Engine, 'snapshot'>,
@@ -111,7 +124,10 @@ async function clusterVersionOf(view: EngineSnapshot): Promise<string> {
   return storedText(await rowsOf(view, buckets.cluster), clusterVersionRow);
 }
 
-/** Loads a small bucket (at most one scan page) and returns a lookup function. */
+/**
+ * Reads a small bucket into memory, and returns a function that looks up a key in it. Only the
+ * first `limits.scanPageRowsMax` records of the bucket are read.
+ */
 async function rowsOf(view: EngineSnapshot, bucket: Bucket): Promise<GetRow> {
   const rows = await view.scan({ ...bucketRange(bucket), limit: limits.scanPageRowsMax });
   const values = new Map(rows.map(({ key, value }) => [key, value]));
@@ -138,8 +154,10 @@ async function imageOf(
 }
 
 /**
- * Buckets whose page count is bounded from the stored row totals, without a scan. That is possible
- * because their keys are short. The pages of other buckets are counted in a dry run.
+ * The buckets that may be too large to scan just to count their bbolt pages. An upper bound for
+ * their pages is computed instead, from the record count and total size that the backend stores.
+ * That formula holds only for short keys, which these two buckets have. The pages of the other
+ * buckets are counted by running the bbolt writer over them without output.
  */
 const LARGE: readonly Bucket[] = [buckets.key, buckets.lease];
 
@@ -157,7 +175,8 @@ async function totalsOf(view: EngineSnapshot, pace: Pace, withV2: boolean): Prom
   }
   if (withV2)
     for await (const _ of writeV2Bucket(counting, view, await positionOf(view))) await pace();
-  // The large buckets' size is the stored total minus all other rows, including the v2 rows.
+  // The backend stores only the count and size of all its records together. Subtracting those of
+  // the small buckets and of the v2 store leaves those of the `LARGE` buckets.
   for await (const rows of view.walk(V2_ROWS)) count(small, rows);
   const all = await storedTotals(view);
   const large = { rows: (all?.rows ?? 0) - small.rows, bytes: (all?.bytes ?? 0) - small.bytes };
@@ -173,7 +192,10 @@ async function storedTotals(view: EngineSnapshot): Promise<RowTotals | null> {
   return decodeTotals(row?.value ?? null);
 }
 
-/** Counts the rows of the large buckets by scanning, for a backend without stored totals. */
+/**
+ * Counts the records and bytes of the `LARGE` buckets by scanning them. This is the fallback for a
+ * backend that has not stored its record count and size.
+ */
 async function countLarge(view: EngineSnapshot, pace: Pace): Promise<Counted> {
   const totals: Counted = { rows: 0, bytes: 0 };
   for (const bucket of LARGE) {
@@ -195,7 +217,10 @@ function count(totals: Counted, rows: PackedRows): void {
   totals.bytes += rows.length * rows.prefix.length + rows.end - rows.start;
 }
 
-/** Generates the bbolt file in chunks. Member-local rows, which are in no bucket, are omitted. */
+/**
+ * Generates the bbolt file in chunks. Backend records that are local to this member, such as its
+ * state digest, belong to no bucket and are left out of the file.
+ */
 async function* chunksOf(
   view: EngineSnapshot,
   totals: BboltTotals,
@@ -260,12 +285,17 @@ class Chunker {
 }
 
 export interface RowLoad {
-  /** The items of all buckets in the file, in order. */
+  /** The key-value pairs of all buckets in the bbolt file, in batches, sorted by bucket and key. */
   readonly items: AsyncIterable<BucketItems>;
   readonly without?: readonly Bucket[];
-  /** Called for each row of the `key` bucket, in order. */
+  /**
+   * Called for each record of the `key` bucket, in revision order. This lets the caller build the
+   * MVCC key index, for example, without reading the data again.
+   */
   readonly record?: (row: Row) => void;
-  /** Called with the size of each loaded batch, to yield to the event loop. */
+  /**
+   * Awaited after each batch is loaded, so that the event loop can run. It gets the batch's size.
+   */
   readonly yieldToLoop: (bytes: number) => Promise<void>;
 }
 
@@ -273,8 +303,9 @@ export interface RowLoad {
 const REQUIRED = [buckets.key, buckets.lease, buckets.members, buckets.meta];
 
 /**
- * Loads a received or restored snapshot file into a `Replacement` for the backend's rows. Rejects,
- * leaving nothing behind, if the file is corrupt or lacks a required bucket.
+ * Loads a snapshot file, from a peer or a backup, into a `Replacement`: a second set of backend
+ * records, which replaces the current one only when the caller commits it. Rejects, leaving nothing
+ * behind, if the file is corrupt or lacks a required bucket.
  */
 export async function replaceRows(
   engine: Pick<Engine, 'beginReplacement'>,
@@ -303,7 +334,10 @@ async function* countedRows(
   }
 }
 
-/** Yields the rows of a snapshot file in order. Throws if a required bucket is missing. */
+/**
+ * Yields the contents of a snapshot file as batches of backend records, in key order. Throws at the
+ * end if one of the `REQUIRED` buckets was missing.
+ */
 export async function* rowsIn(load: RowLoad): AsyncGenerator<PackedRows> {
   const { items: all, without = [], yieldToLoop } = load;
   const found = new Set<string>();

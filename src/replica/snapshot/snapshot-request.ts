@@ -1,17 +1,27 @@
 /**
- * A member that is rebuilding its backend can ask any peer for a snapshot. Raft has no such
- * message, so the request is a heartbeat response of term 1. Clusters start at term 1 and elect
- * their first leader in a later term, so Go's etcd ignores the request. The snapshot goes only to
- * the registered peer URL of the member named in `from`.
+ * A member that is rebuilding its damaged backend can ask any peer for a snapshot. Raft has no such
+ * message, so the request is sent as a heartbeat response with term 1 and the context
+ * `snapshot INDEX`. Clusters start at term 1 and elect their first leader in a later term, so Go's
+ * etcd ignores the request as a stale message.
+ *
+ * The peer sends the snapshot only to the registered peer URL of the member named in `from`, so a
+ * request cannot direct the data to any other address.
  */
 
 import type { Index, MemberId } from '../../base/types.ts';
 import type { Message } from '../../raft/messages.ts';
 
-/** The term of both request and response, so a late response is not mistaken for a leader's. */
+/**
+ * The Raft term of a snapshot request, and of the snapshot message that responds to it. No leader
+ * ever has term 1. So if the snapshot arrives late, when the requester is running normally again,
+ * Raft does not mistake it for a snapshot from a leader.
+ */
 export const REQUEST_TERM = 1;
 
-/** Asks for a snapshot at `index` or later. */
+/**
+ * Builds the message that asks the peer `to` for a snapshot whose applied index is at least
+ * `index`.
+ */
 export function snapshotRequest(from: MemberId, to: MemberId, index: Index): Message {
   const context = Buffer.from(`snapshot ${index}`);
   return { type: 'heartbeat-resp', from, to, term: REQUEST_TERM, context };

@@ -1,9 +1,12 @@
 /**
- * Sends and receives snapshots. A follower that needs compacted entries gets the leader's state as
- * a file. It loads and validates the file next to its current state, and only then passes the
- * message to Raft.
+ * Sends and receives Raft snapshots. A follower that needs entries that the leader has already
+ * compacted gets the leader's backend as a bbolt file. The follower loads and validates the file
+ * beside its current state, and only then passes the snapshot message to Raft, so that a bad
+ * snapshot changes nothing.
  *
- * `snapshot-file.ts` has the file format, and `Peers` is the transport.
+ * A *row* is one key-value record of the backend. A `Replacement` is a second set of rows, which
+ * takes the place of the current set when it is committed. `snapshot-file.ts` has the file format,
+ * and `Peers` is the transport.
  */
 
 import { assert } from '../../base/assert.ts';
@@ -37,12 +40,18 @@ import { leavingVoterRows } from '../leaving-voters.ts';
 import { openPeerSnapshot, type PeerSnapshot, type RowLoad, replaceRows } from './snapshot-file.ts';
 import { REQUEST_TERM } from './snapshot-request.ts';
 
-/** As in etcd, the entries after a snapshot are kept this long after it was sent. */
+/**
+ * As in etcd, the leader delays compacting its Raft log for this long after it has sent a snapshot.
+ * The receiver needs the entries that follow the snapshot, and would otherwise need another one.
+ */
 const KEEP_LOG_MS = 30_000;
-/** After this many consecutive failures, a peer is sent a snapshot only once per `RETRY_MS`. */
+/**
+ * After this many consecutive failures to send a snapshot to a peer, each further attempt must wait
+ * `RETRY_MS` from the last failure.
+ */
 const ATTEMPTS_BEFORE_BACKOFF = 5;
 const RETRY_MS = 5000;
-/** A peer's failure count is reset this long after its last failure. */
+/** The count of failed snapshot transfers to a peer is reset this long after the last failure. */
 const FAILURE_RESET_MS = 60_000;
 
 export class Snapshots {
@@ -70,15 +79,18 @@ export class Snapshots {
   }
 
   /**
-   * Compacts the in-memory log in batches, keeping recent entries for slow followers, as etcd does.
-   * While a peer needs the entries after a snapshot, the only limit is `raftLogBytesAwaitedMax`.
+   * Compacts the in-memory Raft log, in batches rather than after every entry. As in etcd, recent
+   * entries are kept so that a slow follower can catch up without a snapshot. While a snapshot is
+   * being sent or was just sent, its receiver needs the entries after it, so entries are then
+   * dropped only if the log exceeds `raftLogBytesAwaitedMax` bytes.
    */
   trimLog(raft: Raft): void {
     const { snapshotCatchupEntries: catchUpEntries, snapshotCount } = this.#options.config;
     const { raftLogBytesAwaitedMax, raftLogStepEntries } = limits;
     const bytesMax = raft.isSingleMember ? limits.raftLogBytesAloneMax : limits.raftLogBytesMax;
     const kept = this.#durability.state.appliedIndex - raft.firstIndex;
-    // A small --snapshot-count shrinks the batch, because etcd compacts its log at every snapshot.
+    // `step` is how many surplus entries must accumulate before the log is compacted. etcd compacts
+    // its log every --snapshot-count entries, so a small value of that flag lowers `step` to match.
     const step = Math.min(raftLogStepEntries, snapshotCount || raftLogStepEntries);
     const isLong = kept >= catchUpEntries + step;
     if (!isLong && raft.logBytes <= bytesMax) return;
@@ -92,8 +104,9 @@ export class Snapshots {
   }
 
   /**
-   * Sends a snapshot at `message`'s index or later, and resolves to whether it was delivered.
-   * Returns `null` if one is already being sent to that peer. Rejects on a fatal disk error.
+   * Sends a snapshot whose index is at least that in `message`, and resolves to whether it was
+   * delivered. Returns `null` instead of a promise if a snapshot is already being sent to that
+   * peer. Rejects on a fatal disk error.
    */
   send(message: SnapMessage): Promise<boolean> | null {
     const { to } = message;
@@ -103,7 +116,8 @@ export class Snapshots {
     const nowMs = clock.monotonic();
     for (const [id, { atMs }] of this.#failures)
       if (nowMs - atMs > FAILURE_RESET_MS) this.#failures.delete(id);
-    // Back off, as Raft retries with every heartbeat and each attempt may read the whole backend.
+    // Back off after repeated failures. Raft asks for the snapshot again with every heartbeat, and
+    // each attempt may read the whole backend.
     const { count = 0, atMs = 0 } = this.#failures.get(to) ?? {};
     if (count >= ATTEMPTS_BEFORE_BACKOFF && nowMs - atMs < RETRY_MS) return Promise.resolve(false);
     this.#sending.add(to);
@@ -118,8 +132,9 @@ export class Snapshots {
   }
 
   /**
-   * Implements `PeerEvents.snapshot`. Once the snapshot is loaded and validated, `offer` passes the
-   * message to Raft and returns whether Raft accepted it.
+   * Receives a snapshot from a peer, as the transport's `PeerEvents.snapshot` handler. `body` is
+   * the bbolt file. Once that is loaded and validated, `offer` is called, which must pass the
+   * message to Raft and return whether Raft accepted it. If not, the loaded data is discarded.
    */
   receive(
     message: SnapMessage,
@@ -150,7 +165,10 @@ export class Snapshots {
     }
   }
 
-  /** Returns the received snapshot for installation. It must be the one at `metadata`. */
+  /**
+   * Hands over the snapshot that `receive` has loaded, when Raft asks for it to be installed.
+   * `metadata` is from Raft's request, and must have the same index as the loaded snapshot.
+   */
   take(metadata: SnapshotMetadata): ReceivedSnapshot {
     const incoming = this.#incoming;
     assert(incoming !== null, 'Raft only takes a snapshot that was received');
@@ -190,13 +208,16 @@ export class Snapshots {
         message.term === REQUEST_TERM,
       );
     } catch (error) {
-      // Corruption is not fatal here: the backend has reported it, and may be able to keep serving.
+      // If the backend is corrupt, fail only this transfer and not the member. The backend has
+      // already reported the corruption, and the member may be able to keep serving.
       if (stopping.aborted || isDamage(error)) return false;
       throw error;
     }
     const { metadata, membership, image } = opened;
-    // Give up if the backend is behind the requested index, or if it contains entries of a later
-    // term, which means that this leader was deposed during the flush.
+    // Give up if the backend is behind the requested index. Also give up if it has applied entries
+    // of a later term than the message's, which means that this leader was deposed while it waited
+    // for the backend to be written to disk. That check does not apply to a snapshot that a peer
+    // requested to repair its backend, because such a message always has `REQUEST_TERM`.
     const isDeposed = message.term !== REQUEST_TERM && metadata.term > message.term;
     if (isDeposed) reached('the sender of a snapshot is deposed during its flush');
     if (metadata.index < message.snapshot.metadata.index || isDeposed) {
@@ -209,7 +230,10 @@ export class Snapshots {
     return isSent;
   }
 
-  /** Tracks `work` so that `close` can wait for it. Its errors are left to the caller. */
+  /**
+   * Registers a snapshot transfer, so that `close` can wait for it to finish. A rejection of `work`
+   * is ignored here, and must be handled by the code that started the transfer.
+   */
   #track(work: Promise<unknown>): void {
     const settled = work.then(
       () => void this.#transfers.delete(settled),
@@ -224,12 +248,13 @@ export type ReceiveOptions = Omit<BootstrapOptions, 'rows' | 'start' | 'observer
 const RECEIVED_FILE = /^[0-9a-f]{16}\.snap\.db$/;
 
 /**
- * Loads a received snapshot into a `Replacement`, validates it and opens a state machine over it,
- * without changing the current state. Installing it then takes only one small synced write and a
- * pointer swap.
+ * Loads a received snapshot into a `Replacement` (a second set of backend records), validates it,
+ * and opens a state machine over it, all without changing the current state `former`. Installing
+ * the snapshot afterwards takes only one small synced write and a pointer swap.
  *
- * Invariants: an unusable snapshot leaves no file or rows behind, and the next start removes what a
- * crash leaves. Memory holds both state machines, but only a few MiB of the file's rows.
+ * Invariants: an unusable snapshot leaves no file or backend records behind, and the next start
+ * removes whatever a crash leaves. Both state machines are in memory at once, but only a few MiB of
+ * the file's contents are.
  *
  * Rejects with the reason if the snapshot is unusable, and the caller must then close `body`. Calls
  * must not overlap.
@@ -247,7 +272,9 @@ export async function loadPeerSnapshot(
   let replacement: Replacement | null = null;
   let isReceived = false;
   try {
-    // The state machine keeps this function, so it must ignore `signal` after the transfer.
+    // The new state machine keeps calling this function after the snapshot is loaded. It must
+    // ignore `signal` from then on, or aborting the finished transfer would make the state
+    // machine's later work fail.
     const yieldToLoop = async (): Promise<void> => {
       await options.yieldToLoop();
       if (!isReceived) signal.throwIfAborted();
@@ -294,8 +321,9 @@ export async function removeReceived(options: ReceiveOptions): Promise<void> {
 }
 
 /**
- * Writes `body` to a temporary file. It need not survive a crash, but fsync reveals device errors.
- * It is synced incrementally, so that WAL syncs do not wait behind one large fsync.
+ * Writes a received snapshot to a temporary file. The file need not survive a crash, but it is
+ * synced anyway, because only fsync reveals write errors of the device. It is synced in parts as it
+ * grows, so that WAL syncs do not have to wait behind one large fsync.
  */
 async function store(disk: Disk, path: string, body: AsyncIterable<Uint8Array>): Promise<void> {
   const file = await disk.open(path, 'create');
@@ -347,15 +375,19 @@ async function loadFile(
 function checkPosition(get: GetRow, { index, term }: SnapshotMetadata): void {
   const found = storedNumber(get, metaRows.consistentIndex);
   if (found !== index) throw new Error(`its applied index is ${found}`);
-  // The stored term may be older: etcd 3.4 never writes it, but may inherit it from a snapshot.
+  // The term in the file's `meta` bucket may be lower than the snapshot's, so only a higher one is
+  // an error. etcd 3.4 never updates that key, but may have an old value in it from a snapshot that
+  // it received from a newer member.
   const foundTerm = storedNumber(get, metaRows.term);
   if (foundTerm > term) throw new Error(`its last entry has term ${foundTerm}, not ${term}`);
 }
 
 /**
- * Makes a received snapshot's member table match the Raft configuration in its metadata. The v2
- * store JSON in `data` takes precedence over the file. A file from etcd 3.4 may list members from
- * before a restore, and one from 3.5 may lack every change to a member since it was added.
+ * Makes the member table of a received snapshot match the Raft configuration in its metadata. A
+ * snapshot lists the members twice: in the bbolt file, and in the v2 store JSON in the message's
+ * `data`. The JSON takes precedence, because the file can be out of date. A file from etcd 3.4 may
+ * list members from before a restore, and a file from 3.5 may lack every change to a member since
+ * it was added.
  *
  * Throws if neither the file nor `data` has exactly the members of the configuration.
  */

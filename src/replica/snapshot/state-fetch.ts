@@ -1,15 +1,17 @@
 /**
- * Fetches state from the cluster for a member with an intact WAL but no usable backend. Any state
- * at or after the WAL's last snapshot record suffices; normal recovery continues from there.
+ * Fetches the applied state from other members, for a member that has an intact WAL but no usable
+ * backend. Any state at or after the WAL's last snapshot record suffices, because a normal start
+ * then applies the rest from the WAL. The peer that supplies the state is called the *donor*.
  *
- * Each peer is first asked for a snapshot (`snapshot-request.ts`). Go's etcd sends one only from a
- * leader to a lagging follower, so we also reject appends as if our log were empty. A leader never
- * lowers a follower's match index within its term, so we may have to force a leader change, which
- * resets that index.
+ * Each peer is first asked for a snapshot (`snapshot-request.ts`). Go's etcd ignores that request,
+ * and sends a snapshot only from a leader to a lagging follower. So this member also rejects the
+ * leader's appends as if its log were empty, which makes the leader send a snapshot or its whole
+ * log. But a leader never lowers a follower's match index within its term, and sends nothing from
+ * below it. This member may therefore have to force a leader change, which resets that index.
  *
- * Safety: the log's entries are not modified, and only indexes known to be committed are
- * acknowledged. Terms and votes go through a normal Raft instance over that log, which has no
- * configuration and so never campaigns.
+ * Safety: the entries in this member's log are not modified, and it acknowledges only indexes that
+ * are known to be committed. Terms and votes are handled by a normal Raft instance over the real
+ * log. That instance has an empty configuration, so it never campaigns.
  */
 
 import { must } from '../../base/assert.ts';
@@ -36,14 +38,23 @@ import { snapshotRequest } from './snapshot-request.ts';
 
 interface FetchOptions extends Rebuilding {
   readonly recovered: Recovered;
-  /** The index up to which the leader's entries are applied. It is known to be committed. */
+  /**
+   * If the leader sends log entries instead of a snapshot, they are applied up to this index, and
+   * the fetch is then complete. The caller must know this index to be committed.
+   */
   readonly index: Index;
-  /** The lowest acceptable snapshot index. It is below `index` if the WAL can supply the rest. */
+  /**
+   * Returns the lowest index at which a peer's snapshot is acceptable. That is below `index` if the
+   * local WAL still has the entries that bring such an older snapshot up to date.
+   */
   readonly snapshotIndex: () => Index;
   readonly peers: Peers;
   /** The peers known so far. Messages from other senders are ignored. */
   readonly members: ReadonlySet<MemberId>;
-  /** Peers whose state has failed verification. */
+  /**
+   * Peers that supplied a state in an earlier attempt which then failed verification. They are not
+   * asked again, and their snapshots and entries are refused.
+   */
   readonly distrusted: ReadonlySet<MemberId>;
 }
 
@@ -56,10 +67,17 @@ export interface Fetched {
 
 const POLL_MS = 10;
 const REQUEST_INTERVAL_MS = 500;
-/** Snapshot requests per peer before we force a leader change. Each forced change doubles it. */
+/**
+ * How many times each connected peer is asked for a snapshot before this member tries to force a
+ * leader change. The total number of requests allowed doubles with each forced change, so that a
+ * fetch that keeps failing causes elections less and less often.
+ */
 const ROUNDS = 3;
 
-/** Resolves when the state is durable in the engine. Waits for peers until `signal` aborts. */
+/**
+ * Fetches the state from a peer into the new backend `options.engine`, and resolves when it is on
+ * disk. There is no timeout: it keeps waiting for a peer until `options.signal` aborts.
+ */
 export async function fetchState(options: FetchOptions): Promise<Fetched> {
   const { recovered } = options;
   const restored = { ...recovered, confState: EMPTY_CONF_STATE, applied: recovered.snapshot.index };
@@ -75,7 +93,11 @@ class StateFetch {
   readonly #messages: Message[] = [];
   #receiving: Promise<void> | null = null;
   #incoming: ReceivedSnapshot | null = null;
-  /** The last term in which the leader's match index for us was ahead of the rebuilt state. */
+  /**
+   * The latest term in which a heartbeat showed that the leader's match index for this member is
+   * ahead of the state rebuilt so far. That leader will not send the entries up to its match index
+   * again, so rejecting its appends cannot help.
+   */
   #stuckTerm: number | null = null;
   #fetched: Fetched | null = null;
   #requests = 0;
@@ -149,7 +171,9 @@ class StateFetch {
   async #handle(message: Message): Promise<void> {
     if (message.type === 'app') return this.#handleAppend(message);
     if (message.type === 'vote' || message.type === 'pre-vote') return this.#step(message);
-    // Without its confirmation, a member that has also lost its WAL would answer no heartbeat.
+    // A member that is also recovering from a lost WAL verifies the leader with a ReadIndex
+    // request, and responds to no heartbeat until Raft has seen the response (`raft/recovery.ts`).
+    // So that response must be passed on to Raft.
     if (message.type === 'read-index-resp') return this.#step(message);
     if (message.type !== 'heartbeat') return;
     await this.#step(message);
@@ -172,8 +196,10 @@ class StateFetch {
   }
 
   /**
-   * Applies the leader's entries up to `options.index` directly to the state being rebuilt. A
-   * leader that still has its whole log responds to our rejections with entries, not a snapshot.
+   * Handles an append from the leader as if this member's log ended at the applied index of the
+   * state being rebuilt, and applies the entries up to `options.index` directly to that state. This
+   * is needed because a leader that still has its whole log responds to this member's rejections
+   * with entries, not with a snapshot.
    */
   async #handleAppend({
     from,
@@ -183,12 +209,16 @@ class StateFetch {
     entries,
   }: Extract<Message, { type: 'app' }>): Promise<void> {
     const { peers, state } = this.#options;
-    // Ignore appends from other terms. A new leader resends them after a heartbeat sets our term.
+    // Ignore appends from another term than this member's, and from a leader whose data has failed
+    // verification. A new leader's heartbeat will update this member's term, and that leader then
+    // sends its appends again.
     if (term !== this.#raft.term || this.#options.distrusted.has(from)) return;
     const response = { type: 'app-resp', from: to, to: from, term, logTerm: 0 } as const;
     const applied = state.appliedIndex;
     if (index > applied) {
-      // This leader cannot lower our match index, so a rejection could cause a busy resend loop.
+      // The leader of `#stuckTerm` will not go back below its match index for this member. It could
+      // respond to each rejection by resending the same append at once, in a busy loop, so stay
+      // silent.
       if (term === this.#stuckTerm) return;
       return peers.send([{ ...response, index, reject: true, rejectHint: applied }]);
     }
@@ -212,7 +242,12 @@ class StateFetch {
       this.#changeLeader(active);
   }
 
-  /** Transfers leadership to the next untried peer, or deposes the leader if no peer is left. */
+  /**
+   * Forces a leader change if the current leader's match index for this member keeps it from
+   * sending the missing data, because a new leader starts with a match index of 0. Each call asks
+   * the leader to transfer leadership to the next connected peer. When all have been tried, it
+   * sends a message with a higher term, which makes the leader step down.
+   */
   #changeLeader(active: readonly MemberId[]): void {
     const { id, lead: to, term } = this.#raft;
     if (to === null || term !== this.#stuckTerm) return;

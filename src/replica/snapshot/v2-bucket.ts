@@ -1,9 +1,13 @@
 /**
- * A backup holds the v2 store in an extra bucket, which Go's etcd and earlier etcd-node releases
- * ignore. The bucket is omitted if there is no v2 data.
+ * Writes and reads the v2 store in a backup. The store goes into an extra bucket of the bbolt file,
+ * which Go's etcd and earlier etcd-node releases ignore. The bucket is omitted if there is no v2
+ * data.
  *
- * Items are numbered, because a v2 key can be longer than a bbolt key. Item 0 is the text
- * `FORMAT TERM INDEX`. Each other item is a row: the length of its key (4 bytes), key and value.
+ * In the backend, the v2 store is a set of key-value records, called *rows*. A row's key can be
+ * longer than bbolt allows, so the keys of the bucket are sequence numbers instead. The value of
+ * item 0 is the text `FORMAT TERM INDEX`, called the *stamp*: the version of this format, and the
+ * backend's applied term and index. The value of each other item is one row: the length of its key
+ * (4 bytes), the key and the value.
  */
 
 import type { EngineSnapshot, Rows } from '../../base/ports.ts';
@@ -13,18 +17,25 @@ import type { BboltWriter } from '../../bbolt/writer.ts';
 import type { SnapshotMetadata } from '../../raft/messages.ts';
 import { V2_ROWS } from '../apply/v2-port.ts';
 
-/** Sorts after all of etcd's buckets. */
+/**
+ * The name of the extra bucket. Buckets are written in the order of their names and this one is
+ * written last, so its name must sort after those of all of etcd's buckets.
+ */
 export const V2_BUCKET = 'v2store';
 const FORMAT = 1;
 const LENGTH_BYTES = 4;
-/** The rows of keys, users and roles. */
+/** The range of backend keys that holds the v2 store's nodes: its keys, users and roles. */
 const NODES = { from: 'vn' as RowKey, to: 'vo' as RowKey };
 
 export async function hasV2Data(view: EngineSnapshot): Promise<boolean> {
   return (await view.scan({ ...NODES, limit: 1 })).length > 0;
 }
 
-/** Yields after each page of rows. */
+/**
+ * Writes the v2 bucket of a backup. `position` has the backend's applied index and term. The
+ * generator yields after each batch of records, so that the caller can pass on the output and let
+ * the event loop run.
+ */
 export async function* writeV2Bucket(
   writer: BboltWriter,
   view: EngineSnapshot,
@@ -41,7 +52,10 @@ export async function* writeV2Bucket(
   }
 }
 
-/** Reads the v2 bucket of a backup. It holds the whole v2 store in memory, as a member does. */
+/**
+ * Reads the v2 bucket of a backup during a restore. It holds the whole bucket in memory, which is
+ * acceptable because a running member holds the whole v2 store in memory too.
+ */
 export class V2BucketReader {
   readonly #items: Buffer[] = [];
 
@@ -58,8 +72,10 @@ export class V2BucketReader {
   }
 
   /**
-   * Stages the v2 rows, or returns false if the bucket was not written at `position`. Go's etcd
-   * keeps the bucket after a restore, and copies the stale contents into its own snapshots.
+   * Puts the v2 store from the backup into the backend `rows`, and returns true. `position` has the
+   * applied index and term of the backup. If the v2 bucket was written at another index or term, it
+   * is out of date, so nothing is put and the result is false. That happens because Go's etcd keeps
+   * the unknown bucket after a restore, never updates it, and copies it into its own snapshots.
    */
   stage(rows: Pick<Rows, 'put'>, position: SnapshotMetadata): boolean {
     const stamp = String(this.#items[0]);
