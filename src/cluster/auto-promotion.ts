@@ -1,6 +1,7 @@
 /**
- * `--ext-auto-promote-learners`: the leader promotes learners that have caught up. It proposes the
- * same entry as `member promote`, after the same checks, so Go members can take part.
+ * Implements `--ext-auto-promote-learners`: the leader promotes learners that have caught up. The
+ * leader runs the same checks and proposes the same log entry as `etcdctl member promote`, so the
+ * other members, including the learner, may run Go's etcd.
  */
 
 import { EtcdError } from '../base/errors.ts';
@@ -10,15 +11,19 @@ import type { Replica } from '../replica/replica.ts';
 import { HEALTHY_MS, type MemberChanges } from './member-changes.ts';
 
 /**
- * Under load a learner may always trail the commit index. It only has to reach a sample of that
- * index, which is refreshed at this interval.
+ * Under a constant write load, a healthy learner may never reach the leader's current commit index,
+ * and would never be promoted. The leader therefore samples its commit index at this interval, and
+ * a learner counts as caught up once it has reached the latest sample.
  */
 const LAG_MS_MAX = 1000;
 const RETRY_MS = 5000;
 
 type Leader = Pick<Replica, 'isLeader' | 'commit' | 'raftStatus' | 'view' | 'peers'>;
 
-/** Returns the function to call on each tick. One promotion is in flight at a time. */
+/**
+ * Returns the background task, which the caller runs on each tick. The task promotes one learner at
+ * a time, and does nothing while a promotion is in flight.
+ */
 export function createAutoPromotion(
   replica: Leader,
   changes: Pick<MemberChanges, 'promote'>,
@@ -28,7 +33,11 @@ export function createAutoPromotion(
   let isPromoting = false;
   let retryAtMs = Number.NEGATIVE_INFINITY;
 
-  /** The learner must be caught up and also healthy: promoting a dead one can lose quorum. */
+  /**
+   * Whether the learner has caught up, has been connected for `HEALTHY_MS` and has responded
+   * recently. Promoting a learner that is down would enlarge the quorum without adding a working
+   * voter, and the cluster could lose its quorum.
+   */
   function isReady(id: MemberId, nowMs: number): boolean {
     const connectedMs = nowMs - (replica.peers?.activeSinceMs(id) ?? nowMs);
     if (connectedMs < HEALTHY_MS) return false;
@@ -41,7 +50,9 @@ export function createAutoPromotion(
     if (nowMs - target.sampledMs >= LAG_MS_MAX)
       target = { index: replica.commit, sampledMs: nowMs };
     const members = replica.view().members.list();
-    // A member has a name once it has started and, with `--ext-join`, most voters have dialed it.
+    // Skip learners without a name. A member publishes its name once it has started. A member that
+    // joins through `--ext-join` also waits until a majority of the voters have dialed its peer
+    // URL, so a learner that the voters cannot reach is not promoted.
     const learner = members.find(
       (one) => one.isLearner && one.name !== '' && isReady(one.id, nowMs),
     );

@@ -1,11 +1,14 @@
 /**
- * The cluster version, which the leader sets to the lowest server version of all members. It only
- * increases, except during a downgrade. This file also publishes the member's name and client URLs,
- * because both proposals have a v2 and a v3 form, and the members' versions decide which to use.
+ * Maintains the cluster version, which the leader sets to the lowest server version of all members.
+ * The cluster version only increases, except during a downgrade. This file also publishes the
+ * member's name and client URLs, because both proposals have the same problem: each can be encoded
+ * as a v2 request or as a v3 request. This encoding is called the request form here, and the
+ * versions of the members decide which form to use.
  *
- * etcd 3.4 crashes on the v3 form and etcd 3.7 on the v2 form, so the v2 form is used only while a
- * member may run 3.4. If the choice depends on a member that has not responded, we wait briefly and
- * then use the v3 form, so that a member that is down cannot keep the others from starting.
+ * etcd 3.4 crashes when it applies the v3 form, and etcd 3.7 crashes on the v2 form, so the v2 form
+ * is used only while some member may run 3.4. If the choice depends on a member that has not
+ * reported its version, this member waits briefly and then uses the v3 form. Otherwise a member
+ * that is down would keep the others from starting.
  */
 
 import { must } from '../base/assert.ts';
@@ -45,7 +48,10 @@ interface ClusterVersionDeps {
     | 'whenApplied'
   >;
   readonly peers: Pick<PeerRequests, 'version'>;
-  /** The peers that a joining member knows before it has applied their membership entries. */
+  /**
+   * The peers that this member learned about when it joined the cluster. They are needed until it
+   * has applied the log entries that add them to its own member list.
+   */
   readonly remotes: readonly PeerAddress[];
   readonly requestTimeoutMs: number;
   readonly monotonic: () => number;
@@ -56,25 +62,46 @@ type RequestForm = 'v2' | 'v3';
 
 /** How often the leader polls the members' versions, as in etcd. */
 const MONITOR_MS = 4000;
-/** The delay before the leader polls again when it could not choose a request form. */
+/**
+ * How soon the leader polls the members' versions again if it could not yet choose between the v2
+ * and the v3 request form, because a member did not respond.
+ */
 const RETRY_MS = 200;
-/** How long to wait for a member that might run etcd 3.4, both per request and since startup. */
+/**
+ * How long to wait for the version of a member that might run etcd 3.4, which needs proposals in
+ * the v2 form. This is the timeout of the version requests before this member publishes its name,
+ * and before the first cluster version is set. It is also the time after startup at which this
+ * member stops waiting for unresponsive members and uses the v3 form.
+ */
 const VERSION_WAIT_MS = 1000;
 const LOCAL_VERSION = must(parseVersion(SERVER_VERSION), 'the local version is valid');
-/** The first version that understands the v3 request form. */
+/**
+ * The first etcd version that can apply the v3 encoding of the proposals that set the cluster
+ * version and a member's name and client URLs.
+ */
 const V3_SINCE: Version = { major: 3, minor: 5, patch: 0 };
 
 /** The first etcd version that records a storage version in its database. */
 const STORAGE_SINCE: Version = { major: 3, minor: 6, patch: 0 };
 
 export interface ReportedVersions {
-  /** Each member's server version (`null` if unknown), plus `cluster` if v2 data pins it. */
+  /**
+   * Each member's server version, or `null` for a member whose version is unknown. If the cluster
+   * version must not rise because the cluster has v2 data, the current cluster version is added to
+   * this list, so that the lowest version in the list does not exceed it.
+   */
   readonly servers: readonly (Version | null)[];
-  /** The local cluster version, else the highest that a peer reports; `null` if undecided. */
+  /**
+   * The cluster version that this member has applied or, if it has applied none, the highest one
+   * that a peer reports. `null` if neither this member nor a peer knows of a cluster version.
+   */
   readonly cluster: Version | null;
 }
 
-/** Returns the request form, or `null` if it depends on members that did not respond. */
+/**
+ * Returns whether to propose in the v2 or the v3 request form. Returns `null` if that cannot be
+ * decided yet, because a member that did not report its version might run etcd 3.4.
+ */
 export function formFor({ servers, cluster }: ReportedVersions): RequestForm | null {
   if (cluster !== null && compareMinor(cluster, V3_SINCE) >= 0) return 'v3';
   if (servers.some((server) => server !== null && compareMinor(server, V3_SINCE) < 0)) return 'v2';
@@ -92,8 +119,10 @@ export function versionFor({ servers, cluster }: ReportedVersions): Version | nu
 }
 
 /**
- * Replaces `versionFor` during a downgrade. The target must be one minor version below both the
- * cluster version and the lowest server version. If not, returns the one that conflicts.
+ * Used instead of `versionFor` while a downgrade is enabled. Returns the cluster version to set,
+ * which is `null` to keep the current one. The downgrade target must be exactly one minor version
+ * below both the cluster version and the lowest server version. If it is not, the result names the
+ * one of those two versions that conflicts with the target, for the error log.
  */
 export function downgradedVersionFor(
   { servers, cluster }: ReportedVersions,
@@ -134,11 +163,14 @@ function highestOf(versions: readonly (Version | null)[]): Version | null {
 export class ClusterVersion {
   readonly #deps: ClusterVersionDeps;
   readonly #startedMs: number;
-  /** The term of the last poll. `#polledMs` is its time. */
+  /**
+   * The Raft term in which this member, as leader, last polled the members' versions. `#polledMs`
+   * is the time of that poll.
+   */
   #polledTerm = -1;
   #polledMs = 0;
   #deciding: Promise<void> | null = null;
-  /** The cluster version that `#logChange` last saw. */
+  /** The applied cluster version as of the last call of `#logChange`, to detect a change. */
   #applied = '';
 
   constructor(deps: ClusterVersionDeps) {
@@ -147,8 +179,9 @@ export class ClusterVersion {
   }
 
   /**
-   * Called on every tick. The leader runs `decide` once it has applied an entry of its term, and
-   * then every four seconds. An `EtcdError` is logged; any other error rejects.
+   * Called on every tick. A new leader runs `decide` as soon as it has applied an entry of its own
+   * term, and then every four seconds. If `decide` fails with an `EtcdError`, the error is logged;
+   * any other error rejects the returned promise.
    */
   async tick(now: number): Promise<void> {
     const { replica, log } = this.#deps;
@@ -166,7 +199,10 @@ export class ClusterVersion {
     }
   }
 
-  /** Logs a version change as etcd does. Test tools for 3.4 wait for "enabled capabilities". */
+  /**
+   * Logs a change of the applied cluster version with etcd's messages. The wording matters: test
+   * tools written for etcd 3.4 wait for the line "enabled capabilities" in the log.
+   */
   #logChange(): void {
     const { replica, log } = this.#deps;
     const applied = replica.view().clusterVersion;
@@ -195,7 +231,10 @@ export class ClusterVersion {
     });
   }
 
-  /** Logs the change of the storage version, which follows the cluster version. */
+  /**
+   * Writes the lines that etcd 3.6 and later log when they update their storage version (the
+   * version of the database schema) to match a new cluster version.
+   */
   #logStorage(from: string, to: string): void {
     const { replica, log } = this.#deps;
     log.info('cluster version differs from storage version.', {
@@ -212,8 +251,10 @@ export class ClusterVersion {
   }
 
   /**
-   * Proposes a new cluster version if one is due. Rejects as `propose` does. Concurrent callers
-   * share one attempt, because a sole member calls this at startup as well as from `tick`.
+   * Polls the members' versions, and proposes a new cluster version if they call for one. Rejects
+   * with the errors of `Replica.propose`. Concurrent callers share one attempt, because the member
+   * of a single-member cluster calls this at startup as well as from `tick`, and would otherwise
+   * propose the same version twice.
    */
   decide(): Promise<void> {
     this.#deciding ??= this.#decide().finally(() => {
@@ -263,20 +304,23 @@ export class ClusterVersion {
   }
 
   /**
-   * Returns the request form for `publish`, or `null` if it is not known yet. Waits up to a second
-   * for each URL of an unresponsive member.
+   * Returns whether `publish` must use the v2 or the v3 request form, or `null` if that is not
+   * known yet and the caller should ask again. This may poll the peers for their versions, which
+   * takes up to a second for each peer URL of an unresponsive member.
    */
   async publishForm(): Promise<RequestForm | null> {
     const { replica } = this.#deps;
-    // A cluster version of 3.5 or later settles the form, so no peer needs to be polled.
+    // With a cluster version of 3.5 or later, no member runs etcd 3.4. The v3 form is then safe,
+    // and no peer needs to be polled.
     const known = { servers: [], cluster: parseVersion(replica.view().clusterVersion) };
     const isKnown = known.cluster !== null && compareMinor(known.cluster, V3_SINCE) >= 0;
-    // Until the WAL is replayed, the member table may be empty and so hide a 3.4 member.
+    // Wait until the committed entries in the WAL have been applied. Before that, the member list
+    // may be empty, and the poll would miss a member that runs etcd 3.4.
     if (!isKnown) await replica.whenApplied(replica.commit);
     return this.#formNow(isKnown ? known : await this.#pollVersions(VERSION_WAIT_MS));
   }
 
-  /** Proposes this member's name and client URLs. Rejects as `propose` does. */
+  /** Proposes this member's name and client URLs. Rejects with the errors of `Replica.propose`. */
   async publish(
     form: RequestForm,
     memberAttributes: CommandOf<'clusterMemberAttrSet'>['memberAttributes'],
@@ -311,7 +355,8 @@ export class ClusterVersion {
     const servers = responses.map((response) =>
       response === null ? null : parseVersion(response.server),
     );
-    // A joining member has not applied a cluster version yet, so it takes the highest reported.
+    // A member that is joining has not applied a cluster version yet, so it uses the highest
+    // cluster version that its peers report.
     const cluster =
       own ?? highestOf(responses.map((response) => parseVersion(response?.cluster ?? '')));
     const higher = servers.find(
@@ -325,9 +370,10 @@ export class ClusterVersion {
   }
 
   /**
-   * Whether the cluster version must stay at 3.4 or 3.5 because there is v2 data. etcd 3.6 and
-   * later cannot read that data, and 3.4 and 3.5 refuse a cluster version above their own. False if
-   * a Go member already runs 3.6 or later.
+   * Whether the cluster version must stay at 3.4 or 3.5 because the cluster has v2 data. Only etcd
+   * 3.4 and 3.5 can read that data, and they refuse a cluster version above their own, so raising
+   * the version would leave no release of Go's etcd that could take over the data. Returns false if
+   * some member already runs Go's etcd 3.6 or later.
    */
   #isPinnedByV2Data(cluster: Version, responses: readonly (PeerVersions | null)[]): boolean {
     const { replica } = this.#deps;
@@ -336,7 +382,8 @@ export class ClusterVersion {
     const hasNewerGo = known.some((one) => one.jointChanges !== true && !servesV2(one.server));
     if (!servesV2(clusterVersionText(cluster)) || hasNewerGo) return false;
     if (replica.view().v2?.hasData === true) return true;
-    // A starting member may not have applied the v2 entries yet, so it trusts its peers' reports.
+    // A follower that has just started may not have applied the entries with the v2 data yet, so it
+    // also counts v2 data that its peers report in their version responses.
     return !replica.isLeader && known.some(({ v2Store }) => v2Store === 'data');
   }
 
@@ -373,8 +420,9 @@ interface MemberVersion {
 }
 
 /**
- * Finishes a downgrade once `versions` shows that all members run the target version. Does nothing
- * unless this member is the leader and a downgrade is enabled. Rejects as soon as `signal` aborts.
+ * Finishes a downgrade: once `versions` shows that all members run the target version, proposes the
+ * entry that disables the downgrade. Does nothing unless this member is the leader and a downgrade
+ * is enabled. Rejects as soon as `signal` is aborted.
  */
 export async function finishDowngrade(
   replica: Pick<Replica, 'isLeader' | 'propose' | 'view'>,
@@ -387,7 +435,9 @@ export async function finishDowngrade(
   if (!replica.isLeader || !enabled) return;
   const target = parseVersion(targetVersion);
   const reported = await orAborted(versions(), signal);
-  // The downgrade may have been cancelled meanwhile, and another one enabled.
+  // While the versions were being fetched, this member may have lost the leadership, or the
+  // downgrade may have been cancelled and a new one enabled. A new downgrade must not be finished
+  // on the basis of versions that were fetched for the old one.
   if (!replica.isLeader || replica.view().downgradeInfo !== downgradeInfo) return;
   for (const { id, server } of reported) {
     const version = server === null ? null : parseVersion(server);

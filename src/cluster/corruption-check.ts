@@ -1,12 +1,14 @@
 /**
- * etcd's three corruption checks (initial, periodic and compaction), with the same decisions and
- * log lines. The leader raises the CORRUPT alarm for a member whose hash differs. A member that
- * fails the initial check does not start.
+ * etcd's three corruption checks (the initial check, the periodic check and the compaction hash
+ * check), with the same decisions and log lines as in etcd. In the last two, the leader raises the
+ * CORRUPT alarm for a member whose hash differs. A member that fails the initial check does not
+ * start.
  *
- * Invariant: hashes are compared only at the same compact revision, so that they cover the same
- * history. A member is never reported as corrupt merely for lagging or not responding.
+ * Invariant: two hashes are compared only if they have the same compact revision, because otherwise
+ * they cover different histories. A member is never reported as corrupt merely because it lags or
+ * does not respond.
  *
- * The caller schedules the checks and provides the requests to peers.
+ * The caller schedules the checks, and provides the functions that send requests to peers.
  */
 
 import { EtcdError, errors } from '../base/errors.ts';
@@ -29,9 +31,15 @@ interface CorruptionCheckDeps {
   readonly compactionHashes: () => readonly CompactionHash[];
   /** Requests the hash from one peer URL. Resolves or rejects within the request timeout. */
   readonly fetchHash: (url: string, revision: Revision) => Promise<PeerHash>;
-  /** Waits until a local read would be linearizable. Rejects as a linearizable read does. */
+  /**
+   * Waits until this member has applied every entry that was committed before the call, as for a
+   * linearizable read. Rejects with the errors of such a read, for example without a quorum.
+   */
   readonly readBarrier: () => Promise<void>;
-  /** Raises the CORRUPT alarm for a member, or the whole cluster (ID 0), without waiting. */
+  /**
+   * Raises the CORRUPT alarm for a member, or for the whole cluster if the ID is 0. It does not
+   * wait for the alarm to be committed.
+   */
   readonly raiseAlarm: (member: MemberId) => void;
   /** The request timeout as a Go duration string, for log lines. */
   readonly requestTimeout: string;
@@ -41,17 +49,20 @@ interface CorruptionCheckDeps {
 interface PeerHashResult {
   readonly peer: PeerAddress;
   readonly hash: PeerHash | null;
-  /** Why there is no hash. */
+  /** If `hash` is `null`, the error of the last request to the peer. */
   readonly error: unknown;
 }
 
-/** The member ID of an alarm when the corrupt member cannot be identified. */
+/** The member ID that the CORRUPT alarm carries when the corrupt member cannot be identified. */
 const WHOLE_CLUSTER = 0n as MemberId;
 
 export class CorruptionCheck {
   readonly #deps: CorruptionCheckDeps;
   readonly #self: string;
-  /** The newest compaction that all members have been found to agree on. */
+  /**
+   * The revision of the newest compaction for which all members reported the same hash. That
+   * compaction and older ones are not checked again.
+   */
   #checkedRevision: Revision = 0;
 
   constructor(deps: CorruptionCheckDeps) {
@@ -59,7 +70,10 @@ export class CorruptionCheck {
     this.#self = hexId(deps.memberId);
   }
 
-  /** Runs before a restarted member serves requests. Rejects with `BootstrapError`. */
+  /**
+   * The initial corruption check, which runs before a restarted member serves requests. Rejects
+   * with `BootstrapError` if a peer's hash differs, or if the local hash cannot be computed.
+   */
   async initial(): Promise<void> {
     const { log, requestTimeout } = this.#deps;
     const local = { 'local-member-id': this.#self };
@@ -75,7 +89,10 @@ export class CorruptionCheck {
     log.info('initial corruption checking passed; no corruption', local);
   }
 
-  /** Compares hashes at the leader's current revision. Rejects if `readBarrier` or `hash` fails. */
+  /**
+   * The periodic corruption check, in which the leader compares its hash at its current revision
+   * with each peer's. Rejects if `readBarrier` or the local `hash` fails.
+   */
   async periodic(): Promise<void> {
     const { log, memberId, readBarrier } = this.#deps;
     const before = await this.#ownHash();
@@ -98,7 +115,11 @@ export class CorruptionCheck {
     log.info('finished peer corruption check', { 'number-of-peers-checked': responded.length });
   }
 
-  /** Compares the leader's unchecked compaction hashes, newest first, until one is conclusive. */
+  /**
+   * The compaction hash check. Each member stores a hash when it compacts. The leader compares
+   * those of its stored hashes that it has not verified yet with its peers', newest first, and
+   * stops at the first compaction for which all members agree or some member differs.
+   */
   async compactions(): Promise<void> {
     const { log, compactionHashes, requestTimeout } = this.#deps;
     log.info('starting compact hash check', {
@@ -123,7 +144,10 @@ export class CorruptionCheck {
     return hash;
   }
 
-  /** One at a time, as in etcd, so that no two Go members stop applying writes together. */
+  /**
+   * Requests the peers' hashes one peer at a time, as etcd does. Go's etcd applies no writes while
+   * it computes a hash, so concurrent requests would stall several members at once.
+   */
   async #fetchPeerHashes(revision: Revision): Promise<readonly PeerHashResult[]> {
     const responses: PeerHashResult[] = [];
     for (const peer of this.#deps.others()) {
@@ -174,7 +198,8 @@ export class CorruptionCheck {
     const isCorrupt = differ(own, hash);
     log.warn(`found different ${isCorrupt ? 'hash' : 'compact revision'} values from remote peer`, {
       ...local,
-      // etcd logs the member ID of the response header, which is never set.
+      // etcd takes this field from the header of the peer's response, where the member ID is never
+      // set. It therefore always logs 0, and so does this server.
       'remote-peer-id': '0',
       'remote-peer-endpoints': peer.peerUrls,
       'remote-peer-revision': hash.revision,
@@ -222,8 +247,9 @@ export class CorruptionCheck {
   }
 
   /**
-   * Raises alarms if the hashes differ. Returns false if the check is inconclusive, because no hash
-   * differs but a peer was skipped. The caller then tries an older compaction.
+   * Compares the hash of one compaction with the peers' hashes, and raises alarms if they differ.
+   * Returns false if the check is inconclusive: no hash differs, but some peer was skipped because
+   * it did not respond or has another compact revision. The caller then tries an older compaction.
    */
   #compareCompactionHash(own: CompactionHash, responses: readonly PeerHashResult[]): boolean {
     const { log, memberId } = this.#deps;
@@ -312,7 +338,12 @@ function numbered({ hashRevision, compactRevision, hash }: HashResult, which: 1 
   };
 }
 
-/** As in etcd, a difference counts also while no key exists, where it may be a false alarm. */
+/**
+ * Whether two hashes have the same compact revision and yet differ. While the store has no keys, a
+ * hash also covers compacted records that have not been deleted yet, so healthy members can have
+ * different hashes. `compareHash` allows for that if it is given `countsCompacted`. The field is
+ * left out here on purpose: etcd reports such a difference, even though it may be a false alarm.
+ */
 function differ({ hash, compactRevision }: HashResult, other: HashResult | PeerHash): boolean {
   return compareHash({ hash, compactRevision }, other) === 'different';
 }

@@ -1,11 +1,17 @@
 /**
- * Compares this member's keys with its peers', through requests that Go's etcd serves too.
+ * Checks whether this member has the same keys as its peers. It uses only peer requests that Go's
+ * etcd also serves, so it works in a mixed cluster. `background/data-check.ts` decides when to
+ * compare and acts on the results.
  *
- * Equal hashes are not enough: a member that has applied the log on top of a backup has the others'
- * history, and then more. So the revisions are compared as well, after linearizable reads.
+ * Comparing HashKV results at one revision is not enough. For example, a member that has applied
+ * the Raft log on top of a restored backup has the same revisions as the others, followed by
+ * additional ones, so the hashes match at every revision that both sides have. The current
+ * revisions are therefore compared as well, after linearizable reads have ruled out that one side
+ * is merely lagging.
  *
- * Invariant: `different` is a contradiction between two committed states. A member that lags,
- * compacts or does not respond gives `unknown` or `unreachable`.
+ * Invariant: the result is `different` only if the committed states of the two members contradict
+ * each other. A peer that lags, compacts during the comparison or does not respond gives `unknown`
+ * or `unreachable`. A false `different` could stop a healthy member.
  */
 
 import { EtcdError, errors } from '../base/errors.ts';
@@ -28,7 +34,10 @@ export interface ComparisonDeps {
     'members' | 'version' | 'downgradeEnabled' | 'leaseTimeToLive' | 'hashKv'
   >;
   readonly clock: Pick<Clock, 'monotonic'>;
-  /** The timeout of the requests that read no keys. */
+  /**
+   * The timeout of the cheap peer requests, which do not read the key-value store: the member list,
+   * the version and the downgrade status.
+   */
   readonly probeTimeoutMs: number;
 }
 
@@ -45,11 +54,15 @@ export type Finding = { readonly id: MemberId; readonly detail: string } & (
 
 type Position = Pick<PeerHash, 'revision' | 'compactRevision'>;
 
-/** A peer reads all of its keys and values for a hash. */
+/** The timeout of a HashKV request. It is long because the peer reads all its keys and values. */
 const HASH_TIMEOUT_MS = 120_000;
 const NO_LEASE = 0n as LeaseId;
 
-/** One comparison, of the state at the time of its construction, with any number of peers. */
+/**
+ * Compares this member's data with that of any number of peers, one peer per call of `with`. The
+ * constructor notes this member's current revision, and every peer is compared at that revision if
+ * possible, so that the local hash can be computed once and reused.
+ */
 export class Comparison {
   readonly #deps: ComparisonDeps;
   readonly #caughtUpAt: Revision | null;
@@ -57,18 +70,28 @@ export class Comparison {
   readonly #requested: Revision;
   readonly #ownHashes = new Map<Revision, Promise<HashResult | EtcdError>>();
 
-  /** `caughtUpAt` is the revision at which the member caught up. Before that, none is `same`. */
+  /**
+   * `caughtUpAt` is the revision that this member had when it caught up with the leader after its
+   * start, or `null` if it has not caught up yet. With `null`, a comparison can find a difference,
+   * but never gives the result `same`.
+   */
   constructor(deps: ComparisonDeps, caughtUpAt: Revision | null) {
     const { revision, compactRevision } = deps.replica.view().store;
     this.#deps = deps;
     this.#caughtUpAt = caughtUpAt;
     this.#before = { revision, compactRevision };
-    // For the compacted revision, members that have not restarted since return a stored hash of the
-    // history before the compaction. All hash it afresh as 0, the current revision.
+    // Normally the hash is requested at the current revision. If the store is compacted at exactly
+    // that revision, a member that has not restarted since the compaction would return the hash
+    // that it stored then, which covers the history before the compaction, while other members
+    // would compute a new one. In that case request revision 0, which means "the current revision"
+    // and makes every member compute the hash.
     this.#requested = revision === compactRevision ? 0 : revision;
   }
 
-  /** Unless `mayStall`, a peer that runs Go's etcd is skipped, because a hash stops its writes. */
+  /**
+   * Compares this member's data with one peer's. Go's etcd applies no writes while it computes a
+   * hash, so a peer that runs Go's etcd is skipped unless `mayStall` allows that pause.
+   */
   async with({ id, peerUrls }: PeerAddress, mayStall: boolean): Promise<Finding> {
     const { replica, peers, probeTimeoutMs } = this.#deps;
     let detail = 'it is in another cluster';
@@ -84,9 +107,11 @@ export class Comparison {
       }
       const [list, { server, jointChanges }] = responses;
       if (list.memberId === replica.memberId) detail = `${url} leads to this member`;
-      // Older versions of etcd hash for a member of any cluster.
+      // Check the cluster ID here, because older versions of etcd respond to a hash request even if
+      // it comes from a member of another cluster.
       else if (list.clusterId === replica.clusterId) {
-        // Only etcd-node supports joint changes.
+        // Only etcd-node reports support for joint membership changes, so a peer that does not
+        // report it runs Go's etcd.
         if (!mayStall && !jointChanges) return { id, result: 'skipped', detail: 'it would stall' };
         const knowsThisMember = list.members.some((one) => one.id === replica.memberId);
         const compared = await this.#compare(id, url, server.startsWith('3.4.'));
@@ -96,17 +121,19 @@ export class Comparison {
     return { id, result: 'unreachable', detail };
   }
 
-  /** `isOld` is set for a peer that runs etcd 3.4. */
+  /** Compares revisions and hashes with the peer at `url`. `isOld` is true if it runs etcd 3.4. */
   async #compare(id: MemberId, url: string, isOld: boolean) {
     const { replica } = this.#deps;
     const { term } = replica;
     const before = this.#before;
     const hasRead = await catchUp(this.#deps, url);
     const hasApplied = isOld && id === replica.lead && (await this.#catchUpOldLeader(url));
-    // Both begin together, so that a compaction rarely falls between them.
+    // Start the local hash and the peer's hash at the same time. If a compaction happened between
+    // the two, they would cover different histories and could not be compared.
     let [own, theirs] = await Promise.all([
       this.#ownHash(this.#requested),
-      // With its default logger, etcd 3.4 does not respond if it lacks the revision.
+      // Ask etcd 3.4 for its current revision (0). With its default logger, it sends no response at
+      // all when it is asked for a revision that it does not have.
       this.#theirHash(url, isOld ? 0 : this.#requested),
     ]);
     if (typeof theirs === 'string') return { result: 'unknown', detail: theirs } as const;
@@ -127,7 +154,10 @@ export class Comparison {
     if (own instanceof EtcdError || own.hashRevision !== at) own = await this.#ownHash(at);
     if (own instanceof EtcdError) return { result: 'unknown', detail: own.message } as const;
     const result = compareHash(own, theirs);
-    // Two histories may have the same beginning. They part at the first write after the catch-up.
+    // Equal hashes at an old revision do not prove that the data is the same, because two different
+    // histories can begin with the same revisions. The hashes count only if they cover this
+    // member's current revision, or at least one write made after this member caught up. If the
+    // histories differed, the two members would have stored that write at different revisions.
     const coversAll = isCurrent && (at === revision || at > (this.#caughtUpAt ?? at));
     if (result === 'same' && !coversAll) return { result: 'unknown', detail: revisions } as const;
     const detail =
@@ -137,8 +167,11 @@ export class Comparison {
   }
 
   /**
-   * The peer port of etcd 3.4 has no linearizable read. But its leader applies the committed entries
-   * before it looks up a lease, which is as good while the term stays and nothing is written.
+   * Makes a leader that runs etcd 3.4 apply all its committed entries, and returns whether that
+   * succeeded. The peer port of etcd 3.4 offers no linearizable read. However, its leader applies
+   * the committed entries before it looks up a lease, so this asks for the TTL of a lease that does
+   * not exist. The effect equals that of a linearizable read only if the term does not change and
+   * nothing is written during the comparison, which the caller checks.
    */
   #catchUpOldLeader(url: string): Promise<boolean> {
     const { replica, peers } = this.#deps;
@@ -148,7 +181,11 @@ export class Comparison {
     );
   }
 
-  /** A peer that does not have the revision hashes its current one. A text says why that failed. */
+  /**
+   * Returns the peer's hash at `revision`. If the peer has not reached that revision or has
+   * compacted it, returns the hash at the peer's current revision instead. If the request fails,
+   * returns a string with the reason.
+   */
   #theirHash(url: string, revision: Revision): Promise<PeerHash | string> {
     return hashAt(this.#deps, url, revision)
       .catch((error: unknown) => {
@@ -164,7 +201,8 @@ export class Comparison {
       this.#ownHashes.get(revision) ??
       replica.hashKv(revision).catch((error: unknown) => {
         if (replica.stopping.aborted) return errors.stopped;
-        // The backend has told the supervisor, which repairs it.
+        // The local backend is damaged. It has already reported that to the member's supervisor,
+        // which starts a repair, so the comparison only needs to end without a result.
         if (isDamage(error)) return errors.storageDamaged;
         throw error;
       });
@@ -173,23 +211,33 @@ export class Comparison {
   }
 }
 
-/** Whether these peers would be a quorum against this member, if they had the same data. */
+/**
+ * Whether the peers in `group` could prove that this member's data is the wrong one: they are a
+ * quorum of the voters, and at least one of them was found to differ from this member. Whether the
+ * peers agree with each other is not checked here; `opposingQuorum` does that.
+ */
 export function mayOppose({ replica }: ComparisonDeps, group: readonly Finding[]): boolean {
   const members = replica.view().members.list();
   const among = members.filter((member) => group.some(({ id }) => id === member.id));
-  // A sole voter that does not know its learner has lost its own data.
+  // A single peer is a quorum only if it is the sole voter and this member is a learner. If that
+  // voter does not have this member in its member list, it is the voter that has lost its data, so
+  // the difference is no evidence against this member.
   const isWitness = (one: Finding): boolean =>
     one.result === 'different' && (one.knowsThisMember || among.length > 1);
   return group.some(isWitness) && isQuorum(among, members);
 }
 
-/** Returns a quorum of peers that have the same data, which is not this member's, or `null`. */
+/**
+ * Looks for a quorum of peers whose data agrees with each other's but differs from this member's.
+ * Returns their IDs, or `null` if no such quorum is found.
+ */
 export async function opposingQuorum(
   deps: ComparisonDeps,
   findings: readonly Finding[],
 ): Promise<readonly MemberId[] | null> {
   const opposes = (group: readonly Finding[]): boolean => mayOppose(deps, group);
-  // One at a time, since a Go member applies no write while it hashes.
+  // Ask the peers one at a time. Go's etcd applies no writes while it computes a hash, so asking
+  // all at once would stall every such member together.
   const hashAll = async (group: readonly Finding[], revision: Revision, ms?: number) => {
     const hashed: (Finding & PeerHash)[] = [];
     for (const one of group) {
@@ -211,11 +259,14 @@ export async function opposingQuorum(
   if (!opposes(candidates)) return null;
   const beganMs = deps.clock.monotonic();
   const current = await hashAll(candidates, 0);
-  // Short, for an etcd 3.4 that lacks the revision and stays silent.
+  // The timeout for the repeated hash requests below, based on how long the first ones took. It is
+  // kept short because etcd 3.4 never responds if it does not have the requested revision.
   const timeoutMs = deps.probeTimeoutMs + 2 * (deps.clock.monotonic() - beganMs);
   let quorum = quorumIn(current);
-  // Under writes, each has hashed another revision. Only those that were behind are asked again,
-  // because a common beginning is no agreement.
+  // While clients are writing, each peer has hashed a different current revision, so the hashes
+  // cannot be compared. Take each peer's revision in turn, and ask the peers that were not ahead of
+  // it for their hash at that revision. Peers that were ahead are not asked for the older revision,
+  // because a match would show only that the histories begin alike, not that they agree now.
   for (const latest of current) {
     const behind = current.filter((one) => one !== latest && one.revision <= latest.revision);
     if (quorum !== undefined || !opposes([latest, ...behind])) continue;
@@ -224,7 +275,11 @@ export async function opposingQuorum(
   return quorum ?? null;
 }
 
-/** Whether the peer has applied all that was committed: this status is a linearizable read. */
+/**
+ * Makes the peer apply all entries that have been committed so far, and returns whether that
+ * succeeded. It requests the peer's downgrade status only for the side effect: the peer performs a
+ * linearizable read before it responds.
+ */
 function catchUp({ peers, probeTimeoutMs }: ComparisonDeps, url: string): Promise<boolean> {
   return succeeds(peers.downgradeEnabled(url, probeTimeoutMs));
 }
@@ -237,10 +292,14 @@ async function hashAt(
 ) {
   const { clusterId, stopping } = replica;
   const hash = await peers.hashKv(url, revision, clusterId, timeoutMs, stopping);
-  // etcd: after a compaction to 0, revision 0 gets that compaction's hash. It equals no other.
+  // etcd: after a compaction to revision 0, a request for revision 0 returns the hash stored by
+  // that compaction, instead of the hash of the current revision. That hash says nothing about the
+  // peer's keys. Its compact revision is replaced with NaN, which equals no other, so that
+  // `compareHash` gives `unknown` for it.
   const isStored = revision === 0 && hash.revision > 1 && hash.compactRevision < 0;
   const compactRevision = isStored && hash.hash === EMPTY_HASH ? Number.NaN : hash.compactRevision;
-  // Before 3.6, etcd does not say which revision it has hashed.
+  // Before 3.6, etcd's response does not say which revision was hashed, so derive that here: it is
+  // the requested revision or, for a request of 0, the peer's current revision.
   return { ...hash, compactRevision, hashRevision: revision || hash.revision };
 }
 
@@ -248,7 +307,11 @@ async function succeeds(request: Promise<unknown>): Promise<boolean> {
   return (await request.then(() => null, reasonOf)) === null;
 }
 
-/** A compaction to 0 removes nothing, so it counts as none. */
+/**
+ * Whether `one` has a lower revision or a lower compact revision than `other`. A store that was
+ * never compacted has the compact revision -1. It is not behind a store that was compacted to
+ * revision 0, because such a compaction removes nothing.
+ */
 function isBehind(one: Position, other: Position): boolean {
   return one.revision < other.revision || Math.max(one.compactRevision, 0) < other.compactRevision;
 }

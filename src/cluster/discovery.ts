@@ -1,7 +1,8 @@
 /**
- * v3 discovery. Members with the same token register in another etcd cluster, wait until the
- * configured cluster size is reached, and then bootstrap together. The keys, messages and backoff
- * match etcd's. Unlike etcd, a waiting member reads the size and members again after each change.
+ * etcd's v3 discovery. New members with the same `--discovery-token` register in another etcd
+ * cluster, the discovery service. They wait until as many members have registered as the cluster
+ * size stored there, and then bootstrap together. The keys, messages and backoff match etcd's.
+ * Unlike in etcd, a waiting member reads the cluster size and the members again after each change.
  *
  * Each get and put times out after `--discovery-request-timeout`. Discovery retries until it
  * succeeds, fails permanently or is aborted.
@@ -45,7 +46,10 @@ export interface StoredPairs {
   readonly revision: Revision;
 }
 
-/** The etcd cluster that serves discovery. Error messages match those of the Go client. */
+/**
+ * The requests that discovery sends to the discovery service, which is another etcd cluster. They
+ * reject with the same error messages as etcd's Go client.
+ */
 export interface DiscoveryStore {
   get(key: string, isPrefix: boolean, signal: AbortSignal): Promise<StoredPairs>;
   put(key: string, value: string, signal: AbortSignal): Promise<void>;
@@ -59,12 +63,12 @@ interface Registered {
   readonly revision: Revision;
 }
 
-/** As in etcd, the backoff after n consecutive failures is 2^n seconds. This caps n. */
+/** As in etcd, the backoff after n consecutive failures is 2^n seconds. This is the largest n. */
 const BACKOFF_EXPONENT_MAX = 8;
 
 /**
- * Registers `self`, a list of `name=url` pairs, and waits for the other members. Returns the
- * cluster in the format of `--initial-cluster`.
+ * Registers this member with the discovery service, and waits for the other members. `self` is this
+ * member's list of `name=url` pairs. Returns all members in the format of `--initial-cluster`.
  */
 export async function discoverCluster(
   deps: DiscoveryDeps,
@@ -74,7 +78,8 @@ export async function discoverCluster(
   const { config, clock, signal } = deps;
   const service = new Service(config, deps.log);
   try {
-    // As in etcd, the login is the only step that is not retried.
+    // Log in to the discovery service. As in etcd, a failed login ends discovery, whereas every
+    // later request is retried.
     await withTimeout(clock, config.discoveryDialTimeout, signal, (ended) => service.logIn(ended));
     return await new Discovery(service, deps, memberId).join(self);
   } finally {
@@ -141,11 +146,15 @@ export class Discovery {
     }
   }
 
-  /** Reads the cluster size and members. Rejects if the cluster is full without this member. */
+  /**
+   * Reads the cluster size and the registered members, and retries after transient errors. Rejects
+   * if the cluster is full, which means that enough other members registered before this one.
+   */
   async #check(): Promise<Registered> {
     for (;;) {
       try {
-        // etcd logs all members on each check, but only new ones while it waits for peers.
+        // To match etcd's log, every check logs all registered members, except that once this
+        // member is waiting for its peers, only newly registered members are logged.
         if (!this.#isWaiting) this.#loggedKeys.clear();
         const size = await this.#size();
         const found = await this.#members(size);
@@ -272,7 +281,10 @@ export class Discovery {
   }
 }
 
-/** A `DiscoveryStore` over the client. The constructor throws if a TLS file cannot be read. */
+/**
+ * Implements `DiscoveryStore` with this project's etcd client. The constructor throws if a TLS file
+ * cannot be read.
+ */
 class Service implements DiscoveryStore {
   readonly #settings: Settings;
   readonly #connection: Connection;
@@ -340,7 +352,10 @@ class Service implements DiscoveryStore {
   }
 }
 
-/** grpc-go raises any shorter keepalive interval to this minimum. */
+/**
+ * The minimum keepalive interval. etcd's gRPC library, grpc-go, raises any shorter interval to this
+ * value, and this server does the same with `--discovery-keepalive-time`.
+ */
 const KEEPALIVE_MS_MIN = 10_000;
 /**
  * The longest delay that Node's timers support. It is passed as the client's call timeout, so that
@@ -348,7 +363,10 @@ const KEEPALIVE_MS_MIN = 10_000;
  */
 const NO_TIMEOUT_MS = 2 ** 31 - 1;
 
-/** Formats an error as the Go client does: only non-etcd errors get the gRPC code as a prefix. */
+/**
+ * Gives a client error the message that etcd's Go client would give it. etcd's own errors keep
+ * their plain text, and all others get the prefix "rpc error: code = ... desc = ".
+ */
 function toGoError(error: unknown): unknown {
   if (!(error instanceof ClientError) || /^(etcdserver|auth): /.test(error.text)) {
     return error instanceof ClientError ? new Error(error.text, { cause: error }) : error;
@@ -357,7 +375,10 @@ function toGoError(error: unknown): unknown {
   return new Error(`rpc error: code = ${code} desc = ${error.text}`, { cause: error });
 }
 
-/** Returns `undefined` without TLS flags. As in etcd, TLS then depends on the URL scheme. */
+/**
+ * Returns the TLS options for the discovery service, or `undefined` if no discovery flag asks for
+ * TLS. As in etcd, the scheme of each endpoint's URL then decides whether TLS is used.
+ */
 function tlsOptions(settings: Settings, log: Log): TlsOptions | undefined {
   const { discoveryCert: cert, discoveryKey: key, discoveryCacert: ca } = settings;
   const { discoveryServerName: servername, discoveryInsecureSkipTlsVerify: skipVerify } = settings;

@@ -1,9 +1,10 @@
 /**
- * Decides how a member without a WAL starts: by bootstrapping a new cluster, or by joining one that
- * it was added to. It first queries the other members, so that it neither bootstraps twice nor
- * joins an incompatible cluster.
+ * Decides how a member without a WAL starts: by bootstrapping a new cluster, or by joining an
+ * existing cluster to which it was added with `member add`. The member first queries the other
+ * members, so that it neither bootstraps a cluster in which it has already run nor joins a cluster
+ * with an incompatible version.
  *
- * Failures are `BootstrapError`s with etcd's messages. The data directory is not touched.
+ * Failures are `BootstrapError`s with etcd's messages. Nothing here touches the data directory.
  */
 
 import { isIP } from 'node:net';
@@ -49,9 +50,12 @@ interface JoinDeps {
   readonly resolve: Resolve;
   readonly clock: Pick<Clock, 'every'>;
   readonly log: Log;
-  /** Set if all initial members start together. Skips the "already bootstrapped" check. */
+  /**
+   * Set by the test kit and the simulator when they start all initial members together. The member
+   * then does not ask its peers whether it "has already been bootstrapped".
+   */
   readonly bootstrapsTogether?: boolean;
-  /** Cancels discovery. */
+  /** Aborts the wait for the other members in v3 discovery (`--discovery-endpoints`). */
   readonly signal: AbortSignal;
 }
 
@@ -61,10 +65,16 @@ export class DiscoveryError extends BootstrapError {
   }
 }
 
-/** Short, as in etcd: an initial member that is slow to respond has probably not started. */
+/**
+ * The timeout for asking another initial member whether this member has already been bootstrapped.
+ * It is short, as in etcd, because a member that is slow to respond has probably not started yet.
+ */
 const BOOTSTRAPPED_TIMEOUT_MS = 1000;
 const MEMBERS_TIMEOUT_MS = 10_000;
-/** The wait for the downgrade status if the voters that responded are not a quorum. */
+/**
+ * The timeout for a peer's downgrade status when the voters that have responded so far are not a
+ * quorum. The request needs a quorum and will probably fail, so it should not delay the start long.
+ */
 const UNLIKELY_QUORUM_TIMEOUT_MS = 1000;
 
 /** Chooses how to start from a data directory without a WAL. Rejects with `BootstrapError`. */
@@ -112,7 +122,11 @@ export type InitialClusterSettings = Pick<
   'name' | 'initialCluster' | 'initialClusterToken' | 'initialAdvertisePeerUrls'
 >;
 
-/** Like `bootstrapProblem`, but accepts advertised URLs that resolve to the listed addresses. */
+/**
+ * Returns why the `--initial-cluster` settings cannot bootstrap a cluster, or `null` if they can.
+ * Unlike `bootstrapProblem`, which compares URLs as text, this accepts advertised peer URLs that
+ * resolve to the same addresses as this member's entry in `--initial-cluster`.
+ */
 export async function initialClusterProblem(
   config: InitialClusterSettings,
   urls: PeerUrls,
@@ -149,7 +163,10 @@ function otherUrls(members: readonly NamedMember[], self: NamedMember): readonly
     .sort();
 }
 
-/** The first member list that a peer returns. It is empty if none does. */
+/**
+ * Asks all `urls` at once, and returns the first non-empty member list that arrives. Returns an
+ * empty list if no peer has one.
+ */
 function firstList({ peers }: JoinDeps, urls: readonly string[]): Promise<readonly Member[]> {
   const requests = urls.map(async (url) => {
     const { members } = await peers.members(url, BOOTSTRAPPED_TIMEOUT_MS);
@@ -178,15 +195,20 @@ async function joinExisting(deps: JoinDeps, urls: PeerUrls): Promise<Start> {
   return { ...start, hasLostWal: true };
 }
 
-/** As in etcd, a new cluster is checked too, so a negative `--max-learners` prevents its start. */
+/**
+ * Throws if `members` has more learners than `--max-learners` allows. As in etcd, this also runs
+ * for a new cluster, which has no learners, so a negative `--max-learners` prevents a bootstrap.
+ */
 function checkLearners({ maxLearners }: Settings, members: readonly { isLearner: boolean }[]) {
   if (members.filter(({ isLearner }) => isLearner).length <= maxLearners) return;
   throw new BootstrapError('membership: too many learner members in cluster');
 }
 
 /**
- * Returns the first member list that a peer has. etcd gives up at an empty one. But that comes from
- * another new member, which stays empty for as long as the cluster needs this one for its quorum.
+ * Asks the `urls` in order, and returns the first non-empty member list. etcd gives up when a peer
+ * returns an empty list; this function tries the next URL instead. An empty list comes from another
+ * new member that has not received the log yet. If the cluster needs this member for its quorum,
+ * that list stays empty until this member has started, so giving up would block both.
  */
 async function fetchMembers(
   { peers, log }: JoinDeps,
@@ -244,9 +266,10 @@ async function assignedId(
 }
 
 /**
- * As in etcd, at least one peer must report a cluster version, and all reported versions must be
- * supported. During a downgrade, only the minor version just above this server's is supported.
- * `check` may throw to refuse what a peer reports.
+ * Whether this server's version may join the cluster. As in etcd, at least one peer must report a
+ * cluster version, and every reported cluster version must be one that this server supports. During
+ * a downgrade, the only supported cluster version is the minor version just above this server's.
+ * `check` is called with each peer's versions, and may throw to refuse the join.
  */
 export async function isCompatible(
   deps: JoinDeps,
@@ -264,14 +287,19 @@ export async function isCompatible(
   for (const reported of versions) if (reported !== null) check?.(reported);
   const own = must(parseVersion(SERVER_VERSION), 'the local version is valid');
   let [low, high] = [must(parseVersion(MIN_CLUSTER_VERSION), 'a version'), own];
-  // Skip unresponsive members, each of which would cost another timeout.
+  // Ask for the downgrade status only those members that responded to the version request. Each
+  // unresponsive member would cost another timeout.
   const reachable = others.filter((_, at) => versions[at] !== null);
   const needsDowngrade = versions.some((reported) => {
     const version = parseVersion(reported?.cluster ?? '');
     return version !== null && sideOf(version, low, high) === 'high';
   });
-  // The status is a linearizable read, so it takes a quorum, which may need this member. As in
-  // etcd, no response means no downgrade. That outcome is not hurried if it would refuse the join.
+  // A peer serves its downgrade status with a linearizable read, which needs a quorum, and the
+  // cluster may have no quorum until this member has started. As in etcd, getting no response
+  // counts as "no downgrade". So if the reachable members are not a quorum, wait only briefly, and
+  // do not ask at all if there can be no quorum without this member. The exception is a cluster
+  // whose version is too high to join unless it is downgrading. Giving up early would then refuse
+  // the join, so the full timeout applies.
   const isWorthWaiting = needsDowngrade || isQuorum(reachable, members);
   const timeoutMs = isWorthWaiting ? requestTimeoutMs : UNLIKELY_QUORUM_TIMEOUT_MS;
   const asked = isWorthWaiting || isQuorum(others, members) ? reachable : [];
@@ -364,7 +392,10 @@ type Resolve = (host: string) => Promise<string>;
 const RESOLVE_MS_MAX = 30_000;
 const RETRY_MS = 1000;
 
-/** A signal that never aborts. The retries are bounded, so they need no cancellation. */
+/**
+ * A signal that is never aborted, for the pauses between DNS retries. `RESOLVE_MS_MAX` bounds those
+ * retries, so they need no cancellation.
+ */
 const NEVER = new AbortController().signal;
 
 /**

@@ -1,13 +1,16 @@
 /**
- * Calls that only the leader can serve: lease renewals, lease TTLs and learner promotions. They run
- * here if this member leads, and otherwise go to the leader's peer port. When the leader changes,
- * an attempt in flight is cancelled and sent to the new leader, until the request times out.
+ * Runs the client calls that only the leader can serve: lease renewals, lease TTLs and learner
+ * promotions. Such a call runs locally if this member is the leader, and is otherwise forwarded to
+ * the leader's peer port. When the leader changes, an attempt in flight is cancelled and the call
+ * is sent to the new leader. This continues until the request timeout.
  *
- * Calls that failed wait in one queue, and only one of them is retried per interval. The others
- * follow when a retry succeeds or the leader changes, so retries do not grow with the load.
+ * Calls whose attempt has failed wait in one queue, and only one of them is retried per interval.
+ * The rest are retried as soon as a retry succeeds or the leader changes. The number of retries
+ * sent to an unreachable leader therefore does not grow with the number of waiting calls.
  *
- * Without `followsNewLeader`, calls fare as in etcd: an attempt waits for the former leader until the
- * request times out, and a call without a leader looks for one once per election timeout.
+ * If `followsNewLeader` is false (`--ext-behave-as 3.7`), calls behave as they do in etcd: an
+ * attempt keeps waiting for the former leader until the request times out, and while no leader is
+ * known, a call looks for one only once per election timeout.
  */
 
 import { AssertionError } from '../base/assert.ts';
@@ -31,23 +34,30 @@ interface LeaderCallsDeps {
 interface LeaderCall<T> {
   /** Runs the call locally, when this member is the leader. */
   readonly runLocal: () => Promise<T>;
-  /** The error of `runLocal` after which the call is retried. All others are final. */
+  /**
+   * The error with which `runLocal` reports that this member is no longer the leader. The call is
+   * retried after this error. Any other error of `runLocal` is returned to the caller.
+   */
   readonly notLeaderError: EtcdError;
   /** Sends the call to a peer URL of the leader. Must settle when the signal is aborted. */
   readonly forward: (url: string, signal: AbortSignal) => Promise<T>;
-  /** The errors of `forward` that are final. After any other the call is retried. */
+  /**
+   * The errors of `forward` that are returned to the caller. After any other error, such as a
+   * failed connection, the call is retried.
+   */
   readonly finalErrors: readonly EtcdError[];
-  /** The call is not retried once this caller has cancelled. */
+  /** The client request that the call serves. Once the client cancels it, retries stop. */
   readonly caller?: Cancellable | undefined;
 }
 
 /**
- * Settles with the leader's response. When the request times out, rejects with `noLeader` if no
- * leader is known and with `timeout` otherwise. Rejects with `stopped` when the member stops.
+ * Runs a call on the leader, and settles with the leader's response. When the request times out,
+ * rejects with `noLeader` if no leader is known and with `timeout` otherwise. Rejects with
+ * `stopped` when this member stops.
  */
 export type CallLeader = <T>(call: LeaderCall<T>) => Promise<T>;
 
-/** Resolves with `null` if the attempt failed and the call should be retried. */
+/** One attempt at a call. Resolves with `null` if it failed and the call should be retried. */
 type Attempt<T> = Promise<{ readonly value: T } | null>;
 
 /** The interval between retries of failed calls. etcd uses it for forwarded lease renewals. */
@@ -120,7 +130,8 @@ export function createLeaderCalls({
 
   return async (call) => {
     if (replica.stopping.aborted) throw errors.stopped;
-    // A call that the local leader can serve needs no timer.
+    // Try the call locally first. If this member is the leader, that avoids the cost of the
+    // deadline timer, which only forwarding and retries need.
     const response = await runLocal(call);
     if (response !== null) return response.value;
     if (replica.stopping.aborted) throw errors.stopped;
@@ -154,7 +165,10 @@ async function atAnyUrl<T>(
   return null;
 }
 
-/** Releases the call that has waited longest, once per `RETRY_MS`. */
+/**
+ * The queue in which failed calls wait for their retry. Once per `RETRY_MS` it releases the call
+ * that has waited longest, which then makes its next attempt.
+ */
 class RetryQueue {
   readonly #clock: Pick<Clock, 'every'>;
   readonly #waiting = new Set<() => void>();

@@ -1,6 +1,7 @@
 /**
- * Hands the leadership to another voter: on request, and when this member stops, so that the others
- * need not wait for an election timeout.
+ * Transfers the leadership to another voter. This happens on a MoveLeader request, and when the
+ * leader shuts down, so that the other members need not wait for an election timeout before they
+ * have a new leader.
  */
 
 import { errors } from '../base/errors.ts';
@@ -21,7 +22,10 @@ interface LeaderTransferDeps {
   };
   readonly clock: Pick<Clock, 'monotonic' | 'every'>;
   readonly log: Log;
-  /** Bounds the transfer at shutdown. After this long, an election would be just as fast. */
+  /**
+   * The time limit for the leadership transfer at shutdown. Waiting longer would gain nothing,
+   * because the other members can elect a new leader by themselves in that time.
+   */
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
 }
@@ -83,7 +87,12 @@ export function createLeaderTransfer({
     return longest === null ? null : longest.id;
   }
 
-  /** Whether this peer may have sent us writes that it cannot propose again. */
+  /**
+   * Whether this peer is connected and may have forwarded writes that it cannot retry if they are
+   * lost. A follower can safely retry a forwarded proposal only if the proposal is bound to one
+   * leader's term (`raft/proposals.ts`). Go's etcd does not support that, so its clients would wait
+   * for the request timeout.
+   */
   function sendsUnboundWrites({ id }: Member): boolean {
     const { peers } = replica;
     if (peers === null || id === replica.memberId) return false;
@@ -106,7 +115,9 @@ export function createLeaderTransfer({
       const to = longestConnected(voters.filter(({ id }) => id !== replica.memberId));
       if (to === null) throw errors.unhealthy;
       await transfer(to, electionTimeoutMs);
-      // Stay to pass on the writes that followers sent before they heard of the election.
+      // Followers keep forwarding writes to this member until they hear of the new leader. If some
+      // follower cannot retry its writes, keep running for one more heartbeat interval, so that
+      // Raft passes those writes on to the new leader instead of losing them in the shutdown.
       if (voters.some(sendsUnboundWrites)) await pause(clock, heartbeatMs, replica.stopping);
     },
   };

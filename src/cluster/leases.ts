@@ -1,4 +1,8 @@
-/** The leader's lease duties: serving renewals and TTLs, and checkpointing remaining TTLs. */
+/**
+ * What the leader does for leases: it serves renewals and TTL requests, and checkpoints the
+ * remaining TTLs through Raft. As in etcd, the leader's lessor is called the primary lessor, and is
+ * the only one that tracks when leases expire.
+ */
 
 import { EtcdError, errors, expectEtcdError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
@@ -8,16 +12,19 @@ import type { LeaseView } from '../lease/lessor.ts';
 import type { View } from '../replica/apply/state-machine.ts';
 import type { Replica } from '../replica/replica.ts';
 
-// The primary lessor serves local clients and requests that followers forward. A lease may be
-// reported missing only after `caughtUp`. `timeToLive` waits for that, but `renew` leaves the wait
-// to its caller.
+// The primary lessor serves both local clients and the requests that followers forward. A lease may
+// be reported as missing only after `caughtUp` has resolved, because its grant could be committed
+// but not yet applied. `timeToLive` calls `caughtUp` itself. `renew` does not, so its caller must.
 
 type Checkpointer = Pick<Replica, 'propose' | 'term'> & { view(): Pick<View, 'lessor'> };
 
 interface PrimaryLeasesDeps {
   readonly replica: Checkpointer &
     Pick<Replica, 'commit' | 'isQuorumOverdue' | 'renewalWindow' | 'readBarrier' | 'whenApplied'>;
-  /** The replica's `leaseClock`. */
+  /**
+   * The clock by which leases expire (`Replica.leaseClock`). It stops while the leader cannot
+   * process renewals, so that this time does not count against the leases.
+   */
   readonly clock: Pick<Clock, 'monotonic'>;
   /** Whether remaining TTLs are replicated (feature gate `LeaseCheckpoint`). */
   readonly checkpoints: boolean;
@@ -31,19 +38,36 @@ export interface LeaseTimes {
 }
 
 export interface PrimaryLeases {
-  /** Waits for the commit index to be applied. Rejects with `timeoutWaitAppliedIndex` after 1 s. */
+  /**
+   * Waits until this member has applied its current commit index. Rejects with
+   * `timeoutWaitAppliedIndex` after one second.
+   */
   caughtUp(): Promise<void>;
-  /** Call it before a renewal waits for anything, so that the wait cannot expire the lease. */
+  /**
+   * Postpones the lease's expiry on this member as a renewal would, without acknowledging anything
+   * to the client. Call this before a renewal request waits for anything. Otherwise the lease could
+   * expire during the wait, although the client renewed it in time.
+   */
   extend(id: LeaseId): void;
   /**
-   * Renews the lease and returns its granted TTL. Returns 0 for a missing lease, and for an expired
-   * one after it has been revoked. Rejects with `notPrimaryLessor`. `arrivedMs` is for a request
-   * that has been queued, by the member's monotonic clock.
+   * Renews the lease and returns its granted TTL. Returns 0 for a missing lease. For an expired
+   * lease, waits until it has been revoked and then returns 0. Rejects with `notPrimaryLessor` if
+   * this member is not the leader, or cannot be sure that it still is.
+   *
+   * `arrivedMs` is the time at which the request arrived, by the member's monotonic clock. Pass it
+   * for a request that has waited in a queue; it defaults to the current time.
    */
   renew(id: LeaseId, arrivedMs?: number): Promise<number>;
-  /** The synchronous fast path of `renew`. Returns `null`, with no effect, if `renew` is needed. */
+  /**
+   * The synchronous fast path of `renew`, which returns the granted TTL. If the renewal would have
+   * to wait or would fail, this changes nothing and returns `null`, and the caller must use
+   * `renew`.
+   */
   renewNow(id: LeaseId): number | null;
-  /** `null` for a missing lease. Rejects with `notPrimaryLessor`, or as `caughtUp` does. */
+  /**
+   * Returns the lease's TTLs and keys, or `null` if the lease does not exist. Rejects with
+   * `notPrimaryLessor` if this member is not the leader, or with the error of `caughtUp`.
+   */
   timeToLive(id: LeaseId): Promise<LeaseTimes | null>;
 }
 
@@ -54,7 +78,12 @@ export function createPrimaryLeases({
 }: PrimaryLeasesDeps): PrimaryLeases {
   const caughtUp = (): Promise<void> => replica.whenApplied(replica.commit);
   const extend = (id: LeaseId): void => replica.view().lessor.extend(id, clock.monotonic());
-  /** Whether a successor that was elected early may have granted a lease that is missing here. */
+  /**
+   * Whether a lease that is missing on this leader might exist on a newer one. With fast failover,
+   * the followers can elect a new leader before the election timeout, while this member still
+   * believes that it leads, and the new leader may have granted the lease. The caller must then
+   * confirm the leadership with a linearizable read before it reports the lease as missing.
+   */
   const mayBeElsewhere = (id: LeaseId): boolean => {
     const { lessor } = replica.view();
     return replica.renewalWindow.isEnforced && lessor.isPrimary && !lessor.has(id);
@@ -64,16 +93,22 @@ export function createPrimaryLeases({
     extend,
 
     async renew(id, arrivedMs) {
-      // Safety: a successor would not know of this renewal.
+      // Safety: if slow WAL writes have kept this leader from checking that it still has a quorum,
+      // another leader may have been elected already. That leader would not know of this renewal,
+      // and could expire the lease earlier than the client was promised.
       if (replica.isQuorumOverdue) throw errors.notPrimaryLessor;
-      // Safety: a successor adds only one election timeout to each lease.
+      // Safety: renewals are not replicated. A new leader makes up for those that it has not seen
+      // by giving each lease its TTL plus one election timeout. That is enough only for a renewal
+      // that arrived within an election timeout of the last moment at which a quorum followed this
+      // leader. A renewal outside that window must wait until a quorum responds again.
       if (!replica.renewalWindow.covers(arrivedMs)) {
         extend(id);
         await replica.renewalWindow.whenCovers(arrivedMs);
       }
       if (mayBeElsewhere(id)) await replica.readBarrier();
       const { lessor } = replica.view();
-      // Check before renewing: the renewal clears the checkpoint, though only on this member.
+      // Look for a checkpoint before renewing, because `lessor.renew` erases this member's copy of
+      // it. The other members keep theirs until `clearCheckpoint` below has been applied.
       const isCheckpointed = checkpoints && mayHaveCheckpoint(lessor.get(id));
       const nowMs = clock.monotonic();
       const renewal = lessor.renew(id, nowMs);
@@ -85,7 +120,8 @@ export function createPrimaryLeases({
     renewNow(id) {
       if (replica.isQuorumOverdue || !replica.renewalWindow.covers()) return null;
       const { lessor } = replica.view();
-      // Clearing a checkpoint on the other members takes a proposal, so `renew` is needed.
+      // Renewing a lease that has a checkpoint must clear that checkpoint on all members. That
+      // takes a Raft proposal, which only the asynchronous `renew` can wait for.
       if (mayHaveCheckpoint(lessor.get(id))) return null;
       const renewal = lessor.renew(id, clock.monotonic());
       return renewal.case === 'renewed' ? renewal.ttlSeconds : null;
@@ -95,7 +131,8 @@ export function createPrimaryLeases({
       await caughtUp();
       if (mayBeElsewhere(id)) await replica.readBarrier();
       const { lessor } = replica.view();
-      // A lessor that is not primary may lack the latest grants, so it cannot call a lease missing.
+      // Only the leader's lessor is sure to have the latest grants. Any other lessor could report
+      // an existing lease as missing.
       if (!lessor.isPrimary) throw errors.notPrimaryLessor;
       const found = lessor.timeToLive(id, clock.monotonic());
       if (found === null) return null;
@@ -103,7 +140,8 @@ export function createPrimaryLeases({
         // Truncate toward zero, as etcd does. Adding 0 turns -0 into 0.
         ttl: Math.trunc(found.remainingMs / 1000) + 0,
         grantedTtl: found.grantedTtl,
-        // The keys are copied only on demand, because a lease may have very many.
+        // This is a getter so that the keys are copied only if the caller reads them. A lease may
+        // have very many keys.
         get keys() {
           return found.keys;
         },
@@ -112,14 +150,20 @@ export function createPrimaryLeases({
   };
 }
 
-/** Whether a successor might start from a checkpoint instead of the full TTL. */
+/**
+ * Whether a checkpoint of the lease's remaining TTL has been applied, or has been proposed and may
+ * still be applied. A new leader would then time the lease from that remaining TTL instead of the
+ * full TTL.
+ */
 function mayHaveCheckpoint(lease: LeaseView | null): boolean {
   return lease !== null && (lease.remainingTtl > 0 || lease.proposedTtl !== null);
 }
 
 /**
- * Clears the lease's checkpoint on all members. etcd ignores a failure, and acknowledges a renewal
- * that the next leader would cut short. Here it is `notPrimaryLessor`, so the renewal is retried.
+ * Clears the checkpoint of a renewed lease on all members, by proposing a remaining TTL of 0. etcd
+ * ignores a failure of this proposal and acknowledges the renewal, although the next leader would
+ * use the old checkpoint and expire the lease too early. Here a failure is reported as
+ * `notPrimaryLessor`, which causes the renewal to be retried.
  */
 async function clearCheckpoint(replica: Checkpointer, id: LeaseId): Promise<void> {
   try {
@@ -135,14 +179,16 @@ async function proposeCheckpoints(
 ): Promise<void> {
   const { lessor } = replica.view();
   for (const { id, remainingTtl } of checkpoints) lessor.checkpointProposed(id, remainingTtl);
-  // Propose only in this term, because a later leader may have renewed the leases.
+  // Propose only while this member leads in the current term. If the proposal reached a later
+  // leader, it could overwrite renewals made by that leader with an outdated, shorter TTL.
   const conditions = { onlyInTerm: replica.term };
   await replica.propose('leaseCheckpoint', { checkpoints }, undefined, conditions);
 }
 
-// Replicates the remaining TTL of long leases every five minutes, so that a leader change does not
-// reset them to their full TTL (feature gate `LeaseCheckpoint`). All leases are checkpointed in one
-// pass, whereas etcd schedules each separately. `renew` clears the checkpoint of a renewed lease.
+// Lease checkpoints (feature gate `LeaseCheckpoint`). Every five minutes, the leader replicates the
+// remaining TTL of long leases, so that a leader change does not reset them to their full TTL. All
+// leases are checkpointed in one pass, whereas etcd schedules each lease separately. `renew` clears
+// the checkpoint of a renewed lease.
 
 interface LeaseCheckpointsDeps {
   readonly replica: Checkpointer;
@@ -176,14 +222,20 @@ export class LeaseCheckpoints {
     this.#nextMs = nowMs + intervalMs;
     this.#isProposing = true;
     try {
-      // A proposal can fail, for example on a leader change. The next checkpoint makes up for it.
+      // A proposal can fail, for example on a leader change. The error is ignored, because the next
+      // pass checkpoints the same leases again.
       await this.#proposeAll(nowMs).catch(expectEtcdError);
     } finally {
       this.#isProposing = false;
     }
   }
 
-  /** Each entry's TTLs are read right before it is proposed, so that it misses no renewal. */
+  /**
+   * Proposes the checkpoints of all long leases, in batches of one log entry each. The TTLs of a
+   * batch are read immediately before it is proposed, with no `await` in between. If they were all
+   * read in advance, a lease could be renewed while an earlier batch commits, and would then get a
+   * checkpoint with its shorter TTL from before the renewal.
+   */
   async #proposeAll(nowMs: number): Promise<void> {
     const { replica } = this.#deps;
     const { lessor } = replica.view();

@@ -1,9 +1,11 @@
 /**
- * Validates and proposes membership changes. The checks run in etcd's order: whether a learner to
- * be promoted has caught up, and then the strict reconfiguration check.
+ * Validates and proposes membership changes. The checks run in etcd's order: first whether a
+ * learner that is to be promoted has caught up, and then the strict reconfiguration check
+ * (`--strict-reconfig-check`).
  *
- * The checks use this member's current view, and only guard against operator mistakes. The
- * membership table makes the final decision when the entry is applied.
+ * These checks use this member's current member list and connections, which may be outdated, and
+ * only guard against operator mistakes. Whether a change takes effect is finally decided when its
+ * log entry is applied (`replica/apply/members.ts`).
  */
 
 import { type EtcdError, errors } from '../base/errors.ts';
@@ -48,7 +50,7 @@ export type ProposedChange = Omit<ConfChange, 'id'>;
 /** The member fields that appear in log lines, formatted like Go's `%+v`. */
 type LoggedMember = Pick<Member, 'id' | 'peerUrls' | 'isLearner'>;
 
-/** How long a connection must have lasted to count as healthy, as in etcd. */
+/** How long a peer must have been connected to this member to count as healthy, as in etcd. */
 export const HEALTHY_MS = 5000;
 /** The fraction of the leader's match index that a learner needs for promotion, as in etcd. */
 const READY_FRACTION = 0.9;
@@ -62,7 +64,10 @@ const TYPE_NAMES: Readonly<Record<ConfChange['type'], string>> = {
   'add-learner-node': 'ConfChangeAddLearnerNode',
 };
 
-/** Each change rejects with an `EtcdError` if it fails a check, fails to apply or times out. */
+/**
+ * Adds, removes, updates and promotes one member at a time. Each of these methods rejects with an
+ * `EtcdError` if the change fails a check, is refused when its entry is applied, or times out.
+ */
 export class MemberChanges {
   readonly #deps: MemberChangesDeps;
 
@@ -100,7 +105,10 @@ export class MemberChanges {
     await this.#propose({ type: 'update-node', nodeId: id, context: Buffer.from(context) }, caller);
   }
 
-  /** Promotes a learner. Only the leader knows its progress; others reject with `notLeader`. */
+  /**
+   * Promotes a learner. Only the leader knows whether the learner has caught up, so on any other
+   * member this rejects with `notLeader`.
+   */
   async promote(id: MemberId, caller?: Cancellable): Promise<void> {
     await this.checkPromote(id);
     await this.#propose(promotion(id), caller);
@@ -122,7 +130,8 @@ export class MemberChanges {
         'requested-member-add': formatMember(member),
       });
     }
-    // The new member counts as down, because it has not started yet.
+    // The healthy voters must be a quorum of the enlarged cluster without the new member, which has
+    // not started yet. A sole voter is exempt, because it could otherwise never add a member.
     if (voters.length === 1 || this.#healthy(voters) >= quorum(voters.length + 1)) return;
     throw this.#logRejection('add', errors.unhealthy, {
       why: `local member has not been connected to majority peers, ${BREAKS_QUORUM}`,
@@ -141,7 +150,8 @@ export class MemberChanges {
         'requested-member-remove-id': hexId(id),
       });
     }
-    // Removing a member that is down cannot break the active quorum.
+    // Allow the removal of a member that is not connected. It does not contribute to the quorum
+    // now, so the cluster cannot lose its quorum by removing it.
     if (id !== replica.memberId && activeSince(replica, id) === null) return;
     const active = this.#healthy(voters);
     if (active - 1 >= 1 + Math.floor((voters.length - 1) / 2)) return;
@@ -179,8 +189,9 @@ export class MemberChanges {
   }
 
   /**
-   * The strict check for a joint change, which etcd does not have. A quorum of the resulting voters
-   * must already be started and connected. Learners that are being promoted count as both.
+   * The strict reconfiguration check for a joint change, which changes several members at once and
+   * which etcd does not have. A quorum of the voters that result from the change must already be
+   * started and connected. A learner that is being promoted counts as started and connected.
    */
   checkVoters(planned: readonly MemberChange[]): void {
     if (!this.#deps.strict) return;
@@ -202,7 +213,7 @@ export class MemberChanges {
 
   async #propose(change: ProposedChange, caller: Cancellable | undefined): Promise<void> {
     const { replica, log } = this.#deps;
-    // In a configuration change entry, ID 0 means "no member".
+    // Refuse ID 0 here, because in a Raft configuration change that ID means "no member".
     if (change.nodeId === 0n) throw errors.memberNotFound;
     await replica.changeMembership(change, caller);
     log.info('applied a configuration change through raft', {
@@ -219,7 +230,11 @@ export class MemberChanges {
       .filter(({ isLearner }) => !isLearner);
   }
 
-  /** As in etcd, a sole voter that has started may add a second, as needed after a restore. */
+  /**
+   * Whether the started voters would still be a quorum after one more voter is added. As in etcd, a
+   * sole voter that has started may always add a second one. Otherwise a single-member cluster,
+   * such as one that was restored from a backup, could not grow.
+   */
   #mayAddVoter(voters: readonly Member[]): boolean {
     const count = started(voters);
     if (count === 1 && voters.length === 1) return true;
@@ -275,12 +290,15 @@ function removal(id: MemberId): ProposedChange {
 }
 
 function promotion(id: MemberId): ProposedChange {
-  // Go encodes a nil slice as `null`.
+  // etcd leaves the peer URLs of a promotion unset, and Go encodes that nil slice as `null`.
   const context = `{"id":${id},"peerURLs":null,"isPromote":true}`;
   return { type: 'add-node', nodeId: id, context: Buffer.from(context) };
 }
 
-/** Normalizes and sorts URLs as etcd does. Keeps duplicates, which the member ID depends on. */
+/**
+ * Normalizes and sorts peer URLs as etcd does. Duplicates are kept, because a member's ID is a hash
+ * of this list and must come out the same as in etcd.
+ */
 export function normalUrls(peerUrls: readonly string[]): readonly string[] {
   if (!areValid(peerUrls)) throw errors.memberBadUrls;
   return peerUrls.map((url) => checkUrl(url.trim())).sort();
@@ -314,11 +332,16 @@ function formatMember({ id, peerUrls, isLearner }: LoggedMember): string {
   return `{ID:${hexId(id)} ${raft} Attributes:{Name: ClientURLs:[]}}`;
 }
 
-// Changes several members at once by joint consensus, so that no intermediate voter set ever
-// decides alone. etcd has no such request and crashes on the entry, so every member must report
-// support first. A member that joins while the entry is still in the Raft log needs support too.
+// Joint changes: several members are changed at once by Raft's joint consensus, so that the cluster
+// never runs with an intermediate set of voters, as it would in a series of single changes. etcd
+// has no such request, and crashes when it applies the log entry. Every member must therefore
+// report that it supports joint changes before one is proposed. A member that joins later, while
+// the entry is still in the Raft log, must support them too.
 
-/** One step of a joint change. Only the leader accepts a promotion. */
+/**
+ * One addition, removal or promotion within a joint change. A change that includes a promotion must
+ * be requested on the leader, which alone knows whether the learner has caught up.
+ */
 export type MemberStep =
   | { readonly add: readonly string[]; readonly isLearner?: boolean }
   | { readonly remove: MemberId }
@@ -334,11 +357,14 @@ interface JointChangesDeps {
 }
 
 /**
- * Resolves with the member list once the change is complete, so that the removed members may be
- * switched off. If it cannot complete before the members that it adds are started, it resolves once
- * it has begun. The change is atomic. It rejects as single changes do, except that the checks
- * consider the resulting voter set. It also rejects with `notCapable` unless every member supports
- * joint consensus.
+ * Changes several members atomically. Resolves with the new member list once the change is
+ * complete, after which the removed members may be switched off. If the change cannot complete
+ * until the members that it adds have been started, this resolves as soon as its first log entry
+ * has been applied, so that the caller can start them.
+ *
+ * Rejects with the same errors as a change of a single member, except that the checks consider the
+ * set of voters that results from the whole change. It also rejects with `notCapable` unless every
+ * member supports joint consensus.
  */
 export type ChangeMembers = (steps: readonly MemberStep[]) => Promise<readonly Member[]>;
 
@@ -388,8 +414,12 @@ export function createJointChanges(deps: JointChangesDeps): ChangeMembers {
     const { removed, after } = outcomeOf(before, proposed);
     const running = after.filter(({ id }) => before.some((member) => member.id === id));
     const needsNewMembers = !isQuorum(running, after);
-    // A new member joins through one that stays, which must know of the change. If the removed
-    // voters can commit it alone, none may, and no leader can be elected to tell them.
+    // Refuse a change that could leave the cluster without a leader for good. Here the new voters
+    // have no quorum until an added member has started, and that member can join only through a
+    // remaining member that knows of the change. If the removed voters are a quorum of the old
+    // configuration, they can commit the change without any remaining member having received it.
+    // The added members then cannot join, and without them no leader can be elected to replicate
+    // the change.
     if (needsNewMembers && isQuorum(removed, before)) throw errors.memberNotEnoughStarted;
     const responses = await Promise.all(before.map(supportsJointChanges));
     if (responses.includes(false)) throw errors.notCapable;

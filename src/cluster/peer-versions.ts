@@ -1,9 +1,12 @@
 /**
- * Which programs the other members run, and the warning about those that authorize differently.
+ * Fetches the server versions of the other members, and warns about members whose version of etcd
+ * checks permissions differently from this server.
  *
- * Every member checks the permissions of a write again when it applies the entry. Patch releases of
- * etcd have tightened those rules, and this server applies the newest. Beside an older release, one
- * side can therefore apply a write that the other refuses. The log does not say whose rules hold.
+ * Every member checks the permissions of a write again when it applies the log entry. Patch
+ * releases of etcd have tightened those rules, and this server uses the newest rules. In a cluster
+ * that also has an older release, the older member can therefore apply a write that this member
+ * refuses, and their data then differs. The Raft log does not record which rules apply to an entry,
+ * so this server cannot adapt to the older member and can only warn.
  */
 
 import { hexId, type MemberId } from '../base/types.ts';
@@ -18,7 +21,10 @@ import type { Replica } from '../replica/replica.ts';
 const SAME_RULES_SINCE: Readonly<Record<number, number>> = { 4: 44, 5: 30, 6: 11 };
 const TIMEOUT_MS = 2000;
 
-/** Asks the member at each of its peer URLs in turn. A text says why the last one failed. */
+/**
+ * Requests a member's versions from each of its peer URLs in turn, and returns the first response.
+ * If every URL fails, returns a string that says why the last one failed.
+ */
 export async function fetchVersions(
   peers: Pick<PeerRequests, 'version'>,
   { peerUrls }: Pick<PeerAddress, 'peerUrls'>,
@@ -39,8 +45,10 @@ export function hasOlderAuthRules(server: string): boolean {
 }
 
 /**
- * Returns a task that warns of peers with older permission rules while authentication is on, and
- * resolves with their number. It asks a peer once for each connection, since an upgrade ends that.
+ * Returns a background task that, while authentication is enabled, logs a warning for each peer
+ * that has older permission rules. The task resolves with the number of such peers. It asks a peer
+ * for its version only once per connection, because the version can change only when the peer
+ * restarts, which closes the connection.
  */
 export function authRulesCheck(
   replica: Pick<Replica, 'view' | 'peers'>,

@@ -1,17 +1,24 @@
 /**
- * Runs a task at an interval, driven by the caller's ticks. Runs never overlap: if the task falls
- * due during a run, it runs once afterwards.
+ * Runs a task at an interval. There is no timer here: the owner calls `tick` with the current time.
+ * Two runs of the task never overlap. If the task becomes due while it is still running, it runs
+ * once more after the current run has finished.
  */
 
 import { errors } from '../base/errors.ts';
 
-/** Named background tasks. Each is called once per heartbeat interval, and may run for longer. */
+/**
+ * Background tasks, by name. The member calls each task once per heartbeat interval, even if the
+ * promise from the previous call has not settled yet.
+ */
 export type BackgroundTasks = Readonly<Record<string, (nowMs: number) => void | Promise<void>>>;
 
 interface PeriodicWork {
   /** The time from the start of one run to the start of the next. 0 disables the task. */
   readonly intervalMs: number;
-  /** Must settle soon after the signal is aborted. Errors after the abort are ignored. */
+  /**
+   * The task itself. It must settle soon after the signal is aborted, because `close` waits for it.
+   * An error that it throws after the abort is ignored.
+   */
   readonly run: (signal: AbortSignal) => Promise<void>;
 }
 
@@ -25,7 +32,10 @@ export class Periodic {
     this.#work = work;
   }
 
-  /** Starts a run if one is due, and returns its promise. Errors after `close` are ignored. */
+  /**
+   * Starts the task if it is due, and returns a promise that settles when the task does. If the
+   * task fails after `close` was called, the error is ignored.
+   */
   tick(now: number): Promise<void> | undefined {
     const { intervalMs } = this.#work;
     this.#startedMs ??= now;

@@ -1,8 +1,13 @@
-/** Whether some members of a cluster can commit entries and confirm reads without the others. */
+/**
+ * The quorum test for member lists: whether a subset of a cluster's members can commit entries and
+ * confirm linearizable reads without the other members.
+ */
 
 import type { Member } from '../replica/apply/members.ts';
 
-/** Whether `some` includes a majority of the voters among `all`. */
+/**
+ * Whether the members in `some` include a majority of the voters in `all`. Learners do not count.
+ */
 export function isQuorum(some: readonly Member[], all: readonly Member[]): boolean {
   const voters = (members: readonly Member[]): number =>
     members.filter(({ isLearner }) => !isLearner).length;

@@ -1,7 +1,8 @@
 /**
- * DNS discovery: builds the initial cluster from a domain's SRV records. A record that resolves to
- * an advertised peer address is this member's. Service names, log lines and errors match etcd's.
- * The caller provides the resolver.
+ * DNS discovery (`--discovery-srv`): builds the initial cluster from a domain's SRV records. A
+ * record belongs to this member if it resolves to the same address and port as one of the member's
+ * advertised peer URLs. Service names, log lines and errors match etcd's. The caller provides the
+ * DNS resolver.
  */
 
 import { errorMessage } from '../base/errors.ts';
@@ -45,7 +46,7 @@ export async function clusterFromSrv(
   logLookup('etcd-server-ssl', 'https', secure);
   const plain = await entriesOf(`etcd-server${suffix}`, 'http', config, resolver);
   const entries = [...secure.entries, ...plain.entries];
-  // As in etcd, this log line lists the results of both lookups.
+  // As in etcd, this second log line lists the entries of both the https and the http lookup.
   logLookup('etcd-server', 'http', { entries, error: plain.error });
   const problems = [secure.error, plain.error].filter((error) => error !== null);
   if (problems.length > 0) {
@@ -109,7 +110,11 @@ interface Naming {
   readonly resolver: SrvResolver;
 }
 
-/** As in etcd, this member's records get its name, and the others are numbered. */
+/**
+ * Turns SRV records into `name=url` entries for `--initial-cluster`. A record has no member name,
+ * so, as in etcd, this member's records get its `--name` and the other records are named 0, 1, 2
+ * and so on. `problem` says why the last unusable record was left out.
+ */
 async function namedEntries(
   records: readonly SrvRecord[],
   { service, scheme, own, config, resolver }: Naming,
