@@ -1,14 +1,18 @@
 /**
- * `--ext-join-may-found`: the members of `--initial-cluster` agree that all of them are empty, and
- * on a random token from which the new cluster's IDs derive. Log messages call these initial
- * members "founders", and their bootstrap "founding".
+ * Implements `--ext-join-may-found`. Before they bootstrap a cluster, the members listed in
+ * `--initial-cluster` (the initial members) confirm to each other that all of them are empty, which
+ * means that they have no data. They also agree on a random bootstrap token, from which the new
+ * cluster ID and member IDs are derived. Log messages call the initial members "founders", and
+ * their bootstrap "founding".
  *
- * 1. An initial member stores a token only while all others say that they are empty and reach it.
- *    It takes the lowest one that any of them has, or draws one.
- * 2. It creates its WAL once all have stored its token, or one runs the cluster of that token.
- * 3. It deletes the token before it takes part in Raft (`member/join/joiner.ts`).
+ * 1. An initial member stores a token on disk only while all other initial members report that they
+ *    are empty and that they can reach this process. It stores the lowest token that any of them
+ *    has, or a new random one if none has a token.
+ * 2. The member creates its WAL once all initial members have stored the same token as it has, or
+ *    once one of them is already running the cluster that is derived from that token.
+ * 3. The member deletes its token before it takes part in Raft (`member/join/joiner.ts`).
  *
- * docs/decisions/0011-founding.md has the safety argument.
+ * docs/decisions/0011-founding.md explains why this is safe.
  */
 
 import type { Random } from '../../base/ports.ts';
@@ -25,19 +29,35 @@ import { isDenied, type JoinEndpoints } from './endpoints.ts';
 import { NotYet, type RoundDeps, refusal, resultsWithin, textOf } from './rounds.ts';
 import { listAt } from './unstarted-member.ts';
 
-/** What an initial member says on its peer port while it is empty and waiting. */
+/**
+ * The status that an initial member serves as JSON on its peer port (`GET /ext/founding`) while it
+ * has no data and is waiting to bootstrap the cluster. The other initial members poll it.
+ */
 interface Greeting {
   readonly name: string;
-  /** `--initial-cluster-token` and `--initial-cluster`, in a normal form. */
+  /**
+   * The member's `--initial-cluster-token` and `--initial-cluster` as one string, with the entries
+   * sorted so that members can compare their settings as text.
+   */
   readonly settings: string;
-  /** Random, so that it differs on a copy of the machine. */
+  /**
+   * A random ID of the member's process. It distinguishes the member from a clone of its machine,
+   * which has the same name and settings.
+   */
   readonly process: string;
-  /** The processes that it found at the other initial members' URLs. */
+  /**
+   * The `process` IDs that the member last received from the other initial members' peer URLs. A
+   * member that finds its own ID here knows that the sender reaches it, and not a clone of it.
+   */
   readonly reaches: readonly unknown[];
   readonly token: string | null;
 }
 
-/** What was found at an initial member's peer URLs. `problem` is set unless there is a greeting. */
+/**
+ * The result of polling another initial member's peer URLs. `greeting` is set if that member is
+ * empty and waiting to bootstrap with the same settings. Otherwise `problem` says what was wrong,
+ * and `list` is that member's member list if it returned one.
+ */
 interface Finding {
   readonly name: string;
   readonly greeting?: Greeting;
@@ -52,15 +72,16 @@ interface AgreementDeps extends RoundDeps {
   readonly peers: PeerRequests;
   readonly resolve: (host: string) => Promise<string>;
   readonly greetingAt: (peerUrl: string) => Promise<string>;
-  /** Resolves when the token is durable. */
+  /** Writes the bootstrap token to the data directory, and resolves once it is synced to disk. */
   readonly store: (token: string) => Promise<void>;
 }
 
 export const BOOTSTRAP_TOKEN: RegExp = /^[\da-f]{1,16}$/;
 const ENDPOINTS_MS = 1000;
 /**
- * How many election timeouts an initial member leaves the members of an existing cluster to dial
- * it.
+ * How many election timeouts an empty initial member waits before it agrees to bootstrap. If a
+ * cluster already exists, this gives its members time to dial this member, which then joins that
+ * cluster instead.
  */
 const LISTEN_ELECTIONS = 2;
 
@@ -71,7 +92,9 @@ export class BootstrapAgreement {
   #own: Greeting;
   #logged = '';
 
-  /** `token` is the one that an earlier start has stored. */
+  /**
+   * `token` is the bootstrap token that an earlier start of this member stored, if there is one.
+   */
   constructor(deps: AgreementDeps, token: string | null) {
     const { config, clock, random } = deps;
     this.#deps = deps;
@@ -86,15 +109,20 @@ export class BootstrapAgreement {
     return JSON.stringify(this.#own);
   }
 
-  /** Returns `null` if the member has to join instead. Throws `NotYet` while neither is possible. */
+  /**
+   * Makes one attempt to reach the agreement. Returns how to bootstrap the new cluster once the
+   * initial members agree, or `null` if this member must join an existing cluster instead. Throws
+   * `NotYet` while it can do neither, and the caller then tries again.
+   */
   async round(): Promise<Start | null> {
     const { config, callers, clock } = this.#deps;
     const others = this.#cluster.initialCluster.filter(({ name }) => name !== config.name);
     if (others.length === this.#cluster.initialCluster.length) {
       return this.#join('--initial-cluster does not list this member');
     }
-    // Safety: `--initial-cluster` defaults to the member alone, so each would bootstrap its own
-    // cluster.
+    // Safety: by default, `--initial-cluster` lists only the member itself. If the operator has
+    // left that default on several members, each would bootstrap a cluster of its own. So a sole
+    // initial member bootstraps only if `--ext-join` names no other member either.
     if (others.length === 0 && !(await this.#namesOnlyItself())) {
       return this.#join('--initial-cluster lists only this member, but --ext-join names others');
     }
@@ -130,7 +158,12 @@ export class BootstrapAgreement {
     });
   }
 
-  /** All members may advertise one client URL, of a service. Only a peer URL is this member's alone. */
+  /**
+   * Whether every URL in `--ext-join` refers to this member alone. Being one of its advertised
+   * client URLs is not enough, because all members may advertise the same URL of a load balancer or
+   * a Kubernetes service. Only a peer URL is unique to a member, so each URL must also have the
+   * host of one of this member's peer URLs, or be a loopback address.
+   */
   async #namesOnlyItself(): Promise<boolean> {
     const { config, endpoints } = this.#deps;
     const hosts = config.initialAdvertisePeerUrls.map((url) => splitUrl(url).host);
@@ -152,7 +185,12 @@ export class BootstrapAgreement {
     }
   }
 
-  /** What the endpoints show of another cluster, whose members need not be initial members. */
+  /**
+   * Asks the `--ext-join` endpoints whether a cluster already exists, and returns the reasons not
+   * to bootstrap that they give: an endpoint is in another cluster than the one being agreed on, or
+   * cannot be asked with this member's credentials. This finds a cluster even if none of its
+   * running members is listed in `--initial-cluster`.
+   */
   async #serving(): Promise<readonly string[]> {
     const { endpoints } = this.#deps;
     const urls = await endpoints.others();
@@ -177,7 +215,9 @@ export class BootstrapAgreement {
     if (token === this.#own.token) return token;
     const problem = await initialClusterProblem(config, new PeerUrls(resolve, clock));
     if (problem !== null) throw refusal(problem);
-    // Safety: the others must not see the token before it is durable.
+    // Safety: write the token to disk before it appears in this member's greeting. The other
+    // members may bootstrap as soon as they see the token there. If this member then crashed and
+    // forgot the token, it could not start as an initial member of their cluster.
     await store(token);
     this.#own = { ...this.#own, token };
     return token;
@@ -191,7 +231,11 @@ export class BootstrapAgreement {
     return this.#own.token === null || clusterId !== bootstrapLog(this.#agreed).metadata.clusterId;
   }
 
-  /** Whether the list is of the agreed cluster, in which this initial member has not run. */
+  /**
+   * Whether a peer's member list shows that the peer has already bootstrapped the cluster of this
+   * member's token, and that this member has not run in that cluster yet. A member that has run has
+   * published its client URLs.
+   */
   #awaitsThis({ clusterId, members }: PeerMembers): boolean {
     if (this.#isOther(clusterId)) return false;
     const { memberId } = bootstrapLog(this.#agreed).metadata;

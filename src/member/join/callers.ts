@@ -1,7 +1,11 @@
 /**
- * The members that dial a joiner's peer port. Every version of etcd dials a peer ten times a second
- * while it has no stream from it, and names the ID that it wants. Such a call shows that the caller
- * finds this process, and no running member, at the URL of that ID.
+ * Keeps track of which members dial the peer port of a member that is joining with `--ext-join`. In
+ * this file, a "call" is a peer's request for a Raft stream, and a "caller" is that peer.
+ *
+ * Every version of etcd dials a peer ten times a second for as long as it has no stream from that
+ * peer, and each request names the member ID that it wants to reach. A call for an ID therefore
+ * shows two things: the caller reaches this process at the peer URL of that ID, and it has no
+ * connection to a running member with that ID.
  */
 
 import { type Clock, pause } from '../../base/ports.ts';
@@ -11,10 +15,13 @@ import type { Call } from '../../peer/headers.ts';
 import type { Member } from '../../replica/apply/members.ts';
 import { describe, NotYet, type RoundDeps } from './rounds.ts';
 
-/** A caller that stops for this long may have found the member elsewhere. */
+/**
+ * How long a peer's stream request counts as recent, and how long `expect` waits for such requests.
+ * A peer that has not dialed for this long may have connected to the member somewhere else.
+ */
 const FRESH_MS = 3000;
 const POLL_MS = 10;
-/** Limit: the oldest call is forgotten first. */
+/** Limit: how many stream requests are remembered. Beyond that, the oldest is forgotten first. */
 const CALLS_MAX = 256;
 
 export class Callers {
@@ -44,7 +51,11 @@ export class Callers {
     return [...this.#calls.values()].filter(({ atMs }) => atMs >= sinceMs);
   }
 
-  /** Throws `NotYet` unless most other voters that have started soon call for `member`. */
+  /**
+   * Waits until a majority of the started voters, not counting `member`, have dialed this process
+   * and asked for the ID of `member`. Only requests that are at most `ageMsMax` old count. If that
+   * does not happen within `FRESH_MS`, throws `NotYet`, so that the join is attempted again later.
+   */
   async expect(
     { clusterId, members }: PeerMembers,
     member: Member,
@@ -72,12 +83,20 @@ export class Callers {
   }
 }
 
-/** A member that was added has no name until it has started. */
+/**
+ * Whether the member is a voter that has started. A member has no name between `member add` and its
+ * first start, when it publishes the name.
+ */
 export function isStartedVoter({ name, isLearner }: Member): boolean {
   return name !== '' && !isLearner;
 }
 
-/** Then a URL leads to the same process for all of them. Under manual time, they would not redial. */
+/**
+ * Whether all peer URLs of all members are loopback addresses. A joining member then does not wait
+ * for its peers to dial it. There is no need to, because on one machine a URL leads to the same
+ * process for every member. The wait could also last forever: in a test with the test kit's manual
+ * clock, the peers do not dial again until the test advances the time.
+ */
 export function isOnOneMachine(members: readonly Member[]): boolean {
   return members.every(({ peerUrls }) => peerUrls.every(isLoopback));
 }

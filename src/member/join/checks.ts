@@ -1,4 +1,8 @@
-/** What `--ext-join` checks for a member whose data is intact. The checks delete nothing. */
+/**
+ * The checks that `--ext-join` runs on a member whose data is intact: whether a later replacement
+ * would work, whether the member has bootstrapped a second cluster by mistake, and whether another
+ * member has taken its place. A check may log a warning or stop the member, but never deletes data.
+ */
 
 import { pause } from '../../base/ports.ts';
 import { hexId, type MemberId } from '../../base/types.ts';
@@ -16,17 +20,28 @@ import { type Endpoint, isDenied, type JoinEndpoints } from './endpoints.ts';
 import { CREDENTIALS_ADVICE, describe, otherCluster, type RoundDeps, textOf } from './rounds.ts';
 import { listAt, sharesUrl } from './unstarted-member.ts';
 
-/** Members that start together need a moment until they serve. */
+/**
+ * The delay before the first check of the `--ext-join` endpoints. Members that start together need
+ * a moment before they serve clients, and an earlier check would fail for that reason alone.
+ */
 const FIRST_CHECK_MS = 5000;
 const FAILED_CHECK_MS = 60_000;
-/** Long, because a check adds a login and a request for each endpoint to the Raft log. */
+/**
+ * The interval between checks of the endpoints while they succeed. It is long because each check
+ * adds entries to the Raft log: one login and one request for each endpoint.
+ */
 const CHECK_MS = 3_600_000;
 
 const CALLERS_CHECK_MS = 500;
 
 export const COULD_NOT_REPLACE = '--ext-join could not replace this member';
 
-/** Warns of what would fail once the disk is lost, until the signal is aborted. */
+/**
+ * Checks periodically, until the signal is aborted, that this member could replace itself through
+ * `--ext-join` if it lost its disk. Logs a warning if the credentials are unusable, if an endpoint
+ * belongs to another cluster, or if no endpoint responds, so that the operator can correct the
+ * settings before they are needed.
+ */
 export async function keepCheckingEndpoints(
   { config, clock, log, signal }: RoundDeps,
   endpoints: JoinEndpoints,
@@ -35,7 +50,11 @@ export async function keepCheckingEndpoints(
   const warn = (error: string): void => {
     if (!signal.aborted) log.warn(COULD_NOT_REPLACE, { error });
   };
-  /** Returns whether the endpoint is in order, or why it gave no answer. */
+  /**
+   * Returns true if the endpoint belongs to this cluster and accepts the credentials, and false
+   * after logging a warning if it does not. If the endpoint does not respond, returns a string with
+   * the reason.
+   */
   const check = async (endpoint: Endpoint): Promise<boolean | string> => {
     try {
       const { clusterId } = await endpoints.identity(endpoint, signal);
@@ -59,10 +78,13 @@ export async function keepCheckingEndpoints(
     const hadLeader = replica.lead !== null;
     const all = await endpoints.all(await endpoints.others());
     const results = await Promise.all(all.map(check));
-    // The next check reads the credential files again, and logs in anew.
+    // Close the connections, so that the next check reads the credential files again and logs in
+    // again, as a real replacement would.
     endpoints.close();
     const isSilent = all.length > 0 && results.every((result) => typeof result === 'string');
-    // Without a leader, the others are probably down, which is no mistake in the settings.
+    // Warn about unresponsive endpoints only if this member had a leader before and after the
+    // check. Without a leader, the other members are probably down, and their silence does not mean
+    // that `--ext-join` is wrong.
     if (isSilent && hadLeader && replica.lead !== null) {
       warn(`no endpoint responds: ${results.join('; ')}`);
     }
@@ -71,10 +93,14 @@ export async function keepCheckingEndpoints(
 }
 
 /**
- * An initial member cannot see a cluster whose members are all down, so after the loss of its disk
- * it may bootstrap a second one. It stops once a quorum of another cluster dials it for a member of
- * its name. Fewer callers may be forgotten members of a cluster that was given up, and only cause a
- * warning.
+ * Stops this member if it turns out to have bootstrapped a second cluster by mistake. That can
+ * happen when an initial member loses its disk while all other members are down, because it then
+ * sees no sign of the existing cluster.
+ *
+ * When the members of that earlier cluster come back, they dial this member's peer URL and ask for
+ * the member that had its name. If the members that do so are a quorum of their cluster, this
+ * member stops. Fewer members only cause a warning, because they may be leftovers of a cluster that
+ * the operator has given up on purpose.
  */
 export async function stopBesideEarlierCluster(
   deps: RoundDeps & { readonly callers: Callers; readonly peers: PeerRequests },
@@ -102,7 +128,10 @@ export async function stopBesideEarlierCluster(
 }
 
 /**
- * Whether the voters that are not initial members would keep their quorum during another bootstrap.
+ * Whether the initial members could bootstrap a second cluster while this one keeps serving. With
+ * `--ext-join-may-found`, the members in `--initial-cluster` bootstrap again if all of them lose
+ * their disks. If the voters that are not in that list are a quorum by themselves, the present
+ * cluster would continue beside the new one.
  */
 function couldBootstrapBeside(config: Settings, members: readonly Member[]): boolean {
   if (!config.extJoinMayFound || config.initialClusterState !== 'new') return false;
@@ -114,8 +143,11 @@ function couldBootstrapBeside(config: Settings, members: readonly Member[]): boo
 }
 
 /**
- * For a member that learns at its start that it was removed. Throws if the cluster has a successor
- * at its peer URL, since a clean exit would leave that member down without anyone noticing.
+ * Called when a member learns during its startup that it has been removed from the cluster. A
+ * removed member normally exits with code 0. This function throws instead if the cluster now has a
+ * successor: a newer member with one of this member's peer URLs. That happens when the machine once
+ * started without its disk and rejoined under a new ID, and the old disk is now back. A clean exit
+ * would leave the successor down without anyone noticing.
  */
 export async function checkNoSuccessor(
   config: Settings,
@@ -127,7 +159,8 @@ export async function checkNoSuccessor(
   const lists = await Promise.all(
     others.map(({ peerUrls }) => listAt(peers, peerUrls).catch(() => null)),
   );
-  // A peer that lags may still list a predecessor.
+  // A lagging peer may still list an even older member that had the same peer URL. A member that
+  // this one knows to be removed is therefore not a successor.
   const isNewer = (id: MemberId): boolean =>
     id !== memberId && !replica.view().members.isRemoved(id);
   const successor = lists

@@ -1,6 +1,8 @@
 /**
- * The membership API of the cluster that `--ext-join` names. Each endpoint has a connection and a
- * login of its own, so that a change goes to the member whose list it was decided on.
+ * A client for the membership API at the client URLs in `--ext-join`, which are called endpoints.
+ * Each endpoint has its own connection and its own login, instead of one client that balances over
+ * all of them. That way the caller can send a membership change to the same member whose member
+ * list it used to decide on the change.
  */
 
 import { errors } from '../../base/errors.ts';
@@ -16,13 +18,16 @@ import type { Settings } from '../../config/flags.ts';
 import { splitUrl } from '../../config/url.ts';
 import type { Member } from '../../replica/apply/members.ts';
 
-/** A client URL. If its host name stands for several machines, `address` is one of them. */
+/**
+ * A client URL to connect to. If the URL's host name resolves to several machines, there is one
+ * `Endpoint` for each of them, and `address` is the IP address of that machine.
+ */
 export interface Endpoint {
   readonly url: string;
   readonly address?: string;
 }
 
-/** The members of a cluster, as a quorum confirmed them to the member at `endpoint`. */
+/** A cluster's member list, read linearizably (so with a quorum) from the member at `endpoint`. */
 export interface MemberList {
   readonly endpoint: Endpoint;
   readonly clusterId: ClusterId;
@@ -33,17 +38,24 @@ interface JoinEndpointsOptions {
   readonly config: Pick<Settings, 'extJoin' | 'advertiseClientUrls'>;
   readonly runtime: ClientRuntime;
   readonly addresses: (host: string) => Promise<readonly string[]>;
-  /** Called for each new connection, so that files which were corrected are read again. */
+  /**
+   * Reads the TLS options and the user from their files. It is called for each new connection, so
+   * that an operator can correct the files without restarting the member.
+   */
   readonly credentials: () => ConnectOptions;
   readonly timeoutMs: number;
   readonly signal: AbortSignal;
 }
 
-/** Limit: the addresses that are tried for one name, and the connections that are kept. */
+/** Limit: how many of the IP addresses of one host name are tried. */
 const ADDRESSES_MAX = 32;
+/** Limit: when more connections than this are open, all are closed and later reopened on demand. */
 const CONNECTIONS_MAX = 256;
 
-/** Each call rejects with a `ClientError`, or with the signal's reason. */
+/**
+ * Sends requests to the endpoints of `--ext-join`. A request that fails rejects with a
+ * `ClientError`, and one whose signal is aborted rejects with the signal's reason.
+ */
 export class JoinEndpoints {
   readonly #options: JoinEndpointsOptions;
   readonly #connections = new Map<string, Connection>();
@@ -52,7 +64,10 @@ export class JoinEndpoints {
     this.#options = options;
   }
 
-  /** The URLs of `--ext-join`, without those that stand for this member alone. */
+  /**
+   * Returns the URLs of `--ext-join` that may lead to other members. A URL that this member
+   * advertises itself is left out, unless its host name resolves to several machines.
+   */
   async others(): Promise<readonly string[]> {
     const { extJoin, advertiseClientUrls } = this.#options.config;
     const own = advertiseClientUrls.flatMap((url) => [url, splitUrl(url).address]);
@@ -66,39 +81,52 @@ export class JoinEndpoints {
     return (await Promise.all(urls.map((url) => this.#behind(url)))).flat();
   }
 
-  /** Asks every machine behind `url` at once. Rejects with an `AggregateError` if all fail. */
+  /**
+   * Calls `ask` at once for every machine that the host name of `url` resolves to, and returns the
+   * first successful result. Rejects with an `AggregateError` if all fail.
+   */
   async any<T>(url: string, ask: (endpoint: Endpoint) => Promise<T>): Promise<T> {
     return Promise.any((await this.#behind(url)).map(ask));
   }
 
-  /** Succeeds only if the member at `endpoint` is a voter and has a quorum. */
+  /**
+   * Reads the member list linearizably. This succeeds only if the member at `endpoint` is a voter
+   * and can reach a quorum.
+   */
   async list(endpoint: Endpoint, signal: AbortSignal): Promise<MemberList> {
     const { status, range } = unaryMethods;
     const { version } = await this.#call(endpoint, status, {}, signal);
-    // etcd 3.4 has no linearizable member list. A read before it has the same effect.
+    // etcd 3.4 cannot list the members linearizably. A linearizable read of any key just before the
+    // list request has the same effect, because it makes the member apply all committed entries.
     if (version.startsWith('3.4.')) {
       await this.#call(endpoint, range, { ...rangeOf('health'), countOnly: true }, signal);
     }
     return this.#list(endpoint, true, signal);
   }
 
-  /** The list as that member has it, with or without a quorum. */
+  /**
+   * Returns the member list as the member at `endpoint` has applied it. This needs no quorum, so
+   * the list may be outdated.
+   */
   localList(endpoint: Endpoint, signal: AbortSignal): Promise<Omit<MemberList, 'endpoint'>> {
     return this.#list(endpoint, false, signal);
   }
 
-  /** The IDs of the member that responds at `endpoint`, with or without a quorum. */
+  /** Returns the cluster ID and member ID of the member at `endpoint`. This needs no quorum. */
   async identity(endpoint: Endpoint, signal: AbortSignal) {
     const { header } = await this.#call(endpoint, unaryMethods.status, {}, signal);
     return { clusterId: (header?.clusterId ?? 0n) as ClusterId, memberId: header?.memberId };
   }
 
-  /** Makes a request that changes nothing, and needs the same role as a membership change. */
+  /**
+   * Checks that the credentials would be allowed to change the membership, and rejects if not. It
+   * lists the roles, which changes nothing but needs the root role, as a membership change does.
+   */
   async checkRoot(endpoint: Endpoint): Promise<void> {
     await this.#call(endpoint, unaryMethods.roleList, {});
   }
 
-  /** Returns the new learner, and the members including it. */
+  /** Adds a learner with these peer URLs. Returns it, and the new member list that includes it. */
   async addLearner(endpoint: Endpoint, peerUrls: readonly string[]) {
     const request = { peerUrls, isLearner: true };
     const { member, members } = await this.#call(endpoint, unaryMethods.memberAdd, request);
@@ -118,7 +146,7 @@ export class JoinEndpoints {
     await this.#call(endpoint, unaryMethods.memberPromote, { id }, signal);
   }
 
-  /** Closes the connections. A later call opens a new one. */
+  /** Closes all connections. The object stays usable: a later request opens a new connection. */
   close(): void {
     for (const connection of this.#connections.values()) connection.close();
     this.#connections.clear();
@@ -126,11 +154,13 @@ export class JoinEndpoints {
 
   async #behind(url: string): Promise<readonly Endpoint[]> {
     const { firstHop } = addressOf(url, false, {});
-    // A name that does not resolve here is left to a proxy, or to the connection's error.
+    // A failed DNS lookup is ignored here, and the URL is used as it is. An HTTP proxy may still be
+    // able to resolve the name; if not, the connection attempt reports the error.
     const found =
       'host' in firstHop ? await this.#options.addresses(firstHop.host).catch(() => []) : [];
     const addresses = [...new Set(found)].slice(0, ADDRESSES_MAX);
-    // One address of each family is one machine, and a connection tries both.
+    // A name with at most one IPv4 and one IPv6 address is taken to be a single machine. It needs
+    // only one endpoint, because a connection tries both addresses.
     const families = new Set(addresses.map((address) => address.includes(':')));
     return addresses.length > families.size
       ? addresses.map((address) => ({ url, address }))
@@ -168,7 +198,8 @@ export class JoinEndpoints {
 export function isDenied(error: ClientError): boolean {
   const { authFailed, permissionDenied, userEmpty, userNotFound } = errors;
   return [authFailed, permissionDenied, userEmpty, userNotFound].some(
-    // etcd passes some of these on with the prefix of its auth package.
+    // Compare only the text after the prefix, because etcd returns some of these errors with the
+    // prefix "auth:" instead of "etcdserver:".
     ({ message }) => error.text.endsWith(message.slice(message.indexOf(':'))),
   );
 }

@@ -1,7 +1,11 @@
 /**
- * What `--ext-join` reads and writes in the data directory: the record of a join in progress, the
- * token of a bootstrap, the identity of damaged data, and the directories in which that is set
- * aside.
+ * Everything that `--ext-join` reads and writes in the data directory:
+ *
+ * - The join record (`member/joining`), which lets an interrupted join or replacement continue.
+ * - The bootstrap token (`member/founding`), a random value on which the initial members agree
+ *   before they bootstrap a cluster (`bootstrap-agreement.ts`).
+ * - The cluster ID and member ID that can still be read from a damaged WAL or backend.
+ * - The `set-aside-N` directories, into which a member that replaces itself moves its old data.
  */
 
 import { bucketRange, buckets, keyInBucket } from '../../base/buckets.ts';
@@ -18,10 +22,17 @@ import { listSegments } from '../../wal/scan.ts';
 import type { Backends } from '../ports.ts';
 import { BOOTSTRAP_TOKEN } from './bootstrap-agreement.ts';
 
-/** It exists from just before the first membership change until the member is a voter. */
+/**
+ * The contents of the file `member/joining`, which marks a join as unfinished across restarts. The
+ * file is written just before this member's first membership change, and is deleted once the member
+ * is a voter.
+ */
 export interface JoinRecord {
   readonly clusterId: ClusterId;
-  /** Set from just before the old ID is removed until its data is in the directory `aside`. */
+  /**
+   * Set while this member replaces itself: from just before its old ID, `memberId`, is removed from
+   * the cluster until its old data has been moved into the directory named `aside`.
+   */
   readonly replacing: { readonly memberId: MemberId; readonly aside: string } | null;
 }
 
@@ -29,7 +40,10 @@ const TOKEN = 'founding';
 const RECORD = 'joining';
 const RECORD_FORMAT = /^cluster ([\da-f]{1,16})(?: replacing ([\da-f]{1,16}) (set-aside-\d+))?\n$/;
 const ASIDE = /^set-aside-(\d+)$/;
-/** Enough for the record, and for the first two frames of a WAL segment. */
+/**
+ * How many bytes are read from the start of a file. This is enough for the whole join record, and
+ * for the first two frames of a WAL segment, the second of which holds the cluster and member IDs.
+ */
 const HEAD_BYTES = 256;
 
 export class JoinFiles {
@@ -43,7 +57,7 @@ export class JoinFiles {
     this.#memberDir = effective(config).memberDir;
   }
 
-  /** Returns `null` if there is no record, or if it is damaged. */
+  /** Reads the join record. Returns `null` if its file does not exist or cannot be parsed. */
   async readRecord(): Promise<JoinRecord | null> {
     const [, cluster, member, aside] = RECORD_FORMAT.exec(await this.#read(RECORD)) ?? [];
     if (cluster === undefined) return null;
@@ -60,7 +74,7 @@ export class JoinFiles {
     return this.#write(RECORD, record && `cluster ${hexId(record.clusterId)}${rest}\n`);
   }
 
-  /** Returns `null` if there is no token, or if it is damaged. */
+  /** Reads the bootstrap token. Returns `null` if its file does not exist or cannot be parsed. */
   async readToken(): Promise<string | null> {
     return BOOTSTRAP_TOKEN.exec(await this.#read(TOKEN))?.[0] ?? null;
   }
@@ -74,7 +88,9 @@ export class JoinFiles {
     return (await this.#head(`${this.#memberDir}/${name}`)).toString();
   }
 
-  /** Replaces the file atomically and durably. `null` removes it. */
+  /**
+   * Replaces a file in the member directory atomically and durably. A `text` of `null` deletes it.
+   */
   async #write(name: string, text: string | null): Promise<void> {
     const path = `${this.#memberDir}/${name}`;
     if (text === null) await this.#disk.remove(path);
@@ -92,7 +108,10 @@ export class JoinFiles {
     await this.#disk.syncDir(this.#memberDir);
   }
 
-  /** The IDs in the newest WAL segment whose header is intact. */
+  /**
+   * Returns the cluster ID and member ID from the newest WAL segment whose header is intact, or
+   * `null` if there is no such segment.
+   */
   async walIdentity(): Promise<WalMetadata | null> {
     const { walDir } = effective(this.#config);
     for (const { file } of (await listSegments(this.#disk, walDir)).toReversed()) {
@@ -102,7 +121,7 @@ export class JoinFiles {
     return null;
   }
 
-  /** The members that are still readable in the backend. */
+  /** Returns those entries of the member list that can still be read from a damaged backend. */
   async backendMembers(backends: Backends): Promise<readonly Member[]> {
     const backend = await backends.openDamaged(`${effective(this.#config).snapDir}/db`);
     const members: Member[] = [];
@@ -114,7 +133,10 @@ export class JoinFiles {
     return members;
   }
 
-  /** The names of the directories with data that was set aside, and an unused name. */
+  /**
+   * Returns the names of the `set-aside-N` directories that hold the old data of earlier
+   * replacements (`kept`), and the name to use for the next replacement (`next`).
+   */
   async asides(): Promise<{ readonly kept: readonly string[]; readonly next: string }> {
     const kept = (await this.#disk.list(this.#config.dataDir)).filter((name) => ASIDE.test(name));
     const last = Math.max(0, ...kept.map((name) => Number(ASIDE.exec(name)?.[1])));
@@ -122,9 +144,11 @@ export class JoinFiles {
   }
 
   /**
-   * Moves the member's data to `aside`, which gets the layout of a data directory, so that etcdutl
-   * can read it. It can be repeated after an interruption. The directories themselves stay, since
-   * they may be mount points or links. Returns where the data is now.
+   * Moves the member's WAL, backend and other files into the subdirectory `aside` of the data
+   * directory. That subdirectory gets the layout of a data directory, so that etcdutl can read it.
+   * After an interruption, calling this again moves the remaining files. Only the contents of the
+   * member, WAL and snapshot directories are moved, because those directories may be mount points
+   * or symbolic links. Returns the paths of the directories that now hold the old data.
    */
   async setAside(aside: string): Promise<readonly string[]> {
     const { dataDir } = this.#config;
@@ -145,7 +169,11 @@ export class JoinFiles {
     return [root, ...elsewhere.flat()];
   }
 
-  /** If `from` is on another file system than `to`, it uses and returns `from/aside` instead. */
+  /**
+   * Moves the files that `isData` selects from the directory `from` to the directory `to`, and
+   * returns an empty list. A rename cannot cross file systems, so if `to` is on another one, the
+   * files go into the subdirectory `aside` of `from` instead, and the list has that path.
+   */
   async #move(from: string, to: string, aside: string, isData: (name: string) => boolean) {
     const names = (await this.#disk.list(from)).filter(
       (name) => isData(name) && name !== 'lost+found' && !ASIDE.test(name),
@@ -177,7 +205,11 @@ export class JoinFiles {
   }
 }
 
-/** A segment begins with the rolling crc, and then the metadata. */
+/**
+ * Decodes the cluster ID and member ID from the first bytes of a WAL segment, or returns `null` if
+ * those bytes are damaged. A segment's first record holds the running CRC of the earlier segments,
+ * and its second record holds the metadata with the IDs.
+ */
 function metadataIn(head: Buffer): WalMetadata | null {
   const first = frameAt(head, 0);
   const second = first.kind === 'frame' ? frameAt(head, first.end) : first;

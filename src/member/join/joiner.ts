@@ -1,15 +1,23 @@
 /**
- * `--ext-join`: adds an empty member to its cluster, and replaces one whose data is beyond repair.
- * A replacement takes these steps, and a member that starts empty takes the last three:
+ * Implements `--ext-join`, with which a member that has no data adds itself to its cluster, and a
+ * member whose data is beyond repair replaces itself under a new member ID. Progress is kept in the
+ * join record, a small file in the member directory (`files.ts`), so that a restart can continue
+ * where the process was killed. A replacement takes all of these steps, and a member that starts
+ * without data takes only the last three:
  *
- * 1. Record the old ID. Without the record, its absence would mean that an operator removed it.
- * 2. Remove the old ID. This needs a quorum, so without one the data stays where it is.
- * 3. Set the data aside.
- * 4. Record the cluster alone.
- * 5. Add a learner, and start it with a new WAL.
- * 6. Promote it once the voters have dialed it and it has caught up, and delete the record.
+ * 1. Write the old member ID to the join record. If the cluster does not list that ID after a
+ *    restart, the record shows that this member removed it. Without a record, a missing ID means
+ *    that an operator removed the member, which must then not rejoin by itself.
+ * 2. Remove the old ID from the cluster. This needs a quorum, so the old data is left untouched for
+ *    as long as the cluster has none.
+ * 3. Move the old data into a `set-aside-N` directory.
+ * 4. Write a join record that has only the cluster ID.
+ * 5. Add this member to the cluster as a learner, and start it with a new WAL.
+ * 6. Once the voters have dialed the learner's peer URL and the learner has caught up, promote it
+ *    and delete the join record.
  *
- * With `--ext-join-may-found`, a member without data or a record first tries `member/join/bootstrap-agreement.ts`.
+ * With `--ext-join-may-found`, a member that has neither data nor a join record first tries to
+ * bootstrap a new cluster together with the other initial members (`bootstrap-agreement.ts`).
  */
 
 import { errorMessage } from '../../base/errors.ts';
@@ -37,25 +45,44 @@ import { JoinFiles, type JoinRecord } from './files.ts';
 import { MembershipChanges, type Occupant, type OldIdentity } from './membership.ts';
 import { inRounds, refusal } from './rounds.ts';
 
-/** What a joining member needs beyond its other ports. */
+/**
+ * The network access and the credentials that only a joining member needs. `open-joiner.ts`
+ * implements them for a real member, and the simulator has its own implementation.
+ */
 export interface JoinPorts {
   readonly openChannel: ClientRuntime['openChannel'];
-  /** The TLS options and the user for the endpoints. Throws if their files cannot be used. */
+  /**
+   * Returns the TLS options and the user with which to connect to the client URLs in `--ext-join`.
+   * Throws if a certificate file or the user file cannot be used.
+   */
   readonly credentials: () => ConnectOptions;
   readonly addresses: (host: string) => Promise<readonly string[]>;
-  /** Serves the peer port while the member has no Raft. */
+  /**
+   * Serves the peer port while Raft is not running on this member, and passes the requests that
+   * arrive to `reception`. Returns the function that stops serving.
+   */
   readonly listen: (reception: Reception) => Stop;
   readonly probe: (peerUrl: string) => Promise<Occupant>;
-  /** Rejects unless the member at that URL has a greeting. */
+  /**
+   * Fetches the greeting of the member at `peerUrl`: the JSON text with which an empty member says
+   * that it is waiting to bootstrap a cluster. Rejects if that member is not waiting to do so.
+   */
   readonly greetingAt: (peerUrl: string) => Promise<string>;
 }
 
 export interface Reception extends Pick<SelfJoin, 'called'> {
-  /** `null` unless this member is empty, and waits to bootstrap a cluster. */
+  /**
+   * Returns the JSON text that tells the other initial members that this member is empty and
+   * waiting to bootstrap a cluster (`bootstrap-agreement.ts`), or `null` if it is not waiting.
+   */
   greeting(): string | null;
 }
 
-/** Limit: a disk that keeps destroying data needs an operator. This also bounds the space used. */
+/**
+ * Limit: a member refuses to replace itself while this many `set-aside-N` directories remain from
+ * earlier replacements. A disk that keeps destroying data needs an operator's attention. The limit
+ * also bounds the disk space that the old copies use.
+ */
 const ASIDES_MAX = 3;
 
 export class Joiner implements SelfJoin {
@@ -86,7 +113,9 @@ export class Joiner implements SelfJoin {
     const replacing = this.#record?.replacing ?? null;
     if (this.#record !== null) this.#parts.network.suspendClients('joining');
     if (replacing === null || this.#parts.config.forceNewCluster) return;
-    // The record is outdated if the member was replaced by hand since.
+    // If the WAL belongs to another member ID than the one that the join record was replacing, an
+    // operator has replaced the member by hand in the meantime. The record is then outdated and is
+    // deleted; continuing the replacement would move healthy data aside.
     const { memberId } = (await this.#files.walIdentity()) ?? replacing;
     if (memberId !== replacing.memberId) return this.#write(null);
     this.#parts.log.warn('continuing an interrupted replacement of this member', {
@@ -120,7 +149,9 @@ export class Joiner implements SelfJoin {
     log.info('this member has no data; joining the cluster', { endpoints: config.extJoin });
     network.suspendClients('joining');
     const store = (token: string): Promise<void> => this.#files.writeToken(token);
-    // Safety: a member with a record belongs to a cluster, and so is never counted as empty.
+    // Safety: a member with a join record already belongs to a cluster, even though it has no data.
+    // It must not tell the other initial members that it is empty, or they could bootstrap a second
+    // cluster with it.
     let agreement =
       config.extJoinMayFound && config.initialClusterState === 'new' && this.#record === null
         ? new BootstrapAgreement({ ...this.#deps, store }, await this.#files.readToken())
@@ -139,9 +170,13 @@ export class Joiner implements SelfJoin {
     const { config, directory, boundary } = this.#parts;
     const markers = { config, disk: directory.disk };
     if ((await this.#files.readToken()) !== null) {
-      // A member with a record had stored a token, but has joined a cluster instead.
+      // A stored bootstrap token shows that this member took part in the agreement to bootstrap a
+      // cluster. If it also has a join record, it ended up joining an existing cluster instead, so
+      // only a member without that record gets the marker file that says it bootstrapped.
       if (this.#record === null) await setMarker(markers, 'founded');
-      // Safety: the token says that this member has never voted, and could outlast a lost WAL.
+      // Safety: delete the token before Raft starts. A stored token is taken as proof that this
+      // member has never voted. If the token survived a later loss of the WAL, the member could
+      // bootstrap again under the same ID, having forgotten its votes.
       await this.#files.writeToken(null);
     }
     const deps = { ...this.#deps, signal: replica.stopping };
@@ -166,7 +201,8 @@ export class Joiner implements SelfJoin {
     if (this.#record !== null) await this.#membership.promote(replica);
     this.close();
     if (this.#record === null) return this.#checkCredentials();
-    // From now on the backend must say whose data this is, in case the WAL is lost.
+    // Flush the backend before the join record is deleted. If the WAL is lost later, the member
+    // list in the backend is the only remaining source of this member's ID (see `#oldIdentity`).
     await replica.flush();
     await this.#write(null);
   }
@@ -190,7 +226,8 @@ export class Joiner implements SelfJoin {
   }
 
   #listen(greeting: Reception['greeting']): Stop {
-    // Calls that a Raft of this process has answered say nothing about the present.
+    // Forget the peers' earlier stream requests. They may have arrived while Raft was still running
+    // in this process, and do not show that the peers reach this process now.
     this.#callers.clear();
     return this.#ports.listen({ called: this.called, greeting });
   }
@@ -220,7 +257,9 @@ export class Joiner implements SelfJoin {
     };
     const inWal = await this.#files.walIdentity().catch(unreadable);
     if (inWal !== null) return inWal;
-    // A backend has no cluster ID, but the member's ID ties it to a cluster as well.
+    // The WAL is unreadable, so look for this member in the backend's member list. The backend does
+    // not store the cluster ID. The member ID is enough to detect a wrong cluster, though, because
+    // the replacement is refused if the cluster does not list that ID.
     const { backends } = directory;
     const members =
       (backends && (await this.#files.backendMembers(backends).catch(unreadable))) ?? [];
@@ -231,7 +270,11 @@ export class Joiner implements SelfJoin {
     return { clusterId: this.#record?.clusterId ?? null, memberId: own?.id ?? null };
   }
 
-  /** An intact member needs no credentials, but a mistake should show before a disk is lost. */
+  /**
+   * Logs a warning if the credential files for `--ext-join` cannot be read. A member whose data is
+   * intact does not need them to start, but the operator should learn of the mistake now, and not
+   * only when a disk is lost and the replacement fails.
+   */
   #checkCredentials(): void {
     try {
       this.#ports.credentials();

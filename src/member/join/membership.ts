@@ -1,11 +1,15 @@
 /**
- * The membership changes of `--ext-join`: removing the member's old ID, adding it as a learner and
- * promoting it. Each round reads the member list again and takes the step that the list calls for,
- * so a lost response or a restart needs no special handling.
+ * The membership changes that a member with `--ext-join` makes as a client of its cluster: removing
+ * its old member ID, adding itself as a learner, and promoting itself. Each change is retried in
+ * rounds (`rounds.ts`). Every round looks at the current member list and takes the step that the
+ * list calls for, so a lost response or a restart needs no special handling.
  *
- * Safety: an empty member never takes over an ID that has started. Whatever was acknowledged or voted
- * under that ID may be lost. Before it removes a member, takes the ID of an unstarted member or has
- * itself promoted, it must see the voters dial this process.
+ * Safety: a member without data never takes over a member ID under which a process has already run.
+ * The votes and the acknowledged log entries of that ID may be lost, and Raft relies on a member
+ * remembering them. Also, before this member removes another member, takes the ID of one that was
+ * added but never started, or has itself promoted, it must see the voters dial this process
+ * (`callers.ts`). That shows that they can reach it, and that they are not connected to another
+ * process with that ID.
  */
 
 import { assert } from '../../base/assert.ts';
@@ -39,13 +43,22 @@ import {
 import { isUnstartedSelf, listWithUnstartedSelf, sharesUrl } from './unstarted-member.ts';
 
 /**
- * Who listens at a peer URL. `nobody` means that its host refused the connection, and `nobody here`
- * that its host name led to this machine, which did. After a timeout it is `unknown`, since a dead
- * host cannot be told from one that is cut off.
+ * What this member found when it connected to a peer URL:
+ *
+ * - `self`: this process responded.
+ * - `other`: another process responded.
+ * - `nobody`: the host refused the connection.
+ * - `nobody here`: the connection was refused, but the URL's host name resolves to this machine. On
+ *   other machines, the name may lead to a running member.
+ * - `unknown`: any other failure, such as a timeout. A host that is dead cannot be distinguished
+ *   from one that is only cut off by the network.
  */
 export type Occupant = 'self' | 'other' | 'nobody' | 'nobody here' | 'unknown';
 
-/** What damaged data says about its member. A field is `null` if it cannot be read. */
+/**
+ * The cluster ID and member ID that were read from a member's damaged data directory. A field is
+ * `null` if it could not be read.
+ */
 export interface OldIdentity {
   readonly clusterId: ClusterId | null;
   readonly memberId: MemberId | null;
@@ -59,19 +72,33 @@ interface MembershipChangesDeps extends RoundDeps {
   readonly probe: (peerUrl: string) => Promise<Occupant>;
 }
 
-/** Makes the intention to remove an ID durable, and withdraws it if the cluster refuses. */
+/**
+ * Records on disk that this member is about to remove its old ID from the cluster, so that it can
+ * continue after a crash. `begin` writes the record before the removal is requested, and `withdraw`
+ * undoes that if the cluster has definitely refused the removal.
+ */
 interface RemovalRecord {
-  /** Whether an earlier attempt may have removed the ID. If not, an operator has. */
+  /**
+   * Whether the record already existed, so that an earlier attempt may have removed the old ID. If
+   * this is false and the cluster does not list the ID, an operator must have removed the member.
+   */
   readonly isBegun: boolean;
   begin(clusterId: ClusterId, memberId: MemberId): Promise<void>;
   withdraw(): Promise<void>;
 }
 
 const APPLY_POLL_MS = 5;
-/** After the first endpoint, the others get this long to show that they are in another cluster. */
+/**
+ * After the first endpoint has returned its member list, how long to wait for the lists of the
+ * other endpoints. They are compared to detect an `--ext-join` that names several clusters.
+ */
 const OTHER_LISTS_MS = 1000;
 const CLIENT_PROBE_MS = 2000;
-/** Each attempt to be reached in place of another member costs two membership changes. */
+/**
+ * How long to wait before `#checkReachedAs` is tried again after it has failed. The pause is long
+ * because each failed try costs two membership changes: one to add this member's peer URLs to the
+ * member that it wants to replace, and one to take them out again.
+ */
 const UNREACHED_PAUSE_MS = 20_000;
 
 /** No member has this ID. */
@@ -84,13 +111,22 @@ const NO_QUORUM_ADVICE =
   'voters are lost, as one of two is, start a survivor with --force-new-cluster; if all are, ' +
   'restore a backup. An endpoint that sends no server preface is a peer URL, or is itself joining';
 
-/** The methods reject with a `BootstrapError` if waiting cannot help. */
+/**
+ * Makes the membership changes by which this member joins its cluster or replaces its old ID. The
+ * methods reject with a `BootstrapError` if the obstacle is one that retrying cannot overcome.
+ */
 export class MembershipChanges {
   readonly #deps: MembershipChangesDeps;
   readonly #peerUrls: readonly string[];
-  /** The member whose peer URLs have refused every connection since `sinceMs`. */
+  /**
+   * The member that this one wants to replace, if its peer URLs have refused every connection since
+   * `sinceMs`. `#checkGone` uses this to tell a member that stays down from one that is restarting.
+   */
   #refusing: { readonly id: MemberId; readonly sinceMs: number } | null = null;
-  /** The member to which this one has added its own peer URLs. */
+  /**
+   * The member to whose entry `#checkReachedAs` has added this member's own peer URLs. If that
+   * member is not removed afterwards, `#takeUrlsBack` takes the URLs out again.
+   */
   #lentTo: MemberId | null = null;
   #unreached: { readonly error: unknown; readonly untilMs: number } | null = null;
 
@@ -99,7 +135,10 @@ export class MembershipChanges {
     this.#peerUrls = normalUrls(deps.config.initialAdvertisePeerUrls);
   }
 
-  /** Removes the member to which damaged data belongs. Returns the ID of its cluster. */
+  /**
+   * Removes this member's old ID, to which its damaged data belongs, from the cluster. Retries
+   * until that has succeeded, and returns the cluster's ID.
+   */
   retire(old: OldIdentity, record: RemovalRecord): Promise<ClusterId> {
     let mayBeRemoved = record.isBegun;
     let { clusterId, memberId } = old;
@@ -133,10 +172,14 @@ export class MembershipChanges {
   }
 
   /**
-   * One round, in which this member takes the ID of the unstarted member that was added for it. If
-   * there is none, it adds a learner, in place of any member that has its name or a peer URL of it.
-   * `expected` is the only cluster that it may join, if any. `begin` records that it is to be
-   * promoted, and precedes the first change.
+   * Makes one attempt to get a member ID in the cluster, and returns how to start with that ID. If
+   * an operator has already run `member add` for this member's peer URL, this member takes the ID
+   * of that unstarted member. Otherwise it adds itself as a learner, after removing any existing
+   * member that has its name or one of its peer URLs.
+   *
+   * `expected`, unless it is `null`, is the ID of the only cluster that this member may join.
+   * `begin` is called before the first membership change. It records on disk that the join has
+   * begun, so that the member is promoted even if it restarts in between.
    */
   async join(expected: ClusterId | null, begin: (id: ClusterId) => Promise<void>): Promise<Start> {
     const { config, log, endpoints } = this.#deps;
@@ -149,8 +192,10 @@ export class MembershipChanges {
     const old = this.#predecessor(list);
     await this.#checkJoinable(list, old);
     if (old !== undefined && isUnstartedSelf(config, old)) {
-      // An operator who follows etcd's procedure sets `existing`, and promotes the learner later.
-      // With `--ext-join` alone, a member ends as a voter whatever its state.
+      // An operator who follows etcd's procedure runs `member add --learner`, starts the member
+      // with `--initial-cluster-state=existing` and promotes it later, so such a learner does not
+      // promote itself. This exception needs `--ext-join-may-found`. With `--ext-join` alone, the
+      // member always becomes a voter, whatever `--initial-cluster-state` says.
       const staysLearner =
         config.extJoinMayFound &&
         old.isLearner &&
@@ -172,7 +217,8 @@ export class MembershipChanges {
     if (old !== undefined) await this.#checkReachedAs(list, old);
     await begin(clusterId);
     if (old !== undefined) await this.#remove(list, old);
-    // The leader may allow more learners, but this member would then refuse its own addition.
+    // Check this member's own `--max-learners` first. The leader may have a higher limit and accept
+    // the new learner, but this member could then refuse the log entry that adds it.
     const learners = list.members.filter((member) => member.isLearner && member !== old);
     if (learners.length >= config.maxLearners) {
       throw new NotYet('the cluster has as many learners as --max-learners allows', {
@@ -186,8 +232,10 @@ export class MembershipChanges {
   }
 
   /**
-   * Resolves once most voters have dialed this learner. Safety: it publishes its name only then, and
-   * neither `promote` nor a leader with `--ext-auto-promote-learners` promotes it before that.
+   * Resolves once a majority of the voters have dialed this learner's peer URL, which shows that
+   * they can reach it. Safety: the member publishes its name only after this has resolved, and
+   * neither `promote` nor a leader with `--ext-auto-promote-learners` promotes it before that. A
+   * voter that its peers cannot reach could cost the cluster its quorum.
    */
   async whenReached(replica: Replica): Promise<void> {
     const { clock, callers } = this.#deps;
@@ -197,12 +245,16 @@ export class MembershipChanges {
     await inRounds({ ...this.#deps, signal: stopping }, async () => {
       const [member, members] = [own(), replica.view().members.list()];
       if (member?.isLearner !== true) return;
-      // A peer that has got its stream does not call again.
+      // Accept the voters' stream requests however old they are. Raft is running now and serves
+      // those streams, and a peer that has an open stream does not dial again.
       await callers.expect({ clusterId, members }, member, Number.POSITIVE_INFINITY);
     });
   }
 
-  /** Resolves once the member, which has caught up, has applied its own promotion. */
+  /**
+   * Asks the cluster to promote this learner, which has caught up, and retries until that succeeds.
+   * Resolves once this member has applied the entry that makes it a voter.
+   */
   async promote(replica: Replica): Promise<void> {
     const { clock, log, endpoints } = this.#deps;
     const { memberId, stopping } = replica;
@@ -210,7 +262,9 @@ export class MembershipChanges {
     let failures = 0;
     const round = async (): Promise<void> => {
       if (!isLearner()) return;
-      // Only the leader accepts a certificate's user, which a follower cannot forward.
+      // Try the leader's client URLs first. If the user is taken from the client certificate, only
+      // the leader accepts the promotion, because a follower cannot pass that user on when it
+      // forwards the request.
       const leader = replica.lead === null ? null : replica.view().members.get(replica.lead);
       const urls = [...new Set([...this.#clientUrlsOf(leader), ...(await endpoints.others())])];
       const all = await endpoints.all(urls);
@@ -222,7 +276,9 @@ export class MembershipChanges {
         if (stopping.aborted) throw errors.stopped;
         if (!(error instanceof ClientError && error.is(errors.memberNotLearner))) {
           if (!(error instanceof ClientError && error.is(errors.learnerNotReady))) failures++;
-          // The member has data and keeps running, so the operator can correct the files meanwhile.
+          // Unusable or refused credentials are not fatal at this point, because the member already
+          // has data and can keep running as a learner. Closing the connections makes the next
+          // attempt read the credential files again, so the operator can correct them meanwhile.
           const needsFiles = !(error instanceof ClientError) || isDenied(error);
           if (needsFiles) endpoints.close();
           throw new NotYet(`the promotion failed: ${textOf(error)}`, {
@@ -238,7 +294,12 @@ export class MembershipChanges {
     log.info('joined the cluster as a voting member', { 'local-member-id': hexId(memberId) });
   }
 
-  /** Leaves out URLs that would carry the credentials without the TLS that the operator chose. */
+  /**
+   * Returns the client URLs of `member` to which this member may connect. URLs that this member
+   * advertises itself are left out. So are URLs without TLS, unless `--ext-join` has such a URL too
+   * or names the same address. Otherwise the credentials would be sent unencrypted although the
+   * operator has configured TLS.
+   */
   #clientUrlsOf(member: Member | null): readonly string[] {
     const { extJoin, advertiseClientUrls } = this.#deps.config;
     const allowsPlain = extJoin.some((url) => /^(http|unix):/.test(url));
@@ -250,8 +311,10 @@ export class MembershipChanges {
   }
 
   /**
-   * Asks all endpoints at once, and returns the first list that is of the `expected` cluster.
-   * `otherwise` is another source, whose failure is ignored.
+   * Asks all `--ext-join` endpoints at once for a linearizable member list, and returns the first
+   * one that belongs to the `expected` cluster. If `expected` is `null`, any cluster is accepted,
+   * but the endpoints that respond must all be in the same one. `otherwise` is an additional source
+   * of a member list, which is asked at the same time and whose failure is ignored.
    */
   async #list<T extends PeerMembers = never>(
     expected: ClusterId | null,
@@ -301,7 +364,10 @@ export class MembershipChanges {
     }
   }
 
-  /** The member that has this member's name or one of its peer URLs. */
+  /**
+   * Returns the member of the cluster that has this member's name or one of its peer URLs, and
+   * whose place this member would therefore take. Throws if there are several.
+   */
   #predecessor({ members }: PeerMembers): Member | undefined {
     const { config } = this.#deps;
     const found = members.filter(
@@ -314,7 +380,11 @@ export class MembershipChanges {
     );
   }
 
-  /** Throws unless this member can take the place of `old`, so that no change is made in vain. */
+  /**
+   * Throws unless this member could join the cluster, in place of the member `old` if there is one.
+   * It runs before any membership change, so that no member is removed or added for a join that
+   * would then fail.
+   */
   async #checkJoinable(list: PeerMembers, old: Member | undefined): Promise<void> {
     if (old !== undefined) await this.#checkGone(list, old);
     const others = list.members.filter((member) => member !== old);
@@ -330,7 +400,8 @@ export class MembershipChanges {
   async #checkVersions(members: readonly Member[], self: MemberId): Promise<void> {
     const deps = { ...this.#deps, requestTimeoutMs: PEER_TIMEOUT_MS };
     const refuseOld = ({ server, cluster }: PeerVersions): void => {
-      // Any cluster has the version 3.0 until all its members have responded once.
+      // A cluster version of 3.0 is not refused. Every new cluster has that version, whatever its
+      // members run, until all of them have reported their server versions once.
       const old = /^3\.[0-3]\./.test(server) ? server : /^3\.[1-3]\./.test(cluster) && cluster;
       if (old) throw refusal(`etcd ${old} has no learners. Upgrade all members to 3.4 or later`);
     };
@@ -340,7 +411,11 @@ export class MembershipChanges {
     });
   }
 
-  /** A member that its peers cannot dial gets no snapshot, and would remain a learner. */
+  /**
+   * Checks that one of this member's advertised peer URLs leads to this process. A member that its
+   * peers cannot dial cannot receive a snapshot, so it would never catch up and would remain a
+   * learner.
+   */
   async #checkOwnUrls(): Promise<void> {
     const found = await Promise.all(this.#peerUrls.map(this.#deps.probe));
     if (found.includes('self')) return;
@@ -349,11 +424,16 @@ export class MembershipChanges {
       advice: 'check --initial-advertise-peer-urls and --listen-peer-urls',
     };
     if (!found.includes('unknown')) throw new NotYet('its peer URL does not lead to it', fields);
-    // Behind NAT, a host may be unable to reach an address of its own that others can reach.
+    // The result is inconclusive, as after a timeout, so only warn. Behind NAT, a host may be
+    // unable to connect to its own public address even though other hosts can.
     this.#deps.log.warn('this member cannot reach its own peer URL; joining anyway', fields);
   }
 
-  /** A member with a wrong peer URL still works, since it dials its peers itself. */
+  /**
+   * Whether `member` responds on one of its client URLs, which proves that it is running. Probing
+   * its peer URLs is not enough: a member whose advertised peer URL is wrong can still be serving,
+   * because it dials its peers itself.
+   */
   async #servesClients(member: Member): Promise<boolean> {
     const { endpoints } = this.#deps;
     const all = await endpoints.all(this.#clientUrlsOf(member));
@@ -363,7 +443,11 @@ export class MembershipChanges {
     return found.some(({ memberId }) => memberId === member.id);
   }
 
-  /** Safety: throws unless there is evidence that `old` is not running. */
+  /**
+   * Safety: throws unless there is evidence that `old`, the member that this one would replace, is
+   * not running. Otherwise a cloned machine, which has the same name as its original, could remove
+   * a healthy member.
+   */
   async #checkGone(list: PeerMembers, old: Member): Promise<void> {
     const { config, clock, probe, callers } = this.#deps;
     const found = await Promise.all(old.peerUrls.map(probe));
@@ -375,14 +459,18 @@ export class MembershipChanges {
           'empty data directory, and its own --name and --initial-advertise-peer-urls',
       );
     }
-    // On a copy of a machine, the original's name leads to the copy. Only the peers can tell.
+    // The old member's peer URL is this member's own, or leads to this process. That does not prove
+    // that the old member is gone: on a cloned machine, the original's host name resolves to the
+    // clone, while the peers still reach the original. So require that the voters dial this process
+    // and ask for the old member's ID.
     if (found.includes('self') || sharesUrl(config, old)) return callers.expect(list, old);
     if (found.some((occupant) => occupant !== 'nobody')) {
       throw new NotYet(`member ${describe(old)} does not respond, and may only be cut off`, {
         advice: `if it is gone for good, run: etcdctl member remove ${hexId(old.id)}`,
       });
     }
-    // A member that is being restarted refuses connections too, but only briefly.
+    // All the old member's peer URLs refuse connections. A member that is being restarted does that
+    // too, but only briefly, so require the refusals to last for a whole request timeout.
     const nowMs = clock.monotonic();
     this.#refusing = before?.id === old.id ? before : { id: old.id, sinceMs: nowMs };
     if (nowMs - this.#refusing.sinceMs >= effective(config).requestTimeoutMs) return;
@@ -390,9 +478,15 @@ export class MembershipChanges {
   }
 
   /**
-   * Safety: a refusal may come from a firewall, and says nothing about this member's own URL. So
-   * `old` gets that URL too, which the voters dial only if they have no connection to `old` either.
-   * A learner could not show it, since the strict reconfiguration check adds none while `old` is down.
+   * Safety: a further check before `old` is removed, for the case that the only evidence against it
+   * is that its peer URLs refuse connections. Those refusals may come from a firewall while `old`
+   * is running. They also do not show that the voters can reach this member at its own, different
+   * URL.
+   *
+   * To test both, this adds this member's peer URLs to those of `old`, and throws unless the voters
+   * then dial this process. They do so only if they can reach it and have no connection to `old`.
+   * Adding this member as a learner could not serve as the test, because the strict reconfiguration
+   * check may refuse to add a member while `old` is down.
    */
   async #checkReachedAs(list: MemberList, old: Member): Promise<void> {
     const { config, clock, signal, endpoints, callers } = this.#deps;
@@ -403,7 +497,8 @@ export class MembershipChanges {
     await endpoints.setPeerUrls(list.endpoint, old.id, [...old.peerUrls, ...this.#peerUrls]);
     try {
       await expectCalls();
-      // They also call while `old` is only being restarted.
+      // The voters also dial this process while `old` is merely being restarted. So wait for a
+      // request timeout, and check that they are still dialing.
       await pause(clock, effective(config).requestTimeoutMs, signal);
       await expectCalls();
     } catch (error) {
@@ -412,7 +507,12 @@ export class MembershipChanges {
     }
   }
 
-  /** Undoes the change of an earlier round, which has not removed that member. */
+  /**
+   * Cleans up after an earlier attempt that added this member's peer URLs to another member
+   * (`#checkReachedAs`) and then did not remove that member. Takes the URLs out again, and throws
+   * to end the current attempt, whose member list is now outdated. Does nothing if there is no such
+   * member.
+   */
   async #takeUrlsBack({ endpoint, members }: MemberList): Promise<void> {
     const old = members.find((one) => one.id === this.#lentTo && sharesUrl(this.#deps.config, one));
     const urls = old?.peerUrls.filter((url) => !this.#peerUrls.includes(url)) ?? [];

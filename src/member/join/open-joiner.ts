@@ -1,4 +1,8 @@
-/** Opens the `Joiner` of a real member: gRPC to the endpoints, credential files and the peer port. */
+/**
+ * Creates the `Joiner` that implements `--ext-join` for a real member, as opposed to a simulated
+ * one. It supplies the gRPC connections to the endpoints, the credentials from their files, and the
+ * access to the peer port.
+ */
 
 import { errorMessage } from '../../base/errors.ts';
 import type { ConnectOptions } from '../../client/options.ts';
@@ -43,7 +47,11 @@ function reading<T>(what: string, read: () => T): T {
   }
 }
 
-/** Each file defaults to the one that the member uses for its own clients. */
+/**
+ * Returns the TLS options for connecting to the `--ext-join` endpoints. The certificate and key are
+ * the first that are set of `--ext-join-cert`, `--client-cert-file` and `--cert-file`, with their
+ * key flags. The CA bundle is `--ext-join-cacert`, or else `--trusted-ca-file`.
+ */
 function tlsOf(config: Settings, log: Log): Pick<ConnectOptions, 'tls'> {
   const [cert = '', key = ''] =
     [

@@ -1,4 +1,7 @@
-/** The peer port of a member that is joining, and its requests to the peer ports of others. */
+/**
+ * The peer-port traffic of a member with `--ext-join` before its Raft runs: a minimal HTTP server
+ * on its own peer port, and its requests to the peer ports of other members.
+ */
 
 import { randomUUID } from 'node:crypto';
 import { createServer } from 'node:http';
@@ -26,7 +29,8 @@ export function joinPeerPort(
   frontend: Frontend,
   security: Security,
 ): Pick<JoinPorts, 'listen' | 'probe' | 'greetingAt'> {
-  // The random text shows whether a URL leads back to this process.
+  // The body of this server's 503 responses. It is unique to this process, so `probe` can tell from
+  // a response whether a peer URL leads back to this process or to another one.
   const ownText = `member is joining (${randomUUID()})\n`;
   const get = (url: string, path: string): Promise<PeerResponse> => {
     const dialer = new Dialer({ tls: security.toPeers(), localAddress: localAddress(config) });
@@ -57,7 +61,8 @@ export function joinPeerPort(
       try {
         const { status, body } = await get(url, '/version');
         if (body.toString() === ownText) return 'self';
-        // A proxy in between reports its failure to connect with 502 or 504.
+        // Status 502 or 504 probably comes from a proxy that could not connect to the member, so it
+        // does not show that a member is running at the URL.
         return status === 502 || status === 504 ? 'unknown' : 'other';
       } catch (error) {
         const { code } = error as NodeJS.ErrnoException;
@@ -73,7 +78,11 @@ export function joinPeerPort(
   };
 }
 
-/** Whether the URL has a host name that leads here, and may lead elsewhere on other machines. */
+/**
+ * Whether the URL has a host name that resolves to this machine. Such a name may resolve to another
+ * machine elsewhere, as it does when this machine is a clone. Returns false for IP addresses,
+ * `localhost` and Unix sockets, whose meaning does not depend on a name lookup.
+ */
 async function namesThisMachine(url: string): Promise<boolean> {
   const { scheme, host } = splitUrl(url);
   if (scheme.startsWith('unix') || host === 'localhost' || isIP(host) !== 0) return false;

@@ -1,4 +1,8 @@
-/** How `--ext-join` waits: it repeats a round until that succeeds, and logs what is in the way. */
+/**
+ * The retry loop of `--ext-join`. A round is one attempt at a step of joining, such as adding or
+ * promoting the member. Rounds are repeated, with a backoff, until one succeeds, and the reason why
+ * they fail is logged for the operator.
+ */
 
 import { errorMessage, errors } from '../../base/errors.ts';
 import { type Clock, pause } from '../../base/ports.ts';
@@ -17,7 +21,10 @@ export interface RoundDeps {
   readonly signal: AbortSignal;
 }
 
-/** Ends a round that cannot take its step yet. */
+/**
+ * Thrown by an attempt to join that cannot proceed yet, but may succeed later. `inRounds` logs the
+ * reason and `fields`, and tries again.
+ */
 export class NotYet extends Error {
   readonly fields: LogFields;
 
@@ -27,18 +34,25 @@ export class NotYet extends Error {
   }
 }
 
-/** The pause between rounds doubles from the first of these to the second. */
+/** The pause between attempts starts at `RETRY_MS_MIN`, and doubles up to `RETRY_MS_MAX`. */
 const RETRY_MS_MIN = 25;
 const RETRY_MS_MAX = 1000;
 const REMINDER_MS = 30_000;
-/** Short, because each member that is down costs this much. */
+/**
+ * The timeout of a joining member's requests to the peer ports of other members. It is short
+ * because each member that is down can delay an attempt to join by this long.
+ */
 export const PEER_TIMEOUT_MS = 2000;
 
 export const CREDENTIALS_ADVICE: string =
   'changing the membership needs the root role: set --ext-join-user-file, or --ext-join-cert and ' +
   '--ext-join-key';
 
-/** Rejects with a `BootstrapError` if waiting cannot help. */
+/**
+ * Calls `round` repeatedly until it succeeds, and returns its result. Rejects with a
+ * `BootstrapError` if retrying cannot help, for example because the cluster refuses the
+ * credentials, and with `stopped` once the signal is aborted.
+ */
 export async function inRounds<T>(
   { clock, log, signal }: RoundDeps,
   round: () => Promise<T>,
@@ -61,7 +75,10 @@ export async function inRounds<T>(
   }
 }
 
-/** Returns why a round must be repeated. Throws if repeating it cannot help. */
+/**
+ * Turns the error of a failed attempt into the reason that is logged before the next attempt.
+ * Throws instead if another attempt cannot help.
+ */
 function obstacleOf(error: unknown): NotYet {
   if (error instanceof NotYet) return error;
   if (!(error instanceof ClientError)) throw error;
@@ -73,7 +90,11 @@ function obstacleOf(error: unknown): NotYet {
   return new NotYet(`${error.method} failed: ${error.text}`, { advice });
 }
 
-/** The results of those requests that succeed within `ms`. Their signal is then aborted. */
+/**
+ * Calls `send` to start several requests, and waits until all have settled or `ms` has passed.
+ * Returns the results of the requests that have succeeded by then, and ignores failures. The signal
+ * that was passed to `send` is then aborted, to cancel the remaining requests.
+ */
 export async function resultsWithin<T>(
   { clock, signal }: RoundDeps,
   ms: number,

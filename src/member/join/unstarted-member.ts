@@ -1,6 +1,9 @@
 /**
- * An unstarted member is one that was added and has never run. After `member add`, the quorum may
- * need that voter, so a joiner has to find its own unstarted member without a quorum.
+ * Finds the unstarted member that an operator has added for this process. An unstarted member is an
+ * entry in the member list that `member add` created and under whose ID no process has run yet, so
+ * it has no name. If it is a voter, the cluster may have no quorum until it starts, as when a
+ * cluster grows from one member to two. The joining member must therefore be able to find that
+ * entry, and take its ID, without any request that needs a quorum.
  */
 
 import { normalUrls } from '../../cluster/member-changes.ts';
@@ -26,15 +29,19 @@ export function isUnstartedSelf(config: Settings, member: Member): boolean {
   return member.name === '' && sharesUrl(config, member);
 }
 
-/** The list of the member that has these peer URLs. It may be outdated. */
+/**
+ * Fetches the member list from the peer port of the member with these peer URLs. The request needs
+ * no quorum, so the list may be outdated.
+ */
 export function listAt(peers: PeerRequests, peerUrls: readonly string[]): Promise<PeerMembers> {
   return Promise.any(peerUrls.map((url) => peers.members(url, PEER_TIMEOUT_MS)));
 }
 
 /**
- * Returns a member list that has an unstarted voter with a peer URL of this member, or rejects. The
- * peers of `--initial-cluster` are asked beside the endpoints at `urls`, because a login needs a
- * quorum.
+ * Returns a member list in which an unstarted voter has one of this member's peer URLs. Rejects if
+ * no such list is found. Two sources are asked at once: the client endpoints at `urls`, and the
+ * peer ports of the members in `--initial-cluster`. The peer ports are needed when authentication
+ * is enabled, because logging in at a client endpoint requires a quorum.
  */
 export function listWithUnstartedSelf(
   { config, peers, endpoints }: UnstartedMemberDeps,
@@ -43,7 +50,9 @@ export function listWithUnstartedSelf(
 ): Promise<PeerMembers> {
   const unstartedIdIn = ({ members }: PeerMembers) =>
     members.find((one) => !one.isLearner && isUnstartedSelf(config, one))?.id;
-  // Safety: a member that lags may not know that the voter has started, so all voters must agree.
+  // Safety: the list may come from a lagging member that still shows the voter as unstarted
+  // although it has run. Taking that ID with an empty WAL would lose the voter's votes and
+  // acknowledged entries. So every voter that has started must confirm that the voter is unstarted.
   const confirmed = async (list: PeerMembers): Promise<PeerMembers> => {
     const voters = unstartedIdIn(list) === undefined ? [] : list.members.filter(isStartedVoter);
     const lists = await Promise.all(voters.map(({ peerUrls }) => listAt(peers, peerUrls)));
