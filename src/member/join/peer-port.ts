@@ -37,7 +37,12 @@ export function joinPeerPort(
     return exchange(
       { dialer, clock },
       {
-        ...{ url, method: 'GET', path, headers: {}, body: EMPTY_BYTES, signal },
+        url,
+        method: 'GET',
+        path,
+        headers: {},
+        body: EMPTY_BYTES,
+        signal,
         connection: 'kept',
         timeoutMs: TIMEOUT_MS,
         responseBytesMax: limits.peerResponseBytesMax,
