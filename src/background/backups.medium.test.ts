@@ -273,20 +273,22 @@ it('members share a directory, and one that is cut off takes no backup', async (
   const filesOf = (name: string): string[] =>
     names().filter((file) => file.includes(cluster.member(name).memberId));
   const backedUp = (name: string): string[] => filesOf(name).filter((one) => one.endsWith('.db'));
-  const until = (holds: () => boolean | Promise<boolean>) =>
+  const advanceUntil = (holds: () => boolean | Promise<boolean>) =>
     expect.poll(() => cluster.advance('500ms').then(holds)).toBe(true);
   const hasFailed = async (): Promise<boolean> => {
     const metrics = await (await fetch(`${cluster.member('m1').clientUrls[0]}/metrics`)).text();
     return /^etcd_ext_backup_failures_total [1-9]/m.test(metrics);
   };
-  await until(() => cluster.names.every((name) => backedUp(name).length > 0));
+  await advanceUntil(() => cluster.names.every((name) => backedUp(name).length > 0));
   cluster.isolate('m1');
-  await until(hasFailed);
+  await advanceUntil(hasFailed);
   const stale = filesOf('m1');
   expect(stale).toHaveLength(1);
   for (const name of ['m2', 'm3', learner.name]) {
     const before = backedUp(name);
-    await until(() => backedUp(name).length === 1 && !before.includes(backedUp(name)[0] ?? ''));
+    await advanceUntil(
+      () => backedUp(name).length === 1 && !before.includes(backedUp(name)[0] ?? ''),
+    );
   }
   expect(filesOf('m1')).toEqual(stale);
 });

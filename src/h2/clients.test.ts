@@ -12,6 +12,7 @@ import {
 } from '@grpc/grpc-js';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { quietBoundary } from '../../test/support/unexpected.ts';
+import { eventually } from '../../test/support/until.ts';
 import { Code } from '../base/errors.ts';
 import type { Flow } from '../base/flow/fair-queue.ts';
 import { Accounts } from '../base/flow/response-memory.ts';
@@ -134,10 +135,6 @@ async function failure(call: Promise<Buffer>): Promise<ServiceError> {
   throw new Error('the call succeeds');
 }
 
-async function until(condition: () => boolean): Promise<void> {
-  while (!condition()) await new Promise((resolve) => setImmediate(resolve));
-}
-
 describe('grpc-js', () => {
   it('makes many concurrent unary calls', async () => {
     const sent = Array.from({ length: 500 }, (_, i) => Buffer.from(`message ${i}`));
@@ -186,7 +183,7 @@ describe('grpc-js', () => {
     cancelledPaths.length = 0;
     call.cancel();
     expect((await ended).code).toBe(status.CANCELLED);
-    await until(() => cancelledPaths.length > 0);
+    await eventually(() => cancelledPaths.length > 0);
     expect(cancelledPaths).toEqual(['/test/Hang']);
   });
 
@@ -219,7 +216,7 @@ describe('grpc-js', () => {
   });
 
   it('leaks no streams', async () => {
-    await until(() => [...connections].every((connection) => connection.streamCount === 0));
+    await eventually(() => [...connections].every((connection) => connection.streamCount === 0));
   });
 });
 

@@ -2,7 +2,8 @@
 import { request as httpRequest, type IncomingHttpHeaders } from 'node:http';
 import { connect } from 'node:net';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { CLUSTER, eventually, TransportNode } from '../../test/support/transports.ts';
+import { CLUSTER, TransportNode } from '../../test/support/transports.ts';
+import { eventually } from '../../test/support/until.ts';
 import { limits } from '../base/limits.ts';
 import type { MemberId } from '../base/types.ts';
 import { encodeMessage } from '../codec/raftpb.ts';

@@ -6,12 +6,12 @@ import { HandClock } from '../../test/support/hand-clock.ts';
 import {
   cleanups,
   closeAll,
-  eventually,
   meet,
   type NodeOptions,
   start,
   type TransportNode,
 } from '../../test/support/transports.ts';
+import { eventually } from '../../test/support/until.ts';
 import type { SnapshotImage } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
 import type { SnapMessage } from '../raft/peers.ts';

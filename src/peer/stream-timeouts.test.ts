@@ -4,7 +4,8 @@ import { createServer as createHttpServer, type ServerResponse } from 'node:http
 import { type AddressInfo, createServer, type Socket } from 'node:net';
 import { afterEach, expect, it } from 'vitest';
 import { HandClock } from '../../test/support/hand-clock.ts';
-import { cleanups, closeAll, eventually, start } from '../../test/support/transports.ts';
+import { cleanups, closeAll, start } from '../../test/support/transports.ts';
+import { eventually } from '../../test/support/until.ts';
 import type { MemberId } from '../base/types.ts';
 import { silentLog } from '../log/log.ts';
 import { ClientTls } from '../tls/client-tls.ts';

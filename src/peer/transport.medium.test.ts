@@ -9,7 +9,6 @@ import {
   CLUSTER,
   cleanups,
   closeAll,
-  eventually,
   meet,
   type NodeOptions,
   pass,
@@ -18,6 +17,7 @@ import {
   type TransportNode,
 } from '../../test/support/transports.ts';
 import { takeUnexpected } from '../../test/support/unexpected.ts';
+import { eventually } from '../../test/support/until.ts';
 import { limits } from '../base/limits.ts';
 import type { ClusterId, MemberId } from '../base/types.ts';
 import type { Message } from '../raft/messages.ts';

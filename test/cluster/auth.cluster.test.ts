@@ -42,7 +42,7 @@ async function expectAccess(cluster: Cluster, password: string): Promise<void> {
       const put = (key: string) =>
         ask(other, 'kv/put', { key: base64(key), value: base64(member.name) }, token);
       // A member that is behind does not know the token yet.
-      await until(where, async () => ((await put('k1')).startsWith('{') ? true : null));
+      await until(where, async () => (await put('k1')).startsWith('{'));
       expect(await put('x'), where).toBe(DENIED);
       const range = { key: base64('k'), range_end: base64('l'), count_only: true };
       expect(await ask(other, 'kv/range', range, token), where).toBe('{"count":"1"}');

@@ -137,7 +137,7 @@ async function sound(cluster: Cluster, leads: Program): Promise<void> {
       count(leader, 'finished peer corruption check'),
       count(leader, 'successfully checked hash on whole cluster'),
     ];
-    await until('comparisons', () => (Math.min(...counts()) >= 2 ? true : null), FOUND_MS_MAX);
+    await until('comparisons', () => Math.min(...counts()) >= 2, FOUND_MS_MAX);
     for (const follower of cluster.followersOf(leader)) {
       await follower.stop();
       await cluster.restart(follower);

@@ -37,7 +37,7 @@ describe.each(sameLine)('with $label', (other) => {
         await everywhere(cluster, '3.6.0', true);
         expect(await cluster.snapshotsTaken(away)).toBeGreaterThan(0);
         await until('the line that tools wait for', () =>
-          leader.log.includes('The server is ready to downgrade') ? true : null,
+          leader.log.includes('The server is ready to downgrade'),
         );
         const enabled = cluster.members.map(({ peerUrl }) =>
           textOf(`${peerUrl}/downgrade/enabled`),
@@ -77,7 +77,7 @@ async function everywhere(cluster: Cluster, version: string, enabled: boolean): 
           readonly downgradeInfo?: { readonly enabled?: boolean };
         };
         const told = [etcdcluster, storageVersion, downgradeInfo?.enabled ?? false];
-        return told.join() === [version, version, enabled].join() ? true : null;
+        return told.join() === [version, version, enabled].join();
       },
       TOLD_MS_MAX,
     );

@@ -53,11 +53,7 @@ async function expectVoters(cluster: Cluster): Promise<void> {
 }
 
 function logs(member: Member, text: string): Promise<boolean> {
-  return until(
-    `${member.name} logs ${text}`,
-    () => (member.log.includes(text) ? true : null),
-    40_000,
-  );
+  return until(`${member.name} logs ${text}`, () => member.log.includes(text), 40_000);
 }
 
 async function expectRefusal(member: Member, text: string): Promise<void> {

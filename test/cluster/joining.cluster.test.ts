@@ -35,7 +35,7 @@ async function bootstrap(cluster: Cluster, programs: readonly Program[]): Promis
 function hasVersion({ peerUrl }: Member, version: string): Promise<boolean> {
   return until(`the cluster version is ${version}`, async () => {
     const text = await (await fetch(`${peerUrl}/version`)).text();
-    return JSON.parse(text).etcdcluster === version ? true : null;
+    return JSON.parse(text).etcdcluster === version;
   });
 }
 

@@ -112,7 +112,7 @@ describe.each([tested, ...others])('$label', (program) => {
       await follower.wipe();
       await rename(old, follower.dataDir);
       cluster.launch(follower);
-      const says = () => (/cluster ID mismatch/.test(follower.log) ? true : null);
+      const says = () => /cluster ID mismatch/.test(follower.log);
       await until('it says so', says, SAYS_MS_MAX).catch((error: Error) => {
         throw new Error(`${error.message}\n${follower.tail()}`);
       });
@@ -129,7 +129,7 @@ describe.each([tested, ...others])('$label', (program) => {
         cluster.launch(member, ['--initial-cluster-token=2']);
       };
       await found(follower);
-      const says = () => (/cluster ID mismatch/.test(follower.log) ? true : null);
+      const says = () => /cluster ID mismatch/.test(follower.log);
       await until('it meets the old cluster', says, SAYS_MS_MAX);
       for (const member of cluster.followersOf(follower)) await found(member);
       await Promise.all(cluster.members.map((member) => member.ready()));

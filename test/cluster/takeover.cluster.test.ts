@@ -105,7 +105,7 @@ it('migrates back to 3.6 after a downgrade', { timeout: TEST_MS_MAX }, async () 
     const member = await cluster.leader();
     await cluster.ctl(['downgrade', 'enable', '3.6']);
     const versions = async () => (await fetch(`http://${member.endpoint}/version`)).text();
-    await until('it is of 3.6', async () => /"storage":"3\.6\.0"/.test(await versions()) || null);
+    await until('it is of 3.6', async () => /"storage":"3\.6\.0"/.test(await versions()));
     await member.stop();
     await run(process.execPath, ['dist/etcdutl.js', 'migrate', '--to-etcd', member.dataDir]);
     const database = join(member.dataDir, 'member/snap/db');

@@ -69,7 +69,7 @@ async function play(server: Server): Promise<readonly string[]> {
   const login = { name: 'root', password: 'r' };
   const { token } = JSON.parse(await post(server, 'authenticate', login, '')) as { token: string };
   for (const [path, body] of AS_ROOT) await post(server, path, body, token);
-  await until('the last line', () => (aboutUsers(server).filter(isLast).length === 2 ? 0 : null));
+  await until('the last line', () => aboutUsers(server).filter(isLast).length === 2);
   return aboutUsers(server);
 }
 

@@ -157,7 +157,7 @@ export class Transcript {
         const [bytes] = messages;
         if (bytes === undefined) return null;
         const list = decode(method('Cluster/MemberList').response, bytes) as { members?: [] };
-        return list.members?.length === count ? true : null;
+        return list.members?.length === count;
       });
       client.close();
     }
@@ -165,8 +165,9 @@ export class Transcript {
 
   /** Waits until this member knows that it was promoted. */
   async promoted(server: Server): Promise<void> {
-    await until(`${server.name} is a voter`, async () =>
-      (await this.status(server))?.isLearner === false ? true : null,
+    await until(
+      `${server.name} is a voter`,
+      async () => (await this.status(server))?.isLearner === false,
     );
   }
 
@@ -174,7 +175,7 @@ export class Transcript {
   async leaderless(server: Server): Promise<void> {
     await until(
       `${server.name} without a leader`,
-      async () => ((await this.status(server))?.leader === '0' ? true : null),
+      async () => (await this.status(server))?.leader === '0',
       LEADER_MS_MAX,
     );
   }

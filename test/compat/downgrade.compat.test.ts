@@ -140,7 +140,7 @@ async function settled(version: string): Promise<void> {
       async () => {
         const { body } = await httpRequest(port, { method: 'GET', path: '/version' });
         const { etcdcluster, storage } = JSON.parse(body);
-        return etcdcluster === version && storage === version ? true : null;
+        return etcdcluster === version && storage === version;
       },
       DECIDED_MS_MAX,
     );

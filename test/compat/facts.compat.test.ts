@@ -59,7 +59,7 @@ for (const { label, command } of commands) {
       const range = { key: Buffer.from('f/'), range_end: Buffer.from('f0'), prev_kv: true };
       stream.send({ create_request: { ...range, fragment: true } });
       stream.send({ create_request: range });
-      await until('two watchers', () => (stream.messages.length === 2 ? true : null));
+      await until('two watchers', () => stream.messages.length === 2);
       const put = (name: string, byte: number) => {
         return { key: Buffer.from(`f/${name}`), value: Buffer.alloc(700_000, byte) };
       };
@@ -67,7 +67,7 @@ for (const { label, command } of commands) {
       await ask('KV/Put', put('2', 2));
       const success = [{ request_put: put('1', 3) }, { request_put: put('2', 4) }];
       await ask('KV/Txn', { success });
-      await until('all events', () => (stream.messages.length >= 9 ? true : null));
+      await until('all events', () => stream.messages.length >= 9);
       const { response } = method('Watch/Watch');
       const shapes = stream.messages.slice(2).map((bytes) => {
         const { watch_id, fragment, events } = decode(response, bytes);

@@ -33,7 +33,7 @@ beforeAll(async () => {
   await until('one version everywhere', async () => {
     const { body } = await httpRequest(etcd.port, { method: 'GET', path: '/version' });
     const { etcdcluster, storage } = JSON.parse(body);
-    return etcdcluster === storage ? true : null;
+    return etcdcluster === storage;
   });
 }, 60_000);
 
@@ -158,7 +158,7 @@ async function differences(
 
 async function lineCount(streams: readonly LineStream[], count: number): Promise<void> {
   for (const stream of streams) {
-    await until(`${count} lines`, () => (stream.lines.length >= count ? true : null));
+    await until(`${count} lines`, () => stream.lines.length >= count);
   }
 }
 

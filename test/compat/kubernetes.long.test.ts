@@ -111,7 +111,7 @@ describe.runIf(hasKubernetes)('Kubernetes', { timeout: TEST_MS_MAX }, () => {
 
     await inShop('create', 'deployment', 'till', '--image=till', '--replicas=3');
     const pods = () => first.ok('GET', '/api/v1/namespaces/shop/pods');
-    await until('pods', async () => (names(await pods()).length === 3 ? true : null), 60_000);
+    await until('pods', async () => names(await pods()).length === 3, 60_000);
     await kubectl('delete', 'namespace', 'shop', '--timeout=60s');
     expect(names(await pods())).toEqual([]);
     expect(names(await first.ok('GET', fruits))).toEqual([]);
@@ -159,7 +159,7 @@ describe.runIf(hasKubernetes)('Kubernetes', { timeout: TEST_MS_MAX }, () => {
 
     const all = 3 * WRITERS * ROUNDS;
     for (const { changes } of seen) {
-      await until('all changes', () => (changes.length >= all ? true : null));
+      await until('all changes', () => changes.length >= all);
       const revisions = changes.map(({ object }) => revisionOf(object));
       expect(revisions).toEqual([...new Set(revisions)].sort((a, b) => a - b));
       const byWriter = told.map((_, writer) =>
@@ -217,7 +217,7 @@ describe.runIf(hasKubernetes)('Kubernetes', { timeout: TEST_MS_MAX }, () => {
     expect(gone).toMatchObject({ status: 410, body: { reason: 'Expired' } });
     // From before the changes: a watch of what follows the compacted revision would be in time.
     const late = await watch(uncached, path, String(revision));
-    await until('the end of a watch', () => (late.isOver() ? true : null));
+    await until('the end of a watch', () => late.isOver());
     expect(late.changes).toMatchObject([{ type: 'ERROR', object: { code: 410 } }]);
     expect(uncached.takeErrors()).toEqual([]);
   });
@@ -230,7 +230,7 @@ describe.runIf(hasKubernetes)('Kubernetes', { timeout: TEST_MS_MAX }, () => {
     const involvedObject = { kind: 'Namespace', name: 'events', namespace: 'events' };
     const createdAt = performance.now();
     await first.ok('POST', path, { metadata: { name: 'party' }, involvedObject });
-    await until('the end', () => (changes.length === 2 ? true : null), 4 * EVENT_SECONDS * 1000);
+    await until('the end', () => changes.length === 2, 4 * EVENT_SECONDS * 1000);
     expect(performance.now() - createdAt).toBeGreaterThan(EVENT_SECONDS * 1000);
     expect(changes.map(({ type }) => type)).toEqual(['ADDED', 'DELETED']);
     expect(names(await first.ok('GET', path))).toEqual([]);
@@ -243,7 +243,7 @@ describe.runIf(hasKubernetes)('Kubernetes', { timeout: TEST_MS_MAX }, () => {
       return String(subsets?.flatMap(({ addresses }) => addresses.map(({ ip }) => ip)));
     };
     const expectEndpoints = async (expected: readonly string[]) => {
-      const areThere = async () => ((await endpoints()) === String(expected) ? true : null);
+      const areThere = async () => (await endpoints()) === String(expected);
       await until(`endpoints ${expected}`, areThere, ENDPOINT_MS_MAX);
     };
     await first.ok('POST', path, configMap('kept', 'by etcd'));
@@ -274,7 +274,7 @@ describe.runIf(hasKubernetes)('Kubernetes', { timeout: TEST_MS_MAX }, () => {
     });
     const moreAreMade = async () => {
       const enough = made.length + 100;
-      await until('writes', () => (made.length >= enough ? true : null), 30_000);
+      await until('writes', () => made.length >= enough, 30_000);
     };
     for (let kill = 0; kill < KILLS; kill++) {
       await moreAreMade();
@@ -289,7 +289,7 @@ describe.runIf(hasKubernetes)('Kubernetes', { timeout: TEST_MS_MAX }, () => {
       const found = names(await apiserver.ok('GET', path));
       expect(found).toEqual(expect.arrayContaining(made));
       const { changes = [] } = seen[i] ?? {};
-      await until('all changes', () => (changes.length >= found.length ? true : null));
+      await until('all changes', () => changes.length >= found.length);
       expect(changes.map(({ object }) => object.metadata.name).sort()).toEqual(found);
       const others = apiserver.takeErrors().filter((line) => !line.includes('code = Unavailable'));
       expect(others).toEqual([]);

@@ -165,7 +165,7 @@ const PLAYS: Readonly<Record<string, Play>> = {
     const resume = subject.pause(successor.at);
     const transfer = leader.call('maintenance/transfer-leadership', { targetID: successor.id });
     const refuses = async () =>
-      (await leader.call('kv/put', { key: KEY }, 300).catch(String)) === 'OK' ? null : true;
+      (await leader.call('kv/put', { key: KEY }, 300).catch(String)) !== 'OK';
     await until('the transfer has begun', refuses, CALL_MS_MAX);
     const [atLeader, atFollower] = [leader.calls(), follower.calls()];
     await Promise.all(

@@ -175,7 +175,7 @@ describe.runIf(exact)('a simple token', () => {
       const endMs = Date.now() + (TTL_SECONDS + 1.2) * 1000;
       await until('the other token is too old', async () => {
         expect(await used.get('k')).toBe(OK);
-        return Date.now() > endMs ? true : null;
+        return Date.now() > endMs;
       });
       expect([await unused.get('k'), await used.get('k')]).toEqual([INVALID, OK]);
     };

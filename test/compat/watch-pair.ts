@@ -100,7 +100,7 @@ export class WatchPair {
     for (const { side, arrivals, send } of this.#halves) {
       if (side.version.startsWith('3.4.')) {
         // etcd 3.4 reports progress even while watchers lag, so use its slow-watcher gauge.
-        await until('no slow watchers', async () => ((await side.slowWatchers()) === 0 ? 0 : null));
+        await until('no slow watchers', async () => (await side.slowWatchers()) === 0);
         continue;
       }
       let asked = 0;
@@ -149,7 +149,7 @@ export class WatchPair {
 
   async #arrived(what: string, test: (arrivals: Arrivals, i: number) => boolean): Promise<void> {
     for (const [i, { side, arrivals }] of this.#halves.entries()) {
-      await until(`${what} from ${side.label}`, () => (test(arrivals, i) ? true : null));
+      await until(`${what} from ${side.label}`, () => test(arrivals, i));
     }
   }
 }

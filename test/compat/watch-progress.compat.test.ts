@@ -129,7 +129,7 @@ async function runWorkload(command: readonly string[]) {
       };
       send({ create_request });
       if (random.chance(50)) send({ progress_request: {} });
-      await until('created', () => pair.every((one) => one?.watches.has(`${step}`)) || null);
+      await until('created', () => pair.every((one) => one?.watches.has(`${step}`)));
     }
   }
   revision = (await client.put('z', 'outside every range')).revision;

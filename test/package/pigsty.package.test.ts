@@ -332,7 +332,7 @@ step(
     const program = watch;
     await until('an event', async () => {
       await operate('etcdctl put /pg/pg-test/leader first');
-      return program.output.includes('first') || null;
+      return program.output.includes('first');
     });
   },
 );
@@ -376,7 +376,7 @@ step(
     if (await leads(one)) {
       const id = (await machineMembers()).members.find(({ name }) => name === two.name)?.ID;
       await operate(`etcdctl move-leader ${BigInt(id ?? 0).toString(16)}`);
-      await until('the new leader', async () => (await leads(two)) || null);
+      await until('the new leader', () => leads(two));
     }
     const leader = (await Promise.all(hosts.map(leads))).indexOf(true);
     const host = hosts[leader] ?? one;

@@ -69,7 +69,7 @@ class SmallDisk {
     const sizes: string[] = [];
     await until('nothing is written any more', () => {
       sizes.push(this.shell('du -sk "$1"'));
-      return sizes.length > 20 && new Set(sizes.slice(-20)).size === 1 ? true : null;
+      return sizes.length > 20 && new Set(sizes.slice(-20)).size === 1;
     });
   }
 

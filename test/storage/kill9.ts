@@ -142,7 +142,7 @@ class KillRun {
     const enough = this.#acks + 20 + this.#prng.below(ACKS_PER_CYCLE_MAX);
     const loops = connections.map((client, i) => this.#write(client, i));
     if (cycle % COMPACT_EVERY === 0 && this.#acks > 50) loops.push(this.#compact(watcher));
-    await until(`${enough} acknowledged`, () => (this.#acks >= enough ? true : null), 60_000);
+    await until(`${enough} acknowledged`, () => this.#acks >= enough, 60_000);
     this.#killing = true;
     await this.#server.kill();
     await Promise.all(loops);
@@ -301,7 +301,7 @@ class KillRun {
     };
     stream.send({ create_request: { ...EVERYTHING, start_revision: `${first}` } });
     if (revision >= first) {
-      const complete = () => (replay.has(revision) ? true : null);
+      const complete = () => replay.has(revision);
       await until(`replay up to ${revision}`, complete, VERIFY_MS_MAX);
     }
     stream.cancel();

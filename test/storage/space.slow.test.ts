@@ -104,12 +104,12 @@ describe('with the extensions', () => {
     const etcd = await start({ memory: true, quotaBackendBytes, ...extensions });
     expect(await warning(etcd)).toBe('0');
     await fill(etcd);
-    await until('the warning', async () => ((await warning(etcd)) === '1' ? true : null));
+    await until('the warning', async () => (await warning(etcd)) === '1');
     expect(await alarms(etcd)).toBe(1);
     await compactAll(etcd);
-    await until('no alarm', async () => ((await alarms(etcd)) === 0 ? true : null));
+    await until('no alarm', async () => (await alarms(etcd)) === 0);
     await put(etcd, 'k', randomBytes(VALUE));
-    await until('no warning', async () => ((await warning(etcd)) === '0' ? true : null));
+    await until('no warning', async () => (await warning(etcd)) === '0');
   });
 
   it('does neither by default', async () => {

@@ -123,12 +123,12 @@ export class Apiserver {
     return join(this.#dir, `${this.#port}.conf`);
   }
 
-  async #isReady(): Promise<true | null> {
+  async #isReady(): Promise<boolean> {
     if (this.#program.hasEnded) throw new Error('it has ended');
     try {
-      return (await this.#send('GET', '/readyz')).status === 200 ? true : null;
+      return (await this.#send('GET', '/readyz')).status === 200;
     } catch {
-      return null; // Not listening yet: the caller bounds how long that may last.
+      return false; // Not listening yet: the caller bounds how long that may last.
     }
   }
 

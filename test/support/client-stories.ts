@@ -214,7 +214,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
         isWriting = false;
         await Promise.all(writers);
         const { revision: last } = await client.put('w/last', '');
-        const until = async (source: Watcher): Promise<string[]> => {
+        const eventsOf = async (source: Watcher): Promise<string[]> => {
           const seen: string[] = [];
           for await (const { key: name, value, modRevision } of source) {
             seen.push(`${modRevision} ${name} ${value}`);
@@ -222,8 +222,8 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
           }
           return seen;
         };
-        const seen = await until(watcher);
-        expect(seen).toEqual(await until(client.watch({ prefix: 'w/' }, { from: revision })));
+        const seen = await eventsOf(watcher);
+        expect(seen).toEqual(await eventsOf(client.watch({ prefix: 'w/' }, { from: revision })));
         expect(seen).toHaveLength(last - revision + 1);
       });
 

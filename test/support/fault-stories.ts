@@ -144,7 +144,7 @@ function kinds(client: EtcdClient, other: EtcdClient): Readonly<Record<string, K
   };
 }
 
-async function until(watcher: Watcher, last: number): Promise<readonly string[]> {
+async function eventsThrough(watcher: Watcher, last: number): Promise<readonly string[]> {
   const seen: string[] = [];
   for await (const { type, key: name, modRevision } of watcher) {
     seen.push(`${modRevision} ${type} ${name}`);
@@ -202,8 +202,8 @@ export async function callsDuring(
   expect(session.signal.aborted).toBe(false);
   expect(await client.get('session')).toBe('x');
   const { revision: last } = await client.put('last', '', { repeatable: true });
-  const seen = await until(watcher, last);
-  expect(seen).toEqual(await until(client.watch({ prefix: '' }, { from: revision }), last));
+  const seen = await eventsThrough(watcher, last);
+  expect(seen).toEqual(await eventsThrough(client.watch({ prefix: '' }, { from: revision }), last));
 }
 
 export function faultStories(name: string, open: () => Promise<Mortal>): void {

@@ -15,6 +15,7 @@ import type { Message } from '../../src/raft/messages.ts';
 import type { PeerEvents, SnapMessage } from '../../src/raft/peers.ts';
 import type { HandClock } from './hand-clock.ts';
 import { quietBoundary } from './unexpected.ts';
+import { eventually } from './until.ts';
 
 export const CLUSTER = 0xcafe_f00d_0123_4567n as ClusterId;
 
@@ -140,11 +141,6 @@ export class TransportNode {
     }
     this.received.push(message);
   }
-}
-
-/** Waits until `holds` returns true. Only the test's timeout bounds the wait. */
-export async function eventually(holds: () => boolean): Promise<void> {
-  while (!holds()) await new Promise((resolve) => setImmediate(resolve));
 }
 
 /** Cleanup functions, which `closeAll` runs. */

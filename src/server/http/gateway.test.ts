@@ -2,6 +2,7 @@ import { request as httpRequest, type IncomingMessage, type Server } from 'node:
 import { connect, type Socket } from 'node:net';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { quietBoundary, takeUnexpected } from '../../../test/support/unexpected.ts';
+import { eventually } from '../../../test/support/until.ts';
 import { errors } from '../../base/errors.ts';
 import { Accounts, responseMemory } from '../../base/flow/response-memory.ts';
 import { limits } from '../../base/limits.ts';
@@ -237,15 +238,7 @@ class Raw {
   }
 
   async until(text: string): Promise<void> {
-    await until(() => this.received.includes(text));
-  }
-}
-
-async function until(condition: () => boolean): Promise<void> {
-  const deadline = Date.now() + 20_000;
-  while (!condition()) {
-    if (Date.now() > deadline) throw new Error('waited in vain');
-    await new Promise((resolve) => setImmediate(resolve));
+    await eventually(() => this.received.includes(text));
   }
 }
 
@@ -296,10 +289,10 @@ describe('gRPC metrics', () => {
 
   it('count a stream when it opens and when it ends', async () => {
     const raw = new Raw(`${chunked('/v3/watch')}${chunk(CREATE)}`);
-    await until(() => streams[0]?.requests.length === 1);
+    await eventually(() => streams[0]?.requests.length === 1);
     expect(counted).toEqual(['Watch started null', 'Watch received 5']);
     raw.socket.destroy();
-    await until(() => counted.includes('Watch handled 1'));
+    await eventually(() => counted.includes('Watch handled 1'));
   });
 });
 
@@ -336,10 +329,10 @@ describe('a unary call', () => {
     const open = new Raw(plain('/v3/kv/range', '{"key":"bG9uZw=="}'));
     await open.until('Transfer-Encoding: chunked');
     open.socket.pause();
-    await until(() => responseMemory.bytes > 0);
+    await eventually(() => responseMemory.bytes > 0);
     open.socket.resume();
     await open.until('"count":"5"}');
-    await until(() => responseMemory.bytes === 0);
+    await eventually(() => responseMemory.bytes === 0);
     open.socket.destroy();
     const { body } = await post('/v3/kv/range', '{"key":"bG9uZw=="}');
     const kvs = LONG_KVS.map((kv) => `{"value":"${kv.subarray(4).toString('base64')}"}`);
@@ -384,15 +377,15 @@ describe('a unary call', () => {
 
   it('is cancelled when the client disconnects', async () => {
     const open = new Raw(plain('/v3/kv/put', '{"key":"aGFuZw=="}'));
-    await until(() => callers.length === 1);
+    await eventually(() => callers.length === 1);
     expect(callers[0]?.cancelled).toBe(false);
     open.socket.destroy();
-    await until(() => callers[0]?.cancelled === true);
+    await eventually(() => callers[0]?.cancelled === true);
   });
 
   it('fails at its deadline', async () => {
     const answered = post('/v3/kv/put', '{"key":"aGFuZw=="}', { 'grpc-timeout': '20m' });
-    await until(() => callers.length === 1);
+    await eventually(() => callers.length === 1);
     gateway.tick(nowMs + 19);
     expect(callers[0]?.cancelled).toBe(false);
     gateway.tick(nowMs + 20);
@@ -437,12 +430,12 @@ describe('a unary call', () => {
 describe('a streaming call', () => {
   it('sends each response as a line', async () => {
     const open = new Raw(chunked('/v3/watch') + chunk(CREATE));
-    await until(() => streams[0]?.requests.length === 1);
+    await eventually(() => streams[0]?.requests.length === 1);
     expect(open.received).toBe('');
     stream().output.send(line(1));
     stream().output.send(line(2));
     const text = (id: number): string => `{"result":{"watch_id":"${id}","created":true}}\n`;
-    await until(() => open.body === text(1) + text(2));
+    await eventually(() => open.body === text(1) + text(2));
     expect(open.received).toMatch(/^HTTP\/1.1 200 OK\r\n/);
     open.socket.destroy();
   });
@@ -451,24 +444,24 @@ describe('a streaming call', () => {
     const open = new Raw(chunked('/v3/watch'));
     const body = `${CREATE}\n {}{"cancel_request":{"watch_id":"3"}}`;
     for (const character of body) open.socket.write(chunk(character));
-    await until(() => streams[0]?.requests.length === 3);
+    await eventually(() => streams[0]?.requests.length === 3);
     expect(stream().requests.map(({ requestUnion }) => requestUnion?.case)).toEqual([
       'createRequest',
       undefined,
       'cancelRequest',
     ]);
     open.socket.write(chunk(''));
-    await until(() => stream().halfClosed);
+    await eventually(() => stream().halfClosed);
     stream().output.send(line(5));
     await open.until('"watch_id":"5"');
     expect(stream().closed).toBe(0);
     open.socket.destroy();
-    await until(() => stream().closed === 1);
+    await eventually(() => stream().closed === 1);
   });
 
   it('ignores input after a malformed request', async () => {
     const open = new Raw(chunked('/v3/watch') + chunk(`${CREATE}{"create_request":5}${CREATE}`));
-    await until(() => streams[0]?.halfClosed === true);
+    await eventually(() => streams[0]?.halfClosed === true);
     open.socket.write(chunk(CREATE));
     stream().output.send(line(6));
     await open.until('"watch_id":"6"');
@@ -478,9 +471,9 @@ describe('a streaming call', () => {
 
   it('closes its input once when the client disconnects', async () => {
     const open = new Raw(chunked('/v3/watch') + chunk(CREATE));
-    await until(() => streams[0]?.requests.length === 1);
+    await eventually(() => streams[0]?.requests.length === 1);
     open.socket.destroy();
-    await until(() => stream().closed === 1);
+    await eventually(() => stream().closed === 1);
     stream().output.send(line(1));
     stream().output.end(null);
     expect(stream().closed).toBe(1);
@@ -488,7 +481,7 @@ describe('a streaming call', () => {
 
   it('reports an error in its last line, and in the HTTP status if nothing was sent', async () => {
     const open = new Raw(chunked('/v3/watch'));
-    await until(() => streams.length === 1);
+    await eventually(() => streams.length === 1);
     stream().output.send(line(1));
     stream().output.end(errors.noLeader);
     const error =
@@ -505,7 +498,7 @@ describe('a streaming call', () => {
 
   it('fails at its deadline', async () => {
     const answered = post('/v3/watch', CREATE, { 'grpc-timeout': '20m' });
-    await until(() => streams[0]?.halfClosed === true);
+    await eventually(() => streams[0]?.halfClosed === true);
     gateway.tick(nowMs + 20);
     const answer = await answered;
     expect(answer.status).toBe(504);
@@ -547,13 +540,13 @@ describe('an upgrade', () => {
     const open = new Raw(
       upgrade('GET', '/v3/watch', 'websocket', `${KEY}Sec-WebSocket-Protocol: Bearer, t\r\n\r\n`),
     );
-    await until(() => streams.length === 1);
+    await eventually(() => streams.length === 1);
     open.socket.write(Buffer.from([0x81, 0x83, 0, 0, 0, 0, 0x7b, 0x7d, 0x20]));
-    await until(() => stream().requests.length === 1);
+    await eventually(() => stream().requests.length === 1);
     stream().output.send(line(4));
     await open.until('{"result":{"watch_id":"4","created":true}}');
     open.socket.destroy();
-    await until(() => stream().closed === 1);
+    await eventually(() => stream().closed === 1);
   });
 
   it("to WebSocket ignores the common name in the client's certificate", async () => {
@@ -629,7 +622,7 @@ describe('a malformed HTTP request', () => {
 describe('pipelined requests', () => {
   it('are served one at a time', async () => {
     const open = new Raw(plain('/v3/watch', CREATE) + plain('/v3/kv/range', '{"key":"YWI="}'));
-    await until(() => streams[0]?.requests.length === 1);
+    await eventually(() => streams[0]?.requests.length === 1);
     stream().output.send(line(1));
     await open.until('"watch_id":"1"');
     const other = await post('/v3/kv/range', '{"key":"YWI="}');

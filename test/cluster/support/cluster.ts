@@ -149,7 +149,7 @@ export class Cluster {
     const leader = await this.leader();
     if (leader === to) return;
     await this.ctl(['move-leader', await this.idOf(to)], [leader]);
-    await until(`${to.name} leads`, async () => ((await this.leader()) === to ? true : null));
+    await until(`${to.name} leads`, async () => (await this.leader()) === to);
   }
 
   /** Starts a member's process with its original flags. */
@@ -210,7 +210,7 @@ export class Cluster {
   async noLeader(): Promise<void> {
     const known = async () => {
       const all = await Promise.all(this.members.map((member) => this.#statusOf(member)));
-      return all.every((status) => status === null || !status.hasLeader) ? true : null;
+      return all.every((status) => status === null || !status.hasLeader);
     };
     await until('no member has a leader', known, LEADER_MS_MAX);
   }

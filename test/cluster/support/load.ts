@@ -82,7 +82,7 @@ export class Load {
   /** Waits for `writes` more acknowledged writes, which shows that the cluster is available. */
   async more(writes: number): Promise<void> {
     const enough = this.#acknowledged + writes;
-    const done = () => (this.#acknowledged >= enough ? true : null);
+    const done = () => this.#acknowledged >= enough;
     await until(`${writes} more acknowledged writes`, done, ACKNOWLEDGED_MS_MAX);
   }
 

@@ -46,8 +46,7 @@ export async function measureOutage(cluster: Cluster): Promise<Outage> {
 async function settled(cluster: Cluster): Promise<Member> {
   for (let i = 0; i < HEARD_OF; i++) {
     for (const member of cluster.members) {
-      const write = async () =>
-        (await member.api.call('KV/Put', put('settled'))).ok ? true : null;
+      const write = async () => (await member.api.call('KV/Put', put('settled'))).ok;
       await until(`${member.name} takes a write`, write, OUTAGE_MS_MAX);
     }
   }

@@ -48,7 +48,7 @@ export class ResumingWatcher {
     const deadline = Date.now() + msMax;
     const done = () => {
       if (this.#failure !== null) throw new Error(this.#failure);
-      return this.#events.length >= expected || Date.now() > deadline ? true : null;
+      return this.#events.length >= expected || Date.now() > deadline;
     };
     await until(`${this.#watched.client} is done`, done, 2 * msMax);
   }
@@ -104,7 +104,7 @@ export async function readLog(member: Member, through: number): Promise<readonly
   const everything = { key: EVERYTHING, rangeEnd: EVERYTHING, startRevision: 1 };
   const reader = new ResumingWatcher({ client: 'log', ...everything }, () => member);
   try {
-    const done = () => (through <= 1 || reader.seen >= through ? true : null);
+    const done = () => through <= 1 || reader.seen >= through;
     await until(`${member.name} sends its events up to ${through}`, done, READ_MS_MAX);
     return reader.record(through).events;
   } finally {

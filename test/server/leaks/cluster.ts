@@ -16,6 +16,7 @@ import { freeAddresses, initialClusterOf } from '../../support/member-flags.ts';
 import type { Program } from '../../support/program.ts';
 import { startRelay } from '../../support/relay.ts';
 import { type ServerOptions, testServer } from '../../support/server.ts';
+import { until } from '../../support/until.ts';
 
 export type Usage = Record<'heap' | 'native' | 'descriptors' | 'files', number>;
 export type Cluster = Awaited<ReturnType<typeof measuredCluster>>;
@@ -138,10 +139,6 @@ export function next<T>(emitter: NodeJS.EventEmitter, event: string): Promise<[T
   return once(emitter, event, { signal: AbortSignal.timeout(WAIT_MS) }) as Promise<[T]>;
 }
 
-export function until<T>(holds: () => T | Promise<T>) {
-  return vi.waitUntil(holds, { timeout: WAIT_MS, interval: 10 });
-}
-
 async function startMember(cwd: string, options: ServerOptions) {
   mkdirSync(cwd);
   const node = [process.execPath, ...NODE_FLAGS, '--import', join(HERE, 'probe.mjs')];
@@ -154,7 +151,7 @@ async function startMember(cwd: string, options: ServerOptions) {
 export async function askProbe(program: Program, name: 'SIGUSR2' | 'SIGWINCH'): Promise<string> {
   const printed = program.output.length;
   program.kill(name);
-  await until(() => program.output.slice(printed).endsWith('\n'));
+  await until('the probe responds', () => program.output.slice(printed).endsWith('\n'), WAIT_MS);
   return program.output.slice(printed);
 }
 

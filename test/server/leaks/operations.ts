@@ -10,7 +10,8 @@ import { expect } from 'vitest';
 import { WebSocket } from 'ws';
 import { must } from '../../../src/base/assert.ts';
 import { Authority } from '../../support/certificates.ts';
-import { askProbe, type Cluster, HOST, next, ROOT, until, WAIT_MS } from './cluster.ts';
+import { until } from '../../support/until.ts';
+import { askProbe, type Cluster, HOST, next, ROOT, WAIT_MS } from './cluster.ts';
 
 export interface Operation {
   /** Repetitions in a round, where the usual number would take too long. */
@@ -100,7 +101,7 @@ async function post({ open }: Cluster, path: string, body: string): Promise<stri
 
 async function rise({ metric }: Cluster, name: string): Promise<void> {
   const before = await metric(name);
-  await until(async () => (await metric(name)) > before);
+  await until(`${name} rises`, async () => (await metric(name)) > before, WAIT_MS);
 }
 
 async function lead({ client, urls }: Cluster, index: number): Promise<void> {
@@ -108,8 +109,8 @@ async function lead({ client, urls }: Cluster, index: number): Promise<void> {
   const from = urls[all.findIndex(({ memberId, leader }) => memberId === leader)] ?? '';
   const to = all[index]?.memberId ?? '';
   await client.maintenance.moveLeader(from, to);
-  for (const url of urls)
-    await until(async () => (await client.maintenance.status(url)).leader === to);
+  const follows = async (url: string) => (await client.maintenance.status(url)).leader === to;
+  for (const url of urls) await until(`${url} follows ${to}`, () => follows(url), WAIT_MS);
 }
 
 export const OPERATIONS = {
@@ -222,8 +223,10 @@ export const OPERATIONS = {
       await lease.revoke();
       await client.lease(1, { keepAlive: false });
     },
-    settle: ({ client }) =>
-      until(async () => (await client.rpc.leaseLeases({})).leases.length === 0),
+    async settle({ client }) {
+      const left = async () => (await client.rpc.leaseLeases({})).leases.length;
+      await until('all leases expire', async () => (await left()) === 0, WAIT_MS);
+    },
   },
   locks: {
     async run(cluster, i) {
@@ -268,9 +271,8 @@ export const OPERATIONS = {
       const { program, url } = must(cluster.members[2], 'a third member');
       const received = () => cluster.metric('etcd_network_snapshot_receive_success', url);
       // A leader keeps its log for 30 seconds after it has sent a snapshot.
-      await until(
-        async () => (await cluster.metric('etcd_network_snapshot_send_inflights_total')) === 0,
-      );
+      const sending = () => cluster.metric('etcd_network_snapshot_send_inflights_total');
+      await until('no snapshot is being sent', async () => (await sending()) === 0, WAIT_MS);
       await askProbe(must(cluster.members[0], 'a leader').program, 'SIGWINCH');
       await lead(cluster, 0);
       const before = await received();
@@ -279,7 +281,7 @@ export const OPERATIONS = {
       for (let put = 0; put < 40; put++) await cluster.client.put('key', 'value');
       cluster.cutPeerLinks();
       program.kill('SIGCONT');
-      await until(async () => (await received()) > before);
+      await until('a snapshot arrives', async () => (await received()) > before, WAIT_MS);
     },
   },
   compactions: {

@@ -22,10 +22,10 @@ atScale('20 000 leases', {}, async (site) => {
     const lists = Array.from({ length: 100 }, () => site.api.must('Lease/LeaseLeases', {}));
     for (const { leases } of await Promise.all(lists)) expect(leases).toHaveLength(LEASES);
   });
-  const isOver = async (): Promise<true | null> => ((await left()) < LEASES ? true : null);
+  const isOver = async (): Promise<boolean> => (await left()) < LEASES;
   await until('the first lease expires', isOver, GONE_MS_MAX);
   await measure(site, 'expire together', async () => {
-    await until('all leases expire', async () => ((await left()) === 0 ? true : null), GONE_MS_MAX);
+    await until('all leases expire', async () => (await left()) === 0, GONE_MS_MAX);
   });
   const { leases = [] } = await site.api.must('Lease/LeaseLeases', {});
   expect(leases).toEqual([]);

@@ -248,7 +248,7 @@ async function startBystander(site: Site) {
   const ended = runLoad(site, 'bystander', {}, stop.signal);
   // `measure` awaits it later, unless the test has failed by then.
   ended.catch(() => undefined);
-  await until('the bystander puts', async () => ((await modRevision()) > before ? true : null));
+  await until('the bystander puts', async () => (await modRevision()) > before);
   return { ended, stop: () => stop.abort() };
 }
 
