@@ -2,6 +2,7 @@
 // leads, hashes passwords and issues tokens, and all members must stay consistent.
 
 import { describe, expect, it } from 'vitest';
+import { postJson } from '../support/post.ts';
 import { until } from '../support/until.ts';
 import { type Cluster, ENTRIES_KEPT, withCluster } from './support/cluster.ts';
 import type { Member } from './support/member.ts';
@@ -15,12 +16,7 @@ const base64 = (text: string): string => Buffer.from(text).toString('base64');
 
 /** What a member answers over JSON, with a token or without. */
 async function ask(member: Member, path: string, body: object, token = ''): Promise<string> {
-  const response = await fetch(`http://${member.endpoint}/v3/${path}`, {
-    method: 'POST',
-    body: JSON.stringify(body),
-    headers: token === '' ? {} : { authorization: token },
-  });
-  const { header: _header, ...answer } = (await response.json()) as Record<string, unknown>;
+  const { header: _header, ...answer } = await postJson(member, path, body, { token });
   return JSON.stringify(answer['message'] ?? answer);
 }
 

@@ -4,6 +4,7 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
+import { postJson } from '../support/post.ts';
 import { type Cluster, withCluster } from './support/cluster.ts';
 import type { Member } from './support/member.ts';
 import { findPrograms } from './support/programs.ts';
@@ -97,13 +98,9 @@ describe('with authentication', () => {
     for (const line of lines) await cluster.ctl(line.split(' '), [at]);
   }
 
-  async function call({ url }: Member, user: string, path: string, body: object) {
-    const post = async (to: string, json: object, headers = {}) => {
-      const options = { method: 'POST', body: JSON.stringify(json), headers };
-      return (await fetch(`${url}/v3/${to}`, options)).json() as Promise<Record<string, string>>;
-    };
-    const { token } = await post('auth/authenticate', { name: user, password: 'p' });
-    return post(path, body, { authorization: token });
+  async function call(member: Member, user: string, path: string, body: object) {
+    const { token } = await postJson(member, 'auth/authenticate', { name: user, password: 'p' });
+    return postJson(member, path, body, { headers: { authorization: token } });
   }
 
   it('warns of an older patch release, and keeps data that differs from it in place', () =>

@@ -9,6 +9,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it, onTestFinished } from 'vitest';
 import { parse, parseAllDocuments } from 'yaml';
 import { must } from '../../src/base/assert.ts';
+import { mustPost } from '../support/post.ts';
 import { type ContainerSpec, Containers } from './support/containers.ts';
 import { Network } from './support/network.ts';
 import { findPrograms } from './support/programs.ts';
@@ -16,6 +17,7 @@ import { findPrograms } from './support/programs.ts';
 const { tested } = await findPrograms();
 const READY_MS = 90_000;
 const INITIAL_MEMBERS = [0, 1, 2];
+const CALL_MS_MAX = 20_000;
 
 const { services } = parse(readFileSync('docs/patroni/compose.yaml', 'utf8'), { merge: true });
 const { spec } = parseAllDocuments(readFileSync('examples/statefulset/etcd.yaml', 'utf8'))
@@ -63,7 +65,7 @@ class Observer {
   async keepWriting(number: number, signal: AbortSignal): Promise<void> {
     for (; !signal.aborted; await sleep(50)) {
       const key = btoa(`key${this.#writes++}`);
-      const reply = await this.#post(number, 'kv/put', { key }, 2000).catch(() => null);
+      const reply = await this.#call(number, 'kv/put', { key }, 2000).catch(() => null);
       if (reply !== null) this.acknowledged.push(key);
     }
   }
@@ -71,9 +73,10 @@ class Observer {
   /** The statuses of the startup, liveness and readiness probes. */
   probes(number: number): Promise<number[]> {
     const { startupProbe, livenessProbe, readinessProbe } = container;
+    const signal = AbortSignal.timeout(CALL_MS_MAX);
     return Promise.all(
       [startupProbe, livenessProbe, readinessProbe].map(
-        async ({ httpGet }) => (await this.#fetch(number, httpGet.path)).status,
+        async ({ httpGet }) => (await fetch(this.#urlOf(number) + httpGet.path, { signal })).status,
       ),
     );
   }
@@ -86,13 +89,13 @@ class Observer {
     await expect.poll(() => this.acknowledged.length).toBeGreaterThan(before + 20);
     for (const number of running.keys()) {
       const written = [...this.acknowledged];
-      const { header, kvs } = await this.#post(number, 'kv/range', {
+      const { header, kvs } = await this.#call(number, 'kv/range', {
         key: 'AA==',
         range_end: 'AA==',
       });
       const keys = new Set(kvs.map(({ key }) => key));
       expect(written.filter((key) => !keys.has(key))).toEqual([]);
-      const { members } = await this.#post(number, 'cluster/member/list', { linearizable: true });
+      const { members } = await this.#call(number, 'cluster/member/list', { linearizable: true });
       expect(members.map(({ isLearner }) => !isLearner)).toEqual(Array(running.size).fill(true));
       expect(await this.probes(number)).toEqual([200, 200, 200]);
       this.memberIds.add(header.member_id);
@@ -100,18 +103,15 @@ class Observer {
     expect([this.clusterIds.size, this.memberIds.size]).toEqual([1, idsSoFar]);
   }
 
-  async #post(number: number, path: string, body: object, ms?: number): Promise<Reply> {
-    const request = { method: 'POST', body: JSON.stringify(body) };
-    const response = await this.#fetch(number, `/v3/${path}`, request, ms);
-    if (!response.ok) throw new Error(await response.text());
-    const reply = (await response.json()) as Reply;
+  async #call(number: number, path: string, body: object, ms = CALL_MS_MAX): Promise<Reply> {
+    const signal = AbortSignal.timeout(ms);
+    const reply: Reply = await mustPost(this.#urlOf(number), path, body, { signal });
     this.clusterIds.add(reply.header.cluster_id);
     return reply;
   }
 
-  #fetch(number: number, path: string, request: RequestInit = {}, ms = 20_000): Promise<Response> {
-    const { address } = must(this.#containers.running.get(number), 'it runs').host;
-    return fetch(`http://${address}:2379${path}`, { ...request, signal: AbortSignal.timeout(ms) });
+  #urlOf(number: number): string {
+    return `http://${must(this.#containers.running.get(number), 'it runs').host.address}:2379`;
   }
 }
 

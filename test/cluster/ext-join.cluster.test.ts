@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { filesIn } from '../support/damage.ts';
+import { post, postJson } from '../support/post.ts';
 import { builtRelease, NEWEST_RELEASE } from '../support/releases.mjs';
 import { until } from '../support/until.ts';
 import { type Cluster, withCluster } from './support/cluster.ts';
@@ -85,15 +86,6 @@ function damageWal(dir: string): Buffer {
   bytes.writeUInt8(bytes.readUInt8(at) ^ 1, at);
   writeFileSync(path, bytes);
   return bytes;
-}
-
-function post({ endpoint }: Member, path: string, body: object, token?: string): Promise<Response> {
-  const headers = token === undefined ? {} : { authorization: token };
-  return fetch(`http://${endpoint}/v3/${path}`, {
-    method: 'POST',
-    body: JSON.stringify(body),
-    headers,
-  });
 }
 
 const walOf = ({ dataDir }: Member): string => join(dataDir, 'member/wal');
@@ -239,14 +231,12 @@ describe.each([tested, released, ...others])('in a cluster of $label', (program)
 
       // A client logs in at one member, and sends its token to any other.
       for (const issuer of cluster.members) {
-        const login = await post(issuer, 'auth/authenticate', {
-          name: 'root',
-          password: 'se:cret',
-        });
-        const { token } = (await login.json()) as { token: string };
+        const root = { name: 'root', password: 'se:cret' };
+        const { token } = await postJson(issuer, 'auth/authenticate', root);
         for (const other of cluster.members) {
           // Go's 3.7 refuses a token whose entry it has not applied yet.
-          const status = async () => (await post(other, 'kv/put', { key: 'aw==' }, token)).status;
+          const status = async () =>
+            (await post(other, 'kv/put', { key: 'aw==' }, { token })).status;
           await expect.poll(status, { message: `${issuer.name} to ${other.name}` }).toBe(200);
         }
       }

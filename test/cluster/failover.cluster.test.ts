@@ -7,6 +7,7 @@ import { describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { errors } from '../../src/base/errors.ts';
 import { connect } from '../../src/index.ts';
+import { postJson } from '../support/post.ts';
 import { builtRelease } from '../support/releases.mjs';
 import { type Cluster, withCluster } from './support/cluster.ts';
 import type { Member } from './support/member.ts';
@@ -22,9 +23,9 @@ const KEY = btoa('k');
 type Three = [Member, Member, Member];
 type Fault = keyof typeof FAULTS;
 
-async function post({ endpoint }: Member, path: string, body: object) {
-  const init = { method: 'POST', body: JSON.stringify(body), signal: AbortSignal.timeout(30_000) };
-  const json = JSON.parse(await (await fetch(`http://${endpoint}/v3/${path}`, init)).text());
+/** The response or the error, without the envelope that a streaming call puts around either. */
+async function resultOf(member: Member, path: string, body: object) {
+  const json = await postJson(member, path, body, { signal: AbortSignal.timeout(30_000) });
   return json.result ?? (typeof json.error === 'object' ? json.error : json);
 }
 
@@ -43,7 +44,7 @@ const FAULTS = {
 async function errorsDuring(cluster: Cluster, fault: Fault): Promise<string[]> {
   const [leader, ...followers] = cluster.members as Three;
   await cluster.moveLeader(leader);
-  const { ID } = await post(leader, 'lease/grant', { TTL: 600 });
+  const { ID } = await resultOf(leader, 'lease/grant', { TTL: 600 });
   const requests = Object.entries({
     'kv/put': { key: KEY },
     'kv/range': { key: KEY },
@@ -54,7 +55,7 @@ async function errorsDuring(cluster: Cluster, fault: Fault): Promise<string[]> {
   let puts = 0;
   let isOver = false;
   const call = async (member: Member, path: string, body: object) => {
-    const { header, message, TTL } = await post(member, path, body);
+    const { header, message, TTL } = await resultOf(member, path, body);
     if (header === undefined || ('ID' in body && !(TTL > 0))) failures.push(`${path}: ${message}`);
     else if (path === 'kv/put') puts++;
   };
@@ -79,7 +80,7 @@ async function errorsDuring(cluster: Cluster, fault: Fault): Promise<string[]> {
     clearInterval(timer);
     await Promise.all(clients);
   }
-  const version = Number((await post(followers[0], 'kv/range', { key: KEY })).kvs[0].version);
+  const version = Number((await resultOf(followers[0], 'kv/range', { key: KEY })).kvs[0].version);
   expect(version).toBeGreaterThanOrEqual(puts);
   expect(version).toBeLessThanOrEqual(
     puts + failures.filter((one) => one.startsWith('kv/put')).length,
@@ -135,7 +136,7 @@ it("Go's client, ours and Patroni do not take an unknown outcome for a refusal",
     const [ours, theirs, json] = await Promise.all([
       client.put('k', 'ours').catch((error) => error),
       cluster.ctl(['put', 'k', 'go'], [follower]).catch((error) => error),
-      post(follower, 'kv/put', { key: KEY }),
+      resultOf(follower, 'kv/put', { key: KEY }),
     ]);
     expect(ours).toMatchObject({ text: UNKNOWN_OUTCOME, isOutcomeUnknown: true, isUnsent: false });
     expect(theirs.stderr).toContain(UNKNOWN_OUTCOME);
@@ -187,7 +188,7 @@ describe('a silent host', () => {
       two.launch(initial, 'new');
       for (const member of [one, two]) {
         await member.ready();
-        expect(await post(member, 'kv/put', { key: KEY })).toHaveProperty('header');
+        expect(await resultOf(member, 'kv/put', { key: KEY })).toHaveProperty('header');
       }
     }));
 

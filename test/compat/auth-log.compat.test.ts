@@ -1,10 +1,10 @@
 // Makes the same user and role changes, including rejected ones, on this server and on etcd, and
 // compares their logs line by line.
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { postJson, postText } from '../support/post.ts';
 import { Server } from '../support/server.ts';
 import { until } from '../support/until.ts';
 import { findBinaries } from './binaries.ts';
-import { httpRequest } from './http-client.ts';
 
 const { node, go, exact } = await findBinaries();
 let servers: readonly Server[] = [];
@@ -57,18 +57,11 @@ const AS_ROOT: typeof BEFORE = [
   ['authenticate', { name: 'root', password: 'wrong' }],
 ];
 
-async function post(server: Server, path: string, body: object, token: string): Promise<string> {
-  const headers = token === '' ? {} : { Authorization: token };
-  const text = JSON.stringify(body);
-  const call = { method: 'POST', path: `/v3/auth/${path}`, body: text, headers };
-  return (await httpRequest(server.port, call)).body;
-}
-
 async function play(server: Server): Promise<readonly string[]> {
-  for (const [path, body] of BEFORE) await post(server, path, body, '');
+  for (const [path, body] of BEFORE) await postText(server, `auth/${path}`, body);
   const login = { name: 'root', password: 'r' };
-  const { token } = JSON.parse(await post(server, 'authenticate', login, '')) as { token: string };
-  for (const [path, body] of AS_ROOT) await post(server, path, body, token);
+  const { token } = await postJson(server, 'auth/authenticate', login);
+  for (const [path, body] of AS_ROOT) await postText(server, `auth/${path}`, body, { token });
   await until('the last line', () => aboutUsers(server).filter(isLast).length === 2);
   return aboutUsers(server);
 }

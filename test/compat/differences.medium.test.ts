@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { methodSchemas } from '../../src/codec/gen/methods.ts';
 import { type Etcd, startEtcd } from '../../src/index.ts';
+import { post, postText } from '../support/post.ts';
 
 let etcd: Etcd;
 let url: string;
@@ -16,11 +17,6 @@ beforeAll(async () => {
 });
 afterAll(() => etcd.close());
 
-async function post(path: string, body: string): Promise<{ status: number; text: string }> {
-  const response = await fetch(`${url}${path}`, { method: 'POST', body });
-  return { status: response.status, text: await response.text() };
-}
-
 const base64 = (text: string): string => Buffer.from(text).toString('base64');
 
 it('has every method of etcd', async () => {
@@ -28,24 +24,24 @@ it('has every method of etcd', async () => {
   for (const { service, name, post: routes, kind } of methodSchemas) {
     const [route] = routes;
     if (route === undefined || kind === 'bidi' || !service.startsWith('etcdserverpb.')) continue;
-    const { text } = await post(route, '{}');
+    const text = await postText(url, route.replace('/v3/', ''));
     if (text.includes('"code":12')) found.push(`${service.split('.')[1]}/${name}`);
   }
   expect(found).toEqual([]);
 });
 
 it('repeats the message of a gateway error as `error`', async () => {
-  const { status, text } = await post('/v3/kv/put', '{}');
+  const response = await post(url, 'kv/put');
   const message = 'etcdserver: key is not provided';
-  expect(status).toBe(400);
-  expect(JSON.parse(text)).toMatchObject({ error: message, message, code: 3 });
+  expect(response.status).toBe(400);
+  expect(await response.json()).toMatchObject({ error: message, message, code: 3 });
 });
 
 it('clamps echoed numbers to 53 bits', async () => {
-  const { text } = await post('/v3/maintenance/hashkv', '{"revision":"-9223372036854775808"}');
+  const text = await postText(url, 'maintenance/hashkv', '{"revision":"-9223372036854775808"}');
   expect(JSON.parse(text)).toMatchObject({ hash_revision: '-9007199254740991' });
   const body = '{"create_request":{"key":"YQ==","watch_id":"9007199254740995"}}';
-  const response = await fetch(`${url}/v3/watch`, { method: 'POST', body });
+  const response = await post(url, 'watch', body);
   const chunk = await response.body?.getReader().read();
   expect(Buffer.from(chunk?.value ?? []).toString()).toContain('"watch_id":"9007199254740991"');
   await response.body?.cancel().catch(() => undefined);
@@ -54,7 +50,7 @@ it('clamps echoed numbers to 53 bits', async () => {
 it('streams a long range in the order of keys whatever the sort target', async () => {
   for (let i = 0; i < 30; i++) {
     const key = base64(`sorted/${String(i).padStart(2, '0')}`);
-    await post('/v3/kv/put', JSON.stringify({ key, value: base64(String(99 - i)) }));
+    await postText(url, 'kv/put', { key, value: base64(String(99 - i)) });
   }
   const request = { key: 'sorted/', rangeEnd: 'sorted0', sortTarget: 4, serializable: true };
   const found: number[] = [];
@@ -66,33 +62,28 @@ it('streams a long range in the order of keys whatever the sort target', async (
 
 it('keeps serving during a defragmentation', async () => {
   await Promise.all([
-    post('/v3/maintenance/defragment', '{}'),
+    postText(url, 'maintenance/defragment'),
     ...Array.from({ length: 50 }, (_, i) =>
-      post('/v3/kv/put', JSON.stringify({ key: base64(`k${i}`), value: base64('v') })),
+      postText(url, 'kv/put', { key: base64(`k${i}`), value: base64('v') }),
     ),
   ]);
-  const { text } = await post('/v3/kv/range', `{"key":"${base64('k49')}"}`);
+  const text = await postText(url, 'kv/range', `{"key":"${base64('k49')}"}`);
   expect(JSON.parse(text).count).toBe('1');
 });
 
 it('serves gateway calls beyond --max-concurrent-streams', async () => {
   const one = await startEtcd({ memory: true, maxConcurrentStreams: 1 });
   const ending = new AbortController();
-  const [oneUrl = ''] = one.clientUrls;
-  const watch = await fetch(`${oneUrl}/v3/watch`, {
-    method: 'POST',
-    body: `{"create_request":{"key":"${base64('k')}"}}`,
-    signal: ending.signal,
-  });
-  const body = `{"key":"${base64('k')}"}`;
-  const range = await fetch(`${oneUrl}/v3/kv/range`, { method: 'POST', body });
+  const key = base64('k');
+  const watch = await post(one, 'watch', { create_request: { key } }, { signal: ending.signal });
+  const range = await post(one, 'kv/range', { key });
   expect([watch.status, range.status]).toEqual([200, 200]);
   ending.abort();
   await one.close();
 });
 
 it('counts the database in whole pages of logical bytes, from five pages on', async () => {
-  const { text } = await post('/v3/maintenance/status', '{}');
+  const text = await postText(url, 'maintenance/status', '{}');
   const { dbSize, dbSizeInUse } = JSON.parse(text) as { dbSize: string; dbSizeInUse: string };
   expect(Number(dbSize)).toBeGreaterThan(5 * 4096);
   expect(Number(dbSize) % 4096).toBe(0);
@@ -125,20 +116,15 @@ it('lists members to any gateway caller only with --ext-open-member-list', async
   for (const extOpenMemberList of [false, true]) {
     const locked = await startEtcd({ memory: true, extOpenMemberList });
     const [origin = ''] = locked.clientUrls;
-    const ask = async (path: string, body: object, token?: string): Promise<string> => {
-      const headers = token === undefined ? {} : { authorization: token };
-      const init = { method: 'POST', body: JSON.stringify(body), headers };
-      return await (await fetch(`${origin}${path}`, init)).text();
-    };
     try {
-      await ask('/v3/auth/user/add', { name: 'root', password: 'secret' });
-      await ask('/v3/auth/role/add', { name: 'root' });
-      await ask('/v3/auth/user/grant', { user: 'root', role: 'root' });
-      await ask('/v3/auth/enable', {});
-      expect(await ask('/v3/kv/range', { key: 'YQ==' })).toContain('user name is empty');
-      const nobody = await ask('/v3/cluster/member/list', {});
+      await postText(origin, 'auth/user/add', { name: 'root', password: 'secret' });
+      await postText(origin, 'auth/role/add', { name: 'root' });
+      await postText(origin, 'auth/user/grant', { user: 'root', role: 'root' });
+      await postText(origin, 'auth/enable');
+      expect(await postText(origin, 'kv/range', { key: 'YQ==' })).toContain('user name is empty');
+      const nobody = await postText(origin, 'cluster/member/list');
       expect(nobody).toContain(extOpenMemberList ? origin : 'user name is empty');
-      const stale = await ask('/v3/cluster/member/list', {}, 'none.1');
+      const stale = await postText(origin, 'cluster/member/list', {}, { token: 'none.1' });
       expect(stale).toContain(extOpenMemberList ? origin : 'invalid auth token');
     } finally {
       await locked.close();

@@ -5,6 +5,7 @@ import { expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { startCluster } from '../../src/index.ts';
 import { freeAddresses, initialClusterOf } from '../support/member-flags.ts';
+import { post } from '../support/post.ts';
 import { startRelay } from '../support/relay.ts';
 import { closeAll, Server, startAll } from '../support/server.ts';
 import { until } from '../support/until.ts';
@@ -85,9 +86,7 @@ class Member {
   }
 
   #send(path: string, body: object, ms = CALL_MS_MAX, headers = {}) {
-    const signal = AbortSignal.timeout(ms);
-    const request = { method: 'POST', body: JSON.stringify(body), headers, signal };
-    return fetch(`${this.#url}/v3/${path}`, request);
+    return post(this.#url, path, body, { headers, signal: AbortSignal.timeout(ms) });
   }
 
   async call(path: string, body: object, ms?: number): Promise<string> {

@@ -3,6 +3,7 @@
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { postText } from '../support/post.ts';
 import { Server } from '../support/server.ts';
 import { until } from '../support/until.ts';
 import { type Ctl, findBinaries } from './binaries.ts';
@@ -73,8 +74,8 @@ async function play(server: Server, { path }: Ctl): Promise<Scrape> {
   await etcdctl('member', 'promote', '1234');
   await etcdctl('member', 'list');
   await etcdctl('endpoint', 'status');
-  await post(server, '/v3/maintenance/hash', '{}');
-  await post(server, '/v3/maintenance/snapshot', '{}');
+  await postText(server, 'maintenance/hash');
+  await postText(server, 'maintenance/snapshot');
   for (const page of ['/health', '/livez', '/readyz', '/readyz/serializable_read']) {
     await httpRequest(server.port, { method: 'GET', path: page });
   }
@@ -91,13 +92,9 @@ const COMPARE = [
   { key: 'azQ=', target: 'VERSION', result: 'GREATER', version: '0' },
 ];
 
-const put = (server: Server, body: string) => post(server, '/v3/kv/put', body);
+const put = (server: Server, body: string) => postText(server, 'kv/put', body);
 const txn = (server: Server, ops: object) =>
-  post(server, '/v3/kv/txn', JSON.stringify({ compare: COMPARE, ...ops }));
-
-async function post({ port }: Server, path: string, body: string): Promise<void> {
-  await httpRequest(port, { method: 'POST', path, body });
-}
+  postText(server, 'kv/txn', { compare: COMPARE, ...ops });
 
 async function metricsOf({ port }: Server): Promise<string> {
   const { status, body } = await httpRequest(port, { method: 'GET', path: '/metrics' });

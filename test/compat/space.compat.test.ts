@@ -1,6 +1,7 @@
 // Compares quota, compaction and defragmentation with etcd step by step: client responses, log
 // lines and their fields. Sizes and times are masked.
 import { afterEach, describe, expect, it } from 'vitest';
+import { post, postJson } from '../support/post.ts';
 import { Server } from '../support/server.ts';
 import { until } from '../support/until.ts';
 import { findBinaries } from './binaries.ts';
@@ -29,23 +30,18 @@ afterEach(async () => {
 
 const base64 = (text: string): string => Buffer.from(text).toString('base64');
 
-async function post(server: Server, path: string, body: object): Promise<string> {
-  const request = { method: 'POST', path, body: JSON.stringify(body) } as const;
-  const answer = await httpRequest(server.port, request);
-  return `${answer.status} ${answer.body.trim()}`;
+const put = (server: Server, key: string, bytes: number): Promise<Response> =>
+  post(server, 'kv/put', { key: base64(key), value: base64('v'.repeat(bytes)) });
+
+/** The message of the error that a client gets, or an empty string if the call succeeds. */
+async function errorOf(call: Promise<Response>): Promise<string> {
+  const response = await call;
+  const { message } = JSON.parse(await response.text());
+  return response.status === 200 ? '' : String(message);
 }
 
-const put = (server: Server, key: string, bytes: number): Promise<string> =>
-  post(server, '/v3/kv/put', { key: base64(key), value: base64('v'.repeat(bytes)) });
-
-/** The error a client gets, without what differs in form; empty when it is answered. */
-function errorOf(answer: string): string {
-  if (answer.startsWith('200 ')) return '';
-  return String((JSON.parse(answer.slice(4)) as { message?: string }).message);
-}
-
-const statusOf = async (server: Server): Promise<Record<string, unknown>> =>
-  JSON.parse((await post(server, '/v3/maintenance/status', {})).slice(4));
+const statusOf = (server: Server): Promise<Record<string, unknown>> =>
+  postJson(server, 'maintenance/status');
 
 /** Each line of these texts: level, text, and its fields with numbers and times masked. */
 function linesOf({ log }: Server, texts: RegExp): string[] {
@@ -92,7 +88,7 @@ describe.runIf(exact)('backend space', { timeout: 240_000 }, () => {
       let refused = '';
       // etcd's file grows with its commits, ten a second: a fast machine gets that much more in.
       for (let i = 0; i < 5000 && refused === ''; i++) {
-        refused = errorOf(await put(server, 'k', VALUE_BYTES));
+        refused = await errorOf(put(server, 'k', VALUE_BYTES));
       }
       told.push(refused);
       const said = async () => {
@@ -103,7 +99,7 @@ describe.runIf(exact)('backend space', { timeout: 240_000 }, () => {
         const alarms = (errors as string[] | undefined)?.map((text) => text.replace(/ +/g, ' '));
         told.push([alarms, dbSizeQuota, isShrunk, status]);
         const body = { action: 'GET', alarm: 'NONE' };
-        told.push(JSON.parse((await post(server, '/v3/maintenance/alarm', body)).slice(4)).alarms);
+        told.push((await postJson(server, 'maintenance/alarm', body)).alarms);
         const metrics = await httpRequest(server.port, { method: 'GET', path: '/metrics' });
         told.push(/^etcd_server_quota_backend_bytes .*$/m.exec(metrics.body)?.[0]);
         told.push(/^etcd_disk_defrag_inflight .*$/m.exec(metrics.body)?.[0]);
@@ -115,32 +111,30 @@ describe.runIf(exact)('backend space', { timeout: 240_000 }, () => {
       const compare = [{ target: 'VERSION', key: base64('k'), version: '0', result: 'EQUAL' }];
       const small = { requestPut: { key: base64('t'), value: base64('v') } };
       const txn = { compare, success: [], failure: [small] };
-      told.push(errorOf(await put(server, 'small', 1)));
-      told.push(errorOf(await post(server, '/v3/kv/txn', txn)));
-      told.push(errorOf(await post(server, '/v3/lease/grant', { TTL: 60 })));
-      told.push(errorOf(await post(server, '/v3/kv/deleterange', { key: base64('none') })));
+      told.push(await errorOf(put(server, 'small', 1)));
+      told.push(await errorOf(post(server, 'kv/txn', txn)));
+      told.push(await errorOf(post(server, 'lease/grant', { TTL: 60 })));
+      told.push(await errorOf(post(server, 'kv/deleterange', { key: base64('none') })));
       const { header } = (await statusOf(server)) as { header: { revision: string } };
       const compaction = { revision: header.revision, physical: true };
-      told.push(errorOf(await post(server, '/v3/kv/compaction', compaction)));
+      told.push(await errorOf(post(server, 'kv/compaction', compaction)));
       // bbolt counts freed pages only after later commits, which a hash forces.
       await expect
         .poll(async () => {
-          await post(server, '/v3/maintenance/hash', {});
+          await post(server, 'maintenance/hash');
           const { dbSize, dbSizeInUse } = await statusOf(server);
           return Number(dbSizeInUse) / Number(dbSize);
         })
         .toBeLessThan(0.5);
       await said();
-      told.push(errorOf(await post(server, '/v3/maintenance/defragment', {})));
+      told.push(await errorOf(post(server, 'maintenance/defragment')));
       await said();
       const disarm = { action: 'DEACTIVATE', memberID: '0', alarm: 'NOSPACE' };
-      const [alarm] = JSON.parse(
-        (await post(server, '/v3/maintenance/alarm', { action: 'GET' })).slice(4),
-      ).alarms as { memberID: string }[];
+      const [alarm] = (await postJson(server, 'maintenance/alarm', { action: 'GET' })).alarms;
       Object.assign(disarm, { memberID: alarm?.memberID });
-      told.push(errorOf(await post(server, '/v3/maintenance/alarm', disarm)));
+      told.push(await errorOf(post(server, 'maintenance/alarm', disarm)));
       await said();
-      told.push(errorOf(await put(server, 'k', VALUE_BYTES)));
+      told.push(await errorOf(put(server, 'k', VALUE_BYTES)));
       // etcd warns of a message that exceeded the quota only if its file grew just before that.
       told.push(linesOf(server, /enabled .*quota|compact|defrag|grpc service/i));
       return told;
@@ -169,7 +163,7 @@ describe.runIf(exact)('backend space', { timeout: 240_000 }, () => {
         'a refusal',
         async () => {
           await put(server, `k${puts++ % 3}`, 100);
-          return errorOf(await post(server, '/v3/kv/range', early)) || null;
+          return (await errorOf(post(server, 'kv/range', early))) || null;
         },
         60_000,
       );
@@ -182,7 +176,7 @@ describe.runIf(exact)('backend space', { timeout: 240_000 }, () => {
     await compare(async (server) => {
       for (let i = 0; i < 80; i++) await put(server, 'k', VALUE_BYTES);
       const compaction = { revision: '81', physical: true };
-      expect(await post(server, '/v3/kv/compaction', compaction)).toMatch(/^200/);
+      expect((await post(server, 'kv/compaction', compaction)).status).toBe(200);
       await server.stop();
       await server.start();
       await server.stop();
@@ -196,7 +190,7 @@ describe.runIf(exact)('backend space', { timeout: 240_000 }, () => {
   it("is defragmented with etcd's log lines under StopGRPCServiceOnDefrag", async () => {
     await startBoth(['--feature-gates=StopGRPCServiceOnDefrag=true']);
     await compare(async (server) => {
-      await post(server, '/v3/maintenance/defragment', {});
+      await post(server, 'maintenance/defragment');
       return linesOf(server, /defragment$|grpc service/);
     });
   });

@@ -12,6 +12,7 @@ import { systemDisk } from '../../src/platform/disk.ts';
 import type { Entry } from '../../src/raft/messages.ts';
 import { Wal } from '../../src/wal/wal.ts';
 import { freeAddress } from '../support/member-flags.ts';
+import { mustPost } from '../support/post.ts';
 import { Server } from '../support/server.ts';
 
 const ME = 0xfa9af9ca5be139a2n as MemberId;
@@ -31,36 +32,25 @@ async function dataDir(): Promise<string> {
   return dir;
 }
 
-interface Etcd {
-  readonly post: (path: string, body: object) => Promise<Record<string, unknown>>;
-  readonly stop: (signal: NodeJS.Signals) => Promise<unknown>;
-}
-
-async function startEtcd(command: string, dir: string): Promise<Etcd> {
+async function startEtcd(command: string, dir: string): Promise<Server> {
   const address = { ...(await freeAddress('n1')), advertisedPeerUrl: PEER_URL };
   const server = new Server({ ...address, command: [command], dataDir: dir });
   closing.push(() => server.close());
   await server.start();
-  const post = async (path: string, body: object) => {
-    const response = await fetch(server.url + path, { method: 'POST', body: JSON.stringify(body) });
-    const text = await response.text();
-    if (!response.ok) throw new Error(`${path}: ${response.status} ${text}`);
-    return JSON.parse(text) as Record<string, unknown>;
-  };
-  return { post, stop: (signal) => server.process.stop(signal) };
+  return server;
 }
 
 const base64 = (text: string) => Buffer.from(text).toString('base64');
 
-async function keysOf(etcd: Etcd): Promise<Record<string, string>> {
-  const all = await etcd.post('/v3/kv/range', { key: base64('\0'), range_end: base64('\0') });
+async function keysOf(etcd: Server): Promise<Record<string, string>> {
+  const all = await mustPost(etcd, 'kv/range', { key: base64('\0'), range_end: base64('\0') });
   const kvs = (all['kvs'] ?? []) as { key: string; value?: string }[];
   const text = (value: string) => Buffer.from(value, 'base64').toString();
   return Object.fromEntries(kvs.map((kv) => [text(kv.key), text(kv.value ?? '')]));
 }
 
-const put = (etcd: Etcd, key: string, value: string) =>
-  etcd.post('/v3/kv/put', { key: base64(key), value: base64(value) });
+const put = (etcd: Server, key: string, value: string) =>
+  mustPost(etcd, 'kv/put', { key: base64(key), value: base64(value) });
 
 const field = (tag: string, value: Uint8Array) =>
   Buffer.concat([Buffer.from(tag, 'hex'), Buffer.from([value.length]), value]);
@@ -129,7 +119,7 @@ describe.each(commands)('with %s', (command) => {
     const first = await startEtcd(command, dir);
     expect(await keysOf(first)).toEqual(expected);
     await put(first, 'from-etcd', '1');
-    await first.stop('SIGTERM');
+    await first.process.stop('SIGTERM');
 
     const back = await Wal.open(systemDisk, walDir, options);
     expect(back.metadata).toEqual({ memberId: ME, clusterId: CLUSTER });
@@ -147,7 +137,7 @@ describe.each(commands)('with %s', (command) => {
 
     const second = await startEtcd(command, dir);
     expect(await keysOf(second)).toEqual({ ...expected, 'from-etcd': '1', 'from-us': '2' });
-    await second.stop('SIGKILL');
+    await second.process.stop('SIGKILL');
     const last = await Wal.open(systemDisk, walDir, options);
     expect(putsIn(last.entries)).toHaveLength(302);
     expect(last.hardState.term).toBeGreaterThan(term);
@@ -162,7 +152,7 @@ describe.each(commands)('with %s', (command) => {
       const puts = Array.from({ length: 50 }, (_, i) => `k${i}=${'v'.repeat(i)}`);
       for (const text of puts)
         await put(etcd, text.slice(0, text.indexOf('=')), text.slice(text.indexOf('=') + 1));
-      await etcd.stop(signal);
+      await etcd.process.stop(signal);
       const back = await Wal.open(systemDisk, `${dir}/member/wal`, options);
       expect(back.repaired).toBeNull();
       expect(back.entries.map((entry) => entry.index)).toEqual(back.entries.map((_, i) => i + 1));

@@ -2,6 +2,7 @@
 import { once } from 'node:events';
 import { expect, it, onTestFinished } from 'vitest';
 import { WebSocket } from 'ws';
+import { postJson } from '../support/post.ts';
 import { Server } from '../support/server.ts';
 import { findBinaries } from './binaries.ts';
 
@@ -12,10 +13,6 @@ it.each(Object.entries({ node, go }))(
   async (label, command) => {
     const server = await Server.start({ label, command, flags: ['--bcrypt-cost=4'] });
     onTestFinished(() => server.close());
-    const post = async (path: string, body: object) => {
-      const request = { method: 'POST', body: JSON.stringify(body) };
-      return JSON.parse(await (await fetch(`${server.url}/v3/auth/${path}`, request)).text());
-    };
     const refusal = async (headers: Record<string, string>, protocols: string[] = []) => {
       const socket = new WebSocket(`ws://${server.endpoint}/v3/watch`, protocols, { headers });
       await once(socket, 'open');
@@ -25,10 +22,10 @@ it.each(Object.entries({ node, go }))(
       return JSON.parse(message).result.cancel_reason;
     };
     const root = { name: 'root', password: 'secret' };
-    await post('user/add', root);
-    await post('user/grant', { user: 'root', role: 'root' });
-    await post('enable', {});
-    const { token } = await post('authenticate', root);
+    await postJson(server, 'auth/user/add', root);
+    await postJson(server, 'auth/user/grant', { user: 'root', role: 'root' });
+    await postJson(server, 'auth/enable');
+    const { token } = await postJson(server, 'auth/authenticate', root);
     expect(await refusal({ cookie: `token=${token}` })).toBeUndefined();
     expect(await refusal({}, ['Bearer', token])).toBeUndefined();
     for (const name of ['authorization', 'grpc-metadata-token']) {

@@ -5,15 +5,10 @@
 
 import { describe, expect, it } from 'vitest';
 import { type Etcd, type EtcdCluster, startCluster, startEtcd } from '../../src/index.ts';
+import { type PostOptions, post, postJson } from '../support/post.ts';
 
 const BOTH = ['etcd-node', '3.7'] as const;
 const KEY = btoa('k');
-
-/** A call of the JSON gateway, which no client library retries. */
-async function post({ clientUrls }: Etcd, path: string, body: object, init: RequestInit = {}) {
-  const request = { method: 'POST', body: JSON.stringify(body), ...init };
-  return JSON.parse(await (await fetch(`${clientUrls[0]}/v3/${path}`, request)).text());
-}
 
 async function rolesOf(cluster: EtcdCluster) {
   const leader = await cluster.leader();
@@ -22,10 +17,10 @@ async function rolesOf(cluster: EtcdCluster) {
 }
 
 /** Starts a call, and resolves once the member has it. */
-async function begin(member: Etcd, path: string, body: object, init?: RequestInit) {
+async function begin(member: Etcd, path: string, body: object, options?: PostOptions) {
   const pending = () => member.calls({ outcome: 'PENDING' }).length;
   const before = pending();
-  const call = { response: post(member, path, body, init), hasEnded: false };
+  const call = { response: postJson(member, path, body, options), hasEnded: false };
   const end = () => Object.assign(call, { hasEnded: true });
   call.response.then(end, end);
   await expect.poll(pending).toBeGreaterThan(before);
@@ -55,7 +50,7 @@ describe("as 3.7, when the leader is paused, a follower's", () => {
     const timing = { heartbeatInterval: 100, electionTimeout: 1000 };
     await using cluster = await startCluster(3, { behaveAs: '3.7', time: 'manual', ...timing });
     const { leader, follower } = await rolesOf(cluster);
-    await post(leader, 'lease/grant', { ID: '1', TTL: 60 });
+    await postJson(leader, 'lease/grant', { ID: '1', TTL: 60 });
     cluster.pause(leader.name);
     const write = await begin(follower, 'kv/put', { key: KEY });
     const read = await begin(follower, 'kv/range', { key: KEY });
@@ -74,7 +69,7 @@ describe("as 3.7, when the leader is paused, a follower's", () => {
   it('renewal goes on if the pause ends first', async () => {
     await using cluster = await startCluster(3, { behaveAs: '3.7', time: 'manual' });
     const { leader, follower } = await rolesOf(cluster);
-    await post(leader, 'lease/grant', { ID: '1', TTL: 60 });
+    await postJson(leader, 'lease/grant', { ID: '1', TTL: 60 });
     const pause = cluster.pause(leader.name);
     const renewal = await begin(follower, 'lease/keepalive', { ID: '1' });
     pause.clear();
@@ -90,7 +85,7 @@ describe("while only the leader's disk is slow", () => {
     await using cluster = await startCluster(3, { behaveAs, ...timing });
     const { leader, follower } = await rolesOf(cluster);
     const slow = leader.disturbDisk({ delay: '60s' });
-    const write = post(follower, 'kv/put', { key: KEY });
+    const write = postJson(follower, 'kv/put', { key: KEY });
     await expect.poll(() => slow.hits).toBeGreaterThan(0);
     await cluster.advance('500ms');
     const outcome = behaveAs === '3.7' ? 'PENDING' : 'OK';
@@ -103,7 +98,7 @@ describe("while only the leader's disk is slow", () => {
   it('as 3.7, it falls silent, and renews no lease that its successor does not know of', async () => {
     await using cluster = await startCluster(3, { behaveAs: '3.7', ...timing });
     const { leader, follower } = await rolesOf(cluster);
-    await post(leader, 'lease/grant', { ID: '1', TTL: 60 });
+    await postJson(leader, 'lease/grant', { ID: '1', TTL: 60 });
     leader.disturbDisk({ delay: '60s' });
     const write = await begin(leader, 'kv/put', { key: KEY });
     await advanceInTicks(cluster, 6.5);
@@ -120,7 +115,10 @@ describe.each(BOTH)('with auth, as %s', (behaveAs) => {
   const isEtcd = behaveAs === '3.7';
   const auth = { users: { app: { password: 'secret', readWrite: ['k'] } } };
   const login = async (etcd: Etcd) => {
-    const { token } = await post(etcd, 'auth/authenticate', { name: 'app', password: 'secret' });
+    const { token } = await postJson(etcd, 'auth/authenticate', {
+      name: 'app',
+      password: 'secret',
+    });
     return { Authorization: token };
   };
 
@@ -129,7 +127,7 @@ describe.each(BOTH)('with auth, as %s', (behaveAs) => {
     async (path) => {
       await using etcd = await startEtcd({ behaveAs, auth });
       const headers = await login(etcd);
-      await post(etcd, path, { name: KEY }, { headers });
+      await postJson(etcd, path, { name: KEY }, { headers });
       const cancel = new AbortController();
       await begin(etcd, path, { name: KEY }, { headers, signal: cancel.signal });
       await expect.poll(async () => Object.keys(await etcd.dump())).toHaveLength(2);
@@ -141,9 +139,8 @@ describe.each(BOTH)('with auth, as %s', (behaveAs) => {
 
   it(`a watch ${isEtcd ? 'outlives' : 'ends with'} its user's permission`, async () => {
     await using etcd = await startEtcd({ behaveAs, auth });
-    const body = JSON.stringify({ create_request: { key: KEY } });
-    const request = { method: 'POST', body, headers: await login(etcd) };
-    const response = await fetch(`${etcd.clientUrls[0]}/v3/watch`, request);
+    const headers = await login(etcd);
+    const response = await post(etcd, 'watch', { create_request: { key: KEY } }, { headers });
     const reader = (response.body as ReadableStream)
       .pipeThrough(new TextDecoderStream())
       .getReader();
@@ -160,7 +157,7 @@ it.each(BOTH)(
   async (behaveAs) => {
     await using etcd = await startEtcd({ behaveAs });
     const fields = behaveAs === '3.7' ? ['code', 'message'] : ['error', 'message', 'code'];
-    expect(Object.keys(await post(etcd, 'kv/put', {}))).toEqual(fields);
+    expect(Object.keys(await postJson(etcd, 'kv/put', {}))).toEqual(fields);
   },
 );
 
@@ -190,5 +187,5 @@ it('a fork and a restarted member keep the behavior', async () => {
   const restarted = await cluster.restart('m1');
   await using fork = await restarted.fork();
   for (const etcd of [restarted, fork])
-    expect(await post(etcd, 'kv/put', {})).not.toHaveProperty('error');
+    expect(await postJson(etcd, 'kv/put', {})).not.toHaveProperty('error');
 });

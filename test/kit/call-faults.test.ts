@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { connect } from 'node:net';
 import { describe, expect, it } from 'vitest';
 import { type EtcdClient, key, op, startCluster, startEtcd } from '../../src/index.ts';
-import { gateway, gatewayPut } from '../support/control.ts';
+import { gatewayPut, post } from '../support/post.ts';
 
 const MANUAL = { time: 'manual' } as const;
 
@@ -67,9 +67,9 @@ describe('hold', () => {
 
   it('keeps a renewal until the lease has expired', async () => {
     await using etcd = await startEtcd(MANUAL);
-    await gateway(etcd, 'lease/grant', { ID: 7, TTL: 5 });
+    await post(etcd, 'lease/grant', { ID: 7, TTL: 5 });
     const hold = etcd.hold({ method: 'leaseKeepAlive' });
-    const renewal = gateway(etcd, 'lease/keepalive', { ID: 7 });
+    const renewal = post(etcd, 'lease/keepalive', { ID: 7 });
     await hold.reached();
     await etcd.advance('7s');
     hold.release();
@@ -147,7 +147,7 @@ describe('fail', () => {
 
   it('ends only the open streams that watch the prefix', async () => {
     await using etcd = await startEtcd(MANUAL);
-    const watch = (name: string) => gateway(etcd, 'watch', { create_request: { key: btoa(name) } });
+    const watch = (name: string) => post(etcd, 'watch', { create_request: { key: btoa(name) } });
     const [spared, failed] = [await watch('a/1'), await watch('b/1')];
     expect(etcd.fail({ method: 'watch', prefix: 'b/', times: 2 }).hits).toBe(1);
     expect(await failed.text()).toContain('made to fail');
@@ -209,7 +209,7 @@ describe('faults that meet each other', () => {
   it('loses a response that is an error', async () => {
     await using etcd = await startEtcd(MANUAL);
     etcd.fail({ method: 'put', isCarriedOut: true });
-    expect((await gateway(etcd, 'kv/put', { key: btoa('a'), lease: 5 })).status).toBe(503);
+    expect((await post(etcd, 'kv/put', { key: btoa('a'), lease: 5 })).status).toBe(503);
     expect(etcd.calls()).toMatchObject([{ fault: 'fail' }]);
   });
 
@@ -251,9 +251,9 @@ describe('matching', () => {
 
   it('matches a lock by the prefix of the keys that it writes', async () => {
     await using etcd = await startEtcd(MANUAL);
-    await gateway(etcd, 'lease/grant', { ID: 7, TTL: 5 });
+    await post(etcd, 'lease/grant', { ID: 7, TTL: 5 });
     etcd.fail({ prefix: 'job/' });
-    expect((await gateway(etcd, 'lock/lock', { name: btoa('job'), lease: 7 })).status).toBe(503);
+    expect((await post(etcd, 'lock/lock', { name: btoa('job'), lease: 7 })).status).toBe(503);
   });
 
   it('does not give a link the calls of an earlier one with its name', async () => {

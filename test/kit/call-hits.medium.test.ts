@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest';
 import { type Etcd, key, op, startCluster, startEtcd } from '../../src/index.ts';
-import { gateway, gatewayPut } from '../support/control.ts';
+import { gatewayPut, post } from '../support/post.ts';
 
 const MANUAL = { time: 'manual' } as const;
 const LOST = { isCarriedOut: true, code: 'DATA_LOSS' } as const;
@@ -37,7 +37,7 @@ describe('isCarriedOut', () => {
   it.each(['fail', 'hold'] as const)('lets a refused watch pass a %s', async (name) => {
     await using etcd = await startEtcd({ ...MANUAL, auth: true });
     const fault = etcd[name]({ method: 'watch', isCarriedOut: true });
-    const refused = gateway(etcd, 'watch', { create_request: { key: btoa('a') } });
+    const refused = post(etcd, 'watch', { create_request: { key: btoa('a') } });
     await expect
       .poll(() => outcomes(etcd.calls({ method: 'watch' })))
       .toEqual(['INVALID_ARGUMENT']);
@@ -117,7 +117,7 @@ describe('a call whose client has left', () => {
 
 it('counts a stream once, although a paused member has not closed it yet', async () => {
   await using etcd = await startEtcd(MANUAL);
-  const watch = await gateway(etcd, 'watch', { create_request: { key: btoa('a') } });
+  const watch = await post(etcd, 'watch', { create_request: { key: btoa('a') } });
   const pause = etcd.pause();
   const faults = [etcd.fail({ method: 'watch' }), etcd.fail({ method: 'watch' })];
   expect(faults.map(({ hits }) => hits)).toEqual([1, 0]);
@@ -131,8 +131,8 @@ describe('isWrite', () => {
     const { client } = etcd;
     const txn = (name: string) => client.txn().if(key(name).isMissing());
     const nested = (request: object) =>
-      gateway(etcd, 'kv/txn', { success: [{ request_txn: { failure: [request] } }] });
-    await gateway(etcd, 'lease/grant', { ID: 7, TTL: 60 });
+      post(etcd, 'kv/txn', { success: [{ request_txn: { failure: [request] } }] });
+    await post(etcd, 'lease/grant', { ID: 7, TTL: 60 });
     await client.put('put', '1');
     await client.get('get');
     await client.delete('delete');
@@ -141,8 +141,8 @@ describe('isWrite', () => {
     await txn('else').else(op.delete('else')).commit();
     await nested({ request_put: { key: btoa('inner put') } });
     await nested({ request_range: { key: btoa('inner get') } });
-    await gateway(etcd, 'lock/lock', { name: btoa('lock'), lease: 7 });
-    await gateway(etcd, 'lease/revoke', { ID: 7 });
+    await post(etcd, 'lock/lock', { name: btoa('lock'), lease: 7 });
+    await post(etcd, 'lease/revoke', { ID: 7 });
     const names = (isWrite: boolean) =>
       etcd.calls({ isWrite, isBackground: false }).map(({ keys, method }) => keys[0] ?? method);
     expect(names(true).join()).toBe('put,delete,then,else,inner put,lock,leaseRevoke');

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { type Etcd, key, op, startCluster, startEtcd, ValueError } from '../../src/index.ts';
-import { gateway, gatewayPut } from '../support/control.ts';
+import { gatewayPut, post } from '../support/post.ts';
 
 const MANUAL = { time: 'manual' } as const;
 
@@ -18,7 +18,7 @@ describe('the call log', () => {
       .else(op.delete({ prefix: 'b' }))
       .commit();
     await client.get('ä', { revision: 9 }).catch(String);
-    await (await gateway(etcd, 'lease/keepalive', { ID: String(id) })).text();
+    await (await post(etcd, 'lease/keepalive', { ID: String(id) })).text();
     const calls = etcd.calls({ isBackground: false });
     const lease = String(id);
     expect(calls).toMatchObject([
@@ -35,9 +35,9 @@ describe('the call log', () => {
   it('shows why a watch ended', async () => {
     await using etcd = await startEtcd(MANUAL);
     for (const name of 'abc') await gatewayPut(etcd, name);
-    await gateway(etcd, 'kv/compaction', { revision: 4 });
+    await post(etcd, 'kv/compaction', { revision: 4 });
     const watch = (name: string, from: number) =>
-      gateway(etcd, 'watch', { create_request: { key: btoa(name), start_revision: from } });
+      post(etcd, 'watch', { create_request: { key: btoa(name), start_revision: from } });
     const [compacted, closed] = [await watch('a', 2), await watch('b', 0)];
     await etcd.advance('1s');
     await etcd.waitForCall({ method: 'watchEnd', key: 'a' });
@@ -72,7 +72,7 @@ describe('the call log', () => {
     await using etcd = await startEtcd({ auth: { rootPassword: 'secret-1' } });
     await etcd.client.auth.addUser('app', 'secret-2');
     const { token } = await etcd.client.rpc.authenticate({ name: 'root', password: 'secret-1' });
-    await gateway(etcd, 'auth/authenticate', { name: 'app', password: 'secret-3' });
+    await post(etcd, 'auth/authenticate', { name: 'app', password: 'secret-3' });
     await (await etcd.link({ token })).client.put('a', 'secret-4');
     const log = JSON.stringify(etcd.callLog());
     expect(log).toMatch(/userAdd.*authenticate.*put/);
@@ -137,13 +137,13 @@ describe('waitForCall', () => {
 
   it('sees a call that blocks', async () => {
     await using etcd = await startEtcd(MANUAL);
-    for (const ID of [1, 2]) await gateway(etcd, 'lease/grant', { ID, TTL: 60 });
-    await gateway(etcd, 'lock/lock', { name: btoa('job'), lease: 1 });
-    const second = gateway(etcd, 'lock/lock', { name: btoa('job'), lease: 2 });
+    for (const ID of [1, 2]) await post(etcd, 'lease/grant', { ID, TTL: 60 });
+    await post(etcd, 'lock/lock', { name: btoa('job'), lease: 1 });
+    const second = post(etcd, 'lock/lock', { name: btoa('job'), lease: 2 });
     expect(await etcd.waitForCall({ key: 'job', outcome: 'PENDING' })).toMatchObject({
       lease: '2',
     });
-    await gateway(etcd, 'lease/revoke', { ID: 1 });
+    await post(etcd, 'lease/revoke', { ID: 1 });
     expect((await second).status).toBe(200);
   });
 
@@ -157,7 +157,7 @@ describe('waitForCall', () => {
 
 describe('the expiry of a lease', () => {
   const grant = (etcd: Pick<Etcd, 'clientUrls'>, ID: number, TTL = 5) =>
-    gateway(etcd, 'lease/grant', { ID, TTL });
+    post(etcd, 'lease/grant', { ID, TTL });
   const expiries = (etcd: Pick<Etcd, 'callLog'>) =>
     etcd.callLog().entries.filter(({ type }) => type === 'lease');
 
@@ -166,7 +166,7 @@ describe('the expiry of a lease', () => {
     for (const id of [7, 8]) await grant(etcd, id);
     await grant(etcd, 9, 6);
     for (const key of 'abcdef') await gatewayPut(etcd, key, { lease: 7 });
-    await gateway(etcd, 'lease/revoke', { ID: 8 });
+    await post(etcd, 'lease/revoke', { ID: 8 });
     await etcd.advance('4s');
     expect(expiries(etcd)).toEqual([]);
     const after = etcd.callLog().lastId;

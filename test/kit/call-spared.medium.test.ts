@@ -4,7 +4,7 @@ import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { describe, expect, it } from 'vitest';
 import { type Etcd, type EtcdCluster, type EtcdOptions, startCluster } from '../../src/index.ts';
-import { gateway, gatewayPut } from '../support/control.ts';
+import { gatewayPut, post } from '../support/post.ts';
 
 /** Many elections fit into the request timeout, so split votes do not matter. */
 const MANUAL = { time: 'manual', heartbeatInterval: 20, electionTimeout: 200 } as const;
@@ -17,7 +17,7 @@ async function withLease(options: EtcdOptions = {}) {
   const cluster = await startCluster(3, { ...MANUAL, ...options });
   const leader = await cluster.leader();
   const follower = cluster.member(cluster.names.find((name) => name !== leader.name) ?? '');
-  await gateway(follower, 'lease/grant', { ID: 7, TTL: 60 });
+  await post(follower, 'lease/grant', { ID: 7, TTL: 60 });
   return { cluster, leader, follower, [Symbol.asyncDispose]: () => cluster.close() };
 }
 
@@ -28,9 +28,9 @@ async function finishCalls(cluster: EtcdCluster) {
 
 const SENDERS = {
   gateway: (etcd: Etcd) => [
-    gateway(etcd, 'kv/range', { key: KEY }),
+    post(etcd, 'kv/range', { key: KEY }),
     gatewayPut(etcd, 'a'),
-    gateway(etcd, 'lease/keepalive', { ID: 7 }),
+    post(etcd, 'lease/keepalive', { ID: 7 }),
   ],
   grpc: ({ client: { rpc } }: Etcd) => [
     rpc.range({ key: 'a' }),
@@ -74,8 +74,7 @@ it('marks only the renewal that was spared, among those of one stream', async ()
   await using started = await withLease();
   const { cluster, leader, follower } = started;
   cluster.isolate(leader.name);
-  const request = { method: 'POST', body: '{"ID":7}\n{"ID":7}\n' };
-  const renewals = fetch(`${follower.clientUrls[0]}/v3/lease/keepalive`, request);
+  const renewals = post(follower, 'lease/keepalive', '{"ID":7}\n{"ID":7}\n');
   await follower.waitForCall({ method: 'leaseKeepAlive', outcome: 'PENDING' });
   await finishCalls(cluster);
   await (await renewals).text();
@@ -100,7 +99,7 @@ it('does not mark a write that waits for a transfer, and times out anyway', asyn
   await using started = await withLease();
   const { cluster, leader, follower } = started;
   cluster.isolate(leader.name);
-  const transfer = gateway(leader, 'maintenance/transfer-leadership', {
+  const transfer = post(leader, 'maintenance/transfer-leadership', {
     targetID: String(BigInt(`0x${follower.memberId}`)),
   });
   await leader.waitForCall({ method: 'moveLeader', outcome: 'PENDING' });

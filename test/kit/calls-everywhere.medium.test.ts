@@ -3,7 +3,8 @@ import { createRequire } from 'node:module';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { connect, type Etcd, type EtcdInThread, startEtcd } from '../../src/index.ts';
 import { startControl } from '../../src/kit/control/server.ts';
-import { controlCaller, type Described, gateway, gatewayPut } from '../support/control.ts';
+import { controlCaller, type Described } from '../support/control.ts';
+import { post as gateway, gatewayPut } from '../support/post.ts';
 
 /** A thread runs the built package. */
 const built: typeof import('../../src/index.ts') = createRequire(import.meta.url)(
@@ -156,16 +157,10 @@ describe.each(Object.entries(KITS))('%s', (_, start) => {
     const login = await gateway(etcd, 'auth/authenticate', { name: 'root', password: 'secret' });
     const { token } = (await login.json()) as { token: string };
     const abort = new AbortController();
-    const post = (path: string, body: object) =>
-      fetch(`${etcd.clientUrls[0]}/v3/${path}`, {
-        method: 'POST',
-        headers: { Authorization: token },
-        body: JSON.stringify(body),
-        signal: abort.signal,
-      });
-    for (const ID of [7, 8]) await post('lease/grant', { ID, TTL: ID });
-    await post('lock/lock', { name: 'YQ==', lease: 7 });
-    const waiting = post('lock/lock', { name: 'YQ==', lease: 8 }).catch(String);
+    const options = { token, signal: abort.signal };
+    for (const ID of [7, 8]) await gateway(etcd, 'lease/grant', { ID, TTL: ID }, options);
+    await gateway(etcd, 'lock/lock', { name: 'YQ==', lease: 7 }, options);
+    const waiting = gateway(etcd, 'lock/lock', { name: 'YQ==', lease: 8 }, options).catch(String);
     await expect.poll(async () => Object.keys(await etcd.dump())).toHaveLength(2);
     abort.abort();
     await waiting;

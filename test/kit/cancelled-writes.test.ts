@@ -2,6 +2,7 @@
 
 import { expect, it } from 'vitest';
 import { connect, startCluster, startEtcd } from '../../src/index.ts';
+import { post } from '../support/post.ts';
 
 const PUTS = {
   async gRPC(url: string) {
@@ -9,8 +10,8 @@ const PUTS = {
     await client.put('k', 'old');
   },
   async 'the gateway'(url: string) {
-    const body = JSON.stringify({ key: btoa('k'), value: btoa('old') });
-    await fetch(`${url}/v3/kv/put`, { method: 'POST', body, signal: AbortSignal.timeout(300) });
+    const body = { key: btoa('k'), value: btoa('old') };
+    await post(url, 'kv/put', body, { signal: AbortSignal.timeout(300) });
   },
 };
 

@@ -5,7 +5,8 @@ import { afterAll, describe, expect, it } from 'vitest';
 import type * as api from '../../src/index.ts';
 import { startCluster } from '../../src/index.ts';
 import { startControl } from '../../src/kit/control/server.ts';
-import { controlCaller, gateway } from '../support/control.ts';
+import { controlCaller } from '../support/control.ts';
+import { post as gateway } from '../support/post.ts';
 
 // A thread needs the build.
 const built: typeof api = createRequire(import.meta.url)('../../dist/index.js');

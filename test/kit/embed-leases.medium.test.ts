@@ -6,7 +6,8 @@ import { describe, expect, it, onTestFinished } from 'vitest';
 import type * as api from '../../src/index.ts';
 import { startCluster, startEtcd } from '../../src/index.ts';
 import { startControl } from '../../src/kit/control/server.ts';
-import { controlCaller, gateway, gatewayPut } from '../support/control.ts';
+import { controlCaller } from '../support/control.ts';
+import { post as gateway, gatewayPut } from '../support/post.ts';
 
 // A thread needs the build.
 const built: typeof api = createRequire(import.meta.url)('../../dist/index.js');

@@ -19,6 +19,7 @@ import {
   startEtcd,
   ValueError,
 } from '../../src/index.ts';
+import { post } from '../support/post.ts';
 
 let folder = '';
 
@@ -88,9 +89,7 @@ describe('in memory', () => {
 
   it('answers what is under way before it closes', async () => {
     const etcd = await startEtcd({ memory: true });
-    const answers = Array.from({ length: 50 }, () =>
-      fetch(`${etcd.clientUrls[0]}/v3/kv/put`, { method: 'POST', body: '{"key":"YQ=="}' }),
-    );
+    const answers = Array.from({ length: 50 }, () => post(etcd, 'kv/put', { key: 'YQ==' }));
     const ended = Promise.allSettled(answers);
     await answers[0];
     await etcd.close();
@@ -108,10 +107,7 @@ describe('in memory', () => {
     await new Promise((resolve) => idle.on('response', (res) => res.resume().on('end', resolve)));
     const silent = connect(Number(port), hostname);
     await new Promise((resolve) => silent.on('connect', resolve));
-    const watch = await fetch(`${etcd.clientUrls[0]}/v3/watch`, {
-      method: 'POST',
-      body: '{"create_request":{"key":"YQ=="}}',
-    });
+    const watch = await post(etcd, 'watch', { create_request: { key: 'YQ==' } });
     const lines = watch.text();
     // Were one of them waited for, it would be for longer than this test may take.
     const { closeGraceMs } = limits;

@@ -2,14 +2,14 @@
 import { describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { type Etcd, startCluster, startEtcd } from '../../src/index.ts';
-import { gateway, gatewayPut } from '../support/control.ts';
+import { gatewayPut, post } from '../support/post.ts';
 
 const MANUAL = { time: 'manual' } as const;
 const WATCH = { create_request: { key: btoa('a') } };
 
 /** The lines of a watch after its first one. */
 async function watch(to: Pick<Etcd, 'clientUrls'>): Promise<() => Promise<string>> {
-  const { body } = await gateway(to, 'watch', WATCH);
+  const { body } = await post(to, 'watch', WATCH);
   const reader = must(body, 'a body').getReader();
   const next = async () => Buffer.from((await reader.read()).value ?? []).toString();
   expect(await next()).toContain('"created":true');
@@ -52,11 +52,11 @@ describe('fail()', () => {
     [true, { a: '1' }],
   ])('fails a lease renewal, with isCarriedOut: %s', async (isCarriedOut, keys) => {
     await using etcd = await startEtcd(MANUAL);
-    await gateway(etcd, 'lease/grant', { ID: 7, TTL: 10 });
+    await post(etcd, 'lease/grant', { ID: 7, TTL: 10 });
     await gatewayPut(etcd, 'a', { lease: 7 });
     await etcd.advance('6s');
     const fault = etcd.fail({ method: 'leaseKeepAlive', isCarriedOut });
-    expect((await gateway(etcd, 'lease/keepalive', { ID: 7 })).status).toBe(503);
+    expect((await post(etcd, 'lease/keepalive', { ID: 7 })).status).toBe(503);
     await etcd.advance('6s');
     expect([fault.hits, await etcd.dump()]).toEqual([1, keys]);
   });
@@ -66,7 +66,7 @@ describe('fail()', () => {
     const next = await watch(etcd);
     const fault = etcd.fail({ method: 'watch', times: 2 });
     expect(await next()).toContain('made to fail');
-    expect([(await gateway(etcd, 'watch', WATCH)).status, fault.hits]).toEqual([503, 2]);
+    expect([(await post(etcd, 'watch', WATCH)).status, fault.hits]).toEqual([503, 2]);
   });
 
   it('loses an event', async () => {
@@ -118,7 +118,7 @@ describe('a link', () => {
     await using cluster = await startCluster(2, MANUAL);
     const [plain, link] = [await cluster.link(), await cluster.link({ isAdvertised: true })];
     const discovered = async (to: Pick<Etcd, 'clientUrls'>) =>
-      (await (await gateway(to, 'cluster/member/list', {})).text()).match(
+      (await (await post(to, 'cluster/member/list', {})).text()).match(
         /(?<="clientURLs":\[")[^"]+/g,
       );
     expect((await discovered(link))?.sort()).toEqual(link.clientUrls.toSorted());
@@ -159,11 +159,8 @@ describe('in a cluster', () => {
     const fault =
       kind === 'disturb' ? cluster.disturb('m1', 'm2', { loss: 1 }) : cluster.partition();
     await cluster.advance('5s');
-    const response = await fetch(`${cluster.member('m2').clientUrls[0]}/v3/kv/range`, {
-      method: 'POST',
-      headers: { 'grpc-metadata-hasleader': 'true' },
-      body: JSON.stringify({ key: btoa('a') }),
-    });
+    const headers = { 'grpc-metadata-hasleader': 'true' };
+    const response = await post(cluster.member('m2'), 'kv/range', { key: btoa('a') }, { headers });
     expect(await response.json()).toMatchObject({ message: 'etcdserver: no leader' });
     expect(fault.hits).toBeGreaterThan(0);
   });

@@ -8,6 +8,7 @@ import { request } from 'node:http';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { type Etcd, op, startCluster, startEtcd } from '../../src/index.ts';
 import { startLogged } from '../../src/kit/embed/fixture.ts';
+import { post } from '../support/post.ts';
 
 const AS_ETCD = { behaveAs: '3.7', orderSeed: 1 } as const;
 const upTo = (count: number): number[] => [...Array(count).keys()];
@@ -19,11 +20,11 @@ interface WatchResponse {
 }
 
 /** Creates watches on one stream of the gateway. The result reads the next response. */
-async function watch({ clientUrls }: Etcd, key: string, ...options: object[]) {
+async function watch(etcd: Etcd, key: string, ...options: object[]) {
   const body = options
     .map((more) => JSON.stringify({ create_request: { key: btoa(key), ...more } }))
     .join('\n');
-  const response = await fetch(`${clientUrls[0]}/v3/watch`, { method: 'POST', body });
+  const response = await post(etcd, 'watch', body);
   const reader = (response.body as ReadableStream).pipeThrough(new TextDecoderStream()).getReader();
   let text = '';
   const next = async (): Promise<WatchResponse> => {

@@ -5,7 +5,8 @@ import { createInterface } from 'node:readline';
 import { expect, it, onTestFinished } from 'vitest';
 import { connect, startEtcd } from '../../src/index.ts';
 import { FaultProxy } from '../../src/platform/fault-proxy.ts';
-import { controlCaller, gateway } from '../support/control.ts';
+import { controlCaller } from '../support/control.ts';
+import { post as gateway } from '../support/post.ts';
 
 const NETWORK = `127.${1 + ((process.pid >> 8) % 250)}.${process.pid % 256}`;
 const [INSIDE, OUTSIDE] = [`${NETWORK}.2`, `${NETWORK}.3`];

@@ -9,7 +9,8 @@ import { startControl } from '../../src/kit/control/server.ts';
 import { startCluster } from '../../src/kit/embed/cluster.ts';
 import { type EmbeddedEtcd, type Etcd, startEtcd } from '../../src/kit/embed/member.ts';
 import { seededRandom } from '../../src/platform/random.ts';
-import { controlCaller, gatewayPut } from '../support/control.ts';
+import { controlCaller } from '../support/control.ts';
+import { gatewayPut } from '../support/post.ts';
 
 const built: typeof import('../../src/index.ts') = createRequire(import.meta.url)(
   '../../dist/index.js',

@@ -9,8 +9,9 @@ import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { connect } from '../../src/index.ts';
-import { controlCaller, gateway } from '../support/control.ts';
+import { controlCaller } from '../support/control.ts';
 import { firstCode } from '../support/markdown.ts';
+import { post as gateway } from '../support/post.ts';
 
 const ETCD = 'dist/etcd.js';
 const PRINT_ENV = [process.execPath, '-p', 'JSON.stringify(process.env)'];

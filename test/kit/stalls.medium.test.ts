@@ -4,8 +4,8 @@ import { once } from 'node:events';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { type ClientLink, type Etcd, startCluster, startEtcd } from '../../src/index.ts';
 import { Stalls } from '../../src/kit/embed/group/stalls.ts';
-import { gatewayPut } from '../support/control.ts';
 import { freePort } from '../support/ports.ts';
+import { gatewayPut } from '../support/post.ts';
 
 const MANUAL = { time: 'manual', memory: true } as const;
 

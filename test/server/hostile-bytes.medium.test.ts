@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { methodSchemas } from '../../src/codec/gen/methods.ts';
 import { type Etcd, startEtcd } from '../../src/index.ts';
+import { post } from '../support/post.ts';
 import { takeUnexpected } from '../support/unexpected.ts';
 import { grpcFrame, rawCall } from './raw-http2.ts';
 
@@ -75,7 +76,6 @@ it.each(Object.entries(BODIES))('%s', async (_what, message) => {
 
 it('the member still accepts writes afterwards', async () => {
   const key = Buffer.from('k').toString('base64');
-  const url = `${etcd.clientUrls[0]}/v3/kv/put`;
-  const answer = await fetch(url, { method: 'POST', body: JSON.stringify({ key, value: key }) });
+  const answer = await post(etcd, 'kv/put', { key, value: key });
   expect(answer.status).toBe(200);
 });

@@ -10,6 +10,7 @@ import { must } from '../../src/base/assert.ts';
 import { Fifo } from '../support/fifo.ts';
 import { freeAddress, memberFlags } from '../support/member-flags.ts';
 import { IS_POSIX } from '../support/posix.ts';
+import { post } from '../support/post.ts';
 
 const OFTEN = { interval: 2 };
 
@@ -33,9 +34,8 @@ async function start(output: number | 'pipe', flags: readonly string[]) {
     await exited;
   });
   const put = async (key: string): Promise<number> => {
-    const body = JSON.stringify({ key: btoa(key) });
     const signal = AbortSignal.timeout(10_000);
-    const response = await fetch(`${url}/v3/kv/put`, { method: 'POST', body, signal });
+    const response = await post(url, 'kv/put', { key: btoa(key) }, { signal });
     await response.text();
     return response.status;
   };

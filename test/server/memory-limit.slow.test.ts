@@ -10,6 +10,7 @@ import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
 import { encodePutRequest } from '../../src/codec/gen/etcdserverpb.ts';
 import { encode } from '../../src/codec/wire.ts';
 import { freePort } from '../support/ports.ts';
+import { post } from '../support/post.ts';
 import { Program } from '../support/program.ts';
 import { putRequest } from '../support/put-request.ts';
 import { Server } from '../support/server.ts';
@@ -66,8 +67,7 @@ it.runIf(CAN_MOUNT)('a member holds only its budget of compressed requests', asy
   const server = await Server.start({ label: 'limited', command: LIMITED });
   onTestFinished(() => server.close());
   expect(await compressedPuts(server.port, 1)).toEqual({ [OK]: 1 });
-  const body = JSON.stringify({ peerURLs: ['http://127.0.0.1:1'] });
-  await fetch(`http://${server.endpoint}/v3/cluster/member/add`, { method: 'POST', body });
+  await post(server, 'cluster/member/add', { peerURLs: ['http://127.0.0.1:1'] });
   const counts = {};
   void compressedPuts(server.port, 40, counts).catch(() => undefined);
   await expect.poll(() => counts).toMatchObject({ [RESOURCE_EXHAUSTED]: 40 - 16 });

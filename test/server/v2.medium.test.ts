@@ -12,6 +12,7 @@ import { execute } from '../../src/cli/commands/command-line.ts';
 import { etcdutl } from '../../src/cli/etcdutl/commands.ts';
 import { type Etcd, startCluster, startEtcd } from '../../src/index.ts';
 import { Prng } from '../compat/random.ts';
+import { post } from '../support/post.ts';
 import { openV2, readV2, type V2Options, v2 } from '../support/v2.ts';
 
 const V2 = { enableV2: true, time: 'manual', bcryptCost: 4 } as const;
@@ -174,7 +175,7 @@ it('applies v3 auth to members, whatever v2 auth says', async () => {
     ['user/grant', { user: 'root', role: 'root' }],
     ['enable', {}],
   ] as const) {
-    await fetch(`${urlOf(etcd)}/v3/auth/${path}`, { method: 'POST', body: JSON.stringify(body) });
+    await post(urlOf(etcd), `auth/${path}`, body);
   }
   for (const line of ['GET /members', 'GET /members/leader', 'GET /machines', 'GET /stats/self']) {
     expect((await send(etcd, line)).status, line).toBe(401);

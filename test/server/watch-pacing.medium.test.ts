@@ -9,6 +9,7 @@ import { startMember } from '../../src/member/member.ts';
 import { MemoryDataDir } from '../../src/member/storage.ts';
 import { systemClock } from '../../src/platform/clock.ts';
 import { HOLD_MS_MAX, RESPONSES_BURST } from '../../src/server/services/watch-pacer.ts';
+import { post } from '../support/post.ts';
 import { startProxy } from '../support/proxies.ts';
 
 const LOAD_WATCHES = 500;
@@ -37,11 +38,8 @@ async function load(client: EtcdClient, responses: number): Promise<void> {
 /** Each call returns the header revision and the values of the next response. */
 async function gatewayWatch(url: string, key: string) {
   const stop = new AbortController();
-  const { body } = await fetch(`${url}/v3/watch`, {
-    method: 'POST',
-    body: JSON.stringify({ create_request: { key: btoa(key) } }),
-    signal: stop.signal,
-  });
+  const request = { create_request: { key: btoa(key) } };
+  const { body } = await post(url, 'watch', request, { signal: stop.signal });
   const input = Readable.from(body ?? []);
   const lines = createInterface({ input })
     .on('error', () => {})

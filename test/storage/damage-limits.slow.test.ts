@@ -10,6 +10,7 @@ import { type EtcdClient, etcdErrors } from '../../src/index.ts';
 import { seededRandom } from '../../src/platform/random.ts';
 import { LevelEngine } from '../../src/storage/level-engine.ts';
 import { flipBit } from '../support/damage.ts';
+import { post, postText } from '../support/post.ts';
 import { DAMAGES, KINDS, pick } from './damages.ts';
 import { tool } from './member.ts';
 import {
@@ -99,8 +100,7 @@ describe('a single member that has nothing to repair from', () => {
     const node = await restored();
     damage(node, OLD);
     await node.start();
-    const read = async (body: object) =>
-      (await fetch(`${node.url}/v3/kv/range`, { method: 'POST', body: JSON.stringify(body) })).ok;
+    const read = async (body: object) => (await post(node, 'kv/range', body)).ok;
     expect(await read({ key: btoa('a'), revision: 2 })).toBe(false);
     await expect.poll(() => node.lines.join()).toContain('cannot be repaired');
     damage(node, LIVE);
@@ -137,7 +137,7 @@ describe('a single member that has nothing to repair from', () => {
     damage(node, LIVE);
     await node.start();
     const { client, memberId } = node.etcd;
-    const read = await fetch(`${node.url}/v3/kv/range`, { method: 'POST', body: '{"key":"Yg=="}' });
+    const read = await post(node, 'kv/range', { key: btoa('b') });
     expect(await read.text()).toContain(etcdErrors.storageDamaged.message);
     expect(await client.get('a')).toBe('new');
 
@@ -166,8 +166,7 @@ it.each([
   await restore([node], (client) => client.put('b', text('b', 4000)));
   damage(node, text('b', 4000));
   await node.start();
-  const request = { method: 'POST', body: JSON.stringify(body) };
-  const response = await fetch(`${node.url}/v3/kv/${call}`, request);
+  const response = await post(node, `kv/${call}`, body);
   expect(await response.text()).toContain(etcdErrors.storageDamaged.message);
   expect((await node.etcd.client.get('b')) ?? null).toBe(after);
 });
@@ -211,9 +210,7 @@ describe('three members', { timeout: 120_000 }, () => {
     await Promise.all(nodes.map((node) => node.start(SCRUB)));
     await expect.poll(() => first.lines.join()).toContain('cannot be repaired');
     damage(first, value);
-    const body = JSON.stringify({ key: btoa(key) });
-    const read = async () =>
-      (await fetch(`${first.url}/v3/kv/range`, { method: 'POST', body })).text();
+    const read = () => postText(first, 'kv/range', { key: btoa(key) });
     expect(await read()).toContain('damaged');
     await expect.poll(read).toContain(btoa(value));
   });

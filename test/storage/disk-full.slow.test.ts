@@ -8,8 +8,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { nodeCommand } from '../compat/binaries.ts';
-import { httpRequest } from '../compat/http-client.ts';
 import { type Address, freeAddress } from '../support/member-flags.ts';
+import { post, postJson, postText } from '../support/post.ts';
 import { Server } from '../support/server.ts';
 import { until } from '../support/until.ts';
 
@@ -65,7 +65,7 @@ class SmallDisk {
 
   /** Flushes the backend and waits for its background writes. */
   async settle(): Promise<void> {
-    await this.post('/v3/maintenance/hash', {});
+    await post(this.member, 'maintenance/hash');
     const sizes: string[] = [];
     await until('nothing is written any more', () => {
       sizes.push(this.shell('du -sk "$1"'));
@@ -85,15 +85,11 @@ class SmallDisk {
     expect((await fetch(`${this.member.url}/health`)).status).toBe(200);
   }
 
-  async post(path: string, body: object) {
-    return httpRequest(this.member.port, { method: 'POST', path, body: JSON.stringify(body) });
-  }
-
   /** Whether it was acknowledged. */
   async put(i: number): Promise<boolean> {
     const key = base64(`k${i % KEYS}`);
     const value = randomBytes(VALUE_BYTES).toString('base64');
-    const answer = await this.post('/v3/kv/put', { key, value }).catch(() => null);
+    const answer = await post(this.member, 'kv/put', { key, value }).catch(() => null);
     if (answer?.status !== 200) {
       this.#unanswered.set(key, value);
       return false;
@@ -106,8 +102,8 @@ class SmallDisk {
   async lost(): Promise<string[]> {
     const lost: string[] = [];
     for (const [key, value] of this.acknowledged) {
-      const { body } = await this.post('/v3/kv/range', { key });
-      const found = JSON.parse(body).kvs?.[0]?.value;
+      const { kvs } = await postJson(this.member, 'kv/range', { key });
+      const found = kvs?.[0]?.value;
       if (found !== value && found !== this.#unanswered.get(key)) lost.push(key);
     }
     return lost;
@@ -156,7 +152,7 @@ describe.runIf(canMount())('a disk that fills up', { timeout: 120_000 }, () => {
     await putMany(4 * KEYS);
     disk.fill(0);
     const compaction = { revision: String(4 * KEYS), physical: true };
-    await disk.post('/v3/kv/compaction', compaction).catch(() => null);
+    await post(disk.member, 'kv/compaction', compaction).catch(() => null);
     // The WAL is preallocated, so puts succeed until the backend is flushed.
     for (let i = 0; i < 1000 && (await disk.put(i)); i++);
     expect((await disk.member.ended()).code).toBe(1);
@@ -164,9 +160,9 @@ describe.runIf(canMount())('a disk that fills up', { timeout: 120_000 }, () => {
     disk.shell('rm "$1/filler"');
     await disk.start();
     expect(await disk.lost()).toEqual([]);
-    await disk.post('/v3/kv/compaction', compaction);
-    const early = await disk.post('/v3/kv/range', { key: base64('k0'), revision: '3' });
-    expect(early.body).toContain('required revision has been compacted');
+    await post(disk.member, 'kv/compaction', compaction);
+    const early = await postText(disk.member, 'kv/range', { key: base64('k0'), revision: '3' });
+    expect(early).toContain('required revision has been compacted');
   });
 
   it('leaves gaps between large values if there is no space to move them', async () => {
@@ -176,7 +172,7 @@ describe.runIf(canMount())('a disk that fills up', { timeout: 120_000 }, () => {
     await disk.start();
     disk.fill(2500);
     const compaction = { revision: String(4 * KEYS), physical: true };
-    expect((await disk.post('/v3/kv/compaction', compaction)).status).toBe(200);
+    expect((await post(disk.member, 'kv/compaction', compaction)).status).toBe(200);
     await disk.settle();
     expect(await disk.put(0)).toBe(true);
     disk.shell('rm "$1/filler"');
@@ -186,16 +182,16 @@ describe.runIf(canMount())('a disk that fills up', { timeout: 120_000 }, () => {
   it('fails a defragmentation that lacks space, and the member keeps serving', async () => {
     await putMany(4 * KEYS);
     const revision = String(3 * KEYS);
-    await disk.post('/v3/kv/compaction', { revision, physical: true });
+    await post(disk.member, 'kv/compaction', { revision, physical: true });
     await disk.settle();
     disk.fill(2000);
-    const refused = await disk.post('/v3/maintenance/defragment', {});
+    const refused = await post(disk.member, 'maintenance/defragment');
     expect(refused.status).toBe(500);
-    expect(refused.body).toContain('no space left on device');
+    expect(await refused.text()).toContain('no space left on device');
     expect(disk.member.log).toMatch(/"warn".*"failed to defragment"/);
     expect(await disk.put(0)).toBe(true);
     disk.shell('rm "$1/filler"');
-    expect((await disk.post('/v3/maintenance/defragment', {})).status).toBe(200);
+    expect((await post(disk.member, 'maintenance/defragment')).status).toBe(200);
     expect(await disk.lost()).toEqual([]);
   });
 });

@@ -4,10 +4,12 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it, onTestFinished } from 'vitest';
+import { postJson } from '../support/post.ts';
 import { THIS_BUILD, testServer } from '../support/server.ts';
 import { SlowDisk } from '../support/slow-disk.ts';
 
 const KEY = btoa('k');
+const inTime = () => ({ signal: AbortSignal.timeout(20_000) });
 
 async function started(...flags: readonly string[]) {
   const directory = await mkdtemp(join(tmpdir(), 'etcd-hung-'));
@@ -20,34 +22,30 @@ async function started(...flags: readonly string[]) {
   onTestFinished(() => disk.delaySyncs(0));
   const program = server.spawn(flags);
   await program.ready();
-  const request = (path: string, init: RequestInit = {}) =>
-    fetch(`${server.url}/${path}`, { ...init, signal: AbortSignal.timeout(20_000) });
-  const post = async (path: string, body: object) => {
-    const response = await request(`v3/${path}`, { method: 'POST', body: JSON.stringify(body) });
-    return (await response.json()) as { TTL?: string; result?: { TTL?: string } };
-  };
-  return { disk, program, request, post };
+  const call = (path: string, body: object) => postJson(server, path, body, inTime());
+  const get = (path: string) => fetch(`${server.url}/${path}`, inTime());
+  return { disk, program, get, call };
 }
 
 it.each([
   ['a quiet member', 0, []],
   ['a busy member with --ext-wal-sync-in-pool', 500, ['--ext-wal-sync-in-pool']],
 ])('%s responds to probes while its disk hangs, and logs why it waits', async (_, puts, flags) => {
-  const { disk, program, request, post } = await started(...flags);
-  for (let i = 0; i < puts; i++) await post('kv/put', { key: KEY });
+  const { disk, program, get, call } = await started(...flags);
+  for (let i = 0; i < puts; i++) await call('kv/put', { key: KEY });
   disk.delaySyncs(Infinity);
-  const put = post('kv/put', { key: KEY });
+  const put = call('kv/put', { key: KEY });
   await program.saw('"waiting-for":"its disk to sync the WAL"');
   expect(disk.delayedSyncs).toBeGreaterThan(0);
-  for (const path of ['livez', 'metrics']) expect((await request(path)).status, path).toBe(200);
+  for (const path of ['livez', 'metrics']) expect((await get(path)).status, path).toBe(200);
   expect(await put).toMatchObject({ message: expect.stringContaining('request timed out') });
 });
 
 it('a stop of the process for longer than a TTL expires only the lease that nobody renews', async () => {
-  const { program, post } = await started();
+  const { program, call } = await started();
   const [renewed, abandoned] = [{ ID: '1' }, { ID: '2' }];
-  for (const lease of [renewed, abandoned]) await post('lease/grant', { ...lease, TTL: 3 });
-  const renew = async () => (await post('lease/keepalive', renewed)).result?.TTL;
+  for (const lease of [renewed, abandoned]) await call('lease/grant', { ...lease, TTL: 3 });
+  const renew = async () => (await call('lease/keepalive', renewed)).result?.TTL;
   program.kill('SIGSTOP');
   const waiting = renew();
   await sleep(4000);
@@ -56,19 +54,19 @@ it('a stop of the process for longer than a TTL expires only the lease that nobo
   await expect
     .poll(async () => {
       ttls.add(await renew());
-      return (await post('lease/timetolive', abandoned)).TTL;
+      return (await call('lease/timetolive', abandoned)).TTL;
     })
     .toBe('-1');
   expect(ttls.add(await renew())).toEqual(new Set(['3']));
 });
 
 it('with --ext-behave-as 3.7, that stop also expires the lease that is being renewed', async () => {
-  const { program, post } = await started('--ext-behave-as=3.7');
-  await post('lease/grant', { ID: '1', TTL: 3 });
+  const { program, call } = await started('--ext-behave-as=3.7');
+  await call('lease/grant', { ID: '1', TTL: 3 });
   program.kill('SIGSTOP');
-  const renewal = post('lease/keepalive', { ID: '1' });
+  const renewal = call('lease/keepalive', { ID: '1' });
   await sleep(4000);
   program.kill('SIGCONT');
   expect((await renewal).result).not.toHaveProperty('TTL');
-  expect((await post('lease/timetolive', { ID: '1' })).TTL).toBe('-1');
+  expect((await call('lease/timetolive', { ID: '1' })).TTL).toBe('-1');
 });

@@ -8,6 +8,7 @@ import { describe, expect, it } from 'vitest';
 import { startEtcd } from '../../src/index.ts';
 import { filesIn, flipBit } from '../support/damage.ts';
 import { freePort } from '../support/ports.ts';
+import { post } from '../support/post.ts';
 import {
   cluster,
   damageValue,
@@ -108,12 +109,9 @@ describe('a single member', () => {
     await node.etcd.close();
     await node.start();
     await damageValue(node);
-    const body = JSON.stringify({
-      key: btoa('large'),
-      ...(call === 'put' && { ignore_value: true }),
-    });
+    const body = { key: btoa('large'), ...(call === 'put' && { ignore_value: true }) };
     await expect(
-      fetch(`${node.url}/v3/kv/${call}`, { method: 'POST', body }).then(
+      post(node, `kv/${call}`, body).then(
         ({ ok }) => ok,
         () => false,
       ),
@@ -140,8 +138,7 @@ describe('a single member', () => {
       await node.etcd.close();
       await node.start();
       await damageValue(node);
-      const body = JSON.stringify({ key: btoa('large') });
-      const response = await fetch(`${node.url}/v3/${call}`, { method: 'POST', body });
+      const response = await post(node, call, { key: btoa('large') });
       expect(await response.text()).toContain("etcdserver: member's storage is damaged");
     },
   );

@@ -1,4 +1,4 @@
-// Callers of the control API and of the JSON gateway, as a test in another language would be.
+// A caller of the control API, as a test in another language would be.
 import { expect } from 'vitest';
 
 /** The union of the fields with which the control API describes its resources. */
@@ -34,12 +34,4 @@ export function controlCaller({ url, token }: { url: string; token: string }) {
     post: (path: string, body?: object) => ok('POST', path, body),
     close: (path: string) => ok('DELETE', path),
   };
-}
-
-export function gateway(to: Pick<Described, 'clientUrls'>, path: string, body: object) {
-  return fetch(`${to.clientUrls[0]}/v3/${path}`, { method: 'POST', body: JSON.stringify(body) });
-}
-
-export function gatewayPut(to: Pick<Described, 'clientUrls'>, key: string, more = {}) {
-  return gateway(to, 'kv/put', { key: btoa(key), value: btoa('1'), ...more });
 }

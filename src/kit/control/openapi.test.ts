@@ -1,10 +1,6 @@
 import { afterAll, expect, it } from 'vitest';
-import {
-  controlCaller,
-  type Described,
-  gateway,
-  gatewayPut,
-} from '../../../test/support/control.ts';
+import { controlCaller, type Described } from '../../../test/support/control.ts';
+import { post as gateway, gatewayPut } from '../../../test/support/post.ts';
 import { must } from '../../base/assert.ts';
 import { OPERATIONS } from '../embed/remote/operations.ts';
 import type { Schema } from '../embed/remote/schemas.ts';

@@ -1,5 +1,6 @@
 import { afterAll, describe, expect, it } from 'vitest';
-import { controlCaller, gateway, gatewayPut } from '../../../test/support/control.ts';
+import { controlCaller } from '../../../test/support/control.ts';
+import { post as gateway, gatewayPut } from '../../../test/support/post.ts';
 import { connect } from '../../client/client.ts';
 import { type ControlOptions, startControl } from './server.ts';
 

@@ -5,7 +5,7 @@ import { promisify } from 'node:util';
 import * as etcd3 from 'etcd3';
 import { afterEach, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { failureOf, QUIET } from '../../../test/cluster/sim/quiet.ts';
-import { gatewayPut } from '../../../test/support/control.ts';
+import { gatewayPut } from '../../../test/support/post.ts';
 import { connect } from '../../client/client.ts';
 import { type Etcd, startEtcd } from '../embed/member.ts';
 import { simulate } from './simulate.ts';

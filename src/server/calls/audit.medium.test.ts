@@ -3,8 +3,10 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { post, postJson } from '../../../test/support/post.ts';
 import { FakeCaller, FakeOutput } from '../../../test/support/services.ts';
 import { quietBoundary } from '../../../test/support/unexpected.ts';
+import { must } from '../../base/assert.ts';
 import { Code, EtcdError, errors } from '../../base/errors.ts';
 import { KV, Watch } from '../../codec/gen/methods.ts';
 import { type Etcd, startEtcd } from '../../kit/embed/member.ts';
@@ -24,6 +26,7 @@ interface Line {
 let folder = '';
 let path = '';
 let etcd: Etcd | null = null;
+const member = (): Etcd => must(etcd, 'a member');
 
 beforeEach(() => {
   folder = mkdtempSync(join(tmpdir(), 'etcd-audit-'));
@@ -41,31 +44,25 @@ function lines(): Line[] {
   return text.split('\n').map((line) => JSON.parse(line) as Line);
 }
 
-async function post(route: string, body: object, token = ''): Promise<Record<string, string>> {
-  const answer = await fetch(`${etcd?.clientUrls[0]}/v3/${route}`, {
-    method: 'POST',
-    body: JSON.stringify(body),
-    headers: token === '' ? {} : { Authorization: token },
-  });
-  return (await answer.json()) as Record<string, string>;
-}
-
 const base64 = (text: string): string => Buffer.from(text).toString('base64');
 
 describe('the audit log', () => {
   it('records the user, keys and outcome, but no secrets', async () => {
     etcd = await startEtcd({ memory: true, extAuditLogPath: path });
-    await post('auth/user/add', { name: 'root', password: 'hidden-password' });
-    await post('auth/user/grant', { user: 'root', role: 'root' });
-    await post('auth/enable', {});
+    await postJson(member(), 'auth/user/add', { name: 'root', password: 'hidden-password' });
+    await postJson(member(), 'auth/user/grant', { user: 'root', role: 'root' });
+    await postJson(member(), 'auth/enable', {});
     const name = 'root';
-    const { token = '' } = await post('auth/authenticate', { name, password: 'hidden-password' });
+    const { token = '' } = await postJson(member(), 'auth/authenticate', {
+      name,
+      password: 'hidden-password',
+    });
     const key = base64('key');
-    await post('kv/put', { key, value: base64('hidden-value') }, token);
+    await postJson(member(), 'kv/put', { key, value: base64('hidden-value') }, { token });
     const compare = [{ key, target: 'VALUE', value: base64('hidden-value') }];
     const success = [{ request_put: { key, value: base64('hidden-value') } }];
-    await post('kv/txn', { compare, success }, token);
-    await post('kv/range', { key, range_end: base64('kez') });
+    await postJson(member(), 'kv/txn', { compare, success }, { token });
+    await postJson(member(), 'kv/range', { key, range_end: base64('kez') });
 
     const [opened, ...told] = lines();
     expect(opened).toMatchObject({ event: 'opened', member: etcd.name });
@@ -91,23 +88,21 @@ describe('the audit log', () => {
   it('gives each request on a stream its own outcome, and records cancelled watches', async () => {
     etcd = await startEtcd({ memory: true, extAuditLogPath: path, bcryptCost: 4 });
     const [key, secret] = [base64('key'), base64('secret')];
-    await post('lease/grant', { ID: '7', TTL: '600' });
-    await post('kv/put', { key });
-    await post('kv/compaction', { revision: '2' });
+    await postJson(member(), 'lease/grant', { ID: '7', TTL: '600' });
+    await postJson(member(), 'kv/put', { key });
+    await postJson(member(), 'kv/compaction', { revision: '2' });
     for (const name of ['root', 'app']) {
-      await post('auth/user/add', { name, password: name });
-      await post('auth/role/add', { name });
-      await post('auth/user/grant', { user: name, role: name });
+      await postJson(member(), 'auth/user/add', { name, password: name });
+      await postJson(member(), 'auth/role/add', { name });
+      await postJson(member(), 'auth/user/grant', { user: name, role: name });
     }
-    await post('auth/role/grant', { name: 'app', perm: { key } });
-    await post('auth/enable', {});
+    await postJson(member(), 'auth/role/grant', { name: 'app', perm: { key } });
+    await postJson(member(), 'auth/enable', {});
     const logIn = async (name: string) =>
-      (await post('auth/authenticate', { name, password: name }))['token'] ?? '';
+      (await postJson(member(), 'auth/authenticate', { name, password: name }))['token'] ?? '';
     const stream = async (route: string, requests: object[]) =>
-      fetch(`${etcd?.clientUrls[0]}/v3/${route}`, {
-        method: 'POST',
-        body: requests.map((request) => JSON.stringify(request)).join(''),
-        headers: { Authorization: await logIn('app') },
+      post(member(), route, requests.map((request) => JSON.stringify(request)).join(''), {
+        token: await logIn('app'),
       });
     const linesOf = (name: string) => lines().filter(({ method }) => method?.endsWith(name));
 
@@ -128,7 +123,12 @@ describe('the audit log', () => {
       creates.map((one) => ({ create_request: one })),
     );
     await expect.poll(() => linesOf('Watch')).toHaveLength(5);
-    await post('auth/role/revoke', { role: 'app', key }, await logIn('root'));
+    await postJson(
+      member(),
+      'auth/role/revoke',
+      { role: 'app', key },
+      { token: await logIn('root') },
+    );
     await expect
       .poll(() => linesOf('Watch'))
       .toMatchObject([

@@ -5,6 +5,7 @@ import { type ClientHttp2Session, connect } from 'node:http2';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { scratch } from '../../../test/storage/rows.ts';
+import { post } from '../../../test/support/post.ts';
 import { codeName } from '../../client/errors.ts';
 import { KV, methodSchemas } from '../../codec/gen/methods.ts';
 import { wireFromJson } from '../../codec/json.ts';
@@ -51,14 +52,17 @@ type Who = keyof typeof tokens;
 beforeAll(async () => {
   etcd = await startEtcd({ memory: true, bcryptCost: 4, extAuditLogPath: AUDIT });
   session = connect(etcd.clientUrls[0] ?? '');
-  await post('/v3/lease/grant', { TTL: '600', ID: LEASE });
-  await post('/v3/kv/put', { key: KEY, lease: LEASE });
+  await responseStart('/v3/lease/grant', { TTL: '600', ID: LEASE });
+  await responseStart('/v3/kv/put', { key: KEY, lease: LEASE });
   for (const name of ['user', 'root']) {
-    await post('/v3/auth/user/add', { name, password: name });
-    await post('/v3/auth/role/add', { name: name === 'root' ? name : 'role' });
-    await post('/v3/auth/user/grant', { user: name, role: name === 'root' ? name : 'role' });
+    await responseStart('/v3/auth/user/add', { name, password: name });
+    await responseStart('/v3/auth/role/add', { name: name === 'root' ? name : 'role' });
+    await responseStart('/v3/auth/user/grant', {
+      user: name,
+      role: name === 'root' ? name : 'role',
+    });
   }
-  await post('/v3/auth/enable', {});
+  await responseStart('/v3/auth/enable', {});
   for (const name of ['user', 'root'] as const) {
     tokens[name] = (await etcd.client.rpc.authenticate({ name, password: name })).token;
   }
@@ -70,14 +74,10 @@ afterAll(async () => {
 });
 
 /** Returns the start of the response, without waiting for a stream to end. */
-async function post(path: string, request: object, who: Who = 'nobody'): Promise<string> {
+async function responseStart(path: string, request: object, who: Who = 'nobody'): Promise<string> {
   const aborted = new AbortController();
-  const answer = await fetch(`${etcd.clientUrls[0]}${path}`, {
-    method: 'POST',
-    body: JSON.stringify(request),
-    headers: tokens[who] === '' ? {} : { Authorization: tokens[who] },
-    signal: aborted.signal,
-  });
+  const options = { token: tokens[who], signal: aborted.signal };
+  const answer = await post(etcd, path.replace('/v3/', ''), request, options);
   let text = '';
   for await (const chunk of answer.body ?? []) {
     text += Buffer.from(chunk).toString();
@@ -122,7 +122,7 @@ async function ask(row: MethodSchema, who: Who, more = {}): Promise<readonly str
   const body = { ...REQUESTS[row.name], ...more };
   const before = readFileSync(AUDIT).length;
   const heard = [await call(row, body, who)];
-  for (const path of row.post) heard.push(await post(path, body, who));
+  for (const path of row.post) heard.push(await responseStart(path, body, who));
   const lines = readFileSync(AUDIT).toString('utf8', before).trim().split('\n');
   // AuthDisable has succeeded by the second call.
   const user =
@@ -189,7 +189,7 @@ describe('root', () => {
     Campaign: { lease: '8' },
     MemberAdd: { isLearner: true },
   };
-  beforeAll(() => post('/v3/lease/grant', { TTL: '600', ID: '8' }, 'root'));
+  beforeAll(() => responseStart('/v3/lease/grant', { TTL: '600', ID: '8' }, 'root'));
 
   it.each(methodSchemas.toSorted((a, b) => isLast(a) - isLast(b)))(
     'may call $path',

@@ -2,6 +2,7 @@ import { createServer, type Http2Server, type ServerHttp2Stream } from 'node:htt
 import type { AddressInfo } from 'node:net';
 import protobuf from 'protobufjs';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { post } from '../../../test/support/post.ts';
 import { type Etcd, startEtcd } from '../../index.ts';
 
 /** The part of OpenTelemetry's schema that is looked at. */
@@ -135,10 +136,6 @@ function note(bytes: Uint8Array): void {
   }
 }
 
-function post(path: string, body: string, headers: Record<string, string> = {}): Promise<Response> {
-  return fetch(`${etcd.clientUrls[0]}/v3/${path}`, { method: 'POST', body, headers });
-}
-
 const named = (name: string): SeenSpan => {
   const [span, ...others] = spans.filter((one) => one.name === name);
   if (span === undefined || others.length > 0) throw new Error(`not one ${name}: ${spans.length}`);
@@ -150,7 +147,7 @@ const PARENT = '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331';
 // What is expected here is what etcd 3.7.1 exported for the same requests.
 describe('a member with tracing', () => {
   it('exports a span for each call and a child span for its operation', async () => {
-    await post('kv/put', '{"key":"YQ==","value":"Yg=="}');
+    await post(etcd, 'kv/put', '{"key":"YQ==","value":"Yg=="}');
     await etcd.close();
     expect(resource).toEqual({ 'service.name': 'etcd', 'service.instance.id': 'here' });
     expect(spans).toHaveLength(2);
@@ -181,8 +178,12 @@ describe('a member with tracing', () => {
   });
 
   it('continues the trace of a traceparent header and follows its sampled flag', async () => {
-    await post('kv/range', '{"key":"YQ=="}', { 'Grpc-Metadata-traceparent': `${PARENT}-01` });
-    await post('kv/range', '{"key":"YQ=="}', { 'Grpc-Metadata-traceparent': `${PARENT}-00` });
+    await post(etcd, 'kv/range', '{"key":"YQ=="}', {
+      headers: { 'Grpc-Metadata-traceparent': `${PARENT}-01` },
+    });
+    await post(etcd, 'kv/range', '{"key":"YQ=="}', {
+      headers: { 'Grpc-Metadata-traceparent': `${PARENT}-00` },
+    });
     await etcd.close();
     expect(named('etcdserverpb.KV/Range')).toMatchObject({
       traceId: '0af7651916cd43dd8448eb211c80319c',
@@ -199,10 +200,10 @@ describe('a member with tracing', () => {
   });
 
   it('records the status code, and marks only server errors as failures', async () => {
-    await post('kv/range', '{}');
-    await post('kv/compaction', '{"revision":99,"physical":true}');
+    await post(etcd, 'kv/range', '{}');
+    await post(etcd, 'kv/compaction', '{"revision":99,"physical":true}');
     const asked = '{"requests":[]}';
-    await post('auth/user/get', asked);
+    await post(etcd, 'auth/user/get', asked);
     await etcd.close();
     const range = named('etcdserverpb.KV/Range');
     expect(range.attributes['rpc.response.status_code']).toBe('INVALID_ARGUMENT');
@@ -215,9 +216,9 @@ describe('a member with tracing', () => {
 
   it('describes transactions and streams', async () => {
     const ops = '[{"request_put":{"key":"YQ==","lease":"0"}},{"request_range":{"key":"Yg=="}}]';
-    await post('kv/txn', `{"compare":[{"key":"Yw=="}],"success":${ops}}`);
-    await post('lease/grant', '{"TTL":100,"ID":77}');
-    await post('lease/keepalive', '{"ID":77}');
+    await post(etcd, 'kv/txn', `{"compare":[{"key":"Yw=="}],"success":${ops}}`);
+    await post(etcd, 'lease/grant', '{"TTL":100,"ID":77}');
+    await post(etcd, 'lease/keepalive', '{"ID":77}');
     await etcd.close();
     expect(named('txn').attributes).toEqual({
       compare_first_key: 'c',
@@ -234,7 +235,7 @@ describe('a member with tracing', () => {
   });
 
   it('ends the span of a stream that is rejected', async () => {
-    await post('watch', '{}', { 'Grpc-Metadata-client-api-version': '\xff' });
+    await post(etcd, 'watch', '{}', { headers: { 'Grpc-Metadata-client-api-version': '\xff' } });
     await etcd.close();
     expect(spans.map(({ name }) => name)).toEqual(['etcdserverpb.Watch/Watch']);
   });
@@ -243,14 +244,14 @@ describe('a member with tracing', () => {
     await etcd.close();
     spans = [];
     await start(0);
-    await post('kv/put', '{"key":"YQ==","value":"Yg=="}');
+    await post(etcd, 'kv/put', '{"key":"YQ==","value":"Yg=="}');
     await etcd.close();
     expect(spans).toEqual([]);
   });
 
   it('serves requests and shuts down while the collector rejects exports', async () => {
     grpcStatus = '8';
-    const { status } = await post('kv/put', '{"key":"YQ==","value":"Yg=="}');
+    const { status } = await post(etcd, 'kv/put', '{"key":"YQ==","value":"Yg=="}');
     expect(status).toBe(200);
     await etcd.close();
   });

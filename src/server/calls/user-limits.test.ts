@@ -1,5 +1,6 @@
 // The per-user rate limit.
 import { beforeEach, describe, expect, it } from 'vitest';
+import { post } from '../../../test/support/post.ts';
 import { FakeCaller, FakeOutput } from '../../../test/support/services.ts';
 import { limits } from '../../base/limits.ts';
 import { KV, Watch } from '../../codec/gen/methods.ts';
@@ -91,8 +92,7 @@ it('applies the rate limit to the JSON gateway', async () => {
   await using etcd = await startEtcd({ memory: true, extUserRequestsPerSecond: 2 });
   const statuses: number[] = [];
   for (let i = 0; i < 20; i++) {
-    const url = `${etcd.clientUrls[0]}/v3/kv/range`;
-    const answer = await fetch(url, { method: 'POST', body: '{"key":"YQ=="}' });
+    const answer = await post(etcd, 'kv/range', { key: 'YQ==' });
     const { error = '' } = (await answer.json()) as { error?: string };
     if (answer.status !== 200) expect(error).toBe('etcdserver: too many requests');
     statuses.push(answer.status);

@@ -2,6 +2,7 @@ import { once } from 'node:events';
 import { request } from 'node:http';
 import { createInterface } from 'node:readline';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { mustPost, post } from '../../../test/support/post.ts';
 import { type Etcd, startEtcd } from '../../index.ts';
 
 let etcd: Etcd;
@@ -11,13 +12,16 @@ let streams: AbortController[];
 beforeEach(async () => {
   streams = [];
   etcd = await startEtcd({ memory: true });
-  await post('auth/user/add', { name: 'root', password: 'r' });
-  await post('auth/role/add', { name: 'root' });
-  await post('auth/user/grant', { user: 'root', role: 'root' });
-  await post('auth/user/add', { name: 'reader', password: 'r' });
-  await post('auth/role/add', { name: 'reads-a' });
-  await post('auth/role/grant', { name: 'reads-a', perm: { permType: 'READ', key: key('a') } });
-  await post('auth/user/grant', { user: 'reader', role: 'reads-a' });
+  await mustPost(etcd, 'auth/user/add', { name: 'root', password: 'r' });
+  await mustPost(etcd, 'auth/role/add', { name: 'root' });
+  await mustPost(etcd, 'auth/user/grant', { user: 'root', role: 'root' });
+  await mustPost(etcd, 'auth/user/add', { name: 'reader', password: 'r' });
+  await mustPost(etcd, 'auth/role/add', { name: 'reads-a' });
+  await mustPost(etcd, 'auth/role/grant', {
+    name: 'reads-a',
+    perm: { permType: 'READ', key: key('a') },
+  });
+  await mustPost(etcd, 'auth/user/grant', { user: 'reader', role: 'reads-a' });
 });
 
 afterEach(async () => {
@@ -27,23 +31,12 @@ afterEach(async () => {
 
 const key = (text: string): string => Buffer.from(text).toString('base64');
 
-async function post(path: string, body: object, token = ''): Promise<Record<string, unknown>> {
-  const answer = await fetch(`${etcd.clientUrls[0]}/v3/${path}`, {
-    method: 'POST',
-    body: JSON.stringify(body),
-    headers: token === '' ? {} : { Authorization: token },
-  });
-  const message = (await answer.json()) as Record<string, unknown>;
-  if (!answer.ok) throw new Error(String(message['message']));
-  return message;
-}
-
 async function login(name: string): Promise<string> {
-  return String((await post('auth/authenticate', { name, password: 'r' }))['token']);
+  return String((await mustPost(etcd, 'auth/authenticate', { name, password: 'r' }))['token']);
 }
 
 async function enable(): Promise<void> {
-  await post('auth/enable', {});
+  await mustPost(etcd, 'auth/enable', {});
   root = await login('root');
 }
 
@@ -51,12 +44,7 @@ async function enable(): Promise<void> {
 async function stream(path: string, body: object, token: string) {
   const stream = new AbortController();
   streams.push(stream);
-  const answer = await fetch(`${etcd.clientUrls[0]}/v3/${path}`, {
-    method: 'POST',
-    body: JSON.stringify(body),
-    headers: token === '' ? {} : { Authorization: token },
-    signal: stream.signal,
-  });
+  const answer = await post(etcd, path, body, { token, signal: stream.signal });
   const lines = linesOf(answer);
   return async (): Promise<Record<string, unknown>> => {
     const { value } = await lines.next();
@@ -89,10 +77,10 @@ const DENIED = {
 it('cancels a watch when its user loses read permission', async () => {
   await enable();
   const next = await watch(await login('reader'));
-  await post('kv/put', { key: key('a'), value: key('1') }, root);
+  await mustPost(etcd, 'kv/put', { key: key('a'), value: key('1') }, { token: root });
   expect(await next()).toMatchObject({ events: [{ kv: { value: key('1') } }] });
-  await post('auth/role/revoke', { role: 'reads-a', key: key('a') }, root);
-  await post('kv/put', { key: key('a'), value: key('2') }, root);
+  await mustPost(etcd, 'auth/role/revoke', { role: 'reads-a', key: key('a') }, { token: root });
+  await mustPost(etcd, 'kv/put', { key: key('a'), value: key('2') }, { token: root });
   expect(await next()).toMatchObject(DENIED);
 });
 
@@ -116,8 +104,8 @@ it('reports no progress past events that a watch was not allowed to see', async 
 it('keeps a watch across auth changes that preserve its permission', async () => {
   await enable();
   const next = await watch(await login('reader'));
-  await post('auth/user/add', { name: 'other', password: 'r' }, root);
-  await post('kv/put', { key: key('a'), value: key('1') }, root);
+  await mustPost(etcd, 'auth/user/add', { name: 'other', password: 'r' }, { token: root });
+  await mustPost(etcd, 'kv/put', { key: key('a'), value: key('1') }, { token: root });
   expect(await next()).toMatchObject({ events: [{ kv: { value: key('1') } }] });
 });
 
@@ -133,25 +121,31 @@ describe('Observe', () => {
   let next: () => Promise<Record<string, unknown>>;
 
   beforeEach(async () => {
-    await post('auth/role/grant', { name: 'reads-a', perm });
+    await mustPost(etcd, 'auth/role/grant', { name: 'reads-a', perm });
     await enable();
-    const { ID: lease } = await post('lease/grant', { TTL: 3600 }, root);
-    await post('election/campaign', { name: key('e'), lease, value: key('1') }, root);
+    const { ID: lease } = await mustPost(etcd, 'lease/grant', { TTL: 3600 }, { token: root });
+    await mustPost(
+      etcd,
+      'election/campaign',
+      { name: key('e'), lease, value: key('1') },
+      { token: root },
+    );
     next = await stream('election/observe', { name: key('e') }, await login('reader'));
     expect(await next()).toMatchObject({ kv: { value: key('1') } });
   });
 
   it('fails when read permission on the election is revoked', async () => {
-    await post(
+    await mustPost(
+      etcd,
       'auth/role/revoke',
       { role: 'reads-a', key: perm.key, range_end: perm.range_end },
-      root,
+      { token: root },
     );
     expect(await next()).toMatchObject(ended);
   });
 
   it('fails when its user is deleted', async () => {
-    await post('auth/user/delete', { name: 'reader' }, root);
+    await mustPost(etcd, 'auth/user/delete', { name: 'reader' }, { token: root });
     expect(await next()).toMatchObject(ended);
   });
 });

@@ -1,4 +1,5 @@
 import { afterEach, beforeEach, expect, it } from 'vitest';
+import { post } from '../../../test/support/post.ts';
 import { type Etcd, startEtcd } from '../../index.ts';
 
 let etcd: Etcd;
@@ -7,12 +8,6 @@ beforeEach(async () => {
   etcd = await startEtcd({ memory: true });
 });
 afterEach(() => etcd.close());
-
-async function post(path: string, body: object): Promise<number> {
-  const url = `${etcd.clientUrls[0]}/v3/${path}`;
-  const { status } = await fetch(url, { method: 'POST', body: JSON.stringify(body) });
-  return status;
-}
 
 async function get(path: string): Promise<string> {
   const answer = await fetch(`${etcd.clientUrls[0]}${path}`);
@@ -26,9 +21,9 @@ it('passes health checks with auth enabled, by reading as root', async () => {
     ['auth/user/grant', { user: 'root', role: 'root' }],
     ['auth/enable', {}],
   ] as const) {
-    expect(await post(path, body)).toBe(200);
+    expect((await post(etcd, path, body)).status).toBe(200);
   }
-  expect(await post('kv/range', { key: 'YQ==' })).toBe(400);
+  expect((await post(etcd, 'kv/range', { key: 'YQ==' })).status).toBe(400);
   expect(await get('/health')).toBe('200 {"health":"true","reason":""}');
   expect(await get('/readyz')).toBe('200 ok\n');
   expect(await get('/livez')).toBe('200 ok\n');
