@@ -2,7 +2,7 @@
 // addresses. The responses must be identical.
 import { beforeAll, describe, expect, it } from 'vitest';
 import { type Address, freeAddresses, initialClusterOf } from '../support/member-flags.ts';
-import { closeAll, Server, startAll } from '../support/server.ts';
+import { ProcessCluster } from '../support/process-cluster.ts';
 import { findBinaries, olderThan } from './binaries.ts';
 import { ADDRESSES, STORY } from './cluster-story.ts';
 import { Transcript } from './cluster-transcript.ts';
@@ -34,10 +34,12 @@ async function record(
   addresses: readonly Address[],
 ): Promise<ReadonlyMap<string, readonly string[]>> {
   const initialCluster = initialClusterOf(addresses.slice(0, INITIAL_MEMBERS));
-  const servers = addresses.map((address) => new Server({ ...address, initialCluster, command }));
-  const transcript = new Transcript(servers, ctl?.path ?? '');
+  await using cluster = ProcessCluster.of(addresses, { initialCluster, command });
+  // The scenario starts the others itself.
+  const others = cluster.members.splice(INITIAL_MEMBERS);
+  const transcript = new Transcript([...cluster.members, ...others], ctl?.path ?? '');
   try {
-    await startAll(servers.slice(0, INITIAL_MEMBERS));
+    await cluster.start();
     for (const [title, chapter] of Object.entries(STORY)) {
       transcript.chapter(title);
       await chapter(transcript);
@@ -50,6 +52,5 @@ async function record(
     if (process.env['SHOW'] !== undefined) {
       for (const lines of transcript.lines.values()) console.log(lines.join('\n\n'));
     }
-    await closeAll(servers);
   }
 }

@@ -5,7 +5,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { type Address, freeAddresses } from '../support/member-flags.ts';
-import { closeAll, Server, startAll } from '../support/server.ts';
+import { ProcessCluster } from '../support/process-cluster.ts';
+import { Server } from '../support/server.ts';
 import { findBinaries } from './binaries.ts';
 import { GrpcClient } from './client.ts';
 import { type Start, start } from './config-run.ts';
@@ -39,17 +40,14 @@ async function membersAt(server: Server): Promise<readonly Message[]> {
 }
 
 /** Starts members that find each other by discovery. They take the commands in turn. */
-async function discover(
+function discover(
   commands: readonly (readonly string[])[],
   addresses: readonly Address[],
   flags: readonly string[],
-): Promise<Server[]> {
-  const servers = addresses.map((address, i) => {
-    const command = commands[i % commands.length] ?? [];
-    return new Server({ ...address, command, flags, initialCluster: '' });
-  });
-  await startAll(servers);
-  return servers;
+): Promise<ProcessCluster> {
+  const commandOf = (i: number) => commands[i % commands.length] ?? [];
+  const members = addresses.map((address, i) => ({ ...address, command: commandOf(i) }));
+  return ProcessCluster.of(members, { flags, initialCluster: '' }).start();
 }
 
 const named = (members: readonly Message[]) => members.map((member) => member['name']).sort();
@@ -88,17 +86,13 @@ describe.runIf(exact)('a discovery service of etcd 3.7', { timeout: 120_000 }, (
   it.each(mixes)('lets %s bootstrap a cluster', async (label, commands) => {
     const token = `mix-${label.replaceAll(' ', '-')}`;
     await put(`${token}/_config/size`, '3');
-    const servers = await discover(commands, await freeAddresses(3), flags(token));
-    try {
-      const lists = await Promise.all(servers.map(membersAt));
-      expect(lists[0]).toHaveLength(3);
-      for (const list of lists) expect(named(list)).toEqual(['m1', 'm2', 'm3']);
-      // The cluster is full, so a fourth member is rejected.
-      const late = { args: [...LISTEN, ...flags(token)] };
-      expect(await refusal(node, late)).toEqual(await refusal(reference, late));
-    } finally {
-      await closeAll(servers);
-    }
+    await using cluster = await discover(commands, await freeAddresses(3), flags(token));
+    const lists = await Promise.all(cluster.members.map(membersAt));
+    expect(lists[0]).toHaveLength(3);
+    for (const list of lists) expect(named(list)).toEqual(['m1', 'm2', 'm3']);
+    // The cluster is full, so a fourth member is rejected.
+    const late = { args: [...LISTEN, ...flags(token)] };
+    expect(await refusal(node, late)).toEqual(await refusal(reference, late));
   });
 
   it.each([
@@ -162,13 +156,9 @@ describe.runIf(exact && process.getuid?.() === 0)('SRV records', { timeout: 120_
       a: Object.fromEntries(targets.map(({ target }) => [target, '127.0.0.1'])),
     };
     const flags = ['--discovery-srv=found.test', '--discovery-srv-name=lab'];
-    const servers = await discover(commands.map(resolved), addresses, flags);
-    try {
-      for (const server of servers)
-        expect(named(await membersAt(server))).toEqual(['m1', 'm2', 'm3']);
-    } finally {
-      await closeAll(servers);
-    }
+    await using cluster = await discover(commands.map(resolved), addresses, flags);
+    for (const server of cluster.members)
+      expect(named(await membersAt(server))).toEqual(['m1', 'm2', 'm3']);
   });
 
   const own = ['--name=me', '--initial-advertise-peer-urls=http://me.found.test:7'];

@@ -11,8 +11,9 @@ import { BboltReader } from '../../src/bbolt/reader.ts';
 import { LevelEngine } from '../../src/storage/level-engine.ts';
 import { sourceOf } from '../support/bytes-source.ts';
 import { freeAddresses, initialClusterOf } from '../support/member-flags.ts';
+import { ProcessCluster } from '../support/process-cluster.ts';
 import { childEnv } from '../support/program.ts';
-import { closeAll, MEMBER_FLAGS, Server, startAll } from '../support/server.ts';
+import { MEMBER_FLAGS, Server } from '../support/server.ts';
 import { findBinaries } from './binaries.ts';
 import type { Message } from './proto.ts';
 import { ask, EVERYTHING, fill, hashKv, leasesOf } from './snapshot-content.ts';
@@ -145,10 +146,8 @@ describe.runIf(reference !== undefined && ctl !== undefined)('etcdutl', () => {
   it("restores a cluster whose members have etcd's ids", async () => {
     const addresses = await freeAddresses(3);
     const initialCluster = initialClusterOf(addresses);
-    const servers = addresses.map(
-      (address) => new Server({ ...address, initialCluster, command: node }),
-    );
-    await startAll(servers, async ({ name, dataDir, peerUrl }) => {
+    await using cluster = ProcessCluster.of(addresses, { command: node });
+    for (const { name, dataDir, peerUrl } of cluster.members) {
       const words = [
         ...['snapshot', 'restore', snapshot, '--data-dir', dataDir, '--name', name],
         ...['--initial-advertise-peer-urls', peerUrl, `--initial-cluster=${initialCluster}`],
@@ -156,24 +155,21 @@ describe.runIf(reference !== undefined && ctl !== undefined)('etcdutl', () => {
       ];
       // Both tools print the cluster and member IDs that they generate.
       await same(words, dataDir);
-    });
-    try {
-      for (const server of servers) {
-        expect((await hashKv(server))['hash']).toBe(theirs['hash']);
-      }
-      const [first, ...others] = servers;
-      if (first === undefined) throw new Error('no member');
-      const { alarms } = await ask(first, 'Maintenance/Alarm', { action: 0 });
-      for (const alarm of alarms as Message[]) {
-        await ask(first, 'Maintenance/Alarm', { ...alarm, action: 2 });
-      }
-      await ask(first, 'KV/Put', { key: Buffer.from('after'), value: Buffer.from('restore') });
-      for (const other of others) {
-        const read = await ask(other, 'KV/Range', { key: Buffer.from('after') });
-        expect(read['count']).toBe('1');
-      }
-    } finally {
-      await closeAll(servers);
+    }
+    await cluster.start();
+    for (const server of cluster.members) {
+      expect((await hashKv(server))['hash']).toBe(theirs['hash']);
+    }
+    const [first, ...others] = cluster.members;
+    if (first === undefined) throw new Error('no member');
+    const { alarms } = await ask(first, 'Maintenance/Alarm', { action: 0 });
+    for (const alarm of alarms as Message[]) {
+      await ask(first, 'Maintenance/Alarm', { ...alarm, action: 2 });
+    }
+    await ask(first, 'KV/Put', { key: Buffer.from('after'), value: Buffer.from('restore') });
+    for (const other of others) {
+      const read = await ask(other, 'KV/Range', { key: Buffer.from('after') });
+      expect(read['count']).toBe('1');
     }
   }, 120_000);
 

@@ -4,10 +4,10 @@
 import { expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { startCluster } from '../../src/index.ts';
-import { freeAddresses, initialClusterOf } from '../support/member-flags.ts';
+import { freeAddresses } from '../support/member-flags.ts';
 import { post } from '../support/post.ts';
+import { ProcessCluster } from '../support/process-cluster.ts';
 import { startRelay } from '../support/relay.ts';
-import { closeAll, Server, startAll } from '../support/server.ts';
 import { until } from '../support/until.ts';
 import { findBinaries } from './binaries.ts';
 
@@ -34,14 +34,10 @@ async function processes(command: readonly string[], ...flags: string[]): Promis
   const relays = await Promise.all(direct.map(({ peerUrl }) => startRelay(peerUrl)));
   const addresses = direct.map((one, i) => ({ ...one, advertisedPeerUrl: `${relays[i]?.url}` }));
   flags.push(`--election-timeout=${ELECTION_MS}`);
-  const initialCluster = initialClusterOf(addresses);
-  const servers = addresses.map(
-    (address) => new Server({ ...address, initialCluster, command, flags }),
-  );
-  await startAll(servers);
-  const server = (at: number) => must(servers[at], 'a member');
+  const cluster = await ProcessCluster.of(addresses, { command, flags }).start();
+  const server = (at: number) => must(cluster.members[at], 'a member');
   return {
-    urls: servers.map(({ url }) => url),
+    urls: cluster.members.map(({ url }) => url),
     crash: (at) => server(at).kill(),
     pause(at) {
       server(at).freeze();
@@ -53,7 +49,7 @@ async function processes(command: readonly string[], ...flags: string[]): Promis
     },
     async [Symbol.asyncDispose]() {
       for (const relay of relays) relay[Symbol.dispose]();
-      await closeAll(servers);
+      await cluster.close();
     },
   };
 }

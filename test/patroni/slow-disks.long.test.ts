@@ -7,8 +7,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { expect, it, onTestFinished } from 'vitest';
 import { CACHE } from '../support/cache.mjs';
+import { freeAddresses } from '../support/member-flags.ts';
 import { freePort } from '../support/ports.ts';
-import { Program } from '../support/program.ts';
+import { ProcessCluster } from '../support/process-cluster.ts';
 import { SlowDisk } from '../support/slow-disk.ts';
 
 const SYNC_MS = 1300;
@@ -27,8 +28,6 @@ const SERVER = process.env['ETCD_NODE_CMD']?.split(' ') ?? [
 const run = promisify(execFile);
 const canRun = process.getuid?.() === 0 && spawnSync('patroni', ['--version']).status === 0;
 
-const address = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
-
 function request(url: string, body?: object): Promise<Response | null> {
   const post = body === undefined ? {} : { method: 'POST', body: JSON.stringify(body) };
   return fetch(url, { ...post, signal: AbortSignal.timeout(10_000) }).catch(() => null);
@@ -41,21 +40,17 @@ async function statusOf(url: string, body?: object): Promise<number | undefined>
 }
 
 async function startMembers(directory: string) {
-  const peers = await Promise.all([0, 1, 2].map(async () => `http://${await address()}`));
-  const members = peers.map(async (peer, i) => {
-    const [host, disk] = [await address(), await SlowDisk.create(directory)];
-    const flags = [
-      ...[`--name=m${i}`, `--data-dir=${join(directory, `m${i}`)}`],
-      ...[`--listen-client-urls=http://${host}`, `--advertise-client-urls=http://${host}`],
-      ...[`--listen-peer-urls=${peer}`, `--initial-advertise-peer-urls=${peer}`],
-      `--initial-cluster=${peers.map((each, n) => `m${n}=${each}`).join(',')}`,
-    ];
-    const program = new Program(disk.within([...SERVER, ...flags]));
-    onTestFinished(() => program.close());
-    await program.saw('ready to serve client requests');
-    return { host, disk };
-  });
-  return Promise.all(members);
+  const members = await Promise.all(
+    (await freeAddresses(3)).map(async (address) => {
+      const disk = await SlowDisk.create(directory);
+      const dataDir = join(directory, address.name);
+      return { ...address, disk, dataDir, command: disk.within(SERVER) };
+    }),
+  );
+  const cluster = ProcessCluster.of(members, { env: {} });
+  onTestFinished(() => cluster.close());
+  await cluster.launchAll();
+  return members;
 }
 
 /** The first node becomes the primary. */
@@ -84,7 +79,7 @@ it.runIf(canRun)(
     chmodSync(directory, 0o755);
     await run('chown', ['postgres:postgres', directory]);
     const members = await startMembers(directory);
-    const hosts = members.map(({ host }) => host);
+    const hosts = members.map(({ url }) => new URL(url).host);
     const primary = await startPatroni(directory, hosts, 0);
     const replica = await startPatroni(directory, hosts, 1);
     expect(await (await request(`${primary.url}/config`))?.json()).toMatchObject(TIMING);

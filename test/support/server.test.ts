@@ -2,9 +2,10 @@
 import { existsSync } from 'node:fs';
 import { expect, it } from 'vitest';
 import { withCluster } from '../cluster/support/cluster.ts';
-import { freeAddresses, initialClusterOf } from './member-flags.ts';
+import { freeAddresses } from './member-flags.ts';
+import { ProcessCluster } from './process-cluster.ts';
 import { Program } from './program.ts';
-import { closeAll, Server, startAll, THIS_BUILD, testServer } from './server.ts';
+import { Server, THIS_BUILD, testServer } from './server.ts';
 
 const LINE = '{"level":"error","msg":"unexpected error","where":"planted"}';
 const FAILURE = /^1 unexpected errors:\n.*planted/;
@@ -23,13 +24,12 @@ it('an unexpected error fails a single server, even after a clean restart', asyn
 
 it('an unexpected error in one member fails a cluster, and all members are removed', async () => {
   const addresses = await freeAddresses(2);
-  const initialCluster = initialClusterOf(addresses);
-  const servers = addresses.map(
-    (address, i) => new Server({ ...address, initialCluster, command: i ? PLANTED : THIS_BUILD }),
+  const members = addresses.map((one, i) => ({ ...one, command: i ? PLANTED : THIS_BUILD }));
+  const cluster = await ProcessCluster.of(members).start();
+  await expect(cluster.close()).rejects.toThrow(FAILURE);
+  expect(cluster.members.filter(({ running, dataDir }) => running || existsSync(dataDir))).toEqual(
+    [],
   );
-  await startAll(servers);
-  await expect(closeAll(servers)).rejects.toThrow(FAILURE);
-  expect(servers.filter(({ running, dataDir }) => running || existsSync(dataDir))).toEqual([]);
 });
 
 it.runIf(process.platform === 'linux')('an unexpected error fails the cluster suite', async () => {

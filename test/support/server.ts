@@ -1,4 +1,4 @@
-// The harness for real member processes, of this build or of Go's etcd. A `Server` keeps its
+// The harness for one real member process, of this build or of Go's etcd. A `Server` keeps its
 // addresses and data directory across restarts. Closing it fails the test if any of its processes
 // has logged an unexpected error.
 import { mkdtempSync } from 'node:fs';
@@ -86,8 +86,14 @@ export class Server {
       advertisedUrl: options.advertiseSelf ? url : 'http://127.0.0.1:23790',
       flags: [...MEMBER_FLAGS, ...(options.isSecureToo ? tls : []), ...flags],
     });
-    await startAll([server], ({ dataDir }) => options.prepare?.(dataDir));
-    return server;
+    try {
+      await options.prepare?.(server.dataDir);
+      await server.start();
+      return server;
+    } catch (error) {
+      await server.close('SIGKILL');
+      throw error;
+    }
   }
 
   /** The most recent process. */
@@ -192,20 +198,6 @@ export class Server {
   #signal(signal: NodeJS.Signals): void {
     if (!this.running) throw new Error(`${this.label} is not running:\n${this.tail()}`);
     this.process.kill(signal);
-  }
-}
-
-/** Starts the members of a cluster together. If one fails, all are closed. */
-export async function startAll(
-  servers: readonly Server[],
-  prepare?: (server: Server) => unknown,
-): Promise<void> {
-  try {
-    for (const server of servers) await prepare?.(server);
-    await Promise.all(servers.map((server) => server.start()));
-  } catch (error) {
-    await closeAll(servers);
-    throw error;
   }
 }
 

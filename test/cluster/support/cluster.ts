@@ -1,5 +1,5 @@
-// A cluster of member processes of one or more implementations: bootstrap, membership changes,
-// finding the leader, and consistency checks. Its directory is removed at the end. After a failure
+// A `ProcessCluster` of one or more implementations, on a network whose links can be cut, with
+// membership changes and consistency checks. Its directory is removed at the end. After a failure
 // it is kept with all logs, and the error gives its path.
 
 import { execFile } from 'node:child_process';
@@ -8,9 +8,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import type { Message } from '../../compat/proto.ts';
-import { closeAll } from '../../support/server.ts';
+import { ProcessCluster } from '../../support/process-cluster.ts';
 import { until } from '../../support/until.ts';
-import { Api, headerOf } from './api.ts';
+import { headerOf } from './api.ts';
 import { Member, type MemberOptions } from './member.ts';
 import { type Host, Network } from './network.ts';
 import type { Program } from './programs.ts';
@@ -19,8 +19,6 @@ const run = promisify(execFile);
 /** The Raft entries that are kept after a snapshot. etcd 3.4 has no flag for this. */
 export const ENTRIES_KEPT = 5_000;
 const TOKEN = '--initial-cluster-token=cluster-test';
-const PROBE_MS_MAX = 1_000;
-const LEADER_MS_MAX = 20_000;
 const AGREE_MS_MAX = 60_000;
 const CTL_MS_MAX = 30_000;
 /** The default is 5 s. A flag, because `put` sets its deadline before it reads the environment. */
@@ -58,27 +56,19 @@ export async function withCluster<T>(
   }
 }
 
-interface Status {
-  readonly leads: boolean;
-  readonly hasLeader: boolean;
-  readonly term: number;
-}
-
-export class Cluster {
+export class Cluster extends ProcessCluster<Member> {
   readonly network: Network;
   /** `name:password` for etcdctl, where authentication is on. */
   user = '';
   readonly #options: ClusterOptions;
   readonly #dir: string;
-  /** The current members, running or not. */
-  readonly members: Member[] = [];
-  readonly #probes = new Map<Member, Api>();
   /** Each member's --initial-cluster and --initial-cluster-state. */
   readonly #initialFlags = new Map<Member, readonly [string, 'new' | 'existing']>();
   readonly #learners = new Set<Member>();
   #count = 0;
 
   constructor(options: ClusterOptions, network: Network, dir: string) {
+    super();
     this.#options = options;
     this.network = network;
     this.#dir = dir;
@@ -89,8 +79,7 @@ export class Cluster {
     for (const program of programs) this.members.push(await this.newMember(program));
     const initial = this.members.map(({ entry }) => entry).join(',');
     for (const member of this.members) this.#initialFlags.set(member, [initial, 'new']);
-    for (const member of this.members) this.launch(member);
-    await Promise.all(this.members.map((member) => member.ready()));
+    await this.launchAll();
   }
 
   /** A member with a host, not yet launched and not yet known to the others. */
@@ -103,9 +92,7 @@ export class Cluster {
       dir: this.#dir,
       flags: [TOKEN, ...(this.#options.flags ?? [])],
     };
-    const member = new Member(options);
-    this.#probes.set(member, new Api(member.endpoint, PROBE_MS_MAX));
-    return member;
+    return this.own(new Member(options));
   }
 
   /** Adds a member to the cluster with etcdctl and starts it. */
@@ -152,15 +139,9 @@ export class Cluster {
     await until(`${to.name} leads`, async () => (await this.leader()) === to);
   }
 
-  /** Starts a member's process with its original flags. */
-  launch(member: Member, more: readonly string[] = []): void {
+  override launch(member: Member, more: readonly string[] = []): void {
     const [initial, state] = this.#initialFlags.get(member) ?? ['', 'new'];
     member.launch(initial, state, more);
-  }
-
-  async restart(member: Member): Promise<void> {
-    this.launch(member);
-    await member.ready();
   }
 
   /** Empties a stopped member, and restores `backup` for it under the cluster's own IDs. */
@@ -192,31 +173,6 @@ export class Cluster {
     if (this.user !== '') env['ETCDCTL_USER'] = this.user;
     const { stdout } = await run(this.#options.ctl, command, { env, timeout: CTL_MS_MAX });
     return stdout;
-  }
-
-  /** Waits for a member that reports itself as the leader in the highest known term. */
-  leader(msMax = LEADER_MS_MAX): Promise<Member> {
-    return until('a leader is elected', () => this.leaderNow(), msMax);
-  }
-
-  async leaderNow(): Promise<Member | null> {
-    const known = await Promise.all(this.members.map((member) => this.#statusOf(member)));
-    const newest = Math.max(0, ...known.map((status) => status?.term ?? 0));
-    const leads = known.findIndex((status) => status?.leads === true && status.term === newest);
-    return this.members[leads] ?? null;
-  }
-
-  /** Waits until every member that responds knows that there is no leader. */
-  async noLeader(): Promise<void> {
-    const known = async () => {
-      const all = await Promise.all(this.members.map((member) => this.#statusOf(member)));
-      return all.every((status) => status === null || !status.hasLeader);
-    };
-    await until('no member has a leader', known, LEADER_MS_MAX);
-  }
-
-  followersOf(leader: Member): readonly Member[] {
-    return this.members.filter((member) => member !== leader);
   }
 
   /** Waits until all members have the newest revision, and returns their common hash. */
@@ -256,11 +212,6 @@ export class Cluster {
     return [...counts].reduce((sum, [, count]) => sum + Number(count), 0);
   }
 
-  async close(): Promise<void> {
-    for (const probe of this.#probes.values()) probe.close();
-    await closeAll([...this.#probes.keys()]);
-  }
-
   /** Runs etcdctl, and retries while the cluster is not ready for a membership change. */
   async #changeMembership(args: readonly string[]): Promise<void> {
     const attempt = () =>
@@ -286,14 +237,5 @@ export class Cluster {
       },
       AGREE_MS_MAX,
     );
-  }
-
-  async #statusOf(member: Member): Promise<Status | null> {
-    if (!member.running) return null;
-    const reply = await this.#probes.get(member)?.call('Maintenance/Status', {});
-    if (reply?.ok !== true) return null;
-    const { memberId, raftTerm } = headerOf(reply.message);
-    const leader = String(reply.message['leader'] ?? '0');
-    return { leads: leader === memberId, hasLeader: leader !== '0', term: raftTerm };
   }
 }

@@ -12,15 +12,14 @@ import { expect, onTestFinished, vi } from 'vitest';
 import { must } from '../../../src/base/assert.ts';
 import { connect } from '../../../src/index.ts';
 import { Authority } from '../../support/certificates.ts';
-import { freeAddresses, initialClusterOf } from '../../support/member-flags.ts';
+import { freeAddresses } from '../../support/member-flags.ts';
+import { ProcessCluster } from '../../support/process-cluster.ts';
 import type { Program } from '../../support/program.ts';
 import { startRelay } from '../../support/relay.ts';
-import { type ServerOptions, testServer } from '../../support/server.ts';
 import { until } from '../../support/until.ts';
 
 export type Usage = Record<'heap' | 'native' | 'descriptors' | 'files', number>;
 export type Cluster = Awaited<ReturnType<typeof measuredCluster>>;
-type Member = Awaited<ReturnType<typeof startMember>>;
 
 export const HOST = '127.0.0.1';
 export const ROOT = { name: 'root', password: 'secret' };
@@ -39,6 +38,8 @@ const NODE_FLAGS = [
   '--no-flush-bytecode',
   '--no-lazy-feedback-allocation',
 ];
+const NODE = [process.execPath, ...NODE_FLAGS, '--import', join(HERE, 'probe.mjs')];
+const COMMAND = [...NODE, join(HERE, '../../../dist/etcd.js')];
 /** Memory in glibc's per-thread caches would count as allocated. */
 const ENV = { GLIBC_TUNABLES: 'glibc.malloc.tcache_count=0' };
 /** Small limits, so that bounded structures are full after the first round. */
@@ -56,25 +57,27 @@ export async function measuredCluster(size: number, flags: readonly string[], is
     (await freeAddresses(size, 'https')).map(async (address, i) => {
       const relay = await startRelay(address.peerUrl);
       onTestFinished(() => relay[Symbol.dispose]());
-      return { ...address, name: `m${i}`, advertisedPeerUrl: relay.url, relay };
+      const cwd = join(folder, `m${i}`);
+      mkdirSync(cwd);
+      const place = { name: `m${i}`, cwd, dataDir: `m${i}.etcd` };
+      return { ...address, ...place, advertisedPeerUrl: relay.url, relay };
     }),
   );
-  const start = (peer: (typeof peers)[number]): Promise<Member> =>
-    startMember(join(folder, peer.name), {
-      ...peer,
-      initialCluster: initialClusterOf(peers),
-      env: { ...ENV, LEAK_ADDON: addon, LEAK_PLANTED: isPlanted ? '.' : '' },
-      flags: [
-        ...[...FLAGS, '--bcrypt-cost=4', '--election-timeout=3000', ...flags],
-        ...['', 'peer-'].flatMap((side) => [
-          `--${side}cert-file=${own.certFile}`,
-          `--${side}key-file=${own.keyFile}`,
-          `--${side}trusted-ca-file=${ca.certFile}`,
-        ]),
-      ],
-    });
-  const members = await Promise.all(peers.map(start));
-  for (const { program } of members) await program.ready();
+  const cluster = ProcessCluster.of(peers, {
+    command: COMMAND,
+    env: { ...ENV, LEAK_ADDON: addon, LEAK_PLANTED: isPlanted ? '.' : '' },
+    flags: [
+      ...[...FLAGS, '--bcrypt-cost=4', '--election-timeout=3000', ...flags],
+      ...['', 'peer-'].flatMap((side) => [
+        `--${side}cert-file=${own.certFile}`,
+        `--${side}key-file=${own.keyFile}`,
+        `--${side}trusted-ca-file=${ca.certFile}`,
+      ]),
+    ],
+  });
+  onTestFinished(() => cluster.close());
+  await cluster.launchAll();
+  const { members } = cluster;
   const { url, port } = must(members[0], 'a member');
   const tls = { ca: ca.cert, cert: own.cert + ca.cert, key: own.key };
   const urls = members.map((member) => member.url);
@@ -111,7 +114,7 @@ export async function measuredCluster(size: number, flags: readonly string[], is
     agent.destroy();
     await client.compact((await client.put('key', '')).revision);
     for (const each of urls) await client.maintenance.defragment(each);
-    return Promise.all(members.map(usageOf));
+    return Promise.all(members.map((member) => usageOf(member.process, join(folder, member.name))));
   }
 
   function cutPeerLinks(): void {
@@ -139,14 +142,6 @@ export function next<T>(emitter: NodeJS.EventEmitter, event: string): Promise<[T
   return once(emitter, event, { signal: AbortSignal.timeout(WAIT_MS) }) as Promise<[T]>;
 }
 
-async function startMember(cwd: string, options: ServerOptions) {
-  mkdirSync(cwd);
-  const node = [process.execPath, ...NODE_FLAGS, '--import', join(HERE, 'probe.mjs')];
-  const command = [...node, join(HERE, '../../../dist/etcd.js')];
-  const server = await testServer({ ...options, command, cwd, dataDir: `${options.name}.etcd` });
-  return { program: server.spawn(), cwd, port: server.port, url: server.url };
-}
-
 /** The line that the probe prints for a signal. */
 export async function askProbe(program: Program, name: 'SIGUSR2' | 'SIGWINCH'): Promise<string> {
   const printed = program.output.length;
@@ -155,7 +150,7 @@ export async function askProbe(program: Program, name: 'SIGUSR2' | 'SIGWINCH'): 
   return program.output.slice(printed);
 }
 
-async function usageOf({ program, cwd }: Member): Promise<Usage> {
+async function usageOf(program: Program, cwd: string): Promise<Usage> {
   const usage: Usage = {
     ...JSON.parse(await askProbe(program, 'SIGUSR2')),
     // A directory may be removed while it is listed.

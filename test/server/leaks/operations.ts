@@ -268,12 +268,12 @@ export const OPERATIONS = {
     repetitions: 10,
     parallel: 1,
     async run(cluster) {
-      const { program, url } = must(cluster.members[2], 'a third member');
+      const { process: program, url } = must(cluster.members[2], 'a third member');
       const received = () => cluster.metric('etcd_network_snapshot_receive_success', url);
       // A leader keeps its log for 30 seconds after it has sent a snapshot.
       const sending = () => cluster.metric('etcd_network_snapshot_send_inflights_total');
       await until('no snapshot is being sent', async () => (await sending()) === 0, WAIT_MS);
-      await askProbe(must(cluster.members[0], 'a leader').program, 'SIGWINCH');
+      await askProbe(must(cluster.members[0], 'a leader').process, 'SIGWINCH');
       await lead(cluster, 0);
       const before = await received();
       program.kill('SIGSTOP');
