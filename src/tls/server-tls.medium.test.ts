@@ -14,6 +14,7 @@ import {
 import { SAVED_AS } from '../../test/support/saved-files.ts';
 import { quietBoundary, takeUnexpected } from '../../test/support/unexpected.ts';
 import { FairQueue } from '../base/flow/fair-queue.ts';
+import { limits } from '../base/limits.ts';
 import { createLog } from '../log/lines.ts';
 import { sourceProblem } from './certificate.ts';
 import { thisNode } from './presented.ts';
@@ -492,7 +493,7 @@ it('schedules complete ClientHellos through the fair queue, newest first', async
   const turns: (() => void)[] = [];
   const fairQueue = new FairQueue({ monotonic: () => 0, defer: setImmediate });
   const take = (_hearing: unknown, work: () => void): boolean => turns.push(work) < 0;
-  await serve({ fairQueue: { createFlow: () => fairQueue.createFlow(), take } });
+  await serve({ fairQueue: { createFlow: () => fairQueue.createFlow(), take, wait: take } });
   const hello = await helloOf();
   const early = plain(hello);
   await expect.poll(() => turns.length).toBe(1);
@@ -501,7 +502,8 @@ it('schedules complete ClientHellos through the fair queue, newest first', async
   await once(late, 'connect');
   expect(turns).toHaveLength(1);
   late.write(hello.subarray(-1));
-  await expect.poll(() => turns.length).toBe(2);
+  // The server's ends of the connections are in `clients` too, and only they have read anything.
+  await expect.poll(() => clients.filter((one) => one.bytesRead === hello.length).length).toBe(2);
   expect(late.bytesRead).toBe(0);
   turns[0]?.();
   await answered;
@@ -510,6 +512,51 @@ it('schedules complete ClientHellos through the fair queue, newest first', async
   await once(early, 'data');
   for (const socket of [early, late]) socket.destroy();
   await expect.poll(() => lines.length).toBe(2);
+});
+
+it('does not make an open connection wait for all pending ClientHellos', async () => {
+  let nowMs = 0;
+  const iterationEnds: (() => void)[] = [];
+  const fairQueue = new FairQueue({
+    monotonic: () => nowMs,
+    defer: (fn) => iterationEnds.push(fn),
+  });
+  let handshakes = 0;
+  const timed = (work: () => void) => () => {
+    handshakes++;
+    nowMs += 2;
+    work();
+  };
+  await serve({
+    fairQueue: {
+      createFlow: () => fairQueue.createFlow(),
+      take: (flow, work) => fairQueue.take(flow, timed(work)),
+      wait: (flow, work) => fairQueue.wait(flow, timed(work)),
+    },
+  });
+  // The open connection uses up this iteration's time, so everything that follows is queued.
+  const open = fairQueue.createFlow();
+  fairQueue.take(open, () => {
+    nowMs += limits.receiveMsPerTurn;
+  });
+  const hello = await helloOf();
+  const sockets = Array.from({ length: 50 }, () => plain(hello));
+  const responses = Promise.all(sockets.map((socket) => once(socket, 'data')));
+  // The server's ends of the connections are in `clients` too, and only they have read anything.
+  await expect.poll(() => clients.filter((one) => one.bytesRead === hello.length).length).toBe(50);
+
+  let handshakesBefore = Number.NaN;
+  fairQueue.wait(open, () => {
+    handshakesBefore = handshakes;
+  });
+  while (iterationEnds.length > 0) {
+    iterationEnds.shift()?.();
+    await new Promise(setImmediate);
+  }
+  expect(handshakesBefore).toBeLessThan(10);
+  await responses;
+  for (const socket of sockets) socket.destroy();
+  await expect.poll(() => lines.length).toBe(50);
 });
 
 /** Captures a real ClientHello. */

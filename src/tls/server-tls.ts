@@ -35,7 +35,7 @@ export interface ServerTlsOptions {
   readonly checksSource: boolean;
   readonly log: Log;
   readonly boundary: Boundary;
-  readonly fairQueue: Pick<FairQueue, 'createFlow' | 'take'>;
+  readonly fairQueue: Pick<FairQueue, 'createFlow' | 'take' | 'wait'>;
   /** Milliseconds since the epoch. */
   readonly now: () => number;
   /** For `checksSource`. Without it, only the IP addresses in a certificate can match. */
@@ -62,6 +62,10 @@ export class ServerTls {
   /**
    * Pending ClientHellos, served newest first. Under overload the newest client is the least likely
    * to have timed out, whereas in FIFO order they all would.
+   *
+   * Invariant: the fair queue holds one time slice for this list while it is not empty. The queue
+   * serves a new flow before the open connections, so with a slice for each ClientHello, they would
+   * have to wait for all of them.
    */
   readonly #hellos: (() => void)[] = [];
 
@@ -100,9 +104,17 @@ export class ServerTls {
       this.#hellos.push(() =>
         boundary.call('tls', begin, ({ message }) => handshake.refuse(message)),
       );
-      fairQueue.take(fairQueue.createFlow(), () => this.#hellos.pop()?.());
+      if (this.#hellos.length === 1) fairQueue.take(fairQueue.createFlow(), this.#serveHello);
     });
   }
+
+  /** Responds to the newest ClientHello, and queues a time slice for the next one. */
+  readonly #serveHello = (): void => {
+    const { fairQueue } = this.#options;
+    const begin = must(this.#hellos.pop(), 'a time slice is queued only for a pending ClientHello');
+    if (this.#hellos.length > 0) fairQueue.wait(fairQueue.createFlow(), this.#serveHello);
+    begin();
+  };
 
   #begin(handshake: Handshake, protocols: Protocols, onSecure: OnSecure): void {
     if (handshake.isFinished) return;
