@@ -226,6 +226,47 @@ describe('a compaction with slow or corrupt reads', () => {
     expect(await entries()).toEqual([...unhurried, '14', '15', '16']);
   });
 
+  /** Compacts 40 000 rows while `count` are written in each event loop iteration. */
+  async function compactBesideWrites(count: number) {
+    const overwrite = (times: number): void => {
+      for (let i = 0; i < times; i++) put('a');
+    };
+    let deleted = 0;
+    const deleteRow = rows.delete.bind(rows);
+    rows.delete = (key) => {
+      deleted++;
+      deleteRow(key);
+    };
+    const deletedPerIteration: number[] = [];
+    let isCompacting = false;
+    store = await KvStore.open(rows, {
+      yieldToLoop: async () => {
+        if (!isCompacting) return;
+        deletedPerIteration.push(deleted);
+        deleted = 0;
+        overwrite(count);
+      },
+    });
+    overwrite(40_000);
+    const compacted = store.revision;
+    expect(store.compact(compacted)).toBeNull();
+    putLarge();
+    isCompacting = true;
+    await store.runCompaction(noPause, never);
+    return { written: store.revision - compacted, longestRun: Math.max(...deletedPerIteration) };
+  }
+
+  it('deletes faster than rows are written, even if a turn writes more than a step', async () => {
+    expect((await compactBesideWrites(2000)).written).toBeLessThan(30_000);
+  });
+
+  it.each([
+    [100, 500],
+    [6000, 5000],
+  ])('beside %i writes a turn, yields after %i deletions', async (count, longestRun) => {
+    expect(await compactBesideWrites(count)).toMatchObject({ longestRun });
+  });
+
   it.each([0, 1, 5, 11])(
     'deletes the remaining rows if corruption follows %i intact rows',
     async (intact) => {

@@ -39,6 +39,14 @@ const HEAD_START_BYTES = 2 * 1024 * 1024;
 const HEAD_START_BYTES_PER_KEY = 16;
 /** A sweep must be this many times faster than the writes. */
 const LEAD = 4;
+/**
+ * A sweep that is behind the writes processes this many rows for each row that was written while it
+ * waited, before it yields again. A fixed share of the event loop's time would not be enough,
+ * because deleting a flushed row needs a lookup, and takes longer than writing one.
+ */
+const CATCH_UP_FACTOR = 2;
+/** The most rows that a sweep processes in order to catch up, without yielding. */
+const CATCH_UP_ROWS_MAX = 10 * limits.stepKeysMax;
 
 export class Sweep {
   rowsDeleted = 0;
@@ -47,6 +55,10 @@ export class Sweep {
   readonly #written = { rows: 0, bytes: 0 };
   readonly #seen = { rows: 0, bytes: 0 };
   #batchRows = 0;
+  /** The value of `#written.rows` at the previous step, or `null` before the first step. */
+  #writtenAtLastStep: number | null = null;
+  /** The rows that remain to be processed to make up for the writes during the last wait. */
+  #catchUpRows = 0;
   /** Key of the last row that a scan has processed. `byIndex` skips rows up to it. */
   #lastRow = '';
   #onOutrun: (() => void) | null = null;
@@ -64,6 +76,11 @@ export class Sweep {
 
   get #isOutrun(): boolean {
     return this.#written.bytes > this.#headStartBytes + this.#seen.bytes / LEAD;
+  }
+
+  get #isBehind(): boolean {
+    const { rows, bytes } = this.#written;
+    return bytes > HEAD_START_BYTES && this.#seen.rows < LEAD * rows;
   }
 
   /** Hashes and deletes rows. Returns false if it gave up; `byIndex` then deletes the rest. */
@@ -151,18 +168,25 @@ export class Sweep {
       const count = Math.min(length - at, batchRowsMax - this.#batchRows, stepRowsMax);
       await exclusive.run(async () => work(at, at + count));
       at += count;
-      this.#seen.rows += count;
-      this.#batchRows += count;
-      if (yieldToLoop !== null) await yieldToLoop();
+      this.#countStep(count);
+      const isCatchingUp = this.#isBehind && this.#catchUpRows > 0;
+      if (yieldToLoop !== null && !isCatchingUp) await yieldToLoop();
       // etcd: pauses only after a full batch, so a small compaction finishes, and has its hash,
       // right after it is requested.
       if (this.#batchRows < batchRowsMax) continue;
       this.#batchRows = 0;
       run.progress?.batchCompacted();
-      const { rows, bytes } = this.#written;
-      const isBehind = bytes > HEAD_START_BYTES && this.#seen.rows < LEAD * rows;
-      await (isBehind ? this.#deps.yieldToLoop() : run.pause());
+      if (!isCatchingUp) await (this.#isBehind ? this.#deps.yieldToLoop() : run.pause());
     }
+  }
+
+  #countStep(rows: number): void {
+    this.#seen.rows += rows;
+    this.#batchRows += rows;
+    const written = this.#written.rows - (this.#writtenAtLastStep ?? this.#written.rows);
+    this.#writtenAtLastStep = this.#written.rows;
+    if (written > 0) this.#catchUpRows = Math.min(CATCH_UP_FACTOR * written, CATCH_UP_ROWS_MAX);
+    this.#catchUpRows -= rows;
   }
 }
 

@@ -1,4 +1,5 @@
-// Steady overwrites of little data never fill the quota, however fast they come.
+// Steady overwrites of little data never fill the quota, however fast they come. A busy machine
+// must not fail this, because a compaction paces itself by the rows that are written, not by time.
 import { expect, it, onTestFinished } from 'vitest';
 import { etcdErrors } from '../../src/index.ts';
 import { PROJECT, startMember } from './member.ts';
