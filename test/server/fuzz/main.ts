@@ -13,7 +13,7 @@ import { type ProbeFigures, Probes } from './probes.ts';
 import { type Counts, type StormOptions, storm, TARGETS, targetOf } from './storm.ts';
 import { pause } from './wire.ts';
 
-/** etcd's election timeout, which is the longest that a client may have to wait. */
+/** etcd's election timeout, which is the longest that a client may wait under most targets. */
 const ELECTION_MS = 1000;
 /** No turn of the event loop may be longer, whatever was asked. */
 const TURN_MS_MAX = 300;
@@ -138,7 +138,7 @@ async function play(options: Play): Promise<Run> {
 
 async function attack(site: Site, options: Play): Promise<Run> {
   const { target, seed, settings, seconds } = options;
-  const { hasPeers } = targetOf(target);
+  const { hasPeers, waitMsMax = ELECTION_MS } = targetOf(target);
   const member = site.members[0] as Member;
   const probes = new Probes(member, settings.includes('tls'));
   await until(() => probes.works(), START_MS_MAX);
@@ -188,7 +188,7 @@ async function attack(site: Site, options: Play): Promise<Run> {
   const { figures } = probes;
   for (const [name, ms] of Object.entries(figures.slowest)) {
     if (hasPeers && name !== 'turn') continue;
-    if (ms > ELECTION_MS) findings.push(`${name} took ${ms} ms`);
+    if (ms > waitMsMax) findings.push(`${name} took ${ms} ms`);
   }
   // Fuzzing the peer port causes elections, so client errors are expected then.
   if (!hasPeers && figures.failures > 0) findings.push(`refused: ${figures.texts.join('; ')}`);

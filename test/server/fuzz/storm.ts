@@ -22,12 +22,17 @@ export interface Target {
   readonly tls: 'never' | 'always' | 'either';
   /** Between rounds, milliseconds. */
   readonly restMs: number;
+  /** The longest that the well-behaved client may wait. Default: an election timeout. */
+  readonly waitMsMax?: number;
 }
 
 export const TARGETS: Readonly<Record<string, Target>> = {
   http2: { attacks: { frames, grpc, headerBombs, slowFrames }, ...lone(20) },
   floods: { attacks: { floods, crowds, deafReaders }, ...lone(200) },
-  http1: { attacks: { requests, gateway, webSockets, slowRequests, bursts }, ...lone(20) },
+  http1: { attacks: { requests, gateway, webSockets, slowRequests }, ...lone(20) },
+  // A client may wait for one time slice of each of the 300 connections, as docs/hostile-clients.md
+  // says. That has taken up to 2.3 s on a busy machine. The limit is etcdctl's default timeout.
+  bursts: { attacks: { bursts }, ...lone(20), waitMsMax: 5000 },
   hostile: { attacks: hostile.ATTACKS, prepare: hostile.fill, ...lone(50) },
   connections: { attacks: { halfOpen, tlsGarbage }, ...lone(200) },
   handshakes: {
