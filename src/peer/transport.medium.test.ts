@@ -534,6 +534,25 @@ it('probes over one connection, and tries a new one only every five minutes', as
   expect(new Set(sockets).size).toBe(2);
 });
 
+it('reports the round-trip time of a probe in seconds', async () => {
+  const clock = new HandClock();
+  const [a, b] = [await start({ id: 0xa1n, clock }), await start({ id: 0xb2n, clock })];
+  b.server.prependListener('request', () => clock.stall(300));
+  const reported: number[] = [];
+  const observer: PeerObserver = {
+    ...silentObserver,
+    roundTrip: (_, seconds) => reported.push(seconds),
+  };
+  const prober = new Prober({ ...a.transport.context, observer }, b.id, [b.url]);
+  await clock.advance(3000);
+  prober.tick(clock.monotonic());
+  // The probe has ended when its timeout is gone, and only the timers of the transports remain.
+  await eventually(() => clock.monotonic() === 3300 && clock.timerCount === 2);
+  await clock.advance(2000);
+  prober.tick(clock.monotonic());
+  expect(reported).toEqual([0.3, 0.3]);
+});
+
 it('binds proposals to a term only while a stream leads to a member that checks it', async () => {
   const [a, b] = await two();
   await eventually(() => a.transport.checksProposalTerms(b.id));

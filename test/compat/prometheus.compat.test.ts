@@ -1,7 +1,7 @@
 // Debian's Prometheus scrapes three members under load, with the rules that Pigsty and this project
 // ship, and then every expression is evaluated: of Pigsty's dashboards and rules, of etcd's mixin,
 // and of the dashboard and the rules under docs/monitoring. An alert must be silent here, and what
-// it looks at must have data.
+// it looks at must have data. The alerts about latency are tested with given latencies instead.
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
@@ -10,7 +10,7 @@ import { delimiter, join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
-import { type EtcdCluster, startCluster } from '../../src/index.ts';
+import { type EtcdCluster, startCluster, startEtcd } from '../../src/index.ts';
 import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
 import { until } from '../support/until.ts';
@@ -55,6 +55,25 @@ const EMPTY: readonly (readonly [pattern: RegExp, reason: string])[] = [
   [/\[15m:1m\]/, 'needs samples of several minutes'],
   [/grpc_code!~"OK\|Canceled"/, 'no request failed'],
 ];
+
+/** The alerts about latency, which are rightly raised if other programs keep the machine busy. */
+const ABOUT_LATENCY = /Slow|Durations|FarApart/;
+
+/** The histograms that those alerts read, and the alerts that a high latency in each must raise. */
+const LATENCY_ALERTS: Readonly<Record<string, readonly string[]>> = {
+  etcd_disk_wal_fsync_duration_seconds: [
+    'EtcdFsyncSlow',
+    'EtcdWalFsyncSlow',
+    'etcdHighFsyncDurations',
+  ],
+  etcd_disk_backend_commit_duration_seconds: ['etcdHighCommitDurations'],
+  etcd_network_peer_round_trip_time_seconds: [
+    'EtcdMembersFarApart',
+    'EtcdNetworkPeerRTSlow',
+    'etcdMemberCommunicationSlow',
+  ],
+  grpc_server_handling_seconds: ['etcdGRPCRequestsSlow'],
+};
 
 let cluster: EtcdCluster;
 let dir: string;
@@ -186,19 +205,45 @@ async function withoutData(exprs: readonly string[]): Promise<readonly string[]>
   return empty;
 }
 
-/** Less those about latency: they are raised for good reason where others keep the machine busy. */
+/** The alerts whose condition holds, except those about latency. */
 async function raised(alerts: readonly Alert[]): Promise<readonly string[]> {
   const fired: string[] = [];
   for (const { alert, expr } of alerts) {
-    if (!/Slow|Durations|FarApart/.test(alert) && (await query(expr)).length > 0) fired.push(alert);
+    if (!ABOUT_LATENCY.test(alert) && (await query(expr)).length > 0) fired.push(alert);
   }
   return fired;
 }
 
+async function ourAlerts(): Promise<readonly Alert[]> {
+  const { groups } = parse(await readFile(new URL('rules.yml', MONITORING), 'utf8')) as Rules;
+  return groups.flatMap(({ rules }) => rules);
+}
+
+/** The lines of a member's `/metrics`. */
+async function scrape([url]: readonly string[]): Promise<string[]> {
+  return (await (await fetch(`${url}/metrics`)).text()).split('\n');
+}
+
+/**
+ * Input for promtool: the buckets of a histogram as a member exports them, with the counts that they
+ * would have for 20 minutes if 100 operations a minute took `seconds` each.
+ */
+function bucketSeries(lines: readonly string[], histogram: string, seconds: number) {
+  return lines
+    .filter((line) => line.startsWith(`${histogram}_bucket{`))
+    .map((line) => {
+      const bound = Number(/\ble="(.*?)"/.exec(line)?.[1]?.replace('Inf', 'Infinity'));
+      return {
+        series: line.replace(/\} \S+$/, ',job="etcd",instance="m1"}'),
+        values: seconds <= bound ? '0+100x20' : '0x20',
+      };
+    });
+}
+
 /** Must not block: the members run in this process. */
-async function testRules(test: object): Promise<string> {
+async function testRules(test: object, ruleFiles = ['rules.yml']): Promise<string> {
   const file = join(dir, 'rules-test.yml');
-  await writeFile(file, JSON.stringify({ rule_files: ['rules.yml'], tests: [test] }));
+  await writeFile(file, JSON.stringify({ rule_files: ruleFiles, tests: [test] }));
   const run = promisify(execFile);
   return (await run('promtool', ['test', 'rules', file], { timeout: 30_000 })).stdout;
 }
@@ -226,10 +271,65 @@ describe.runIf(prometheus !== undefined)('Prometheus', () => {
   });
 
   it('fires none of our alerts on a healthy cluster', async () => {
-    const { groups } = parse(await readFile(new URL('rules.yml', MONITORING), 'utf8')) as Rules;
-    expect(await raised(groups.flatMap(({ rules }) => rules))).toEqual([]);
+    expect(await raised(await ourAlerts())).toEqual([]);
     const everDiffered = 'max_over_time(etcd_ext_data_differing_peers[5m])';
     expect(await query(everDiffered, Date.now())).toEqual(['0', '0', '0']);
+  });
+
+  it('has a case below for every alert about latency', async () => {
+    const names = [...(await ourAlerts()), ...expressions.alerts].map(({ alert }) => alert);
+    expect(new Set(names.filter((name) => ABOUT_LATENCY.test(name)))).toEqual(
+      new Set(Object.values(LATENCY_ALERTS).flat()),
+    );
+  });
+
+  it.each(Object.entries(LATENCY_ALERTS))(
+    'raises the alerts about %s at 2 s, and the others not at 20 ms',
+    async (slow, alerts) => {
+      const lines = await scrape(cluster.clientUrls);
+      const test = {
+        interval: '1m',
+        input_series: Object.keys(LATENCY_ALERTS).flatMap((histogram) =>
+          bucketSeries(lines, histogram, histogram === slow ? 2 : 0.02),
+        ),
+        promql_expr_test: [
+          {
+            expr: 'group by (alertname) (ALERTS{alertstate="firing"})',
+            eval_time: '20m',
+            exp_samples: alerts.map((alert) => ({ labels: `{alertname="${alert}"}`, value: 1 })),
+          },
+        ],
+      };
+      const { rules, alerts: theirs } = expressions;
+      const latency = theirs.filter(({ alert }) => ABOUT_LATENCY.test(alert));
+      const group = {
+        name: 'latency',
+        rules: [
+          ...rules,
+          ...latency.map(({ alert, expr }, i) => ({ alert, expr, labels: { i: `${i}` } })),
+        ],
+      };
+      await writeFile(join(dir, 'latency.yml'), JSON.stringify({ groups: [group] }));
+      expect(await testRules(test, ['rules.yml', 'latency.yml'])).toContain('SUCCESS');
+    },
+  );
+
+  it('gets the time of a slow sync, and of the call that waits for it, in seconds', async () => {
+    await using etcd = await startEtcd({ time: 'manual', metrics: 'extensive' });
+    const slowDisk = etcd.disturbDisk({ delay: '300ms' });
+    const startedMs = performance.now();
+    const put = etcd.client.put('k', 'v');
+    await expect.poll(() => slowDisk.hits).toBe(1);
+    await etcd.advance('300ms');
+    await put;
+    const putSeconds = (performance.now() - startedMs) / 1000;
+    const lines = await scrape(etcd.clientUrls);
+    const sample = (name: RegExp) => Number(lines.find((line) => name.test(line))?.split(' ')[1]);
+    expect(sample(/^etcd_disk_wal_fsync_duration_seconds_sum/)).toBeCloseTo(0.3);
+    // Calls are timed in real time, also in a member with manual time.
+    const handling = sample(/^grpc_server_handling_seconds_sum.*"Put"/);
+    expect(handling).toBeGreaterThan(0);
+    expect(handling).toBeLessThan(putSeconds);
   });
 
   it('raises alerts for backups that are old, missing, future-dated or failing', async () => {
