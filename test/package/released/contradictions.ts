@@ -1,9 +1,14 @@
-// Where the tests of 50064bc and eefdbee expect different things: reworded messages, and a flag
-// that `dev` came to accept. eefdbee holds, and CHANGELOG.md gives the upgrade step. The tests of
-// 50064bc get eefdbee's text, and must then pass like any other.
+// Where the tests of two releases expect different things. The later release holds: the tests of the
+// earlier one get its text, and must then pass like any other.
 
-/** For each file, the text in 50064bc and the text in eefdbee. */
-export const CONTRADICTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
+/** For each file, the text in the earlier release and the text in the later one. */
+type Replacements = Readonly<Record<string, Readonly<Record<string, string>>>>;
+
+/**
+ * eefdbee reworded messages of 50064bc, and its `dev` came to accept a flag. CHANGELOG.md gives the
+ * upgrade step.
+ */
+const IN_EEFDBEE: Replacements = {
   'src/client/client.test.ts': {
     'read before you repeat it': 'may or may not have been applied',
     'name a key, all below': 'expected a key, { prefix }',
@@ -28,4 +33,23 @@ export const CONTRADICTIONS: Readonly<Record<string, Readonly<Record<string, str
   'test/support/client-stories.ts': {
     'ask for a new one with': 'grant a new one with',
   },
+};
+
+/**
+ * With `behaveAs: '3.7'`, 91097d9b sent exactly every fourth watch event before the response to its
+ * write. etcd has no such pattern, so since d14580e0 the order depends on a seed. Its test fixes the
+ * seed, and expects both orders among 80 writes.
+ */
+const IN_D14580E0: Replacements = {
+  'test/kit/behave-as.medium.test.ts': {
+    [`{ behaveAs, time });\n      const watch = etcd.client.watch('k');`]: `{ behaveAs, time, orderSeed: 1 });\n      const watch = etcd.client.watch('k');`,
+    'i < 8; i++) {\n        const event': 'i < 80; i++) {\n        const event',
+    [`[...firsts]).toEqual(behaveAs === '3.7' ? ['response', 'event']`]: `[...firsts].sort()).toEqual(behaveAs === '3.7' ? ['event', 'response']`,
+  },
+};
+
+/** By the commit of the earlier release. */
+export const CONTRADICTIONS: Readonly<Record<string, Replacements>> = {
+  '50064bc': IN_EEFDBEE,
+  '91097d9b': IN_D14580E0,
 };

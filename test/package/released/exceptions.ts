@@ -1,4 +1,4 @@
-// The tests of releases that may fail, and why. An entry that no longer fails is an error.
+// The tests of releases that must fail, and why. An entry that no longer fails is an error.
 import type { Result } from './project.ts';
 
 export interface Exception {
@@ -7,8 +7,6 @@ export interface Exception {
   readonly reason: string;
   /** For each test, a part of its name and a part of its failure. */
   readonly tests: Readonly<Record<string, string>>;
-  /** The tests depend on a random order, so they may also pass. */
-  readonly isRandom?: boolean;
 }
 
 export const EXCEPTIONS: readonly Exception[] = [
@@ -26,16 +24,6 @@ export const EXCEPTIONS: readonly Exception[] = [
     reason: 'A backup lost all v2 keys without a warning. `--skip-v2` still restores without them.',
     tests: { 'leaves them out of a snapshot file': 'expected undefined to be 100' },
   },
-  {
-    commit: '91097d9b',
-    reason:
-      'As 3.7, exactly every fourth event came before its response. etcd has no such pattern.',
-    tests: {
-      'in real time > as 3.7, an event can follow': "to deeply equal [ 'response', 'event' ]",
-      'in manual time > as 3.7, an event can follow': "to deeply equal [ 'response', 'event' ]",
-    },
-    isRandom: true,
-  },
 ];
 
 /** The failures that no exception allows, and the exceptions that match no failure. */
@@ -43,13 +31,13 @@ export function breaks(results: readonly Result[], exceptions: readonly Exceptio
   if (results.length === 0) return ['nothing ran'];
   const failed = new Set(results.filter(({ failure }) => failure !== null));
   const unused: string[] = [];
-  for (const { tests, isRandom } of exceptions) {
+  for (const { tests } of exceptions) {
     for (const [test, text] of Object.entries(tests)) {
       const match = [...failed].find(
         ({ name, failure }) => name.includes(test) && failure?.includes(text),
       );
       if (match !== undefined) failed.delete(match);
-      else if (!isRandom) unused.push(`the exception for "${test}" matches no failure`);
+      else unused.push(`the exception for "${test}" matches no failure`);
     }
   }
   return [...[...failed].map(({ name, failure }) => `${name}: ${failure}`), ...unused];

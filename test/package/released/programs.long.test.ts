@@ -3,6 +3,7 @@
 import { appendFile, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { it } from 'vitest';
+import { must } from '../../../src/base/assert.ts';
 import { builtRelease, RELEASES } from '../../support/releases.mjs';
 import { CONTRADICTIONS } from './contradictions.ts';
 import { breaks } from './exceptions.ts';
@@ -59,16 +60,22 @@ it('reports a build that behaves or compiles differently', LONG, async ({ expect
   }
 });
 
-it('replaces only texts on which the two releases disagree', LONG, async ({ expect }) => {
-  for (const [path, texts] of Object.entries(CONTRADICTIONS)) {
-    const before = await readFile(join(await builtRelease('50064bc'), path), 'utf8');
-    const after = await readFile(join(await builtRelease('eefdbee'), path), 'utf8');
-    for (const [old, text] of Object.entries(texts)) {
-      const found = [before.includes(old), after.includes(old), after.includes(text)];
-      expect(found, old).toEqual([true, false, true]);
+it.for(Object.entries(CONTRADICTIONS))(
+  'replaces only texts on which %s and the next release disagree',
+  LONG,
+  async ([commit, replacements], { expect }) => {
+    const releases: readonly string[] = RELEASES;
+    const next = must(releases[releases.indexOf(commit) + 1], 'a later release holds');
+    for (const [path, texts] of Object.entries(replacements)) {
+      const before = await readFile(join(await builtRelease(commit), path), 'utf8');
+      const after = await readFile(join(await builtRelease(next), path), 'utf8');
+      for (const [old, text] of Object.entries(texts)) {
+        const found = [before.includes(old), after.includes(old), after.includes(text)];
+        expect(found, old).toEqual([true, false, true]);
+      }
     }
-  }
-});
+  },
+);
 
 it('allows only the listed failure, and only while it fails', ({ expect }) => {
   const exceptions = [{ commit: '', reason: '', tests: { a: 'reworded' } }];
@@ -77,8 +84,5 @@ it('allows only the listed failure, and only while it fails', ({ expect }) => {
   expect(after('reworded')).toEqual([]);
   expect(after('lost')).toEqual(['a: lost', unused]);
   expect(after(null)).toEqual([unused]);
-  const random = exceptions.map((each) => ({ ...each, isRandom: true }));
-  const results = [null, 'reworded', 'lost'].map((failure) => [{ name: 'a', failure }]);
-  expect(results.map((each) => breaks(each, random))).toEqual([[], [], ['a: lost']]);
   expect(breaks([], [])).toEqual(['nothing ran']);
 });

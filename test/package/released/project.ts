@@ -138,7 +138,7 @@ export async function projectOf(commit: string): Promise<Project> {
   await edit('test/compat/client-stories.test.ts', /^import \{ startProxy.*/m, '');
   await edit('test/compat/client-stories.test.ts', /^clientStories\(.*/ms, '');
   await edit('test/member/v2.test.ts', /^import \{ execute .*\nimport \{ etcdutl .*/m, ETCDUTL);
-  for (const [path, texts] of commit === '50064bc' ? Object.entries(CONTRADICTIONS) : []) {
+  for (const [path, texts] of Object.entries(CONTRADICTIONS[commit] ?? {})) {
     for (const [old, text] of Object.entries(texts)) await edit(path, old, text);
   }
   // A seed replays to the millisecond only within one version. The bugs must still be found.
