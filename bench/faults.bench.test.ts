@@ -6,6 +6,7 @@ import { promisify } from 'node:util';
 import { afterAll, describe, expect, it } from 'vitest';
 import { chartOf } from './chart.ts';
 import {
+  CALL_MS_MAX,
   type Call,
   checkEffects,
   checkHistory,
@@ -129,9 +130,37 @@ describe('the known losses', () => {
   });
 
   it('name only rows and figures that exist', () => {
-    for (const [name, { bounds }] of Object.entries(KNOWN_LOSSES)) {
+    for (const [name, { bounds, unbounded = [] }] of Object.entries(KNOWN_LOSSES)) {
       const figures = Object.keys(recorded[name]?.rounds[0]?.[0] ?? {});
-      expect(figures, name).toEqual(expect.arrayContaining(Object.keys(bounds)));
+      expect(figures, name).toEqual(expect.arrayContaining([...Object.keys(bounds), ...unbounded]));
+    }
+  });
+
+  it('have only bounds that a row can miss', () => {
+    for (const [name, { bounds }] of Object.entries(KNOWN_LOSSES)) {
+      for (const [figure, bound] of Object.entries(bounds)) {
+        const isShare = KINDS.some((kind) => kind === figure);
+        // A put that fails counts as taking CALL_MS_MAX.
+        const worst = isShare ? 0 : figure === 'putMs' ? CALL_MS_MAX : 2 * bound;
+        const result = resultOf(
+          { [figure]: thrice(worst) },
+          { [figure]: thrice(isShare ? 100 : 1) },
+        );
+        expect(verdictOf(name, result).text).toMatch(/^FAIL .*with a bound of/);
+      }
+    }
+  });
+
+  it('say which figures they do not judge, in the verdict and in the README', () => {
+    expect(verdictOf('cpu-bursts', resultOf({ metrics: thrice(0) }))).toEqual({
+      passed: true,
+      text: expect.stringContaining('not judged: metrics'),
+    });
+    const readme = readFileSync(join(import.meta.dirname, 'README.md'), 'utf8');
+    for (const [name, { unbounded = [] }] of Object.entries(KNOWN_LOSSES)) {
+      for (const figure of unbounded) {
+        expect(readme).toMatch(new RegExp(`${figure}\` has no bound in \`${name}\``));
+      }
     }
   });
 

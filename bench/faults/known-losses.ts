@@ -7,6 +7,11 @@ export interface KnownLoss {
    * percent, or the longest time in ms. It leaves room for the spread between recorded runs.
    */
   readonly bounds: Readonly<Record<string, number>>;
+  /**
+   * The figures that have no bound, because in some runs they are as bad as they can be. Each is a
+   * limit of the product, which bench/README.md must state.
+   */
+  readonly unbounded?: readonly string[];
 }
 
 const COLD = 'a cold member needs more CPU time than it is given';
@@ -20,8 +25,9 @@ export const KNOWN_LOSSES: Readonly<Record<string, KnownLoss>> = {
   'cpu-all-kill': { reason: COLD, bounds: { putMs: 4500, livez: 65, metrics: 50 } },
   'cpu-bursts': {
     reason: COLD,
-    // In some runs, no scrape is answered in time.
-    bounds: { put: 75, renewal: 55, putMs: 7500, wait: 9000, livez: 15, metrics: 0 },
+    bounds: { put: 75, renewal: 55, putMs: 7500, wait: 9000, livez: 15 },
+    // In some runs, no scrape gets its response within a second.
+    unbounded: ['metrics'],
   },
   'cpu-warm': {
     reason: 'a warm member needs nearly all the CPU time that it is given',

@@ -101,16 +101,16 @@ function isUnexplained(result: Result): boolean {
   return valuesOf(result, 0, 'unexplained').some((members) => members > 0);
 }
 
-/** Each column that fails despite `bounds`, and whatever else is wrong with the row. */
-export function shortfallsOf(
-  result: Result,
-  countsOnly = false,
-  bounds: KnownLoss['bounds'] = {},
-): string[] {
+/** Each column that fails despite the `known` loss, and whatever else is wrong with the row. */
+export function shortfallsOf(result: Result, countsOnly = false, known?: KnownLoss): string[] {
   if (result.failure !== undefined) return [result.failure];
   const worse = COLUMNS.flatMap((column) => {
-    const bound = bounds[column.figure];
-    if (!fails(column, result, countsOnly, bound)) return [];
+    const bound = known?.bounds[column.figure];
+    // A figure without a bound is not compared with etcd's, but each round must still have it.
+    const judged: Column = known?.unbounded?.includes(column.figure)
+      ? { ...column, isOwn: true }
+      : column;
+    if (!fails(judged, result, countsOnly, bound)) return [];
     const rounds = result.conditions.sides.map((_, side) =>
       valuesOf(result, side, column.figure).map((value) => shown(column, value)),
     );
@@ -127,14 +127,16 @@ export function shortfallsOf(
  */
 export function verdictOf(name: string, result: Result, countsOnly = false) {
   const known = KNOWN_LOSSES[name];
-  const reasons = shortfallsOf(result, countsOnly, known?.bounds);
+  const reasons = shortfallsOf(result, countsOnly, known);
   const [waits, waitMsMax = Infinity] = [valuesOf(result, 0, 'wait'), WAIT_MS_MAX[name]];
   if (!countsOnly && waits.length > 0 && median(waits) > waitMsMax) {
     reasons.push(`the longest wait is ${grouped(median(waits))} ms, with a limit of ${waitMsMax}`);
   }
   if (reasons.length === 0) {
     const isLost = known !== undefined && shortfallsOf(result, countsOnly).length > 0;
-    return { passed: true, text: `ok   ${name}${isLost ? ` (known loss: ${known.reason})` : ''}` };
+    const unbounded = known?.unbounded ? `; not judged: ${known.unbounded.join(', ')}` : '';
+    const note = isLost ? ` (known loss: ${known.reason}${unbounded})` : '';
+    return { passed: true, text: `ok   ${name}${note}` };
   }
   const busy = valuesOf(result, 0, 'busy');
   const load = busy.length > 0 ? ` (the cores were ${grouped(median(busy))} % busy)` : '';
