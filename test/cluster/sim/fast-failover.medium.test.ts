@@ -1,6 +1,7 @@
 /** A leader that refuses connections is replaced at once, and no lease pays for it. */
 
 import { describe, expect, it } from 'vitest';
+import { must } from '../../../src/base/assert.ts';
 import { errors } from '../../../src/base/errors.ts';
 import type { LeaseId } from '../../../src/base/types.ts';
 import { putRequest } from '../../../src/client/kv/txn.ts';
@@ -35,6 +36,41 @@ describe('a dead leader', () => {
       expect(ms).toBeLessThan(250);
       expect(terms).toBe(1);
     }
+  });
+
+  it.each([3, 5])('of %d is replaced in one term in 20 of 20 kills under writes', async (size) => {
+    const { cluster, members } = await started(1, {}, size);
+    new Refusals(cluster);
+    const terms: number[] = [];
+    while (terms.length < 20) {
+      const leader = must(cluster.leader, 'there is a leader');
+      const followers = members.filter((one) => one !== leader);
+      const before = termAt(leader);
+      let isKilled = false;
+      let writing = followers.length;
+      for (const { proc, served } of followers.map(runningOn)) {
+        const write = async () => served.services.kv.put(putRequest('k', 'v', {}), LOCAL_CALLER);
+        const keepWriting = async (): Promise<void> => {
+          while (!isKilled) await write();
+          await write();
+          writing--;
+        };
+        proc.run(() => void keepWriting().catch((error: unknown) => cluster.failed(error)));
+      }
+      // Each kill comes at another point of the writes, so the followers' logs may differ.
+      await cluster.until(50 + 7 * terms.length);
+      const { bootstrapFlags } = leader;
+      leader.bootstrapFlags = null;
+      leader.kill();
+      isKilled = true;
+      // This is less than the election timeout, so only an early election is in time.
+      expect(await cluster.until(500, () => writing === 0)).toBe(true);
+      terms.push(Math.max(...followers.map(termAt)) - before);
+      leader.bootstrapFlags = bootstrapFlags;
+      leader.boot();
+      await cluster.until(1000);
+    }
+    expect(terms).toEqual(Array(20).fill(1));
   });
 
   it.each([{ preVote: false }, { extDisableFastFailover: true }, { extBehaveAs: '3.7' }])(
