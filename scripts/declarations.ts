@@ -15,7 +15,6 @@ const ENTRY_POINTS = ['index', 'node-test', 'jest', 'vitest'];
 export function declarations(): Plugin {
   return {
     name: 'declarations',
-    // Written directly, because the bundler would print a line for each of these files.
     writeBundle({ dir = '.' }) {
       const emit = (name: string, text: string): void => {
         mkdirSync(posix.join(dir, posix.dirname(name)), { recursive: true });

@@ -1,5 +1,5 @@
-// npm's `prepare` hook: builds dist/ for `npm pack` and for installs from a git URL or a path.
-// Plain JavaScript, because it may run before any build tool is installed.
+// npm's `prepare` hook: builds dist/ for `npm ci`, for `npm pack` and for installs from a git URL
+// or a path. Plain JavaScript, because it may run before any build tool is installed.
 import { execSync } from 'node:child_process';
 import { cpSync, existsSync, mkdtempSync, realpathSync, rmSync, unlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -20,7 +20,7 @@ function npm(command, cwd = '.') {
 /** @param {string} directory */
 function installAndBuild(directory) {
   npm(`ci ${LOCAL} --include=dev --ignore-scripts`, directory);
-  npm(`run build ${LOCAL}`, directory);
+  npm(`run build --silent ${LOCAL}`, directory);
 }
 
 /**
@@ -48,6 +48,6 @@ if (env.npm_config_ignore_scripts !== 'true') {
   const isGlobal = env.npm_config_global === 'true' || env.npm_config_location === 'global';
   const isTemporaryClone = env._PACOTE_NO_PREPARE_ !== undefined;
   if (isGlobal && isTemporaryClone) prepareGlobalClone();
-  else if (existsSync('node_modules/rolldown')) npm(`run build ${LOCAL}`);
+  else if (existsSync('node_modules/rolldown')) npm(`run build --silent ${LOCAL}`);
   else if (!existsSync('dist')) installAndBuild('.');
 }

@@ -52,7 +52,7 @@ jobs:
           go-version: stable
           cache: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: npm ci && npm run build
+      - run: npm ci
       - run: .ci/run programs references compat
       - run: .ci/stage tagged compat
 

@@ -44,7 +44,7 @@ const withCommands = pages
   .filter((page) => ![...CONTINUED_BY.values()].includes(page));
 
 /** Done before these tests, by the build or by `.ci/run`. */
-const DONE = /^npm ci && npm test.*$|^npm ci && npm run build && /gm;
+const DONE = /^npm ci && npm test.*$|^npm ci && /gm;
 /** A server or a lab that goes on, for which a reader takes another terminal. */
 const IN_FOREGROUND =
   /^(?=(?:npm start|(?:etcd-node|node dist\/etcd\.js)(?! lab \w+ \w))\b(?:.*\\\n)*.*(?<![&\\])$)/gm;
