@@ -9,30 +9,29 @@
  * - With `--ext-join`, a member whose data is beyond repair, or has diverged from the cluster's,
  *   sets that data aside and begins a new run as a new member.
  * - Any other failure rejects `start`, or is passed to `onFatal` if the member has already started.
+ *
+ * `supervisor-state.ts` lists the supervisor's phases and the transitions between them.
  */
 
-import { AssertionError, must } from '../base/assert.ts';
+import { assert, must } from '../base/assert.ts';
 import { errors } from '../base/errors.ts';
-import { type Clock, type Disk, pause } from '../base/ports.ts';
-import { hexId } from '../base/types.ts';
-import type { Settings } from '../config/flags.ts';
+import { pause } from '../base/ports.ts';
 import { effective } from '../config/start.ts';
-import type { Log } from '../log/log.ts';
-import type { RepairMetrics } from '../metrics/repair-families.ts';
 import type { KeyIndexLookup } from '../repair/lost-rows.ts';
-import { isInValues, type OnlineRepair } from '../repair/online-repair.ts';
-import { walReach } from '../repair/wal-reach.ts';
-import {
-  BootstrapError,
-  DivergedError,
-  StaleBackendError,
-} from '../replica/bootstrap/bootstrap-error.ts';
+import type { OnlineRepair } from '../repair/online-repair.ts';
+import { BootstrapError, DivergedError } from '../replica/bootstrap/bootstrap-error.ts';
 import { LOST_WAL_REMEDY, verdictOn } from '../replica/data-loss/policy.ts';
 import type { Replica } from '../replica/replica.ts';
-import { EngineError, isCorrupt } from '../storage/errors.ts';
 import { WalCorruptError } from '../wal/segment.ts';
-import { adviceFor } from './rebuild/advice.ts';
-import { NO_SOURCE, type Rebuilt, unrepairable } from './rebuild/rebuild.ts';
+import { Faults } from './faults.ts';
+import { RebuildLimit } from './rebuild/limit.ts';
+import type { Rebuilt } from './rebuild/rebuild.ts';
+import {
+  ONLINE_REPAIR_INTERVAL_MS,
+  repairWhileServing,
+  type WhileServingOptions,
+} from './rebuild/while-serving.ts';
+import { type StartupRepair, type State, startupRepairOf, transition } from './supervisor-state.ts';
 
 /**
  * How a member stops.
@@ -44,345 +43,286 @@ import { NO_SOURCE, type Rebuilt, unrepairable } from './rebuild/rebuild.ts';
  */
 export type StopMode = 'alone' | 'together' | 'killed';
 
-/** A member from the opening of its backend to the closing. */
+/** A member from the opening of its backend to its closing. */
 export interface Run {
   readonly replica: Replica;
-  /** Resolves when clients are served. */
+  /** Waits for a quorum, and resolves when the run serves clients. */
   serve(): Promise<void>;
-  /** Begins an online repair. Returns `null` for a backend without value files. */
+  /** Begins an online repair. Returns `null` if the backend keeps no values in separate files. */
   onlineRepair(damage: Error): OnlineRepair | null;
-  /** Only the first call has an effect. `repair` keeps the listeners, and flushes nothing. */
+  /**
+   * Stops the run and closes its backend. Only the first call has an effect. With `repair`, the
+   * listeners stay open for the next run, and nothing is flushed to the backend.
+   */
   stop(how: StopMode | 'repair'): Promise<void>;
 }
 
+/** The functions through which a run reports to its supervisor. */
 export interface RunHooks {
+  /** Called when the run cannot continue, as after a disk failure, a lost WAL or a bug. */
   readonly onFatal: (error: unknown) => void;
+  /** Called when the backend finds corruption, possibly from inside a read. */
   readonly onDamage: (error: Error) => void;
+  /** Whether the backend has damage that is not repaired yet. */
   readonly isDamaged: () => boolean;
 }
 
-interface SupervisorOptions<R> {
-  readonly config: Settings;
-  readonly clock: Clock;
-  readonly disk: Disk;
-  readonly log: Log;
-  readonly metrics: RepairMetrics;
-  readonly stopping: AbortController;
+interface SupervisorOptions<R> extends WhileServingOptions {
   readonly open: (hooks: RunHooks) => Promise<R>;
-  /** `null` for a member in memory. */
+  /** Replaces the damaged backend, which must be closed. It is `null` for an in-memory member. */
   readonly rebuild: ((damage: Error, index: KeyIndexLookup) => Promise<Rebuilt>) | null;
-  /** Empties the data directory, so that the next run joins anew. Only with `--ext-join`. */
+  /**
+   * Removes the member from its cluster and empties the data directory, so that the next run joins
+   * as a new member. It is set only with `--ext-join`.
+   */
   readonly replace?: ((loss: Error) => Promise<void>) | undefined;
+  /** Called if the member fails after `start` has resolved. The owner should then close it. */
   readonly onFatal: (error: unknown) => void;
 }
 
-/** Limit: a disk that keeps damaging data needs an operator, not an endless series of repairs. */
-const REPAIRS_PER_HOUR_MAX = 3;
-const HOUR_MS = 3_600_000;
-/** How often peers are asked again for values that none of them had. */
-const ONLINE_REPAIR_INTERVAL_MS = 1000;
-const REMINDER_MS = 60_000;
-
+/**
+ * Invariant: only one task at a time opens, stops or rebuilds. The first is `start`. Another begins
+ * only in the phase `serving`, and a task does none of these things after it has reached `serving`.
+ * The hooks, which may be called at any moment, only record the fault, and then begin such a task
+ * or interrupt the one that is waiting for a quorum.
+ */
 export class Supervisor<R extends Run> {
   readonly #options: SupervisorOptions<R>;
-  #run: R | null = null;
-  #isServing = false;
-  #damage: Error | null = null;
-  #failure: { readonly error: unknown } | null = null;
-  #repairsMs: number[] = [];
-  /** Why the last rebuild failed. Set while the member serves its intact data instead. */
-  #rebuildError: BootstrapError | null = null;
-  /** The startup or repair in progress. */
-  #work: Promise<void> | null = null;
-  #isStarting = false;
-  /** A `#repairOnline` that began while the run was waiting for a quorum. */
-  #startupRepair: Promise<boolean> | null = null;
+  readonly #faults: Faults;
+  readonly #rebuildLimit = new RebuildLimit();
+  #state: State<R> = { phase: 'new', run: null };
+  /** The latest start or repair, which may be over. It is kept only for `close` to wait for. */
+  #task: Promise<void> | null = null;
 
   constructor(options: SupervisorOptions<R>) {
+    const { config, log, metrics, rebuild } = options;
     this.#options = options;
+    this.#faults = new Faults({ config, log, metrics, isOnDisk: rebuild !== null });
   }
 
   /** The current run. During a rebuild, this is the run that was stopped. */
   get run(): R {
-    return must(this.#run, 'the backend has been opened');
+    return must(this.#state.run, 'the backend has been opened');
   }
 
-  /** `onRunning` is called once, when `run` becomes available. */
+  /** Resolves when clients are served. `onRunning` is called once, when `run` becomes available. */
   async start(onRunning: () => void): Promise<void> {
-    this.#work = this.#bringUp(onRunning);
-    await this.#work;
+    this.#task = this.#bringUp(onRunning);
+    await this.#task;
   }
 
+  /**
+   * Stops the run, and waits until a start or repair in progress has given up. A run whose backend
+   * is damaged is stopped as if it were killed, so that nothing is flushed to that backend.
+   */
   async close(stopMode: StopMode): Promise<void> {
     this.#options.stopping.abort(errors.stopped);
     try {
-      await this.#run?.stop(this.#damage === null ? stopMode : 'killed');
+      await this.#state.run?.stop(this.#faults.damage === null ? stopMode : 'killed');
     } finally {
-      await Promise.allSettled([this.#work]);
+      await Promise.allSettled([this.#task]);
     }
   }
 
+  #enter(next: State<R>): void {
+    this.#state = transition(this.#state, next);
+  }
+
   readonly #hooks: RunHooks = {
-    isDamaged: () => this.#damage !== null,
-    onDamage: (error) => {
-      this.#noteDamage(error);
-      if (this.#isServing) this.#beginRepair();
-      // Abandoning the replica cancels startup's wait for a quorum.
-      else if (this.#mustRebuild && this.#run?.replica.stopping.aborted === false) {
-        this.#run.replica.abandon();
-      } else this.#repairDuringStartup();
-    },
-    onFatal: (error) => {
-      const { stopping, log, onFatal } = this.#options;
-      if (stopping.signal.aborted)
-        return log.warn('failed while closing', { error: String(error) });
-      if (this.#failure !== null) return;
-      this.#failure = { error };
-      this.#noteDamage(error);
-      if (!this.#isServing) return;
-      if (this.#mayBeDamage(error) || error instanceof DivergedError) this.#beginRepair();
-      else onFatal(error);
-    },
+    isDamaged: () => this.#faults.damage !== null,
+    onDamage: (error) => this.#onDamage(error),
+    onFatal: (error) => this.#onFatal(error),
   };
 
-  #noteDamage(error: unknown): void {
-    const { config, log, metrics, rebuild } = this.#options;
-    if (this.#damage !== null || rebuild === null) return;
-    if (error instanceof StaleBackendError) {
-      this.#damage = new EngineError('corrupt', `${effective(config).snapDir}/db`, error);
-    } else if (isCorrupt(error)) this.#damage = error;
-    else return;
-    log.error('found damage in the backend', { error: this.#damage.message });
-    metrics.damaged.set(1);
-    metrics.corruptions.with({ part: 'backend' }).inc();
+  #onDamage(error: Error): void {
+    this.#faults.noteDamage(error);
+    const { phase, run } = this.#state;
+    if (phase === 'serving' || phase === 'repairing') this.#beginRepair();
+    else if (this.#faults.needsRebuild && run?.replica.stopping.aborted === false) {
+      // Stopping the replica makes the run's wait for a quorum fail, so that the rebuild can begin.
+      run.replica.abandon();
+    } else this.#repairDuringStartup();
   }
 
-  get #mustRebuild(): boolean {
-    return this.#damage !== null && !isInValues(this.#damage);
+  #onFatal(error: unknown): void {
+    const { stopping, log, onFatal } = this.#options;
+    if (stopping.signal.aborted) return log.warn('failed while closing', { error: String(error) });
+    if (this.#faults.failure !== null) return;
+    this.#faults.noteFailure(error);
+    // In any other phase a start or a repair is in progress, and finds the failure on record.
+    if (this.#state.phase !== 'serving') return;
+    if (this.#faults.mayBeDamage(error) || error instanceof DivergedError) this.#beginRepair();
+    else onFatal(error);
   }
 
-  /** A lost record can fail an assertion before the engine reports it, at the latest on close. */
-  #mayBeDamage(error: unknown): boolean {
-    if (this.#options.rebuild === null) return false;
-    return this.#damage !== null || error instanceof AssertionError;
-  }
-
+  /** Opens runs until one serves. Before each, rebuilds or replaces the data if that is needed. */
   async #bringUp(onRunning?: () => void): Promise<void> {
     const { stopping } = this.#options;
     for (;;) {
       try {
         stopping.signal.throwIfAborted();
-        if (this.#damage !== null) await this.#repair(this.#damage);
-        if (await this.#tryRun(this.#run === null ? onRunning : undefined)) return;
+        if (this.#faults.damage !== null) await this.#rebuild(this.#faults.damage);
+        if (await this.#tryRun(this.#state.run === null ? onRunning : undefined)) return;
       } catch (error) {
         await this.#replaceOrThrow(error);
       }
     }
   }
 
-  async #replaceOrThrow(error: unknown): Promise<void> {
-    if (!this.#callsForReplacement(error)) throw this.#withRemedy(error);
-    await this.#options.replace?.(error);
-    this.#forgetDamage();
-  }
-
-  /** A disk that needed too many repairs is not given a new member to damage. */
-  #callsForReplacement(error: unknown): error is Error {
-    const { replace, config } = this.#options;
-    if (replace === undefined || this.#exceedsRepairLimit) return false;
-    return verdictOn.failure(config, error).action === 'replace';
-  }
-
-  #withRemedy(error: unknown): unknown {
-    if (error instanceof WalCorruptError) {
-      error.message += ` (in ${effective(this.#options.config).walDir}). ${LOST_WAL_REMEDY}`;
-    }
-    return error;
-  }
-
-  /** Opens and serves a run. Returns false if the backend must be rebuilt first. */
+  /**
+   * Opens a run, and returns true once it serves clients. Otherwise it stops the run, and returns
+   * false if the backend must be rebuilt, or rejects if the start failed for another reason.
+   */
   async #tryRun(onRunning?: () => void): Promise<boolean> {
     const { open, stopping } = this.#options;
+    const faults = this.#faults;
+    this.#enter({ phase: 'opening', run: this.#state.run });
     try {
-      this.#run = await open(this.#hooks);
+      const run = await open(this.#hooks);
+      this.#enter({ phase: 'opened', run });
       onRunning?.();
       stopping.signal.throwIfAborted();
-      if (!this.#mustRebuild) await this.#serve();
-      if (this.#mustRebuild || this.#failure !== null) throw errors.stopped;
-      this.#isServing = true;
-      this.#work = null;
-      if (this.#damage !== null) this.#beginRepair();
+      if (!faults.needsRebuild) await this.#waitForQuorum(run);
+      if (faults.needsRebuild || faults.failure !== null) throw errors.stopped;
+      const repair = startupRepairOf(this.#state);
+      this.#enter({ phase: 'serving', run });
+      if (faults.damage !== null) this.#beginRepair(repair);
       return true;
     } catch (thrown) {
-      const error = this.#failure === null ? thrown : this.#failure.error;
-      this.#noteDamage(error);
-      const continues = this.#mayBeDamage(error) || this.#callsForReplacement(error);
-      await this.#run?.stop(continues ? 'repair' : 'alone');
-      if (this.#startupRepair !== null) await this.#startupRepair;
-      this.#startupRepair = null;
-      if (this.#damage === null || error instanceof DivergedError) throw error;
+      this.#settle();
+      // If the replica has failed, the start was only interrupted, and the failure is the cause.
+      const error = faults.failure === null ? thrown : faults.failure.error;
+      faults.noteDamage(error);
+      const continues = faults.mayBeDamage(error) || this.#callsForReplacement(error);
+      await this.#state.run?.stop(continues ? 'repair' : 'alone');
+      const repair = startupRepairOf(this.#state);
+      if (repair !== null) await repair;
+      if (faults.damage === null || error instanceof DivergedError) throw error;
       return false;
     }
   }
 
-  async #serve(): Promise<void> {
-    this.#isStarting = true;
+  async #waitForQuorum(run: R): Promise<void> {
+    this.#enter({ phase: 'starting', run, repair: null });
     try {
       this.#repairDuringStartup();
-      await this.run.serve();
+      await run.serve();
     } finally {
-      this.#isStarting = false;
+      this.#settle();
     }
   }
 
-  /** Repairs values during startup: a quorum may need a snapshot, which damage would block. */
+  /** Ends the attempt to start a run, unless it has ended already. */
+  #settle(): void {
+    const state = this.#state;
+    if (state.phase === 'settling') return;
+    this.#enter({ phase: 'settling', run: state.run, repair: startupRepairOf(state) });
+  }
+
+  /**
+   * Begins to repair damaged values while the run waits for a quorum. The repair cannot be left
+   * until the run serves: the quorum may depend on a follower that needs a snapshot from this
+   * member, and a snapshot cannot be sent while values are damaged.
+   */
   #repairDuringStartup(): void {
-    if (!this.#isStarting || this.#damage === null || this.#startupRepair !== null) return;
+    const state = this.#state;
+    if (state.phase !== 'starting' || state.repair !== null) return;
+    if (this.#faults.damage === null) return;
     const { clock, stopping } = this.#options;
-    const { replica } = this.run;
-    // The pause lets peers connect.
-    this.#startupRepair = pause(clock, ONLINE_REPAIR_INTERVAL_MS, replica.stopping)
-      .then(() => this.#repairOnline())
+    const { replica } = state.run;
+    // The pause gives the peers time to connect before they are asked for the values.
+    const repair = pause(clock, ONLINE_REPAIR_INTERVAL_MS, replica.stopping)
+      .then(() => this.#repairOnline(state.run))
       .catch((error: unknown) => {
-        if (!stopping.signal.aborted) this.#hooks.onFatal(error);
+        if (!stopping.signal.aborted) this.#onFatal(error);
         return false;
       })
       .then((isRepaired) => {
-        if (!isRepaired && this.#isStarting) replica.abandon();
+        // Stopping the replica makes the wait for a quorum fail, so that a rebuild can begin.
+        if (!isRepaired && this.#state.phase === 'starting') replica.abandon();
         return isRepaired;
       });
+    this.#state = { ...state, repair };
   }
 
-  #beginRepair(): void {
+  /**
+   * Begins the repair of a run that serves, unless a repair is in progress or the member is being
+   * closed. If `startupRepair` is given, its result is used instead of a new online repair.
+   */
+  #beginRepair(startupRepair: StartupRepair = null): void {
     const { stopping, onFatal } = this.#options;
-    if (stopping.signal.aborted) return;
-    this.#work ??= this.#repairOrReplace().catch((error: unknown) => {
+    const { phase, run } = this.#state;
+    if (stopping.signal.aborted || phase !== 'serving') return;
+    // Invariant: a repair has a cause on record, which tells it what to do after stopping the run.
+    assert(this.#faults.damage !== null || this.#faults.failure !== null, 'a repair has a cause');
+    this.#enter({ phase: 'repairing', run });
+    this.#task = this.#repairOrReplace(run, startupRepair).catch((error: unknown) => {
       if (!stopping.signal.aborted) onFatal(error);
     });
   }
 
-  /** Tries to repair the damage online. Returns true if it is gone and the run continues. */
-  async #repairOnline(): Promise<boolean> {
-    const onlineRepair = this.#damage && this.run.onlineRepair(this.#damage);
-    const isRepaired = this.#damage && (await this.#repairWhileServing(this.#damage, onlineRepair));
-    if (!isRepaired || this.#failure !== null) return false;
-    // Safety: do not await below. The engine reports only its first finding, which would be lost.
+  /** Tries to repair the damage online. Returns true if the damage is gone and the run continues. */
+  async #repairOnline(run: R): Promise<boolean> {
+    const { damage, rebuildError } = this.#faults;
+    if (damage === null) return false;
+    const onlineRepair = run.onlineRepair(damage);
+    const damaged = { replica: run.replica, damage, onlineRepair, rebuildError };
+    const isRepaired = await repairWhileServing(this.#options, damaged);
+    if (!isRepaired || this.#faults.failure !== null) return false;
+    // Safety: do not await from here on. After `finish`, the backend reports new damage only once.
+    // If that report came while the old damage was still on record, it would be ignored and lost.
     onlineRepair?.finish();
-    this.#damage = null;
-    this.#rebuildError = null;
-    this.#startupRepair = null;
-    if (this.#isServing) this.#work = null;
-    this.#options.metrics.damaged.set(0);
+    const state = this.#state;
+    if (state.phase === 'repairing') this.#enter({ phase: 'serving', run });
+    else if ('repair' in state) this.#state = { ...state, repair: null };
+    this.#faults.clear();
     return true;
   }
 
-  async #repairOrReplace(): Promise<void> {
-    if (await (this.#startupRepair ?? this.#repairOnline())) return;
-    this.#startupRepair = null;
+  /**
+   * Repairs a run that was serving: online if possible, and otherwise by stopping it, rebuilding
+   * or replacing its data, and opening a new run. Rejects if the member cannot continue.
+   */
+  async #repairOrReplace(run: R, startupRepair: StartupRepair): Promise<void> {
+    if (await (startupRepair ?? this.#repairOnline(run))) return;
     this.#options.stopping.signal.throwIfAborted();
-    const hasFailed = this.run.replica.stopping.aborted;
-    await this.run.stop('repair');
-    this.#isServing = false;
-    if (this.#failure?.error instanceof DivergedError) {
-      await this.#replaceOrThrow(this.#failure.error);
+    const hasFailed = run.replica.stopping.aborted;
+    await run.stop('repair');
+    // Read the faults only now, because closing the backend can reveal the damage behind a failure.
+    const { damage, failure } = this.#faults;
+    if (failure?.error instanceof DivergedError) {
+      await this.#replaceOrThrow(failure.error);
       return this.#bringUp();
     }
-    const damage = this.#damage;
-    if (damage === null) throw this.#failure?.error;
+    if (damage === null) throw failure?.error;
     try {
-      await this.#repair(damage);
+      await this.#rebuild(damage);
     } catch (error) {
-      if (hasFailed || !(error instanceof BootstrapError) || this.#exceedsRepairLimit)
+      if (hasFailed || !(error instanceof BootstrapError) || this.#rebuildLimit.isExceeded)
         throw this.#withRemedy(error);
       return this.#resume(damage, error);
     }
     await this.#bringUp();
   }
 
-  /** Serves from the damaged backend again, after no source gave a trustworthy rebuild. */
+  /**
+   * Opens the damaged backend again after a rebuild has failed, so that the member serves its
+   * intact keys while it waits for a peer that can help.
+   */
   async #resume(damage: Error, rebuildError: BootstrapError): Promise<void> {
-    this.#damage = null;
-    this.#rebuildError = rebuildError;
+    this.#faults.suspendDamage(rebuildError);
     if (!(await this.#tryRun())) throw rebuildError;
-    this.#damage ??= damage;
+    this.#faults.restoreDamage(damage);
     this.#beginRepair();
   }
 
-  /**
-   * Keeps serving intact data while it tries to repair. Returns true once the damage is gone, and
-   * false once a rebuild is possible or the replica has stopped.
-   */
-  async #repairWhileServing(damage: Error, onlineRepair: OnlineRepair | null): Promise<boolean> {
-    const { config, clock, log, metrics, stopping } = this.#options;
-    const { replica } = this.run;
-    const signal = AbortSignal.any([stopping.signal, replica.stopping]);
-    const hasPeer = (): boolean =>
-      replica
-        .view()
-        .members.list()
-        .some(({ id }) => replica.peers.activeSinceMs(id) !== null);
-    let remindMs = Number.NEGATIVE_INFINITY;
-    try {
-      for (let isFirst = true; ; isFirst = false) {
-        signal.throwIfAborted();
-        const outcome =
-          (await onlineRepair?.attempt(signal)) ?? (hasPeer() ? 'rebuild' : 'waiting');
-        if (outcome === 'mended') break;
-        if (outcome === 'rebuild') return false;
-        if (isFirst && this.#rebuildError === null && (await this.#hasHistory(signal)))
-          return false;
-        if (outcome === 'waiting' && clock.monotonic() >= remindMs) {
-          remindMs = clock.monotonic() + REMINDER_MS;
-          const diverged = [...(onlineRepair?.diverged ?? [])].map(hexId).join() || undefined;
-          const { message } = this.#rebuildError ?? unrepairable(damage, NO_SOURCE);
-          log.error('backend is damaged', {
-            error: message,
-            advice: adviceFor(damage),
-            'diverged-peers': diverged,
-          });
-        }
-        await pause(
-          clock,
-          onlineRepair === null ? config.heartbeatInterval : ONLINE_REPAIR_INTERVAL_MS,
-          signal,
-        );
-      }
-    } catch (error) {
-      stopping.signal.throwIfAborted();
-      if (signal.aborted) return false;
-      throw error;
-    }
-    const values = onlineRepair?.replaced ?? 0;
-    if (values === 0) log.warn('the damaged values are no longer needed');
-    else {
-      const evidence = ['the checksums stored in the backend'];
-      log.warn('replaced damaged values', { source: 'peer', values, evidence });
-      metrics.repairs.with({ source: 'peer' }).inc();
-    }
-    return true;
-  }
-
-  #hasHistory(signal: AbortSignal): Promise<boolean> {
-    const { config, disk } = this.#options;
-    return walReach(disk, effective(config).walDir, this.run.replica.wal)(0, signal);
-  }
-
-  get #exceedsRepairLimit(): boolean {
-    return this.#repairsMs.length > REPAIRS_PER_HOUR_MAX;
-  }
-
-  async #repair(damage: Error): Promise<void> {
+  async #rebuild(damage: Error): Promise<void> {
     const { clock, log, metrics, rebuild } = this.#options;
-    const nowMs = clock.monotonic();
-    this.#repairsMs = [...this.#repairsMs.filter((ms) => nowMs - ms < HOUR_MS), nowMs];
-    if (this.#exceedsRepairLimit) {
-      throw unrepairable(
-        damage,
-        `it was rebuilt ${REPAIRS_PER_HOUR_MAX} times within an hour, so check the disk`,
-      );
-    }
+    const { run } = this.#state;
+    this.#enter({ phase: 'rebuilding', run });
+    this.#rebuildLimit.count(damage, clock.monotonic());
     log.warn('backend is damaged; rebuilding it', { error: damage.message });
-    const index = this.#run?.replica.view().store ?? null;
+    const index = run?.replica.view().store ?? null;
     const rebuilt = await must(rebuild, 'only a backend on disk is damaged')(damage, index);
     const { source, kept: path, evidence, isVerified } = rebuilt;
     const fields = { source, path, evidence };
@@ -394,14 +334,32 @@ export class Supervisor<R extends Run> {
       );
       metrics.unverified.inc();
     }
-    this.#forgetDamage();
+    this.#faults.clear();
     metrics.repairs.with({ source }).inc();
   }
 
-  #forgetDamage(): void {
-    this.#rebuildError = null;
-    this.#damage = null;
-    this.#failure = null;
-    this.#options.metrics.damaged.set(0);
+  async #replaceOrThrow(error: unknown): Promise<void> {
+    if (!this.#callsForReplacement(error)) throw this.#withRemedy(error);
+    this.#enter({ phase: 'replacing', run: this.#state.run });
+    await this.#options.replace?.(error);
+    this.#faults.clear();
+  }
+
+  /**
+   * Whether `--ext-join` should replace this member with a new one because of `error`. It should
+   * not after too many rebuilds, because the same disk would damage the new member's data too.
+   */
+  #callsForReplacement(error: unknown): error is Error {
+    const { replace, config } = this.#options;
+    if (replace === undefined || this.#rebuildLimit.isExceeded) return false;
+    return verdictOn.failure(config, error).action === 'replace';
+  }
+
+  /** If `error` reports a corrupt WAL, adds the WAL's directory and advice to its message. */
+  #withRemedy(error: unknown): unknown {
+    if (error instanceof WalCorruptError) {
+      error.message += ` (in ${effective(this.#options.config).walDir}). ${LOST_WAL_REMEDY}`;
+    }
+    return error;
   }
 }

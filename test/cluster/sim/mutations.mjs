@@ -46,7 +46,7 @@ export const mutations = {
     },
   ],
   'a member replaces damaged values only once it serves': [
-    { file: 'src/member/supervisor.ts', from: 'this.#isStarting = true;', to: '' },
+    { file: 'src/member/supervisor.ts', from: "state.phase !== 'starting'", to: 'true' },
   ],
   'a proposal that its leader may pass on is proposed again': [
     { file: 'src/replica/proposals.ts', from: 'isBound ? offer : null', to: 'offer' },
