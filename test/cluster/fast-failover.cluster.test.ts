@@ -5,6 +5,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
+import { postJson } from '../support/post.ts';
 import { type Cluster, withCluster } from './support/cluster.ts';
 import type { Member } from './support/member.ts';
 import { findPrograms } from './support/programs.ts';
@@ -17,17 +18,17 @@ const FORGOT = 'seeking a new leader';
 
 type Three = [Member, Member, Member];
 
-async function post({ endpoint }: Member, path: string, body: object = {}) {
-  const init = { method: 'POST', body: JSON.stringify(body), signal: AbortSignal.timeout(30_000) };
-  const json = JSON.parse(await (await fetch(`http://${endpoint}/v3/${path}`, init)).text());
+/** The response, without the envelope that a streaming call puts around it. */
+async function resultOf(member: Member, path: string, body: object = {}) {
+  const json = await postJson(member, path, body, { signal: AbortSignal.timeout(30_000) });
   return json.result ?? json;
 }
 
 const termAt = async (member: Member) =>
-  Number((await post(member, 'maintenance/status')).raftTerm);
+  Number((await resultOf(member, 'maintenance/status')).raftTerm);
 
 async function expectWrite(member: Member): Promise<void> {
-  expect(await post(member, 'kv/put', { key: KEY })).toHaveProperty('header');
+  expect(await resultOf(member, 'kv/put', { key: KEY })).toHaveProperty('header');
 }
 
 /** Makes the first member the leader. */
@@ -103,20 +104,20 @@ it.each([
       await cluster.bootstrap(programs);
       const [leader, one, other] = await led(cluster);
       const TTL = 3;
-      const { ID } = await post(leader, 'lease/grant', { TTL });
-      await post(leader, 'kv/put', { key: btoa('leased'), lease: ID });
+      const { ID } = await resultOf(leader, 'lease/grant', { TTL });
+      await resultOf(leader, 'kv/put', { key: btoa('leased'), lease: ID });
       let renewedMs = Number.NaN;
       const renewing = (async () => {
         for (; ; await sleep(10)) {
           const sentMs = performance.now();
-          if (!((await post(leader, 'lease/keepalive', { ID })).TTL > 0)) return;
+          if (!((await resultOf(leader, 'lease/keepalive', { ID })).TTL > 0)) return;
           renewedMs = sentMs;
         }
       })();
       const cutMs = performance.now();
       await cluster.network.reject(leader.host, [one.host, other.host]);
       const count = async () =>
-        (await post(one, 'kv/range', { key: btoa('leased'), serializable: true })).count;
+        (await resultOf(one, 'kv/range', { key: btoa('leased'), serializable: true })).count;
       await expect.poll(count, { interval: 10 }).toBeUndefined();
       expect(performance.now() - renewedMs).toBeGreaterThan(1000 * TTL);
       expect(renewedMs).toBeGreaterThan(cutMs);

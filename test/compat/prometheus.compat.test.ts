@@ -12,6 +12,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import { type EtcdCluster, startCluster, startEtcd } from '../../src/index.ts';
 import { freePort } from '../support/ports.ts';
+import { postJson, postText } from '../support/post.ts';
 import { Program } from '../support/program.ts';
 import { until } from '../support/until.ts';
 import { LineStream } from './http-client.ts';
@@ -151,22 +152,18 @@ async function loadUntil(isEnough: () => Promise<boolean>): Promise<void> {
     'samples of the load',
     async () => {
       for (const url of cluster.clientUrls) await changeSomething(url);
-      return (await isEnough()) || null;
+      return isEnough();
     },
     60_000,
   );
 }
 
 async function changeSomething(url: string): Promise<void> {
-  const post = async (path: string, body: string): Promise<string> => {
-    const answer = await fetch(`${url}/v3/${path}`, { method: 'POST', body });
-    return answer.text();
-  };
-  await post('kv/put', '{"key":"a2E=","value":"dg=="}');
-  await post('kv/range', '{"key":"a2E="}');
-  await post('kv/deleterange', '{"key":"a2E="}');
-  const granted = JSON.parse(await post('lease/grant', '{"TTL":60}')) as { readonly ID: string };
-  await post('lease/revoke', `{"ID":"${granted.ID}"}`);
+  await postText(url, 'kv/put', { key: 'a2E=', value: 'dg==' });
+  await postText(url, 'kv/range', { key: 'a2E=' });
+  await postText(url, 'kv/deleterange', { key: 'a2E=' });
+  const { ID } = await postJson(url, 'lease/grant', { TTL: 60 });
+  await postText(url, 'lease/revoke', { ID });
 }
 
 /** The values of an instant query; throws what Prometheus says of a bad one. */

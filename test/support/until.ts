@@ -3,24 +3,30 @@
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
 
 type NotYet = false | null | undefined;
+type Probe<T> = () => Promise<T | NotYet> | T | NotYet;
 
 /**
- * Polls `probe` until it returns something other than false, null or undefined, and returns that.
- * An exception is not retried. `what` names the condition in the error after a timeout.
+ * Calls `probe` until it returns something other than false, null or undefined, and returns that.
+ * Returns null after `msMax`. An exception is not retried.
  */
+export async function poll<T>(probe: Probe<T>, msMax: number, pause = () => sleep(5)) {
+  for (const deadline = Date.now() + msMax; ; await pause()) {
+    const value = await probe();
+    if (value !== false && value !== null && value !== undefined) return value as T;
+    if (Date.now() > deadline) return null;
+  }
+}
+
+/** Like `poll`, but a timeout throws an error that names `what`. */
 export async function until<T>(
   what: string,
-  probe: () => Promise<T | NotYet> | T | NotYet,
+  probe: Probe<T>,
   msMax = 15_000,
-  pause: () => Promise<unknown> = () => sleep(5),
+  pause?: () => Promise<void>,
 ): Promise<T> {
-  const deadline = Date.now() + msMax;
-  for (;;) {
-    const value = await probe();
-    if (value !== false && value !== null && value !== undefined) return value;
-    if (Date.now() > deadline) throw new Error(`timed out after ${msMax} ms: ${what}`);
-    await pause();
-  }
+  const value = await poll(probe, msMax, pause);
+  if (value === null) throw new Error(`timed out after ${msMax} ms: ${what}`);
+  return value;
 }
 
 /** `until` for a state of this process, which it checks in every turn of the event loop. */

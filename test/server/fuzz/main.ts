@@ -6,7 +6,9 @@
 import { spawn } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { parseArgs } from 'node:util';
+import { postText } from '../../support/post.ts';
 import { monotonicMs, type Turns } from '../../support/turns.ts';
+import { poll } from '../../support/until.ts';
 import { startCollector } from './collector.ts';
 import { type Member, type Site, startSite, type Usage } from './member.ts';
 import { type ProbeFigures, Probes } from './probes.ts';
@@ -141,7 +143,7 @@ async function attack(site: Site, options: Play): Promise<Run> {
   const { hasPeers, waitMsMax = ELECTION_MS } = targetOf(target);
   const member = site.members[0] as Member;
   const probes = new Probes(member, settings.includes('tls'));
-  await until(() => probes.works(), START_MS_MAX);
+  await holdsWithin(() => probes.works(), START_MS_MAX);
   const heldBefore = await member.heldMiB();
   // So that the turn in which garbage was collected is over.
   await probes.works();
@@ -154,20 +156,23 @@ async function attack(site: Site, options: Play): Promise<Run> {
   const told = await stormFrom(site, options, { ids, token });
   const worst = watch.stop();
   const started = performance.now();
-  const recovered = await until(() => probes.works(), SETTLE_MS_MAX);
+  const recovered = await holdsWithin(() => probes.works(), SETTLE_MS_MAX);
   const recoveredMs = Math.round(performance.now() - started);
   await probes.stop();
   const few = (before?.descriptors ?? 0) + DESCRIPTORS_MORE_MAX;
   const roomy = (before?.residentMiB ?? 0) + RESIDENT_MORE_MIB_MAX;
   const isBack = (usage: Usage | null): boolean =>
     usage !== null && usage.descriptors <= few && usage.residentMiB <= roomy;
-  await until(async () => isBack(member.usage()), SETTLE_MS_MAX);
+  await holdsWithin(async () => isBack(member.usage()), SETTLE_MS_MAX);
   const after = member.usage();
   const to = monotonicMs();
-  await until(async () => member.end !== null || member.turns(from, to) !== null, SETTLE_MS_MAX);
+  await holdsWithin(
+    async () => member.end !== null || member.turns(from, to) !== null,
+    SETTLE_MS_MAX,
+  );
   const turns = member.turns(from, to);
   let heldAfter: number | null = null;
-  await until(async () => {
+  await holdsWithin(async () => {
     heldAfter = await member.heldMiB();
     return (heldAfter ?? 0) <= (heldBefore ?? 0) + HELD_MORE_MIB_MAX;
   }, SETTLE_MS_MAX);
@@ -284,11 +289,7 @@ interface Ids {
 /** As the members themselves tell; alone there is nobody whose place could be taken. */
 async function idsOf(member: Member, isTls: boolean): Promise<Ids> {
   if (isTls) return { memberId: 1n, clusterId: 1n, ownId: 2n };
-  const answer = await fetch(`http://127.0.0.1:${member.clientPort}/v3/cluster/member/list`, {
-    method: 'POST',
-    body: '{}',
-  });
-  const text = await answer.text();
+  const text = await postText(`http://127.0.0.1:${member.clientPort}`, 'cluster/member/list');
   const { members } = JSON.parse(text) as { members: { ID: string; clientURLs?: string[] }[] };
   const [, clusterId = '1'] = /"cluster_id":"(\d+)"/.exec(text) ?? [];
   const [, memberId = '1'] = /"member_id":"(\d+)"/.exec(text) ?? [];
@@ -302,13 +303,9 @@ async function idsOf(member: Member, isTls: boolean): Promise<Ids> {
   };
 }
 
-async function until(holds: () => Promise<boolean>, msMax: number): Promise<boolean> {
-  const end = performance.now() + msMax;
-  while (performance.now() < end) {
-    if (await holds()) return true;
-    await pause(100);
-  }
-  return false;
+/** A timeout does not throw, because the run goes on and reports what it finds afterwards. */
+async function holdsWithin(holds: () => Promise<boolean>, msMax: number): Promise<boolean> {
+  return (await poll(holds, msMax, () => pause(100))) !== null;
 }
 
 function report(runs: readonly Run[]): string {

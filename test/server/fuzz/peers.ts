@@ -9,6 +9,7 @@
 
 import { createServer, type ServerResponse } from 'node:http';
 import type { Prng } from '../../compat/random.ts';
+import { postJson } from '../../support/post.ts';
 import { varint } from '../../support/varint.ts';
 import type { Attack, AttackContext } from './attack.ts';
 import { mutate, noise } from './messages.ts';
@@ -27,13 +28,9 @@ interface Position {
 async function positionOf({ client }: AttackContext): Promise<Position> {
   const scheme = client.isTls ? 'https' : 'http';
   try {
-    const url = `${scheme}://127.0.0.1:${client.port}/v3/maintenance/status`;
-    const answer = await fetch(url, {
-      method: 'POST',
-      body: '{}',
-      signal: AbortSignal.timeout(1000),
-    });
-    const status = (await answer.json()) as { raftTerm?: string; raftIndex?: string };
+    const url = `${scheme}://127.0.0.1:${client.port}`;
+    const signal = AbortSignal.timeout(1000);
+    const status = await postJson(url, 'maintenance/status', {}, { signal });
     return { term: Number(status.raftTerm ?? 1), index: Number(status.raftIndex ?? 1) };
   } catch {
     return { term: 2, index: 10 };
