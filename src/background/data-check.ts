@@ -95,7 +95,7 @@ export class DataCheck {
     this.#rounds = 0;
     for (const { id } of this.#peers()) if (!this.#differs(id)) this.#findings.set(id, null);
     this.#update();
-    if (this.#isConfirmed || !replica.guard.isUncompared || replica.stopping.aborted) return;
+    if (this.#isConfirmed || !replica.walGuard.isUncompared || replica.stopping.aborted) return;
     await new Promise<void>((resolve) => {
       this.#admitClients = resolve;
       replica.stopping.addEventListener('abort', () => resolve());
@@ -164,7 +164,7 @@ export class DataCheck {
 
   /** Whether a large Go member may be stalled. No hash can confirm data before the catch-up. */
   get #hasReason(): boolean {
-    const { isContradicted, isUncompared } = this.#deps.replica.guard;
+    const { isContradicted, isUncompared } = this.#deps.replica.walGuard;
     return isContradicted || (isUncompared && this.#caughtUpAt !== null);
   }
 
@@ -248,14 +248,14 @@ export class DataCheck {
     const quorum = await opposingQuorum(this.#deps, findings);
     if (replica.stopping.aborted) return;
     const verdict = verdictOn.difference(config, quorum, {
-      isUncompared: replica.guard.isUncompared,
+      isUncompared: replica.walGuard.isUncompared,
       hasOlderAuthRules:
         replica.view().auth.enabled && different.some(({ server }) => hasOlderAuthRules(server)),
     });
     const differences = different.map(describe);
     if (verdict.action === 'stop') {
       log.warn("this member's data differs from a quorum's", { differences });
-      return replica.guard.stop(verdict);
+      return replica.walGuard.stop(verdict);
     }
     const news = different.filter(({ id }) => !this.#differs(id));
     if (news.length > 0 || this.#rounds >= PATIENT_ROUNDS) {
@@ -302,7 +302,7 @@ export class DataCheck {
     if (!isQuorum(agreeing, members)) return;
     this.#isConfirmed = true;
     metrics.uncompared.set(0);
-    replica.guard.compared();
+    replica.walGuard.compared();
     if (same.length === 0) return;
     log.info('this member has the same keys as a quorum', { 'agreeing-peers': same.map(hexId) });
   }
@@ -323,7 +323,7 @@ export class DataCheck {
   #peers(): readonly PeerAddress[] {
     const { replica } = this.#deps;
     const members = replica.view().members.list();
-    return [...members.filter(({ id }) => id !== replica.memberId), ...replica.guard.strangers];
+    return [...members.filter(({ id }) => id !== replica.memberId), ...replica.walGuard.strangers];
   }
 
   #differs(id: MemberId): boolean {

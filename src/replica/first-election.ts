@@ -31,3 +31,9 @@ export class FirstElection {
     if (isNewCluster && voters.every((id) => id >= raft.id)) raft.campaign();
   }
 }
+
+/** If this member is the only voter, it campaigns without waiting for the election timeout. */
+export function campaignIfSingleVoter(raft: Raft): void {
+  const { isSingleVoter, lead, state } = raft;
+  if (isSingleVoter && lead === null && state === 'follower') raft.campaign();
+}

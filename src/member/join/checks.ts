@@ -104,7 +104,7 @@ export async function keepCheckingEndpoints(
  */
 export async function stopBesideEarlierCluster(
   deps: RoundDeps & { readonly callers: Callers; readonly peers: PeerRequests },
-  replica: Pick<Replica, 'clusterId' | 'guard'>,
+  replica: Pick<Replica, 'clusterId' | 'walGuard'>,
 ): Promise<void> {
   const { config, clock, log, signal, callers, peers } = deps;
   for (let hasWarned = false; !signal.aborted; await pause(clock, CALLERS_CHECK_MS, signal)) {
@@ -117,7 +117,7 @@ export async function stopBesideEarlierCluster(
     if (list === null || callsOfList.length === 0) continue;
     const calling = list.members.filter(({ id }) => callsOfList.some(({ from }) => from === id));
     if (isQuorum(calling, list.members))
-      return replica.guard.stop(verdictOn.anotherCluster(list.clusterId));
+      return replica.walGuard.stop(verdictOn.anotherCluster(list.clusterId));
     if (hasWarned) continue;
     hasWarned = true;
     log.warn('members of another cluster expect one of their members at this peer URL', {

@@ -103,9 +103,9 @@ export const mutations = {
   ],
   'a shutdown applies a membership change over a snapshot': [
     {
-      file: 'src/replica/replica.ts',
-      from: 'this.#committed = this.#committed.slice(0, 1);',
-      to: '',
+      file: 'src/replica/loop.ts',
+      from: 'applier.dropWaitingEntries();\n    if (applier.isInsideEntry)',
+      to: 'if (applier.isInsideEntry)',
     },
   ],
   'the revocation of an expired lease is not bound to its term': [
@@ -129,16 +129,12 @@ export const mutations = {
     },
   ],
   'an old membership change is applied over a snapshot': [
+    { file: 'src/replica/loop.ts', from: 'if (raft.snapshotPending)', to: 'if (false)' },
     {
-      file: 'src/replica/replica.ts',
-      from: 'if (this.#raft.snapshotPending) {',
-      to: 'if (false) {',
-    },
-    {
-      file: 'src/replica/replica.ts',
+      file: 'src/replica/loop.ts',
       from: 'const { snapshot } = persist;',
       to: `const { snapshot } = persist;
-        if (snapshot !== null) this.#committed = this.#committed.slice(0, this.#steps ? 1 : 0);`,
+        if (snapshot !== null) this.#parts.applier.dropWaitingEntries();`,
     },
   ],
   'the record of a snapshot has the commit index of later entries': [

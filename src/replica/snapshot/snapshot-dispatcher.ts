@@ -1,0 +1,71 @@
+/**
+ * Connects the sending of snapshots with Raft. A snapshot is sent for one of two reasons: Raft
+ * wants one for a follower that needs compacted entries, or a peer has asked for one to rebuild its
+ * backend. In both cases `Snapshots` transfers the data, and Raft is told when that has ended.
+ */
+
+import { EMPTY_BYTES, type Index, type MemberId } from '../../base/types.ts';
+import { AlarmType } from '../../codec/gen/etcdserverpb.ts';
+import type { Peers, SnapMessage } from '../../raft/peers.ts';
+import type { Raft } from '../../raft/raft.ts';
+import type { Durability } from '../durability.ts';
+import type { Snapshots } from './snapshot.ts';
+import { REQUEST_TERM } from './snapshot-request.ts';
+
+interface DispatcherParts {
+  readonly raft: Pick<Raft, 'id' | 'state' | 'snapshotSent' | 'propose'>;
+  readonly peers: Pick<Peers, 'activeSinceMs'>;
+  readonly durability: Pick<Durability, 'state'>;
+  readonly snapshots: Pick<Snapshots, 'send'>;
+  readonly fail: (error: unknown) => void;
+}
+
+/** What the dispatcher needs from the replica's loop. `loop.ts` documents these methods. */
+interface DispatcherLoop {
+  schedule(): void;
+  runOrFail(step: () => void): void;
+}
+
+export class SnapshotDispatcher {
+  readonly #parts: DispatcherParts;
+  readonly #loop: DispatcherLoop;
+
+  constructor(parts: DispatcherParts, loop: DispatcherLoop) {
+    this.#parts = parts;
+    this.#loop = loop;
+  }
+
+  /** Sends the snapshot that Raft has asked for with `message`, and reports the result to Raft. */
+  sendToFollower(message: SnapMessage): void {
+    const { raft, snapshots, fail } = this.#parts;
+    const report = (isSent: boolean): void => {
+      raft.snapshotSent(message.to, isSent);
+      // Propose an empty entry for the sake of a receiver that runs Go's etcd, which advances its
+      // applied index only when it applies entries, and not when it installs a snapshot. While that
+      // index is more than 5000 behind the commit index, the receiver rejects all its own
+      // proposals, even the one that publishes its attributes.
+      if (isSent && raft.state === 'leader') raft.propose(EMPTY_BYTES);
+      this.#loop.schedule();
+    };
+    snapshots.send(message)?.then((isSent) => this.#loop.runOrFail(() => report(isSent)), fail);
+  }
+
+  /**
+   * Sends a snapshot at `index` or later to a peer that has asked for one to rebuild its backend
+   * (`snapshot-request.ts`). The request is ignored if this member has not applied that index, is
+   * not connected to the peer, or knows of a CORRUPT alarm.
+   */
+  sendRequested(to: MemberId, index: Index): void {
+    const { raft, peers, durability, snapshots, fail } = this.#parts;
+    const { state } = durability;
+    if (state.appliedIndex < index || peers.activeSinceMs(to) === null) return;
+    if (state.alarms.has(AlarmType.CORRUPT)) return;
+    const snapshot = { metadata: state.position, data: EMPTY_BYTES };
+    snapshots.send({ type: 'snap', from: raft.id, to, term: REQUEST_TERM, snapshot })?.then(
+      // A peer is sent one snapshot at a time, so any that Raft wanted to send to it meanwhile was
+      // skipped. Report that one as failed, or Raft would wait for its result and never retry.
+      () => this.#loop.runOrFail(() => raft.snapshotSent(to, false)),
+      fail,
+    );
+  }
+}
