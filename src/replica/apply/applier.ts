@@ -12,6 +12,7 @@
  * backend only later, so after a crash the member applies the entry again from the WAL.
  */
 
+import { assert } from '../../base/assert.ts';
 import { EtcdError, errors } from '../../base/errors.ts';
 import type { Steps } from '../../base/steps.ts';
 import { AlarmType } from '../../codec/gen/etcdserverpb.ts';
@@ -85,6 +86,7 @@ export class Applier {
     hub.beginBatch();
     for (let entry = entries[0]; entry !== undefined; entry = entries[done]) {
       if (this.#steps === null) {
+        assert(entry.index <= raft.durableIndex, 'an entry is durable before it is applied');
         this.#steps = durability.state.apply(entry);
         this.#stepsBeganMs = nowMs;
       }

@@ -10,6 +10,7 @@
  * once it knows of a loss, it stays blank until the marker is durable, so a crash forgets nothing.
  */
 
+import { assert } from '../../base/assert.ts';
 import { hexId, type MemberId, type Term } from '../../base/types.ts';
 import { effective, initialClusterUrls } from '../../config/start.ts';
 import type { HardState, Message } from '../../raft/messages.ts';
@@ -287,6 +288,7 @@ export class WalGuard {
   }
 
   ownProposalApplied(): void {
+    assert(!this.#isBlank, 'a member that has applied its own proposal is not blank');
     this.#isLogComplete = true;
     if (!this.#raft.abstains) return;
     // After a crash just before the marker was removed, the vote is durable and is not written again.
