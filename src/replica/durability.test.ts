@@ -100,7 +100,7 @@ it('stops an idle member when WAL preallocation fails', async () => {
     hasFailed = true;
     throw new Error('EIO');
   });
-  // Write until the WAL preallocates, which happens between appends.
+  // Write until the WAL preallocates its next segment, which it does between appends.
   const value = 'v'.repeat(limits.walLoopSyncBytesMax / 2);
   for (let bytes = 0; !hasFailed && bytes < limits.walReserveBytes; bytes += value.length) {
     await lone.whileRunning(lone.put('key', value));
@@ -120,7 +120,7 @@ it('flushes between two long entries in the middle of a turn', async () => {
   await lone.whileRunning(Promise.all(keys));
   await lone.whileRunning(lone.replica.flush());
   story.length = 0;
-  // Each entry takes some fifteen turns.
+  // Applying each entry takes about fifteen passes of the replica's loop.
   lone.clock.msPerLook = 2;
   const deletes = ['0', '1', '2'].map((key) => {
     const range = { key: keyFromText(`${key}/`), rangeEnd: keyFromText(`${key}0`), prevKv: false };

@@ -1,17 +1,23 @@
 /**
- * Orders the replica's writes to the WAL and the backend. WAL writes run one at a time.
+ * Orders the replica's writes to the WAL and to the backend. A *row* is one key-value record of the
+ * backend. Applying an entry only *stages* its rows in memory, and a later *flush* writes them to
+ * disk. After a crash, the member applies the entries after the last flush again from the WAL.
  *
- * Clients wait for WAL appends, so an append waits only for another WAL write. Meanwhile, the
- * following stages run in the background, one at a time:
- * - flush: writes the staged rows and the applied index in one synced batch.
- * - mark: after a flush, writes a WAL snapshot record, where the next start's log begins. This
- *   happens every --snapshot-count entries, when the WAL has grown too much, or on request.
- * - release: releases the WAL segments before that record.
- * - install: replaces the state with a received snapshot, and writes its snapshot record.
+ * WAL writes run one at a time. Clients are waiting for WAL appends, so an append waits only for
+ * another WAL write, and never for the backend. Meanwhile, the following stages run in the
+ * background, one at a time:
+ * - `flush` writes the staged rows and the applied index to the backend, in one synced batch.
+ * - `mark` follows a flush, and writes a snapshot record to the WAL. The next start reads the log
+ *   from that record on. This happens every --snapshot-count entries, when the WAL has grown too
+ *   much, or on request.
+ * - `release` lets the WAL delete the segments before that record.
+ * - `install` replaces the state machine and the backend with a snapshot that was received from the
+ *   leader, and writes the snapshot record for it.
  *
- * Invariants: only entries that are durable in the WAL are flushed. Snapshot records ascend and
- * never pass the backend. No other write runs during an install. Only segments covered by a
- * snapshot record are released. After a failure no flush or install starts, and the member stops.
+ * Invariants: only the effects of entries that are durable in the WAL are flushed. The indexes of
+ * snapshot records never decrease, and never exceed the applied index that is durable in the
+ * backend. No other write runs during an install. Only segments that a snapshot record covers are
+ * released. After a failure no flush or install starts, and the member stops.
  */
 
 import { assert } from '../base/assert.ts';
@@ -33,10 +39,10 @@ export interface DurabilityObserver {
   snapshotSaved(index: Index): void;
 }
 
-/** A snapshot that is received, validated and loaded, but not installed yet. */
+/** A snapshot from a peer that has been validated and loaded, but is not installed yet. */
 export interface ReceivedSnapshot {
   readonly state: StateMachine;
-  /** The snapshot's rows, which replace the backend's on `commit`. */
+  /** The snapshot's backend records. Calling `commit` on it makes them replace the current ones. */
   readonly replacement: Replacement;
 }
 
@@ -47,13 +53,17 @@ interface DurabilityOptions {
   readonly state: StateMachine;
   /** Index of the latest snapshot record in the WAL. */
   readonly snapshotIndex: Index;
+  /** A new snapshot record is written after this many applied entries (--snapshot-count). */
   readonly snapshotEntries: number;
   readonly observer: DurabilityObserver;
-  /** Compaction deletes rows in the background, so an install must stop it first. */
+  /**
+   * An MVCC compaction deletes backend records in the background, so it must be stopped before a
+   * snapshot replaces the backend.
+   */
   readonly compaction: Pick<CompactionRunner, 'stop'>;
   readonly failed: (error: unknown) => void;
   readonly recordDigest?: ((digest: Uint8Array) => void) | undefined;
-  /** Called after each flush of the staged rows. */
+  /** Called each time that the changes staged in memory have been written to the backend. */
   readonly flushed?: () => void;
 }
 
@@ -68,17 +78,20 @@ export class Durability {
   #state: StateMachine;
   #isReplaced = new AbortController();
   #stage: 'idle' | 'flush' | 'mark' | 'release' | 'install' = 'idle';
-  /** Settles when the running stages have finished or failed. */
+  /** Settles when the background work (a flush and what follows it, or an install) has ended. */
   #stages: Promise<void> | null = null;
   /** The last queued WAL write, or `null` if none is pending. */
   #write: Promise<void> | null = null;
-  /** Callers waiting for a flush. A running flush serves only those queued before it began. */
+  /**
+   * The callers of `flush` that are waiting. A flush that is already running serves only those that
+   * came before it began, because it does not contain the entries that were applied since.
+   */
   #flushWaiters: {
     readonly withSnapshotRecord: boolean;
     readonly resolve: () => void;
     readonly reject: (error: unknown) => void;
   }[] = [];
-  /** The snapshot install that is running, or waiting for the 'idle' stage. */
+  /** The installation of a snapshot that is running, or is waiting for a flush to finish. */
   #install: Install | null = null;
   #flushedIndex: Index;
   #flushedMs: number;
@@ -93,7 +106,8 @@ export class Durability {
     this.#flushedIndex = options.state.appliedIndex;
     this.#flushedMs = options.clock.monotonic();
     this.#snapshotRecordIndex = options.snapshotIndex;
-    // Record the digest now, because a backend that another program wrote has none yet.
+    // Record the state digest, the summary against which a rebuilt backend is verified, without
+    // waiting for the first flush. A backend that another program has written has no digest yet.
     const digest = digestRow(options.state);
     if (digest !== null) options.recordDigest?.(digest.value);
   }
@@ -108,7 +122,10 @@ export class Durability {
     return this.#isReplaced.signal;
   }
 
-  /** Appends to the WAL. Returns `null` if it finished synchronously. Fails on a disk error. */
+  /**
+   * Appends Raft's entries and hard state to the WAL. Returns `null` instead of a promise if the
+   * write has completed synchronously. Throws or rejects on a disk error.
+   */
   append(persist: Persist): Promise<void> | null {
     assert(persist.snapshot === null, 'a state is not appended but installed');
     assert(this.#install === null, 'nothing is appended during an install');
@@ -125,8 +142,9 @@ export class Durability {
   }
 
   /**
-   * Makes everything applied so far durable in the backend. With `withSnapshotRecord`, it also
-   * writes a snapshot record to the WAL. Rejects if the member fails.
+   * Resolves once the effects of all entries applied so far are durable in the backend. With
+   * `withSnapshotRecord`, it also writes a snapshot record to the WAL before it resolves. Rejects
+   * with `stopped` if the member fails.
    */
   flush(withSnapshotRecord = false): Promise<void> {
     if (this.#isAbandoned) return Promise.reject(errors.stopped);
@@ -137,12 +155,17 @@ export class Durability {
   }
 
   /**
-   * Starts an install or a flush if one is due. Called after each turn and when the stages finish.
-   * Both need a consistent state, so they wait for a partly applied entry and for unstaged v2 rows.
+   * Starts the installation of a snapshot, or else a flush of the staged changes to the backend, if
+   * one is due. The replica's loop calls this after each pass, and it is called again whenever that
+   * background work finishes.
+   *
+   * Both need a state that corresponds to exactly one applied index. So they wait while an entry is
+   * partly applied, and while the v2 store has applied entries whose records it has not staged yet.
    */
   advance(): void {
     const { wal, failed } = this.#options;
-    // The WAL preallocates in the background, so it can fail between appends.
+    // The WAL preallocates its next segment in the background, so it can fail while no append is
+    // running. Such a failure is noticed here.
     if (wal.failure !== null) failed(wal.failure);
     if (this.#state.v2?.backlog.isEmpty === false) return this.#stageSoon(this.#state.v2.backlog);
     if (this.#stage !== 'idle' || this.#isAbandoned) return;
@@ -151,13 +174,19 @@ export class Durability {
     else if (this.#isFlushDue()) this.#begin(this.#checkpoint());
   }
 
-  /** Prevents further flushes and installs, and rejects the callers waiting for a flush. */
+  /**
+   * Called when the member fails or simulates a crash. Prevents further writes to the backend, and
+   * rejects the callers that are waiting for one.
+   */
   abandon(): void {
     this.#isAbandoned = true;
     for (const { reject } of this.#flushWaiters.splice(0)) reject(errors.stopped);
   }
 
-  /** Flushes the applied state unless the member has failed, and waits for writes in flight. */
+  /**
+   * Writes the applied state to the backend unless the member has failed, and waits for the writes
+   * that are in flight.
+   */
   async close(): Promise<void> {
     try {
       if (!this.#isAbandoned) await this.flush();
@@ -167,6 +196,10 @@ export class Durability {
     }
   }
 
+  /**
+   * Works off the v2 store's backlog: the backend records of applied v2 entries that are not staged
+   * yet. It does so in slices of limited time, between which the event loop runs.
+   */
   #stageSoon(backlog: RowBacklog): void {
     if (this.#isStagingDue) return;
     this.#isStagingDue = true;
@@ -217,6 +250,9 @@ export class Durability {
     return index - this.#snapshotRecordIndex > snapshotEntries || wal.bytesSinceSnapshot > bytesMax;
   }
 
+  /**
+   * Runs a flush and, if a snapshot record is due or requested, the `mark` and `release` stages.
+   */
   async #checkpoint(): Promise<void> {
     const { clock, raft, wal, observer } = this.#options;
     this.#stage = 'flush';
@@ -268,13 +304,16 @@ export class Durability {
     if ((persist.hardState?.commit ?? 0) > position.index) {
       reached('a snapshot is installed with later committed entries');
     }
-    // The snapshot replaces the log, so recovery must start from this record. Its commit index is
-    // capped at the snapshot, because the later entries are not in the WAL yet.
+    // The snapshot replaces the log, so the next start must read the WAL from this snapshot record
+    // on. The hard state that is written with the record gets the snapshot's index as its commit
+    // index. Raft's commit index may be higher, but the entries after the snapshot are not in the
+    // WAL yet, and a crash before they are would leave a commit index beyond the end of the log.
     const hardState = persist.hardState && { ...persist.hardState, commit: position.index };
     await wal.saveSnapshot(position, hardState);
     await wal.append(persist);
     await wal.release(position.index);
-    // Wait until hash computations on the old store have stopped. The install cancelled them.
+    // Replacing the state machine has cancelled the HashKV computations on the old store. Wait
+    // until they have actually stopped.
     await former.store.whenHashed();
     this.#flushedIndex = position.index;
     this.#snapshotRecordIndex = position.index;
@@ -282,7 +321,10 @@ export class Durability {
     resolve();
   }
 
-  /** Serializes WAL writes in call order. */
+  /**
+   * Runs `write` once all earlier WAL writes have completed. Returns `null` instead of a promise if
+   * there were none and `write` has completed synchronously.
+   */
   #enqueueWalWrite(write: () => Promise<void> | null): Promise<void> | null {
     const pending = this.#write === null ? write() : this.#write.then(() => write() ?? undefined);
     this.#write = pending;

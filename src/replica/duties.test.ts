@@ -1,4 +1,5 @@
-// The small parts that the replica calls in each turn, with fakes for what they act on.
+// Tests the small parts that the replica's loop calls in each pass, with fakes for what they act
+// on.
 
 import { describe, expect, it } from 'vitest';
 import { DEAF } from '../../test/support/deaf.ts';

@@ -1,6 +1,7 @@
 /**
- * Speeds up the first election after a start, like etcd's --initial-election-tick-advance. Once a
- * quorum is connected and no leader is known, the election timer is fast-forwarded.
+ * Speeds up the first election after a start, like etcd's --initial-election-tick-advance. Once
+ * this member is connected to a quorum and knows no leader, it gives Raft all but two ticks of an
+ * election timeout at once. The remaining ticks leave an existing leader time to be heard.
  */
 
 import type { MemberId } from '../base/types.ts';
@@ -25,8 +26,9 @@ export class FirstElection {
     if (2 * reached.length <= voters.length) return;
     this.#isDone = true;
     for (let i = 2; i < this.#electionTicks; i++) raft.tick();
-    // A new cluster, whose log has only the bootstrap entries, has no previous leader to wait for.
-    // The member with the lowest ID campaigns immediately.
+    // In a new cluster, the log has only the bootstrap entries, one for each voter, and there is no
+    // previous leader to wait for. So one member campaigns immediately. It is the one with the
+    // lowest ID, so that the members do not split the vote.
     const isNewCluster = raft.term === 1 && raft.lastIndex === voters.length;
     if (isNewCluster && voters.every((id) => id >= raft.id)) raft.campaign();
   }

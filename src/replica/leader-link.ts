@@ -1,4 +1,8 @@
-/** What a follower knows about its connection to the leader, and so whether to forward writes. */
+/**
+ * Tracks what a follower knows about its connection to the leader. The replica's loop decides from
+ * this whether to forward proposals now or to keep them, and whether to start an election without
+ * waiting for the election timeout.
+ */
 
 import type { Clock } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
@@ -6,7 +10,10 @@ import type { LinkState, Peers } from '../raft/peers.ts';
 import type { Raft } from '../raft/raft.ts';
 import type { ReplicaOptions } from './options.ts';
 
-/** After a stall this long, peers may have closed their streams, which time out after 5 s. */
+/**
+ * If this process has not run for this long, its peers may have closed their streams to it, because
+ * a stream times out after five seconds of silence.
+ */
 const LONG_STALL_MS = 4000;
 
 export class LeaderLink {
@@ -14,9 +21,12 @@ export class LeaderLink {
   readonly #clock: Clock;
   readonly #raft: Raft;
   readonly #peers: Peers;
-  /** The voters that ran etcd-node when they were last connected. */
+  /**
+   * The other voters that ran etcd-node, and not Go's etcd, when they were last connected. They are
+   * recognized by their support for proposals that are bound to a term, which came with 0.5.0.
+   */
   #ownKind: readonly MemberId[] = [];
-  /** When the leader became unreachable. */
+  /** When the transport first reported the leader as unreachable, or `null` if it is reachable. */
   #lostMs: number | null = null;
   #reconnectingUntilMs = Number.NEGATIVE_INFINITY;
 
@@ -27,16 +37,26 @@ export class LeaderLink {
     this.#peers = peers;
   }
 
-  /** Whether a message to the leader may have been lost, and it has not been reached since. */
+  /**
+   * Whether a message to the leader may have been lost, and the connection has not been seen to
+   * work again since.
+   */
   get isLost(): boolean {
     return this.#lostMs !== null;
   }
 
-  /** Whether a stall has just ended, after which a stream may be dead without having failed yet. */
+  /**
+   * Whether this process has just resumed after a long stall. The leader may have closed its stream
+   * meanwhile without this member having noticed yet, so a proposal forwarded now could be lost.
+   */
   isReconnecting(nowMs: number): boolean {
     return nowMs < this.#reconnectingUntilMs;
   }
 
+  /**
+   * Called at the start of each pass of the replica's loop. A long gap since the previous pass
+   * means that the process was stalled. The connections then get one heartbeat interval to fail.
+   */
   turnBegan(nowMs: number, previousMs: number): void {
     const { toleratesStalls, config } = this.#options;
     if (!toleratesStalls || nowMs - previousMs < LONG_STALL_MS) return;
@@ -47,7 +67,12 @@ export class LeaderLink {
     if (id === this.#raft.lead) this.#lostMs ??= this.#clock.monotonic();
   }
 
-  /** A message alone does not show that the leader lives, because its last ones may arrive late. */
+  /**
+   * Called for each message from a peer. If the leader was unreachable, a message from it does not
+   * prove that it is back, because messages that it sent before it died may arrive late. So it
+   * counts as reachable again only if the connection is also open and a heartbeat interval has
+   * passed.
+   */
   heardFrom(id: MemberId): void {
     if (this.#lostMs === null || id !== this.#raft.lead || this.#state !== 'open') return;
     const { heartbeatInterval } = this.#options.config;
@@ -58,12 +83,19 @@ export class LeaderLink {
     this.#lostMs = null;
   }
 
-  /** Whether to replace the leader without waiting for the election timeout. */
+  /**
+   * Whether the leader refuses connections, as the host of a dead process does, and this member is
+   * configured to replace such a leader without waiting for the election timeout.
+   */
   get seemsDead(): boolean {
     return this.#options.failsOverFast === true && this.#state === 'refused';
   }
 
-  /** Called with each tick, so that a voter is still known when it is down. */
+  /**
+   * Notes which of the other voters run etcd-node. That can be seen only while a voter is
+   * connected, so this is called with each tick, and a voter that is down keeps its last known
+   * kind.
+   */
   notePeers(): void {
     if (!this.#options.failsOverFast) return;
     this.#ownKind = this.#otherVoters.filter((id) =>
@@ -73,10 +105,14 @@ export class LeaderLink {
     );
   }
 
+  /** If the leader seems dead, makes Raft forget it and start a pre-vote at once. */
   forgetDeadLeader(): void {
     const { lead } = this.#raft;
     if (lead === null || !this.seemsDead) return;
-    // Safety: a renewal at a Go successor would drop the time that covers the old leader's renewals.
+    // Safety: start an early election only if every possible successor runs etcd-node. The old
+    // leader may be alive, and may go on renewing leases for up to an election timeout. A new
+    // leader covers those renewals by extending every lease by that time. Go's etcd drops the
+    // extension when it renews a lease, so under a Go successor the lease could expire too early.
     this.notePeers();
     if (this.#otherVoters.some((id) => id !== lead && !this.#ownKind.includes(id))) return;
     if (this.#raft.forgetLeader()) this.#options.observer.leaderForgotten(lead);

@@ -1,13 +1,17 @@
 /**
- * The voters that a joint change has removed from the member table, but that the cluster still
- * needs. They keep running, and the others keep their addresses and accept their messages.
+ * Tracks the *leaving voters*: those that a membership change by joint consensus has removed from
+ * the member table, but that the cluster still needs. They keep running, and the other members keep
+ * their addresses and accept their messages.
  *
- * Leaving the joint configuration takes a majority of the old voters. A new voter asks for their
- * votes even after that, until it knows that the leaving entry is committed. So they are released
- * only by the next conf change, which tells that to a quorum. The leader appends an empty one.
+ * The entry that leaves the joint configuration needs a majority of the old voters too. Even after
+ * it is committed, a new voter that does not know so still needs their votes to win an election.
+ * The leaving voters are therefore released only by the next conf change, whose commit shows that a
+ * quorum of the new voters knows that the joint configuration has ended. The leader appends an
+ * empty conf change for that purpose.
  *
- * The list is in a member-local row and in the `data` of snapshots, so that the replicated rows are
- * those of releases that do not have it.
+ * The list is stored in a backend record (a *row*) that is local to the member, and is sent in the
+ * `data` of Raft snapshots. It is kept out of the replicated records, so that those stay the same
+ * as on members that run an earlier release without this list.
  */
 
 import type { EngineSnapshot, RowWrite } from '../base/ports.ts';
@@ -17,7 +21,10 @@ import type { PeerAddress } from '../raft/peers.ts';
 import type { Members } from './apply/members.ts';
 import { type GetRow, storedText } from './apply/position.ts';
 
-/** Holds a JSON object with the peer URLs by member ID. */
+/**
+ * The key of the backend record that holds the leaving voters, as a JSON object that maps each
+ * member ID to its peer URLs.
+ */
 const LEAVING_ROW = '!leavingVoters' as RowKey;
 const SNAPSHOT_FIELD = /^\{(?:"BackendHash":\d+,)?"LeavingVoters":"([^"]*)",/;
 const SNAPSHOT_FIELD_BYTES_MAX = 1024 * 1024;
@@ -26,7 +33,11 @@ export class LeavingVoters {
   #list: readonly PeerAddress[];
   #isStored = true;
 
-  /** An outgoing voter that the row lacks, as after an upgrade, is listed without URLs. */
+  /**
+   * Loads the list from the backend. A removed member that is an outgoing voter of Raft's joint
+   * configuration may be missing from the stored record, for example after an upgrade from a
+   * release that did not write it. Such a voter is listed without peer URLs.
+   */
   constructor(get: GetRow, members: Pick<Members, 'removed'>, { votersOutgoing }: ConfState) {
     const urls: Record<string, string[]> = JSON.parse(storedText(get, LEAVING_ROW) || '{}');
     this.#list = [...members.removed()]
@@ -47,7 +58,10 @@ export class LeavingVoters {
     this.#list = list;
   }
 
-  /** Returns the row to write with the next flush, if the list has changed since the last call. */
+  /**
+   * Returns the change to the backend record that the next write to the backend must include, or
+   * nothing if the list has not changed since the last call.
+   */
   takeRows(): readonly RowWrite[] {
     if (this.#isStored) return [];
     this.#isStored = true;
@@ -57,7 +71,10 @@ export class LeavingVoters {
   }
 }
 
-/** Adds the view's row to the JSON object that is a snapshot's `data`. Other readers skip it. */
+/**
+ * Adds the leaving voters that are stored in `view` to a Raft snapshot's `data`, which is a JSON
+ * object, as the extra field `LeavingVoters`. Go's etcd and earlier releases ignore that field.
+ */
 export async function withLeavingVoters(
   data: Uint8Array,
   view: EngineSnapshot,
@@ -68,7 +85,10 @@ export async function withLeavingVoters(
   return Buffer.concat([Buffer.from(field), data.subarray(1)]);
 }
 
-/** Returns the row that a snapshot's `data` carries, if any. */
+/**
+ * Returns the backend record for the leaving voters that `withLeavingVoters` has put into a
+ * received snapshot's `data`, or nothing if the snapshot has none.
+ */
 export function leavingVoterRows(data: Uint8Array): readonly RowWrite[] {
   const head = Buffer.from(data.subarray(0, SNAPSHOT_FIELD_BYTES_MAX)).toString('latin1');
   const text = SNAPSHOT_FIELD.exec(head)?.[1];

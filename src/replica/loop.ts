@@ -267,8 +267,8 @@ export class Loop {
 
   /**
    * Tells the leader how far this follower's log is committed. A heartbeat with commit index 0
-   * shows that the leader has no match index for this member. That happens after this member has
-   * rebuilt its backend, because it rejected appends meanwhile as if its log were empty
+   * shows that the leader has no match index for this member. That state can persist after this
+   * member has rebuilt its backend, because it rejected appends meanwhile as if its log were empty
    * (`state-fetch.ts`). The leader may then offer only a snapshot, which it cannot send if its own
    * backend is damaged.
    *
@@ -317,8 +317,8 @@ export class Loop {
     const { raft, durability, pending, applier } = this.#parts;
     const untilMs = this.#nowMs + limits.turnMsMax;
     for (;;) {
-      // Offer the queued proposals in every iteration. Raft refuses them while there is no leader,
-      // and the previous iteration may have completed an election.
+      // Try to submit the queued proposals in every iteration. They are kept back while there is no
+      // leader, and the previous iteration may have completed an election.
       if (pending.proposals.unaccepted > 0) this.#submitProposals();
       if (durability.state.leaving.list.length > 0) raft.confirmMembership();
       // Safety: once Raft has accepted a snapshot, the committed entries that still wait must not

@@ -12,25 +12,37 @@ import type { BootstrapOptions, Bootstrapped } from './bootstrap/bootstrap.ts';
 import type { DurabilityObserver } from './durability.ts';
 import type { ReadObserver } from './read-barriers.ts';
 
-/** Events for logs and metrics. Other values are read from the replica on demand. */
+/**
+ * The events that a replica reports for logs and metrics. Values that can be read at any time, such
+ * as the term or the applied index, are not reported here but read from the replica.
+ */
 export interface ReplicaObserver extends ReadObserver, DurabilityObserver {
   readonly wal: WalObserver;
   readonly compactions: CompactionObserver;
-  /** Recovery or bootstrap has finished, so the member and cluster IDs are known. */
+  /** The WAL has been read or created, so the member ID and the cluster ID are now known. */
   bootstrapped(started: Bootstrapped): void;
   entryApplied(applied: Applied, seconds: number, entry: Entry): void;
-  /** A local proposal was applied, `seconds` after it was made. */
+  /** A proposal of this member has been applied, `seconds` after it was made. */
   requestCompleted(kind: string, seconds: number): void;
   proposalFailed(): void;
-  /** Raft did not start an election, for the given reason. */
+  /** Raft wanted to start an election but was not allowed to, for the given reason. */
   campaignRefused(reason: string, term: Term): void;
-  /** This leader has stepped down, because the others can do better without it. */
+  /**
+   * This leader has stepped down and asked `successor` to campaign, because its own disk is much
+   * slower than the followers', or because its WAL write or a commit has hung.
+   */
   gaveWay(successor: MemberId, reason: GiveWayReason): void;
-  /** This follower does not wait for the election timeout, because its leader seems dead. */
+  /**
+   * This follower's leader refuses connections and seems dead, so the follower has started a
+   * pre-vote without waiting for the election timeout.
+   */
   leaderForgotten(leader: MemberId): void;
   /** Raft dropped an invalid message from a peer. */
   messageRefused(message: Message, reason: string): void;
-  /** The peer `witness` has shown that this member has run before, so it has lost its WAL. */
+  /**
+   * This member has found out that it has lost its WAL: its log has no entry from any leader, but
+   * the member list that it got when the peer `witness` contacted it shows that it has run before.
+   */
   walLost(witness: MemberId): void;
   /** This member has caught up after losing its WAL, and counts for quorums again. */
   walRecovered(): void;
@@ -44,12 +56,18 @@ export interface ReplicaObserver extends ReadObserver, DurabilityObserver {
 
 export interface ReplicaOptions extends BootstrapOptions {
   readonly observer: ReplicaObserver;
-  /** Creates the peer transport, which calls `onRemote` when an unknown member dials this one. */
+  /**
+   * Creates the peer transport. The transport must call `onRemote` when it is dialed by a member of
+   * this cluster that this member does not know.
+   */
   readonly connect: (
     ids: Pick<Bootstrapped, 'memberId' | 'clusterId'>,
     onRemote: (id: MemberId, peerUrls: readonly string[]) => void,
   ) => Peers;
-  /** Gets the member list at a peer URL (`wal-guard.ts`). Without it, no peer is asked. */
+  /**
+   * Fetches the member list from the peer at `url`. A member with an empty log uses it to find out
+   * whether it has run before and lost its WAL (`wal-guard.ts`). If omitted, that check is skipped.
+   */
   readonly membersAt?: (
     url: string,
     timeoutMs: number,
@@ -58,10 +76,22 @@ export interface ReplicaOptions extends BootstrapOptions {
   readonly onFatal: (error: unknown) => void;
   /** Called when this member was permanently removed from the cluster and must stop. */
   readonly onRemoved: () => void;
-  /** If set, a gap between turns is a stall: it does not count against leases, and writes outlast it. */
+  /**
+   * If set, a long gap between two passes of the replica's loop is taken for a stall of the
+   * process. The stalled time then does not count against the TTL of leases. After a stall of
+   * seconds, a follower also waits briefly before it forwards proposals, because its connection may
+   * be dead.
+   */
   readonly toleratesStalls?: boolean | undefined;
-  /** If set, this member replaces a dead leader early, and lets others do so with it. */
+  /**
+   * If set, this member as a follower starts an election as soon as its leader refuses connections,
+   * without waiting for the election timeout. As a leader, it limits its lease renewals so that its
+   * followers can safely do the same (`renewal-window.ts`).
+   */
   readonly failsOverFast?: boolean | undefined;
-  /** Called with the encoded state digest (`state-digest.ts`) at startup and after each flush. */
+  /**
+   * Stores the state digest, a short summary of the state machine against which a rebuilt backend
+   * is later verified (`state-digest.ts`). Called at startup and after each write to the backend.
+   */
   readonly recordDigest?: ((digest: Uint8Array) => void) | undefined;
 }

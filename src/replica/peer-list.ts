@@ -1,4 +1,8 @@
-/** Keeps the transport's peers in step with the membership, and notices this member's removal. */
+/**
+ * Keeps the transport's list of peers equal to the cluster's membership, and shuts this member down
+ * when it has been removed. A voter that a change by joint consensus has removed counts as a member
+ * for as long as the cluster still needs it (`leaving-voters.ts`).
+ */
 
 import { errors } from '../base/errors.ts';
 import type { Clock } from '../base/ports.ts';
@@ -8,7 +12,10 @@ import type { Peers } from '../raft/peers.ts';
 import type { StateMachine } from './apply/state-machine.ts';
 import { Waiters } from './waiting.ts';
 
-/** As in etcd, a removed member keeps running this long, so that its peers learn of the commit. */
+/**
+ * As in etcd, a member that has been removed keeps running this long, so that it can still tell its
+ * peers that the conf change is committed.
+ */
 const REMOVED_GRACE_MS = 1000;
 
 interface PeerListOptions {
@@ -23,7 +30,10 @@ export class PeerList {
   readonly #waiters = new Waiters<object>();
   #isChanging = false;
   #isStopped = false;
-  /** When to call `onRemoved`, or `null` if this member has not been removed. */
+  /**
+   * The monotonic time at which to call `onRemoved`. It is `null` if this member has not been
+   * removed, and infinite once the call has been made.
+   */
   #shutdownAtMs: number | null = null;
 
   constructor(self: MemberId, peers: Pick<Peers, 'setMembers'>, options: PeerListOptions) {
@@ -32,10 +42,14 @@ export class PeerList {
     this.#options = options;
   }
 
-  /** Called at startup, after each conf change and after a snapshot. */
+  /**
+   * Passes the current membership to the transport. Called at startup, after each conf change, and
+   * after a snapshot has been installed.
+   */
   update({ members, leaving, confState }: StateMachine): void {
     const gone = new Set([...members.removed()].filter((id) => !leaving.has(id)));
-    // A voter whose URLs are unknown announces them when it dials this member.
+    // Leave out a removed but still needed voter whose URLs were not stored. The transport learns
+    // its URLs when that voter dials this member.
     const reachable = leaving.list.filter(({ peerUrls }) => peerUrls.length > 0);
     this.#peers.setMembers([...members.list(), ...reachable], gone);
     this.#isChanging = isJoint(confState) || leaving.list.length > 0;
@@ -43,20 +57,29 @@ export class PeerList {
     else if (!this.#isChanging) this.#resolveAll();
   }
 
-  /** This member is no longer needed, according to its own state or to a peer. */
+  /**
+   * Schedules this member's shutdown. Called when its own membership table shows that it has been
+   * removed and is no longer needed, or when a peer reports that it has been removed.
+   */
   removed(): void {
     this.#shutdownAtMs ??= this.#options.clock.monotonic() + REMOVED_GRACE_MS;
     this.#resolveAll();
   }
 
-  /** Resolves once no joint change is under way. Rejects with `timeout` or `stopped`. */
+  /**
+   * Resolves once no change by joint consensus is in progress, or this member has been removed.
+   * Rejects with `timeout` or `stopped`.
+   */
   whenSettled(timeoutMs: number): Promise<void> {
     if (!this.#isChanging || this.#shutdownAtMs !== null) return Promise.resolve();
     if (this.#isStopped) return Promise.reject(errors.stopped);
     return this.#waiters.add({}, this.#options.clock.monotonic(), timeoutMs);
   }
 
-  /** Called at the end of each turn. */
+  /**
+   * Rejects the `whenSettled` calls that have timed out, and calls `onRemoved` if that is due.
+   * Called at the end of each pass of the replica's loop.
+   */
   expire(nowMs: number): void {
     this.#waiters.expire(nowMs, () => errors.timeout);
     if (this.#shutdownAtMs === null || nowMs < this.#shutdownAtMs) return;

@@ -1,21 +1,23 @@
 /**
- * This member's proposals, from the request until the entry is applied here, across leader changes.
+ * Tracks this member's proposals from the request until this member has applied the entry, also
+ * across leader changes. Unlike etcd, it retries a proposal that an election has provably lost.
  *
- * If the leader supports it, a forwarded proposal is bound to the leader's term, which means that
- * it is appended in that term or not at all (`raft/proposals.ts`). Terms never decrease along the
- * log. So if this member applies an entry of a later term without having applied the proposal, the
- * proposal will never commit, and it is proposed again.
+ * If the leader supports it, a follower *binds* a forwarded proposal to the current term, which
+ * means that the proposal is appended in that term or not at all (`raft/proposals.ts`). Terms never
+ * decrease along the log. So if this member applies an entry of a later term without having applied
+ * the proposal, the proposal will never commit, and it is proposed again.
  *
- * Safety: no other proposal is retried. An unbound proposal may still commit, because a deposed
- * leader running Go's etcd or etcd-node up to 0.4.0 forwards it to the new leader. A proposal in
- * flight during a snapshot install may be in that snapshot. These proposals, and those that we
- * appended as leader, fail with an unknown outcome unless they are applied soon after an election.
+ * Safety: no other proposal is retried, because it could be applied twice. An unbound proposal may
+ * still commit, because a deposed leader that runs Go's etcd or etcd-node up to 0.4.0 forwards it
+ * to the new leader. A proposal that was in flight when a snapshot was installed may be contained
+ * in that snapshot. These proposals, and those that this member appended as the leader, fail with
+ * an unknown outcome unless they are applied soon after an election.
  *
- * A proposal is neither submitted nor retried once its caller has given up. The caller may have
- * written a newer value through another member since.
+ * A proposal is neither given to Raft nor retried once its caller has cancelled it. The client may
+ * have written a newer value through another member since, which the proposal would overwrite.
  *
- * Without `rescuesWrites`, proposals fare as in etcd: one that an election has lost waits for the
- * request timeout, and a leader refuses new ones while it transfers its leadership.
+ * If `rescuesWrites` is off, proposals are treated as in etcd: one that is lost in an election
+ * waits for the request timeout, and a leader refuses new ones while it transfers its leadership.
  */
 
 import { type EtcdError, errors } from '../base/errors.ts';
@@ -28,7 +30,10 @@ import { Waiters } from './waiting.ts';
 export interface Conditions {
   /** If set, the proposal is never forwarded, and fails unless this member leads in this term. */
   readonly onlyInTerm?: Term | undefined;
-  /** If this caller has cancelled before Raft accepts the proposal, it is dropped. */
+  /**
+   * The client's call. If it is cancelled before Raft accepts the proposal, the proposal is
+   * dropped.
+   */
   readonly caller?: Cancellable | undefined;
 }
 
@@ -38,29 +43,46 @@ export interface QueuedProposal extends Conditions {
   readonly data: Uint8Array;
 }
 
-/** A proposal that Raft has accepted. */
+/** A proposal that Raft has appended or forwarded to the leader, and that is not applied yet. */
 interface InFlight {
   readonly term: Term;
-  /** The proposal to retry if it does not commit in `term`, or `null` if a retry is unsafe. */
+  /**
+   * What to propose again if the entry turns out not to have been committed in `term`. It is `null`
+   * if a retry is unsafe, because the first attempt might be applied as well.
+   */
   retry: QueuedProposal | null;
 }
 
 type Proposer = Pick<Raft, 'propose' | 'proposeMembership' | 'state' | 'term' | 'isTransferring'>;
 
 export class Proposals {
-  /** Waiters by request ID. A proposal may be applied after its timeout; its result is dropped. */
+  /**
+   * The callers that wait for the result of a proposal, by request ID. A proposal may still be
+   * applied after its caller has timed out, in which case the result is dropped.
+   */
   readonly outcomes = new Waiters<bigint, unknown>();
   readonly #graceMs: number;
   readonly #rescuesWrites: boolean;
   #unaccepted = new Map<bigint, QueuedProposal>();
   readonly #inFlight = new Map<bigint, InFlight>();
   #appliedTerm: Term;
-  /** The latest term that a proposal was bound to. `null` once a later term's entry is applied. */
+  /**
+   * The latest term in which a proposal was forwarded that is bound to its term, and so may need a
+   * retry. It becomes `null` once an entry of a later term is applied, which decides about the
+   * retries.
+   */
   #boundTerm: Term | null = null;
-  /** When proposals were last withheld from an unreachable leader, and in which term. */
+  /**
+   * When, and in which term, the queued proposals were last kept back instead of being forwarded,
+   * because the leader was unreachable.
+   */
   #withheld = { atMs: Number.NEGATIVE_INFINITY, term: 0 };
 
-  /** `graceMs` is the extra wait for a proposal that the previous leader may still forward. */
+  /**
+   * `graceMs` is how long a proposal of an earlier term that cannot be retried is still waited for,
+   * once an entry of a new term has been applied. The previous leader may yet forward such a
+   * proposal to the new one.
+   */
   constructor(appliedTerm: Term, graceMs: number, rescuesWrites = true) {
     this.#appliedTerm = appliedTerm;
     this.#graceMs = rescuesWrites ? graceMs : Number.POSITIVE_INFINITY;
@@ -76,7 +98,11 @@ export class Proposals {
     return this.outcomes.add(id, sinceMs, timeoutMs) as Promise<T>;
   }
 
-  /** Records that the queued proposals are not submitted, because the leader is unreachable. */
+  /**
+   * Records that the queued proposals are being kept back instead of forwarded, because the leader
+   * is unreachable. etcd would have sent and lost them, which determines their error if they time
+   * out.
+   */
   withhold(nowMs: number, term: Term): void {
     this.#withheld = { atMs: nowMs, term };
   }
@@ -86,17 +112,20 @@ export class Proposals {
   }
 
   /**
-   * Submits the queued proposals to Raft in order, until it drops one. `isBound` is true if this
-   * member is a follower whose leader checks proposal terms.
+   * Gives the queued proposals to Raft in order, and stops at the first one that Raft drops. That
+   * one and the rest stay queued. `isBound` is true if this member is a follower whose leader
+   * supports proposals that are bound to a term, so that they can be retried after an election.
    */
   submitTo(raft: Proposer, isBound: boolean): void {
     const { term } = raft;
-    // Wait while proposals of an earlier term may need a retry, so that new ones do not overtake.
+    // Submit nothing while proposals that were bound to an earlier term are in flight. They may
+    // need a retry, and newer proposals must not get into the log before them.
     if (this.#inFlight.size > 0 && (this.#boundTerm ?? term) < term) return;
     for (const [id, offer] of this.#unaccepted) {
       const { kind, data, onlyInTerm, caller } = offer;
       if (isAbandoned(offer)) {
-        // It fails at the end of this turn, through `withdraw`.
+        // The caller has cancelled. Move the deadline into the past, so that the proposal is
+        // removed by `withdraw` and rejected when the replica's loop next checks the deadlines.
         this.outcomes.shorten(id, Number.NEGATIVE_INFINITY);
         continue;
       }
@@ -109,7 +138,8 @@ export class Proposals {
         else this.#refuse(id, errors.proposalDropped);
         continue;
       }
-      // A new leader discards membership changes until it has applied the log that it inherited.
+      // Keep a conf change queued until an entry of the current term has been applied. A new leader
+      // discards conf changes until it has applied the entries that it inherited.
       if (kind !== 'normal' && this.#appliedTerm < term && this.#rescuesWrites) return;
       const isAccepted =
         kind === 'normal'
@@ -119,6 +149,8 @@ export class Proposals {
       this.#unaccepted.delete(id);
       this.#inFlight.set(id, { term, retry: isBound ? offer : null });
       if (isBound) this.#boundTerm = term;
+      // Tell the test kit if etcd would have lost this proposal: it was kept back from an
+      // unreachable leader, and now goes to the leader of a later term.
       if (caller?.onDeviation === undefined || this.#withheld.term === term) continue;
       if (this.#wasWithheld(this.outcomes.sinceMs(id))) caller.onDeviation(ETCD_OUTCOMES.write);
     }
@@ -129,19 +161,26 @@ export class Proposals {
     this.outcomes.reject(id, error);
   }
 
-  /** Records that the proposal's entry was applied. Its result may be reported later. */
+  /**
+   * Records that the proposal's entry has been applied, so that it is never retried. Its caller
+   * gets the result separately through `outcomes`, possibly later.
+   */
   applied(id: bigint): void {
     this.#inFlight.delete(id);
   }
 
-  /** Disables retries of the proposals in flight, because the snapshot may contain them. */
+  /**
+   * Called when a snapshot has been installed. The proposals in flight must no longer be retried,
+   * because the snapshot may already contain their effects, and this member cannot tell.
+   */
   snapshotInstalled(): void {
     for (const proposal of this.#inFlight.values()) proposal.retry = null;
   }
 
   /**
-   * Records the term of the last applied entry, and returns whether it is new. If so, proposals of
-   * earlier terms are queued again or, if a retry is unsafe, time out within `graceMs`.
+   * Records the term of the last applied entry, and returns whether it is higher than before. If
+   * so, no entry of an earlier term can follow in the log. The proposals in flight from earlier
+   * terms are then queued again or, if a retry is unsafe, time out within `graceMs`.
    */
   reachedTerm(term: Term, nowMs: number): boolean {
     if (term <= this.#appliedTerm) return false;
@@ -161,14 +200,19 @@ export class Proposals {
     return true;
   }
 
-  /** Removes a timed-out proposal. Returns its error, or `null` if the cause is unknown. */
+  /**
+   * Forgets a proposal whose deadline has passed. Returns the error for its caller, or `null` if
+   * the cause is not known here, in which case `lostProposalError` chooses the error.
+   */
   withdraw(id: bigint): EtcdError | null {
     const offer = this.#unaccepted.get(id);
-    // Raft never accepted it. etcd gives the same errors if a proposal waits in vain for a leader.
+    // Raft has not accepted the proposal. etcd gives the same two context errors if a call is
+    // cancelled or times out while its proposal is waiting for a leader.
     if (offer !== undefined) {
       this.#unaccepted.delete(id);
       if (isAbandoned(offer)) return errors.contextCanceled;
-      // etcd would have forwarded a proposal that we withheld, so it counts as lost.
+      // If the proposal was kept back from an unreachable leader, etcd would have forwarded it and
+      // lost it. So it gets the error of a lost proposal, and not `deadlineExceeded`.
       return this.#wasWithheld(this.outcomes.sinceMs(id)) ? null : errors.deadlineExceeded;
     }
     const term = this.#inFlight.get(id)?.term ?? this.#appliedTerm;

@@ -1,9 +1,11 @@
 /**
- * Linearizable reads: each waits for a ReadIndex response, and then until that index is applied.
+ * Makes reads linearizable with Raft's ReadIndex. A read waits for the response to a ReadIndex
+ * request, and then until this member has applied the index in that response.
  *
- * A response confirms every read that began before its request was sent. So one retry serves all
- * waiting reads, whether the leader is slow or has changed. etcd fails the reads of its clients when
- * the leader changes, and so does this unless `followsNewLeader` is set.
+ * A response *confirms* every read that began before its request was sent. So a single retry serves
+ * all waiting reads, whether the leader is slow or has changed. etcd fails its clients' reads when
+ * the leader changes. This class does the same unless `followsNewLeader` is set, in which case it
+ * sends the request again to the new leader.
  */
 
 import { must } from '../base/assert.ts';
@@ -14,23 +16,28 @@ import type { Index } from '../base/types.ts';
 import { ETCD_OUTCOMES } from '../config/behavior.ts';
 import { type RequestIds, Waiters } from './waiting.ts';
 
-/** All reads of one turn. They share one request and one promise. */
+/**
+ * The reads that arrived between two passes of the replica's loop. They share one ReadIndex request
+ * and one promise.
+ */
 interface Round {
   /**
-   * Sequence number of the round's first request. A response to it, or to any later request,
-   * confirms the round.
+   * The sequence number of the first ReadIndex request that is sent after these reads began. A
+   * response to that request, or to any later one, gives them their read index.
    */
   readonly request: number;
-  /** The read index, or `null` until confirmed. The reads may run once it is applied. */
+  /**
+   * The index that must be applied before the reads may run, or `null` until Raft has responded.
+   */
   index: Index | null;
-  /** Called if the leader changes before the round is confirmed. */
+  /** The functions to call if the leader changes before these reads have their read index. */
   onLeaderChange?: (() => void)[];
 }
 
 export interface ReadObserver {
   /** A ReadIndex request got no response within `retryMs`, and is being retried. */
   readIndexRetried(id: bigint, retryMs: number): void;
-  /** Reads timed out without a response. */
+  /** Reads have timed out because no response to their ReadIndex request arrived. */
   readIndexTimedOut(): void;
   /** A ReadIndex response arrived that no read is waiting for. */
   readIndexOutdated(id: bigint): void;
@@ -46,13 +53,22 @@ export class ReadBarriers {
   readonly #timeoutMs: number;
   readonly #observer: ReadObserver;
   readonly #followsNewLeader: boolean;
-  /** The waiting rounds, oldest first, so confirmed rounds precede unconfirmed ones. */
+  /**
+   * The groups of reads that are waiting, oldest first. A response serves all groups up to some
+   * point, so those that have their read index come before those that do not.
+   */
   readonly #rounds = new Waiters<Round>();
-  /** The promise shared by new reads, until the next turn sends their request. */
+  /**
+   * The promise of the newest group of reads, which further reads share until `open` is called and
+   * their ReadIndex request is sent. `null` if no read has arrived since then.
+   */
   #joining: Promise<void> | null = null;
-  /** The newest round, while it waits for a response. */
+  /** The newest group of reads if it has no read index yet. `null` if no response is awaited. */
   #unconfirmed: Round | null = null;
-  /** Maps the ID of each outstanding request to its sequence number, oldest first. */
+  /**
+   * The ReadIndex requests that await a response, oldest first: each one's sequence number by its
+   * ID.
+   */
   readonly #requests = new Map<bigint, number>();
   #sent = 0;
   #lastId = 0n;
@@ -75,7 +91,10 @@ export class ReadBarriers {
     return this.#rounds.oldestMs;
   }
 
-  /** A read without a `caller` is the member's own, and always follows a new leader. */
+  /**
+   * Adds a read, and resolves when it may run. A read without a `caller` is the member's own and
+   * not a client's. It is always retried with a new leader, even if `followsNewLeader` is off.
+   */
   join(nowMs: number, caller?: Cancellable): Promise<void> {
     if (this.#joining === null) {
       if (this.#unconfirmed === null) this.#retryAtMs = nowMs + RETRY_MS;
@@ -101,7 +120,11 @@ export class ReadBarriers {
     round.onLeaderChange.push(listener);
   }
 
-  /** Registers the next ReadIndex request and returns its context, or `null` if none is due. */
+  /**
+   * Returns the context of the ReadIndex request that the caller must now give to Raft, or `null`
+   * if no request is due. One is due if new reads have arrived, if the leader has changed, or if
+   * the previous request has had no response for `RETRY_MS`.
+   */
   open(nowMs: number): Uint8Array | null {
     const isDue = this.#joining !== null || this.#hasNewLeader;
     this.#joining = null;
@@ -116,6 +139,7 @@ export class ReadBarriers {
     return bytesFromU64(this.#lastId);
   }
 
+  /** Handles a ReadIndex response: the reads that began before its request get `index`. */
   confirm(context: Uint8Array, index: Index, nowMs: number): void {
     if (context.length !== 8) return;
     const id = Buffer.from(context).readBigUInt64BE(0);
@@ -129,7 +153,7 @@ export class ReadBarriers {
     this.#forgetUpTo(request);
   }
 
-  /** Resolves the confirmed reads that `applied` has caught up with. */
+  /** Lets those reads run that have a read index which is at most `applied`. */
   release(applied: Index): void {
     for (const round of this.#rounds.all()) {
       if (round.index === null) return;
@@ -137,7 +161,10 @@ export class ReadBarriers {
     }
   }
 
-  /** Makes the next `open` retry with the new leader. Confirmed read indexes stay valid. */
+  /**
+   * Makes the next call of `open` send a request to the new leader. Reads that already have their
+   * read index keep it, because it was valid when they got it.
+   */
   leaderChanged(): void {
     if (this.#requests.size === 0) return;
     this.#hasNewLeader = true;
@@ -159,7 +186,10 @@ export class ReadBarriers {
     this.#rounds.rejectAll(error);
   }
 
-  /** Stops tracking requests up to `request`, or all of them if no round is left unconfirmed. */
+  /**
+   * Forgets the ReadIndex requests with a sequence number up to `request`. If no read is left that
+   * waits for a response, it forgets the later requests too.
+   */
   #forgetUpTo(request: number): void {
     if (this.#unconfirmed !== null && this.#unconfirmed.request <= request) {
       this.#unconfirmed = null;

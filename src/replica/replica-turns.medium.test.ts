@@ -1,4 +1,4 @@
-// One replica of three, whose peers the test plays.
+// Runs one replica of a cluster of three. The test sends and receives the other members' messages.
 
 import { describe, expect, it, vi } from 'vitest';
 import { Gate } from '../../test/support/gate.ts';

@@ -3,7 +3,7 @@
  * role in which a caller needs it. Every role includes `ReplicaStatus`. A caller names the roles
  * that it uses, and only the code that opens and closes a replica needs the class itself.
  *
- * A method that waits rejects with `stopped` when the replica stops.
+ * A request that is still waiting for Raft when the replica stops is rejected with `stopped`.
  */
 
 import type { Identity } from '../auth/identity.ts';

@@ -1,9 +1,10 @@
 /**
- * Request IDs, and promises with deadlines for callers that wait on the replica: for a proposal, a
- * linearizable read, an applied index or a leadership transfer.
+ * Request IDs, and promises with deadlines for the callers that wait on the replica: for a
+ * proposal, a linearizable read, an applied index or a leadership transfer.
  *
- * Waiters have no timers. The replica calls `expire` at the end of each turn, so a result that is
- * available wins over its deadline, however late the turn runs.
+ * A waiter has no timer of its own. Instead, the replica's loop calls `expire` at the end of each
+ * pass, after it has delivered all results. So a caller whose result is available gets that result
+ * and not a timeout, however late the loop runs.
  */
 
 import type { EtcdError } from '../base/errors.ts';
@@ -19,14 +20,17 @@ interface Waiter<Value> {
 /** Pending promises, keyed by what they wait for. */
 export class Waiters<WaitKey, Value = void> {
   readonly #waiters = new Map<WaitKey, Waiter<Value>>();
-  /** A lower bound on all deadlines, which lets most `expire` calls return immediately. */
+  /**
+   * No waiter's deadline is earlier than this. Until then, `expire` can return without looking at
+   * the waiters.
+   */
   #earliestMs = Number.POSITIVE_INFINITY;
 
   get size(): number {
     return this.#waiters.size;
   }
 
-  /** When the longest wait began. Infinite if nobody waits. */
+  /** The time at which the oldest waiter was added, or infinity if there is none. */
   get oldestMs(): number {
     return this.#waiters.values().next().value?.sinceMs ?? Number.POSITIVE_INFINITY;
   }
@@ -47,7 +51,7 @@ export class Waiters<WaitKey, Value = void> {
     return this.#waiters.get(key)?.sinceMs ?? null;
   }
 
-  /** Makes the wait end by `deadlineMs` at the latest. */
+  /** Moves the deadline of the waiter for `key` to `deadlineMs`, unless it is earlier already. */
   shorten(key: WaitKey, deadlineMs: number): void {
     const waiter = this.#waiters.get(key);
     if (waiter === undefined) return;
@@ -104,7 +108,9 @@ export class RequestIds {
     return this.#prefix | this.#suffix;
   }
 
-  /** A positive 63-bit lease id. */
+  /**
+   * Returns the next ID as a lease ID. Its top bit is cleared, because lease IDs must be positive.
+   */
   nextLease(): LeaseId {
     return BigInt.asUintN(63, this.next()) as LeaseId;
   }

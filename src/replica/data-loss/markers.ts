@@ -1,19 +1,32 @@
-/** Empty files in the member directory, by which what `policy.ts` knows outlasts a restart. */
+/**
+ * Marker files: empty files in the member directory, each of which records a fact about the
+ * member's data, such as that its WAL was lost. They make that knowledge survive a restart.
+ * `policy.ts` decides what follows from them.
+ */
 
 import type { Disk } from '../../base/ports.ts';
 import type { Settings } from '../../config/flags.ts';
 import { effective } from '../../config/start.ts';
 
 const MARKERS = [
-  /** The member has lost its WAL, and has not recovered yet. */
+  /** The member has lost its WAL. It must count towards no quorum until it has caught up. */
   'wal-lost',
-  /** The member has bootstrapped or restored its data, and no quorum has confirmed it yet. */
+  /**
+   * The member has created its data itself, by bootstrapping a cluster or restoring a backup, and
+   * has not yet found by comparison that a quorum has the same data.
+   */
   'uncompared',
-  /** The data is not the cluster's. */
+  /** The member's data has a different history than its cluster's, so the member must not start. */
   'diverged',
-  /** The data is not the cluster's, and may be the only copy of acknowledged writes. */
+  /**
+   * The member's data has a different history than its cluster's, and may be the only copy of
+   * acknowledged writes. The member must not start, and `--ext-join` must not replace it.
+   */
   'disputed',
-  /** The member has bootstrapped its cluster through `--ext-join-may-found`. */
+  /**
+   * The member has bootstrapped its cluster through `--ext-join-may-found`. It may have done so
+   * while an earlier cluster was only unreachable, so it keeps watching for that cluster's members.
+   */
   'founded',
 ] as const;
 

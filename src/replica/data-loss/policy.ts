@@ -1,10 +1,14 @@
 /**
- * Decides whether a member is the one that its cluster knows, and may vote and serve. IDs follow
- * from flags, so two histories can share IDs, terms and indexes, and Raft alone would splice them.
+ * Decides whether a member still has the data that its cluster expects of it, and so may vote and
+ * serve. Member and cluster IDs are derived from flags. A data directory that was emptied, restored
+ * or bootstrapped again can therefore have the same IDs, terms and indexes as the cluster, but
+ * different entries. Raft cannot see that, and would append one history to the other.
  *
- * `verdictOn` is the table from evidence to action. It does no I/O. The evidence comes from
- * `bootstrap.ts` (the directory), `cluster/first-start.ts` and `wal-guard.ts` (peers' member lists and
- * messages) and `background/data-check.ts` (peers' data). docs/raft.md has the reasons and the limits.
+ * `verdictOn` has one function for each kind of evidence, which returns what the member must do
+ * (the *verdict*). It does no I/O. The evidence comes from `bootstrap.ts` (the data directory),
+ * from `cluster/first-start.ts` and `wal-guard.ts` (the peers' member lists and messages), and from
+ * `background/data-check.ts` (hashes of the peers' keys). docs/raft.md has the reasons and the
+ * limits.
  */
 
 import { type ClusterId, hexId, type Index, type MemberId } from '../../base/types.ts';
@@ -21,7 +25,10 @@ import {
 } from '../bootstrap/bootstrap-error.ts';
 import type { Marker } from './markers.ts';
 
-/** The member writes the marker, and ends its run with the error. It keeps its data. */
+/**
+ * The decision that the member must stop with `error`. It first writes the marker file, if one is
+ * named, so that its next start knows the finding. Its data is not deleted.
+ */
 export interface StopVerdict {
   readonly action: 'stop';
   readonly error: BootstrapError;
@@ -29,18 +36,21 @@ export interface StopVerdict {
 }
 
 /**
- * - `continue`: nothing speaks against the member.
- * - `compare first`: it serves no client before it has tried to compare its data.
- * - `recover`: it counts for no quorum until it has caught up (`raft/recovery.ts`).
- * - `report`: it goes on, and says that members differ.
- * - `replace`: it sets its data aside, and joins under a new ID (`member/join/joiner.ts`).
+ * What a member must do, other than stop:
+ * - `continue`: go on as usual, because there is no sign of a problem.
+ * - `compare first`: serve no client until it has tried to compare its data with its peers'.
+ * - `recover`: count towards no quorum until it has caught up, because it has lost its WAL
+ *   (`raft/recovery.ts`).
+ * - `report`: keep running, and log that members have different data.
+ * - `replace`: move its data aside, and join the cluster under a new ID (`member/join/joiner.ts`).
+ * - `exit`: exit with the error that has stopped it.
  */
 type Verdict<A extends 'continue' | 'compare first' | 'recover' | 'report' | 'replace' | 'exit'> = {
   readonly action: A;
 };
 
 export const verdictOn = {
-  /** The markers that a start finds in the directory. */
+  /** Decides from the marker files that a starting member finds in its directory. */
   markers(
     config: Settings,
     found: readonly Marker[],
@@ -55,31 +65,42 @@ export const verdictOn = {
   },
 
   /**
-   * Where the data is from. `initialMembers` is 0 unless the log has nothing but the bootstrap
-   * entries.
+   * Decides whether a starting member must compare its data with its peers' before it serves. It
+   * must if it has created the data itself, by a bootstrap or a restore, and no quorum has
+   * confirmed it. If the log has only the bootstrap entries, `initialMembers` is their number, and
+   * otherwise 0.
    */
   origin(found: readonly Marker[], initialMembers: number): Verdict<'continue' | 'compare first'> {
-    // A lone initial member's data is the cluster's, unless it hears of `anotherLeader`.
+    // The only initial member of a cluster has no peer to compare with, and its data is the
+    // cluster's by definition. If it later hears from another leader, `anotherLeader` stops it.
     return {
       action: initialMembers > 1 || found.includes('uncompared') ? 'compare first' : 'continue',
     };
   },
 
-  /** A peer's member list, before this member bootstraps a cluster. As in etcd. */
+  /**
+   * Decides from a peer's member list whether this member may bootstrap a cluster. As in etcd, it
+   * may not if the list shows that it has run before.
+   */
   listBeforeBootstrap(list: readonly Member[], self: MemberId): Verdict<'continue'> | StopVerdict {
     if (!hasRun(list, self)) return { action: 'continue' };
     const error = new BootstrapError(`member ${hexId(self)} has already been bootstrapped`);
     return { action: 'stop', error };
   },
 
-  /** A peer's member list, while this member has no entry from a leader. */
+  /**
+   * Decides from a peer's member list, while this member's log has no entry from any leader. If the
+   * list shows that the member has run before, then it has lost its WAL.
+   */
   listWhileBlank(list: readonly Member[], self: MemberId): Verdict<'continue' | 'recover'> {
     return { action: hasRun(list, self) && needsRecovery(list) ? 'recover' : 'continue' };
   },
 
   /**
-   * A leader counts on entries beyond `lastIndex`, and will not send them again in its term. `list`
-   * is its member list, if that is known.
+   * The decision when a leader's heartbeat commits entries beyond `lastIndex`, the end of this
+   * member's log. The member must have acknowledged those entries and then lost them. It has to
+   * stop, because that leader will not send them again in its term. The marker file makes its next
+   * start a recovery, unless `list`, the leader's member list if known, shows that none is needed.
    */
   shortLog(config: Settings, lastIndex: Index, list: readonly Member[] | null): StopVerdict {
     const evidence = `it ends at entry ${lastIndex}, but more was acknowledged`;
@@ -88,7 +109,11 @@ export const verdictOn = {
     return { action: 'stop', error, marker: 'wal-lost' };
   },
 
-  /** The only voter hears a leader that it has not removed. No election can have made that one. */
+  /**
+   * The decision when this member is the only voter, but hears from a leader that it has not
+   * removed. That leader cannot have been elected without this member's vote, so it belongs to
+   * another cluster with the same ID.
+   */
   anotherLeader(leader: MemberId): StopVerdict {
     return diverged(
       `it has no other voter, but ${hexId(leader)} leads a cluster with the same ID`,
@@ -97,8 +122,9 @@ export const verdictOn = {
   },
 
   /**
-   * An initial member that drew a random cluster ID is dialed by a quorum of a cluster with another
-   * ID.
+   * The decision when this member has bootstrapped a cluster with a random ID through
+   * `--ext-join-may-found`, and a quorum of another cluster then dials it as one of their own
+   * members. The member has probably lost its disk and created a second cluster beside the first.
    */
   anotherCluster(clusterId: ClusterId): StopVerdict {
     return diverged(
@@ -108,13 +134,19 @@ export const verdictOn = {
     );
   },
 
-  /** The data differs from a peer's. `quorum` names a quorum that agrees on other data, if any. */
+  /**
+   * The decision when this member's keys differ from a peer's. `quorum` lists a quorum of members
+   * that agree with each other and differ from this member, or is `null` if none was found. Only
+   * such a quorum shows that this member is the one with the wrong data.
+   */
   difference(
     config: Settings,
     quorum: readonly MemberId[] | null,
     { isUncompared, hasOlderAuthRules }: Record<'isUncompared' | 'hasOlderAuthRules', boolean>,
   ): Verdict<'report'> | StopVerdict {
-    // Whoever turns on etcd's checks has chosen the CORRUPT alarm, for which the member must run.
+    // An operator who turns on etcd's corruption checks expects a difference to raise the CORRUPT
+    // alarm, and the member must keep running for that. It is stopped nevertheless if no quorum has
+    // confirmed its data since it was bootstrapped or restored.
     const isLeftToEtcd =
       config.corruptCheckTime > 0 || gateEnabled(config.featureGates, 'CompactHashCheck');
     if (quorum === null || (isLeftToEtcd && !isUncompared)) return { action: 'report' };
@@ -128,9 +160,13 @@ export const verdictOn = {
     );
   },
 
-  /** The error that has ended a start or a run. */
+  /**
+   * Decides what follows when `error` has stopped the member or prevented its start. With
+   * `--ext-join`, a member whose data is lost replaces itself. Otherwise the process exits.
+   */
   failure(config: Settings, error: unknown): Verdict<'replace' | 'exit'> {
-    // The conversion of a directory of Go's etcd reports a corrupt WAL as its cause.
+    // When a data directory of Go's etcd is converted, a corrupt WAL is not thrown directly, but is
+    // the `cause` of a `BootstrapError`.
     const cause = error instanceof BootstrapError ? error.cause : error;
     const isLost = error instanceof LostDataError || cause instanceof WalCorruptError;
     const mayJoin =
@@ -139,14 +175,18 @@ export const verdictOn = {
   },
 };
 
-/** A member publishes its client URLs when it first runs. */
+/**
+ * Whether the member list shows that the member `self` has run before. A member is listed without
+ * client URLs until it publishes them, which it does when it first runs.
+ */
 function hasRun(list: readonly Member[], self: MemberId): boolean {
   return list.some(({ id, clientUrls }) => id === self && clientUrls.length > 0);
 }
 
 /**
- * Of two voters, the other is in every quorum. It therefore has every committed entry and the latest
- * term, and cannot lead without this member.
+ * Whether a member that has lost its WAL must stay out of quorums until it has caught up. With only
+ * two voters it need not, because the other voter is part of every quorum. That voter therefore has
+ * every committed entry and the latest term, and it could not lead without this member anyway.
  */
 function needsRecovery(list: readonly Member[]): boolean {
   return list.filter(({ isLearner }) => !isLearner).length > 2;
@@ -161,7 +201,11 @@ const DISPUTED_REMEDY =
   '; it may have the only copy of acknowledged writes, so --ext-join does not replace it. Save what ' +
   `you need with etcdutl snapshot restore, and then replace the member ${BY_HAND}`;
 
-/** With `isDisputed`, the data stays in place even if the member has `--ext-join`. */
+/**
+ * Returns the decision to stop a member whose data has a different history than its cluster's.
+ * `isDisputed` means that the data may be the only copy of acknowledged writes. It then stays in
+ * place even if the member has `--ext-join`, which would otherwise replace the member.
+ */
 function diverged(finding: string, cause: string, isDisputed = false): StopVerdict {
   const evidence = `this member's data is not its cluster's (${finding}), probably because ${cause}`;
   if (isDisputed) {
@@ -179,7 +223,7 @@ export const LOST_WAL_REMEDY: string =
   `Nothing was deleted. Replace the member ${BY_HAND}; if it is the only one, run etcdutl ` +
   'snapshot restore on a backup or on member/snap/db';
 
-/** For a WAL that is known to lack entries, which always ends the run. */
+/** Returns the error that stops a member whose WAL is known to lack entries. */
 export function lostWalError(walDir: string, evidence: string): LostDataError {
   return new LostDataError(
     `the WAL in ${walDir} is truncated or lost: ${evidence}`,

@@ -1,13 +1,21 @@
 /**
- * Stands between the peers' messages and Raft. It gathers the evidence that a member has lost its
- * WAL or has another history, and carries out the verdicts of `policy.ts` on a running replica.
+ * Checks each message from a peer before Raft sees it, for evidence that this member has lost its
+ * WAL, or that its data has a different history than the cluster's. `policy.ts` decides what
+ * follows from the evidence, and this class carries that out on a running replica: it starts the
+ * recovery from a lost WAL (`raft/recovery.ts`), or stops the member. It also writes the *marker*
+ * files, by which the next start knows the finding.
  *
- * A member whose log has no entry from a leader is *blank*: it is either new or was emptied. Its
- * peers can tell, because a member publishes its client URLs when it first runs. So a blank member
- * gets a peer's member list before it votes for that peer or follows it.
+ * A member whose log has no entry from any leader is *blank*. It is either new, or its data
+ * directory was emptied. Its peers can tell which, because a member publishes its client URLs when
+ * it first runs. So a blank member fetches a peer's member list before it votes for that peer or
+ * follows it. If the list has its client URLs, it has run before and has lost its WAL.
  *
- * Invariant: a blank member proposes nothing, so published URLs are never from its present WAL. And
- * once it knows of a loss, it stays blank until the marker is durable, so a crash forgets nothing.
+ * Invariant: a blank member that has other voters proposes nothing (`holdsProposals`). So if its
+ * client URLs are published, they were published from an earlier WAL, and not from the present one.
+ *
+ * Safety: once a blank member knows that it has lost its WAL, it lets Raft see no further append or
+ * vote until the `wal-lost` marker is durable. If it crashes before that, it is still blank and
+ * asks again, unless it was already storing the entries of a leader that had no record of it.
  */
 
 import { assert } from '../../base/assert.ts';
@@ -24,18 +32,24 @@ import type { ReplicaOptions } from '../options.ts';
 import { clearMarker, setMarker } from './markers.ts';
 import { type StopVerdict, verdictOn } from './policy.ts';
 
-/** How many of a peer's latest messages wait for its member list. Raft sends the others again. */
+/**
+ * While a peer's member list is being fetched, this many of its latest messages are kept for later.
+ * Older ones are dropped, which is safe because Raft sends them again.
+ */
 const HELD_MAX = 8;
 
 interface GuardedReplica {
   readonly view: () => View;
-  /** Queues a held message again. */
+  /** Puts a message that was kept back into the replica's queue again. */
   readonly receive: (message: Message) => void;
   readonly fail: (error: unknown) => void;
   readonly stopping: AbortSignal;
 }
 
-/** Why a member takes no part in the cluster, and the members that can change that. */
+/**
+ * What a member is waiting for before it can take part in the cluster (`reason`), and the members
+ * from which it is waiting for that, each with its peer URLs. Both are texts for the log.
+ */
 export interface Awaited {
   readonly reason: string;
   readonly members: readonly string[];
@@ -46,24 +60,41 @@ export class WalGuard {
   readonly #started: Bootstrapped;
   readonly #raft: Raft;
   readonly #replica: GuardedReplica;
+  /** Whether the log has no durable entry from any leader. Once false, it stays false. */
   #isBlank = true;
-  /** Whether the log is known to have all entries that were committed before this start. */
+  /**
+   * Whether the log is known to have all entries that were committed before this start. That is so
+   * once a new proposal of this member has been applied, or after --force-new-cluster.
+   */
   #isLogComplete: boolean;
+  /** Whether the `wal-lost` marker file is on disk, and its removal has not been started. */
   #hasMarker: boolean;
   #isUncompared: boolean;
   #isContradicted = false;
   /** Whether the leader's latest append had a lower commit index than this member's. */
   #isAheadOfLeader = false;
-  /** Set while a verdict to stop is being carried out. Raft sees no more messages. */
+  /**
+   * Set once it is certain that the member will be stopped. Raft sees no more messages after that.
+   */
   #isStopping = false;
   #markerWrites: Promise<void> = Promise.resolve();
-  /** The URLs of callers that the member list lacks. The transport limits their number. */
+  /**
+   * The peer URLs of the members that have dialed this one, but are not in its member list. The map
+   * stays small, because the transport accepts only a limited number of unknown members.
+   */
   readonly #callers = new Map<MemberId, readonly string[]>();
-  /** For each peer, the latest term in which it did not know this member. It may learn later. */
+  /**
+   * For each peer, the latest term in which it had no record that this member has run before. Its
+   * messages of that term are let through. In a later term it is checked again, because it may have
+   * applied more entries by then.
+   */
   readonly #unawareIn = new Map<MemberId, Term>();
-  /** The messages of the peers that are being asked. */
+  /** For each peer whose member list is being fetched, its messages that wait for the result. */
   readonly #held = new Map<MemberId, Message[]>();
-  /** The peer that was asked last, until it responds. */
+  /**
+   * The peer whose member list was requested last, or `null` once a request has had a result. It is
+   * kept to report what this member is waiting for.
+   */
   #asked: PeerAddress | null = null;
 
   constructor(options: ReplicaOptions, started: Bootstrapped, replica: GuardedReplica) {
@@ -78,21 +109,28 @@ export class WalGuard {
   }
 
   /**
-   * Whether the member has bootstrapped or restored its data, and no quorum has confirmed it yet.
+   * Whether the member has created its data itself, by bootstrapping a cluster or restoring a
+   * backup, and has not yet found by comparison that a quorum has the same data.
    */
   get isUncompared(): boolean {
     return this.#isUncompared;
   }
 
   /**
-   * Whether a message has contradicted the member's log since a quorum confirmed its data. A new
-   * leader's commit index may lag for a moment, so that counts only until the member has caught up.
+   * Whether a peer's message has given a reason to doubt this member's log, since a comparison last
+   * showed that a quorum has the same data. One such reason is a leader whose commit index is below
+   * this member's. That also happens briefly after an ordinary election, so it counts only until
+   * this member has caught up.
    */
   get isContradicted(): boolean {
     return this.#isContradicted || (this.#isAheadOfLeader && !this.#isLogComplete);
   }
 
-  /** Callers with this cluster's ID that this member has neither added nor removed. */
+  /**
+   * The members that have dialed this one with this cluster's ID, but that its member table lists
+   * neither as current nor as removed. They may belong to a different history of the cluster, so
+   * the data is compared with theirs too.
+   */
   get strangers(): readonly PeerAddress[] {
     const { members } = this.#replica.view();
     for (const id of this.#callers.keys()) {
@@ -101,7 +139,11 @@ export class WalGuard {
     return [...this.#callers].map(([id, peerUrls]) => ({ id, peerUrls }));
   }
 
-  /** A single voter is exempt, because it asks nobody. */
+  /**
+   * Whether proposals must wait, because the log has no entry from any leader yet. If the member
+   * published its client URLs now, it could later take them for a sign that it has lost its WAL.
+   * The only voter of a cluster need not wait, because it asks no peer for a member list.
+   */
   get holdsProposals(): boolean {
     return this.#isBlank && !this.#raft.isSingleVoter;
   }
@@ -121,7 +163,10 @@ export class WalGuard {
     this.#callers.set(id, peerUrls);
   }
 
-  /** Whether Raft may see the message now. If not, it is queued again later, or dropped. */
+  /**
+   * Returns whether Raft may step the message now. If not, the message is either dropped, or kept
+   * and put into the replica's queue again once the sender's member list has been checked.
+   */
   admits(message: Message): boolean {
     if (this.#isStopping) return false;
     if (message.type === 'app') this.#isAheadOfLeader = message.commit < this.#raft.commit;
@@ -131,22 +176,25 @@ export class WalGuard {
     }
     if (!this.#isBlank || this.#hasMarker || !('term' in message)) return true;
     if (this.#options.membersAt === undefined) return true;
-    // The marker is being written.
+    // The member has just found that it has lost its WAL, and the marker file that records this is
+    // still being written. Raft must not store or acknowledge anything until that is durable.
     if (this.#raft.abstains) return this.#hold(message);
     const { from, term } = message;
     let isUnaware = this.#unawareIn.get(from) === term;
     switch (message.type) {
       case 'vote':
       case 'pre-vote':
-        // A blank candidate knows nothing, and neither does a leader that has committed nothing
-        // more. This spares a new cluster all requests.
+        // Do not ask a peer that cannot know whether this member has run: a candidate whose log has
+        // only the bootstrap entries or, in the next case, a leader that has committed no more than
+        // this member. So the members of a new cluster need not fetch any member list.
         isUnaware ||= message.logTerm <= BOOTSTRAP_TERM;
         break;
       case 'app':
         isUnaware ||= message.commit <= this.#raft.commit;
         break;
       case 'heartbeat':
-        // Raft refuses it, which ends in `logFellShort`.
+        // A heartbeat that commits more than the log has proves the loss without any member list.
+        // Let it through: Raft refuses it, and the replica then calls `logFellShort`.
         if (message.commit > this.#raft.lastIndex) return true;
         break;
       case 'snap':
@@ -163,35 +211,53 @@ export class WalGuard {
   }
 
   /**
-   * Whether the sender leads or campaigns, although this member is the only voter. A leader stops it,
-   * also with a message for the ID under which this member has rejoined since it bootstrapped the
+   * Returns whether the message is from a leader or a candidate, although this member is the only
+   * voter and has not removed the sender. The sender then belongs to another cluster with the same
+   * ID. If it is a leader, this member is stopped.
+   *
+   * This is also called for a message that is addressed to a different member ID. The other cluster
+   * may know this member by a new ID, under which it rejoined after it had bootstrapped that
    * cluster.
    */
   noticeRival({ type, from }: Message): boolean {
     const leads = type === 'app' || type === 'heartbeat';
     if (!leads && type !== 'vote' && type !== 'pre-vote') return false;
     if (!this.#isAlone || this.#replica.view().members.isRemoved(from)) return false;
-    // A candidate has no quorum, so either side may be the wrong one. The comparison reports it.
+    // Only a leader stops this member. A candidate has not shown that it has a quorum, so either
+    // side may be the one with the wrong data. That case is left to the comparison of the members'
+    // keys (`background/data-check.ts`), which reports it.
     if (leads && !this.#isStopping) void this.stop(verdictOn.anotherLeader(from));
     return true;
   }
 
   /**
-   * Whether a leader lacks what this member knows to be committed. Either it has been deposed, and
-   * steps down by itself, or it has another history. It gets no response, and the comparison decides.
+   * Whether the message is from a leader that lacks an entry which this member knows to be
+   * committed. Either that leader has been deposed, and will step down by itself, or it has a
+   * different history than this member. In both cases the message is dropped without a response.
+   * The comparison of the members' keys (`background/data-check.ts`) then decides which side is
+   * wrong.
    */
   #contradictsLog(message: Message): boolean {
     if (message.type !== 'app' && message.type !== 'heartbeat') return false;
     if (this.#options.config.extSkipDataCheck) return false;
-    // A response would let the directory of an earlier cluster depose the leader of the present one.
+    // Ignore a leader whose term is below that of the last applied entry, until this member has
+    // caught up. The data directory may be left from an earlier cluster with the same IDs. Raft
+    // would respond with that cluster's higher term, and so depose the leader of the present
+    // cluster.
     if (!this.#isLogComplete && message.term < this.#replica.view().appliedTerm) return true;
-    // Rejections of a committed entry and acknowledgements of it would alternate without end.
+    // Ignore an append whose previous entry is this member's last committed one, but with a
+    // different term. Raft would reject it, the leader would retry at a lower index, and Raft would
+    // respond to that by acknowledging its commit index. The two would repeat this without end.
     const raft = this.#raft;
     if (message.type !== 'app' || message.index !== raft.commit) return false;
     return message.term >= raft.term && raft.termAt(raft.commit) !== message.logTerm;
   }
 
-  /** Whether this member is the only voter by its whole log, and is not just replaying the past. */
+  /**
+   * Whether this member is the only voter, follows no other leader, and has no unapplied conf
+   * change in its log. A member that is still replaying its log can be the only voter for a moment,
+   * although later entries add others.
+   */
   get #isAlone(): boolean {
     const raft = this.#raft;
     if (!raft.isSingleVoter || raft.abstains || (raft.lead ?? raft.id) !== raft.id) return false;
@@ -201,15 +267,21 @@ export class WalGuard {
     return true;
   }
 
+  /** Keeps the message for later if its sender's member list is being fetched, or else drops it. */
   #hold(message: Message): false {
     const held = this.#held.get(message.from);
-    // A snapshot's data is discarded unless Raft takes it at once.
+    // A snapshot message cannot be kept for later, because the data that came with it is discarded
+    // unless Raft accepts the message at once. The leader will send another snapshot.
     if (held !== undefined && message.type !== 'snap' && held.push(message) > HELD_MAX)
       held.shift();
     return false;
   }
 
-  /** If the request fails, the peer's next message causes another. */
+  /**
+   * Finds out from the peer's member list whether this member has lost its WAL, and starts the
+   * recovery if so. The peer's messages are kept meanwhile, and are then queued again. If there is
+   * no result, they are dropped, and the peer's next message causes another attempt.
+   */
   #ask({ id, peerUrls }: PeerAddress, term: Term): void {
     const held: Message[] = [];
     this.#held.set(id, held);
@@ -225,7 +297,11 @@ export class WalGuard {
     this.#mustRecover(id).then(settle).catch(this.#replica.fail);
   }
 
-  /** Asks the peer or, if it cannot be dialed, all others. Returns `null` if nobody can tell. */
+  /**
+   * Returns whether the member lists show that this member has lost its WAL and must recover. It
+   * asks `peer` or, if that gives no list, all other peers. Returns `null` if none of those
+   * responds with a list that includes this member.
+   */
   async #mustRecover(peer: MemberId): Promise<boolean | null> {
     const { memberId } = this.#started;
     const showsLoss = (list: readonly Member[] | null): boolean =>
@@ -249,7 +325,8 @@ export class WalGuard {
 
   async #beginRecovery(witness: MemberId): Promise<void> {
     if (this.#replica.stopping.aborted) return;
-    // Once the member has proposed, the URLs may be its own.
+    // The member may have stored a leader's entries while the list was being fetched, and so may
+    // have published its client URLs itself. The URLs prove a loss only if it is still blank.
     if (this.#isBlank && !this.#raft.abstains) {
       this.#raft.beginRecovery();
       this.#options.observer.walLost(witness);
@@ -261,7 +338,11 @@ export class WalGuard {
     await this.#markerWrites;
   }
 
-  /** Stops the member, because a leader has counted on entries that its log lacks. */
+  /**
+   * Called when a leader's heartbeat commits entries beyond the end of this member's log, so the
+   * member has acknowledged entries that it no longer has. Stops the member, unless its log is
+   * known to have been complete since this start.
+   */
   logFellShort(leader: MemberId): void {
     if (this.#isLogComplete) return;
     this.#isStopping = true;
@@ -271,7 +352,10 @@ export class WalGuard {
       .catch(this.#replica.fail);
   }
 
-  /** Resolves once the replica has stopped. The marker comes first, since the process may exit. */
+  /**
+   * Stops the replica with `error`, and resolves once it has stopped. The marker file, if there is
+   * one, is made durable first, because the process may exit as soon as the error is reported.
+   */
   async stop({ marker, error }: StopVerdict): Promise<void> {
     if (this.#replica.stopping.aborted) return;
     this.#isStopping = true;
@@ -280,24 +364,37 @@ export class WalGuard {
     this.#replica.fail(error);
   }
 
-  /** A quorum has the same data. */
+  /**
+   * Called when a comparison has shown that a quorum has the same keys as this member. That clears
+   * all doubts about its data.
+   */
   compared(): void {
     if (this.#isUncompared) this.#write(() => clearMarker(this.#options, 'uncompared'));
     this.#isUncompared = false;
     this.#isContradicted = false;
   }
 
+  /**
+   * Called when a proposal that this member has made since its start is applied. The log then has
+   * every entry that was committed before the start, which ends a recovery from a lost WAL.
+   */
   ownProposalApplied(): void {
     assert(!this.#isBlank, 'a member that has applied its own proposal is not blank');
     this.#isLogComplete = true;
     if (!this.#raft.abstains) return;
-    // After a crash just before the marker was removed, the vote is durable and is not written again.
+    // `resumeVoting` records a vote, and `persisted` removes the marker file once that is durable.
+    // But the vote may exist already, if the member crashed between those two steps. No vote is
+    // written then, so the marker has to be removed here.
     if (this.#raft.vote !== null) this.#clearLostWal();
     this.#raft.resumeVoting();
     this.#options.observer.walRecovered();
   }
 
-  /** Called after each write. The marker stays until the vote of `resumeVoting` is durable. */
+  /**
+   * Called after each WAL write. At the end of a recovery, Raft records a vote in the current term,
+   * so that the member cannot vote a second time in it. The `wal-lost` marker file is removed only
+   * here, once that vote is durable.
+   */
   persisted(hardState: HardState | null): void {
     if (this.#isBlank) this.#updateBlank();
     if (this.#isLogComplete && (hardState?.vote ?? null) !== null) this.#clearLostWal();
@@ -317,7 +414,9 @@ export class WalGuard {
     this.#markerWrites = this.#markerWrites.then(change).catch(this.#replica.fail);
   }
 
-  /** The peer URLs of all other members and callers. */
+  /**
+   * The peer URLs of all other known members, and of the unknown ones that have dialed this one.
+   */
   #addresses(): ReadonlyMap<MemberId, readonly string[]> {
     const known = [...this.#replica.view().members.list(), ...this.#started.remotes];
     const others = known.filter(({ id }) => id !== this.#started.memberId);
@@ -332,7 +431,10 @@ export class WalGuard {
     this.#isBlank = raft.snapshotPending || (raft.termAt(raft.durableIndex) ?? 0) <= BOOTSTRAP_TERM;
   }
 
-  /** After a restart, a member that has received nothing yet knows the others only by its flags. */
+  /**
+   * Lists the other members with their peer URLs, for the log. A member that was restarted before
+   * it received any entry has no member list, and knows the others only from --initial-cluster.
+   */
   #others(): readonly string[] {
     const { remotes, memberId } = this.#started;
     const { initialCluster, name } = this.#options.config;
