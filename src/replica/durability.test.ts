@@ -9,8 +9,10 @@ import { MemoryEngine } from '../storage/memory-engine.ts';
 import { storedPosition } from './apply/position.ts';
 
 const SMALL = {
-  ...{ raftLogBytesMax: 1_000_000, raftLogBytesAloneMax: 500_000 },
-  ...{ walBytesPerSnapshotMax: 2_000_000, walBytesPerSnapshotAloneMax: 1_000_000 },
+  raftLogBytesMax: 1_000_000,
+  raftLogBytesAloneMax: 500_000,
+  walBytesPerSnapshotMax: 2_000_000,
+  walBytesPerSnapshotAloneMax: 1_000_000,
   stepKeysMax: 20,
 };
 Object.assign(limits, SMALL);
