@@ -15,7 +15,7 @@ import { goDuration } from '../go-forms/duration.ts';
 import type { Log } from '../log/log.ts';
 import type { BackupMetrics } from '../metrics/backup-families.ts';
 import { systemClock } from '../platform/clock.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { ReplicaReads, ReplicaStorage } from '../replica/roles.ts';
 import { BackupDirectory } from './backup-directory.ts';
 import { type BackupJobs, backupJobs } from './backup-jobs.ts';
 
@@ -27,7 +27,10 @@ export interface BackupOptions {
   readonly disk: Disk;
   readonly inMemory: boolean;
   readonly engine: Engine;
-  readonly replica: Pick<Replica, 'memberId' | 'view' | 'readBarrier' | 'flush'>;
+  readonly replica: Pick<
+    ReplicaReads & ReplicaStorage,
+    'memberId' | 'view' | 'readBarrier' | 'flush'
+  >;
   readonly isDamaged: () => boolean;
   readonly metrics: BackupMetrics;
 }

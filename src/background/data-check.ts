@@ -28,7 +28,7 @@ import type { PeerClient } from '../peer/client.ts';
 import { reasonOf } from '../peer/exchange.ts';
 import type { PeerAddress } from '../raft/peers.ts';
 import { verdictOn } from '../replica/data-loss/policy.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { ReplicaPeers, ReplicaReads } from '../replica/roles.ts';
 
 interface DataCheckDeps {
   readonly config: Settings;
@@ -36,7 +36,7 @@ interface DataCheckDeps {
   readonly log: Log;
   readonly boundary: Boundary;
   readonly metrics: Pick<RepairMetrics, 'uncompared' | 'differingPeers'>;
-  readonly replica: Replica;
+  readonly replica: ReplicaReads & ReplicaPeers;
   readonly peers: ComparisonDeps['peers'] & Pick<PeerClient, 'requestComparison'>;
 }
 

@@ -5,7 +5,7 @@
 
 import { expectEtcdError } from '../base/errors.ts';
 import type { Engine } from '../base/ports.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { ReplicaReads } from '../replica/roles.ts';
 import type { DatabaseSize } from './space.ts';
 
 /** `dbSize` and `dbSizeInUse` of one moment, in bytes. */
@@ -87,7 +87,7 @@ export class Defragmentation {
  * Without a quorum it waits only for the compactions that it knows.
  */
 export async function compactionsFinished(
-  replica: Pick<Replica, 'lead' | 'readBarrier' | 'whenCompacted'>,
+  replica: Pick<ReplicaReads, 'lead' | 'readBarrier' | 'whenCompacted'>,
 ): Promise<void> {
   if (replica.lead !== null) await replica.readBarrier().catch(expectEtcdError);
   await replica.whenCompacted();

@@ -20,13 +20,13 @@ import { openFiles, openFilesLimit } from '../metrics/process-families.ts';
 import type { RepairMetrics } from '../metrics/repair-families.ts';
 import type { PeerClient } from '../peer/client.ts';
 import { reasonOf } from '../peer/exchange.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { ReplicaPeers, ReplicaReads, ReplicaWrites } from '../replica/roles.ts';
 import { checkFileDescriptors, FD_CHECK_INTERVAL_MS } from './file-descriptors.ts';
 
 interface MonitorsDeps {
   readonly config: Settings;
   readonly log: Log;
-  readonly replica: Replica;
+  readonly replica: ReplicaReads & ReplicaWrites & ReplicaPeers;
   readonly peers: Pick<PeerClient, 'hashKv' | 'version'>;
   readonly metrics: Pick<RepairMetrics, 'olderAuthPeers'>;
   readonly requestTimeoutMs: number;

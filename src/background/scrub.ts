@@ -8,7 +8,7 @@ import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
 import type { RepairMetrics } from '../metrics/repair-families.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { ReplicaStorage, ReplicaWrites } from '../replica/roles.ts';
 import { isCorrupt } from '../storage/errors.ts';
 import type { RepairableEngine } from '../storage/repairable.ts';
 import { scanSegment } from '../wal/scan.ts';
@@ -19,7 +19,7 @@ interface ScrubOptions {
   readonly clock: Clock;
   readonly disk: Disk;
   readonly engine: RepairableEngine;
-  readonly replica: Replica;
+  readonly replica: ReplicaWrites & ReplicaStorage;
   readonly log: Log;
   readonly metrics: RepairMetrics;
 }
@@ -92,7 +92,7 @@ async function scrubWal(options: ScrubOptions, retired: Set<string>, pace: Pace)
  * A running member still knows everything that its WAL held. Once a new segment has an entry and a
  * snapshot record of it, recovery reads no earlier segment.
  */
-async function retireSegments(replica: Replica): Promise<void> {
+async function retireSegments(replica: ReplicaWrites & ReplicaStorage): Promise<void> {
   const noop = { action: AlarmAction.GET, memberId: replica.memberId, alarm: AlarmType.NONE };
   replica.wal.endSegment();
   // The first entry closes the old segment, and the second goes into the new one.

@@ -11,7 +11,7 @@ import { errors } from '../base/errors.ts';
 import { memoryLimitBytes } from '../base/memory-limit.ts';
 import type { Log } from '../log/log.ts';
 import type { View } from '../replica/apply/state-machine.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { ReplicaWrites } from '../replica/roles.ts';
 
 const PAGE_BYTES = 4096;
 /** etcd: an empty database: two meta pages, the root and two more. */
@@ -89,7 +89,7 @@ interface SpaceOptions {
 
 export class Space {
   readonly #options: SpaceOptions;
-  #replica: Replica | null = null;
+  #replica: ReplicaWrites | null = null;
   #isMemoryFull = false;
 
   constructor(options: SpaceOptions) {
@@ -97,7 +97,7 @@ export class Space {
   }
 
   /** Enables the memory limit, which is estimated from the state of `replica`. */
-  watch(replica: Replica): void {
+  watch(replica: ReplicaWrites): void {
     this.#replica = replica;
   }
 

@@ -7,7 +7,7 @@
 import { EtcdError } from '../base/errors.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import type { Log } from '../log/log.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { ReplicaDiagnostics, ReplicaPeers } from '../replica/roles.ts';
 import { HEALTHY_MS, type MemberChanges } from './member-changes.ts';
 
 /**
@@ -18,7 +18,10 @@ import { HEALTHY_MS, type MemberChanges } from './member-changes.ts';
 const LAG_MS_MAX = 1000;
 const RETRY_MS = 5000;
 
-type Leader = Pick<Replica, 'isLeader' | 'commit' | 'raftStatus' | 'view' | 'peers'>;
+type Leader = Pick<
+  ReplicaPeers & ReplicaDiagnostics,
+  'isLeader' | 'commit' | 'raftStatus' | 'view' | 'peers'
+>;
 
 /**
  * Returns the background task, which the caller runs on each tick. The task promotes one learner at

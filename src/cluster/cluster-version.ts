@@ -32,12 +32,12 @@ import {
   encodeV2Attributes,
   encodeV2ClusterVersion,
 } from '../replica/apply/entry.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { ReplicaReads, ReplicaWrites } from '../replica/roles.ts';
 import { fetchVersions } from './peer-versions.ts';
 
 interface ClusterVersionDeps {
   readonly replica: Pick<
-    Replica,
+    ReplicaReads & ReplicaWrites,
     | 'memberId'
     | 'isLeader'
     | 'term'
@@ -425,7 +425,7 @@ interface MemberVersion {
  * is enabled. Rejects as soon as `signal` is aborted.
  */
 export async function finishDowngrade(
-  replica: Pick<Replica, 'isLeader' | 'propose' | 'view'>,
+  replica: Pick<ReplicaWrites, 'isLeader' | 'propose' | 'view'>,
   versions: () => Promise<readonly MemberVersion[]>,
   log: Log,
   signal: AbortSignal,

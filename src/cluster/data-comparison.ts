@@ -21,12 +21,12 @@ import { compareHash, EMPTY_HASH, groupByHash, type HashResult } from '../mvcc/h
 import type { PeerClient, PeerHash } from '../peer/client.ts';
 import { reasonOf } from '../peer/exchange.ts';
 import type { PeerAddress } from '../raft/peers.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { ReplicaReads } from '../replica/roles.ts';
 import { isQuorum } from './quorum.ts';
 
 export interface ComparisonDeps {
   readonly replica: Pick<
-    Replica,
+    ReplicaReads,
     'memberId' | 'clusterId' | 'lead' | 'term' | 'view' | 'hashKv' | 'readBarrier' | 'stopping'
   >;
   readonly peers: Pick<

@@ -19,10 +19,10 @@ import { type Cancellable, type Clock, pause, type Stop } from '../base/ports.ts
 import type { MemberId } from '../base/types.ts';
 import { ETCD_OUTCOMES } from '../config/behavior.ts';
 import type { Member } from '../replica/apply/members.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { ReplicaLeadership } from '../replica/roles.ts';
 
 interface LeaderCallsDeps {
-  readonly replica: Pick<Replica, 'memberId' | 'lead' | 'stopping' | 'onLeaderChange'> & {
+  readonly replica: Pick<ReplicaLeadership, 'memberId' | 'lead' | 'stopping' | 'onLeaderChange'> & {
     view(): { readonly members: { get(id: MemberId): Member | null } };
   };
   readonly clock: Pick<Clock, 'every'>;

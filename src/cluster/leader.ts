@@ -11,10 +11,13 @@ import { goDuration } from '../go-forms/duration.ts';
 import type { Log } from '../log/log.ts';
 import type { Peers } from '../raft/peers.ts';
 import type { Member } from '../replica/apply/members.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { ReplicaLeadership } from '../replica/roles.ts';
 
 interface LeaderTransferDeps {
-  readonly replica: Pick<Replica, 'memberId' | 'lead' | 'stopping' | 'transferLeadership'> & {
+  readonly replica: Pick<
+    ReplicaLeadership,
+    'memberId' | 'lead' | 'stopping' | 'transferLeadership'
+  > & {
     view(): {
       readonly members: { get(id: MemberId): Member | null; list(): readonly Member[] };
     };

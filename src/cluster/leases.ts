@@ -10,17 +10,20 @@ import type { Clock } from '../base/ports.ts';
 import type { Key, LeaseId } from '../base/types.ts';
 import type { LeaseView } from '../lease/lessor.ts';
 import type { View } from '../replica/apply/state-machine.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { ReplicaLeadership, ReplicaReads, ReplicaWrites } from '../replica/roles.ts';
 
 // The primary lessor serves both local clients and the requests that followers forward. A lease may
 // be reported as missing only after `caughtUp` has resolved, because its grant could be committed
 // but not yet applied. `timeToLive` calls `caughtUp` itself. `renew` does not, so its caller must.
 
-type Checkpointer = Pick<Replica, 'propose' | 'term'> & { view(): Pick<View, 'lessor'> };
+type Checkpointer = Pick<ReplicaWrites, 'propose' | 'term'> & { view(): Pick<View, 'lessor'> };
 
 interface PrimaryLeasesDeps {
   readonly replica: Checkpointer &
-    Pick<Replica, 'commit' | 'isQuorumOverdue' | 'renewalWindow' | 'readBarrier' | 'whenApplied'>;
+    Pick<
+      ReplicaReads & ReplicaLeadership,
+      'commit' | 'isQuorumOverdue' | 'renewalWindow' | 'readBarrier' | 'whenApplied'
+    >;
   /**
    * The clock by which leases expire (`Replica.leaseClock`). It stops while the leader cannot
    * process renewals, so that this time does not count against the leases.

@@ -19,12 +19,12 @@ import type { PeerRequests } from '../peer/client.ts';
 import type { ConfChange } from '../raft/messages.ts';
 import { encodeJointChange, type MemberChange } from '../replica/apply/entry.ts';
 import { type Member, memberIdOf, memberJson } from '../replica/apply/members.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { ReplicaDiagnostics, ReplicaReads, ReplicaWrites } from '../replica/roles.ts';
 import { fetchVersions } from './peer-versions.ts';
 import { isQuorum } from './quorum.ts';
 
 type ChangingReplica = Pick<
-  Replica,
+  ReplicaReads & ReplicaWrites & ReplicaDiagnostics,
   'memberId' | 'clusterId' | 'commit' | 'whenApplied' | 'raftStatus' | 'changeMembership'
 > & {
   view(): {
@@ -348,7 +348,7 @@ export type MemberStep =
   | { readonly promote: MemberId };
 
 interface JointChangesDeps {
-  readonly replica: Pick<Replica, 'memberId' | 'proposeEncoded' | 'whenMembersSettled'> &
+  readonly replica: Pick<ReplicaWrites, 'memberId' | 'proposeEncoded' | 'whenMembersSettled'> &
     Pick<ChangingReplica, 'view'>;
   readonly changes: Pick<MemberChanges, 'newMember' | 'checkPromote' | 'checkVoters'>;
   readonly peers: Pick<PeerRequests, 'version'>;

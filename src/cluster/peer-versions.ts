@@ -15,7 +15,7 @@ import type { Log } from '../log/log.ts';
 import type { PeerRequests, PeerVersions } from '../peer/client.ts';
 import { reasonOf } from '../peer/exchange.ts';
 import type { PeerAddress } from '../raft/peers.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { ReplicaPeers } from '../replica/roles.ts';
 
 /** For each minor version of etcd 3, the first patch release with the permission rules of 3.7. */
 const SAME_RULES_SINCE: Readonly<Record<number, number>> = { 4: 44, 5: 30, 6: 11 };
@@ -51,7 +51,7 @@ export function hasOlderAuthRules(server: string): boolean {
  * restarts, which closes the connection.
  */
 export function authRulesCheck(
-  replica: Pick<Replica, 'view' | 'peers'>,
+  replica: Pick<ReplicaPeers, 'view' | 'peers'>,
   peers: Pick<PeerRequests, 'version'>,
   log: Pick<Log, 'warn'>,
 ): () => Promise<number> {

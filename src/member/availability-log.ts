@@ -5,7 +5,7 @@
 import { hexId } from '../base/types.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import type { Log } from '../log/log.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { ReplicaDiagnostics, ReplicaPeers } from '../replica/roles.ts';
 
 /**
  * The time before the first warning and between warnings, in election timeouts. An ordinary
@@ -16,14 +16,14 @@ const INTERVAL_ELECTIONS = 5;
 export class AvailabilityLog {
   /** Set by the owner once the member has published its name and client URLs through Raft. */
   isPublished = false;
-  readonly #replica: Replica;
+  readonly #replica: ReplicaPeers & ReplicaDiagnostics;
   readonly #log: Log;
   readonly #electionTimeoutMs: number;
   #sinceMs: number | null = null;
   #loggedMs = Number.NEGATIVE_INFINITY;
   #tickedMs = Number.POSITIVE_INFINITY;
 
-  constructor(replica: Replica, log: Log, electionTimeoutMs: number) {
+  constructor(replica: ReplicaPeers & ReplicaDiagnostics, log: Log, electionTimeoutMs: number) {
     this.#replica = replica;
     this.#log = log;
     this.#electionTimeoutMs = electionTimeoutMs;

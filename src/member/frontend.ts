@@ -20,7 +20,7 @@ import { peerName } from '../h2/peer-name.ts';
 import type { Log } from '../log/log.ts';
 import { openFilesLimit } from '../metrics/process-families.ts';
 import { fairQueue, systemClock } from '../platform/clock.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { ReplicaStatus } from '../replica/roles.ts';
 import type { Caller } from '../server/calls/access.ts';
 import { audited } from '../server/calls/audit.ts';
 import { type AuditFile, openAuditFile } from '../server/calls/audit-file.ts';
@@ -54,7 +54,7 @@ export interface Served {
   readonly methods: readonly Method[];
   /** Returns the caller's user name, or '' if it has none. */
   readonly nameOf: (caller: Caller) => string;
-  readonly replica: Replica;
+  readonly replica: ReplicaStatus;
   readonly kv: Pick<Kv, 'range'>;
   readonly observation: Observation;
   readonly isDamaged: () => boolean;

@@ -32,7 +32,7 @@ import type { Result } from '../replica/apply/entry.ts';
 import type { View } from '../replica/apply/state-machine.ts';
 import type { Bootstrapped } from '../replica/bootstrap/bootstrap.ts';
 import type { ReplicaObserver } from '../replica/options.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { ReplicaDiagnostics } from '../replica/roles.ts';
 import type { CallObserver } from '../server/calls/calls.ts';
 import type { Method } from '../server/calls/rpc.ts';
 import { RequestStats, SlowRequests } from '../server/calls/slow-requests.ts';
@@ -43,7 +43,7 @@ import type { WatchService } from '../server/services/watch.ts';
 import type { WalObserver } from '../wal/wal.ts';
 
 interface Observed {
-  readonly replica: Replica;
+  readonly replica: ReplicaDiagnostics;
   readonly size: DatabaseSize;
   readonly watch: WatchService;
 }
@@ -760,7 +760,7 @@ function sized(name: string, bytes: number): LogFields {
 }
 
 /** `/debug/vars`: etcd's expvar page, one entry per line. */
-export function debugVars(replica: Replica): string {
+export function debugVars(replica: ReplicaDiagnostics): string {
   const status = replica.raftStatus();
   const entries: Record<string, unknown> = {
     cmdline: redactedArguments(process.argv),

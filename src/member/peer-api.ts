@@ -10,14 +10,14 @@ import type { PeerApi } from '../peer/server.ts';
 import type { Peers } from '../raft/peers.ts';
 import { type Member, memberJson } from '../replica/apply/members.ts';
 import type { DowngradeInfo } from '../replica/apply/position.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { ReplicaReads } from '../replica/roles.ts';
 import { type Access, LOCAL_CALLER } from '../server/calls/access.ts';
 import { versionText } from '../server/http/http.ts';
 import type { ClusterService } from '../server/services/cluster.ts';
 import type { Maintenance } from '../server/services/maintenance.ts';
 
 interface PeerApiDeps {
-  readonly replica: Pick<Replica, 'memberId' | 'clusterId' | 'readBarrier'> & {
+  readonly replica: Pick<ReplicaReads, 'memberId' | 'clusterId' | 'readBarrier'> & {
     readonly peers: Pick<Peers, 'activeSinceMs'>;
     view(): {
       readonly members: { list(): readonly Member[] };

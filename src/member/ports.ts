@@ -20,6 +20,7 @@ import type { StateDigest } from '../replica/apply/state-digest.ts';
 import type { PreloadedState, Start } from '../replica/bootstrap/bootstrap.ts';
 import type { ReplicaObserver, ReplicaOptions } from '../replica/options.ts';
 import type { Replica } from '../replica/replica.ts';
+import type { ReplicaPeers, ReplicaStatus, ReplicaStorage } from '../replica/roles.ts';
 import type { DamagedBackend } from '../storage/damaged-backend.ts';
 import type { Unlock } from '../storage/lock.ts';
 import type { Served as ForClients, Frontend } from './frontend.ts';
@@ -71,7 +72,7 @@ export interface SelfJoin {
   /** Adds a member without data to the cluster, or agrees with the others to bootstrap it. */
   start(): Promise<Start>;
   /** Called when the member has a WAL, before its replica starts. */
-  opened(replica: Replica): Promise<void>;
+  opened(replica: ReplicaPeers): Promise<void>;
   /**
    * Called when a peer dials this process to open a Raft stream. Such requests show that the other
    * members reach this process at its peer URL.
@@ -82,17 +83,17 @@ export interface SelfJoin {
    * exits cleanly. Rejects instead if the member is still starting and the cluster has a newer
    * member at the same peer URL, because a clean exit would leave that member down unnoticed.
    */
-  removed(replica: Replica): Promise<void>;
+  removed(replica: ReplicaPeers): Promise<void>;
   /**
    * If the member is joining as a learner, waits until most voters have dialed it. Called before
    * the member publishes its name, because a learner that has a name can be promoted.
    */
-  whenReached(replica: Replica): Promise<void>;
+  whenReached(replica: ReplicaStatus): Promise<void>;
   /**
    * Called when the member has caught up with the leader. If the member has joined as a learner and
    * is not promoted yet, promotes it to a voter.
    */
-  finish(replica: Replica): Promise<void>;
+  finish(replica: ReplicaStorage): Promise<void>;
   close(): void;
 }
 

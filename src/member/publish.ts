@@ -11,7 +11,7 @@ import { PeerUrls } from '../cluster/first-start.ts';
 import type { Settings } from '../config/flags.ts';
 import { ValueError } from '../config/go-text.ts';
 import type { Log } from '../log/log.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { ReplicaPeers, ReplicaReads, ReplicaStatus } from '../replica/roles.ts';
 
 const RETRY_MS = 100;
 /**
@@ -22,7 +22,7 @@ const RETRY_MS = 100;
 const RESPONSE_MS_MAX = 1000;
 
 interface Publisher {
-  readonly replica: Pick<Replica, 'stopping' | 'view'>;
+  readonly replica: Pick<ReplicaStatus, 'stopping' | 'view'>;
   readonly clock: Clock;
 }
 
@@ -86,7 +86,7 @@ export async function publish(
  * backend starts with an empty member list. If it published at that point, it would not notice a
  * peer that runs etcd 3.4, and would use the v3 form of the request, which crashes that version.
  */
-export function whenPeersKnown(replica: Replica, clock: Clock): Promise<void> {
+export function whenPeersKnown(replica: ReplicaReads & ReplicaPeers, clock: Clock): Promise<void> {
   const { commit } = replica;
   return retryUntilDone({ replica, clock }, async () => {
     await replica.whenApplied(commit);
@@ -100,7 +100,7 @@ export function whenPeersKnown(replica: Replica, clock: Clock): Promise<void> {
  * the first start, so the peers keep dialing the old URLs.
  */
 export async function checkPeerUrls(
-  { replica, clock }: Publisher & { readonly replica: Pick<Replica, 'memberId'> },
+  { replica, clock }: Publisher & { readonly replica: Pick<ReplicaStatus, 'memberId'> },
   config: Pick<Settings, 'initialAdvertisePeerUrls' | 'listenPeerUrls'>,
   resolve: (host: string) => Promise<string>,
   log: Pick<Log, 'warn'>,

@@ -26,7 +26,7 @@ import { pageOfEngine } from '../repair/pages.ts';
 import { type Donors, RowExchange } from '../repair/row-exchange.ts';
 import { walReach } from '../repair/wal-reach.ts';
 import type { Start } from '../replica/bootstrap/bootstrap.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { ReplicaStatus } from '../replica/roles.ts';
 import { withJitter } from '../server/calls/jitter.ts';
 import { isRepairable } from '../storage/repairable.ts';
 import { v2Backend } from '../v2/backend.ts';
@@ -381,7 +381,7 @@ async function closeParts(parts: Parts): Promise<void> {
   }
 }
 
-function logServing({ config, log, network }: RunOptions, replica: Replica): void {
+function logServing({ config, log, network }: RunOptions, replica: ReplicaStatus): void {
   log.info('now serving peer/client/metrics', {
     'local-member-id': hexId(replica.memberId),
     'initial-advertise-peer-urls': config.initialAdvertisePeerUrls,
@@ -392,7 +392,7 @@ function logServing({ config, log, network }: RunOptions, replica: Replica): voi
   });
 }
 
-function logPublished({ config, log, network }: RunOptions, replica: Replica): void {
+function logPublished({ config, log, network }: RunOptions, replica: ReplicaStatus): void {
   const clientUrls = network.advertisedUrls.join(' ');
   log.info('published local member to cluster through raft', {
     'local-member-id': hexId(replica.memberId),

@@ -369,11 +369,6 @@ export class Replica
     return this.#peerList.whenSettled(this.#requestTimeoutMs);
   }
 
-  /**
-   * Proposes to activate this member's NOSPACE alarm. Concurrent callers share one proposal. The
-   * promise never rejects: as in etcd, the client whose write exceeded the quota gets `noSpace`
-   * whether or not the alarm could be raised.
-   */
   raiseNoSpace(): Promise<void> {
     const { memberId } = this;
     const alarm = { action: AlarmAction.ACTIVATE, memberId, alarm: AlarmType.NOSPACE };

@@ -99,6 +99,12 @@ export interface ReplicaWrites extends ReplicaStatus {
    * the request timeout.
    */
   whenMembersSettled(): Promise<void>;
+  /**
+   * Proposes to activate this member's NOSPACE alarm. Concurrent callers share one proposal. The
+   * promise never rejects: as in etcd, the client whose write exceeded the quota gets `noSpace`
+   * whether or not the alarm could be raised.
+   */
+  raiseNoSpace(): Promise<void>;
 }
 
 /** For callers that follow or move the leadership, or do the leader's work of timing leases. */

@@ -5,7 +5,7 @@ import { lacksV2 } from '../base/version.ts';
 import { fetchVersions } from '../cluster/peer-versions.ts';
 import type { PeerRequests } from '../peer/client.ts';
 import type { PeerAddress } from '../raft/peers.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { ReplicaStatus } from '../replica/roles.ts';
 import type { Store } from './store/store.ts';
 
 /** What a member of this implementation reports about its store. */
@@ -21,12 +21,15 @@ export function statusOf(store: Store): StoreStatus {
 }
 
 export class PeerSupport {
-  readonly #replica: Pick<Replica, 'memberId' | 'view'>;
+  readonly #replica: Pick<ReplicaStatus, 'memberId' | 'view'>;
   readonly #peers: Pick<PeerRequests, 'version'>;
   #known: ReadonlyMap<MemberId, Support> = new Map();
   #refreshing: Promise<void> | null = null;
 
-  constructor(replica: Pick<Replica, 'memberId' | 'view'>, peers: Pick<PeerRequests, 'version'>) {
+  constructor(
+    replica: Pick<ReplicaStatus, 'memberId' | 'view'>,
+    peers: Pick<PeerRequests, 'version'>,
+  ) {
     this.#replica = replica;
     this.#peers = peers;
   }

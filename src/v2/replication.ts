@@ -11,7 +11,7 @@ import { hexId, type MemberId } from '../base/types.ts';
 import { lacksV2, MIN_CLUSTER_VERSION } from '../base/version.ts';
 import { EMPTY_V2_REQUEST, encodeV2Request, type V2Request } from '../codec/v2-request.ts';
 import type { PeerRequests } from '../peer/client.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { ReplicaReads, ReplicaWrites } from '../replica/roles.ts';
 import { v2Limits } from './limits.ts';
 import { PeerSupport } from './peer-support.ts';
 import { KeyError } from './store/errors.ts';
@@ -26,7 +26,7 @@ const INCOMPLETE =
   'v2 support; remove it from the cluster and add it again with an empty data directory';
 
 export class Replication {
-  readonly #replica: Replica;
+  readonly #replica: ReplicaReads & ReplicaWrites;
   readonly #clock: Clock;
   readonly #support: PeerSupport;
   readonly #pending = { writes: 0, bytes: 0, growth: 0 };
@@ -37,7 +37,11 @@ export class Replication {
   #isExpiring = false;
   #lastTimestamp = 0n;
 
-  constructor(replica: Replica, peers: Pick<PeerRequests, 'version'>, clock: Clock) {
+  constructor(
+    replica: ReplicaReads & ReplicaWrites,
+    peers: Pick<PeerRequests, 'version'>,
+    clock: Clock,
+  ) {
     this.#replica = replica;
     this.#clock = clock;
     this.#support = new PeerSupport(replica, peers);

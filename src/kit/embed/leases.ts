@@ -15,7 +15,7 @@ import {
 import { decode } from '../../codec/wire.ts';
 import { ValueError } from '../../config/go-text.ts';
 import type { LeaseView } from '../../lease/lessor.ts';
-import type { Replica } from '../../replica/replica.ts';
+import type { ReplicaLeadership, ReplicaStatus, ReplicaWrites } from '../../replica/roles.ts';
 import type { Caller } from '../../server/calls/access.ts';
 import type { RpcGate } from '../../server/calls/rpc-gate.ts';
 
@@ -90,7 +90,7 @@ export class LeaseHolders {
   }
 
   /** The leases of `replica` that a client has granted or renewed. */
-  usedIn(replica: Replica | undefined): LeaseView[] {
+  usedIn(replica: ReplicaStatus | undefined): LeaseView[] {
     return [...this.#uses.keys()].flatMap((id) => replica?.view().lessor.get(id) ?? []);
   }
 
@@ -100,7 +100,10 @@ export class LeaseHolders {
   }
 
   /** Revokes the leases that only `link` kept alive, as the leader does on expiry. */
-  async expire(link: NonNullable<Holder>, replica: Replica): Promise<ExpiredLease[]> {
+  async expire(
+    link: NonNullable<Holder>,
+    replica: ReplicaWrites & ReplicaLeadership,
+  ): Promise<ExpiredLease[]> {
     const revoke = async (id: LeaseId): Promise<ExpiredLease> => {
       const { lessor, auth } = replica.view();
       const keys = [...(lessor.get(id)?.keys ?? [])].sort().map(keyTextOf);
@@ -123,7 +126,7 @@ export class LeaseHolders {
   }
 
   /** The leases that would expire if `link` stayed cut off, shortest TTL first. Throws if none. */
-  #doomed(link: NonNullable<Holder>, replica: Replica): LeaseId[] {
+  #doomed(link: NonNullable<Holder>, replica: ReplicaStatus): LeaseId[] {
     const nowMs = this.#clock.monotonic();
     const doomed: { readonly id: LeaseId; readonly ttlSeconds: number }[] = [];
     let problem = 'holds no lease: none that exists was granted or renewed through it';

@@ -14,7 +14,7 @@ import type { PeerRequests } from '../../peer/client.ts';
 import type { Member } from '../../replica/apply/members.ts';
 import { BootstrapError } from '../../replica/bootstrap/bootstrap.ts';
 import { verdictOn } from '../../replica/data-loss/policy.ts';
-import type { Replica } from '../../replica/replica.ts';
+import type { ReplicaPeers, ReplicaStatus } from '../../replica/roles.ts';
 import type { Callers } from './callers.ts';
 import { type Endpoint, isDenied, type JoinEndpoints } from './endpoints.ts';
 import { CREDENTIALS_ADVICE, describe, otherCluster, type RoundDeps, textOf } from './rounds.ts';
@@ -45,7 +45,7 @@ export const COULD_NOT_REPLACE = '--ext-join could not replace this member';
 export async function keepCheckingEndpoints(
   { config, clock, log, signal }: RoundDeps,
   endpoints: JoinEndpoints,
-  replica: Pick<Replica, 'clusterId' | 'lead' | 'view'>,
+  replica: Pick<ReplicaStatus, 'clusterId' | 'lead' | 'view'>,
 ): Promise<void> {
   const warn = (error: string): void => {
     if (!signal.aborted) log.warn(COULD_NOT_REPLACE, { error });
@@ -104,7 +104,7 @@ export async function keepCheckingEndpoints(
  */
 export async function stopBesideEarlierCluster(
   deps: RoundDeps & { readonly callers: Callers; readonly peers: PeerRequests },
-  replica: Pick<Replica, 'clusterId' | 'walGuard'>,
+  replica: Pick<ReplicaPeers, 'clusterId' | 'walGuard'>,
 ): Promise<void> {
   const { config, clock, log, signal, callers, peers } = deps;
   for (let hasWarned = false; !signal.aborted; await pause(clock, CALLERS_CHECK_MS, signal)) {
@@ -152,7 +152,7 @@ function couldBootstrapBeside(config: Settings, members: readonly Member[]): boo
 export async function checkNoSuccessor(
   config: Settings,
   peers: PeerRequests,
-  replica: Pick<Replica, 'clusterId' | 'memberId' | 'remotes' | 'view'>,
+  replica: Pick<ReplicaPeers, 'clusterId' | 'memberId' | 'remotes' | 'view'>,
 ): Promise<void> {
   const { clusterId, memberId, remotes } = replica;
   const others = [...replica.view().members.list(), ...remotes].filter(({ id }) => id !== memberId);

@@ -30,7 +30,7 @@ import type { Call } from '../../peer/headers.ts';
 import { BootstrapError, type Start } from '../../replica/bootstrap/bootstrap.ts';
 import { LostDataError } from '../../replica/bootstrap/bootstrap-error.ts';
 import { hasMarker, setMarker } from '../../replica/data-loss/markers.ts';
-import type { Replica } from '../../replica/replica.ts';
+import type { ReplicaPeers, ReplicaStatus, ReplicaStorage } from '../../replica/roles.ts';
 import type { JoinerParts, PeerRequester, SelfJoin } from '../ports.ts';
 import { BootstrapAgreement } from './bootstrap-agreement.ts';
 import { Callers } from './callers.ts';
@@ -166,7 +166,7 @@ export class Joiner implements SelfJoin {
     return inRounds(this.#parts, round).finally(stopListening);
   }
 
-  async opened(replica: Replica): Promise<void> {
+  async opened(replica: ReplicaPeers): Promise<void> {
     const { config, directory, boundary } = this.#parts;
     const markers = { config, disk: directory.disk };
     if ((await this.#files.readToken()) !== null) {
@@ -188,15 +188,15 @@ export class Joiner implements SelfJoin {
 
   readonly called = (call: Call): void => this.#callers.note(call);
 
-  async removed(replica: Replica): Promise<void> {
+  async removed(replica: ReplicaPeers): Promise<void> {
     if (!this.#hasCaughtUp) await checkNoSuccessor(this.#parts.config, this.#peers, replica);
   }
 
-  async whenReached(replica: Replica): Promise<void> {
+  async whenReached(replica: ReplicaStatus): Promise<void> {
     if (this.#record !== null) await this.#membership.whenReached(replica);
   }
 
-  async finish(replica: Replica): Promise<void> {
+  async finish(replica: ReplicaStorage): Promise<void> {
     this.#hasCaughtUp = true;
     if (this.#record !== null) await this.#membership.promote(replica);
     this.close();

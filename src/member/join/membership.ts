@@ -25,7 +25,7 @@ import { splitUrl } from '../../config/url.ts';
 import type { PeerMembers, PeerRequests, PeerVersions } from '../../peer/client.ts';
 import type { Member } from '../../replica/apply/members.ts';
 import type { Start } from '../../replica/bootstrap/bootstrap.ts';
-import type { Replica } from '../../replica/replica.ts';
+import type { ReplicaStatus } from '../../replica/roles.ts';
 import { type Callers, isLoopback, isOnOneMachine } from './callers.ts';
 import { type Endpoint, isDenied, type JoinEndpoints, type MemberList } from './endpoints.ts';
 import {
@@ -237,7 +237,7 @@ export class MembershipChanges {
    * neither `promote` nor a leader with `--ext-auto-promote-learners` promotes it before that. A
    * voter that its peers cannot reach could cost the cluster its quorum.
    */
-  async whenReached(replica: Replica): Promise<void> {
+  async whenReached(replica: ReplicaStatus): Promise<void> {
     const { clock, callers } = this.#deps;
     const { clusterId, memberId, stopping } = replica;
     const own = (): Member | null => replica.view().members.get(memberId);
@@ -255,7 +255,7 @@ export class MembershipChanges {
    * Asks the cluster to promote this learner, which has caught up, and retries until that succeeds.
    * Resolves once this member has applied the entry that makes it a voter.
    */
-  async promote(replica: Replica): Promise<void> {
+  async promote(replica: ReplicaStatus): Promise<void> {
     const { clock, log, endpoints } = this.#deps;
     const { memberId, stopping } = replica;
     const isLearner = (): boolean => replica.view().members.get(memberId)?.isLearner !== false;

@@ -16,7 +16,7 @@ import type { MethodSchema } from '../../codec/schema.ts';
 import { tokenFingerprint } from '../../credentials/auth-token.ts';
 import type { Log } from '../../log/log.ts';
 import type { AuthView } from '../../replica/apply/state-machine.ts';
-import type { Replica } from '../../replica/replica.ts';
+import type { ReplicaReads } from '../../replica/roles.ts';
 
 /** The client of a call, as the services see it. */
 export interface Caller extends Cancellable {
@@ -70,7 +70,9 @@ export function keepingWrites(caller: Caller): Caller {
 }
 
 /** The part of the replica that knows users and roles. */
-type Users = Pick<Replica, 'applied' | 'whenApplied'> & { view(): { readonly auth: AuthView } };
+type Users = Pick<ReplicaReads, 'applied' | 'whenApplied'> & {
+  view(): { readonly auth: AuthView };
+};
 
 type Check = (who: Identity) => EtcdError | null;
 

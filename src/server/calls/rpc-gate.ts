@@ -12,7 +12,7 @@ import { RequestBudget } from '../../base/flow/memory-budget.ts';
 import { limits } from '../../base/limits.ts';
 import type { Message } from '../../base/message.ts';
 import { TokenBucket } from '../../h2/token-bucket.ts';
-import type { Replica } from '../../replica/replica.ts';
+import type { ReplicaStatus } from '../../replica/roles.ts';
 import type { Caller } from './access.ts';
 import {
   type Input,
@@ -41,7 +41,7 @@ interface OpenStream {
 }
 
 export function createRpcGate(
-  replica: Pick<Replica, 'lead' | 'isLearner'>,
+  replica: Pick<ReplicaStatus, 'lead' | 'isLearner'>,
   electionTimeoutMs: number,
 ): RpcGate {
   const streams = new Set<OpenStream>();

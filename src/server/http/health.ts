@@ -5,7 +5,7 @@ import { EtcdError } from '../../base/errors.ts';
 import { keyFromText } from '../../base/types.ts';
 import { AlarmType, type RangeRequest } from '../../codec/gen/etcdserverpb.ts';
 import { readOptions } from '../../mvcc/range.ts';
-import type { Replica } from '../../replica/replica.ts';
+import type { ReplicaStatus } from '../../replica/roles.ts';
 import { type Caller, LOCAL_CALLER } from '../calls/access.ts';
 import type { Kv } from '../services/kv.ts';
 
@@ -44,7 +44,7 @@ export interface Health {
 }
 
 export function createHealth(
-  replica: Replica,
+  replica: ReplicaStatus,
   kv: Pick<Kv, 'range'>,
   observer: HealthObserver,
   isDamaged: () => boolean = () => false,

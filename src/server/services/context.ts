@@ -10,13 +10,18 @@ import type { Settings } from '../../config/flags.ts';
 import type { Log } from '../../log/log.ts';
 import type { RangeResult } from '../../mvcc/range.ts';
 import type { TxnOutcome } from '../../replica/apply/entry.ts';
-import type { Replica } from '../../replica/replica.ts';
+import type {
+  ReplicaLeadership,
+  ReplicaReads,
+  ReplicaStorage,
+  ReplicaWrites,
+} from '../../replica/roles.ts';
 import type { Access } from '../calls/access.ts';
 
 export interface ServiceContext extends RuntimePorts {
   readonly config: Settings;
   readonly log: Log;
-  readonly replica: Replica;
+  readonly replica: ReplicaReads & ReplicaWrites & ReplicaLeadership & ReplicaStorage;
   readonly space: Space;
   readonly access: Access;
   readonly orderPolicy?: OrderPolicy | undefined;

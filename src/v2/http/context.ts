@@ -5,7 +5,7 @@ import type { Boundary } from '../../base/boundary.ts';
 import type { RuntimePorts } from '../../base/ports.ts';
 import type { Settings } from '../../config/flags.ts';
 import type { Log } from '../../log/log.ts';
-import type { Replica } from '../../replica/replica.ts';
+import type { ReplicaReads, ReplicaWrites } from '../../replica/roles.ts';
 import type { Method } from '../../server/calls/rpc.ts';
 import type { RpcGate } from '../../server/calls/rpc-gate.ts';
 import { JSON_TYPE } from '../../server/http/http-exchange.ts';
@@ -16,7 +16,7 @@ export interface Context extends Pick<RuntimePorts, 'clock' | 'yieldToLoop'> {
   readonly config: Settings;
   readonly log: Log;
   readonly boundary: Boundary;
-  readonly replica: Replica;
+  readonly replica: ReplicaReads & ReplicaWrites;
   readonly replication: Replication;
   readonly passwords: Passwords;
   readonly traffic: Traffic;

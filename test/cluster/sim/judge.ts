@@ -25,7 +25,7 @@ import type { Timeline } from '../../../src/platform/timeline.ts';
 import type { ConfState, Entry, HardState } from '../../../src/raft/messages.ts';
 import type { Applied, StateMachine, View } from '../../../src/replica/apply/state-machine.ts';
 import type { Bootstrapped } from '../../../src/replica/bootstrap/bootstrap.ts';
-import type { Replica } from '../../../src/replica/replica.ts';
+import type { ReplicaLeadership } from '../../../src/replica/roles.ts';
 import type { Event } from '../../support/model.ts';
 import { InvariantChecker } from '../../support/raft-invariants.ts';
 import { authAndV2Counters } from './auth-and-v2.ts';
@@ -56,7 +56,7 @@ export class Judge {
   readonly #votes = new Map<MemberId, HardState>();
   readonly #leases = new Map<LeaseId, LeaseGuarantee>();
   readonly #abandoned = new Set<string>();
-  readonly #leaderChanges = new WeakMap<Replica, { count: number }>();
+  readonly #leaderChanges = new WeakMap<ReplicaLeadership, { count: number }>();
   /** Members whose removal at least one member has applied. */
   readonly removed = new Set<MemberId>();
   /** Hooks for aimed faults, called when a member has bootstrapped or has applied an entry. */
@@ -159,7 +159,7 @@ export class Judge {
   }
 
   /** Returns a function that reports whether the member has had no leader ever since this call. */
-  watchLeader(replica: Replica): () => boolean {
+  watchLeader(replica: ReplicaLeadership): () => boolean {
     const known = this.#leaderChanges.get(replica);
     const changes = known ?? { count: 0 };
     if (known === undefined) replica.onLeaderChange(() => changes.count++);

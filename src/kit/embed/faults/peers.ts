@@ -16,7 +16,7 @@ import { after } from '../../../platform/clock.ts';
 import { systemRandom } from '../../../platform/random.ts';
 import type { Message } from '../../../raft/messages.ts';
 import type { PeerAddress, Peers } from '../../../raft/peers.ts';
-import type { Replica } from '../../../replica/replica.ts';
+import type { ReplicaStatus } from '../../../replica/roles.ts';
 import type { Activity } from '../time/activity.ts';
 import type { DelayClock, Time } from '../time/time.ts';
 import type { Pause } from './pause.ts';
@@ -38,7 +38,7 @@ interface NetworkNode {
   readonly pause: Pause;
   /** Running and not paused. */
   readonly isActive: boolean;
-  readonly running: { readonly replica: Pick<Replica, 'stopping' | 'applied'> } | null;
+  readonly running: { readonly replica: Pick<ReplicaStatus, 'stopping' | 'applied'> } | null;
 }
 
 type End = NetworkNode | undefined;

@@ -1,7 +1,7 @@
 /** Finds the leader and the members that can reach a quorum, given the injected faults. */
 
 import type { MemberId } from '../../../base/types.ts';
-import type { Replica } from '../../../replica/replica.ts';
+import type { ReplicaStatus } from '../../../replica/roles.ts';
 import type { PeerNetwork } from '../faults/peers.ts';
 import type { Host } from './host.ts';
 
@@ -63,7 +63,7 @@ function votersOf(hosts: readonly Host[]): readonly MemberId[] {
 }
 
 /** Returns the replica with the highest applied index, whether or not it is running. */
-export function newestReplica(hosts: readonly Host[]): Replica | undefined {
+export function newestReplica(hosts: readonly Host[]): ReplicaStatus | undefined {
   const replicas = hosts.flatMap(({ latest }) => latest?.replica ?? []);
   return replicas.sort((a, b) => b.applied - a.applied)[0];
 }

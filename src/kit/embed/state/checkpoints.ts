@@ -11,7 +11,7 @@ import type { Member } from '../../../member/member.ts';
 import { keepingAlive } from '../../../platform/clock.ts';
 import { systemRandom } from '../../../platform/random.ts';
 import type { TxnOutcome } from '../../../replica/apply/entry.ts';
-import type { Replica } from '../../../replica/replica.ts';
+import type { ReplicaWrites } from '../../../replica/roles.ts';
 import type { PeerNetwork } from '../faults/peers.ts';
 import type { Host } from '../group/host.ts';
 import { hasQuorum } from '../group/quorum.ts';
@@ -156,7 +156,7 @@ export class Checkpoints implements Rewindable {
    * write commits between the comparison and the last transaction, the keys are compared again.
    */
   async #restore(
-    replica: Replica,
+    replica: ReplicaWrites,
     saved: SavedKeys,
     scope: Scope,
     isPerKey: boolean,
@@ -221,7 +221,7 @@ export class Checkpoints implements Rewindable {
 }
 
 /** Proposes an ordinary transaction as root, bypassing the limits on client requests. */
-function commit(replica: Replica, success: readonly RequestOp[]): Promise<TxnOutcome> {
+function commit(replica: ReplicaWrites, success: readonly RequestOp[]): Promise<TxnOutcome> {
   const { user: username, revision: authRevision } = replica.view().auth.root;
   return replica.proposeEncoded('normal', (id) => {
     const entry = encode(encodeInternalRaftRequest, {
