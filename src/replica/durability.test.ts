@@ -168,7 +168,7 @@ describe('log compaction', () => {
     const { entries, applied, read } = await kept(400, 1);
     expect(entries).toBeGreaterThanOrEqual(50);
     expect(entries).toBeLessThanOrEqual(50 + limits.raftLogStepEntries);
-    // No snapshot record was due.
+    // Too few entries were applied for a snapshot record in the WAL, so a restart reads them all.
     expect(read).toBeGreaterThanOrEqual(applied);
   });
 

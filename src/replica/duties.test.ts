@@ -1,5 +1,4 @@
-// Tests the small parts that the replica's loop calls in each pass, with fakes for what they act
-// on.
+// Tests the small parts that the replica's loop calls, with fakes for what they act on.
 
 import { describe, expect, it } from 'vitest';
 import { DEAF } from '../../test/support/deaf.ts';
@@ -20,7 +19,10 @@ import { PeerList } from './peer-list.ts';
 const ids = (...list: number[]) => list.map((id) => BigInt(id) as MemberId);
 
 describe('the first election', () => {
-  /** Calls it once for each situation, and returns the ticks and campaigns of member 2. */
+  /**
+   * Calls `maybeAdvanceTicks` as member 2 once for each situation, and returns how often it has
+   * ticked Raft and campaigned.
+   */
   function advanced(...situations: { voters?: number[]; active?: number[]; raft?: object }[]) {
     const election = new FirstElection(10);
     const calls = { ticks: 0, campaigns: 0 };
