@@ -3,6 +3,7 @@ import { type AddressInfo, connect, type Socket } from 'node:net';
 import { Duplex } from 'node:stream';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { quietBoundary } from '../../../test/support/unexpected.ts';
+import { eventually } from '../../../test/support/until.ts';
 import { errors } from '../../base/errors.ts';
 import { Accounts, CallAccount, ConnectionAccount } from '../../base/flow/response-memory.ts';
 import { limits } from '../../base/limits.ts';
@@ -76,14 +77,6 @@ class Client {
     this.socket.write(Buffer.concat([Buffer.from(`${head}${headers}\r\n`), more]));
   }
 
-  async until(condition: () => boolean): Promise<void> {
-    const deadline = Date.now() + 5000;
-    while (!condition()) {
-      if (Date.now() > deadline) throw new Error('waited in vain');
-      await new Promise((resolve) => setImmediate(resolve));
-    }
-  }
-
   /** What came after the handshake. */
   get frames(): Buffer {
     const end = this.received.indexOf('\r\n\r\n');
@@ -112,7 +105,7 @@ function plain(opcode: number, text: string): Buffer {
 describe('a stream over WebSocket', () => {
   it('begins with the handshake of RFC 6455', async () => {
     const client = new Client('Sec-WebSocket-Protocol: Bearer, abc\r\n');
-    await client.until(() => client.received.includes('\r\n\r\n'));
+    await eventually(() => client.received.includes('\r\n\r\n'));
     expect(client.received.toString()).toBe(
       'HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n' +
         'Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n' +
@@ -126,7 +119,7 @@ describe('a stream over WebSocket', () => {
     const client = new Client(
       'Sec-WebSocket-Protocol: Bearer, abc\r\nCookie: a=b; token=def; c=d\r\n',
     );
-    await client.until(() => client.received.includes('\r\n\r\n'));
+    await eventually(() => client.received.includes('\r\n\r\n'));
     expect(token).toBe('Bearer def');
     client.socket.destroy();
   });
@@ -143,22 +136,22 @@ describe('a stream over WebSocket', () => {
       masked(CONTINUATION, 'c'),
     ]);
     for (const byte of parts) client.socket.write(Buffer.from([byte]));
-    await client.until(() => texts.length === 4);
+    await eventually(() => texts.length === 4);
     expect(texts).toEqual(['first', long, longest, 'abc']);
-    await client.until(() => client.frames.equals(plain(10, 'still there?')));
+    await eventually(() => client.frames.equals(plain(10, 'still there?')));
     client.socket.destroy();
   });
 
   it('sends each line as a message', async () => {
     const client = new Client('');
-    await client.until(() => client.received.includes('\r\n\r\n'));
+    await eventually(() => client.received.includes('\r\n\r\n'));
     sink.send('{"a":1}\n');
     sink.send(`${'z'.repeat(200)}\n`);
-    await client.until(() => client.frames.length === 9 + 204);
+    await eventually(() => client.frames.length === 9 + 204);
     expect(client.frames.subarray(0, 9)).toEqual(plain(TEXT, '{"a":1}'));
     expect([...client.frames.subarray(9, 13)]).toEqual([0x81, 126, 0, 200]);
     sink.send(`${'z'.repeat(70_000)}\n`);
-    await client.until(() => client.frames.length === 9 + 204 + 70_010);
+    await eventually(() => client.frames.length === 9 + 204 + 70_010);
     expect([...client.frames.subarray(213, 223)]).toEqual([
       0x81, 127, 0, 0, 0, 0, 0, 1, 0x11, 0x70,
     ]);
@@ -167,16 +160,16 @@ describe('a stream over WebSocket', () => {
 
   it('closes after an error, or on a Close frame from the client', async () => {
     const failed = new Client('');
-    await failed.until(() => failed.received.includes('\r\n\r\n'));
+    await eventually(() => failed.received.includes('\r\n\r\n'));
     sink.end(errors.noLeader);
-    await failed.until(() => failed.ended);
+    await eventually(() => failed.ended);
     expect(failed.frames.toString('latin1')).toContain('"message":"etcdserver: no leader"');
     expect([...failed.frames.subarray(-4)]).toEqual([0x88, 2, 0x03, 0xe8]);
     const left = new Client('');
     left.socket.write(masked(8, Buffer.from([0x03, 0xe8])));
-    await left.until(() => left.ended);
+    await eventually(() => left.ended);
     // Once for each of them.
-    await left.until(() => closings.length === 2);
+    await eventually(() => closings.length === 2);
     sink.send('goes nowhere\n');
   });
 
@@ -227,9 +220,9 @@ describe('a stream over WebSocket', () => {
     ],
   ])('closes on %s', async (_name, bytes, code) => {
     const client = new Client('', bytes);
-    await client.until(() => client.ended);
+    await eventually(() => client.ended);
     expect(client.frames.subarray(-2).readUInt16BE()).toBe(code);
-    await client.until(() => closings.length === 1);
+    await eventually(() => closings.length === 1);
     expect(texts).toEqual([]);
   });
 });
