@@ -13,7 +13,7 @@ import type { RepairMetrics } from '../../metrics/repair-families.ts';
 import type { OnlineRepair } from '../../repair/online-repair.ts';
 import { walReach } from '../../repair/wal-reach.ts';
 import type { BootstrapError } from '../../replica/bootstrap/bootstrap-error.ts';
-import type { Replica } from '../../replica/replica.ts';
+import type { ReplicaPeers, ReplicaStorage } from '../../replica/roles.ts';
 import { adviceFor } from './advice.ts';
 import { NO_SOURCE, unrepairable } from './rebuild.ts';
 
@@ -28,7 +28,7 @@ export interface WhileServingOptions {
 }
 
 interface DamagedRun {
-  readonly replica: Pick<Replica, 'stopping' | 'view' | 'peers' | 'wal'>;
+  readonly replica: Pick<ReplicaPeers & ReplicaStorage, 'stopping' | 'view' | 'peers' | 'wal'>;
   readonly damage: Error;
   /** `null` for a backend that cannot be repaired online. Any connected peer then allows a rebuild. */
   readonly onlineRepair: OnlineRepair | null;
