@@ -114,6 +114,8 @@ export const limits = {
   watchBatchBytesMax: 64 * KIB,
   /** Bytes of recent events kept for watchers that lag a little. */
   watchRecentBytesMax: withinMemory(8 * MIB, 1 / 64),
+  /** Bytes of history from the backend that are kept for watchers that catch up. */
+  watchHistoryBytesMax: Math.max(8 * MIB, withinMemory(32 * MIB, 1 / 32)),
   /** From this size on, responses share a value or its JSON instead of copying it. */
   sharedPieceBytesMin: 4 * KIB,
   /** Bytes of responses buffered for one stream before its producer waits. */

@@ -126,3 +126,24 @@ it('EventsByKey ends a batch with the revision that reaches its size', () => {
   expect(byKey.within(all, 1)).toEqual({ events, next: 9 });
   expect(byKey.within(all, 6, 1)).toEqual({ events: events.slice(4), next: 9 });
 });
+
+it('EventsByKey looks at each event only a few times for a watcher that takes small batches', () => {
+  const all = Array.from({ length: 2000 }, (_, i) => deleteEvent(k(`${i % 2}/${i % 7}`), i));
+  let looks = 0;
+  const events = new Proxy(all, {
+    get(target, name) {
+      if (typeof name === 'string' && /^\d+$/.test(name)) looks++;
+      return Reflect.get(target, name);
+    },
+  });
+  const byKey = new EventsByKey({ events, next: all.length });
+  looks = 0;
+  const found = [];
+  for (let from = 0; from < all.length; ) {
+    const batch = byKey.within({ from: k('1/'), to: k('10') }, from, 2000);
+    found.push(...batch.events);
+    from = batch.next;
+  }
+  expect(found).toEqual(all.filter(({ key }) => key.startsWith('1/')));
+  expect(looks).toBeLessThan(10 * all.length);
+});

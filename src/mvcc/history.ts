@@ -88,13 +88,9 @@ export class EventsByKey {
     const last = this.#last;
     const isSameRange = last?.range.from === range.from && last.range.to === range.to;
     if (isSameRange && last.from === from && last.bytesMax === bytesMax) return last.found;
-    const end = range.to === '' ? this.#sorted.length : this.#firstAt(range.to);
-    const positions = this.#sorted.slice(this.#firstAt(range.from), end).sort((a, b) => a - b);
     const events: Event[] = [];
     let [bytes, next] = [0, this.next];
-    for (const position of positions) {
-      const event = this.#events[position];
-      if (event === undefined || event.revision < from) continue;
+    for (const event of this.#inRange(range, from, bytesMax !== Number.POSITIVE_INFINITY)) {
       bytes += eventBytes(event);
       if (bytes > bytesMax && event.revision !== (events.at(-1) ?? event).revision) {
         next = event.revision;
@@ -106,14 +102,35 @@ export class EventsByKey {
     return this.#last.found;
   }
 
-  /** The first position in `#sorted` whose key is at least `key`. */
-  #firstAt(key: string): number {
+  /** Yields the events in `range` at or after revision `from`, in revision order. */
+  *#inRange(range: Interval, from: Revision, mayStopEarly: boolean): Generator<Event> {
+    const all = this.#events;
+    const firstAt = (key: string): number =>
+      this.#search((i) => (all[this.#sorted[i] ?? 0]?.key ?? '') < key);
+    const [start, end] = [firstAt(range.from), range.to === '' ? all.length : firstAt(range.to)];
+    // The index sorts all events of the range for each batch. For a watcher that takes many events
+    // in small batches, that would be quadratic, so we walk on from its revision instead.
+    if (mayStopEarly && (end - start) ** 2 > all.length) {
+      for (let i = this.#search((i) => (all[i]?.revision ?? 0) < from); i < all.length; i++) {
+        const event = all[i];
+        if (event === undefined || event.key < range.from) continue;
+        if (range.to === '' || event.key < range.to) yield event;
+      }
+      return;
+    }
+    for (const position of this.#sorted.slice(start, end).sort((a, b) => a - b)) {
+      const event = all[position];
+      if (event !== undefined && event.revision >= from) yield event;
+    }
+  }
+
+  /** A binary search for the first position of which `isBefore` is false. */
+  #search(isBefore: (position: number) => boolean): number {
     let low = 0;
-    let high = this.#sorted.length;
+    let high = this.#events.length;
     while (low < high) {
       const middle = (low + high) >>> 1;
-      const event = this.#events[this.#sorted[middle] ?? 0];
-      if (event !== undefined && event.key < key) low = middle + 1;
+      if (isBefore(middle)) low = middle + 1;
       else high = middle;
     }
     return low;

@@ -1,4 +1,4 @@
-import { beforeEach, describe, expect, it, vi } from 'vitest';
+import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { cpuMs } from '../../test/support/cpu-time.ts';
 import { Gate, GatedRows, settle } from '../../test/support/gate.ts';
 import { limits } from '../base/limits.ts';
@@ -475,5 +475,33 @@ describe('watchers that resume one after the other', () => {
     expect((await resume(2)).seen).toEqual(['+a@2', '+a@3', '+a@4', '+a@5']);
     await compact(4);
     expect(await resume(3)).toMatchObject({ seen: [], ended: [4] });
+  });
+});
+
+describe('watchers that take few events at a time, from different revisions', () => {
+  const REVISIONS = 3000;
+
+  it.each([
+    ['fit into the cache', limits.watchHistoryBytesMax, 2, 1],
+    ['evict each other', 0, 2, 3],
+    ['are many', 0, 30, 4],
+  ])('read each event only a few times if they %s', async (_, cacheBytes, count, factor) => {
+    const { watchHistoryBytesMax } = limits;
+    Object.assign(limits, { watchHistoryBytesMax: cacheBytes });
+    onTestFinished(() => void Object.assign(limits, { watchHistoryBytesMax }));
+    for (let i = 0; i < REVISIONS; i++) write('+a');
+    const reads = vi.spyOn(store, 'eventsBetween');
+    hub = new WatchHub(store, { yieldToLoop: noPause, monotonic: () => 0 });
+    const starts = Array.from({ length: count }, (_, i) => 2 + (i * REVISIONS) / count);
+    const sinks = starts.map((from) => {
+      const own = Object.assign(new Sink(), { catchUpBytesMax: 2000 });
+      hub.watch(k('a'), NONE, from, own);
+      return own;
+    });
+    await expect.poll(() => hub.laggingCount, { timeout: 20_000 }).toBe(0);
+    const all = Array.from({ length: REVISIONS }, (_, i) => `+a@${i + 2}`);
+    expect(sinks.map(({ seen }) => seen)).toEqual(starts.map((from) => all.slice(from - 2)));
+    const read = reads.mock.settledResults.reduce((sum, { value }) => sum + value.events.length, 0);
+    expect(read).toBeLessThanOrEqual(factor * sinks.flatMap(({ seen }) => seen).length);
   });
 });

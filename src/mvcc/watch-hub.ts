@@ -10,6 +10,10 @@
  * Lagging watchers are grouped by the span of revisions that they need next. Groups are served
  * round-robin, so a watcher far behind does not delay those that lag a little.
  *
+ * A read of history covers twice the revisions that its watcher got through since the read before.
+ * So the cost of catching up is linear in the events, however few a sink takes at a time, and even
+ * if other watchers push the read out of the cache.
+ *
  * With an `OrderPolicy`, the hub does as etcd: a live watcher gets each revision by itself,
  * watchers are served in any order, and one that starts in the past waits for the next sync.
  *
@@ -25,8 +29,9 @@ import type { OrderPolicy } from '../base/order-policy.ts';
 import type { Key, Revision } from '../base/types.ts';
 import type { Event } from './event.ts';
 import { EventsByKey } from './history.ts';
+import { HistoryCache } from './history-cache.ts';
 import { keyBounds } from './key-range.ts';
-import { bytesOf, RecentEvents } from './recent-events.ts';
+import { RecentEvents } from './recent-events.ts';
 import type { KvStore } from './store.ts';
 
 export interface WatchSink {
@@ -53,6 +58,8 @@ export interface Watcher {
   readonly sink: WatchSink;
   /** The next revision to deliver. It is not advanced while the watcher is live. */
   nextRevision: Revision;
+  /** `nextRevision` when history was last read for this watcher, or `NEVER_READ`. */
+  readAtRevision: Revision;
   state: 'live' | 'catching-up' | 'blocked' | 'ended';
 }
 
@@ -66,9 +73,10 @@ const WATCHERS_PER_CLOCK_READ = 32;
 /** etcd's `watchResyncPeriod`, and its `chanBufLen`: the responses that a stream can queue. */
 const ETCD_SYNC_MS = 100;
 const ETCD_QUEUED_MAX = 128;
-/** Limits on the size of the cached backend read: while a watcher lags, and while none does. */
-const LAST_READ_BYTES_MAX = 2 * limits.watchCatchUpBytesMax;
-const IDLE_READ_BYTES_MAX = 1024 * 1024;
+/** How much history stays cached while no watcher lags. */
+const IDLE_HISTORY_BYTES_MAX = 1024 * 1024;
+/** Makes the first read for a watcher as long as a read can be. */
+const NEVER_READ = Number.NEGATIVE_INFINITY;
 
 export class WatchHub {
   #store: KvStore;
@@ -87,12 +95,7 @@ export class WatchHub {
   readonly #unsynced = new Set<Watcher>();
   readonly #queued = new Map<Watcher, number>();
   readonly #recent = new RecentEvents(limits.watchRecentBytesMax);
-  /** The last history read from the backend, reused by watchers whose next revision is in it. */
-  #lastRead: {
-    readonly from: Revision;
-    readonly events: EventsByKey;
-    readonly bytes: number;
-  } | null = null;
+  #history = new HistoryCache();
   #catchUp: Promise<void> | null = null;
   /** The events buffered between `beginBatch` and `endBatch`; otherwise null. */
   #batch: Event[] | null = null;
@@ -126,6 +129,7 @@ export class WatchHub {
       range: { from, to: to ?? '' },
       sink,
       nextRevision: startRevision === 0 ? this.#store.revision + 1 : startRevision,
+      readAtRevision: NEVER_READ,
       state: 'catching-up',
     };
     this.#count++;
@@ -264,7 +268,7 @@ export class WatchHub {
   follow(store: KvStore): void {
     const { revision } = this.#store;
     this.#store = store;
-    this.#lastRead = null;
+    this.#history = new HistoryCache();
     this.#recent.clear();
     this.#allFallBehind(revision + 1);
   }
@@ -333,6 +337,7 @@ export class WatchHub {
 
   #goLive(watcher: Watcher): void {
     watcher.state = 'live';
+    watcher.readAtRevision = NEVER_READ;
     this.#liveCount++;
     const watchers = this.#live.get(watcher.range);
     if (watchers === null) this.#live.add(watcher.range, new Set([watcher]));
@@ -385,17 +390,19 @@ export class WatchHub {
       }
       await this.#options.yieldToLoop();
     }
-    const isLarge = (this.#lastRead?.bytes ?? 0) > IDLE_READ_BYTES_MAX;
-    if (isLarge && this.laggingCount === 0) this.#lastRead = null;
+    if (this.laggingCount === 0) this.#history.shrink(IDLE_HISTORY_BYTES_MAX);
     // Reset now, not when the promise settles: a watcher that lags in between needs a new loop.
     this.#catchUp = null;
   }
 
   /** Delivers a group's next batch of history. Watchers queued meanwhile wait a round. */
   async #advance(group: ReadonlySet<Watcher>): Promise<void> {
-    const from = this.#oldestNeeded(group);
-    if (from === null) return;
-    const events = this.#inMemory(from) ?? (await this.#read(from));
+    const needed = this.#neededBy(group);
+    if (needed === null) return;
+    const { from, count } = needed;
+    const recent = this.#recent.between(from, Math.min(from + count - 1, this.#store.revision));
+    const cached = recent === null ? this.#history.find(from) : null;
+    const events = recent ? new EventsByKey(recent) : (cached ?? (await this.#read(from, count)));
     let endsMs = this.#options.monotonic() + limits.watchTurnMs;
     for (const watcher of group) {
       if (this.#options.monotonic() >= endsMs) {
@@ -404,44 +411,47 @@ export class WatchHub {
       }
       if (this.#closed) return;
       if (watcher.state !== 'catching-up') continue;
-      if (events === null || this.#deliverHistory(watcher, events)) this.#place(watcher);
+      const { nextRevision } = watcher;
+      const isCovered = events !== null && from <= nextRevision && nextRevision < events.next;
+      if (isCovered && cached === null) watcher.readAtRevision = nextRevision;
+      if (!isCovered || this.#deliverHistory(watcher, events)) this.#place(watcher);
     }
   }
 
-  #inMemory(from: Revision): EventsByKey | null {
-    const recent = this.#recent.between(from, this.#store.revision);
-    if (recent !== null) return new EventsByKey(recent);
-    const last = this.#lastRead;
-    return last !== null && last.from <= from && from < last.events.next ? last.events : null;
-  }
-
-  async #read(from: Revision): Promise<EventsByKey | null> {
+  async #read(from: Revision, count: number): Promise<EventsByKey | null> {
     const store = this.#store;
-    const history = await store.eventsBetween(from, store.revision);
+    const history = await store.eventsBetween(from, store.revision, count);
     // Discard the read if the store was replaced meanwhile, and its rows with it. If the revisions
     // were compacted, the next round cancels the watchers that need them.
     if (history instanceof EtcdError || store !== this.#store) return null;
-    const events = new EventsByKey(history);
-    const bytes = bytesOf(history.events);
-    this.#lastRead = bytes <= LAST_READ_BYTES_MAX ? { from, events, bytes } : null;
-    return events;
+    return this.#history.add(from, history);
   }
 
-  /** Cancels watchers that need a compacted revision. Returns the oldest that the others need. */
-  #oldestNeeded(group: ReadonlySet<Watcher>): Revision | null {
+  /**
+   * Cancels the watchers that need a compacted revision, and returns the revisions to read for the
+   * others. The first of the group decides how many. The read begins earlier by up to as many, so
+   * that the watchers a little further behind share it.
+   */
+  #neededBy(group: ReadonlySet<Watcher>): { from: Revision; count: number } | null {
     const { compactRevision } = this.#store;
-    let oldest: Revision | null = null;
+    let first: Revision | null = null;
+    let [from, reach] = [0, 0];
     for (const watcher of group) {
-      const { state, nextRevision } = watcher;
+      const { state, nextRevision, readAtRevision } = watcher;
       if (state !== 'catching-up') continue;
       if (nextRevision < compactRevision) {
         this.cancel(watcher);
         watcher.sink.compacted(watcher, compactRevision);
-      } else if (oldest === null || nextRevision < oldest) {
-        oldest = nextRevision;
+      } else if (first === null) {
+        first = nextRevision;
+        from = nextRevision;
+        reach = 2 * Math.max(1, nextRevision - readAtRevision);
+      } else if (nextRevision < from && nextRevision >= first - reach) {
+        from = nextRevision;
       }
     }
-    return oldest;
+    if (first === null) return null;
+    return { from, count: Math.min(first - from + reach, limits.watchCatchUpRevisionsMax) };
   }
 
   /** Returns false if the watcher is now blocked or cancelled. */

@@ -1,0 +1,55 @@
+/**
+ * The latest reads of history from the backend. Watchers that catch up from the same revision share
+ * one read, and a watcher that takes a read in several batches finds it again, although watchers at
+ * other revisions were served in between.
+ */
+
+import { limits } from '../base/limits.ts';
+import type { Revision } from '../base/types.ts';
+import { EventsByKey, type History } from './history.ts';
+import { bytesOf } from './recent-events.ts';
+
+/** A lookup visits every read. */
+const READS_MAX = 64;
+
+interface Read {
+  readonly from: Revision;
+  readonly events: EventsByKey;
+  readonly bytes: number;
+}
+
+export class HistoryCache {
+  /** In the order of their last use, oldest first. */
+  readonly #reads = new Set<Read>();
+  #bytes = 0;
+
+  /** Returns a read that covers `revision`, or `null`. */
+  find(revision: Revision): EventsByKey | null {
+    for (const read of this.#reads) {
+      if (revision < read.from || revision >= read.events.next) continue;
+      this.#reads.delete(read);
+      this.#reads.add(read);
+      return read.events;
+    }
+    return null;
+  }
+
+  /** Indexes a read that began at revision `from`, and keeps it if it fits. */
+  add(from: Revision, history: History): EventsByKey {
+    const read = { from, events: new EventsByKey(history), bytes: bytesOf(history.events) };
+    if (read.bytes > limits.watchHistoryBytesMax) return read.events;
+    this.#reads.add(read);
+    this.#bytes += read.bytes;
+    this.shrink(limits.watchHistoryBytesMax);
+    return read.events;
+  }
+
+  /** Drops the least recently used reads until at most `bytesMax` are kept. */
+  shrink(bytesMax: number): void {
+    for (const read of this.#reads) {
+      if (this.#bytes <= bytesMax && this.#reads.size <= READS_MAX) return;
+      this.#reads.delete(read);
+      this.#bytes -= read.bytes;
+    }
+  }
+}
