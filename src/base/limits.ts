@@ -4,7 +4,7 @@
  */
 
 import { assert } from './assert.ts';
-import { withinMemory } from './memory-limit.ts';
+import { memoryLimitBytes, withinMemory } from './memory-limit.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -118,8 +118,11 @@ export const limits = {
   watchHistoryBytesMax: Math.max(8 * MIB, withinMemory(32 * MIB, 1 / 32)),
   /** From this size on, responses share a value or its JSON instead of copying it. */
   sharedPieceBytesMin: 4 * KIB,
-  /** Bytes of responses buffered for one stream before its producer waits. */
-  streamBufferedBytesMax: 4 * MIB,
+  /**
+   * Bytes of responses buffered for one stream before its producer waits. Under a memory limit it
+   * is so small that one paused stream cannot make the memory for responses tight.
+   */
+  streamBufferedBytesMax: withinMemory(4 * MIB, 1 / 512),
   /** Replaces that, and `watchCatchUpBytesMax`, while the memory for responses is tight. */
   streamTightBytesMax: 8 * KIB,
   /** Maximum number of keep-alive requests queued on one stream. */
@@ -138,12 +141,12 @@ export const limits = {
   compactionHashesMax: 10,
   /** Rows requested by one `scan` call of a paged read. It does not limit the batches of `walk`. */
   scanPageRowsMax: 2000,
-  /** Maximum number of concurrent snapshot downloads by clients. */
-  snapshotsMax: 4,
+  /** Concurrent snapshot downloads by clients: 16, or one for each 64 MiB of memory, but 4 or more. */
+  snapshotsMax: Math.max(4, Math.floor(withinMemory(1024 * MIB, 1) / (64 * MIB))),
   /** Most Hash and HashKV requests of clients that run at once. Each may scan the whole backend. */
   hashesMax: 16,
-  /** Snapshots that wait for their turn. Further ones are refused. */
-  snapshotsQueuedMax: 1000,
+  /** Snapshots, and separately hashes, that wait for their turn. Further ones are refused. */
+  slotQueueMax: 1000,
   /** etcd: maximum number of snapshots in flight to peers. */
   snapshotsInflightMax: 16,
   /** Peer messages queued for the replica. Further ones are dropped, which Raft tolerates. */
@@ -255,6 +258,9 @@ export const limits = {
   socketsBufferedBytes: withinMemory(32 * MIB, 1 / 64),
   /** A socket reports backpressure from this size on. Less is charged to no budget. */
   socketBufferBytes: 16 * KIB,
+  /** What the kernel may hold for all clients. Without a memory limit, its own limit applies. */
+  sendBuffersBytesMax:
+    memoryLimitBytes < 2 ** 60 ? withinMemory(memoryLimitBytes, 1 / 8) : Number.POSITIVE_INFINITY,
   /** etcd: idle time before TCP keepalive probes start. */
   tcpKeepaliveMs: 30_000,
   /** Maximum number of connections per listener that wait for the member to become ready. */

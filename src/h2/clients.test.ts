@@ -11,11 +11,11 @@ import {
   status,
 } from '@grpc/grpc-js';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { newResponseMemory } from '../../test/support/response-memory.ts';
 import { quietBoundary } from '../../test/support/unexpected.ts';
 import { eventually } from '../../test/support/until.ts';
 import { Code } from '../base/errors.ts';
 import type { Flow } from '../base/flow/fair-queue.ts';
-import { Accounts } from '../base/flow/response-memory.ts';
 import { type Http2Connection, serveHttp2 } from './connection.ts';
 import { CLIENT_PREFACE } from './frames.ts';
 import type { GrpcCall } from './grpc-call.ts';
@@ -69,7 +69,7 @@ beforeAll(async () => {
   });
   let asked = 0;
   const options = {
-    accounts: new Accounts({ warn() {} }),
+    responses: newResponseMemory(),
     // The time budget is usually spent. Clients must not notice that their input is queued.
     fairQueue: {
       waiting: 1,

@@ -10,7 +10,7 @@
  */
 
 import type { Flow } from '../base/flow/fair-queue.ts';
-import { ConnectionAccount, responseMemory } from '../base/flow/response-memory.ts';
+import { ConnectionAccount } from '../base/flow/response-memory.ts';
 import { afterPromises } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
 import { BandwidthPings } from './bandwidth-pings.ts';
@@ -135,7 +135,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     this.callBufferedBytesMax = options.callBufferedBytesMax;
     this.peer = peerName(socket);
     this.commonName = commonName;
-    this.account = new ConnectionAccount(options.accounts, this);
+    this.account = new ConnectionAccount(options.responses, this, socket);
     // Flush after pending promise callbacks, so that their responses share the write.
     this.output = new Output(socket, this.account, () => afterPromises(this.#flush));
     this.#pings = new PingPolicy(options.keepalive.minTimeMs);
@@ -196,7 +196,11 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   // --- StreamHost ---
 
   get congested(): boolean {
-    return this.output.exceeds(responseMemory.socketBytesMax);
+    if (this.output.exceeds(this.account.memory.socketBytesMax)) return true;
+    const { sendBuffer } = this.account;
+    if (sendBuffer.room() > 0) return false;
+    sendBuffer.onRoom(() => this.#pumpNextTurn());
+    return true;
   }
 
   onResponseFrame(): void {
@@ -606,6 +610,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   /** Parses frames for one time slice. Returns the rest of the chunk, or `null` if it is done. */
   #read(chunk: Buffer): Buffer | null {
     this.#idle.noteActivity();
+    this.account.heard();
     this.decompressedBytes = 0;
     let left: Buffer | null = null;
     try {
@@ -641,7 +646,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   get #isUnread(): boolean {
     const { pendingBytes, pendingControlBytes } = this.output;
     if (pendingBytes > limits.h2UnreadBytesMax) return true;
-    return pendingControlBytes > 4 * responseMemory.socketBytesMax;
+    return pendingControlBytes > 4 * this.account.memory.socketBytesMax;
   }
 
   /** Stops reading from a peer that does not read its responses, which would otherwise pile up. */

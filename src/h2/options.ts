@@ -3,7 +3,7 @@
 import type { Duplex } from 'node:stream';
 import type { Boundary } from '../base/boundary.ts';
 import type { FairQueue } from '../base/flow/fair-queue.ts';
-import type { Accounts } from '../base/flow/response-memory.ts';
+import type { ResponseMemory } from '../base/flow/response-memory.ts';
 import type { GrpcCall } from './grpc-call.ts';
 import type { KeepaliveOptions } from './keepalive.ts';
 import type { Address } from './peer-name.ts';
@@ -24,7 +24,7 @@ export interface Http2Options {
   /** Schedules the parsing of input fairly across connections. */
   readonly fairQueue: Pick<FairQueue, 'createFlow' | 'take' | 'wait' | 'waiting'>;
   readonly boundary: Boundary;
-  readonly accounts: Accounts;
+  readonly responses: ResponseMemory;
   readonly messageBytesMax: number;
   readonly maxConcurrentStreams: number;
   readonly headerBytesMax: number;

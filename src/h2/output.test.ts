@@ -2,14 +2,15 @@
 
 import { PassThrough } from 'node:stream';
 import { expect, it } from 'vitest';
-import { Accounts, ConnectionAccount } from '../base/flow/response-memory.ts';
+import { newResponseMemory } from '../../test/support/response-memory.ts';
+import { ConnectionAccount } from '../base/flow/response-memory.ts';
 import { Output } from './output.ts';
 
 it('keeps small frames that precede large ones, on many connections at once', () => {
   const bodies = [10, 900, 200, 16_000, 50, 16_000, 16_000, 16_000, 16_000, 1];
   const outputs = Array.from({ length: 40 }, (_, connection) => {
     const socket = new PassThrough({ highWaterMark: 1 << 20 });
-    const account = new ConnectionAccount(new Accounts({ warn() {} }), { peer: '', destroy() {} });
+    const account = new ConnectionAccount(newResponseMemory(), { peer: '', destroy() {} });
     const output = new Output(socket, account, () => undefined);
     // All connections buffer their output before any of them flushes.
     for (const [i, bytes] of bodies.entries()) {

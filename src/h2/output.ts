@@ -9,7 +9,7 @@
 import { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { copyBytes } from '../base/bytes.ts';
-import { type ConnectionAccount, responseMemory } from '../base/flow/response-memory.ts';
+import type { ConnectionAccount } from '../base/flow/response-memory.ts';
 import {
   type ErrorCode,
   Flag,
@@ -91,7 +91,7 @@ export class Output {
       return;
     }
     // A write that has to wait keeps its whole buffer.
-    const isScarce = this.#backlog > 0 || responseMemory.socketBytesMax < BUFFER_BYTES;
+    const isScarce = this.#backlog > 0 || this.#account.memory.socketBytesMax < BUFFER_BYTES;
     if (!this.#isNetSocket || (isScarce && used < BUFFER_BYTES / 2)) {
       socket.write(Buffer.from(buffer.subarray(0, used)));
       release(buffer);
@@ -117,6 +117,7 @@ export class Output {
       this.#buffer = larger;
     }
     this.#length = pos + bytes;
+    this.#account.sendBuffer.wrote(bytes);
     return pos;
   }
 

@@ -8,7 +8,7 @@ import { createServer, type Server as HttpServer } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Boundary } from '../base/boundary.ts';
 import { requestMemory } from '../base/flow/memory-budget.ts';
-import { type Accounts, responseMemory } from '../base/flow/response-memory.ts';
+import type { ResponseMemory } from '../base/flow/response-memory.ts';
 import { limits } from '../base/limits.ts';
 import { behaviorOf } from '../config/behavior.ts';
 import type { Settings } from '../config/flags.ts';
@@ -57,6 +57,7 @@ export interface Served {
   readonly replica: ReplicaStatus;
   readonly kv: Pick<Kv, 'range'>;
   readonly observation: Observation;
+  readonly responses: ResponseMemory;
   readonly isDamaged: () => boolean;
   readonly v2: (gate: RpcGate) => V2Api;
   readonly debugVars: () => string;
@@ -213,7 +214,7 @@ function frontendOf(given: Opened): Frontend {
   let peerServer: HttpServer | null = null;
   let gateway: Gateway | null = null;
   let gate: RpcGate | null = null;
-  let accounts: Accounts | null = null;
+  let responses: ResponseMemory | null = null;
   let v2: V2Api | null = null;
   let end: DrainDeadline | null = null;
   let areClientsSevered = false;
@@ -233,7 +234,7 @@ function frontendOf(given: Opened): Frontend {
     serve(served) {
       const { observation, monotonic } = served;
       gate = gateOf(given, served);
-      accounts = observation.accounts;
+      responses = served.responses;
       const calls = { gate, observer: observation.calls, boundary, monotonic };
       v2 = served.v2(gate);
       const http = { ...httpDeps(config, served, calls), v2 };
@@ -251,10 +252,10 @@ function frontendOf(given: Opened): Frontend {
         served,
         http2Handler(config, { served, calls, connections, onPlain }),
       );
-      const onHttp1 = reported(served, pacedBy(clientHttp, accounts));
+      const onHttp1 = reported(served, pacedBy(clientHttp, responses));
       const metricsOnly = {
         onHttp2: null,
-        onHttp1: reported(served, pacedBy(metricsHttp, accounts)),
+        onHttp1: reported(served, pacedBy(metricsHttp, responses)),
       };
       for (const listener of metrics) listener.serve(metricsOnly);
       for (const listener of httpOnly) listener.serve({ onHttp2: null, onHttp1 });
@@ -282,7 +283,6 @@ function frontendOf(given: Opened): Frontend {
       gate?.tick(nowMs);
       gateway?.tick(nowMs);
       requestMemory.tick();
-      boundary.run('responses', () => responseMemory.tick());
       if (end === null) return;
       // While draining, close the connections whose requests have finished.
       for (const http of https) http.closeIdleConnections();
@@ -290,7 +290,7 @@ function frontendOf(given: Opened): Frontend {
       // As in etcd, wait up to the request timeout while a client may still be waiting for a
       // response or reading one. Other open connections, such as those with only watches, get a
       // short grace period.
-      const graceMs = accounts?.isResponding
+      const graceMs = responses?.isResponding
         ? effective(config).requestTimeoutMs
         : limits.closeGraceMs;
       if (nowMs >= end.startMs + graceMs) end.giveUp();
@@ -425,7 +425,7 @@ function http2Handler(config: Settings, { served, calls, connections, onPlain }:
     monotonic: calls.monotonic,
     fairQueue,
     boundary: calls.boundary,
-    accounts: served.observation.accounts,
+    responses: served.responses,
     onClose: (connection: Http2Connection) => connections.delete(connection),
     keepalive: {
       minTimeMs: config.grpcKeepaliveMinTime,

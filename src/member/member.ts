@@ -18,6 +18,7 @@ import { yieldToLoop } from '../platform/clock.ts';
 import { systemDisk } from '../platform/disk.ts';
 import { serviceResolver } from '../platform/hosts.ts';
 import { systemRandom } from '../platform/random.ts';
+import { sendBuffers } from '../platform/send-buffers.ts';
 import { Wal } from '../wal/wal.ts';
 import { type AssembledMember, assembleMember, closeWithLog } from './assembly.ts';
 import { DamageBoundary } from './damage-boundary.ts';
@@ -132,6 +133,7 @@ export async function openMember(options: MemberOptions): Promise<OpenedMember> 
         log,
         boundary,
         observation,
+        sendBuffers,
         bootstrapsTogether: options.bootstrapsTogether ?? false,
         pacesWatches: options.pacesWatches ?? false,
         toleratesStalls: options.toleratesStalls,

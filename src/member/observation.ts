@@ -7,7 +7,7 @@ import type { DefragmentationObserver } from '../background/defragmentation.ts';
 import type { DatabaseSize } from '../background/space.ts';
 import type { Boundary } from '../base/boundary.ts';
 import { Code, EtcdError, errors } from '../base/errors.ts';
-import { Accounts, responseMemory } from '../base/flow/response-memory.ts';
+import type { ResetReason, ResponseMemory } from '../base/flow/response-memory.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import { SERVER_VERSION } from '../base/version.ts';
 import { AlarmType } from '../codec/gen/etcdserverpb.ts';
@@ -46,13 +46,13 @@ interface Observed {
   readonly replica: ReplicaDiagnostics;
   readonly size: DatabaseSize;
   readonly watch: WatchService;
+  readonly responses: ResponseMemory;
 }
 
 export class Observation {
   readonly replica: Omit<ReplicaObserver, 'compactions'>;
   readonly kv: KvObserver;
   readonly calls: CallObserver;
-  readonly accounts: Accounts;
   readonly health: HealthObserver;
   readonly maintenance: MaintenanceObserver;
   readonly watch: WatchObserver;
@@ -101,13 +101,8 @@ export class Observation {
     const path = `${effective(config).memberDir}/snap/db`;
     this.defragmentation = guard(defragmentationObserver(metrics, log, path));
     metrics.server.quotaBackendBytes.set(shownQuota(config));
-    this.accounts = new Accounts(log);
+    for (const reason of ['stalled', 'overflow']) metrics.server.responseResets.with({ reason });
     metrics.onScrape(() => {
-      metrics.server.unreadResponseBytes.set(responseMemory.bytes);
-      metrics.server.waitingResponses.set(responseMemory.waiting);
-      for (const [reason, count] of Object.entries(this.accounts.resets)) {
-        metrics.server.responseResets.with({ reason }).value = count;
-      }
       for (const [where, count] of boundary.counts) {
         metrics.server.unexpectedErrors.with({ where }).value = count;
       }
@@ -116,6 +111,11 @@ export class Observation {
       }
     });
   }
+
+  /** Counts a client that was reset because it did not read its responses. */
+  readonly responseReset = (reason: ResetReason): void => {
+    this.#metrics.server.responseResets.with({ reason }).inc();
+  };
 
   compactions(size: DatabaseSize): CompactionObserver {
     const observer = compactionObserver(this.#metrics, this.#log, size, () => systemClock.now());
@@ -480,7 +480,9 @@ function healthObserver({ server }: Metrics): HealthObserver {
   };
 }
 
-function readGauges(metrics: Metrics, { replica, size, watch }: Observed): void {
+function readGauges(metrics: Metrics, { replica, size, watch, responses }: Observed): void {
+  metrics.server.unreadResponseBytes.set(responses.bytes);
+  metrics.server.waitingResponses.set(responses.waiting);
   const { server, mvcc, network, lease, auth } = metrics;
   const { store, hub, counts, clusterVersion, members, lessor } = replica.view();
   const Local = hexId(replica.memberId);

@@ -7,6 +7,7 @@
  */
 
 import type { Boundary } from '../base/boundary.ts';
+import type { SendBuffers } from '../base/flow/send-buffer.ts';
 import type { Disk, Engine, RuntimePorts } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
 import type { WalMetadata } from '../codec/walpb.ts';
@@ -41,6 +42,8 @@ export interface MemberPorts extends RuntimePorts {
   readonly log: Log;
   readonly boundary: Boundary;
   readonly observation: Observation;
+  /** The kernel's buffers for client connections. The simulator has none. */
+  readonly sendBuffers?: SendBuffers;
   readonly pacesWatches?: boolean;
   readonly toleratesStalls?: boolean | undefined;
   readonly failsOverFast?: boolean | undefined;

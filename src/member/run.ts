@@ -179,6 +179,7 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
     network.serve({
       methods: parts.orderPolicy ? withJitter(served.methods, parts.orderPolicy) : served.methods,
       nameOf: served.nameOf,
+      responses: served.responses,
       kv: served.services.kv,
       replica,
       observation,
@@ -276,8 +277,9 @@ async function openParts(options: RunOptions): Promise<Parts> {
     ...services,
     isDamaged: options.isDamaged,
     pacesWatches: options.pacesWatches ?? false,
+    sendBuffers: options.sendBuffers,
   });
-  observation.observe({ replica, size, watch: served.services.watch });
+  observation.observe({ replica, size, watch: served.services.watch, responses: served.responses });
   const clusterVersion = new ClusterVersion({
     replica,
     peers: peerClient,

@@ -3,6 +3,8 @@
 import { startAutoCompaction } from '../background/auto-compaction.ts';
 import { compactionsFinished, type Defragmentation } from '../background/defragmentation.ts';
 import { SpaceWatch } from '../background/space-watch.ts';
+import { ResponseMemory } from '../base/flow/response-memory.ts';
+import type { SendBuffers } from '../base/flow/send-buffer.ts';
 import type { OrderPolicy } from '../base/order-policy.ts';
 import type { RuntimePorts } from '../base/ports.ts';
 import { createAutoPromotion } from '../cluster/auto-promotion.ts';
@@ -62,6 +64,7 @@ interface ServiceOptions extends RuntimePorts {
   readonly storage: Storage;
   readonly auth: AuthParts;
   readonly observation: Observation;
+  readonly sendBuffers?: SendBuffers | undefined;
   readonly peers: PeerCalls;
   readonly orderPolicy?: OrderPolicy | undefined;
   readonly pacesWatches?: boolean;
@@ -71,6 +74,8 @@ interface ServiceOptions extends RuntimePorts {
 export interface Served {
   readonly services: Services;
   readonly methods: readonly Method[];
+  /** The memory for responses that clients have not read yet. */
+  readonly responses: ResponseMemory;
   readonly leaderTransfer: LeaderTransfer;
   /** The non-Raft endpoints of the peer port. */
   readonly peerApi: PeerApi;
@@ -89,7 +94,13 @@ export function createServices(options: ServiceOptions): Served {
   const behavior = behaviorOf(config);
   const { rechecksWatches, followsNewLeader, defragmentsOnline } = behavior;
   const access = new Access(replica, given.tokens, log, rechecksWatches);
-  const serviceDeps: ServiceContext = { ...options, replica, space, access };
+  const responses = new ResponseMemory({
+    log,
+    monotonic: clock.monotonic,
+    sendBuffers: options.sendBuffers,
+    onReset: options.observation.responseReset,
+  });
+  const serviceDeps: ServiceContext = { ...options, replica, space, access, responses };
   const leaderTransfer = createLeaderTransfer({
     replica,
     clock,
@@ -126,7 +137,7 @@ export function createServices(options: ServiceOptions): Served {
     leaderTransfer,
   );
   const auth = createAuth(serviceDeps, given.tokens, given.passwords);
-  const concurrency = { ...behavior, kv, lease, hub: replica.view().hub, access };
+  const concurrency = { ...behavior, kv, lease, hub: replica.view().hub, access, responses };
   const election = createElection(concurrency);
 
   const autoCompaction = startAutoCompaction(compactionOf(config), {
@@ -139,6 +150,7 @@ export function createServices(options: ServiceOptions): Served {
   const spaceWatch = newSpaceWatch(options);
   return {
     services: { kv, lease, watch, cluster, maintenance, auth },
+    responses,
     methods: [
       ...methodsOf(rows.KV, kv, access, yieldToLoop),
       ...methodsOf(WATCH, watch, access, yieldToLoop),
@@ -156,6 +168,7 @@ export function createServices(options: ServiceOptions): Served {
     changeMembers: createJointChanges({ replica, changes, peers, requestTimeoutMs, log }),
     nameOf: (caller) => access.nameOf(caller),
     backgroundTasks: {
+      responses: () => responses.tick(),
       tokens: (nowMs) => given.tokens.tick(nowMs),
       watch: (nowMs) => watch.tick(nowMs),
       election: () => election.tick(),

@@ -6,12 +6,12 @@
 import { Duplex } from 'node:stream';
 import { must } from '../../src/base/assert.ts';
 import { FairQueue } from '../../src/base/flow/fair-queue.ts';
-import { Accounts } from '../../src/base/flow/response-memory.ts';
 import { type Http2Connection, serveHttp2 } from '../../src/h2/connection.ts';
 import { CLIENT_PREFACE, Flag, FrameType } from '../../src/h2/frames.ts';
 import type { GrpcCall } from '../../src/h2/grpc-call.ts';
 import { HpackDecoder } from '../../src/h2/hpack-decoder.ts';
 import type { Http2Options } from '../../src/h2/options.ts';
+import { newResponseMemory } from './response-memory.ts';
 import { quietBoundary } from './unexpected.ts';
 
 export interface Frame {
@@ -158,7 +158,7 @@ export class Http2Peer {
         onClose: () => {
           this.closed = true;
         },
-        accounts: new Accounts({ warn() {} }),
+        responses: newResponseMemory(),
         monotonic: () => this.nowMs,
         defer: setImmediate,
         fairQueue: new FairQueue({ monotonic: () => 0, defer: setImmediate }),

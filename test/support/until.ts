@@ -33,3 +33,10 @@ export async function until<T>(
 export async function eventually(holds: () => boolean): Promise<void> {
   await until(String(holds), holds, 30_000, nextTurn);
 }
+
+/** Returns an `until` with this timeout, which names the condition by its source text. */
+export function untilWithin(msMax: number) {
+  return async (holds: () => boolean | Promise<boolean>): Promise<void> => {
+    await until(String(holds), holds, msMax, () => sleep(2));
+  };
+}

@@ -2,7 +2,7 @@
 
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 import { limits } from '../limits.ts';
-import { Accounts, CallAccount, ConnectionAccount, responseMemory } from './response-memory.ts';
+import { CallAccount, ConnectionAccount, ResponseMemory } from './response-memory.ts';
 import { WatcherQueue } from './watcher-queue.ts';
 
 const MIB = 1024 * 1024;
@@ -11,28 +11,30 @@ vi.hoisted(() => vi.spyOn(process, 'constrainedMemory').mockReturnValue(128 * 10
 const MEMORY = new ArrayBuffer(40 * MIB);
 const piece = (bytes: number) => new Uint8Array(MEMORY, 0, bytes);
 
-let accounts: Accounts;
+let responseMemory: ResponseMemory;
+let nowMs: number;
 let lost: string[];
+let reasons: string[];
 
 beforeEach(() => {
-  vi.useFakeTimers({ toFake: ['performance'] });
-  accounts = new Accounts({ warn() {} });
-  lost = [];
+  [nowMs, lost, reasons] = [0, [], []];
+  const onReset = (reason: string) => reasons.push(reason);
+  responseMemory = new ResponseMemory({ log: { warn() {} }, monotonic: () => nowMs, onReset });
 });
 
 afterEach(() => {
-  vi.useRealTimers();
-  for (const each of accounts.open) each.close();
+  responseMemory.tick();
+  for (const each of responseMemory.connections) each.close();
   expect([responseMemory.bytes, responseMemory.waiting]).toEqual([0, 0]);
 });
 
 const connect = (peer = '') =>
-  new ConnectionAccount(accounts, { peer, destroy: () => lost.push(peer) });
+  new ConnectionAccount(responseMemory, { peer, destroy: () => lost.push(peer) });
 const callOn = (connection = connect(), name = '', isWindowClosed = false) =>
   new CallAccount(connection, { isWindowClosed, reset: () => void lost.push(name) }, name);
 
 function pass(ms: number): void {
-  vi.advanceTimersByTime(ms);
+  nowMs += ms;
   responseMemory.tick();
 }
 
@@ -119,11 +121,11 @@ it('lets large requests wait only while they fill under half of their budget', a
 it('counts a download as responding between its messages, and for a while after them', () => {
   const end = callOn().download();
   pass(limits.responseInFlightMs);
-  const seen = [accounts.isResponding];
+  const seen = [responseMemory.isResponding];
   end();
-  seen.push(accounts.isResponding);
+  seen.push(responseMemory.isResponding);
   pass(limits.responseInFlightMs);
-  expect([...seen, accounts.isResponding]).toEqual([true, true, false]);
+  expect([...seen, responseMemory.isResponding]).toEqual([true, true, false]);
 });
 
 it('resets only calls whose client takes nothing, and writes last', () => {
@@ -132,7 +134,7 @@ it('resets only calls whose client takes nothing, and writes last', () => {
   write.kind = 'write';
   const others = [
     callOn(busy, 'behind slow'),
-    callOn(busy, 'paused', true),
+    callOn(connect(), 'paused', true),
     callOn(connect(), 'dead'),
   ];
   slow.hold(piece(16 * MIB));
@@ -152,7 +154,54 @@ it('resets only calls whose client takes nothing, and writes last', () => {
     ['write'],
     [],
   ]);
-  expect(accounts.resets).toEqual({ stalled: 3, overflow: 0 });
+  expect(reasons).toEqual(Array(3).fill('stalled'));
+});
+
+it('keeps the responses of a client that reads them one after the other', () => {
+  const reader = connect();
+  const [last, first] = [callOn(reader, 'last', true), callOn(reader, 'first')];
+  for (const call of [last, first]) call.hold(piece(10 * MIB));
+  void callOn().wait(3 * MIB);
+  for (let i = 0; i < 20; i++) {
+    first.moved();
+    // A later request of the same client does not hide that it still reads the earlier one.
+    callOn(reader).moved();
+    pass(limits.responseStallMs / 3);
+  }
+  expect(lost).toEqual([]);
+});
+
+it.each(['new requests', 'a watch'])('resets a forgotten stream beside %s', (beside) => {
+  const client = connect();
+  const watch = Object.assign(callOn(client), { kind: 'watch' });
+  callOn(client, 'forgotten', true).hold(piece(16 * MIB));
+  void callOn().wait(3 * MIB);
+  for (let i = 0; i < 9; i++) {
+    (beside === 'a watch' ? watch : callOn(client)).moved();
+    pass(limits.responseStallMs / 3);
+  }
+  expect(lost).toEqual(['forgotten']);
+});
+
+it.each([
+  ['a paused client', false, []],
+  ['a client that still sends', true, ['unread']],
+])('%s waits for its own response', (_, isAlive, expected) => {
+  const client = connect();
+  callOn(client, 'unread', true).hold(piece(10 * MIB));
+  void callOn(client).wait(3 * MIB);
+  pass(limits.responseStallMs / 2);
+  if (isAlive) client.heard();
+  pass(limits.responseStallMs);
+  expect(lost).toEqual(expected);
+  pass(limits.responseAbandonedMs);
+  expect(lost).toEqual(['unread']);
+});
+
+it('shares nothing between the members of a process', () => {
+  callOn().reserve(10 * MIB);
+  const other = new ResponseMemory(responseMemory.options);
+  expect([responseMemory.isTight, other.isTight, other.bytes]).toEqual([true, false, 0]);
 });
 
 it.each([1, 2, 3, 4, 5])(
@@ -190,6 +239,7 @@ it.each([1, 2, 3, 4, 5])(
     while (pending.length > 0) {
       pending.splice(below(pending.length), 1)[0]?.();
       await new Promise(setImmediate);
+      responseMemory.tick();
     }
     expect({ open, lost, bytes: responseMemory.bytes }).toEqual({ open: 0, lost: [], bytes: 0 });
     expect(waits).toBeGreaterThan(100);

@@ -1,18 +1,22 @@
 /**
- * The memory for responses that clients have not read yet. A producer asks for room before it
- * builds a response, and waits in turn if there is none. The transport then holds each piece until
- * it is sent. A piece that several calls share counts once.
+ * A member's memory for responses that clients have not read yet. A producer asks for room before
+ * it builds a response, and waits in turn if there is none (`size-class.ts`). The transport then
+ * holds each piece until it is sent. A piece that several calls share counts once.
  *
- * As with the priority levels of Kubernetes' API Priority and Fairness, each size class has a budget
- * and a queue of its own, so a response never waits behind a larger kind. Within a class,
- * connections take turns, and one gets no more once it holds as much as is still free.
- *
- * Invariant: no waiting call could be admitted, so a newcomer that is admitted overtakes nobody.
+ * A client that stops reading keeps what it holds, as on etcd. It is reset only if it has taken
+ * nothing for the stall time while another client waits for that memory, or for its slot.
  */
 
 import { must } from '../assert.ts';
 import { errors } from '../errors.ts';
 import { limits } from '../limits.ts';
+import {
+  type SendBuffer,
+  type SendBufferOwner,
+  type SendBuffers,
+  UNLIMITED_SEND_BUFFER,
+} from './send-buffer.ts';
+import { SizeClass } from './size-class.ts';
 
 /** What the objects around a held piece take. */
 const PIECE_OVERHEAD_BYTES = 128;
@@ -21,223 +25,219 @@ const UNRESERVED_BYTES_MAX = 1024;
 /** The share of a budget from which streams buffer as little as they can. */
 const TIGHT_SHARE = 1 / 4;
 const LOGGED_PATH_LENGTH_MAX = 200;
+/** Input that arrives this long after a stream has stopped shows that its client is not paused. */
+const SIGN_OF_LIFE_MS = 1000;
 
-type ResetReason = 'stalled' | 'overflow';
+export type ResetReason = 'stalled' | 'overflow';
 
-interface ResetLog {
-  warn(msg: string, fields: Readonly<Record<string, string | number>>): void;
-}
-
-class SizeClass {
-  readonly responseBytesMax: number;
-  readonly bytesMax: number;
-  /** What is held or reserved. */
-  bytes = 0;
-  /** How many times each large piece is held. */
-  readonly shared = new Map<Uint8Array, number>();
-  /** What each connection holds or has reserved, including what it shares. */
-  readonly used = new Map<ConnectionAccount, number>();
-  /** The connections in turn, each with its waiting calls in order. */
-  readonly waiting = new Map<ConnectionAccount, Set<CallAccount>>();
-  /** The most that one call has held or reserved since the class last had room. */
-  #largest = 0;
-
-  constructor([responseBytesMax, bytesMax]: readonly [number, number]) {
-    this.responseBytesMax = responseBytesMax;
-    this.bytesMax = bytesMax;
-  }
-
-  /** `own` is what the asking call has reserved here. The call that crosses the limit is admitted. */
-  admits(connection: ConnectionAccount, own = 0): boolean {
-    const bytes = this.bytes - own;
-    if (2 * bytes < this.bytesMax) return true;
-    const used = (this.used.get(connection) ?? 0) - own;
-    // A small response waits only if its own connection is behind.
-    return used < this.bytesMax - bytes || (this === SMALL && used < limits.socketBufferBytes);
-  }
-
-  /** Adds `bytes`, which may be negative. They add nothing to the total if they are shared. */
-  charge(connection: ConnectionAccount, bytes: number, isShared = false): void {
-    const used = (this.used.get(connection) ?? 0) + bytes;
-    if (used === 0) this.used.delete(connection);
-    else this.used.set(connection, used);
-    if (!isShared) this.bytes += bytes;
-    if (this.bytes < this.bytesMax) this.#largest = 0;
-    if (bytes >= 0 || this.waiting.size === 0) return;
-    // The iteration also reaches the connections that `#admitNext` moves to the end.
-    for (const next of this.waiting.keys()) {
-      if (this.bytes >= this.bytesMax) break;
-      this.#admitNext(next);
-    }
-    this.#admitNext(connection);
-  }
-
-  #admitNext(connection: ConnectionAccount): void {
-    const calls = this.waiting.get(connection);
-    if (calls === undefined || !this.admits(connection)) return;
-    this.waiting.delete(connection);
-    this.waiting.set(connection, calls);
-    calls.values().next().value?.grant(this);
-  }
-
-  resetStalled(nowMs: number): void {
-    for (const { calls } of this.used.keys()) {
-      for (const call of calls) {
-        if (this.waiting.size === 0) return;
-        call.resetIfStalled(this, nowMs);
-      }
-    }
-  }
-
-  noteSize(callBytes: number): void {
-    this.#largest = Math.max(this.#largest, callBytes);
-  }
-
-  /**
-   * The last resort against responses that cannot wait, such as a flood of unread member lists.
-   * Admission alone never gets here.
-   */
-  checkOverflow(): void {
-    const allowed = this.#largest + this.used.size * 2 * SMALL.responseBytesMax;
-    if (this.bytes <= allowed + 2 * this.bytesMax) return;
-    const [connection, bytes] = [...this.used].reduce((a, b) => (b[1] > a[1] ? b : a));
-    connection.overflow(bytes);
-  }
-}
-
-const BY_SIZE = limits.responseClasses.map((sizes) => new SizeClass(sizes));
-const SMALL = must(BY_SIZE[0], 'a class for small responses');
-/** A conditional update reserves room for the value that it may return. It waits for no reader. */
-const WRITES = new SizeClass(limits.writeResponseClass);
-const CLASSES = [...BY_SIZE, WRITES];
-/** The connections whose sockets hold bytes that the kernel has not taken. */
-const backedUp = new Set<ConnectionAccount>();
-let waitingRequestBytes = 0;
+type Class = SizeClass<ConnectionAccount>;
 
 /** A read can be repeated, and a write cannot. A watch is any stream that has no end. */
 type Kind = 'read' | 'write' | 'watch';
 
-function classOf(bytes: number, kind: Kind): SizeClass {
-  if (bytes <= SMALL.responseBytesMax) return SMALL;
-  if (kind === 'write' && bytes <= WRITES.responseBytesMax) return WRITES;
-  const found = BY_SIZE.find(({ responseBytesMax }) => bytes <= responseBytesMax);
-  return must(found, 'the last class has no upper size');
+/** Calls that wait for one of a limited number of slots, such as those for backups. */
+export interface SlotQueue {
+  readonly waiting: number;
+  resetStalled(): void;
 }
 
-/** The size of the largest response in the class of `bytes`. */
-export function classBytesMax(bytes: number): number {
-  return classOf(bytes, 'read').responseBytesMax;
+interface ResponseMemoryOptions {
+  readonly log: { warn(msg: string, fields: Readonly<Record<string, string | number>>): void };
+  /** The member's clock, by which a client counts as stalled. */
+  readonly monotonic: () => number;
+  /** Absent where there are no real sockets. */
+  readonly sendBuffers?: SendBuffers | undefined;
+  readonly onReset?: (reason: ResetReason) => void;
 }
 
-/** The state of the process, whose members share the budgets. */
-export const responseMemory = {
+export class ResponseMemory {
+  readonly options: ResponseMemoryOptions;
+  readonly connections = new Set<ConnectionAccount>();
+  /** The connections whose sockets hold bytes that the kernel has not taken. */
+  readonly backedUp = new Set<ConnectionAccount>();
+  readonly slotQueues: SlotQueue[] = [];
+  /** The size of the requests of the calls that wait for room. */
+  waitingRequestBytes = 0;
+  /** The time of the last `tick`. It is exact enough for stalls, and cheaper than the clock. */
+  tickMs: number;
+  readonly #bySize: readonly Class[] = limits.responseClasses.map((sizes) => new SizeClass(sizes));
+  /** A conditional update reserves room for the value that it may return. It waits for no reader. */
+  readonly #writes: Class = new SizeClass(limits.writeResponseClass);
+  readonly #classes = [...this.#bySize, this.#writes];
+
+  constructor(options: ResponseMemoryOptions) {
+    this.options = options;
+    this.tickMs = options.monotonic();
+  }
+
   get bytes(): number {
-    return CLASSES.reduce((sum, { bytes }) => sum + bytes, 0);
-  },
+    return this.#classes.reduce((sum, { bytes }) => sum + bytes, 0);
+  }
 
-  /** The number of calls that wait for room. */
+  /** The number of calls that wait for room or for a slot, and of connections that wait to write. */
   get waiting(): number {
-    const queues = CLASSES.flatMap(({ waiting }) => [...waiting.values()]);
-    return queues.reduce((sum, { size }) => sum + size, 0);
-  },
+    let count = this.options.sendBuffers?.waiting ?? 0;
+    for (const { waiting } of this.slotQueues) count += waiting;
+    for (const { waiting } of this.#classes) for (const { size } of waiting.values()) count += size;
+    return count;
+  }
 
+  /** Whether streams should buffer little. The largest class is left out: one list can fill it. */
   get isTight(): boolean {
-    for (const { bytes, bytesMax } of CLASSES) if (bytes > TIGHT_SHARE * bytesMax) return true;
+    for (const { bytes, bytesMax, responseBytesMax } of this.#classes) {
+      if (bytes > TIGHT_SHARE * bytesMax && Number.isFinite(responseBytesMax)) return true;
+    }
     return false;
-  },
+  }
 
   /** How much a stream may buffer before its producer waits for the client. */
   get streamBytesMax(): number {
     return this.isTight ? limits.streamTightBytesMax : limits.streamBufferedBytesMax;
-  },
+  }
 
   /** How much a connection may write ahead. These bytes are copies, so they cannot be shared. */
   get socketBytesMax(): number {
-    const share = Math.floor(limits.socketsBufferedBytes / (backedUp.size + 1));
+    const share = Math.floor(limits.socketsBufferedBytes / (this.backedUp.size + 1));
     return Math.min(Math.max(share, limits.socketBufferBytes), limits.h2SendBufferBytesMax);
-  },
+  }
+
+  /** Whether any client may still be waiting for a response, or reading one. */
+  get isResponding(): boolean {
+    return [...this.connections].some(({ isResponding }) => isResponding);
+  }
+
+  /** The time by which sockets deliver. It keeps running while a test holds the member's clock. */
+  get socketMs(): number {
+    return (this.options.sendBuffers ?? this.options).monotonic();
+  }
+
+  classOf(bytes: number, kind: Kind): Class {
+    const isWrite = kind === 'write' && bytes > limits.smallResponseBytesMax;
+    if (isWrite && bytes <= this.#writes.responseBytesMax) return this.#writes;
+    const found = this.#bySize.find(({ responseBytesMax }) => bytes <= responseBytesMax);
+    return must(found, 'the last class has no upper size');
+  }
 
   /** Resets the stalled calls that keep others waiting. Call it often. */
   tick(): void {
-    const nowMs = performance.now();
-    for (const each of CLASSES) if (each.waiting.size > 0) each.resetStalled(nowMs);
-  },
-};
-
-/** The client connections of one server. */
-export class Accounts {
-  readonly open = new Set<ConnectionAccount>();
-  readonly resets: Record<ResetReason, number> = { stalled: 0, overflow: 0 };
-  readonly #log: ResetLog;
-
-  constructor(log: ResetLog) {
-    this.#log = log;
+    this.tickMs = this.options.monotonic();
+    for (const queue of this.slotQueues) if (queue.waiting > 0) queue.resetStalled();
+    for (const sizeClass of this.#classes) this.#resetStalled(sizeClass);
+    for (const sizeClass of this.#classes) sizeClass.checkInvariant();
   }
 
-  report(peer: string, path: string, reason: ResetReason, bytes: number): void {
-    this.resets[reason]++;
-    // The query of a v2 request may hold a value.
-    const [method = ''] = path.slice(0, LOGGED_PATH_LENGTH_MAX).split('?');
-    const fields = { 'remote-addr': peer, method, reason, 'unread-bytes': bytes };
-    this.#log.warn('reset a client that did not read its responses', fields);
-  }
-
-  get isResponding(): boolean {
-    return [...this.open].some(({ isResponding }) => isResponding);
+  #resetStalled(sizeClass: Class): void {
+    const { used, waiting, isSmall } = sizeClass;
+    for (const { calls } of used.keys()) {
+      for (const call of calls) {
+        if (waiting.size === 0) return;
+        // Small responses free little, and the response to a write cannot be asked for again.
+        const isKept = isSmall || call.kind === 'write';
+        const stallMs = isKept ? limits.responseAbandonedMs : limits.responseStallMs;
+        call.resetIfStalled(waiting, stallMs, sizeClass);
+      }
+    }
   }
 }
 
-export class ConnectionAccount {
-  readonly #accounts: Accounts;
-  readonly #connection: { readonly peer: string; destroy(): unknown };
+interface Connection {
+  readonly peer: string;
+  destroy(): unknown;
+}
+
+export class ConnectionAccount implements SendBufferOwner {
+  readonly memory: ResponseMemory;
+  readonly sendBuffer: SendBuffer;
+  readonly #connection: Connection;
   /** The calls that hold memory or wait for it. */
   readonly calls = new Set<CallAccount>();
   /** When the client last took bytes, for any call. */
   movedMs = 0;
+  /** When the client last sent anything. */
+  heardMs = 0;
+  /** Of the responses that the client has read from lately, the one that was asked for first. */
+  readonly reading = { askedMs: 0, atMs: Number.NEGATIVE_INFINITY };
   /** When a queued response last left for the kernel, which may need seconds to deliver it. */
-  respondedMs = Number.NEGATIVE_INFINITY;
+  #respondedMs = Number.NEGATIVE_INFINITY;
   downloads = 0;
   isClosed = false;
 
-  constructor(accounts: Accounts, connection: { readonly peer: string; destroy(): unknown }) {
-    this.#accounts = accounts;
+  constructor(memory: ResponseMemory, connection: Connection, socket?: object) {
+    this.memory = memory;
     this.#connection = connection;
-    accounts.open.add(this);
+    const tracked = socket && memory.options.sendBuffers?.track(socket, this);
+    this.sendBuffer = tracked ?? UNLIMITED_SEND_BUFFER;
+    memory.connections.add(this);
   }
 
   /** Whether the client may still be waiting for a response, or reading one. Watches do not count. */
   get isResponding(): boolean {
-    if (performance.now() - this.respondedMs < limits.responseInFlightMs) return true;
+    if (this.memory.socketMs - this.#respondedMs < limits.responseInFlightMs) return true;
     return this.downloads > 0 || [...this.calls].some(({ kind }) => kind !== 'watch');
   }
 
+  responded(): void {
+    this.#respondedMs = this.memory.socketMs;
+  }
+
   moved(): void {
-    this.movedMs = performance.now();
+    this.movedMs = this.memory.options.monotonic();
+  }
+
+  heard(): void {
+    this.heardMs = this.memory.tickMs;
+  }
+
+  /** Called when the client has read from a response that it asked for at `askedMs`. */
+  read(askedMs: number): void {
+    const { reading, movedMs } = this;
+    const isOutdated = movedMs - reading.atMs > limits.responseStallMs / 2;
+    if (askedMs > reading.askedMs && !isOutdated) return;
+    reading.askedMs = askedMs;
+    reading.atMs = movedMs;
   }
 
   setBackedUp(isBackedUp: boolean): void {
-    if (isBackedUp && !this.isClosed) backedUp.add(this);
-    else backedUp.delete(this);
+    if (isBackedUp && !this.isClosed) this.memory.backedUp.add(this);
+    else this.memory.backedUp.delete(this);
   }
 
-  report(method: string, reason: ResetReason, bytes: number): void {
-    this.#accounts.report(this.#connection.peer, method, reason, bytes);
+  /** Logs and counts the reset of a call to `path`, or of this connection. */
+  report(path: string, reason: ResetReason, bytes: number): void {
+    const { log, onReset } = this.memory.options;
+    onReset?.(reason);
+    // The query of a v2 request may hold a value.
+    const [method = ''] = path.slice(0, LOGGED_PATH_LENGTH_MAX).split('?');
+    const fields = { 'remote-addr': this.#connection.peer, method, reason, 'unread-bytes': bytes };
+    log.warn('reset a client that did not read its responses', fields);
   }
 
   overflow(bytes: number): void {
+    this.#reset('overflow', bytes);
+  }
+
+  stalled(bytes: number): void {
+    this.#reset('stalled', bytes);
+  }
+
+  #reset(reason: ResetReason, bytes: number): void {
     if (this.isClosed) return;
-    this.report(this.calls.values().next().value?.method ?? '', 'overflow', bytes);
+    this.report(this.calls.values().next().value?.method ?? '', reason, bytes);
     this.close();
+    this.sendBuffer.abort();
     this.#connection.destroy();
   }
 
   close(): void {
     this.isClosed = true;
-    this.#accounts.open.delete(this);
-    backedUp.delete(this);
+    this.memory.connections.delete(this);
+    this.memory.backedUp.delete(this);
     for (const call of this.calls) call.close();
   }
 }
+
+/** The connections that have a call waiting. A call without a connection comes from this process. */
+type Waiters = Pick<ReadonlySet<ConnectionAccount | undefined>, 'size' | 'has'>;
 
 /** A call's stream, or for HTTP/1.1 its connection. */
 export interface ResponseTarget {
@@ -249,7 +249,7 @@ export interface ResponseTarget {
 /** A piece that a transport has yet to send. */
 export interface Held {
   readonly piece: Uint8Array;
-  readonly sizeClass: SizeClass;
+  readonly sizeClass: Class;
 }
 
 /** What one call reserves, waits for and holds. Producers and the transport share it. */
@@ -258,33 +258,38 @@ export class CallAccount {
   kind: Kind = 'read';
   /** What the call keeps of its request while it waits. */
   requestBytes = 0;
-  readonly #connection: ConnectionAccount;
+  readonly connection: ConnectionAccount;
+  /** Whether the call has had to wait for room or for a slot. */
+  hasWaited = false;
+  readonly #memory: ResponseMemory;
   readonly #target: ResponseTarget;
+  readonly #askedMs: number;
   /** The class of the response that was admitted last. Its pieces count there, in any encoding. */
-  #admitted: SizeClass | null = null;
-  #reserved: { readonly sizeClass: SizeClass; bytes: number; readonly isTurn: boolean } | null =
-    null;
-  #waiting: { readonly sizeClass: SizeClass; readonly wake: () => void } | null = null;
+  #admitted: Class | null = null;
+  #reserved: { readonly sizeClass: Class; bytes: number; readonly isTurn: boolean } | null = null;
+  #waiting: { readonly sizeClass: Class; readonly wake: () => void } | null = null;
   #held: Set<Held> | null = null;
   #heldBytes = 0;
   #movedMs = 0;
   #isClosed = false;
 
   constructor(connection: ConnectionAccount, target: ResponseTarget, method: string) {
-    this.#connection = connection;
+    this.connection = connection;
+    this.#memory = connection.memory;
+    this.#askedMs = connection.memory.tickMs;
     this.#target = target;
     this.method = method;
   }
 
   get isClosed(): boolean {
-    return this.#isClosed || this.#connection.isClosed;
+    return this.#isClosed || this.connection.isClosed;
   }
 
   // --- producers ---
 
   /** Another place in the queues for the same stream. */
   sibling(): CallAccount {
-    const account = new CallAccount(this.#connection, this.#target, this.method);
+    const account = new CallAccount(this.connection, this.#target, this.method);
     account.kind = this.kind;
     return account;
   }
@@ -296,18 +301,18 @@ export class CallAccount {
   /** Whether a response that is complete may be sent now. A sibling's turn covers `turnBytes`. */
   admit(bytes: number, turnBytes = 0): boolean {
     const hasTurn = bytes <= turnBytes;
-    const sizeClass = classOf(Math.max(bytes, turnBytes), this.kind);
-    if (!hasTurn && !sizeClass.admits(this.#connection)) return false;
+    const sizeClass = this.#memory.classOf(Math.max(bytes, turnBytes), this.kind);
+    if (!hasTurn && !sizeClass.admits(this.connection)) return false;
     this.#admitted = sizeClass;
     return true;
   }
 
   /** Marks a response of many messages, for which a shutdown waits. Returns what ends it. */
   download(): () => void {
-    this.#connection.downloads++;
+    this.connection.downloads++;
     return () => {
-      this.#connection.downloads--;
-      this.#connection.respondedMs = performance.now();
+      this.connection.downloads--;
+      this.connection.responded();
     };
   }
 
@@ -320,13 +325,13 @@ export class CallAccount {
     if (this.isClosed) return false;
     const old = this.#reserved;
     const hasTurn = old?.isTurn === true && bytes <= old.sizeClass.responseBytesMax;
-    const sizeClass = hasTurn ? old.sizeClass : classOf(bytes, this.kind);
+    const sizeClass = hasTurn ? old.sizeClass : this.#memory.classOf(bytes, this.kind);
     const own = old?.sizeClass === sizeClass ? old : null;
-    if (!hasTurn && !sizeClass.admits(this.#connection, own?.bytes)) return false;
+    if (!hasTurn && !sizeClass.admits(this.connection, own?.bytes)) return false;
     this.#admitted = sizeClass;
     if (own === null) this.#replaceReservation(sizeClass, bytes, false);
     else if (bytes > own.bytes) {
-      sizeClass.charge(this.#connection, bytes - own.bytes);
+      sizeClass.charge(this.connection, bytes - own.bytes);
       own.bytes = bytes;
     }
     sizeClass.noteSize(bytes);
@@ -338,20 +343,21 @@ export class CallAccount {
    * if the call's request is large, and too many such requests wait already.
    */
   wait(bytes: number): Promise<void> {
-    const sizeClass = classOf(bytes, this.kind);
+    const sizeClass = this.#memory.classOf(bytes, this.kind);
     this.release();
     if (this.isClosed) return Promise.resolve();
     // Waiting calls must leave part of the budget for requests to those that need not wait.
-    const isCrowded = 2 * waitingRequestBytes >= limits.admittedRequestBytesMax;
+    const isCrowded = 2 * this.#memory.waitingRequestBytes >= limits.admittedRequestBytesMax;
     if (isCrowded && this.requestBytes > UNRESERVED_BYTES_MAX)
       return Promise.reject(errors.overloaded);
-    waitingRequestBytes += this.requestBytes;
+    this.#memory.waitingRequestBytes += this.requestBytes;
+    this.hasWaited = true;
     return new Promise((wake) => {
-      const calls = sizeClass.waiting.get(this.#connection) ?? new Set();
-      sizeClass.waiting.set(this.#connection, calls.add(this));
+      const calls = sizeClass.waiting.get(this.connection) ?? new Set();
+      sizeClass.waiting.set(this.connection, calls.add(this));
       this.#waiting = { sizeClass, wake };
       this.#track();
-      if (sizeClass.admits(this.#connection)) this.grant(sizeClass);
+      if (sizeClass.admits(this.connection)) this.grant(sizeClass);
     });
   }
 
@@ -361,12 +367,12 @@ export class CallAccount {
     this.#endWait();
     const old = this.#reserved;
     this.#reserved = null;
-    old?.sizeClass.charge(this.#connection, -old.bytes);
+    old?.sizeClass.charge(this.connection, -old.bytes);
     this.#track();
   }
 
   /** The size of a response is unknown until it is built, so a turn covers the whole class. */
-  grant(sizeClass: SizeClass): void {
+  grant(sizeClass: Class): void {
     this.#endWait();
     const bytes = Math.min(sizeClass.responseBytesMax, sizeClass.bytesMax);
     this.#replaceReservation(sizeClass, bytes, true);
@@ -376,18 +382,18 @@ export class CallAccount {
     if (this.#waiting === null) return;
     const { sizeClass, wake } = this.#waiting;
     this.#waiting = null;
-    waitingRequestBytes -= this.requestBytes;
-    const calls = sizeClass.waiting.get(this.#connection);
+    this.#memory.waitingRequestBytes -= this.requestBytes;
+    const calls = sizeClass.waiting.get(this.connection);
     calls?.delete(this);
-    if (calls?.size === 0) sizeClass.waiting.delete(this.#connection);
+    if (calls?.size === 0) sizeClass.waiting.delete(this.connection);
     wake();
   }
 
-  #replaceReservation(sizeClass: SizeClass, bytes: number, isTurn: boolean): void {
+  #replaceReservation(sizeClass: Class, bytes: number, isTurn: boolean): void {
     const old = this.#reserved;
     this.#reserved = { sizeClass, bytes, isTurn };
-    sizeClass.charge(this.#connection, bytes);
-    old?.sizeClass.charge(this.#connection, -old.bytes);
+    sizeClass.charge(this.connection, bytes);
+    old?.sizeClass.charge(this.connection, -old.bytes);
     this.#track();
   }
 
@@ -395,10 +401,10 @@ export class CallAccount {
 
   /** Counts `piece` until `drop`. An overflow may close the connection from within this call. */
   hold(piece: Uint8Array): Held {
-    const sizeClass = this.#admitted ?? classOf(piece.length, this.kind);
+    const sizeClass = this.#admitted ?? this.#memory.classOf(piece.length, this.kind);
     const held = { piece, sizeClass };
     if (this.isClosed) return held;
-    if (this.#heldBytes === 0) this.#movedMs = performance.now();
+    if (this.#heldBytes === 0) this.#movedMs = this.#memory.options.monotonic();
     this.#held ??= new Set();
     this.#held.add(held);
     this.#count(held, 1);
@@ -411,14 +417,15 @@ export class CallAccount {
   drop(held: Held): void {
     if (this.#held?.delete(held) !== true) return;
     this.moved();
-    if (this.kind !== 'watch') this.#connection.respondedMs = this.#movedMs;
+    if (this.kind !== 'watch') this.connection.responded();
     this.#count(held, -1);
   }
 
   /** Called when the client has taken some of this call's bytes. */
   moved(): void {
-    this.#connection.moved();
-    this.#movedMs = this.#connection.movedMs;
+    this.connection.moved();
+    this.#movedMs = this.connection.movedMs;
+    if (this.kind !== 'watch') this.connection.read(this.#askedMs);
   }
 
   close(): void {
@@ -429,15 +436,37 @@ export class CallAccount {
     if (all !== null) for (const held of all) this.#count(held, -1);
   }
 
-  resetIfStalled(sizeClass: SizeClass, nowMs: number): void {
-    const othersMs = this.#target.isWindowClosed ? 0 : this.#connection.movedMs;
-    const isKept = this.kind === 'write' || sizeClass === SMALL;
-    const stallMs = isKept ? limits.responseAbandonedMs : limits.responseStallMs;
-    if (nowMs - Math.max(this.#movedMs, othersMs) < stallMs) return;
-    if (![...(this.#held ?? [])].some((held) => held.sizeClass === sizeClass)) return;
-    this.#connection.report(this.method, 'stalled', this.#heldBytes);
+  /**
+   * Resets this call if it holds pieces that its client has not taken for `stallMs`, and returns
+   * whether it did. With `sizeClass`, only the pieces of that class count.
+   */
+  resetIfStalled(waiters: Waiters, stallMs: number, sizeClass?: Class): boolean {
+    const { connection } = this;
+    // A client that is paused as a whole, and waits only for itself, keeps nobody waiting. One that
+    // still sends may be a proxy, or a program with several readers.
+    const isAlone = waiters.size === 1 && waiters.has(connection);
+    // A call that had to wait may have lost its reader long before its response began.
+    const stoppedMs = this.hasWaited ? this.#askedMs : this.#movedMs;
+    const isPaused = connection.heardMs < stoppedMs + SIGN_OF_LIFE_MS;
+    const allowedMs = isAlone && isPaused ? limits.responseAbandonedMs : stallMs;
+    if (this.#memory.tickMs - this.#lastProgressMs() < allowedMs) return false;
+    const held = [...(this.#held ?? [])];
+    if (!held.some((one) => sizeClass === undefined || one.sizeClass === sizeClass)) return false;
+    connection.report(this.method, 'stalled', this.#heldBytes);
     this.close();
     this.#target.reset();
+    return true;
+  }
+
+  /** When the client last did something that brings it closer to reading this call's response. */
+  #lastProgressMs(): number {
+    const { movedMs, reading } = this.connection;
+    // With an open window, this response is queued behind whatever else the client takes.
+    if (!this.#target.isWindowClosed) return Math.max(this.#movedMs, movedMs);
+    // A client may ask for several responses and read them in any order. Requests that it makes much
+    // later do not count, or a stream that it has forgotten would be kept for as long as it polls.
+    const isAskedTogether = reading.askedMs < this.#movedMs + limits.responseStallMs;
+    return isAskedTogether ? Math.max(this.#movedMs, reading.atMs) : this.#movedMs;
   }
 
   #count({ piece, sizeClass }: Held, step: 1 | -1): void {
@@ -451,12 +480,12 @@ export class CallAccount {
     const bytes = step * (piece.length + PIECE_OVERHEAD_BYTES);
     this.#heldBytes += bytes;
     if (this.#heldBytes === 0 || this.#heldBytes === bytes) this.#track();
-    sizeClass.charge(this.#connection, bytes, isShared);
+    sizeClass.charge(this.connection, bytes, isShared);
   }
 
   #track(): void {
     const isActive = this.#heldBytes > 0 || this.#reserved !== null || this.#waiting !== null;
-    if (isActive) this.#connection.calls.add(this);
-    else this.#connection.calls.delete(this);
+    if (isActive) this.connection.calls.add(this);
+    else this.connection.calls.delete(this);
   }
 }

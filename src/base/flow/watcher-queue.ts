@@ -5,7 +5,8 @@
  * Invariant: a watcher that was resumed for a turn reaches `leave`, which ends the turn.
  */
 
-import { type CallAccount, classBytesMax, responseMemory } from './response-memory.ts';
+import type { CallAccount } from './response-memory.ts';
+import { classBytesMax } from './size-class.ts';
 
 interface Place<Watcher> {
   readonly bytesMax: number;
@@ -62,7 +63,7 @@ export class WatcherQueue<Watcher> {
       });
       place.turn = null;
       account.release();
-      if (responseMemory.isTight) continue;
+      if (account.connection.memory.isTight) continue;
       for (const other of [...waiting]) if (waiting.delete(other)) this.#resume(other);
     }
     account.release();

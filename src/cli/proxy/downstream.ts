@@ -2,7 +2,6 @@
 
 import { Code, errors } from '../../base/errors.ts';
 import { RequestBudget } from '../../base/flow/memory-budget.ts';
-import { responseMemory } from '../../base/flow/response-memory.ts';
 import type { Message } from '../../base/message.ts';
 import type { Metadata } from '../../client/runtime.ts';
 import type { GrpcCall } from '../../h2/grpc-call.ts';
@@ -64,7 +63,7 @@ export class Downstream {
 
   /** Whether too many response bytes are buffered because the client reads too slowly. */
   get isFull(): boolean {
-    return this.#call.bufferedBytes > responseMemory.streamBytesMax;
+    return this.#call.bufferedBytes > this.account.connection.memory.streamBytesMax;
   }
 
   /** Returns up to `count` requests, waiting while `isFull`. Returns none at the end of input. */

@@ -3,7 +3,7 @@
 import { createServer } from 'node:http';
 import { Boundary } from '../../base/boundary.ts';
 import { requestMemory } from '../../base/flow/memory-budget.ts';
-import { Accounts, responseMemory } from '../../base/flow/response-memory.ts';
+import { ResponseMemory } from '../../base/flow/response-memory.ts';
 import { limits } from '../../base/limits.ts';
 import { keyOf } from '../../client/kv/pairs.ts';
 import { Namespace } from '../../client/namespace.ts';
@@ -16,6 +16,7 @@ import type { Http2Connection, Http2Options } from '../../h2/options.ts';
 import type { Log } from '../../log/log.ts';
 import { openFilesLimit } from '../../metrics/process-families.ts';
 import { fairQueue, systemClock } from '../../platform/clock.ts';
+import { sendBuffers } from '../../platform/send-buffers.ts';
 import { ConnectionLimit, clientConnectionsMax } from '../../server/front/connection-limit.ts';
 import { listen, servedBy } from '../../server/front/listener.ts';
 import { type Call, CommandError, Exit } from '../commands/command.ts';
@@ -72,6 +73,7 @@ export async function startGrpcProxy(call: Call, log: Log): Promise<RunningProxy
     log,
     boundary,
     services,
+    responses: new ResponseMemory({ log, monotonic: systemClock.monotonic, sendBuffers }),
     page: monitoring(upstream, services, tls),
   });
   void boundary.run('leader', () => services.monitorLeader());
@@ -107,6 +109,7 @@ interface Served {
   readonly log: Log;
   readonly boundary: Boundary;
   readonly services: Services;
+  readonly responses: ResponseMemory;
   readonly page: (target: string) => Promise<Page>;
 }
 
@@ -153,7 +156,7 @@ async function serve(call: Call, served: Served): Promise<RunningProxy> {
         () => each.destroy(),
       );
     requestMemory.tick();
-    boundary.run('responses', () => responseMemory.tick());
+    boundary.run('responses', () => served.responses.tick());
   });
   return {
     url: main.url,
@@ -167,7 +170,7 @@ async function serve(call: Call, served: Served): Promise<RunningProxy> {
 
 function http2Options(
   { flag, isSet }: Call,
-  { log, boundary, services, page }: Served,
+  { log, boundary, services, responses, page }: Served,
   onClose: Http2Options['onClose'],
 ): Http2Options {
   const logsCalls = isSet('experimental-enable-grpc-logging');
@@ -188,7 +191,7 @@ function http2Options(
     defer: systemClock.defer,
     fairQueue,
     boundary,
-    accounts: new Accounts(log),
+    responses,
     messageBytesMax: Math.max(MESSAGE_BYTES_MAX, Number(flag('max-send-bytes'))),
     maxConcurrentStreams: Math.min(Number(flag('max-concurrent-streams')) || 2 ** 32, 2 ** 32 - 1),
     headerBytesMax: limits.headerBytesMax,

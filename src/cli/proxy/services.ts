@@ -25,6 +25,9 @@ import type { Upstream } from './upstream.ts';
 import { WatchGroups } from './watch-groups.ts';
 import { WatchStream } from './watch-stream.ts';
 
+/** What may still arrive of a range stream after the proxy has paused it. */
+const STREAM_WINDOW_BYTES = 4 * 1024 * 1024;
+
 interface ServiceOptions {
   /** Replaces the cluster's member list. */
   readonly members: (() => Promise<readonly pb.Member[]>) | null;
@@ -109,7 +112,7 @@ export class Services {
       return client.end(null);
     }
     // Chunks cannot wait once they have arrived, so the stream keeps room for its buffer.
-    const bufferBytes = 2 * limits.streamBufferedBytesMax;
+    const bufferBytes = limits.streamBufferedBytesMax + STREAM_WINDOW_BYTES;
     while (row === KV.RangeStream && !account.isClosed && !account.reserve(bufferBytes)) {
       await account.wait(bufferBytes);
     }

@@ -163,11 +163,21 @@ export class Access {
   }
 
   /**
-   * Authorizes and runs a read that bypasses the Raft log. It fails with `authOldRevision` if the
-   * auth revision has changed by the time the read completes.
+   * Authorizes and runs a read that bypasses the Raft log. As in etcd, it fails with
+   * `authOldRevision` if the auth revision has changed by the time the read completes.
+   *
+   * A read that has waited for memory is authorized again instead. That wait has no counterpart in
+   * etcd and can be long, so a change to an unrelated user must not fail the read, and a read that
+   * began before authentication was enabled must not return what was written afterwards.
    */
   guard<T>(caller: Caller | undefined, check: Check, get: () => T | Promise<T>): T | Promise<T> {
-    return this.enabled ? this.#guard(caller, check, get) : get();
+    if (this.enabled) return this.#guard(caller, check, get);
+    const result = get();
+    if (!(result instanceof Promise) || caller?.account === undefined) return result;
+    const { account } = caller;
+    return result.then((value: T) =>
+      account.hasWaited && this.enabled ? this.#guard(caller, check, () => value) : value,
+    );
   }
 
   async #guard<T>(caller: Caller | undefined, check: Check, get: () => T | Promise<T>): Promise<T> {
@@ -175,7 +185,11 @@ export class Access {
     const refused = check(who);
     if (refused !== null) throw refused;
     const result = await get();
-    if (who.revision !== 0 && who.revision !== this.auth.revision) throw errors.authOldRevision;
+    const { revision } = this.auth;
+    if (who.revision === 0 || who.revision === revision) return result;
+    if (caller?.account?.hasWaited !== true) throw errors.authOldRevision;
+    const refusedNow = check({ user: who.user, revision });
+    if (refusedNow !== null) throw refusedNow;
     return result;
   }
 

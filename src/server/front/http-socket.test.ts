@@ -4,7 +4,7 @@ import { createServer, type Server } from 'node:http';
 import { connect, type Socket } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { afterEach, beforeEach, expect, it } from 'vitest';
-import { Accounts } from '../../base/flow/response-memory.ts';
+import { newResponseMemory } from '../../../test/support/response-memory.ts';
 import { pacedBy } from './http-socket.ts';
 import { type Listener, listen } from './listener.ts';
 
@@ -27,7 +27,7 @@ beforeEach(async () => {
   });
   http.emit('listening');
   listener = await listen('http://127.0.0.1:0');
-  listener.serve({ onHttp2: null, onHttp1: pacedBy(http, new Accounts({ warn() {} })) });
+  listener.serve({ onHttp2: null, onHttp1: pacedBy(http, newResponseMemory()) });
   clients = [];
   turns = [0];
 });

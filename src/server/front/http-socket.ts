@@ -11,10 +11,9 @@ import type { Socket } from 'node:net';
 import { Duplex } from 'node:stream';
 import { assert } from '../../base/assert.ts';
 import {
-  type Accounts,
   CallAccount,
   ConnectionAccount,
-  responseMemory,
+  type ResponseMemory,
 } from '../../base/flow/response-memory.ts';
 import { limits } from '../../base/limits.ts';
 import { peerName } from '../../h2/peer-name.ts';
@@ -73,14 +72,14 @@ export class HttpSocket extends Duplex {
   onInputEnd = (): void => void this.push(null);
 
   /** `head` holds the bytes already read from the socket. */
-  constructor(socket: Socket, head: Buffer, commonName: string, accounts: Accounts) {
+  constructor(socket: Socket, head: Buffer, commonName: string, responses: ResponseMemory) {
     super({ decodeStrings: false });
     this.#socket = socket;
     this.#rest = head;
     this.peer = peerName(socket);
     this.isSecure = 'encrypted' in socket;
     this.commonName = commonName;
-    this.#account = new ConnectionAccount(accounts, this);
+    this.#account = new ConnectionAccount(responses, this, socket);
     socket.pause();
     socket.on('data', (chunk: Buffer) => {
       this.#rest = chunk;
@@ -100,6 +99,7 @@ export class HttpSocket extends Duplex {
   }
 
   reset(): void {
+    this.#account.sendBuffer.abort();
     this.#socket.destroy();
     this.destroy();
   }
@@ -129,7 +129,8 @@ export class HttpSocket extends Duplex {
   }
 
   override _write(chunk: string | Uint8Array, encoding: BufferEncoding, done: () => void): void {
-    if (chunk.length > limits.socketBufferBytes) return this._writev([{ chunk, encoding }], done);
+    if (!this.#fits(chunk.length)) return this._writev([{ chunk, encoding }], done);
+    this.#account.sendBuffer.wrote(chunk.length);
     this.#gather();
     this.#written(this.#socket.write(chunk, encoding), done);
   }
@@ -138,13 +139,15 @@ export class HttpSocket extends Duplex {
     chunks: readonly { readonly chunk: string | Uint8Array; readonly encoding: BufferEncoding }[],
     done: () => void,
   ): void {
-    if (chunks.reduce((sum, { chunk }) => sum + chunk.length, 0) > limits.socketBufferBytes) {
+    const bytes = chunks.reduce((sum, { chunk }) => sum + chunk.length, 0);
+    if (!this.#fits(bytes)) {
       const buffers = chunks.map(({ chunk, encoding }) =>
         typeof chunk === 'string' ? Buffer.from(chunk, encoding) : chunk,
       );
       return this.#writeInSlices(buffers.reverse(), done);
     }
     let canWrite = true;
+    this.#account.sendBuffer.wrote(bytes);
     this.#gather();
     this.#socket.cork();
     for (const { chunk, encoding } of chunks) canWrite = this.#socket.write(chunk, encoding);
@@ -152,11 +155,21 @@ export class HttpSocket extends Duplex {
     this.#written(canWrite, done);
   }
 
+  /** Whether this much may be written at once. */
+  #fits(bytes: number): boolean {
+    return (
+      bytes <= limits.socketBufferBytes && (bytes === 0 || this.#account.sendBuffer.room() > 0)
+    );
+  }
+
   /**
    * Writes `stack` from its end. TLS copies all that it is given, and only a completed write shows
    * that the client is reading.
    */
   #writeInSlices(stack: Uint8Array[], done: () => void): void {
+    const { memory, sendBuffer } = this.#account;
+    const room = sendBuffer.room();
+    if (room <= 0) return sendBuffer.onRoom(() => this.#writeInSlices(stack, done));
     const next = (error?: Error | null): void => {
       this.#account.setBackedUp(false);
       this.#account.moved();
@@ -164,12 +177,13 @@ export class HttpSocket extends Duplex {
       else if (stack.length === 0) done();
       else this.#writeInSlices(stack, done);
     };
-    let left = Math.min(responseMemory.socketBytesMax, SLICE_BYTES_MAX);
+    let left = Math.min(memory.socketBytesMax, SLICE_BYTES_MAX, room);
     this.#socket.cork();
     for (let bytes = stack.pop(); bytes !== undefined; bytes = left > 0 ? stack.pop() : undefined) {
       const slice = bytes.subarray(0, left);
       if (bytes.length > left) stack.push(bytes.subarray(left));
       left -= slice.length;
+      sendBuffer.wrote(slice.length);
       this.#socket.write(slice, left === 0 || stack.length === 0 ? next : undefined);
     }
     this.#socket.uncork();
@@ -251,8 +265,8 @@ export function connectionOf({ socket }: Pick<IncomingMessage, 'socket'>): HttpS
   return socket;
 }
 
-export function pacedBy(http: HttpServer, accounts: Accounts): OnConnection {
+export function pacedBy(http: HttpServer, responses: ResponseMemory): OnConnection {
   return (socket, head, commonName) => {
-    http.emit('connection', new HttpSocket(socket, head, commonName, accounts));
+    http.emit('connection', new HttpSocket(socket, head, commonName, responses));
   };
 }

@@ -12,6 +12,7 @@ import { type AddressInfo, createServer, type Server, type Socket } from 'node:n
 import { limits } from '../../base/limits.ts';
 import { joinHostPort, splitUrl } from '../../config/url.ts';
 import { resolveHost } from '../../platform/hosts.ts';
+import { noteTlsSocket } from '../../platform/send-buffers.ts';
 import type { Protocols, ServerTls } from '../../tls/server-tls.ts';
 import type { ConnectionLimit } from './connection-limit.ts';
 
@@ -90,9 +91,10 @@ export async function listen(
     if (tls === null) return dispatch(socket, ready, '', onDispatched);
     const secure = (): void =>
       // The handlers may be replaced during the handshake.
-      tls.accept(socket, protocolsOf(ready), (secured, commonName) =>
-        dispatch(secured, handlers ?? ready, commonName, onDispatched),
-      );
+      tls.accept(socket, protocolsOf(ready), (secured, commonName) => {
+        noteTlsSocket(secured, socket);
+        dispatch(secured, handlers ?? ready, commonName, onDispatched);
+      });
     if (!isMixed) return secure();
     socket.once('data', (head: Buffer) => {
       socket.pause();

@@ -1,10 +1,10 @@
 import { request as httpRequest, type IncomingMessage, type Server } from 'node:http';
 import { connect, type Socket } from 'node:net';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { newResponseMemory } from '../../../test/support/response-memory.ts';
 import { quietBoundary, takeUnexpected } from '../../../test/support/unexpected.ts';
 import { eventually } from '../../../test/support/until.ts';
 import { errors } from '../../base/errors.ts';
-import { Accounts, responseMemory } from '../../base/flow/response-memory.ts';
 import { limits } from '../../base/limits.ts';
 import { type ClusterId, keyFromText, type MemberId } from '../../base/types.ts';
 import type { WatchRequest, WatchResponse } from '../../codec/gen/etcdserverpb.ts';
@@ -16,6 +16,8 @@ import { pacedBy } from '../front/http-socket.ts';
 import { type Listener, listen, type OnConnection } from '../front/listener.ts';
 import { createGateway, type Gateway } from './gateway.ts';
 import { createHttp } from './http.ts';
+
+const responseMemory = newResponseMemory();
 
 const REQUEST_BYTES_MAX = 1 << 20;
 const HEADER = {
@@ -167,7 +169,7 @@ beforeEach(async () => {
   );
   server.emit('listening');
   listener = await listen('http://127.0.0.1:0');
-  const serve = pacedBy(server, new Accounts({ warn() {} }));
+  const serve = pacedBy(server, responseMemory);
   const onHttp1: OnConnection = (socket, head) => serve(socket, head, certificateUser);
   listener.serve({ onHttp2: null, onHttp1 });
   port = Number(new URL(listener.url).port);

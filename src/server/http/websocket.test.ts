@@ -2,16 +2,17 @@ import { createServer, type IncomingMessage, type Server } from 'node:http';
 import { type AddressInfo, connect, type Socket } from 'node:net';
 import { Duplex } from 'node:stream';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { newResponseMemory } from '../../../test/support/response-memory.ts';
 import { quietBoundary } from '../../../test/support/unexpected.ts';
 import { eventually } from '../../../test/support/until.ts';
 import { errors } from '../../base/errors.ts';
-import { Accounts, CallAccount, ConnectionAccount } from '../../base/flow/response-memory.ts';
+import { CallAccount, ConnectionAccount } from '../../base/flow/response-memory.ts';
 import { limits } from '../../base/limits.ts';
 import type { LineSink } from './gateway-stream.ts';
 import { acceptWebSocket, isWebSocket, webSocketToken } from './websocket.ts';
 
 const BYTES_MAX = 100_000;
-const connection = new ConnectionAccount(new Accounts({ warn() {} }), { peer: '', destroy() {} });
+const connection = new ConnectionAccount(newResponseMemory(), { peer: '', destroy() {} });
 const OPTIONS = {
   account: new CallAccount(connection, { isWindowClosed: false, reset() {} }, ''),
   isStrict: false,

@@ -6,7 +6,7 @@
 
 import { must } from '../../base/assert.ts';
 import { Code, EtcdError, errors, expectEtcdError } from '../../base/errors.ts';
-import { responseMemory } from '../../base/flow/response-memory.ts';
+import type { ResponseMemory } from '../../base/flow/response-memory.ts';
 import type { Stop } from '../../base/ports.ts';
 import {
   EMPTY_BYTES,
@@ -58,6 +58,7 @@ interface ConcurrencyDeps extends Pick<Behavior, 'leavesLockQueue' | 'rescuesWri
   readonly lease: LeaseService;
   readonly hub: View['hub'];
   readonly access: Access;
+  readonly responses: ResponseMemory;
 }
 
 /**
@@ -281,13 +282,13 @@ async function followLeaders(
 
 /** Streams the updates to the leader's key, and resolves when the key is deleted. */
 function followLeader(
-  { hub }: ConcurrencyDeps,
+  { hub, responses }: ConcurrencyDeps,
   caller: Caller,
   output: Output<LeaderResponse>,
   { header, key, from }: { header: ResponseHeader; key: Key; from: Revision },
 ): Promise<Event> {
   return follow(hub, caller, { key, rangeEnd: EMPTY_KEY, from }, (events, watcher) => {
-    if (output.bufferedBytes > responseMemory.streamBytesMax) {
+    if (output.bufferedBytes > responses.streamBytesMax) {
       output.onDrain(() => hub.resume(watcher));
       return 'later';
     }

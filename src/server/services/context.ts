@@ -2,6 +2,7 @@
 
 import type { Space } from '../../background/space.ts';
 import type { EtcdError } from '../../base/errors.ts';
+import type { ResponseMemory } from '../../base/flow/response-memory.ts';
 import type { OrderPolicy } from '../../base/order-policy.ts';
 import type { RuntimePorts } from '../../base/ports.ts';
 import type { Revision } from '../../base/types.ts';
@@ -24,6 +25,7 @@ export interface ServiceContext extends RuntimePorts {
   readonly replica: ReplicaReads & ReplicaWrites & ReplicaLeadership & ReplicaStorage;
   readonly space: Space;
   readonly access: Access;
+  readonly responses: ResponseMemory;
   readonly orderPolicy?: OrderPolicy | undefined;
   readonly observation: {
     readonly kv: KvObserver;

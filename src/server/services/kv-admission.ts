@@ -7,7 +7,7 @@
 
 import type { Identity } from '../../auth/identity.ts';
 import { EtcdError, errors } from '../../base/errors.ts';
-import { classBytesMax, responseMemory } from '../../base/flow/response-memory.ts';
+import { classBytesMax } from '../../base/flow/size-class.ts';
 import { limits } from '../../base/limits.ts';
 import type { Steps } from '../../base/steps.ts';
 import type { Revision } from '../../base/types.ts';
@@ -138,16 +138,19 @@ export class WriteAdmission {
     reads: readonly ReadOptions[],
     who: Identity,
     caller: Caller | undefined,
-    propose: () => Promise<T>,
+    propose: (who: Identity) => Promise<T>,
   ): Promise<T> {
-    if (reads.length === 0 || caller?.account === undefined) return propose();
+    if (reads.length === 0 || caller?.account === undefined) return propose(who);
     caller.account.kind = 'write';
     const pairs = reads.reduce((sum, read) => sum + pairsMax(read), 0);
     const bytes = pairs * this.#context.config.maxRequestBytes;
-    if (responseMemory.isTight || this.#unreservedBytes + bytes > limits.unreservedWriteBytesMax) {
+    if (
+      this.#context.responses.isTight ||
+      this.#unreservedBytes + bytes > limits.unreservedWriteBytesMax
+    ) {
       return this.#reserve(reads, who, caller, propose);
     }
-    const proposed = propose();
+    const proposed = propose(who);
     this.#unreservedBytes += bytes;
     const settle = (): void => {
       this.#unreservedBytes -= bytes;
@@ -160,7 +163,7 @@ export class WriteAdmission {
     reads: readonly ReadOptions[],
     who: Identity,
     caller: Caller,
-    propose: () => Promise<T>,
+    propose: (who: Identity) => Promise<T>,
   ): Promise<T> {
     const { access } = this.#context;
     // What a read finds or refuses does not matter here: the entry decides that when it is applied.
@@ -170,8 +173,12 @@ export class WriteAdmission {
         yield* store.rangeSteps(read);
       }
     });
-    if (!(measured instanceof Promise)) return propose();
-    return measured.then((end) => (end instanceof EtcdError ? Promise.reject(end) : propose()));
+    if (!(measured instanceof Promise)) return propose(who);
+    return measured.then(async (end) => {
+      if (end instanceof EtcdError) throw end;
+      // An entry is refused if users or roles have changed since its caller was identified.
+      return propose(await access.identify(caller));
+    });
   }
 }
 

@@ -2,7 +2,6 @@
 
 import { ANONYMOUS_IDENTITY, type Identity } from '../../auth/identity.ts';
 import { EtcdError, errors } from '../../base/errors.ts';
-import { responseMemory } from '../../base/flow/response-memory.ts';
 import type { Key, Revision } from '../../base/types.ts';
 import {
   type CompactionRequest,
@@ -67,8 +66,8 @@ export function createKv(context: ServiceContext): Kv {
       checkPut(request);
       const who = access.enabled ? await access.identify(caller) : ANONYMOUS_IDENTITY;
       const reads = request.prevKv ? [readOptions(request.key)] : [];
-      const { revision, prevKv } = await writes.run(reads, who, caller, () =>
-        replica.propose('put', request, who, { caller }),
+      const { revision, prevKv } = await writes.run(reads, who, caller, (user) =>
+        replica.propose('put', request, user, { caller }),
       );
       return { header: headerAt(context, revision), prevKv };
     },
@@ -77,8 +76,8 @@ export function createKv(context: ServiceContext): Kv {
       checkDeleteRange(request);
       const who = access.enabled ? await access.identify(caller) : ANONYMOUS_IDENTITY;
       const reads = request.prevKv ? [readOptions(request.key, request.rangeEnd)] : [];
-      const { revision, deleted, prevKvs } = await writes.run(reads, who, caller, () =>
-        replica.propose('deleteRange', request, who, { caller }),
+      const { revision, deleted, prevKvs } = await writes.run(reads, who, caller, (user) =>
+        replica.propose('deleteRange', request, user, { caller }),
       );
       return { header: headerAt(context, revision), deleted, prevKvs };
     },
@@ -139,8 +138,8 @@ async function txn(
   checkTxn(request, context.config.maxTxnOps);
   const ops = [...request.success, ...request.failure];
   const write = (who: Identity) =>
-    writes.run(returnedBy(ops), who, caller, () =>
-      replica.propose('txn', request, who, { caller }),
+    writes.run(returnedBy(ops), who, caller, (user) =>
+      replica.propose('txn', request, user, { caller }),
     );
   const outcome = ops.every(isRange)
     ? await readOnlyTxn(context, request, ops, caller)
@@ -249,7 +248,7 @@ async function isSortedWhole(
 ): Promise<boolean> {
   if (sortTarget === SortTarget.KEY) return false;
   if (limit > 0 && limit <= FIRST_CHUNK_KEYS) return true;
-  return (await readChunk(stream, range, FIRST_CHUNK_KEYS)).next === null;
+  return (await readChunk(stream, range, FIRST_CHUNK_KEYS, false)).next === null;
 }
 
 interface RangeStream {
@@ -283,7 +282,8 @@ async function streamChunks(
   let from = range.key;
   while (!caller.cancelled) {
     if (limit > 0) keys = Math.min(limit - delivered, keys);
-    const { kvs, next } = await readChunk(stream, { ...range, key: from }, keys);
+    const chunk = await readChunk(stream, { ...range, key: from }, keys, true);
+    const { kvs, next } = chunk;
     delivered += kvs.length;
     if (next === null || delivered === limit) {
       const rest = next === null ? 0 : await countFrom(stream, range, next);
@@ -292,22 +292,32 @@ async function streamChunks(
     output.send({ rangeResponse: { header: null, kvs: [...kvs], more: false, count: 0 } });
     caller.account?.release();
     from = next;
-    keys = nextChunk(keys, { kvs, revision: header.revision }, context.config.maxRequestBytes);
+    keys = nextChunk(
+      chunk.keys,
+      { kvs, revision: header.revision },
+      context.config.maxRequestBytes,
+    );
     // A suspended function keeps its variables, and the transport has its own copy of short rows.
     kvs.length = 0;
-    await (output.bufferedBytes > responseMemory.streamBytesMax
+    await (output.bufferedBytes > context.responses.streamBytesMax
       ? drained(output, caller)
       : context.yieldToLoop());
   }
   return null;
 }
 
-/** Reads up to `keys` pairs. `next` is the key to continue from, or `null` at the end. */
+/**
+ * Reads up to `keys` pairs. `next` is the key to continue from, or `null` at the end. If there is no
+ * room for that many and `mayShrink` is set, it reads fewer instead of waiting, and returns the
+ * lowered count as `keys`. So a stream does not wait for other clients' large responses, and a
+ * client can read its own streams in any order.
+ */
 async function readChunk(
   { context, caller }: RangeStream,
   range: ReadOptions,
   keys: number,
-): Promise<{ kvs: EncodedKeyValue[]; next: Key | null }> {
+  mayShrink: boolean,
+): Promise<{ kvs: EncodedKeyValue[]; next: Key | null; keys: number }> {
   const kvs: EncodedKeyValue[] = [];
   let [from, bytes] = [range.key, 0];
   for (;;) {
@@ -317,12 +327,14 @@ async function readChunk(
     kvs.push(...found.kvs);
     found.kvs.length = 0;
     if (!hasRoom(caller, bytes)) {
+      const half = Math.floor(kvs.length / 2);
       kvs.length = 0;
-      if (!(await waitForRoom(caller, bytes))) throw errors.contextCanceled;
+      if (mayShrink && half > 0) keys = half;
+      else if (!(await waitForRoom(caller, bytes))) throw errors.contextCanceled;
       [from, bytes] = [range.key, 0];
       continue;
     }
-    if (found.next === null || found.isFull) return { kvs, next: found.next };
+    if (found.next === null || found.isFull) return { kvs, next: found.next, keys };
     from = found.next;
     await context.yieldToLoop();
     if (caller.cancelled) throw errors.contextCanceled;

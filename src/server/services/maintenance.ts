@@ -33,7 +33,7 @@ import { gateEnabled } from '../../config/kinds.ts';
 import { shownQuota } from '../../config/start.ts';
 import { hashDatabase } from '../../replica/apply/state-hash.ts';
 import { openImage } from '../../replica/snapshot/snapshot-file.ts';
-import type { Caller } from '../calls/access.ts';
+import { type Caller, LOCAL_CALLER } from '../calls/access.ts';
 import { drained, type Output, type Service } from '../calls/rpc.ts';
 import { headerAt, type ServiceContext } from './context.ts';
 import { logServingStatus, type Serving } from './grpc-health.ts';
@@ -62,22 +62,18 @@ export function createMaintenance(
   const { config, clock, yieldToLoop, log, replica, access, orderPolicy } = context;
   const observer = context.observation.maintenance;
   const header = (revision?: Revision): ResponseHeader => headerAt(context, revision);
-  let hashes = 0;
-  const hashing = async <T>(
+  const hashes = new Slots(limits.hashesMax, context.responses);
+  const hashing = <T>(
+    caller: Caller,
     work: () => Promise<T>,
     ended: (seconds: number) => void,
-  ): Promise<T> => {
-    if (hashes >= limits.hashesMax) throw errors.tooManyRequests;
-    hashes++;
-    const started = clock.monotonic();
-    try {
+  ): Promise<T> =>
+    hashes.run(caller, async () => {
+      const started = clock.monotonic();
       const result = await work();
       ended((clock.monotonic() - started) / 1000);
       return result;
-    } finally {
-      hashes--;
-    }
-  };
+    });
   /** Lists local damage as a CORRUPT alarm. Raising a real alarm would stop the whole cluster. */
   const withDamage = (alarms: readonly AlarmMember[]): readonly AlarmMember[] => {
     const own = { memberId: replica.memberId, alarm: AlarmType.CORRUPT };
@@ -127,15 +123,18 @@ export function createMaintenance(
       };
     },
 
-    async hash() {
-      await replica.flush();
-      const { revision } = replica.view().store;
-      const hash = await hashing(() => hashDatabase(engine, yieldToLoop), observer.hashed);
-      return { header: header(revision), hash };
+    hash(_request, caller = LOCAL_CALLER) {
+      const work = async () => {
+        await replica.flush();
+        const { revision } = replica.view().store;
+        const hash = await hashDatabase(engine, yieldToLoop);
+        return { header: header(revision), hash };
+      };
+      return hashing(caller, work, observer.hashed);
     },
 
-    async hashKV({ revision }) {
-      const result = await hashing(() => replica.hashKv(revision), observer.revisionHashed);
+    async hashKV({ revision }, caller = LOCAL_CALLER) {
+      const result = await hashing(caller, () => replica.hashKv(revision), observer.revisionHashed);
       if (result instanceof EtcdError) throw result;
       const { hash, compactRevision, hashRevision, currentRevision } = result;
       return { header: header(currentRevision), hash, compactRevision, hashRevision };
@@ -178,7 +177,7 @@ export function createSnapshot(
   engine: Engine,
 ): Service<typeof Rows, 'Status'>['snapshot'] {
   // Limit concurrent snapshots: each one pins the disk space of rows deleted while it runs.
-  const snapshots = new Slots(limits.snapshotsMax);
+  const snapshots = new Slots(limits.snapshotsMax, context.responses);
   return (_request, caller, output) =>
     snapshots.run(caller, () => streamSnapshot(context, engine, caller, output));
 }
@@ -189,13 +188,15 @@ export function createSnapshot(
  * finishes as soon as possible.
  */
 async function streamSnapshot(
-  { clock, yieldToLoop, replica, observation }: ServiceContext,
+  { clock, yieldToLoop, replica, observation, responses }: ServiceContext,
   engine: Engine,
   caller: Caller,
   output: Output<SnapshotResponse>,
 ): Promise<void> {
+  const isFull = (): boolean =>
+    output.bufferedBytes > Math.min(limits.snapshotBufferedBytesMax, responses.streamBytesMax);
   const pace = async (): Promise<void> => {
-    if (output.bufferedBytes > limits.snapshotBufferedBytesMax) await drained(output, caller);
+    if (isFull()) await drained(output, caller);
     else await yieldToLoop();
     if (caller.cancelled) throw errors.contextCanceled;
     if (replica.stopping.aborted) throw errors.stopped;
@@ -214,6 +215,7 @@ async function streamSnapshot(
       hash.update(blob);
       remainingBytes -= blob.length;
       send(blob);
+      if (isFull()) await pace();
     }
     send(hash.digest());
     observation.maintenance.snapshotSent((clock.monotonic() - started) / 1000);

@@ -1,12 +1,13 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, it } from 'vitest';
+import { newAccount, newResponseMemory } from '../../../test/support/response-memory.ts';
 import { FakeCaller } from '../../../test/support/services.ts';
 import { errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { Slots } from './slots.ts';
 
 it('runs calls in order and two at a time, also if they fail', async () => {
-  const slots = new Slots(2);
+  const slots = new Slots(2, newResponseMemory());
   // The second round shows that every slot has come back.
   for (let round = 0; round < 2; round++) {
     const steps: string[] = [];
@@ -23,15 +24,47 @@ it('runs calls in order and two at a time, also if they fail', async () => {
 });
 
 it('refuses a call if the queue is full, and frees the places of those that cancel', async () => {
-  const slots = new Slots(1);
+  const slots = new Slots(1, newResponseMemory());
   let runs = 0;
   const run = (caller = new FakeCaller()) => slots.run(caller, () => nextTurn(++runs));
   const leaving = new FakeCaller();
   const first = run();
-  const queued = Array.from({ length: limits.snapshotsQueuedMax }, () => run(leaving));
+  const queued = Array.from({ length: limits.slotQueueMax }, () => run(leaving));
   await expect(run()).rejects.toBe(errors.tooManyRequests);
   leaving.cancel();
   const failures = await Promise.all([...queued, run(leaving)].map((call) => call.catch((e) => e)));
   expect(new Set(failures)).toEqual(new Set([errors.contextCanceled]));
   expect(await Promise.all([first, run()])).toEqual([1, 2]);
+});
+
+it('shows who waits, and resets one stalled call for each', async () => {
+  let nowMs = 0;
+  const memory = newResponseMemory(() => nowMs);
+  const slots = new Slots(3, memory);
+  const reset: string[] = [];
+  const start = (name: string) => {
+    const caller = new FakeCaller();
+    const account = newAccount(memory, () => {
+      reset.push(name);
+      caller.cancel();
+    });
+    void slots.run(Object.assign(caller, { account }), () => {
+      account.hold(new Uint8Array(100));
+      return new Promise<void>((end) => caller.onCancel(end));
+    });
+    return account;
+  };
+  const [slow] = ['slow', 'first', 'second'].map(start);
+  const pass = () => {
+    nowMs += limits.responseStallMs;
+    slow?.moved();
+    memory.tick();
+    memory.tick();
+    return [...reset, memory.waiting];
+  };
+  expect(pass()).toEqual([0]);
+  start('waiting');
+  expect(pass()).toEqual(['first', 1]);
+  await nextTurn();
+  expect(pass()).toEqual(['first', 0]);
 });

@@ -1,42 +1,65 @@
-/** Limits how many calls of one kind run at once. The others wait in turn, until they cancel. */
+/**
+ * Limits how many calls of one kind run at once. The others wait in turn, until they cancel. While
+ * a call waits, a running one whose client has stalled is reset, as it would be for its memory.
+ */
 
 import { errors } from '../../base/errors.ts';
+import type { ResponseMemory, SlotQueue } from '../../base/flow/response-memory.ts';
 import { limits } from '../../base/limits.ts';
 import type { Caller } from '../calls/access.ts';
 
-export class Slots {
-  /** Invariant: 0 while any call waits, because a call that ends hands its slot over. */
-  #free: number;
-  readonly #waiting = new Set<() => void>();
+export class Slots implements SlotQueue {
+  readonly #count: number;
+  /** Invariant: all slots are taken while any call waits, because a call that ends hands its over. */
+  readonly #running = new Set<{ readonly caller: Caller }>();
+  readonly #waiting = new Map<{ readonly caller: Caller }, () => void>();
 
-  constructor(count: number) {
-    this.#free = count;
+  constructor(count: number, responses: ResponseMemory) {
+    this.#count = count;
+    responses.slotQueues.push(this);
+  }
+
+  get waiting(): number {
+    return this.#waiting.size;
   }
 
   async run<T>(caller: Caller, work: () => Promise<T>): Promise<T> {
-    if (this.#free > 0) this.#free--;
-    else await this.#wait(caller);
+    const call = { caller };
+    if (this.#running.size < this.#count) this.#running.add(call);
+    else await this.#wait(call);
     try {
       return await work();
     } finally {
-      const [next] = this.#waiting;
-      if (next === undefined) this.#free++;
-      else next();
+      this.#running.delete(call);
+      this.#waiting.values().next().value?.();
     }
   }
 
-  #wait(caller: Caller): Promise<void> {
-    if (caller.cancelled) throw errors.contextCanceled;
-    if (this.#waiting.size >= limits.snapshotsQueuedMax) throw errors.tooManyRequests;
+  /** Resets no more calls than are waiting. One that was reset earlier is about to free its slot. */
+  resetStalled(): void {
+    const accountsOf = (calls: Iterable<{ readonly caller: Caller }>) =>
+      [...calls].map(({ caller }) => caller.account);
+    const running = accountsOf(this.#running);
+    const waiters = new Set(accountsOf(this.#waiting.keys()).map((one) => one?.connection));
+    let needed = this.#waiting.size - running.filter((account) => account?.isClosed).length;
+    for (const account of running) {
+      if (needed > 0 && account?.resetIfStalled(waiters, limits.responseStallMs)) needed--;
+    }
+  }
+
+  #wait(call: { readonly caller: Caller }): Promise<void> {
+    if (call.caller.cancelled) throw errors.contextCanceled;
+    if (this.#waiting.size >= limits.slotQueueMax) throw errors.tooManyRequests;
+    if (call.caller.account !== undefined) call.caller.account.hasWaited = true;
     return new Promise((resolve, reject) => {
-      const start = (): void => {
-        this.#waiting.delete(start);
+      this.#waiting.set(call, () => {
+        this.#waiting.delete(call);
+        this.#running.add(call);
         stopListening();
         resolve();
-      };
-      this.#waiting.add(start);
-      const stopListening = caller.onCancel(() => {
-        this.#waiting.delete(start);
+      });
+      const stopListening = call.caller.onCancel(() => {
+        this.#waiting.delete(call);
         reject(errors.contextCanceled);
       });
     });

@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto';
 import { expect, it } from 'vitest';
 import { sourceOf } from '../../../test/support/bytes-source.ts';
+import { newResponseMemory } from '../../../test/support/response-memory.ts';
 import { FakeCaller } from '../../../test/support/services.ts';
 import { allBuckets } from '../../base/buckets.ts';
 import { errors } from '../../base/errors.ts';
@@ -87,6 +88,7 @@ async function setUp(rows: readonly RowWrite[] = []) {
   const stopping = new AbortController();
   const turns = { others: 0 };
   const basis = {
+    responses: newResponseMemory(),
     observation: { maintenance: { snapshotSent() {} } },
     // No timers: there is nothing that it may wait for.
     clock: { monotonic: () => 0 },

@@ -8,7 +8,6 @@
 import { ANONYMOUS_IDENTITY, type Identity } from '../../auth/identity.ts';
 import { Code, EtcdError, errors } from '../../base/errors.ts';
 import { RequestBudget } from '../../base/flow/memory-budget.ts';
-import { responseMemory } from '../../base/flow/response-memory.ts';
 import { WatcherQueue } from '../../base/flow/watcher-queue.ts';
 import { limits } from '../../base/limits.ts';
 import { contiguous, type Message } from '../../base/message.ts';
@@ -200,7 +199,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   }
 
   get catchUpBytesMax(): number | undefined {
-    return responseMemory.isTight ? limits.streamTightBytesMax : undefined;
+    return this.#context.responses.isTight ? limits.streamTightBytesMax : undefined;
   }
 
   deliver(watcher: Watcher, events: readonly Event[], revision: Revision): boolean {
@@ -208,7 +207,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     const watch = this.#byWatcher.get(watcher);
     if (watch === undefined || !this.#checkPermission(watch)) return true;
     const { bufferedBytes } = this.#output;
-    if (bufferedBytes > 0 && bufferedBytes > responseMemory.streamBytesMax) {
+    if (bufferedBytes > 0 && bufferedBytes > this.#context.responses.streamBytesMax) {
       this.#blocked.add(watcher);
       this.#resumeOnDrain();
       return false;

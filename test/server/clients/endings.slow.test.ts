@@ -4,7 +4,6 @@
 import { text } from 'node:stream/consumers';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { requestMemory } from '../../../src/base/flow/memory-budget.ts';
-import { responseMemory } from '../../../src/base/flow/response-memory.ts';
 import { Lock } from '../../../src/codec/gen/methods.ts';
 import { LARGE_BYTES, type Member, startMember, until, withLimits } from './member.ts';
 import { type Call, type Client, TRANSPORTS, type Transport } from './transports.ts';
@@ -90,7 +89,7 @@ const STAGES: Record<string, (client: Client) => Promise<Reached>> = {
     const isLarge = transport.api !== 'plain';
     wire.pauseAfter(10_000);
     const call = client.read();
-    await until(() => wire.tcp.isPaused() && (!isLarge || responseMemory.bytes > 0));
+    await until(() => wire.tcp.isPaused() && (!isLarge || member.memory.bytes > 0));
     return {
       call,
       finish() {
@@ -152,7 +151,7 @@ const WAYS: Record<string, Way> = {
     call?.cancel();
     client.wire.release();
     client.wire.tcp.resume();
-    await until(() => requestMemory.bytes + responseMemory.bytes === 0);
+    await until(() => requestMemory.bytes + member.memory.bytes === 0);
     await until(async () => (await member.watchers()) === 0);
     await expectSuccess(client.write(1), client.transport);
     client.close();

@@ -6,7 +6,6 @@ import { readFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { requestMemory } from '../../../src/base/flow/memory-budget.ts';
-import { responseMemory } from '../../../src/base/flow/response-memory.ts';
 import { limits } from '../../../src/base/limits.ts';
 import { Auth, KV, Maintenance, Watch } from '../../../src/codec/gen/methods.ts';
 import { later, type Member, SOON, startMember, until, withLimits } from './member.ts';
@@ -242,7 +241,7 @@ const LIMITS: Record<string, Limit> = {
       const client = await member.client(transport).connect();
       client.wire.pauseAfter(10_000);
       client.read();
-      await until(() => client.wire.tcp.isPaused() && responseMemory.bytes > 0);
+      await until(() => client.wire.tcp.isPaused() && member.memory.bytes > 0);
       client.halfClose();
       await member.expectNothingHeld();
     },
@@ -260,8 +259,8 @@ const LIMITS: Record<string, Limit> = {
       await stalledWatch(member, transport, 1);
       for (let i = 0; i < 24; i++) await member.put(transport, 'watched', 'v'.repeat(500_000));
       // An HTTP/2 connection has a send buffer of its own.
-      expect(responseMemory.bytes).toBeGreaterThan(MIB);
-      expect(responseMemory.bytes).toBeLessThan(MIB + (transport.isHttp2 ? 7.5 : 6) * MIB);
+      expect(member.memory.bytes).toBeGreaterThan(MIB);
+      expect(member.memory.bytes).toBeLessThan(MIB + (transport.isHttp2 ? 7.5 : 6) * MIB);
       expect(await member.watchers()).toBe(1);
     },
   },
@@ -279,11 +278,11 @@ const LIMITS: Record<string, Limit> = {
   ),
   'Concurrent snapshots': {
     ...refusing(unary, {}, (client) => client.rpc(Maintenance.Snapshot, {}), TOO_MANY),
-    lowered: { snapshotsMax: 0, snapshotsQueuedMax: 0 },
+    lowered: { snapshotsMax: 0, slotQueueMax: 0 },
   },
   'Concurrent hashes': {
     ...refusing(unary, {}, (client) => client.rpc(Maintenance.Hash, {}), TOO_MANY),
-    lowered: { hashesMax: 0 },
+    lowered: { hashesMax: 0, slotQueueMax: 0 },
   },
   'Queued password checks': {
     on: (transport) => unary(transport) && transport.isHttp2,
@@ -308,6 +307,10 @@ const TESTED_ELSEWHERE: Record<string, readonly [file: string, text: string]> = 
     'descriptorsReserved',
   ],
   'Unread responses': ['test/server/clients/responses.slow.test.ts', 'Unread responses'],
+  "Responses in the kernel's send buffers": [
+    'test/server/clients/send-buffers.slow.test.ts',
+    'sendBuffersBytesMax',
+  ],
   'WebSocket frames': ['src/server/http/websocket.test.ts', 'frames'],
   'HTTP/2 CONTINUATION frames': ['src/h2/protocol-errors.test.ts', 'CONTINUATION'],
   'Concurrent password checks': ['src/credentials/passwords.test.ts', 'concurrency'],

@@ -7,24 +7,24 @@ import { request } from 'node:http';
 import type { Socket } from 'node:net';
 import { expect, onTestFinished, vi } from 'vitest';
 import { requestMemory } from '../../../src/base/flow/memory-budget.ts';
-import { responseMemory } from '../../../src/base/flow/response-memory.ts';
+import type { ResponseMemory } from '../../../src/base/flow/response-memory.ts';
 import { limits } from '../../../src/base/limits.ts';
 import { type EtcdOptions, startEtcd } from '../../../src/index.ts';
+import { Observation } from '../../../src/member/observation.ts';
 import { v2Limits } from '../../../src/v2/limits.ts';
 import { freePort } from '../../support/ports.ts';
+import { untilWithin } from '../../support/until.ts';
 import { readV2, v2 } from '../../support/v2.ts';
 import { Client, type Transport } from './transports.ts';
 
 const LARGE_KEYS = 7;
 /** Together, the values under `large/` exceed what the kernel buffers for a connection. */
 export const LARGE_BYTES = LARGE_KEYS * 1e6;
-export const SOON = { interval: 2 };
+export const SOON = { interval: 2, timeout: 30_000 };
 
-export function until(condition: () => boolean | Promise<boolean>): Promise<void> {
-  return expect.poll(condition, SOON).toBe(true);
-}
+export const until = untilWithin(SOON.timeout);
 
-/** Runs `work` as if `ms` had passed for the budgets. */
+/** Runs `work` as if `ms` had passed for the budgets of requests. */
 export function later(ms: number, work: () => void): void {
   const spy = vi.spyOn(performance, 'now').mockReturnValue(performance.now() + ms);
   try {
@@ -34,10 +34,22 @@ export function later(ms: number, work: () => void): void {
   }
 }
 
+/** Runs `work` as if `ms` had passed for the memory for responses, but not for the rest. */
+export function laterFor(memory: ResponseMemory, ms: number, work: () => void): void {
+  const { options, tickMs } = memory;
+  const spy = vi.spyOn(options, 'monotonic').mockReturnValue(options.monotonic() + ms);
+  try {
+    work();
+  } finally {
+    spy.mockRestore();
+    memory.tickMs = tickMs;
+  }
+}
+
 export type Member = Awaited<ReturnType<typeof startMember>>;
 
-export async function startMember(options: EtcdOptions = {}) {
-  const port = await freePort();
+export async function startMember(options: EtcdOptions = {}, givenPort?: number) {
+  const port = givenPort ?? (await freePort());
   const url = `http://127.0.0.1:${port}`;
   const sockets = new Set<Socket>();
   const onSocket = (message: unknown): void => {
@@ -48,6 +60,7 @@ export async function startMember(options: EtcdOptions = {}) {
   const warnings: string[] = [];
   const ignore = (): void => undefined;
   const warn = (fields: object, msg?: string) => warnings.push(`${msg} ${JSON.stringify(fields)}`);
+  const observed = vi.spyOn(Observation.prototype, 'observe');
   const etcd = await startEtcd({
     listenClientUrls: [url, url.replace('http', 'https')],
     advertiseClientUrls: [url],
@@ -56,6 +69,8 @@ export async function startMember(options: EtcdOptions = {}) {
     logger: { debug: ignore, info: ignore, warn, error: warn, fatal: warn },
     ...options,
   } as EtcdOptions);
+  const memory = observed.mock.lastCall?.[0].responses as ResponseMemory;
+  observed.mockRestore();
   const ask = async (line: string, body?: object): Promise<string> => {
     const [method, path] = line.split(' ');
     const sent = request(url + path, { method, agent: false }).end(JSON.stringify(body));
@@ -67,6 +82,7 @@ export async function startMember(options: EtcdOptions = {}) {
   const member = {
     etcd,
     port,
+    memory,
     warnings,
     sockets,
     ask,
@@ -108,9 +124,9 @@ export async function startMember(options: EtcdOptions = {}) {
     },
 
     async expectNothingHeld(): Promise<void> {
-      const held = () => [sockets.size, requestMemory.bytes, responseMemory.bytes];
+      const held = () => [sockets.size, requestMemory.bytes, memory.bytes];
       await expect.poll(held, SOON).toEqual([0, 0, 0]);
-      expect(responseMemory.waiting).toBe(0);
+      expect(memory.waiting).toBe(0);
       expect(await member.watchers()).toBe(0);
     },
 

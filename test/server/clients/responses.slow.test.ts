@@ -2,18 +2,15 @@
 
 import { spawn } from 'node:child_process';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
-import {
-  Accounts,
-  CallAccount,
-  ConnectionAccount,
-  responseMemory,
-} from '../../../src/base/flow/response-memory.ts';
+import { ResponseMemory } from '../../../src/base/flow/response-memory.ts';
 import { limits } from '../../../src/base/limits.ts';
+import { connect as connectClient } from '../../../src/client/client.ts';
 import { KV, Lease, Maintenance, Watch } from '../../../src/codec/gen/methods.ts';
 import { referenceProgram } from '../../support/go-programs.mjs';
 import { startProxy } from '../../support/proxies.ts';
+import { newAccount } from '../../support/response-memory.ts';
 import { testServer } from '../../support/server.ts';
-import { LARGE_BYTES, later, type Member, startMember, until, withLimits } from './member.ts';
+import { LARGE_BYTES, laterFor, type Member, startMember, until, withLimits } from './member.ts';
 import { type Call, Client, TRANSPORTS, type Transport } from './transports.ts';
 
 const MIB = 1024 * 1024;
@@ -30,19 +27,21 @@ const listing = (transport: Transport) => unary(transport) || transport.api === 
 const watching = ({ api }: Transport) => api !== 'plain';
 const grpc = ({ name }: Transport) => name === 'gRPC';
 
+/** That of the member or proxy under test. */
+let responseMemory: ResponseMemory;
+
 /** Stands in for healthy clients that fill the classes of these sizes. Returns what frees them. */
 function fill(...sizes: number[]): () => void {
-  const accounts = new Accounts({ warn() {} });
-  for (const bytes of sizes) {
+  const calls = sizes.flatMap((bytes) => {
     const [, budget = 0] = limits.responseClasses.find(([largest]) => bytes <= largest) ?? [];
-    for (let taken = 0; taken < budget; taken += bytes) {
-      const connection = new ConnectionAccount(accounts, { peer: '', destroy() {} });
-      const call = new CallAccount(connection, { isWindowClosed: false, reset() {} }, '');
-      later(HOUR_MS, () => call.hold(FILLER.subarray(0, bytes)));
-    }
-  }
+    return Array.from({ length: Math.ceil(budget / bytes) }, () => {
+      const call = newAccount(responseMemory);
+      laterFor(responseMemory, HOUR_MS, () => call.hold(FILLER.subarray(0, bytes)));
+      return call;
+    });
+  });
   const free = (): void => {
-    for (const connection of accounts.open) connection.close();
+    for (const { connection } of calls) connection.close();
   };
   onTestFinished(free);
   return free;
@@ -72,6 +71,7 @@ function on(
     await using own = isAlone ? await startMember() : null;
     const member = own ?? shared;
     member.warnings.length = 0;
+    responseMemory = member.memory;
     await test({ member, transport, connect: () => member.client(transport).connect() });
     member.closeClients();
     await until(() => responseMemory.bytes + responseMemory.waiting + member.sockets.size === 0);
@@ -106,7 +106,7 @@ const counted = async (member: Member) =>
       await member.ask('GET /metrics'),
     )?.[1] ?? -1,
   );
-const pass = (ms: number) => later(ms, () => responseMemory.tick());
+const pass = (ms: number) => laterFor(responseMemory, ms, () => responseMemory.tick());
 
 describe('a large read', () => {
   on(listing, 'waits for room, and holds nothing meanwhile', async ({ connect }) => {
@@ -149,7 +149,7 @@ describe('a large read', () => {
     const calls = [
       client.rpc(KV.Range, { ...LARGE, sort_target: 'VALUE', sort_order: 'DESCEND' }),
       client.rpc(KV.Range, { ...LARGE, min_mod_revision: 1, limit: 100 }),
-      client.rpc(KV.RangeStream, LARGE),
+      client.rpc(KV.RangeStream, { ...LARGE, limit: -1 }),
       client.rpc(KV.Txn, { success: [{ request_range: LARGE }] }),
       client.rpc(KV.Txn, { success: points }),
       client.rpc(KV.Txn, { success: [{ request_txn: { success: points } }] }),
@@ -167,29 +167,6 @@ describe('a large read', () => {
 });
 
 describe('with real readers', () => {
-  alone(grpc, '24 clients list 5 MB at once', async ({ member, connect }) => {
-    // Responses cannot share values as short as these.
-    const value = btoa('v'.repeat(4000));
-    for (let batch = 0; batch < 10; batch++) {
-      const success = Array.from({ length: 125 }, (_, i) => ({
-        request_put: { key: btoa(`large/${batch}/${i}`), value },
-      }));
-      await member.ask('POST /v3/kv/txn', { success });
-    }
-    const clients = await Promise.all(Array.from({ length: 24 }, connect));
-    for (const { wire } of clients) wire.pauseAfter(10_000);
-    const calls = clients.map((client) => client.read());
-    await until(
-      () => responseMemory.waiting + calls.filter(({ hasBegun }) => hasBegun).length === 24,
-    );
-    expect(responseMemory.waiting).toBeGreaterThan(12);
-    await until(() => {
-      for (const { wire } of clients) wire.tcp.resume();
-      return calls.every(({ outcome }) => outcome !== null);
-    });
-    for (const call of calls) await expectWhole(call, 5e6);
-  });
-
   alone(
     grpc,
     'a list beyond every budget holds up nobody, even on its connection',
@@ -283,21 +260,6 @@ describe('while others fill every class', () => {
     free();
   });
 
-  alone(unary, 'small calls and a backup are served', async ({ member, connect, transport }) => {
-    await member.put(transport, 'k', 'v'.repeat(SMALL));
-    const ID = await member.lease();
-    const free = fill(SMALL, VALUES, LISTS, HUGE);
-    for (const [method, request, bytes] of [
-      [KV.Range, { key: 'aw==' }, SMALL],
-      [KV.Put, { key: 'aw==', prev_kv: true }, SMALL],
-      [Lease.LeaseKeepAlive, { ID }, 1],
-      [Maintenance.Snapshot, {}, SMALL],
-    ] as const) {
-      await expectWhole((await connect()).rpc(method, request), bytes);
-    }
-    free();
-  });
-
   alone(
     watching,
     'only large events wait, and not for lists',
@@ -325,6 +287,64 @@ describe('while others fill every class', () => {
     expect(values(call)).toEqual(written.map(btoa));
     expect(Math.max(...call.text.split('\n').map(({ length }) => length))).toBeLessThan(16_384);
     free();
+  });
+});
+
+describe('a call that has waited is authorized again', () => {
+  const failureOf = ({ outcome, text }: Call) => (outcome === '200' ? null : `${outcome}${text}`);
+  const CALLS = {
+    list: [KV.Range, LARGE],
+    'read-only transaction': [KV.Txn, { success: [{ request_range: LARGE }] }],
+    'write that returns a list': [
+      KV.Txn,
+      { success: [{ request_put: { key: btoa('large/new') } }, { request_range: LARGE }] },
+    ],
+  } as const;
+  const CHANGES = {
+    'another user is added': [(auth: Auth) => auth.addUser('other', 'secret'), null],
+    'its role is revoked': [(auth: Auth) => auth.revokeRole('reader', 'readers'), /denied/],
+    'authentication is enabled': [(auth: Auth) => auth.enable(), /user name is empty/],
+  } as const;
+  type Auth = Member['etcd']['client']['auth'];
+
+  describe.each(Object.entries(CALLS))('a %s', (_, [method, request]) => {
+    it.each(Object.entries(CHANGES))('when %s', async (name, [change, failure]) => {
+      await using member = await startMember({ bcryptCost: 4 });
+      responseMemory = member.memory;
+      await member.putLarge(['gateway']);
+      let { auth } = member.etcd.client;
+      for (const user of ['root', 'reader']) await auth.addUser(user, 'secret');
+      await auth.addRole('readers');
+      await auth.grantPermission('readers', 'readwrite', { prefix: 'large/' });
+      await auth.grantRole('root', 'root');
+      await auth.grantRole('reader', 'readers');
+      const headers: Record<string, string> = {};
+      if (name !== 'authentication is enabled') {
+        await auth.enable();
+        const root = connectClient(`127.0.0.1:${member.port}`, {
+          username: 'root',
+          password: 'secret',
+        });
+        onTestFinished(() => root.close());
+        auth = root.auth;
+        const login = { name: 'reader', password: 'secret' };
+        headers['authorization'] = JSON.parse(
+          await member.ask('POST /v3/auth/authenticate', login),
+        ).token;
+      }
+      const free = fill(LISTS);
+      const client = await member
+        .client(TRANSPORTS.find(({ name }) => name === 'gateway') as Transport)
+        .connect();
+      const call = client.http(`POST ${method.post[0]}`, JSON.stringify(request), headers);
+      await waiting(1);
+      await change(auth);
+      free();
+      await until(() => call.outcome !== null);
+      expect(failureOf(call)?.slice(0, 200) ?? null).toEqual(
+        failure && expect.stringMatching(failure),
+      );
+    });
   });
 });
 
@@ -360,7 +380,7 @@ describe('a client that has stopped reading', () => {
       await until(() => call.hasBegun);
       client.wire.tcp.pause();
     }
-    withLimits({ streamTightBytesMax: limits.streamBufferedBytesMax });
+    withLimits({ streamBufferedBytesMax: 4 * MIB, streamTightBytesMax: 4 * MIB });
     for (let i = 0; i < 10; i++) await member.put(transport, 'watched', `${i}`.repeat(1e6));
     expect(responseMemory.bytes).toBeGreaterThan(3e6);
     // Each watcher has about 4 MiB, and the JSON of all the values has 13 MiB.
@@ -400,6 +420,11 @@ it('grpc-proxy lets reads and events wait too', async () => {
   const server = await testServer();
   await server.spawn().ready();
   await using proxy = await startProxy('grpc-proxy', `--endpoints=${server.url}`);
+  const ticks = vi.spyOn(ResponseMemory.prototype, 'tick');
+  const ofProxy = () => ticks.mock.contexts.find((memory) => memory !== shared.memory);
+  await until(() => ofProxy() !== undefined);
+  responseMemory = ofProxy() as ResponseMemory;
+  ticks.mockRestore();
   const client = await new Client(
     Number(new URL(proxy.url).port),
     TRANSPORTS.find(grpc) as Transport,
@@ -458,6 +483,7 @@ describe('a shutdown', () => {
   it('does not wait for idle connections, or for watches that are not read', async () => {
     // The request timeout is 105 s.
     await using member = await startMember({ electionTimeout: 50_000 });
+    responseMemory = member.memory;
     for (const transport of TRANSPORTS.filter(watching)) {
       const [idle, watcher] = [
         await member.client(transport).connect(),

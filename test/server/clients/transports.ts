@@ -1,7 +1,11 @@
 // One client for each way to reach a member. All have the same operations, and run over a `Wire`
 // on which a test can stall or end either direction.
 import { request as httpRequest } from 'node:http';
-import { type ClientHttp2Session, connect as connectHttp2 } from 'node:http2';
+import {
+  type ClientHttp2Session,
+  type ClientHttp2Stream,
+  connect as connectHttp2,
+} from 'node:http2';
 import { connect, type Socket } from 'node:net';
 import { Duplex } from 'node:stream';
 import { connect as connectTls } from 'node:tls';
@@ -121,6 +125,8 @@ export class Call {
   };
   /** Resets an HTTP/2 stream. */
   cancel = ignore;
+  /** The stream of a gRPC call. Pausing it closes its window, and leaves the connection's open. */
+  stream: ClientHttp2Stream | null = null;
 
   end(outcome: string): void {
     this.outcome ??= outcome;
@@ -248,9 +254,18 @@ export class Client {
   }
 
   #grpc(method: MethodSchema, requests: readonly string[]): Call {
+    const call = this.openGrpc(method);
+    const messages = requests.map((text) => wireFromJson(method.request.type, Buffer.from(text)));
+    call.stream?.end(Buffer.concat(messages.map((message) => grpcFrame(Buffer.from(message)))));
+    return call;
+  }
+
+  /** A gRPC call that has sent no request yet. */
+  openGrpc(method: MethodSchema): Call {
     const call = new Call();
     const headers = { ':method': 'POST', ':path': method.path, 'content-type': 'application/grpc' };
     const stream = (this.#session as ClientHttp2Session).request(headers);
+    call.stream = stream;
     const onStatus = (fields: Record<string, unknown>): void => {
       call.hasBegun = true;
       const { 'grpc-status': code, 'grpc-message': message } = fields;
@@ -272,8 +287,6 @@ export class Client {
     stream.on('response', onStatus).on('trailers', onStatus);
     stream.on('error', ignore).on('close', () => call.end(status));
     call.cancel = () => stream.close(8);
-    const messages = requests.map((text) => wireFromJson(method.request.type, Buffer.from(text)));
-    stream.end(Buffer.concat(messages.map((message) => grpcFrame(Buffer.from(message)))));
     return call;
   }
 

@@ -9,6 +9,7 @@ import { KV } from '../../../src/codec/gen/methods.ts';
 import { Authority } from '../../support/certificates.ts';
 import { freePort } from '../../support/ports.ts';
 import { SlowDisk } from '../../support/slow-disk.ts';
+import { untilWithin } from '../../support/until.ts';
 import { Bystander } from './bystander.ts';
 import { CAN_LIMIT, limitedMember, SERVER } from './limited-member.ts';
 import { type Call, Client, TRANSPORTS, type Transport } from './transports.ts';
@@ -40,9 +41,7 @@ export function transportNamed(name: string): Transport {
   return must(transport, name);
 }
 
-export function until(condition: () => boolean | Promise<boolean>): Promise<void> {
-  return expect.poll(condition, WAIT).toBe(true);
-}
+export const until = untilWithin(WAIT.timeout);
 
 /** Works in batches, between which the bystander in this process gets its turn. */
 export async function times<T>(count: number, make: (i: number) => T): Promise<Awaited<T>[]> {

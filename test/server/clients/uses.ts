@@ -440,6 +440,25 @@ export const USES: readonly Use[] = [
       await expectValues([call], values, client.transport);
     },
   },
+  ...['gRPC, TLS', 'gateway'].map(
+    (name): Use => ({
+      limits: ["Responses in the kernel's send buffers"],
+      what: '100 watchers over TCP are busy while 6 MiB of events arrive',
+      transport: transportNamed(name),
+      async run(site) {
+        const clients = await site.clients(100);
+        const calls = clients.map((client) => client.watch());
+        await reach(calls, ({ hasBegun }) => hasBegun);
+        for (const { wire } of clients) wire.tcp.pause();
+        const values = await fill(site, () => 'watched', 24, MIB / 4);
+        await sleep(BUSY_MS);
+        const unread = clients.reduce((sum, { wire }) => sum + 6 * MIB - wire.tcp.bytesRead, 0);
+        await site.atPeak(unread, BUDGET_BYTES);
+        for (const { wire } of clients) wire.tcp.resume();
+        await expectValues(calls, values, transportNamed(name));
+      },
+    }),
+  ),
   ...WITH_KEYS.map(
     (transport): Use => ({
       limits: ['Buffered watch events'],
@@ -506,7 +525,7 @@ export const USES: readonly Use[] = [
       const clients = await site.clients(12, site.socket);
       for (const { wire } of clients) wire.tcp.pause();
       const calls = clients.map((client) => client.rpc(Maintenance.Snapshot, {}));
-      const peak = site.atPeak(await inProgress(site, 'Snapshot', 12), limits.snapshotsMax);
+      const peak = site.atPeak(await inProgress(site, 'Snapshot', 12), MEMORY_MIB / 64);
       for (const { wire } of clients) wire.tcp.resume();
       await Promise.all([peak, succeed(calls)]);
       for (const { text } of calls) expect(text.length).toBeGreaterThan(4 * MIB);
