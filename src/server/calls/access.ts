@@ -60,7 +60,11 @@ export const LOCAL_CALLER: Caller = {
 export function keepingWrites(caller: Caller): Caller {
   const { commonName, overGateway, address, onDeviation } = caller;
   return {
-    ...{ commonName, overGateway, address, onDeviation, keepsWrites: true },
+    commonName,
+    overGateway,
+    address,
+    onDeviation,
+    keepsWrites: true,
     get cancelled() {
       return caller.cancelled;
     },
