@@ -220,6 +220,9 @@ async function openParts(options: RunOptions): Promise<Parts> {
   let transport: PeerTransport | null = null;
   let donors: Donors | null = null;
   const dataDir = await directory.open(options.onDamage);
+  // The callbacks below must not refer to `dataDir`. It may hold a key index and WAL entries that
+  // were loaded in advance, which would then stay in memory for the whole run.
+  const { engine } = dataDir;
   const storage: Storage = await openStorage({
     ...runtimePorts,
     config,
@@ -252,7 +255,7 @@ async function openParts(options: RunOptions): Promise<Parts> {
           // response assumes that this member is Go's etcd.
           return (known.length > 0 ? known : storage.replica.remotes).map(({ id }) => id);
         },
-        read: (range) => pageOfEngine(dataDir.engine, range),
+        read: (range) => pageOfEngine(engine, range),
       });
       donors = exchange;
       return config.enableV2 ? traffic.observe(exchange.peers) : exchange.peers;
@@ -299,7 +302,6 @@ async function openParts(options: RunOptions): Promise<Parts> {
     boundary,
   });
   const { disk } = directory;
-  const { engine } = dataDir;
   const scrub = isRepairable(engine)
     ? createScrub({ config, clock, disk, engine, replica, log, metrics: observation.repair })
     : null;

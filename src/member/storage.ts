@@ -81,8 +81,12 @@ async function openReplica(options: StorageOptions): Promise<Storage> {
     engine,
     recordDigest === undefined ? { cacheBytes: 0 } : { keepsSums: true },
   );
-  let replica: Replica | null = null;
-  const size = new DatabaseSize(() => replica?.view().rows ?? rows);
+  // Once the replica is open, nothing here may refer to `rows`. A snapshot replaces them, and their
+  // cache must then be freed.
+  let measured: RowTable | Replica = rows;
+  const size = new DatabaseSize(() =>
+    measured instanceof Replica ? measured.view().rows : measured,
+  );
   const defragmentation = new Defragmentation({
     engine,
     size,
@@ -96,12 +100,12 @@ async function openReplica(options: StorageOptions): Promise<Storage> {
     ...given,
     disk,
     engine,
-    rows,
     recordDigest,
     space: (cost: number) => space.fits(cost),
     observer: { ...observation.replica, compactions: observation.compactions(size) },
   };
-  replica = await Replica.open(parts, dataDir);
+  const replica = await Replica.open(parts, rows, dataDir);
+  measured = replica;
   space.watch(replica);
   return { engine, size, space, defragmentation, replica };
 }

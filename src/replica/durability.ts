@@ -74,7 +74,8 @@ interface Install {
 }
 
 export class Durability {
-  readonly #options: DurabilityOptions;
+  /** The first state machine is left out, so that it is freed when a snapshot replaces it. */
+  readonly #options: Omit<DurabilityOptions, 'state'>;
   #state: StateMachine;
   #isReplaced = new AbortController();
   #stage: 'idle' | 'flush' | 'mark' | 'release' | 'install' = 'idle';
@@ -99,16 +100,16 @@ export class Durability {
   #isAbandoned = false;
   #isStagingDue = false;
 
-  constructor(options: DurabilityOptions) {
+  constructor({ state, ...options }: DurabilityOptions) {
     this.#options = options;
-    this.#state = options.state;
+    this.#state = state;
     this.#state.v2?.backlog.allow();
-    this.#flushedIndex = options.state.appliedIndex;
+    this.#flushedIndex = state.appliedIndex;
     this.#flushedMs = options.clock.monotonic();
     this.#snapshotRecordIndex = options.snapshotIndex;
     // Record the state digest, the summary against which a rebuilt backend is verified, without
     // waiting for the first flush. A backend that another program has written has no digest yet.
-    const digest = digestRow(options.state);
+    const digest = digestRow(state);
     if (digest !== null) options.recordDigest?.(digest.value);
   }
 

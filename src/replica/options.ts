@@ -54,7 +54,7 @@ export interface ReplicaObserver extends ReadObserver, DurabilityObserver {
   quotaExceeded(): void;
 }
 
-export interface ReplicaOptions extends BootstrapOptions {
+export interface ReplicaOptions extends Omit<BootstrapOptions, 'rows'> {
   readonly observer: ReplicaObserver;
   /**
    * Creates the peer transport. The transport must call `onRemote` when it is dialed by a member of

@@ -19,7 +19,7 @@ import { CopyPool } from '../base/copy-pool.ts';
 import { type EtcdError, errors } from '../base/errors.ts';
 import { allowManyListeners } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
-import type { Cancellable } from '../base/ports.ts';
+import type { Cancellable, StagedRows } from '../base/ports.ts';
 import { withAnySignal } from '../base/signals.ts';
 import type { ClusterId, Index, LeaseId, MemberId, Revision, Term } from '../base/types.ts';
 import { AlarmAction, AlarmType, encodeInternalRaftRequest } from '../codec/gen/etcdserverpb.ts';
@@ -77,7 +77,8 @@ export class Replica
   readonly walGuard: WalGuard;
   onLeaseExpiry?: (id: LeaseId, revoked: Promise<Outcomes['leaseRevoke']>) => void;
   readonly #options: ReplicaOptions;
-  readonly #started: Bootstrapped;
+  /** The first state machine is left out, so that it is freed when a snapshot replaces it. */
+  readonly #started: Omit<Bootstrapped, 'state'>;
   readonly #raft: Raft;
   readonly #requestTimeoutMs: number;
   readonly #entryPool = new CopyPool();
@@ -93,10 +94,17 @@ export class Replica
   /**
    * Creates a replica by recovering from disk, or by bootstrapping or joining a cluster. Call
    * `start` to run it. Call `close` even if it was never started.
+   *
+   * `rows` and `known` belong to the first state machine. They are not among the options, which the
+   * replica keeps, because their memory must be freed when a snapshot replaces that state machine.
    */
-  static async open(options: ReplicaOptions, known: PreloadedState = {}): Promise<Replica> {
+  static async open(
+    options: ReplicaOptions,
+    rows: StagedRows,
+    known: PreloadedState = {},
+  ): Promise<Replica> {
     await removeReceived(options);
-    const started = await bootstrap(options, known);
+    const started = await bootstrap({ ...options, rows }, known);
     options.observer.bootstrapped(started);
     try {
       return new Replica(options, started);
@@ -106,7 +114,7 @@ export class Replica
     }
   }
 
-  private constructor(options: ReplicaOptions, started: Bootstrapped) {
+  private constructor(options: ReplicaOptions, { state, ...started }: Bootstrapped) {
     const { config, clock, observer } = options;
     const { raft } = started;
     const times = effective(config);
@@ -156,6 +164,7 @@ export class Replica
     });
     this.#durability = new Durability({
       ...started,
+      state,
       clock,
       snapshotEntries: times.snapshotCount,
       observer,

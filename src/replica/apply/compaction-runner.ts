@@ -1,5 +1,6 @@
 /** Runs scheduled MVCC compactions one at a time, pausing between batches. */
 
+import { errors } from '../../base/errors.ts';
 import type { Clock } from '../../base/ports.ts';
 import { isDamage, pause, workClock } from '../../base/ports.ts';
 import type { Revision } from '../../base/types.ts';
@@ -77,7 +78,9 @@ export class CompactionRunner {
    * scheduled in the store, so the next call of `start` resumes it.
    */
   async stop(): Promise<void> {
-    this.#stop.abort();
+    // Without a reason, `abort` would create an error. Its stack trace refers to the caller's
+    // closures, and would keep a received state machine in memory after it has been replaced.
+    this.#stop.abort(errors.stopped);
     await this.#running;
   }
 }

@@ -211,7 +211,9 @@ export function restoreRaft(
   restored: RestoredState,
   markers: readonly Marker[],
 ): Raft {
-  const { config } = options;
+  // Raft keeps the callbacks below. They must not refer to `options`, or they would keep the first
+  // state machine's rows in memory after a snapshot has replaced it.
+  const { config, observer } = options;
   const verdict = verdictOn.markers(config, markers);
   if (verdict.action === 'stop') throw verdict.error;
   return new Raft({
@@ -227,8 +229,8 @@ export function restoreRaft(
     decodeConfChange: ({ type, data }) =>
       type === 'conf-change' ? decodeConfChange(data) : decodeConfChangeV2(data),
     entryProblem,
-    onCampaignRefused: (reason, term) => options.observer?.campaignRefused?.(reason, term),
-    onGaveWay: (successor, reason) => options.observer?.gaveWay?.(successor, reason),
+    onCampaignRefused: (reason, term) => observer?.campaignRefused?.(reason, term),
+    onGaveWay: (successor, reason) => observer?.gaveWay?.(successor, reason),
     abstains: verdict.action === 'recover',
     restored,
   });

@@ -57,7 +57,7 @@ export interface Awaited {
 
 export class WalGuard {
   readonly #options: ReplicaOptions;
-  readonly #started: Bootstrapped;
+  readonly #started: Omit<Bootstrapped, 'state'>;
   readonly #raft: Raft;
   readonly #replica: GuardedReplica;
   /** Whether the log has no durable entry from any leader. Once false, it stays false. */
@@ -97,7 +97,11 @@ export class WalGuard {
    */
   #asked: PeerAddress | null = null;
 
-  constructor(options: ReplicaOptions, started: Bootstrapped, replica: GuardedReplica) {
+  constructor(
+    options: ReplicaOptions,
+    started: Omit<Bootstrapped, 'state'>,
+    replica: GuardedReplica,
+  ) {
     this.#options = options;
     this.#started = started;
     this.#raft = started.raft;

@@ -55,7 +55,7 @@ const RETRY_MS = 5000;
 const FAILURE_RESET_MS = 60_000;
 
 export class Snapshots {
-  readonly #options: BootstrapOptions;
+  readonly #options: ReceiveOptions;
   readonly #peers: Pick<Peers, 'sendSnapshot'>;
   readonly #durability: Pick<Durability, 'state' | 'flush'>;
   readonly #stopping: AbortSignal;
@@ -67,7 +67,7 @@ export class Snapshots {
   #incoming: ReceivedSnapshot | null = null;
 
   constructor(
-    options: BootstrapOptions,
+    options: ReceiveOptions,
     peers: Pick<Peers, 'sendSnapshot'>,
     durability: Pick<Durability, 'state' | 'flush'>,
     stopping: AbortSignal,
