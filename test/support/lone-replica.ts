@@ -68,6 +68,7 @@ export interface LoneOptions {
   readonly start?: Start;
   readonly observer?: Partial<ReplicaObserver>;
   readonly peers?: Peers;
+  readonly membersAt?: ReplicaOptions['membersAt'];
   readonly auth?: ReplicaOptions['auth'];
   readonly v2?: ReplicaOptions['v2'];
   readonly checkpointSizes?: ReplicaOptions['checkpointSizes'];
@@ -140,6 +141,7 @@ export class LoneReplica {
       dataDir: { disk, engine },
       checkpointSizes: options.checkpointSizes,
       ...(options.v2 && { v2: options.v2 }),
+      ...(options.membersAt && { membersAt: options.membersAt }),
       heapBytes: options.heapBytes ?? Number.POSITIVE_INFINITY,
       log: silentLog(),
       start: async () => start,

@@ -13,9 +13,16 @@
  * Invariant: a blank member that has other voters proposes nothing (`holdsProposals`). So if its
  * client URLs are published, they were published from an earlier WAL, and not from the present one.
  *
- * Safety: once a blank member knows that it has lost its WAL, it lets Raft see no further append or
- * vote until the `wal-lost` marker is durable. If it crashes before that, it is still blank and
- * asks again, unless it was already storing the entries of a leader that had no record of it.
+ * Safety: a blank member that knows that it has lost its WAL lets Raft see no further append or
+ * vote until the `wal-lost` marker is durable. So if it crashes before that, it is still blank and
+ * asks again.
+ *
+ * Limit: a member that accepts entries from a leader that has no record of it is not protected, and
+ * acknowledged writes can then be lost (docs/raft.md, "What remains undetectable"). Once those
+ * entries are durable, it is no longer blank, and takes no member list as evidence. If another
+ * peer's list reveals the loss while they are still being written, the member does recover. But a
+ * crash between that write and the marker's leaves it as if the list had come too late. No order of
+ * the two writes can prevent that, because the first began before the loss was known.
  */
 
 import { assert } from '../../base/assert.ts';
