@@ -9,7 +9,11 @@ import { silentLog } from '../log/log.ts';
 import { createMetrics } from '../metrics/metrics.ts';
 import { MemoryDisk } from '../platform/memory-disk.ts';
 import type { OnlineRepair } from '../repair/online-repair.ts';
-import { DivergedError, LostDataError } from '../replica/bootstrap/bootstrap-error.ts';
+import {
+  BootstrapError,
+  DivergedError,
+  LostDataError,
+} from '../replica/bootstrap/bootstrap-error.ts';
 import type { Replica } from '../replica/replica.ts';
 import { corrupt } from '../storage/errors.ts';
 import { valueFilePath } from '../storage/value-reader.ts';
@@ -155,6 +159,19 @@ describe('while a member waits for a quorum', () => {
     expect(run.hooks.isDamaged()).toBe(false);
     run.hooks.onDamage(IN_VALUE);
     expect(await taken()).toEqual(['repair online']);
+  });
+
+  it('a removal that the stopped run reports late is the reason why the next one fails', async () => {
+    const { supervisor, run, started, taken } = await starting();
+    run.hooks.onDamage(IN_TABLE);
+    expect(await taken()).toEqual(['stop repair', 'rebuild', 'open']);
+    const removed = new BootstrapError('this data directory belongs to a removed member');
+    run.fail(removed);
+    expect(await taken()).toEqual([]);
+    // The next run has the same member ID, so it finds out the same.
+    supervisor.run.fail(new BootstrapError(removed.message));
+    expect(await started).toBe(removed);
+    expect(await taken()).toEqual(['stop alone']);
   });
 
   it('the member is replaced if its rebuild fails', async () => {

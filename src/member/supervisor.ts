@@ -128,6 +128,13 @@ export class Supervisor<R extends Run> {
     this.#state = transition(this.#state, next);
   }
 
+  /**
+   * All runs share these hooks. A run that was stopped for a repair reports no more faults, because
+   * its replica is abandoned and its backend is closed, with one exception: with `--ext-join`, the
+   * check that follows the member's removal (`checkNoSuccessor`) waits for peers, and can fail later.
+   * That failure is equally true of the next run, which has the same member ID, because a member
+   * whose ID has been removed is refused a replacement.
+   */
   readonly #hooks: RunHooks = {
     isDamaged: () => this.#faults.damage !== null,
     onDamage: (error) => this.#onDamage(error),
