@@ -54,7 +54,7 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
   },
   'a member replaces damaged values only once it serves': {
     mode: 'liveness',
-    seed: 22,
+    seed: 25,
     failure: /^no quorum serves after damaged leader/,
   },
   'a leader steps down after any slow sync': {
