@@ -24,8 +24,9 @@ type Leader = Pick<
 >;
 
 /**
- * Returns the background task, which the caller runs on each tick. The task promotes one learner at
- * a time, and does nothing while a promotion is in flight.
+ * Returns the background task that promotes learners that have caught up, which the caller runs
+ * once per heartbeat interval. The task promotes one learner at a time, and does nothing while a
+ * promotion is in flight.
  */
 export function createAutoPromotion(
   replica: Leader,

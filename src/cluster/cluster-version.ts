@@ -63,15 +63,17 @@ type RequestForm = 'v2' | 'v3';
 /** How often the leader polls the members' versions, as in etcd. */
 const MONITOR_MS = 4000;
 /**
- * How soon the leader polls the members' versions again if it could not yet choose between the v2
- * and the v3 request form, because a member did not respond.
+ * How soon the leader polls the members' versions again if it could not yet choose whether to
+ * encode its proposal of the cluster version as a v2 request (for etcd 3.4) or as a v3 request,
+ * because a member did not respond.
  */
 const RETRY_MS = 200;
 /**
- * How long to wait for the version of a member that might run etcd 3.4, which needs proposals in
- * the v2 form. This is the timeout of the version requests before this member publishes its name,
- * and before the first cluster version is set. It is also the time after startup at which this
- * member stops waiting for unresponsive members and uses the v3 form.
+ * How long to wait for the version of a member that might run etcd 3.4, which needs the cluster
+ * version and a member's name and client URLs to be proposed as v2 requests. This is the timeout of
+ * the version requests before this member publishes its name, and before the first cluster version
+ * is set. It is also the time after startup at which this member stops waiting for unresponsive
+ * members and proposes them as v3 requests.
  */
 const VERSION_WAIT_MS = 1000;
 const LOCAL_VERSION = must(parseVersion(SERVER_VERSION), 'the local version is valid');
@@ -99,7 +101,8 @@ export interface ReportedVersions {
 }
 
 /**
- * Returns whether to propose in the v2 or the v3 request form. Returns `null` if that cannot be
+ * Returns whether to encode a proposal of the cluster version, or of a member's name and client
+ * URLs, as a v2 request (which etcd 3.4 needs) or as a v3 request. Returns `null` if that cannot be
  * decided yet, because a member that did not report its version might run etcd 3.4.
  */
 export function formFor({ servers, cluster }: ReportedVersions): RequestForm | null {
@@ -179,9 +182,10 @@ export class ClusterVersion {
   }
 
   /**
-   * Called on every tick. A new leader runs `decide` as soon as it has applied an entry of its own
-   * term, and then every four seconds. If `decide` fails with an `EtcdError`, the error is logged;
-   * any other error rejects the returned promise.
+   * Called on every tick. A new leader runs `decide`, which polls the members' versions and updates
+   * the cluster version, as soon as it has applied an entry of its own term, and then every four
+   * seconds. If `decide` fails with an `EtcdError`, the error is logged; any other error rejects
+   * the returned promise.
    */
   async tick(now: number): Promise<void> {
     const { replica, log } = this.#deps;
@@ -304,14 +308,16 @@ export class ClusterVersion {
   }
 
   /**
-   * Returns whether `publish` must use the v2 or the v3 request form, or `null` if that is not
-   * known yet and the caller should ask again. This may poll the peers for their versions, which
-   * takes up to a second for each peer URL of an unresponsive member.
+   * Returns whether `publish` must encode this member's name and client URLs as a v2 request (which
+   * etcd 3.4 needs) or as a v3 request, or `null` if that is not known yet and the caller should
+   * ask again. This may poll the peers for their versions, which takes up to a second for each peer
+   * URL of an unresponsive member.
    */
   async publishForm(): Promise<RequestForm | null> {
     const { replica } = this.#deps;
-    // With a cluster version of 3.5 or later, no member runs etcd 3.4. The v3 form is then safe,
-    // and no peer needs to be polled.
+    // With a cluster version of 3.5 or later, no member runs etcd 3.4. Only that version needs the
+    // proposal to be encoded as a v2 request, so a v3 request is then safe, and no peer needs to be
+    // polled.
     const known = { servers: [], cluster: parseVersion(replica.view().clusterVersion) };
     const isKnown = known.cluster !== null && compareMinor(known.cluster, V3_SINCE) >= 0;
     // Wait until the committed entries in the WAL have been applied. Before that, the member list

@@ -199,7 +199,7 @@ export class CorruptionCheck {
     log.warn(`found different ${isCorrupt ? 'hash' : 'compact revision'} values from remote peer`, {
       ...local,
       // etcd takes this field from the header of the peer's response, where the member ID is never
-      // set. It therefore always logs 0, and so does this server.
+      // set. etcd therefore always logs 0, and so does this server.
       'remote-peer-id': '0',
       'remote-peer-endpoints': peer.peerUrls,
       'remote-peer-revision': hash.revision,

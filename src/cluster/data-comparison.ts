@@ -156,8 +156,9 @@ export class Comparison {
     const result = compareHash(own, theirs);
     // Equal hashes at an old revision do not prove that the data is the same, because two different
     // histories can begin with the same revisions. The hashes count only if they cover this
-    // member's current revision, or at least one write made after this member caught up. If the
-    // histories differed, the two members would have stored that write at different revisions.
+    // member's current revision, or at least one write made after this member caught up with the
+    // leader (`#caughtUpAt`). If the histories differed, the two members would have stored that
+    // write at different revisions.
     const coversAll = isCurrent && (at === revision || at > (this.#caughtUpAt ?? at));
     if (result === 'same' && !coversAll) return { result: 'unknown', detail: revisions } as const;
     const detail =
@@ -201,8 +202,8 @@ export class Comparison {
       this.#ownHashes.get(revision) ??
       replica.hashKv(revision).catch((error: unknown) => {
         if (replica.stopping.aborted) return errors.stopped;
-        // The local backend is damaged. It has already reported that to the member's supervisor,
-        // which starts a repair, so the comparison only needs to end without a result.
+        // The local backend is damaged. The backend has already reported that itself, which starts
+        // a repair, so the comparison only needs to end without a result.
         if (isDamage(error)) return errors.storageDamaged;
         throw error;
       });
@@ -220,8 +221,8 @@ export function mayOppose({ replica }: ComparisonDeps, group: readonly Finding[]
   const members = replica.view().members.list();
   const among = members.filter((member) => group.some(({ id }) => id === member.id));
   // A single peer is a quorum only if it is the sole voter and this member is a learner. If that
-  // voter does not have this member in its member list, it is the voter that has lost its data, so
-  // the difference is no evidence against this member.
+  // voter does not have this member in its member list, then the voter has lost its data and
+  // started a new cluster. Its different keys then do not show that this member's data is wrong.
   const isWitness = (one: Finding): boolean =>
     one.result === 'different' && (one.knowsThisMember || among.length > 1);
   return group.some(isWitness) && isQuorum(among, members);

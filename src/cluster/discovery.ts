@@ -153,8 +153,8 @@ export class Discovery {
   async #check(): Promise<Registered> {
     for (;;) {
       try {
-        // To match etcd's log, every check logs all registered members, except that once this
-        // member is waiting for its peers, only newly registered members are logged.
+        // To match etcd's log, every read of the registered members logs all of them, except that
+        // once this member is waiting for its peers, only newly registered members are logged.
         if (!this.#isWaiting) this.#loggedKeys.clear();
         const size = await this.#size();
         const found = await this.#members(size);

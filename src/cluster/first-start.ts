@@ -298,8 +298,8 @@ export async function isCompatible(
   // cluster may have no quorum until this member has started. As in etcd, getting no response
   // counts as "no downgrade". So if the reachable members are not a quorum, wait only briefly, and
   // do not ask at all if there can be no quorum without this member. The exception is a cluster
-  // whose version is too high to join unless it is downgrading. Giving up early would then refuse
-  // the join, so the full timeout applies.
+  // whose version is so high that this member may join it only during a downgrade. Giving up early
+  // would then make the join fail, so the full timeout applies.
   const isWorthWaiting = needsDowngrade || isQuorum(reachable, members);
   const timeoutMs = isWorthWaiting ? requestTimeoutMs : UNLIKELY_QUORUM_TIMEOUT_MS;
   const asked = isWorthWaiting || isQuorum(others, members) ? reachable : [];

@@ -178,7 +178,7 @@ class RetryQueue {
     this.#clock = clock;
   }
 
-  /** Resolves when the call is released or the signal is aborted. */
+  /** Resolves when it is the waiting call's turn to be retried, or when the signal is aborted. */
   wait(signal: AbortSignal): Promise<void> {
     if (signal.aborted) return Promise.resolve();
     return new Promise((resolve) => {

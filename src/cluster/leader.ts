@@ -92,9 +92,9 @@ export function createLeaderTransfer({
 
   /**
    * Whether this peer is connected and may have forwarded writes that it cannot retry if they are
-   * lost. A follower can safely retry a forwarded proposal only if the proposal is bound to one
-   * leader's term (`raft/proposals.ts`). Go's etcd does not support that, so its clients would wait
-   * for the request timeout.
+   * lost. A follower can safely retry a forwarded proposal only if it can tell the leader to append
+   * the proposal in the current term or not at all (`raft/proposals.ts`). Go's etcd does not
+   * support that, so its clients would wait for the request timeout.
    */
   function sendsUnboundWrites({ id }: Member): boolean {
     const { peers } = replica;

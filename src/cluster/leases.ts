@@ -12,9 +12,10 @@ import type { LeaseView } from '../lease/lessor.ts';
 import type { View } from '../replica/apply/state-machine.ts';
 import type { ReplicaLeadership, ReplicaReads, ReplicaWrites } from '../replica/roles.ts';
 
-// The primary lessor serves both local clients and the requests that followers forward. A lease may
-// be reported as missing only after `caughtUp` has resolved, because its grant could be committed
-// but not yet applied. `timeToLive` calls `caughtUp` itself. `renew` does not, so its caller must.
+// The leader's lessor (the primary) serves both local clients and the requests that followers
+// forward. A lease may be reported as missing only after `caughtUp` has resolved, because its grant
+// could be committed but not yet applied. `timeToLive` calls `caughtUp` itself. `renew` does not,
+// so its caller must.
 
 type Checkpointer = Pick<ReplicaWrites, 'propose' | 'term'> & { view(): Pick<View, 'lessor'> };
 
@@ -110,8 +111,9 @@ export function createPrimaryLeases({
       }
       if (mayBeElsewhere(id)) await replica.readBarrier();
       const { lessor } = replica.view();
-      // Look for a checkpoint before renewing, because `lessor.renew` erases this member's copy of
-      // it. The other members keep theirs until `clearCheckpoint` below has been applied.
+      // Look for a checkpoint (a remaining TTL that was replicated to all members) before renewing,
+      // because `lessor.renew` erases this member's copy of it. The other members keep theirs until
+      // `clearCheckpoint` below has been applied.
       const isCheckpointed = checkpoints && mayHaveCheckpoint(lessor.get(id));
       const nowMs = clock.monotonic();
       const renewal = lessor.renew(id, nowMs);
@@ -123,8 +125,9 @@ export function createPrimaryLeases({
     renewNow(id) {
       if (replica.isQuorumOverdue || !replica.renewalWindow.covers()) return null;
       const { lessor } = replica.view();
-      // Renewing a lease that has a checkpoint must clear that checkpoint on all members. That
-      // takes a Raft proposal, which only the asynchronous `renew` can wait for.
+      // Renewing a lease that has a checkpoint (a remaining TTL that was replicated through Raft)
+      // must clear that checkpoint on all members. That takes a Raft proposal, which only the
+      // asynchronous `renew` can wait for.
       if (mayHaveCheckpoint(lessor.get(id))) return null;
       const renewal = lessor.renew(id, clock.monotonic());
       return renewal.case === 'renewed' ? renewal.ttlSeconds : null;
@@ -163,10 +166,10 @@ function mayHaveCheckpoint(lease: LeaseView | null): boolean {
 }
 
 /**
- * Clears the checkpoint of a renewed lease on all members, by proposing a remaining TTL of 0. etcd
- * ignores a failure of this proposal and acknowledges the renewal, although the next leader would
- * use the old checkpoint and expire the lease too early. Here a failure is reported as
- * `notPrimaryLessor`, which causes the renewal to be retried.
+ * Clears the checkpoint (the replicated remaining TTL) of a renewed lease on all members, by
+ * proposing a remaining TTL of 0. etcd ignores a failure of this proposal and acknowledges the
+ * renewal, although the next leader would use the old checkpoint and expire the lease too early.
+ * Here a failure is reported as `notPrimaryLessor`, which causes the renewal to be retried.
  */
 async function clearCheckpoint(replica: Checkpointer, id: LeaseId): Promise<void> {
   try {
@@ -204,7 +207,10 @@ interface Checkpoint {
 
 export class LeaseCheckpoints {
   readonly #deps: LeaseCheckpointsDeps;
-  /** When the next checkpoint is due; `null` while this member is not the primary lessor. */
+  /**
+   * When the leases' remaining TTLs are next to be replicated; `null` while this member is not the
+   * leader that times the leases.
+   */
   #nextMs: number | null = null;
   #isProposing = false;
 
@@ -212,7 +218,10 @@ export class LeaseCheckpoints {
     this.#deps = deps;
   }
 
-  /** Called once per heartbeat interval. Proposes the checkpoints if they are due. */
+  /**
+   * Called once per heartbeat interval. If it is time to, proposes checkpoints, which replicate the
+   * remaining TTLs of long leases.
+   */
   async tick(nowMs: number): Promise<void> {
     const { replica } = this.#deps;
     if (!replica.view().lessor.isPrimary) {
@@ -234,10 +243,10 @@ export class LeaseCheckpoints {
   }
 
   /**
-   * Proposes the checkpoints of all long leases, in batches of one log entry each. The TTLs of a
-   * batch are read immediately before it is proposed, with no `await` in between. If they were all
-   * read in advance, a lease could be renewed while an earlier batch commits, and would then get a
-   * checkpoint with its shorter TTL from before the renewal.
+   * Proposes checkpoints (the remaining TTLs) of all long leases, in batches of one log entry each.
+   * The TTLs of a batch are read immediately before it is proposed, with no `await` in between. If
+   * they were all read in advance, a lease could be renewed while an earlier batch commits, and
+   * would then get a checkpoint with its shorter TTL from before the renewal.
    */
   async #proposeAll(nowMs: number): Promise<void> {
     const { replica } = this.#deps;

@@ -130,8 +130,9 @@ export class MemberChanges {
         'requested-member-add': formatMember(member),
       });
     }
-    // The healthy voters must be a quorum of the enlarged cluster without the new member, which has
-    // not started yet. A sole voter is exempt, because it could otherwise never add a member.
+    // The healthy voters (this member, and those connected to it for `HEALTHY_MS`) must be a quorum
+    // of the enlarged cluster without the new member, which has not started yet. A sole voter is
+    // exempt, because it could otherwise never add a member.
     if (voters.length === 1 || this.#healthy(voters) >= quorum(voters.length + 1)) return;
     throw this.#logRejection('add', errors.unhealthy, {
       why: `local member has not been connected to majority peers, ${BREAKS_QUORUM}`,

@@ -13,7 +13,7 @@ import { errors } from '../base/errors.ts';
 export type BackgroundTasks = Readonly<Record<string, (nowMs: number) => void | Promise<void>>>;
 
 interface PeriodicWork {
-  /** The time from the start of one run to the start of the next. 0 disables the task. */
+  /** The time from one start of the task to its next start. 0 disables the task. */
   readonly intervalMs: number;
   /**
    * The task itself. It must settle soon after the signal is aborted, because `close` waits for it.
@@ -59,7 +59,7 @@ export class Periodic {
     }
   }
 
-  /** Aborts the current run, waits for it, and prevents further runs. */
+  /** Aborts the task if it is running, waits for it to end, and prevents it from starting again. */
   async close(): Promise<void> {
     this.#stop.abort(errors.stopped);
     await this.#inFlight?.catch(() => {});

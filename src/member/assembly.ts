@@ -34,9 +34,15 @@ interface AssemblyOptions extends MemberPorts {
   readonly stopping: AbortController;
   /** Called when the member serves its peers and begins to wait for a quorum. */
   readonly onRunning: (member: AssembledMember) => void;
-  /** Called when a disk failure or a bug has stopped the replica. The member should be closed. */
+  /**
+   * Called when a disk failure or a bug has stopped the replica. The caller of `assembleMember`
+   * should then close the member.
+   */
   readonly onFatal: (error: unknown) => void;
-  /** Called when this member was removed from the cluster. The member should be closed. */
+  /**
+   * Called when this member was removed from the cluster. The caller of `assembleMember` should
+   * then close the member.
+   */
   readonly onRemoved: () => void;
 }
 

@@ -14,7 +14,10 @@ import type { ReplicaDiagnostics, ReplicaPeers } from '../replica/roles.ts';
 const INTERVAL_ELECTIONS = 5;
 
 export class AvailabilityLog {
-  /** Set by the owner once the member has published its name and client URLs through Raft. */
+  /**
+   * Set by the code that starts the member (`run.ts`), once the member has published its name and
+   * client URLs through Raft.
+   */
   isPublished = false;
   readonly #replica: ReplicaPeers & ReplicaDiagnostics;
   readonly #log: Log;

@@ -45,7 +45,7 @@ export function diskDirectory(config: Settings, log: Log): DataDirectory {
     open: (path, onDamage) =>
       LevelEngine.open(path, onDamage === undefined ? { syncs } : { syncs, onDamage, onNotice }),
     // In a data directory of Go's etcd, `db` is a bbolt file instead of a directory. Such a backend
-    // is not missing: `takeOver` converts it.
+    // does not count as missing, because `takeOver` converts the file to this server's format.
     isMissing: async () =>
       statSync(`${snapDir}/db`, { throwIfNoEntry: false })?.isFile() !== true &&
       isDatabaseMissing(disk, snapDir),
@@ -86,8 +86,8 @@ export async function openBackend(
   const { snapDir, walDir } = effective(config);
   const hasWal = await Wal.exists(disk, walDir);
   // A member creates its backend before its WAL, so a WAL without a backend means that the backend
-  // was lost. Do not create an empty one here: this error starts a rebuild, whose result is
-  // verified.
+  // was lost. Do not create an empty one here: this error makes the member rebuild the backend from
+  // the WAL or from its peers, and verify the result.
   if (hasWal && (await backends.isMissing())) throw new StaleBackendError('it is missing');
   const known = await backends.takeOver();
   const engine = await backends.open(`${snapDir}/db`, onDamage);

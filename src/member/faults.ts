@@ -17,11 +17,17 @@ interface FaultsOptions {
   readonly config: Settings;
   readonly log: Log;
   readonly metrics: RepairMetrics;
-  /** False for an in-memory member, for which no error counts as damage. */
+  /**
+   * False for an in-memory member. Its backend is never repaired or rebuilt, so none of its errors
+   * is treated as damage to the backend.
+   */
   readonly isOnDisk: boolean;
 }
 
-/** A wrapper, because any value can be thrown, including `null`. */
+/**
+ * Holds the error that has stopped the replica. The error is wrapped in an object because any value
+ * can be thrown, including `null`, which would otherwise look like "no failure".
+ */
 interface Failure {
   readonly error: unknown;
 }
@@ -46,12 +52,20 @@ export class Faults {
     return this.#failure;
   }
 
-  /** Why the last rebuild failed. Set while the member serves its intact keys instead. */
+  /**
+   * The error of the last attempt to build a new backend in place of the damaged one. It is set
+   * only after that attempt has failed, while the member serves the intact keys of the damaged
+   * backend.
+   */
   get rebuildError(): BootstrapError | null {
     return this.#rebuildError;
   }
 
-  /** Whether there is damage outside the files of large values, which alone are repaired online. */
+  /**
+   * Whether the damage requires building a whole new backend. That is so unless the damage is in
+   * the separate files that hold large values, which can be fetched from peers while the member
+   * keeps running.
+   */
   get needsRebuild(): boolean {
     return this.#damage !== null && !isInValues(this.#damage);
   }
@@ -65,7 +79,10 @@ export class Faults {
     return this.#damage !== null || error instanceof AssertionError;
   }
 
-  /** Records, logs and counts `error` if it means damage, unless damage is already on record. */
+  /**
+   * If `error` means that the backend is corrupt, missing or outdated, stores it as `damage`, logs
+   * it and counts it in the metrics. Does nothing if earlier damage is still unrepaired.
+   */
   noteDamage(error: unknown): void {
     const { config, log, metrics, isOnDisk } = this.#options;
     if (this.#damage !== null || !isOnDisk) return;
@@ -78,27 +95,38 @@ export class Faults {
     metrics.corruptions.with({ part: 'backend' }).inc();
   }
 
-  /** Records a fatal error of the replica, and also as damage if that is what the error means. */
+  /**
+   * Records a fatal error of the replica. If the error means that the backend is damaged, it is
+   * recorded as `damage` too.
+   */
   noteFailure(error: unknown): void {
     this.#failure = { error };
     this.noteDamage(error);
   }
 
   /**
-   * Records that a rebuild has failed, and takes the damage off the record until `restoreDamage`,
-   * so that the damaged backend can be opened again. The metric keeps showing the damage.
+   * Records that building a new backend has failed. It also clears `damage` until `restoreDamage`
+   * is called, because the supervisor would otherwise refuse to serve from the damaged backend when
+   * it opens that again. The metric keeps showing the damage.
    */
   suspendDamage(rebuildError: BootstrapError): void {
     this.#damage = null;
     this.#rebuildError = rebuildError;
   }
 
-  /** Puts suspended damage back on record without logging it again, unless there is newer damage. */
+  /**
+   * Sets `damage` again after `suspendDamage` has cleared it, without logging it a second time. If
+   * newer damage has been found meanwhile, that is kept instead.
+   */
   restoreDamage(damage: Error): void {
     this.#damage ??= damage;
   }
 
-  /** Forgets everything, because the backend has been repaired, rebuilt or set aside. */
+  /**
+   * Clears the recorded damage, replica failure and rebuild error, and resets the "damaged" metric.
+   * Called when the damaged backend has been repaired or rebuilt, or when `--ext-join` has moved it
+   * into a `set-aside-N` directory so that the member can start empty.
+   */
   clear(): void {
     this.#rebuildError = null;
     this.#damage = null;

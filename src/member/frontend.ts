@@ -83,8 +83,9 @@ export interface Frontend {
   servePeers(http: HttpServer): void;
   serve(served: Served): void;
   /**
-   * Disconnects all clients. Until the next call of `serve`, the server `status` answers their HTTP
-   * requests, and gRPC connections are refused.
+   * Disconnects all clients. Until the next call of `serve`, the HTTP server `status`, which
+   * reports that the member is being repaired or is joining, answers their HTTP requests, and gRPC
+   * connections are refused.
    */
   suspendClients(status: HttpServer): void;
   /** Disconnects all peers, and responds with 503 until the next `servePeers`. */
@@ -243,7 +244,8 @@ function frontendOf(given: Opened): Frontend {
       const metricsHttp = createHttp(http, 'metrics');
       https.push(clientHttp, metricsHttp);
       // Node's HTTP server tracks connections and their timeouts only after `listening`. These
-      // servers never listen themselves, so emit the event for them.
+      // servers never listen themselves, but are handed connections that our own listeners have
+      // accepted, so emit the event for them.
       for (const server of https) server.emit('listening');
       const split = httpOnly.length > 0;
       // As in etcd, non-gRPC HTTP/2 is served only over TLS and without separate HTTP URLs.
@@ -465,10 +467,13 @@ function httpDeps(config: Settings, served: Served, calls: Calls): HttpDeps {
 }
 
 /**
- * Returns the directory of the built web UI, which lies next to the program. This is a function
- * because an application that bundles this package for its client may have no `import.meta.url`.
- * The URL goes through a variable because webpack treats `new URL('./ui/', import.meta.url)` as a
- * file to include in the bundle.
+ * Returns the directory of the built web UI, which lies next to the program.
+ *
+ * An application that uses only this package's etcd client may still pack this file into its own
+ * bundle, where `import.meta.url` can be undefined. `new URL` would then throw, so it is called in
+ * a function and not when the module loads. `import.meta.url` is first copied to a variable,
+ * because webpack would take the literal `new URL('./ui/', import.meta.url)` for a file that it
+ * must add to the bundle.
  */
 function webUiDirectory(): URL {
   const program = import.meta.url;

@@ -65,9 +65,15 @@ interface MemberOptions extends NetworkOptions {
    * theirs.
    */
   readonly bootstrapsTogether?: boolean;
-  /** Called when a disk failure or a bug has stopped the replica. The member should be closed. */
+  /**
+   * Called when a disk failure or a bug has stopped the replica. The caller that started the member
+   * should then close it.
+   */
   readonly onFatal: (error: unknown) => void;
-  /** Called when this member was removed from the cluster. The member should be closed. */
+  /**
+   * Called when this member was removed from the cluster. The caller that started the member should
+   * then close it.
+   */
   readonly onRemoved: () => void;
 }
 

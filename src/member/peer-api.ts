@@ -71,10 +71,11 @@ export function createPeerApi(deps: PeerApiDeps): PeerApi {
     hashKv: async (revision) => maintenance.hashKV({ revision }),
 
     async downgradeEnabled() {
-      // A new member asks this while it starts, before it takes part in Raft. If the cluster has no
-      // quorum without that member, the linearizable read below could only time out, and would
-      // delay the very start that restores the quorum. So fail at once. The new member then asks
-      // the next peer, and assumes that no downgrade is in progress if all of them fail.
+      // A new member asks its peers whether a downgrade is enabled while it starts, before it takes
+      // part in Raft. If the cluster has no quorum without the new member, the linearizable read
+      // below could only time out, and would delay the very start that restores the quorum. So fail
+      // at once. The new member then asks the next peer, and assumes that no downgrade is in
+      // progress if all of them fail.
       if (quorumNeedsJoiner(replica)) throw errors.unhealthy;
       await replica.readBarrier();
       return replica.view().downgradeInfo.enabled;

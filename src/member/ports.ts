@@ -34,7 +34,8 @@ export interface MemberPorts extends RuntimePorts {
   readonly network: MemberNetwork;
   /**
    * Creates a token provider and a password hasher. It is called again each time that a backend is
-   * opened, whether to serve requests or to be rebuilt.
+   * opened, whether to serve requests or to replay the WAL into a new backend that replaces a
+   * damaged one.
    */
   readonly openAuth: () => AuthParts;
   /** V8's heap size limit. */
@@ -63,16 +64,25 @@ export interface JoinerParts
 }
 
 /**
- * The steps of `--ext-join`, with which a member adds itself to its cluster, or replaces itself
- * after losing its data. A step waits for as long as the cluster is not ready for it, and rejects
- * with a `BootstrapError` if the join cannot succeed.
+ * The steps of `--ext-join`, with which a member adds itself to its cluster, or removes its old ID
+ * and rejoins under a new one after losing its data. A step waits for as long as the cluster is not
+ * ready for it, and rejects with a `BootstrapError` if the join cannot succeed.
  */
 export interface SelfJoin {
-  /** Called before the data is opened. Completes a `replace` that was interrupted. */
+  /**
+   * Called before the backend and the WAL are opened. If the process was stopped while it removed
+   * this member's old ID from the cluster and moved its data away (`replace`), completes that work.
+   */
   resume(): Promise<void>;
-  /** Removes the member from its cluster and empties its directory. The data must be closed. */
+  /**
+   * Removes this member's ID from its cluster and moves its unusable data into a `set-aside-N`
+   * directory, so that it can join again as a new member. The backend and the WAL must be closed.
+   */
   replace(loss: Error): Promise<void>;
-  /** Adds a member without data to the cluster, or agrees with the others to bootstrap it. */
+  /**
+   * Adds this member, which has no data, to the cluster. With `--ext-join-may-found`, it may
+   * instead agree with the other initial members to bootstrap a new cluster.
+   */
   start(): Promise<Start>;
   /** Called when the member has a WAL, before its replica starts. */
   opened(replica: ReplicaPeers): Promise<void>;
@@ -88,8 +98,9 @@ export interface SelfJoin {
    */
   removed(replica: ReplicaPeers): Promise<void>;
   /**
-   * If the member is joining as a learner, waits until most voters have dialed it. Called before
-   * the member publishes its name, because a learner that has a name can be promoted.
+   * If the member is joining as a learner, waits until most voters have dialed it, which shows that
+   * they can reach it. Called before the member publishes its name, because a learner that has a
+   * name can be promoted.
    */
   whenReached(replica: ReplicaStatus): Promise<void>;
   /**
@@ -124,7 +135,11 @@ export interface Backends {
    * waiting to be renamed into place.
    */
   isMissing(): Promise<boolean>;
-  /** Finishes an interrupted backend replacement, or converts the database of Go's etcd. */
+  /**
+   * Prepares `member/snap/db` for opening. If a crash interrupted the swap of that directory for a
+   * new backend (`db.next`), finishes the swap. If `db` is a bbolt file of Go's etcd, converts it
+   * to this server's format.
+   */
   takeOver(): Promise<PreloadedState>;
   /** Opens a damaged backend for reading. Returns `null` if none of it is readable. */
   openDamaged(path: string): Promise<DamagedBackend | null>;
@@ -173,7 +188,10 @@ export interface PeerTransport {
 export interface Probe extends Pick<ReplicaOptions, 'checkpointSizes'> {
   /** Overrides methods of `Observation.replica`. */
   readonly observer: Partial<ReplicaObserver>;
-  /** Called each time that a replica has started, before the member publishes its client URLs. */
+  /**
+   * Called each time that the member has started a replica (at startup, and again after its backend
+   * was rebuilt), before the member publishes its client URLs.
+   */
   started(run: { readonly replica: Replica; readonly served: Served }): void;
   /** Called when the replica fails, before the supervisor handles the failure. */
   failed(error: unknown): void;

@@ -39,8 +39,9 @@ export async function publish(
 ): Promise<void> {
   const { replica, clock } = member;
   const attributes = { name: config.name, clientUrls };
-  // Several proposals can be in flight. The first one that succeeds or fails permanently sets this,
-  // even if it took so long that another has been proposed since.
+  // Several proposals to publish the member's name and URLs can be in flight. The first one that
+  // succeeds or fails permanently sets `isSettled`, even if it took so long that another has been
+  // proposed since.
   let isSettled = false;
   let failure: unknown = null;
   const onError = (error: unknown): void => {
@@ -107,8 +108,8 @@ export async function checkPeerUrls(
 ): Promise<void> {
   const known = replica.view().members.get(replica.memberId)?.peerUrls ?? [];
   if (known.every((url) => config.listenPeerUrls.includes(url))) return;
-  // `PeerUrls` would retry a host name that does not resolve. Return the name itself instead, so
-  // that it is compared as text at once.
+  // `PeerUrls` compares URLs by their resolved addresses, and would keep retrying a host name that
+  // does not resolve. Return the name itself instead, so that it is compared as text at once.
   const urls = new PeerUrls((host) => resolve(host).catch(() => host), clock);
   if ((await urls.difference(known, config.initialAdvertisePeerUrls)) === null) return;
   const id = hexId(replica.memberId);

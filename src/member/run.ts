@@ -77,8 +77,8 @@ interface MemberRun extends Run {
 
 /**
  * A member compares its configured peer URLs with those in the cluster's member list once it has
- * published itself. If it cannot publish, for lack of a quorum, it compares them after this many
- * election timeouts.
+ * published its name and client URLs through Raft. If it cannot publish, for lack of a quorum, it
+ * compares them after this many election timeouts.
  */
 const URL_CHECK_ELECTIONS = 3;
 
@@ -96,8 +96,9 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
   replica.start();
   options.probe?.started({ replica, served });
   const availability = new AvailabilityLog(replica, log, effective(config).electionTimeoutMs);
-  // The check of the peer URLs is delayed. If this member's URLs were updated while it was down, it
-  // needs time to receive that update, or it would warn about a difference that is already fixed.
+  // The check that this member's configured peer URLs match those in the cluster's member list is
+  // delayed. If this member's URLs were updated while it was down, it needs time to receive that
+  // update, or it would warn about a difference that is already fixed.
   let urlCheckMs = clock.monotonic() + URL_CHECK_ELECTIONS * effective(config).electionTimeoutMs;
   const backgroundTasks: BackgroundTasks = {
     availability: (nowMs) => availability.tick(nowMs),
@@ -143,9 +144,9 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
       replica.abandon();
       await network.close();
     } else {
-      // Release the watch events that the order policy (scheduling jitter for tests) is delaying,
-      // before `drain` cancels the watches. Synced watchers then still receive the events of all
-      // acknowledged writes.
+      // In tests, `orderPolicy` delays watch events at random. Release those events before `drain`
+      // cancels the watches. Synced watchers then still receive the events of all acknowledged
+      // writes.
       parts.orderPolicy?.end();
       await network.drain();
       if (stopMode === 'alone') await tryTransferLeadership(served.leaderTransfer, log);
@@ -172,7 +173,8 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
       if (stopped !== null || replica.stopping.aborted) throw errors.stopped;
     }
     if (options.joiner !== undefined) {
-      // A learner would refuse most requests, so clients are served only after the promotion.
+      // A learner would refuse most requests, so a member that has joined as a learner serves
+      // clients only after `finish` has had it promoted to a voter.
       await options.joiner.finish(replica);
       if (stopped !== null) throw errors.stopped;
     }
@@ -249,10 +251,11 @@ async function openParts(options: RunOptions): Promise<Parts> {
         log,
         members() {
           const known = storage.replica.view().members.list();
-          // These are the members whose requests for backend records are answered. A member that
-          // has just joined has an empty member list, so it uses the peers that it was given when
-          // it joined. It has no records to offer but must respond, because a peer that gets no
-          // response assumes that this member is Go's etcd.
+          // A peer that repairs its backend may ask this member for copies of records. Return the
+          // members whose requests are answered. A member that has just joined has an empty member
+          // list, so it uses the peers that it was given when it joined. It has no records to offer
+          // but must respond, because a peer that gets no response assumes that this member is Go's
+          // etcd.
           return (known.length > 0 ? known : storage.replica.remotes).map(({ id }) => id);
         },
         read: (range) => pageOfEngine(engine, range),
@@ -268,8 +271,9 @@ async function openParts(options: RunOptions): Promise<Parts> {
       if (options.joiner === undefined) return options.onRemoved();
       options.joiner.removed(storage.replica).then(options.onRemoved, (error: unknown) => {
         options.onFatal(error);
-        // If the member is still starting, it is waiting for a quorum that will never accept it.
-        // Stopping the replica makes that wait fail.
+        // This member has been removed from the cluster. If it is still starting, it is waiting for
+        // a quorum that will never accept it. Stopping the replica makes that wait, and so the
+        // start, fail.
         storage.replica.abandon();
       });
     },

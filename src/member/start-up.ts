@@ -28,8 +28,8 @@ export function announceStart(config: Settings, log: Log): void {
 function dirTypeOf(dataDir: string, log: Log): DirType {
   const names = new Set(namesIn(dataDir, log));
   for (const filename of names) {
-    // When `--ext-join` replaces a member, it moves the old data to a directory `set-aside-N`, so
-    // those directories are expected too.
+    // When a member with unusable data rejoins its cluster through `--ext-join`, it moves the old
+    // data to a directory `set-aside-N`, so those directories are expected too.
     if (/^(member|proxy|set-aside-\d+)$/.test(filename)) continue;
     log.warn('found invalid file under data directory', { filename, 'data-dir': dataDir });
   }

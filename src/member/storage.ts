@@ -75,8 +75,9 @@ async function openReplica(options: StorageOptions): Promise<Storage> {
   const { dataDir, ...given } = options;
   const { config, clock, heapBytes, log, observation } = given;
   const { disk, engine, recordDigest } = dataDir;
-  // Only an in-memory member has no `recordDigest`, and its backend needs no cache of records. A
-  // member on disk keeps checksums of its writes, with which a rebuilt backend can be verified.
+  // `recordDigest` is undefined only for an in-memory member, whose backend needs no cache of
+  // records. A member on disk keeps checksums of its writes, with which a rebuilt backend can be
+  // verified.
   const rows = await RowTable.open(
     engine,
     recordDigest === undefined ? { cacheBytes: 0 } : { keepsSums: true },
@@ -144,7 +145,8 @@ export class MemoryDataDir {
     const position = storedPosition((key) => engine.get(key));
     const { appliedIndex, store } = replica.view();
     // The replica's key index matches the copied backend only if no entry has been applied since
-    // the flush, not even in part. Otherwise the new member builds its own index at startup.
+    // `flush` above wrote the applied state to the backend, not even in part. Otherwise the new
+    // member builds its own index at startup.
     const index = appliedIndex === position.index ? store.copyIndex() : null;
     const disk = new MemoryDisk();
     await makeMemberDirs(disk, config);

@@ -84,10 +84,10 @@ export function nextDatabase(snapDir: string): string {
 }
 
 /**
- * Replaces the database with `db.next`, which must be complete, and returns the path to which the
- * old database was moved. If `keepAs` is given, the old database gets that name, and anything that
- * already has the name is deleted. Otherwise it gets the first unused name of `db.old`, `db.old.2`
- * and so on, because an existing `db.old` may be an operator's copy.
+ * Replaces the database `db` with the newly built one in `db.next`, which must be complete, and
+ * returns the path to which the old database was moved. If `keepAs` is given, the old database gets
+ * that name, and anything that already has the name is deleted. Otherwise it gets the first unused
+ * name of `db.old`, `db.old.2` and so on, because an existing `db.old` may be an operator's copy.
  */
 export async function replaceDatabase(
   disk: Disk,
@@ -121,7 +121,10 @@ export async function isDatabaseMissing(disk: Disk, snapDir: string): Promise<bo
   return (await disk.list(`${snapDir}/${CURRENT}`)).length === 0;
 }
 
-/** Completes a database replacement: renames `db.next` to `db` if `db` is missing. */
+/**
+ * Completes the swap of the database for a newly built one: renames `db.next` to `db` if the old
+ * `db` has already been moved away.
+ */
 export async function finishReplacement(disk: Disk, snapDir: string): Promise<void> {
   const names = await disk.list(snapDir);
   if (names.includes(CURRENT) || !names.includes(NEXT)) return;
@@ -129,7 +132,7 @@ export async function finishReplacement(disk: Disk, snapDir: string): Promise<vo
   await disk.syncDir(snapDir);
 }
 
-/** Throws if etcd is using the directory. A running etcd locks its last WAL segment. */
+/** Throws if Go's etcd is using the data directory. A running etcd locks its last WAL segment. */
 async function checkNotInUse(disk: Disk, config: Settings): Promise<void> {
   const { snapDir, walDir } = effective(config);
   // Check the last two segments, because etcd may be cutting a new one.
@@ -146,8 +149,8 @@ async function checkNotInUse(disk: Disk, config: Settings): Promise<void> {
 const IN_USE = 'an etcd is running on it: stop that first';
 
 /**
- * Whether etcd stopped before it wrote anything to its database, so that the WAL, if there is one,
- * holds the whole history. That is not so if the WAL has a snapshot record beyond index 0: the
+ * Whether Go's etcd stopped before it wrote anything to its database, so that the WAL, if there is
+ * one, holds the whole history. That is not so if the WAL has a snapshot record beyond index 0: the
  * state up to that index is then in a snapshot file that etcd had received, or is lost.
  */
 async function hasNothingToConvert(disk: Disk, config: Settings): Promise<boolean> {

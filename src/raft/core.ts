@@ -136,12 +136,12 @@ export interface Recovery {
   readonly context: Uint8Array;
   isLeaderConfirmed: boolean;
   /**
-   * Set while the log has only the bootstrap entries, which an initial member derives from
-   * `--initial-cluster`, and they may not match the leader's history. If the cluster was restored
-   * from a backup, the leader's log starts with a snapshot that has the same index and term as the
-   * last bootstrap entry, but that also holds the restored keys. Appends would then seem to match,
-   * and this member would never get those keys. So it rejects appends until the leader sends either
-   * the log from index 1 or a snapshot.
+   * Set while this member's log has only the bootstrap entries, which an initial member derives
+   * from `--initial-cluster`, and it is not yet known whether they match the leader's history. If
+   * the cluster was restored from a backup, the leader's log starts with a snapshot that has the
+   * same index and term as the last bootstrap entry, but that also holds the restored keys. Appends
+   * would then seem to match, and this member would never get those keys. So it rejects appends
+   * until the leader sends either the log from index 1 or a snapshot.
    */
   doubtsBootstrap: boolean;
 }
@@ -193,14 +193,16 @@ export interface Core {
   commitTimer: CommitTimer;
   /**
    * The monotonic time that the caller passed to the last tick. A leader puts it into its periodic
-   * heartbeats as the stamp (`stamps.ts`). `null` if the caller passes no time, in which case the
-   * heartbeats have no stamps.
+   * heartbeats as a timestamp, which the followers echo to show when they last followed it
+   * (`stamps.ts`). `null` if the caller passes no time, in which case the heartbeats have no
+   * timestamps.
    */
   stamp: number | null;
   /**
    * Whether this member has sent or received a heartbeat with a stamp (the leader's clock reading)
    * in the current term. A follower may replace a dead leader before the election timeout only if
-   * this is set, because only a leader that sends stamps stops renewing leases in time.
+   * this is set, because only a leader that sends stamps notices soon enough that it may have been
+   * replaced, and stops renewing leases.
    */
   isTermStamped: boolean;
   /**
@@ -220,8 +222,9 @@ export interface Core {
   pendingConfIndex: Index;
   uncommittedBytes: number;
   /**
-   * The reason and term that were last passed to `onCampaignRefused`. They are kept so that the
-   * same refusal is not reported again on every tick.
+   * Why, and in which term, this member was last not allowed to start an election, as reported to
+   * `onCampaignRefused`. They are kept so that the same refusal is not reported again on every
+   * tick.
    */
   refusedCampaign: { readonly reason: string; readonly term: Term } | null;
 }

@@ -130,10 +130,11 @@ export function countOwnVote(core: Core): void {
   const { term, vote } = core.durability.durable;
   if (core.state !== 'candidate' || term !== core.term || vote !== core.id) return;
   if (core.votes.has(core.id)) return;
-  // The vote requests have waited for this write, so they are sent only now, and each voter must
-  // fsync its vote before it responds. The voters' disks may be as slow as ours, so extend the
-  // election timeout by the time that we have waited for our own disk. The extension is capped, so
-  // that after a long disk hang the next campaign is not delayed for equally long.
+  // The vote requests have waited for the WAL write of this member's own vote, so they are sent
+  // only now, and each voter must fsync its vote before it responds. The voters' disks may be as
+  // slow as ours, so extend the election timeout by the time that we have waited for our own disk.
+  // The extension is capped, so that after a long disk hang the next campaign is not delayed for
+  // equally long.
   core.electionDiskTicks += Math.min(core.electionDiskTicks, hungTicks(core));
   recordVote(core, core.id, true);
 }

@@ -83,8 +83,8 @@ export interface Peers {
   /** Monotonic time at which the connection to the peer became active, or `null` if it is down. */
   activeSinceMs(id: MemberId): number | null;
   /**
-   * Whether peer `id` supports bound proposals: it drops a forwarded proposal whose entry has a
-   * term other than the peer's own (`proposals.ts`). Go's etcd does not.
+   * Whether peer `id` checks the term of forwarded proposals: it drops a forwarded proposal whose
+   * entry has a term other than the peer's own (`proposals.ts`). Go's etcd does not.
    *
    * A peer announces its support when it opens a stream, and it may restart as a different program.
    * The result therefore holds only for a proposal that is sent immediately. If the result is false

@@ -76,8 +76,9 @@ function canAppendConfChange(core: Core, entry: Entry): boolean {
 
 /**
  * Handles proposals that another member has forwarded (`MsgProp`). A leader appends them, except
- * those that are bound to a different term. A follower passes only the unbound proposals (term 0)
- * on to its own leader, because a bound proposal must never be forwarded twice.
+ * those whose entry names another term than its own. A follower passes only the entries without a
+ * term (term 0) on to its own leader. An entry that names a term must be appended in that term or
+ * not at all, so that its proposer can retry it safely, and is therefore never forwarded twice.
  */
 export function handleProp(core: Core, from: MemberId, entries: readonly Entry[]): void {
   if (core.state === 'leader') {

@@ -99,8 +99,8 @@ export interface RaftOptions {
    */
   readonly onGaveWay?: (successor: MemberId, reason: GiveWayReason) => void;
   /**
-   * Set this if the member has lost its WAL and has not caught up yet. The member then starts in
-   * recovery and counts towards no quorum, as if `beginRecovery` had been called.
+   * Set this if the member has lost its WAL and has not caught up yet. The member then follows a
+   * leader but counts towards no quorum, as if `beginRecovery` had been called.
    */
   readonly abstains?: boolean;
   readonly restored: RestoredState;
@@ -270,8 +270,9 @@ export class Raft {
    * messages can still arrive in time to prevent an election or a failed quorum check.
    *
    * `stamp` is the caller's monotonic time, which a leader sends in its heartbeats. Followers that
-   * see a stamp may replace the leader before their election timeout. So a caller that passes one
-   * must renew leases only within an election timeout of `quorumStamp` (`stamps.ts`).
+   * see such a timestamp may replace the leader before their election timeout. So a caller that
+   * passes one must renew leases only within an election timeout of the latest one that a quorum
+   * has echoed (`quorumStamp`, see `stamps.ts`).
    */
   tick(ticks = 1, stamp: number | null = this.#core.stamp): void {
     const core = this.#core;
@@ -332,8 +333,8 @@ export class Raft {
 
   /**
    * Tells a follower that its leader seems to be dead, so that it starts a pre-vote without waiting
-   * for the election timeout. Returns false, and does nothing, if an early election is not allowed
-   * (`succession.ts`).
+   * for the election timeout. Returns false, and does nothing, if the conditions for that are not
+   * met, for example because pre-vote is off (`succession.ts`).
    */
   forgetLeader(): boolean {
     return forgetLeader(this.#core);

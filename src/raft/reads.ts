@@ -71,8 +71,8 @@ export class ReadQueue {
   }
 
   /**
-   * The context for the next heartbeat: the number of the latest read, so that a response to the
-   * heartbeat acknowledges all unconfirmed reads. Empty if no read is unconfirmed.
+   * The context for the next heartbeat: the sequence number of the latest read, so that a response
+   * to the heartbeat acknowledges all unconfirmed reads. Empty if no read is unconfirmed.
    */
   heartbeatContext(): Uint8Array {
     if (this.#unconfirmed.length === 0) return EMPTY_BYTES;
@@ -97,7 +97,8 @@ export class ReadQueue {
     const quorum = jointIndex(voters, outgoing, (id) =>
       id === self ? requested : (this.#acks.get(id) ?? 0),
     );
-    // Clamp the count, because a malformed response could exceed the number of reads.
+    // Clamp the count, because a malformed heartbeat response could acknowledge more reads than
+    // were requested.
     const confirmed = Math.min(quorum, requested);
     if (confirmed <= this.#confirmed) return [];
     const reads = this.#unconfirmed.slice(0, confirmed - this.#confirmed);
@@ -118,8 +119,9 @@ function encodeCount(count: number): Uint8Array {
 }
 
 /**
- * Decodes the read number in the context of a heartbeat response. Returns 0 for a malformed
- * context. Reads are numbered from 1, so such a response confirms no read.
+ * Decodes the context of a heartbeat response, which is the sequence number of the latest ReadIndex
+ * request that the response acknowledges. Returns 0 for a malformed context. Reads are numbered
+ * from 1, so such a response confirms no read.
  */
 function decodeCount(bytes: Uint8Array): number {
   if (bytes.length !== READ_COUNT_BYTES) return 0;

@@ -21,7 +21,7 @@ import { respondToConfirmedReads } from './read-index.ts';
 import { acknowledgeSelf, broadcastAppends, broadcastHeartbeat } from './replication.ts';
 
 export interface Persist {
-  /** `null` if unchanged since the last `Persist`. */
+  /** `null` if the term, vote and commit index are unchanged since the previous WAL write. */
   readonly hardState: HardState | null;
   /** Entries to append. They replace any stored entries at or after the first one's index. */
   readonly entries: readonly Entry[];

@@ -61,9 +61,10 @@ export function isRecoveryRead(context: Uint8Array): boolean {
 }
 
 /**
- * Sends the ReadIndex request with which a recovering member verifies the leader, once per tick
- * until the response arrives. Sending it on each heartbeat instead would cause an endless loop,
- * because the leader reacts to each ReadIndex request by sending heartbeats.
+ * Sends the ReadIndex request with which a member that has lost its WAL verifies that a quorum
+ * still follows the leader, once per tick until the response arrives. Sending it on each heartbeat
+ * instead would cause an endless loop, because the leader reacts to each ReadIndex request by
+ * sending heartbeats.
  */
 export function tickRecovery(core: Core, { context, isLeaderConfirmed }: Recovery): void {
   if (isLeaderConfirmed || core.lead === null) return;
@@ -81,16 +82,18 @@ export function stepRecovering(core: Core, recovery: Recovery, message: Message)
   }
   if (type !== 'app' && type !== 'heartbeat' && type !== 'snap') return;
   followLeader(core, from);
-  // Do not respond until the leader is verified. Any response would count towards the leader's
-  // quorum check, so a deposed leader could stay in office and go on renewing leases.
+  // Do not respond until a ReadIndex response has shown that a quorum still follows this leader.
+  // Any response would count towards the leader's quorum check, so a deposed leader could stay in
+  // office and go on renewing leases.
   if (!recovery.isLeaderConfirmed) return;
   const response = { from: core.id, to: from, term: core.term };
   switch (type) {
     case 'heartbeat':
       // Do not adopt the heartbeat's commit index. The leader bases it on what this member has
       // acknowledged, possibly before the WAL was lost, so our log may not match up to there. A
-      // commit index above 0 does show that the leader has a match index for this member. It never
-      // resends entries up to that index in its term, so stop waiting for it to send entry 1.
+      // commit index above 0 does show that the leader has a match index for this member. The
+      // leader never resends entries up to that index in its term. So clear `doubtsBootstrap`,
+      // which makes this member reject appends until the leader has sent the log from entry 1.
       if (message.commit > 0) recovery.doubtsBootstrap = false;
       sendNow(core, { type: 'heartbeat-resp', ...response, context: EMPTY_BYTES });
       break;

@@ -62,9 +62,10 @@ export function maybeCommit(core: Core): boolean {
   }
   core.outbox.appendsDue = true;
   releasePostponedReads(core);
-  // Send the first stamped heartbeat of this term now, instead of at the next tick. The new leader
-  // cannot renew leases until a quorum has echoed a stamp, and its followers cannot replace it
-  // early, should it die, until they have seen one.
+  // Send this term's first heartbeat with a stamp (a reading of the leader's clock, which followers
+  // echo) now, instead of at the next tick. The new leader cannot renew leases until a quorum has
+  // echoed a stamp, and its followers cannot replace it before their election timeout, should it
+  // die, until they have seen one.
   if (core.stamp !== null && !core.isTermStamped) broadcastHeartbeat(core, core.stamp);
   return true;
 }
@@ -147,8 +148,9 @@ function appliedMetadata(core: Core): SnapshotMetadata {
 }
 
 /**
- * Sends a heartbeat to every other member. Its context has the number of the latest unconfirmed
- * read, if there is one, followed by `stamp`, if that is given.
+ * Sends a heartbeat to every other member. Its context has the sequence number of the latest
+ * unconfirmed ReadIndex request, if there is one, followed by `stamp` (a reading of the leader's
+ * clock), if that is given.
  *
  * Safety: the commit index in a heartbeat is capped at the follower's `match`. Unlike an append, a
  * heartbeat does not check that the logs match, so a higher index could make the follower commit

@@ -17,8 +17,9 @@ import { jointIndex, MAX_INDEX } from './quorum.ts';
 import { READ_COUNT_BYTES } from './reads.ts';
 
 /**
- * The first byte of an encoded stamp. With the length of the context (7 or 15 bytes), it keeps a
- * follower from mistaking another context for a stamp. Leaders before etcd 3.7 put the context of a
+ * The first byte of a stamp, the reading of its clock that a leader appends to the context of a
+ * heartbeat. Together with the length of the context (7 or 15 bytes), this byte keeps a follower
+ * from mistaking another context for a stamp. Leaders before etcd 3.7 put the context of a
  * ReadIndex request into their heartbeats, and that either has 8 bytes or is ASCII text.
  */
 const MARK = 0xff;

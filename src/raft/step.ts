@@ -98,7 +98,8 @@ function handleHigherTerm(core: Core, message: Message, term: Term): boolean {
   switch (message.type) {
     case 'pre-vote':
       // A pre-vote request carries the term in which its sender would campaign, so it does not
-      // change our term. Ignore it if we still hear a leader, or support a better candidate.
+      // change our term. Ignore it if we still hear a leader, or if we are replacing a dead leader
+      // and already support a better candidate.
       return !inLeaderLease(core, message) && yieldsTo(core, message);
     case 'pre-vote-resp':
       // A granted pre-vote echoes the future term that we asked about, so our term stays. A

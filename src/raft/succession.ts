@@ -36,9 +36,10 @@ export function forgetLeader(core: Core): boolean {
 }
 
 /**
- * Continues an early election. While this member is its own favorite candidate, it sends its
- * pre-vote requests again, because voters that ignored the earlier ones may have noticed the
- * leader's death by now. The early election ends once the minimum election timeout has passed.
+ * Continues an early election, which replaces a leader that seems dead before the election timeout.
+ * While this member knows of no better candidate than itself (`favorite`), it sends its pre-vote
+ * requests again, because voters that ignored the earlier ones may have noticed the leader's death
+ * by now. The early election ends once the minimum election timeout has passed.
  */
 export function pursueSuccession(core: Core): void {
   if (hasWaited(core, core.settings.electionTicks)) core.favorite = null;
@@ -46,10 +47,11 @@ export function pursueSuccession(core: Core): void {
 }
 
 /**
- * Whether to respond to a pre-vote request from `candidate`. Outside an early election, the result
- * is always true. During one, the request is ignored if the candidate that this member supports
- * (`favorite`) ranks higher. Otherwise `candidate` becomes the favorite, and this member abandons
- * its own pre-vote, so that the two do not split the vote.
+ * Whether to respond to a pre-vote request from `candidate`. The result is always true, except
+ * during an early election, which replaces a leader that seems dead before the election timeout.
+ * During one, the request is ignored if the candidate that this member supports (`favorite`) ranks
+ * higher. Otherwise `candidate` becomes the favorite, and this member abandons its own pre-vote, so
+ * that the two do not split the vote.
  */
 export function yieldsTo(core: Core, candidate: Candidate): boolean {
   if (core.favorite === null) return true;

@@ -160,9 +160,9 @@ function isInTheWay(core: Core): boolean {
 }
 
 /**
- * Whether the entry that the leader is timing has stayed uncommitted for too long. The limit is
- * twice that of a WAL write, because a commit may have to wait for two fsyncs of a follower in a
- * row.
+ * Whether the entry whose commit time the leader is measuring (`commitTimer`) has stayed
+ * uncommitted for too long. The limit is twice that of a WAL write, because a commit may have to
+ * wait for two fsyncs of a follower in a row.
  *
  * The first commit of a term has no limit while a responsive follower is being sent a snapshot,
  * because the commit may need that follower. Otherwise each new leader would step down before a

@@ -23,7 +23,8 @@ export class LeaderLink {
   readonly #peers: Peers;
   /**
    * The other voters that ran etcd-node, and not Go's etcd, when they were last connected. They are
-   * recognized by their support for proposals that are bound to a term, which came with 0.5.0.
+   * recognized by an extension that etcd-node has had since 0.5.0: forwarded proposals that the
+   * leader appends only in the term that they name.
    */
   #ownKind: readonly MemberId[] = [];
   /** When the transport first reported the leader as unreachable, or `null` if it is reachable. */
@@ -55,7 +56,9 @@ export class LeaderLink {
 
   /**
    * Called at the start of each pass of the replica's loop. A long gap since the previous pass
-   * means that the process was stalled. The connections then get one heartbeat interval to fail.
+   * means that the process was stalled. The peers may have closed their connections meanwhile, so
+   * `isReconnecting` is then true for one heartbeat interval, which gives this member time to
+   * notice.
    */
   turnBegan(nowMs: number, previousMs: number): void {
     const { toleratesStalls, config } = this.#options;
@@ -69,9 +72,9 @@ export class LeaderLink {
 
   /**
    * Called for each message from a peer. If the leader was unreachable, a message from it does not
-   * prove that it is back, because messages that it sent before it died may arrive late. So it
-   * counts as reachable again only if the connection is also open and a heartbeat interval has
-   * passed.
+   * prove that it is back, because messages that it sent before it died may arrive late. So the
+   * leader counts as reachable again only if the connection is also open and a heartbeat interval
+   * has passed.
    */
   heardFrom(id: MemberId): void {
     if (this.#lostMs === null || id !== this.#raft.lead || this.#state !== 'open') return;
@@ -93,8 +96,8 @@ export class LeaderLink {
 
   /**
    * Notes which of the other voters run etcd-node. That can be seen only while a voter is
-   * connected, so this is called with each tick, and a voter that is down keeps its last known
-   * kind.
+   * connected, so this is called with each tick, and a voter that is down is assumed to run the
+   * same program as when it was last connected.
    */
   notePeers(): void {
     if (!this.#options.failsOverFast) return;
@@ -105,7 +108,10 @@ export class LeaderLink {
     );
   }
 
-  /** If the leader seems dead, makes Raft forget it and start a pre-vote at once. */
+  /**
+   * If the leader refuses connections and fast failover is on, makes Raft forget it and start a
+   * pre-vote at once.
+   */
   forgetDeadLeader(): void {
     const { lead } = this.#raft;
     if (lead === null || !this.seemsDead) return;

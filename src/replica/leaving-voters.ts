@@ -22,7 +22,8 @@ import type { Members } from './apply/members.ts';
 import { type GetRow, storedText } from './apply/position.ts';
 
 /**
- * The key of the backend record that holds the leaving voters, as a JSON object that maps each
+ * The key of the backend record that holds the leaving voters (those that a change by joint
+ * consensus has removed, but whose votes the cluster still needs), as a JSON object that maps each
  * member ID to its peer URLs.
  */
 const LEAVING_ROW = '!leavingVoters' as RowKey;
@@ -34,9 +35,10 @@ export class LeavingVoters {
   #isStored = true;
 
   /**
-   * Loads the list from the backend. A removed member that is an outgoing voter of Raft's joint
-   * configuration may be missing from the stored record, for example after an upgrade from a
-   * release that did not write it. Such a voter is listed without peer URLs.
+   * Loads from the backend the list of voters that were removed but whose votes the cluster still
+   * needs. A removed member that is an outgoing voter of Raft's joint configuration may be missing
+   * from the stored record, for example after an upgrade from a release that did not write it. Such
+   * a voter is listed without peer URLs.
    */
   constructor(get: GetRow, members: Pick<Members, 'removed'>, { votersOutgoing }: ConfState) {
     const urls: Record<string, string[]> = JSON.parse(storedText(get, LEAVING_ROW) || '{}');
@@ -59,8 +61,9 @@ export class LeavingVoters {
   }
 
   /**
-   * Returns the change to the backend record that the next write to the backend must include, or
-   * nothing if the list has not changed since the last call.
+   * Returns the write that brings the backend's record of this list up to date, or nothing if the
+   * list has not changed since the last call. The caller must include it in the next batch that is
+   * written to the backend.
    */
   takeRows(): readonly RowWrite[] {
     if (this.#isStored) return [];
@@ -72,8 +75,9 @@ export class LeavingVoters {
 }
 
 /**
- * Adds the leaving voters that are stored in `view` to a Raft snapshot's `data`, which is a JSON
- * object, as the extra field `LeavingVoters`. Go's etcd and earlier releases ignore that field.
+ * Adds the leaving voters (removed, but still needed for their votes) that are stored in the
+ * backend image `view` to a Raft snapshot's `data`, which is a JSON object, as the extra field
+ * `LeavingVoters`. Go's etcd and earlier releases ignore that field.
  */
 export async function withLeavingVoters(
   data: Uint8Array,
@@ -86,8 +90,9 @@ export async function withLeavingVoters(
 }
 
 /**
- * Returns the backend record for the leaving voters that `withLeavingVoters` has put into a
- * received snapshot's `data`, or nothing if the snapshot has none.
+ * Returns the backend record for the leaving voters (removed, but still needed for their votes)
+ * that `withLeavingVoters` has put into a received snapshot's `data`, or nothing if the snapshot
+ * has none.
  */
 export function leavingVoterRows(data: Uint8Array): readonly RowWrite[] {
   const head = Buffer.from(data.subarray(0, SNAPSHOT_FIELD_BYTES_MAX)).toString('latin1');

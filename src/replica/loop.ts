@@ -71,16 +71,18 @@ export class Loop {
   #phase: 'running' | 'closing' | 'failed' = 'running';
   #stopTicking: Stop | null = null;
   #isTurnScheduled = false;
-  /** The messages from peers that wait for the next turn. */
+  /**
+   * The messages from peers that wait for the next pass of the loop, which steps them into Raft.
+   */
   #messages: Message[] = [];
   /**
    * Proposals that followers have forwarded during a leadership transfer. Raft would drop them, so
-   * they are kept here, and are stepped when the transfer has ended.
+   * they are kept here, and are given to Raft when the transfer has ended.
    */
   readonly #heldProposals: Message[] = [];
   /** Whether proposals are held back until applied data has been written to the backend. */
   #proposalsAwaitFlush = false;
-  /** The monotonic time at which the current or latest turn began. */
+  /** The monotonic time at which the current or latest pass of the loop began. */
   #nowMs: number;
   /** The monotonic time up to which Raft has been given its ticks. */
   #tickedMs: number;
@@ -144,8 +146,8 @@ export class Loop {
   }
 
   /**
-   * Ends the turns, and rejects everything that waits for one with `stopped`. In the phase
-   * `closing`, work in flight may still complete. In the phase `failed`, its results are ignored.
+   * Stops the loop, and rejects all waiting requests with `stopped`. In the phase `closing`, work
+   * in flight may still complete. In the phase `failed`, its results are ignored.
    */
   stop(phase: 'closing' | 'failed'): void {
     const { stopper, pending, peerList, renewalWindow, leases } = this.#parts;
@@ -175,7 +177,10 @@ export class Loop {
     }
   }
 
-  /** Queues a message for the next turn. Drops it if the queue is full, which Raft tolerates. */
+  /**
+   * Queues a peer's message for the next pass of the loop. Drops the message if the queue is full,
+   * which Raft tolerates.
+   */
   receive(message: Message): void {
     this.#link.heardFrom(message.from);
     if (this.#messages.length >= limits.messagesQueuedMax) return;
@@ -183,19 +188,26 @@ export class Loop {
     this.schedule();
   }
 
-  /** Called after each write to the backend, which proposals may have been waiting for. */
+  /**
+   * Called after each write of the applied state to the backend. Proposals are held back while too
+   * much applied data is unwritten, so they may now be able to proceed.
+   */
   flushed(): void {
     if (this.#proposalsAwaitFlush) this.schedule();
   }
 
-  /** Runs a turn once pending I/O has been processed. All calls until then share that one turn. */
+  /**
+   * Runs one pass of the loop (a turn) once pending I/O has been processed. All calls until then
+   * share that one pass.
+   */
   schedule(): void {
     if (this.#isTurnScheduled || this.#phase !== 'running') return;
     this.#isTurnScheduled = true;
     this.#options.clock.defer(() => {
-      // The flag is cleared only here, and not by a turn that the heartbeat timer runs. While a
-      // long entry is applied, every turn schedules the next one. If the timer's turns could
-      // schedule one too, each heartbeat would add another such chain of turns.
+      // The flag is cleared only here, and not by a pass of the loop (`#turn`) that the heartbeat
+      // timer runs. While a long entry is applied, every pass schedules the next one. If the
+      // timer's passes could schedule one too, each heartbeat would add another such chain of
+      // passes.
       this.#isTurnScheduled = false;
       this.runOrFail(() => this.#turn());
     });
@@ -241,7 +253,10 @@ export class Loop {
     this.#expire();
   }
 
-  /** Whether a transfer that was requested on this member, or the election after it, is running. */
+  /**
+   * Whether a leadership transfer that was requested on this member, or the election after it, is
+   * running.
+   */
   get #isTransferringLeadership(): boolean {
     const { raft, pending } = this.#parts;
     return pending.transfers.size > 0 && (raft.isTransferring || raft.lead === null);
@@ -282,8 +297,9 @@ export class Loop {
   }
 
   /**
-   * Steps the message of a snapshot whose data has been received and validated, without waiting for
-   * a turn. Returns whether Raft has accepted the snapshot. If not, the caller discards the data.
+   * Gives Raft the message of a snapshot whose data has been received and validated, without
+   * waiting for the next pass of the loop. Returns whether Raft has accepted the snapshot. If not,
+   * the caller discards the data.
    */
   #stepSnapshot(message: SnapMessage): boolean {
     if (this.#phase !== 'running') return false;
@@ -311,7 +327,10 @@ export class Loop {
     this.#firstElection?.maybeAdvanceTicks(raft, peers, durability.state.confState.voters);
   }
 
-  /** Handles Raft's `Ready`s until Raft has no more work or the turn's time budget is spent. */
+  /**
+   * Handles Raft's `Ready`s until Raft has no more work or this pass of the loop has used up its
+   * time budget.
+   */
   #drainReady(): void {
     const { clock } = this.#options;
     const { raft, durability, pending, applier } = this.#parts;
@@ -342,7 +361,10 @@ export class Loop {
     durability.advance();
   }
 
-  /** Gives the queued proposals to Raft, unless there is a reason to keep them for a later turn. */
+  /**
+   * Gives the queued proposals to Raft, unless there is a reason to keep them for a later pass of
+   * the loop.
+   */
   #submitProposals(): void {
     const { raft, peers, durability, pending, walGuard } = this.#parts;
     const { proposals } = pending;
@@ -378,8 +400,8 @@ export class Loop {
 
   /**
    * Writes Raft's new entries and hard state to the WAL, after installing its snapshot if there is
-   * one. If the write completes asynchronously, the next turn runs directly from its callback,
-   * without being scheduled, because clients are waiting for those entries.
+   * one. If the write completes asynchronously, the next pass of the loop runs directly from its
+   * callback, without being scheduled, because clients are waiting for those entries.
    */
   #persist(persist: Persist): void {
     const { durability, snapshots, fail } = this.#parts;
@@ -414,7 +436,8 @@ export class Loop {
 
   /**
    * Acts on the deadlines that have passed: those of leases, of requests, and of a removed member's
-   * shutdown. This comes last in a turn, so that a request whose result is ready does not time out.
+   * shutdown. This comes last in each pass of the loop, so that a request whose result is ready
+   * does not time out.
    */
   #expire(): void {
     const { leases, pending, peerList, renewalWindow } = this.#parts;

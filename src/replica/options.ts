@@ -72,7 +72,10 @@ export interface ReplicaOptions extends Omit<BootstrapOptions, 'rows'> {
     url: string,
     timeoutMs: number,
   ) => Promise<{ readonly clusterId: ClusterId; readonly members: readonly Member[] }>;
-  /** Called when a disk error, a lost WAL or a bug stops the replica. The owner must close it. */
+  /**
+   * Called when a disk error, a lost WAL or a bug stops the replica. The code that opened the
+   * replica must then close it.
+   */
   readonly onFatal: (error: unknown) => void;
   /** Called when this member was permanently removed from the cluster and must stop. */
   readonly onRemoved: () => void;
@@ -85,8 +88,9 @@ export interface ReplicaOptions extends Omit<BootstrapOptions, 'rows'> {
   readonly toleratesStalls?: boolean | undefined;
   /**
    * If set, this member as a follower starts an election as soon as its leader refuses connections,
-   * without waiting for the election timeout. As a leader, it limits its lease renewals so that its
-   * followers can safely do the same (`renewal-window.ts`).
+   * without waiting for the election timeout. As a leader, it acknowledges lease renewals only
+   * while a quorum has recently responded to its heartbeats, so that its followers can safely do
+   * the same (`renewal-window.ts`).
    */
   readonly failsOverFast?: boolean | undefined;
   /**

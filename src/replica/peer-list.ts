@@ -48,8 +48,9 @@ export class PeerList {
    */
   update({ members, leaving, confState }: StateMachine): void {
     const gone = new Set([...members.removed()].filter((id) => !leaving.has(id)));
-    // Leave out a removed but still needed voter whose URLs were not stored. The transport learns
-    // its URLs when that voter dials this member.
+    // `leaving` lists the voters that a change by joint consensus has removed, but whose votes are
+    // still needed. Leave out any whose URLs were not stored. The transport learns its URLs when
+    // that voter dials this member.
     const reachable = leaving.list.filter(({ peerUrls }) => peerUrls.length > 0);
     this.#peers.setMembers([...members.list(), ...reachable], gone);
     this.#isChanging = isJoint(confState) || leaving.list.length > 0;

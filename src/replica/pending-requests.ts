@@ -61,7 +61,10 @@ export class PendingRequests {
     if (context !== null) this.#parts.raft.requestRead(context);
   }
 
-  /** Called whenever Raft reports a role: its leader or its own state has changed. */
+  /**
+   * Called whenever Raft reports that the leader has changed, or that this member has become a
+   * follower, candidate or leader.
+   */
   leaderChanged(lead: MemberId | null, nowMs: number): void {
     if (lead !== null) {
       // Retry the waiting reads even if the same member was elected again, because a leader drops
@@ -88,7 +91,7 @@ export class PendingRequests {
   /**
    * Called when entries or a snapshot have advanced the applied index. Resolves the callers that
    * wait for that index. If the applied term has risen too, then the proposals of earlier terms are
-   * retried or given up, and the leader listeners are notified.
+   * retried or given up, and the callbacks in `leaderListeners` are called.
    */
   releaseApplied(nowMs: number): void {
     const { appliedIndex, appliedTerm } = this.#parts.view();

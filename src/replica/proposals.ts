@@ -67,9 +67,10 @@ export class Proposals {
   readonly #inFlight = new Map<bigint, InFlight>();
   #appliedTerm: Term;
   /**
-   * The latest term in which a proposal was forwarded that is bound to its term, and so may need a
-   * retry. It becomes `null` once an entry of a later term is applied, which decides about the
-   * retries.
+   * The latest term in which this member forwarded a proposal that the leader may append only in
+   * that term. Such a proposal is retried if it does not commit in that term. This becomes `null`
+   * once an entry of a later term is applied, because it is then known which proposals need the
+   * retry.
    */
   #boundTerm: Term | null = null;
   /**
@@ -100,8 +101,8 @@ export class Proposals {
 
   /**
    * Records that the queued proposals are being kept back instead of forwarded, because the leader
-   * is unreachable. etcd would have sent and lost them, which determines their error if they time
-   * out.
+   * is unreachable. etcd would have sent and lost them, so if they time out they get the error that
+   * etcd gives for a lost proposal.
    */
   withhold(nowMs: number, term: Term): void {
     this.#withheld = { atMs: nowMs, term };
@@ -113,13 +114,15 @@ export class Proposals {
 
   /**
    * Gives the queued proposals to Raft in order, and stops at the first one that Raft drops. That
-   * one and the rest stay queued. `isBound` is true if this member is a follower whose leader
-   * supports proposals that are bound to a term, so that they can be retried after an election.
+   * one and the rest stay queued. `isBound` is true if this member is a follower whose leader can
+   * be told to append a proposal only in the current term, which makes it safe to retry the
+   * proposal after an election.
    */
   submitTo(raft: Proposer, isBound: boolean): void {
     const { term } = raft;
-    // Submit nothing while proposals that were bound to an earlier term are in flight. They may
-    // need a retry, and newer proposals must not get into the log before them.
+    // Submit nothing while proposals are in flight that could be appended only in an earlier term.
+    // If they were not, they will be retried, and newer proposals must not get into the log before
+    // them.
     if (this.#inFlight.size > 0 && (this.#boundTerm ?? term) < term) return;
     for (const [id, offer] of this.#unaccepted) {
       const { kind, data, onlyInTerm, caller } = offer;

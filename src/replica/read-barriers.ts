@@ -23,14 +23,18 @@ import { type RequestIds, Waiters } from './waiting.ts';
 interface Round {
   /**
    * The sequence number of the first ReadIndex request that is sent after these reads began. A
-   * response to that request, or to any later one, gives them their read index.
+   * response to that request, or to any later one, gives them their read index, the log index that
+   * must be applied before they may run.
    */
   readonly request: number;
   /**
    * The index that must be applied before the reads may run, or `null` until Raft has responded.
    */
   index: Index | null;
-  /** The functions to call if the leader changes before these reads have their read index. */
+  /**
+   * The functions to call if the leader changes before the ReadIndex response for these reads has
+   * arrived.
+   */
   onLeaderChange?: (() => void)[];
 }
 
@@ -54,8 +58,9 @@ export class ReadBarriers {
   readonly #observer: ReadObserver;
   readonly #followsNewLeader: boolean;
   /**
-   * The groups of reads that are waiting, oldest first. A response serves all groups up to some
-   * point, so those that have their read index come before those that do not.
+   * The groups of reads that are waiting, oldest first. A ReadIndex response serves all groups that
+   * began before its request was sent, so the groups that have had a response come before those
+   * that have not.
    */
   readonly #rounds = new Waiters<Round>();
   /**
@@ -63,7 +68,10 @@ export class ReadBarriers {
    * their ReadIndex request is sent. `null` if no read has arrived since then.
    */
   #joining: Promise<void> | null = null;
-  /** The newest group of reads if it has no read index yet. `null` if no response is awaited. */
+  /**
+   * The newest group of reads if it has had no ReadIndex response yet. `null` if no response is
+   * awaited.
+   */
   #unconfirmed: Round | null = null;
   /**
    * The ReadIndex requests that await a response, oldest first: each one's sequence number by its
@@ -153,7 +161,10 @@ export class ReadBarriers {
     this.#forgetUpTo(request);
   }
 
-  /** Lets those reads run that have a read index which is at most `applied`. */
+  /**
+   * Lets those reads run whose ReadIndex response has arrived, and names an index that is at most
+   * the applied index `applied`.
+   */
   release(applied: Index): void {
     for (const round of this.#rounds.all()) {
       if (round.index === null) return;

@@ -129,13 +129,19 @@ export interface ReplicaLeadership extends ReplicaStatus {
    * every time that is passed to the lessor must come from it, and not from the member's clock.
    */
   readonly leaseClock: Pick<Clock, 'monotonic'>;
-  /** Decides whether a lease renewal may be acknowledged, because a later leader would honor it. */
+  /**
+   * Decides whether a lease renewal may be acknowledged. That is allowed only if any later leader
+   * would also keep the lease for its renewed TTL.
+   */
   readonly renewalWindow: RenewalWindow;
   /** A hook for the test kit, called when the revocation of an expired lease has been proposed. */
   onLeaseExpiry?: (id: LeaseId, revoked: Promise<Outcomes['leaseRevoke']>) => void;
 }
 
-/** For callers that copy or check the member's files, such as backups and the checksum scrub. */
+/**
+ * For callers that copy or check the member's files, such as backups and the background task that
+ * verifies their checksums.
+ */
 export interface ReplicaStorage extends ReplicaStatus {
   /** Whether the WAL already existed when this replica was opened. */
   readonly restarted: boolean;
@@ -156,9 +162,10 @@ export interface ReplicaPeers extends ReplicaStatus {
   /** The peer addresses that a joining member uses until it has applied the membership entries. */
   readonly remotes: readonly PeerAddress[];
   /**
-   * The part of the replica that protects the cluster from a member with lost or foreign data. The
-   * code that compares this member with its peers reads here whether there is a reason to doubt the
-   * data, and reports its result here: `compared` if a quorum agrees, or `stop` to stop the member.
+   * The part of the replica that protects the cluster from a member whose data is lost, or comes
+   * from another cluster with the same IDs. The code that compares this member with its peers reads
+   * here whether there is a reason to doubt the data, and reports its result here: `compared` if a
+   * quorum agrees, or `stop` to stop the member.
    */
   readonly walGuard: Pick<
     WalGuard,

@@ -21,8 +21,8 @@ interface Waiter<Value> {
 export class Waiters<WaitKey, Value = void> {
   readonly #waiters = new Map<WaitKey, Waiter<Value>>();
   /**
-   * No waiter's deadline is earlier than this. Until then, `expire` can return without looking at
-   * the waiters.
+   * No waiter's deadline is earlier than this time. Until this time, `expire` can return without
+   * looking at the waiters.
    */
   #earliestMs = Number.POSITIVE_INFINITY;
 

@@ -46,17 +46,18 @@ interface Greeting {
    */
   readonly process: string;
   /**
-   * The `process` IDs that the member last received from the other initial members' peer URLs. A
-   * member that finds its own ID here knows that the sender reaches it, and not a clone of it.
+   * The random process IDs (`process`) that this greeting's sender got when it last polled the peer
+   * URLs of the other initial members. A member that finds its own ID here knows that the sender's
+   * requests reach it, and not a clone of its machine.
    */
   readonly reaches: readonly unknown[];
   readonly token: string | null;
 }
 
 /**
- * The result of polling another initial member's peer URLs. `greeting` is set if that member is
- * empty and waiting to bootstrap with the same settings. Otherwise `problem` says what was wrong,
- * and `list` is that member's member list if it returned one.
+ * The result of polling another initial member's peer URLs. `greeting` is set if that member has no
+ * data and is waiting to bootstrap a cluster with the same settings. Otherwise `problem` says what
+ * was wrong, and `list` is that member's member list if it returned one.
  */
 interface Finding {
   readonly name: string;
@@ -72,16 +73,19 @@ interface AgreementDeps extends RoundDeps {
   readonly peers: PeerRequests;
   readonly resolve: (host: string) => Promise<string>;
   readonly greetingAt: (peerUrl: string) => Promise<string>;
-  /** Writes the bootstrap token to the data directory, and resolves once it is synced to disk. */
+  /**
+   * Writes the bootstrap token (the random value from which the new cluster's IDs are derived) to
+   * the data directory, and resolves once it is synced to disk.
+   */
   readonly store: (token: string) => Promise<void>;
 }
 
 export const BOOTSTRAP_TOKEN: RegExp = /^[\da-f]{1,16}$/;
 const ENDPOINTS_MS = 1000;
 /**
- * How many election timeouts an empty initial member waits before it agrees to bootstrap. If a
- * cluster already exists, this gives its members time to dial this member, which then joins that
- * cluster instead.
+ * How many election timeouts a member of `--initial-cluster` that has no data waits before it
+ * agrees to bootstrap a new cluster. If a cluster already exists, this gives its members time to
+ * dial this member, which then joins that cluster instead.
  */
 const LISTEN_ELECTIONS = 2;
 
@@ -93,7 +97,8 @@ export class BootstrapAgreement {
   #logged = '';
 
   /**
-   * `token` is the bootstrap token that an earlier start of this member stored, if there is one.
+   * `token` is the bootstrap token (the random value from which the new cluster's IDs are derived)
+   * that an earlier start of this member stored on disk, or `null` if there is none.
    */
   constructor(deps: AgreementDeps, token: string | null) {
     const { config, clock, random } = deps;
@@ -110,9 +115,10 @@ export class BootstrapAgreement {
   }
 
   /**
-   * Makes one attempt to reach the agreement. Returns how to bootstrap the new cluster once the
-   * initial members agree, or `null` if this member must join an existing cluster instead. Throws
-   * `NotYet` while it can do neither, and the caller then tries again.
+   * Makes one attempt to agree with the other members of `--initial-cluster` on bootstrapping a new
+   * cluster. Returns how to bootstrap the new cluster once they all agree, or `null` if this member
+   * must join an existing cluster instead. Throws `NotYet` while it can do neither, and the caller
+   * then tries again.
    */
   async round(): Promise<Start | null> {
     const { config, callers, clock } = this.#deps;
@@ -215,8 +221,9 @@ export class BootstrapAgreement {
     if (token === this.#own.token) return token;
     const problem = await initialClusterProblem(config, new PeerUrls(resolve, clock));
     if (problem !== null) throw refusal(problem);
-    // Safety: write the token to disk before it appears in this member's greeting. The other
-    // members may bootstrap as soon as they see the token there. If this member then crashed and
+    // Safety: write the bootstrap token, from which the new cluster's IDs are derived, to disk
+    // before putting it into `#own`, the status that the other initial members poll. They may
+    // bootstrap the cluster as soon as they see the token there. If this member then crashed and
     // forgot the token, it could not start as an initial member of their cluster.
     await store(token);
     this.#own = { ...this.#own, token };
@@ -232,9 +239,9 @@ export class BootstrapAgreement {
   }
 
   /**
-   * Whether a peer's member list shows that the peer has already bootstrapped the cluster of this
-   * member's token, and that this member has not run in that cluster yet. A member that has run has
-   * published its client URLs.
+   * Whether a peer's member list shows that the peer has already bootstrapped the cluster whose ID
+   * is derived from this member's bootstrap token, and that this member has not run in that cluster
+   * yet. A member that has run has published its client URLs.
    */
   #awaitsThis({ clusterId, members }: PeerMembers): boolean {
     if (this.#isOther(clusterId)) return false;

@@ -16,12 +16,16 @@ import type { Member } from '../../replica/apply/members.ts';
 import { describe, NotYet, type RoundDeps } from './rounds.ts';
 
 /**
- * How long a peer's stream request counts as recent, and how long `expect` waits for such requests.
- * A peer that has not dialed for this long may have connected to the member somewhere else.
+ * How long a peer's request to open a Raft stream to this process counts as recent, and how long
+ * `expect` waits for such requests. A peer keeps dialing a member until it is connected, so one
+ * that has not dialed for this long may have found that member running on another machine.
  */
 const FRESH_MS = 3000;
 const POLL_MS = 10;
-/** Limit: how many stream requests are remembered. Beyond that, the oldest is forgotten first. */
+/**
+ * Limit: how many of the peers' requests to open a Raft stream are remembered. Beyond that, the
+ * oldest is forgotten first.
+ */
 const CALLS_MAX = 256;
 
 export class Callers {
@@ -53,8 +57,9 @@ export class Callers {
 
   /**
    * Waits until a majority of the started voters, not counting `member`, have dialed this process
-   * and asked for the ID of `member`. Only requests that are at most `ageMsMax` old count. If that
-   * does not happen within `FRESH_MS`, throws `NotYet`, so that the join is attempted again later.
+   * to open a Raft stream to the member ID of `member`. Only requests that are at most `ageMsMax`
+   * old count. If that does not happen within `FRESH_MS`, throws `NotYet`, so that the join is
+   * attempted again later.
    */
   async expect(
     { clusterId, members }: PeerMembers,

@@ -37,10 +37,10 @@ const CALLERS_CHECK_MS = 500;
 export const COULD_NOT_REPLACE = '--ext-join could not replace this member';
 
 /**
- * Checks periodically, until the signal is aborted, that this member could replace itself through
- * `--ext-join` if it lost its disk. Logs a warning if the credentials are unusable, if an endpoint
- * belongs to another cluster, or if no endpoint responds, so that the operator can correct the
- * settings before they are needed.
+ * Checks periodically, until the signal is aborted, that this member could remove its old ID and
+ * rejoin the cluster through `--ext-join` if it lost its disk. Logs a warning if the credentials
+ * are unusable, if an endpoint belongs to another cluster, or if no endpoint responds, so that the
+ * operator can correct the settings before they are needed.
  */
 export async function keepCheckingEndpoints(
   { config, clock, log, signal }: RoundDeps,
@@ -79,7 +79,7 @@ export async function keepCheckingEndpoints(
     const all = await endpoints.all(await endpoints.others());
     const results = await Promise.all(all.map(check));
     // Close the connections, so that the next check reads the credential files again and logs in
-    // again, as a real replacement would.
+    // again, as this member would if it really had to rejoin the cluster.
     endpoints.close();
     const isSilent = all.length > 0 && results.every((result) => typeof result === 'string');
     // Warn about unresponsive endpoints only if this member had a leader before and after the
@@ -98,9 +98,9 @@ export async function keepCheckingEndpoints(
  * sees no sign of the existing cluster.
  *
  * When the members of that earlier cluster come back, they dial this member's peer URL and ask for
- * the member that had its name. If the members that do so are a quorum of their cluster, this
- * member stops. Fewer members only cause a warning, because they may be leftovers of a cluster that
- * the operator has given up on purpose.
+ * a Raft stream to the member that had this member's name in their cluster. If the members that do
+ * so are a quorum of their cluster, this member stops. Fewer members only cause a warning, because
+ * they may be leftovers of a cluster that the operator has given up on purpose.
  */
 export async function stopBesideEarlierCluster(
   deps: RoundDeps & { readonly callers: Callers; readonly peers: PeerRequests },
@@ -159,8 +159,8 @@ export async function checkNoSuccessor(
   const lists = await Promise.all(
     others.map(({ peerUrls }) => listAt(peers, peerUrls).catch(() => null)),
   );
-  // A lagging peer may still list an even older member that had the same peer URL. A member that
-  // this one knows to be removed is therefore not a successor.
+  // A lagging peer may still list an even older member that had the same peer URL. So a member that
+  // this one knows to be removed does not count as having taken this member's place.
   const isNewer = (id: MemberId): boolean =>
     id !== memberId && !replica.view().members.isRemoved(id);
   const successor = lists

@@ -23,15 +23,16 @@ import type { Backends } from '../ports.ts';
 import { BOOTSTRAP_TOKEN } from './bootstrap-agreement.ts';
 
 /**
- * The contents of the file `member/joining`, which marks a join as unfinished across restarts. The
- * file is written just before this member's first membership change, and is deleted once the member
- * is a voter.
+ * The *join record*: the contents of the file `member/joining`, which marks a join as unfinished
+ * across restarts. The file is written just before this member's first membership change, and is
+ * deleted once the member is a voter.
  */
 export interface JoinRecord {
   readonly clusterId: ClusterId;
   /**
-   * Set while this member replaces itself: from just before its old ID, `memberId`, is removed from
-   * the cluster until its old data has been moved into the directory named `aside`.
+   * Set while this member, whose data is unusable, gives up its old identity in order to rejoin the
+   * cluster under a new ID: from just before its old ID, `memberId`, is removed from the cluster
+   * until its old data has been moved into the directory named `aside`.
    */
   readonly replacing: { readonly memberId: MemberId; readonly aside: string } | null;
 }
@@ -41,8 +42,9 @@ const RECORD = 'joining';
 const RECORD_FORMAT = /^cluster ([\da-f]{1,16})(?: replacing ([\da-f]{1,16}) (set-aside-\d+))?\n$/;
 const ASIDE = /^set-aside-(\d+)$/;
 /**
- * How many bytes are read from the start of a file. This is enough for the whole join record, and
- * for the first two frames of a WAL segment, the second of which holds the cluster and member IDs.
+ * How many bytes are read from the start of a file. This is enough for the whole file
+ * `member/joining`, and for the first two frames of a WAL segment, the second of which holds the
+ * cluster and member IDs.
  */
 const HEAD_BYTES = 256;
 
@@ -57,7 +59,10 @@ export class JoinFiles {
     this.#memberDir = effective(config).memberDir;
   }
 
-  /** Reads the join record. Returns `null` if its file does not exist or cannot be parsed. */
+  /**
+   * Reads the file `member/joining`, which records that this member has begun to join a cluster and
+   * is not a voter yet. Returns `null` if the file does not exist or cannot be parsed.
+   */
   async readRecord(): Promise<JoinRecord | null> {
     const [, cluster, member, aside] = RECORD_FORMAT.exec(await this.#read(RECORD)) ?? [];
     if (cluster === undefined) return null;
@@ -74,7 +79,10 @@ export class JoinFiles {
     return this.#write(RECORD, record && `cluster ${hexId(record.clusterId)}${rest}\n`);
   }
 
-  /** Reads the bootstrap token. Returns `null` if its file does not exist or cannot be parsed. */
+  /**
+   * Reads the bootstrap token, the random value from which the initial members derive a new
+   * cluster's IDs. Returns `null` if its file does not exist or cannot be parsed.
+   */
   async readToken(): Promise<string | null> {
     return BOOTSTRAP_TOKEN.exec(await this.#read(TOKEN))?.[0] ?? null;
   }
@@ -134,8 +142,9 @@ export class JoinFiles {
   }
 
   /**
-   * Returns the names of the `set-aside-N` directories that hold the old data of earlier
-   * replacements (`kept`), and the name to use for the next replacement (`next`).
+   * Each time that this member rejoins its cluster under a new ID, it moves its old data into a
+   * directory `set-aside-N`. Returns the names of the existing ones (`kept`), and the name to use
+   * the next time (`next`).
    */
   async asides(): Promise<{ readonly kept: readonly string[]; readonly next: string }> {
     const kept = (await this.#disk.list(this.#config.dataDir)).filter((name) => ASIDE.test(name));

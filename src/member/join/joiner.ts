@@ -64,24 +64,25 @@ export interface JoinPorts {
   readonly listen: (reception: Reception) => Stop;
   readonly probe: (peerUrl: string) => Promise<Occupant>;
   /**
-   * Fetches the greeting of the member at `peerUrl`: the JSON text with which an empty member says
-   * that it is waiting to bootstrap a cluster. Rejects if that member is not waiting to do so.
+   * Fetches the greeting of the member at `peerUrl`: the JSON text with which a member without data
+   * says that it is waiting to bootstrap a cluster. Rejects if that member is not waiting to do so.
    */
   readonly greetingAt: (peerUrl: string) => Promise<string>;
 }
 
 export interface Reception extends Pick<SelfJoin, 'called'> {
   /**
-   * Returns the JSON text that tells the other initial members that this member is empty and
+   * Returns the JSON text that tells the other initial members that this member has no data and is
    * waiting to bootstrap a cluster (`bootstrap-agreement.ts`), or `null` if it is not waiting.
    */
   greeting(): string | null;
 }
 
 /**
- * Limit: a member refuses to replace itself while this many `set-aside-N` directories remain from
- * earlier replacements. A disk that keeps destroying data needs an operator's attention. The limit
- * also bounds the disk space that the old copies use.
+ * Limit: a member with unusable data refuses to rejoin under a new ID while this many `set-aside-N`
+ * directories exist, each of which holds the old data from an earlier time that it did so. A disk
+ * that keeps destroying data needs an operator's attention. The limit also bounds the disk space
+ * that the old copies use.
  */
 const ASIDES_MAX = 3;
 
@@ -113,9 +114,10 @@ export class Joiner implements SelfJoin {
     const replacing = this.#record?.replacing ?? null;
     if (this.#record !== null) this.#parts.network.suspendClients('joining');
     if (replacing === null || this.#parts.config.forceNewCluster) return;
-    // If the WAL belongs to another member ID than the one that the join record was replacing, an
-    // operator has replaced the member by hand in the meantime. The record is then outdated and is
-    // deleted; continuing the replacement would move healthy data aside.
+    // The file `member/joining` says that this member was interrupted while it gave up its old ID
+    // and data in order to rejoin. If the WAL now belongs to another ID than that old one, an
+    // operator has set the member up again by hand in the meantime. The file is then outdated and
+    // is deleted, because continuing would move healthy data out of the member directory.
     const { memberId } = (await this.#files.walIdentity()) ?? replacing;
     if (memberId !== replacing.memberId) return this.#write(null);
     this.#parts.log.warn('continuing an interrupted replacement of this member', {
@@ -149,9 +151,10 @@ export class Joiner implements SelfJoin {
     log.info('this member has no data; joining the cluster', { endpoints: config.extJoin });
     network.suspendClients('joining');
     const store = (token: string): Promise<void> => this.#files.writeToken(token);
-    // Safety: a member with a join record already belongs to a cluster, even though it has no data.
-    // It must not tell the other initial members that it is empty, or they could bootstrap a second
-    // cluster with it.
+    // Safety: a member that has the file `member/joining` (`#record`) has already begun to join an
+    // existing cluster, even though it has no data. It must not tell the other members of
+    // `--initial-cluster` that it is waiting to bootstrap, or they could bootstrap a second cluster
+    // with it.
     let agreement =
       config.extJoinMayFound && config.initialClusterState === 'new' && this.#record === null
         ? new BootstrapAgreement({ ...this.#deps, store }, await this.#files.readToken())
@@ -170,13 +173,15 @@ export class Joiner implements SelfJoin {
     const { config, directory, boundary } = this.#parts;
     const markers = { config, disk: directory.disk };
     if ((await this.#files.readToken()) !== null) {
-      // A stored bootstrap token shows that this member took part in the agreement to bootstrap a
-      // cluster. If it also has a join record, it ended up joining an existing cluster instead, so
-      // only a member without that record gets the marker file that says it bootstrapped.
+      // A stored token shows that this member has negotiated with the other initial members to
+      // bootstrap a cluster. If it also has the file `member/joining` (`#record`), it ended up
+      // joining an existing cluster instead. Otherwise it did bootstrap, which the empty file
+      // `founded` records for later starts.
       if (this.#record === null) await setMarker(markers, 'founded');
-      // Safety: delete the token before Raft starts. A stored token is taken as proof that this
-      // member has never voted. If the token survived a later loss of the WAL, the member could
-      // bootstrap again under the same ID, having forgotten its votes.
+      // Safety: delete the bootstrap token, from which the new cluster's IDs were derived, before
+      // Raft starts. A stored token is taken as proof that this member has never voted. If the
+      // token survived a later loss of the WAL, the member could bootstrap again under the same ID,
+      // having forgotten its votes.
       await this.#files.writeToken(null);
     }
     const deps = { ...this.#deps, signal: replica.stopping };
@@ -201,8 +206,9 @@ export class Joiner implements SelfJoin {
     if (this.#record !== null) await this.#membership.promote(replica);
     this.close();
     if (this.#record === null) return this.#checkCredentials();
-    // Flush the backend before the join record is deleted. If the WAL is lost later, the member
-    // list in the backend is the only remaining source of this member's ID (see `#oldIdentity`).
+    // Write the applied state to the backend on disk before deleting the file that marks the join
+    // as unfinished. If the WAL is lost later, the member list in the backend is the only remaining
+    // source of this member's ID (see `#oldIdentity`).
     await replica.flush();
     await this.#write(null);
   }
@@ -226,8 +232,8 @@ export class Joiner implements SelfJoin {
   }
 
   #listen(greeting: Reception['greeting']): Stop {
-    // Forget the peers' earlier stream requests. They may have arrived while Raft was still running
-    // in this process, and do not show that the peers reach this process now.
+    // Forget the peers' earlier requests to open a Raft stream. They may have arrived while Raft
+    // was still running in this process, and do not show that the peers reach this process now.
     this.#callers.clear();
     return this.#ports.listen({ called: this.called, greeting });
   }
@@ -259,7 +265,7 @@ export class Joiner implements SelfJoin {
     if (inWal !== null) return inWal;
     // The WAL is unreadable, so look for this member in the backend's member list. The backend does
     // not store the cluster ID. The member ID is enough to detect a wrong cluster, though, because
-    // the replacement is refused if the cluster does not list that ID.
+    // this member refuses to remove its old ID and rejoin if the cluster does not list that ID.
     const { backends } = directory;
     const members =
       (backends && (await this.#files.backendMembers(backends).catch(unreadable))) ?? [];
@@ -273,7 +279,7 @@ export class Joiner implements SelfJoin {
   /**
    * Logs a warning if the credential files for `--ext-join` cannot be read. A member whose data is
    * intact does not need them to start, but the operator should learn of the mistake now, and not
-   * only when a disk is lost and the replacement fails.
+   * only when a disk is lost and the member fails to rejoin.
    */
   #checkCredentials(): void {
     try {

@@ -79,8 +79,9 @@ interface MembershipChangesDeps extends RoundDeps {
  */
 interface RemovalRecord {
   /**
-   * Whether the record already existed, so that an earlier attempt may have removed the old ID. If
-   * this is false and the cluster does not list the ID, an operator must have removed the member.
+   * Whether an earlier attempt has already recorded on disk that it is removing this member's old
+   * ID, and so may have removed it. If this is false and the cluster does not list the ID, an
+   * operator must have removed the member.
    */
   readonly isBegun: boolean;
   begin(clusterId: ClusterId, memberId: MemberId): Promise<void>;
@@ -95,9 +96,10 @@ const APPLY_POLL_MS = 5;
 const OTHER_LISTS_MS = 1000;
 const CLIENT_PROBE_MS = 2000;
 /**
- * How long to wait before `#checkReachedAs` is tried again after it has failed. The pause is long
- * because each failed try costs two membership changes: one to add this member's peer URLs to the
- * member that it wants to replace, and one to take them out again.
+ * How long to wait before repeating a failed test of whether the voters can reach this process
+ * (`#checkReachedAs`). The pause is long because each failed test costs two membership changes: one
+ * to add this member's peer URLs to the member whose place it wants to take, and one to take them
+ * out again.
  */
 const UNREACHED_PAUSE_MS = 20_000;
 
@@ -119,13 +121,15 @@ export class MembershipChanges {
   readonly #deps: MembershipChangesDeps;
   readonly #peerUrls: readonly string[];
   /**
-   * The member that this one wants to replace, if its peer URLs have refused every connection since
-   * `sinceMs`. `#checkGone` uses this to tell a member that stays down from one that is restarting.
+   * The existing member that this one wants to remove in order to take its place, if its peer URLs
+   * have refused every connection since `sinceMs`. `#checkGone` uses this to tell a member that
+   * stays down from one that is restarting.
    */
   #refusing: { readonly id: MemberId; readonly sinceMs: number } | null = null;
   /**
-   * The member to whose entry `#checkReachedAs` has added this member's own peer URLs. If that
-   * member is not removed afterwards, `#takeUrlsBack` takes the URLs out again.
+   * The existing member to whose peer URLs `#checkReachedAs` has added this member's own, to test
+   * whether the voters can reach this process. If that member is not removed afterwards,
+   * `#takeUrlsBack` takes the URLs out again.
    */
   #lentTo: MemberId | null = null;
   #unreached: { readonly error: unknown; readonly untilMs: number } | null = null;
@@ -245,8 +249,9 @@ export class MembershipChanges {
     await inRounds({ ...this.#deps, signal: stopping }, async () => {
       const [member, members] = [own(), replica.view().members.list()];
       if (member?.isLearner !== true) return;
-      // Accept the voters' stream requests however old they are. Raft is running now and serves
-      // those streams, and a peer that has an open stream does not dial again.
+      // A voter's request to open a Raft stream to this process shows that the voter can reach it.
+      // Count such requests however old they are. Raft is running now and serves those streams, and
+      // a peer that has an open stream does not dial again.
       await callers.expect({ clusterId, members }, member, Number.POSITIVE_INFINITY);
     });
   }
@@ -262,9 +267,9 @@ export class MembershipChanges {
     let failures = 0;
     const round = async (): Promise<void> => {
       if (!isLearner()) return;
-      // Try the leader's client URLs first. If the user is taken from the client certificate, only
-      // the leader accepts the promotion, because a follower cannot pass that user on when it
-      // forwards the request.
+      // Try the leader's client URLs first. If the etcd user is identified by the client
+      // certificate, only the leader accepts the promotion, because a follower cannot pass that
+      // user on when it forwards the request.
       const leader = replica.lead === null ? null : replica.view().members.get(replica.lead);
       const urls = [...new Set([...this.#clientUrlsOf(leader), ...(await endpoints.others())])];
       const all = await endpoints.all(urls);
@@ -444,9 +449,9 @@ export class MembershipChanges {
   }
 
   /**
-   * Safety: throws unless there is evidence that `old`, the member that this one would replace, is
-   * not running. Otherwise a cloned machine, which has the same name as its original, could remove
-   * a healthy member.
+   * Safety: throws unless there is evidence that `old`, the member that this one would remove in
+   * order to take its place, is not running. Otherwise a cloned machine, which has the same name as
+   * its original, could remove a healthy member.
    */
   async #checkGone(list: PeerMembers, old: Member): Promise<void> {
     const { config, clock, probe, callers } = this.#deps;
@@ -461,8 +466,10 @@ export class MembershipChanges {
     }
     // The old member's peer URL is this member's own, or leads to this process. That does not prove
     // that the old member is gone: on a cloned machine, the original's host name resolves to the
-    // clone, while the peers still reach the original. So require that the voters dial this process
-    // and ask for the old member's ID.
+    // clone, while the peers still reach the original. So wait until most voters dial this process
+    // to open a Raft stream to the old member's ID. A voter dials a member only while it has no
+    // stream from it, so those requests show that the voters are not connected to the old member
+    // anywhere else.
     if (found.includes('self') || sharesUrl(config, old)) return callers.expect(list, old);
     if (found.some((occupant) => occupant !== 'nobody')) {
       throw new NotYet(`member ${describe(old)} does not respond, and may only be cut off`, {
@@ -497,8 +504,9 @@ export class MembershipChanges {
     await endpoints.setPeerUrls(list.endpoint, old.id, [...old.peerUrls, ...this.#peerUrls]);
     try {
       await expectCalls();
-      // The voters also dial this process while `old` is merely being restarted. So wait for a
-      // request timeout, and check that they are still dialing.
+      // The voters dial this process because they have no connection to `old`, but that is also the
+      // case while `old` is merely being restarted. So wait for a request timeout, and check that
+      // they are still dialing.
       await pause(clock, effective(config).requestTimeoutMs, signal);
       await expectCalls();
     } catch (error) {

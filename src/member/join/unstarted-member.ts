@@ -50,9 +50,10 @@ export function listWithUnstartedSelf(
 ): Promise<PeerMembers> {
   const unstartedIdIn = ({ members }: PeerMembers) =>
     members.find((one) => !one.isLearner && isUnstartedSelf(config, one))?.id;
-  // Safety: the list may come from a lagging member that still shows the voter as unstarted
-  // although it has run. Taking that ID with an empty WAL would lose the voter's votes and
-  // acknowledged entries. So every voter that has started must confirm that the voter is unstarted.
+  // Safety: the list shows a voter with this member's peer URL that was added but has never
+  // started, and this member is about to take its ID. But the list may come from a lagging member,
+  // and the voter may have run since. Taking its ID with an empty WAL would then lose its votes and
+  // acknowledged entries. So every voter that has started must list it as unstarted too.
   const confirmed = async (list: PeerMembers): Promise<PeerMembers> => {
     const voters = unstartedIdIn(list) === undefined ? [] : list.members.filter(isStartedVoter);
     const lists = await Promise.all(voters.map(({ peerUrls }) => listAt(peers, peerUrls)));

@@ -56,8 +56,8 @@ export interface PeerOptions extends StagingOptions {
 const GATHER_INTERVAL_MS = 100;
 const GATHER_INTERVAL_MS_MAX = 5000;
 /**
- * How long the member waits for up-to-date peers to connect, before it accepts a snapshot that is
- * older than its WAL's last snapshot record.
+ * How long a member that rebuilds its backend waits for up-to-date peers to connect. After that, it
+ * also accepts a peer's snapshot that is older than the last snapshot record in its own WAL.
  */
 const OLDER_SNAPSHOT_AFTER_MS = 2500;
 const REMINDER_MS = 60_000;
@@ -65,9 +65,10 @@ const WAITING = 'waiting for a snapshot from a peer; if none is left, restore a 
 const GATHERED = Symbol('the lost rows are there');
 
 /**
- * Builds a backend in the staging directory `site` from the data of peers, and returns what it was
- * checked against. Waits for peers until `options.signal` is aborted. Returns `null` if the member
- * has no peers, or if every peer has sent a snapshot that failed the checks.
+ * Builds a new backend in the temporary directory `site` from the data of peers, and returns a
+ * description of the checks that it passed. Waits for peers until `options.signal` is aborted.
+ * Returns `null` if the member has no peers, or if every peer has sent a snapshot that failed the
+ * checks.
  */
 export async function fromPeers(
   options: PeerOptions,
@@ -125,9 +126,9 @@ async function attempt(
   const finished = new AbortController();
   const signal = AbortSignal.any([options.signal, finished.signal]);
   const { digest, position } = site.witnesses;
-  // If an earlier attempt produced a wrong state, replaying the WAL may be the cause. In that case,
-  // require a snapshot that includes every entry that this member had applied, so that none of them
-  // has to be replayed.
+  // If an earlier attempt to rebuild the backend produced a state that failed verification,
+  // replaying the WAL may be the cause. In that case, require a peer's snapshot that includes every
+  // entry that this member had applied, so that none of them has to be replayed.
   const applied = site.mismatch === null ? 0 : Math.max(digest?.index ?? 0, position?.index ?? 0);
   const index = Math.max(1, recovered.snapshot.index, applied);
   let oldest = index;
@@ -159,10 +160,10 @@ async function attempt(
 }
 
 /**
- * Keeps asking peers for the backend records that are lost, and resolves once all have arrived.
- * Meanwhile it looks for a peer whose state is older than the WAL's last snapshot record, but
- * recent enough for the local WAL to bring it up to date. It calls `onUsable` with that peer's
- * applied index, so that a snapshot from that peer is accepted too.
+ * Keeps asking peers for the backend records that can no longer be read from the damaged backend,
+ * and resolves once all have arrived. Meanwhile it looks for a peer whose state is older than the
+ * WAL's last snapshot record, but recent enough for the local WAL to bring it up to date. It calls
+ * `onUsable` with that peer's applied index, so that a snapshot from that peer is accepted too.
  */
 async function gather(
   { options, site, recovered, merge }: Attempt,
@@ -220,9 +221,9 @@ async function check(
     );
   };
   const others = { all: [...cluster.urls.keys()], distrusted: cluster.distrusted };
-  // A snapshot that is older than the WAL's last snapshot record is brought up to date by replaying
-  // the WAL. Like any replay, the result is then compared with the damaged backend record by
-  // record. For a newer snapshot, `null` turns that comparison off.
+  // A peer's snapshot that is older than the WAL's last snapshot record is brought up to date by
+  // replaying the WAL. The result is then compared with the damaged backend record by record. For a
+  // newer snapshot, setting `backend` to `null` turns that comparison off.
   const backend = state.appliedIndex < recovered.snapshot.index ? witnesses.backend : null;
   const received = await site.nullOnMismatch(source, async () => {
     const count = await compareRevisions(witnesses, state.rows, state.store);
@@ -243,9 +244,11 @@ async function check(
   );
   if (matches === null) cluster.distrusted.add(fetched.donor);
   if (matches === null) return null;
-  // The damaged backend's range digests (checksums of ranges of records) confirm the snapshot only
-  // if that backend is as recent as the WAL's last snapshot record and the last recorded flush. An
-  // older backend has no checksums for the revisions that it never stored.
+  // The damaged backend stores checksums of ranges of its records, and `matches` says whether the
+  // peer's snapshot agrees with them. That confirms the snapshot only if the damaged backend is up
+  // to date, because it has no checksums for revisions that it never stored. So its applied index
+  // must have reached both the WAL's last snapshot record and the index that the member noted in
+  // the file `db.digest` after its last write to the backend.
   const reached = Math.max(1, recovered.snapshot.index, witnesses.digest?.index ?? 0);
   const isCovered = matches && (witnesses.position?.index ?? 0) >= reached;
   const digests = isCovered ? ['the digests of the damaged backend'] : [];
@@ -257,8 +260,9 @@ async function check(
 }
 
 /**
- * Opens the transport to the peers for one attempt. The peers' URLs were stored in the backend and
- * may be lost, but each peer announces its URLs when it dials this member.
+ * Opens the transport to the peers for one attempt to rebuild the backend from their data. The
+ * peers' URLs were stored in the backend and may be lost, but each peer announces its URLs when it
+ * dials this member.
  *
  * A peer is trusted only if the WAL names it as a member, or if such a member lists it. The cluster
  * ID is not enough: a member that `--force-new-cluster` removed has the same cluster ID, but a
@@ -288,7 +292,7 @@ function connect({ options, site, cluster, recovered }: Attempt) {
   };
   const peers = options.connect(recovered.metadata, onPeerFound);
   // Also dial the peers whose URLs are still readable in the damaged backend. If all members were
-  // being rebuilt and only waited to be dialed, none would ever connect.
+  // rebuilding their backends and only waited to be dialed, none would ever connect.
   for (const [id, urls] of cluster.stored) onPeerFound(id, urls);
   const exchange = new RowExchange(peers, {
     self,
@@ -320,8 +324,9 @@ async function storedPeers(
 
 /**
  * Returns the IDs of the other members, or `null` if they are unknown. They are computed from the
- * configuration in the state digest (the summary written at the last flush) or in the WAL's last
- * snapshot record, and from the configuration changes that follow it in the WAL.
+ * configuration in the file `db.digest` (a summary of the state, written after each write to the
+ * backend) or in the WAL's last snapshot record, and from the configuration changes that follow it
+ * in the WAL.
  */
 function namedPeers(
   wal: Recovered,
@@ -333,8 +338,10 @@ function namedPeers(
   let { entries } = wal;
   const recorded = digest !== null && digest.index >= snapshot.index ? digest : null;
   if (recorded !== null) {
-    // Prefer the member IDs that were recorded at the last flush. The WAL also holds configuration
-    // changes that were rejected when they were applied, and does not show which those are.
+    // Prefer the member IDs in `recorded`, the summary that this member saved in the file
+    // `db.digest` when it last wrote its applied state to the backend. Deriving them from the WAL
+    // is less reliable, because the WAL also holds configuration changes that were rejected when
+    // they were applied, and does not show which those are.
     const voters = recorded.memberIds.map((id) => BigInt(`0x${id}`) as MemberId);
     confState = { ...EMPTY_CONF_STATE, voters };
     entries = entries.filter(({ index }) => index > recorded.index);
@@ -352,7 +359,8 @@ function namedPeers(
 
 /**
  * Returns the Raft configuration after `entry`. A change is normally validated against the member
- * list in the backend when it is applied. That list is lost, so this assumes that it passed.
+ * list in the backend when it is applied. The backend is damaged and its list unavailable, so this
+ * function assumes that the change passed that validation.
  */
 function confStateAfter(config: ConfState, entry: Entry): ConfState {
   if (entry.type === 'normal') return config;

@@ -9,15 +9,21 @@ const REBUILDS_PER_HOUR_MAX = 3;
 const HOUR_MS = 3_600_000;
 
 export class RebuildLimit {
-  /** The times of the latest attempt to rebuild and of those in the hour before it. */
+  /** The times of the latest attempt to rebuild the backend and of those in the hour before it. */
   #attemptsMs: readonly number[] = [];
 
-  /** Whether the latest attempt was refused. */
+  /**
+   * Whether the latest attempt to rebuild the backend was refused, because there were more than
+   * `REBUILDS_PER_HOUR_MAX` attempts within an hour.
+   */
   get isExceeded(): boolean {
     return this.#attemptsMs.length > REBUILDS_PER_HOUR_MAX;
   }
 
-  /** Counts an attempt to rebuild. Throws a `BootstrapError` if the attempt exceeds the limit. */
+  /**
+   * Counts an attempt to rebuild the backend. Throws a `BootstrapError` if the attempt exceeds the
+   * limit.
+   */
   count(damage: Error, nowMs: number): void {
     this.#attemptsMs = [...this.#attemptsMs.filter((ms) => nowMs - ms < HOUR_MS), nowMs];
     if (!this.isExceeded) return;

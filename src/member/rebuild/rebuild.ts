@@ -48,7 +48,8 @@ export async function rebuildBackend(options: RebuildOptions, damage: Error): Pr
   const { config, disk, backends, yieldToLoop, signal } = options;
   const { walDir, snapDir } = effective(config);
   if (!(await Wal.exists(disk, walDir))) throw unrepairable(damage, `${walDir} has no WAL`);
-  // No error in reading the damaged backend is fatal, because the WAL or a peer may suffice.
+  // No error in reading the damaged backend is fatal, because the WAL or a peer may supply all the
+  // data for the new backend.
   const unreadable = (error: unknown): null => {
     signal.throwIfAborted();
     options.log.info('the damaged backend cannot be read', { error: String(error) });
@@ -88,7 +89,10 @@ export async function rebuildBackend(options: RebuildOptions, damage: Error): Pr
   }
 }
 
-/** Rebuilds from an older, intact state within the damaged backend, plus the WAL. */
+/**
+ * Builds the new backend by copying an older, intact state out of the damaged backend's files, and
+ * replaying the WAL on top of it.
+ */
 function fromIntactPrefix(site: Staging): Promise<Proof | null> {
   const { config, backends, log, signal } = site.options;
   return site

@@ -34,7 +34,10 @@ export class Staging {
   readonly options: StagingOptions;
   readonly witnesses: EvidenceSources;
   readonly path: string;
-  /** Why the last rebuilt backend was discarded. */
+  /**
+   * Describes the check that the last newly built backend failed, for which it was discarded. It is
+   * `null` if none has failed.
+   */
   mismatch: string | null = null;
 
   constructor(options: StagingOptions, witnesses: EvidenceSources) {
@@ -44,10 +47,10 @@ export class Staging {
   }
 
   /**
-   * Makes one attempt to build a backend. `begin` writes the base state, if there is one, to
-   * `path`, and returns descriptions of the checks that this state has passed. The WAL is then
-   * replayed on top of it. Resolves with `null` if the WAL does not continue from the base state,
-   * or if the result fails a check. `source` names the attempt in the log.
+   * Makes one attempt to build a backend. `begin` writes the state to start from (the base state),
+   * if there is one, to `path`, and returns descriptions of the checks that this state has passed.
+   * The WAL is then replayed on top of it. Resolves with `null` if the WAL does not continue from
+   * the base state, or if the result fails a check. `source` names the attempt in the log.
    */
   async build(source: string, begin: () => Promise<readonly string[]>): Promise<Proof | null> {
     await this.options.disk.remove(this.path);
@@ -122,9 +125,10 @@ export async function catchUp(
 ): Promise<Proof | null> {
   const { state } = given;
   const start = state.appliedIndex;
-  // Refuse a base state that is ahead of the WAL. In a backend that was restored from a backup, an
-  // early state still has the backup's applied index, which does not refer to this WAL. A snapshot
-  // from a peer is the exception, because it may be ahead of the WAL legitimately.
+  // Refuse to start the replay from a state whose applied index is beyond the end of the WAL. In a
+  // backend that was restored from a backup, an older state that was copied out of that backend may
+  // still have the backup's applied index, which does not refer to this WAL. A snapshot from a peer
+  // is the exception, because it may be ahead of the WAL legitimately.
   const isReceived = receivedIndex((key) => state.rows.get(key)) === start;
   if (start > snapshot.index + entries.length && !isReceived) return null;
   const check = new ReplayCheck(witnesses, start);

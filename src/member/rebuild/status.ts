@@ -27,8 +27,8 @@ export function createRepairStatus(renderMetrics: () => Promise<string>, why?: '
         () => response.destroy(),
       );
     } else if (path === '/livez') {
-      // Report the process as alive. If a failed liveness probe restarted it, the repair would only
-      // begin again.
+      // Report the process as alive. If a failed liveness probe restarted it, the member would only
+      // have to begin its repair or its join again.
       send(200, 'text/plain; charset=utf-8', 'ok\n');
     } else if (path === '/health') fail({ health: 'false', reason });
     else fail({ error, code: Code.UNAVAILABLE, message: error });

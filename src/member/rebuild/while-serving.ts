@@ -30,9 +30,16 @@ export interface WhileServingOptions {
 interface DamagedRun {
   readonly replica: Pick<ReplicaPeers & ReplicaStorage, 'stopping' | 'view' | 'peers' | 'wal'>;
   readonly damage: Error;
-  /** `null` for a backend that cannot be repaired online. Any connected peer then allows a rebuild. */
+  /**
+   * Fetches damaged values from peers while the member keeps serving. It is `null` if this kind of
+   * backend does not support that. The member then stops to rebuild the whole backend as soon as
+   * any peer is connected.
+   */
   readonly onlineRepair: OnlineRepair | null;
-  /** Why the last rebuild of this backend failed, or `null` if none has failed. */
+  /**
+   * Why the last attempt to build a new backend in place of this damaged one failed, or `null` if
+   * no attempt has failed.
+   */
   readonly rebuildError: BootstrapError | null;
 }
 
@@ -42,8 +49,10 @@ export const ONLINE_REPAIR_INTERVAL_MS = 1000;
 const REMINDER_MS = 60_000;
 
 /**
- * Resolves with true once the damage is gone, and with false once a rebuild is possible or the
- * replica has stopped. Rejects if the member is closed.
+ * Tries to replace the damaged values with copies from peers while the member keeps serving.
+ * Resolves with true once the damage is gone. Resolves with false once the member should stop and
+ * rebuild the whole backend, because a peer or the WAL can supply the data, or if the replica has
+ * stopped. Rejects if the member is closed.
  */
 export async function repairWhileServing(
   { config, clock, disk, log, metrics, stopping }: WhileServingOptions,
@@ -64,8 +73,9 @@ export async function repairWhileServing(
       const outcome = (await onlineRepair?.attempt(signal)) ?? (hasPeer() ? 'rebuild' : 'waiting');
       if (outcome === 'mended') break;
       if (outcome === 'rebuild') return false;
-      // A WAL that still has its first entry allows a rebuild without peers, unless that has been
-      // tried and has failed. One check is enough, because purged entries never come back.
+      // A WAL that still has its first entry allows the whole backend to be rebuilt without peers,
+      // unless that has been tried and has failed. One check is enough, because purged entries
+      // never come back.
       if (isFirst && rebuildError === null && (await hasWholeWal())) return false;
       if (outcome === 'waiting' && clock.monotonic() >= remindMs) {
         remindMs = clock.monotonic() + REMINDER_MS;

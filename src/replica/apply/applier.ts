@@ -65,7 +65,10 @@ export class Applier {
     return this.#steps !== null;
   }
 
-  /** Takes a batch of committed entries. Raft hands out the next only once this one is applied. */
+  /**
+   * Takes a batch of committed entries. Raft hands out the next batch only once this one is
+   * applied.
+   */
   take(entries: readonly Entry[]): void {
     this.#committed = entries;
   }
@@ -75,7 +78,10 @@ export class Applier {
     this.#committed = this.#committed.slice(0, this.#steps === null ? 0 : 1);
   }
 
-  /** Applies entries until none is left or the clock reaches `untilMs`, but at least one step. */
+  /**
+   * Applies entries until none is left or the clock reaches `untilMs`, but always does at least one
+   * step of work (a small entry, or a part of a large one).
+   */
   apply(turnMs: number, untilMs: number): void {
     const { clock } = this.#options;
     const { raft, durability, snapshots, pending } = this.#parts;
@@ -96,9 +102,10 @@ export class Applier {
         this.#steps = null;
         done++;
         this.#entryApplied(entry, step.value, nowMs);
-        // If this entry began in an earlier turn, let a due write to the backend start now. Such a
-        // write cannot start while an entry is partly applied, and it is normally started at the
-        // end of a turn. In a series of long entries, every turn could end inside one of them.
+        // If this entry began in an earlier pass of the replica's loop, let `durability` write the
+        // applied state to the backend now, if that is due. Such a write cannot start while an
+        // entry is partly applied, and it is normally started at the end of a pass. In a series of
+        // long entries, every pass could end inside one of them, and the write would never start.
         if (this.#stepsBeganMs < turnMs) durability.advance();
       }
       if (nowMs >= untilMs) break;
@@ -113,7 +120,10 @@ export class Applier {
     pending.releaseApplied(turnMs);
   }
 
-  /** Called when a received snapshot has replaced the state machine, in place of many entries. */
+  /**
+   * Called when a snapshot from the leader has replaced the state machine. The applied index has
+   * then jumped ahead without the entries in between having been applied here.
+   */
   snapshotInstalled(turnMs: number): void {
     const { durability, snapshots, pending, peerList } = this.#parts;
     const { state } = durability;

@@ -166,7 +166,7 @@ export function applyAuth(
       // etcd: a simple token ends with a Raft index. Since 3.5 that is the index of the previous
       // entry, but in 3.4 it is the index of the Authenticate entry itself. While the cluster
       // version is 3.4, some member may run 3.4. This member then registers both forms of the
-      // token, and gives the client the 3.4 form, which that member accepts too.
+      // token, and gives the client the 3.4 form, which a 3.4 member accepts too.
       const outcome = auth.authenticate(command.value, previous);
       const needsOldForm = command.value.simpleToken !== '' && clusterVersion.startsWith('3.4.');
       return needsOldForm ? auth.authenticate(command.value, previous + 1) : outcome;

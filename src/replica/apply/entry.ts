@@ -185,8 +185,8 @@ export function entryProblem({ type, data }: Entry): string | null {
         return null;
     }
   } catch (error) {
-    // The state machine uses the same decoders, so it would throw this error too if it applied the
-    // entry.
+    // The state machine uses the same decoders as this check, so it would throw this error too if
+    // it applied the entry.
     return `an entry cannot be read: ${error instanceof Error ? error.message : error}`;
   }
 }
@@ -360,7 +360,8 @@ export function jointChangeOf({ changes, context }: ConfChangeV2): JointChange {
     members: readonly (object | null)[];
   };
   // `JSON.parse` has rounded the 64-bit IDs in `members`. That is harmless, because the code that
-  // reads a context ignores its ID and takes the exact one from the change's `nodeId`.
+  // reads a member's JSON from a change's `context` ignores the ID in it and takes the exact one
+  // from the change's `nodeId`.
   const contextOf = (member: object | null): Uint8Array =>
     member === null ? EMPTY_BYTES : Buffer.from(JSON.stringify(member));
   return {

@@ -31,7 +31,10 @@ export interface Member {
   readonly isLearner: boolean;
 }
 
-/** The decoded context of a conf change. */
+/**
+ * The decoded `context` field of a conf change, which is the JSON of the member that is added,
+ * updated or promoted.
+ */
 interface MemberContext {
   readonly id: MemberId;
   readonly name: string;
@@ -148,7 +151,7 @@ export class Members {
   readonly #removed = new Set<MemberId>();
   /**
    * This member's `--max-learners`. When an entry that adds a learner is applied, this value is
-   * used only if the entry does not carry the proposer's limit.
+   * used only if the entry does not carry the `--max-learners` of the member that proposed it.
    */
   readonly learnersMax: number;
 

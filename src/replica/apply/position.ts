@@ -61,8 +61,8 @@ export function receivedRow(index: Index): RowWrite {
 
 /**
  * The backend key under which the index of the last received snapshot is stored. It is local to
- * this member: the `!` sorts before all of etcd's buckets, so the row is not sent in snapshots, and
- * does not count towards the backend's stored row count and size.
+ * this member: the `!` sorts before all of etcd's buckets, so the record is not sent in snapshots,
+ * and does not count towards the backend's stored record count and size.
  */
 const RECEIVED_ROW = '!receivedIndex' as RowKey;
 

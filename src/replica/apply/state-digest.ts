@@ -18,9 +18,9 @@ import type { StateMachine } from './state-machine.ts';
 export interface StateDigest {
   readonly index: Index;
   /**
-   * Values such as the revision and the number of keys. They describe the whole state, so two
-   * digests at the same index can be compared by them even if their checksums (`sums`) start at
-   * different indexes (`since`).
+   * Values such as the revision and the number of keys. They describe the whole state, so two state
+   * summaries (`StateDigest`) at the same applied index can be compared by them, even if their
+   * checksums (`sums`) cover the writes since different indexes (`since`).
    */
   readonly totals: Readonly<Record<string, number | string>>;
   /** Member IDs in hexadecimal. */
@@ -36,9 +36,10 @@ export interface StateDigest {
 }
 
 /**
- * The backend key under which the digest is stored. It is local to this member: the `!` sorts
- * before all of etcd's buckets, so the row is not sent in snapshots, and does not count towards the
- * backend's stored row count and size.
+ * The backend key under which the state digest (a short summary of the state, with its totals and
+ * checksums) is stored. It is local to this member: the `!` sorts before all of etcd's buckets, so
+ * the record is not sent in snapshots, and does not count towards the backend's stored record count
+ * and size.
  */
 const DIGEST_ROW = '!digest' as RowKey;
 
@@ -59,9 +60,10 @@ export function digestOf(state: StateMachine, { since, sums }: WriteSums): State
 }
 
 /**
- * Returns the backend record that holds the digest of `state`, to be written in the same batch as
- * the state's changes. Its value is a line of JSON and a line with that JSON's CRC. Returns `null`
- * for a backend that keeps no checksums of its writes, because it is never rebuilt.
+ * Returns the backend record that holds the digest of `state` (a short summary with its totals and
+ * checksums), to be written in the same batch as the state's changes. Its value is a line of JSON
+ * and a line with that JSON's CRC. Returns `null` for a backend that keeps no checksums of its
+ * writes, because it is never rebuilt.
  */
 export function digestRow(state: StateMachine): (RowWrite & { value: Buffer }) | null {
   const { writes } = state.rows;
@@ -71,9 +73,10 @@ export function digestRow(state: StateMachine): (RowWrite & { value: Buffer }) |
 }
 
 /**
- * Parses a digest in the format of `digestRow`, and returns `null` if it is missing or fails its
- * CRC. Text after the CRC line is ignored: the file `db.digest` is overwritten without being
- * truncated, so the end of a longer, earlier digest may follow.
+ * Parses a stored summary of the state (a line of JSON and a line with its CRC, as `digestRow`
+ * writes them), and returns `null` if it is missing or fails its CRC. Text after the CRC line is
+ * ignored: the file `db.digest` is overwritten without being truncated, so the end of a longer,
+ * earlier summary may follow.
  */
 export function parseDigest(text: string): StateDigest | null {
   const [line = '', checksum] = text.split('\n');
@@ -86,8 +89,9 @@ function checksumText(line: string): string {
 
 /**
  * Initializes the running checksums of applied writes when a backend is opened. If the backend
- * holds a digest for its applied index, they continue from that digest's values. Otherwise they
- * start from zero, and cover only the entries after the applied index.
+ * holds a summary of the state (`StateDigest`) for its applied index, they continue from the
+ * checksums in that summary. Otherwise they start from zero, and cover only the entries after the
+ * applied index.
  */
 export function resumeSums(rows: StagedRows): void {
   if (rows.writes === null) return;

@@ -236,8 +236,9 @@ export class StateMachine implements View {
   }
 
   /**
-   * Whether an entry is partly applied. The backend must not be flushed to disk while this is true,
-   * because it would then hold some of the entry's writes under the previous applied index.
+   * Whether an entry is partly applied. The changes held in memory must not be written to the
+   * backend while this is true, because the backend would then hold some of the entry's writes
+   * under the previous applied index.
    */
   get isApplying(): boolean {
     return this.#isApplying;
@@ -343,8 +344,9 @@ export class StateMachine implements View {
       case 'put':
         return applyPut(command.value, this);
       case 'compaction':
-        // Deliver the watch events that the hub has batched before compacting. A watcher may want
-        // the `prev_kv` of such an event, and the compaction may delete that revision.
+        // Deliver the watch events that are batched and not yet sent to watchers, before
+        // compacting. A watcher may want the `prev_kv` of such an event, and the compaction may
+        // delete that revision.
         this.hub.deliverGathered();
         return this.store.compact(command.value.revision) ?? { revision: this.store.revision };
       case 'leaseGrant': {

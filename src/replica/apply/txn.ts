@@ -94,8 +94,9 @@ export function* applyTxn(request: TxnRequest, state: TxnState): Steps<TxnOutcom
   const before = operations(counts);
   const path = yield* choosePath(request, state, store.revision);
   const refused = checkOps(path, state, store.revision);
-  // etcd evaluates the compares and checks in a read transaction of their own, before the write
-  // transaction. Count them separately too, so that the transaction metric matches etcd's.
+  // etcd evaluates the compares and validates the operations in a read transaction of their own,
+  // before the write transaction. Count them separately too, so that the transaction metric matches
+  // etcd's.
   countTxn(counts, before);
   if (refused !== null) return refused;
   const change = begin(state);

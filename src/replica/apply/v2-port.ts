@@ -32,8 +32,8 @@ export interface V2Outcome {
 /**
  * A queue of backend writes for v2 entries that are already applied to the in-memory v2 store.
  * Deleting the records of a large directory is slow, so it is queued instead of delaying later
- * entries. The backend must not be flushed to disk until the queue is empty, because the stored
- * applied index would then cover entries whose writes are missing.
+ * entries. The applied state must not be written to disk until the queue is empty, because the
+ * stored applied index would then cover entries whose writes are missing.
  */
 export interface RowBacklog {
   readonly isEmpty: boolean;
@@ -43,7 +43,8 @@ export interface RowBacklog {
    */
   allow(): void;
   /**
-   * Takes a small batch of writes from the queue, and adds them to the next flush of the backend.
+   * Takes a small batch of writes from the queue, and adds them to the changes in memory that the
+   * next write of the backend to disk includes.
    */
   step(): void;
 }
@@ -81,7 +82,7 @@ export interface V2Backend {
   ): Promise<V2State>;
   /**
    * Converts the v2 store in a Raft snapshot's `data` into backend records, and puts them into
-   * `rows`, which must not contain a v2 store yet. The caller must then flush `rows` to disk.
+   * `rows`, which must not contain a v2 store yet. The caller must then write `rows` to disk.
    */
   restore(rows: Rows, snapshot: Snapshot, yieldToLoop: RuntimePorts['yieldToLoop']): Promise<void>;
   /**

@@ -20,7 +20,8 @@ export class StaleBackendError extends BootstrapError {}
 export class LostDataError extends BootstrapError {
   /**
    * The part of the error message that says what is wrong, without the advice to the operator. A
-   * member with `--ext-join` reports only this part, because it replaces itself automatically.
+   * member with `--ext-join` reports only this part, because it needs no advice: it removes its old
+   * ID and rejoins the cluster by itself.
    */
   readonly evidence: string;
 
@@ -38,6 +39,7 @@ export class DivergedError extends LostDataError {}
 
 /**
  * The member's data differs from the cluster's, and may be the only copy of writes that were
- * acknowledged to clients. So even with `--ext-join`, the member does not replace itself.
+ * acknowledged to clients. So even with `--ext-join`, the member does not give up that data and
+ * rejoin the cluster by itself.
  */
 export class DisputedError extends DivergedError {}

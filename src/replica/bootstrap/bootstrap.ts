@@ -169,10 +169,11 @@ async function assemble(
       ? await forceSingleMember(target, recovered, config.initialAdvertisePeerUrls)
       : { log: recovered, forced: null };
   let markers = await readMarkers(options);
-  // Remove the marker files that no longer apply. After `--force-new-cluster`, none applies,
-  // because the operator has declared this member's data to be the cluster's. If the WAL was just
-  // created, the markers are about earlier data, except `wal-lost`: that one must stay until the
-  // member has caught up.
+  // Remove the marker files that no longer apply. Each is an empty file whose name records a
+  // finding about this member's data, such as `diverged`. After `--force-new-cluster`, none
+  // applies, because the operator has declared this member's data to be the cluster's. If the WAL
+  // was just created, the markers are about earlier data, except `wal-lost`: that one must stay
+  // until the member has caught up.
   const outdated = markers.filter((one) => forced !== null || (start && one !== 'wal-lost'));
   for (const marker of outdated) await clearMarker(options, marker);
   markers = markers.filter((marker) => !outdated.includes(marker));
@@ -199,10 +200,10 @@ async function assemble(
 }
 
 /**
- * Creates the Raft instance from the state read from disk. `markers` are the marker files found in
- * the member directory. Throws if one of them says that this member's data has diverged from the
- * cluster's. If one says that the WAL was lost, Raft starts in a mode in which the member counts
- * towards no quorum until it has caught up.
+ * Creates the Raft instance from the state read from disk. `markers` are the names of the empty
+ * files in the member directory that record findings of earlier starts. Throws if one of them says
+ * that this member's data has diverged from the cluster's. If one says that the WAL was lost, Raft
+ * starts in a mode in which the member counts towards no quorum until it has caught up.
  */
 export function restoreRaft(
   options: Pick<BootstrapOptions, 'config' | 'random'> &

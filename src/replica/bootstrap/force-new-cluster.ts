@@ -30,7 +30,7 @@ import { BootstrapError } from './bootstrap-error.ts';
  * What a start with `--force-new-cluster` found and did, so that it can be logged for the operator.
  */
 export interface Forced {
-  /** The WAL's commit index before the forced start. */
+  /** The WAL's commit index before `--force-new-cluster` changed anything. */
   readonly foundCommit: Index;
   /** The number of entries that were applied although they are not known to be committed. */
   readonly uncertain: number;

@@ -13,14 +13,16 @@ const MARKERS = [
   'wal-lost',
   /**
    * The member has created its data itself, by bootstrapping a cluster or restoring a backup, and
-   * has not yet found by comparison that a quorum has the same data.
+   * has not yet confirmed, by comparing hashes of the keys with its peers, that a quorum has the
+   * same data.
    */
   'uncompared',
   /** The member's data has a different history than its cluster's, so the member must not start. */
   'diverged',
   /**
    * The member's data has a different history than its cluster's, and may be the only copy of
-   * acknowledged writes. The member must not start, and `--ext-join` must not replace it.
+   * acknowledged writes. The member must not start, and `--ext-join` must not move that data away
+   * and rejoin the cluster.
    */
   'disputed',
   /**

@@ -26,8 +26,9 @@ import {
 import type { Marker } from './markers.ts';
 
 /**
- * The decision that the member must stop with `error`. It first writes the marker file, if one is
- * named, so that its next start knows the finding. Its data is not deleted.
+ * The decision that the member must stop with `error`, because its data is lost or is not its
+ * cluster's. If `marker` is set, the member first creates an empty file of that name in its
+ * directory, so that its next start knows the finding. Its data is not deleted.
  */
 export interface StopVerdict {
   readonly action: 'stop';
@@ -50,7 +51,11 @@ type Verdict<A extends 'continue' | 'compare first' | 'recover' | 'report' | 're
 };
 
 export const verdictOn = {
-  /** Decides from the marker files that a starting member finds in its directory. */
+  /**
+   * Decides whether a starting member may continue, must first recover from a lost WAL, or must
+   * stop. `found` lists the marker files in its directory: empty files whose names record what
+   * earlier starts found out about its data.
+   */
   markers(
     config: Settings,
     found: readonly Marker[],
@@ -65,22 +70,23 @@ export const verdictOn = {
   },
 
   /**
-   * Decides whether a starting member must compare its data with its peers' before it serves. It
-   * must if it has created the data itself, by a bootstrap or a restore, and no quorum has
-   * confirmed it. If the log has only the bootstrap entries, `initialMembers` is their number, and
-   * otherwise 0.
+   * Decides whether a starting member must compare its data with its peers' before it serves. The
+   * comparison is required if the member has created the data itself, by a bootstrap or a restore,
+   * and no quorum is known yet to have the same data. If the log has only the bootstrap entries,
+   * `initialMembers` is their number, and otherwise 0.
    */
   origin(found: readonly Marker[], initialMembers: number): Verdict<'continue' | 'compare first'> {
     // The only initial member of a cluster has no peer to compare with, and its data is the
-    // cluster's by definition. If it later hears from another leader, `anotherLeader` stops it.
+    // cluster's by definition. So only a count above 1 calls for a comparison. If a sole member
+    // later hears from another leader, `anotherLeader` stops that member.
     return {
       action: initialMembers > 1 || found.includes('uncompared') ? 'compare first' : 'continue',
     };
   },
 
   /**
-   * Decides from a peer's member list whether this member may bootstrap a cluster. As in etcd, it
-   * may not if the list shows that it has run before.
+   * Decides from a peer's member list whether this member may bootstrap a cluster. As in etcd, the
+   * member may not if the list shows that a process has already run under its ID.
    */
   listBeforeBootstrap(list: readonly Member[], self: MemberId): Verdict<'continue'> | StopVerdict {
     if (!hasRun(list, self)) return { action: 'continue' };
@@ -89,18 +95,21 @@ export const verdictOn = {
   },
 
   /**
-   * Decides from a peer's member list, while this member's log has no entry from any leader. If the
-   * list shows that the member has run before, then it has lost its WAL.
+   * Decides from a peer's member list whether this member, whose log has no entry from any leader,
+   * has lost its WAL. That is so if the list shows that it has run before. The result `recover`
+   * then keeps it out of quorums until it has caught up.
    */
   listWhileBlank(list: readonly Member[], self: MemberId): Verdict<'continue' | 'recover'> {
     return { action: hasRun(list, self) && needsRecovery(list) ? 'recover' : 'continue' };
   },
 
   /**
-   * The decision when a leader's heartbeat commits entries beyond `lastIndex`, the end of this
-   * member's log. The member must have acknowledged those entries and then lost them. It has to
-   * stop, because that leader will not send them again in its term. The marker file makes its next
-   * start a recovery, unless `list`, the leader's member list if known, shows that none is needed.
+   * Returns the order to stop this member because a leader's heartbeat commits entries beyond
+   * `lastIndex`, the end of this member's log. The member must have acknowledged those entries and
+   * then lost them, and that leader will not send them again in its term. The file `wal-lost` is
+   * created, so that after a restart the member stays out of quorums until it has caught up. That
+   * is left out if `list`, the leader's member list if known, shows that the cluster is too small
+   * to need it.
    */
   shortLog(config: Settings, lastIndex: Index, list: readonly Member[] | null): StopVerdict {
     const evidence = `it ends at entry ${lastIndex}, but more was acknowledged`;
@@ -110,9 +119,10 @@ export const verdictOn = {
   },
 
   /**
-   * The decision when this member is the only voter, but hears from a leader that it has not
-   * removed. That leader cannot have been elected without this member's vote, so it belongs to
-   * another cluster with the same ID.
+   * Returns the order to stop this member because it is the only voter in its own configuration,
+   * yet has received a message from another leader, which is not one of its removed members. That
+   * leader cannot have been elected without this member's vote, so it belongs to another cluster
+   * with the same ID.
    */
   anotherLeader(leader: MemberId): StopVerdict {
     return diverged(
@@ -122,9 +132,10 @@ export const verdictOn = {
   },
 
   /**
-   * The decision when this member has bootstrapped a cluster with a random ID through
-   * `--ext-join-may-found`, and a quorum of another cluster then dials it as one of their own
-   * members. The member has probably lost its disk and created a second cluster beside the first.
+   * Returns the order to stop this member because it has bootstrapped a cluster with a random ID
+   * through `--ext-join-may-found`, and a quorum of another cluster now dials its peer URL,
+   * expecting one of their own members there. The member has probably lost its disk and created a
+   * second cluster beside the first.
    */
   anotherCluster(clusterId: ClusterId): StopVerdict {
     return diverged(
@@ -135,9 +146,10 @@ export const verdictOn = {
   },
 
   /**
-   * The decision when this member's keys differ from a peer's. `quorum` lists a quorum of members
-   * that agree with each other and differ from this member, or is `null` if none was found. Only
-   * such a quorum shows that this member is the one with the wrong data.
+   * Decides whether this member must stop, or only log the difference, when its keys differ from a
+   * peer's. `quorum` lists a quorum of members that agree with each other and differ from this
+   * member, or is `null` if none was found. Only such a quorum shows that this member is the one
+   * with the wrong data.
    */
   difference(
     config: Settings,
@@ -145,8 +157,9 @@ export const verdictOn = {
     { isUncompared, hasOlderAuthRules }: Record<'isUncompared' | 'hasOlderAuthRules', boolean>,
   ): Verdict<'report'> | StopVerdict {
     // An operator who turns on etcd's corruption checks expects a difference to raise the CORRUPT
-    // alarm, and the member must keep running for that. It is stopped nevertheless if no quorum has
-    // confirmed its data since it was bootstrapped or restored.
+    // alarm, and the member must keep running for that. The member is stopped nevertheless if it
+    // has bootstrapped or restored its data, and no quorum has been found to have the same data
+    // since (`isUncompared`).
     const isLeftToEtcd =
       config.corruptCheckTime > 0 || gateEnabled(config.featureGates, 'CompactHashCheck');
     if (quorum === null || (isLeftToEtcd && !isUncompared)) return { action: 'report' };
@@ -162,7 +175,8 @@ export const verdictOn = {
 
   /**
    * Decides what follows when `error` has stopped the member or prevented its start. With
-   * `--ext-join`, a member whose data is lost replaces itself. Otherwise the process exits.
+   * `--ext-join`, a member whose data is lost removes its old ID and rejoins the cluster under a
+   * new one (`replace`). Otherwise the process exits.
    */
   failure(config: Settings, error: unknown): Verdict<'replace' | 'exit'> {
     // When a data directory of Go's etcd is converted, a corrupt WAL is not thrown directly, but is
@@ -203,8 +217,9 @@ const DISPUTED_REMEDY =
 
 /**
  * Returns the decision to stop a member whose data has a different history than its cluster's.
- * `isDisputed` means that the data may be the only copy of acknowledged writes. It then stays in
- * place even if the member has `--ext-join`, which would otherwise replace the member.
+ * `isDisputed` means that the data may be the only copy of acknowledged writes. The data then stays
+ * in place even if the member has `--ext-join`, which would otherwise move it away and rejoin the
+ * cluster under a new ID.
  */
 function diverged(finding: string, cause: string, isDisputed = false): StopVerdict {
   const evidence = `this member's data is not its cluster's (${finding}), probably because ${cause}`;

@@ -31,9 +31,10 @@ export class RenewalWindow {
    */
   readonly isEnforced: boolean;
   /**
-   * True while this leader has gone for an election timeout without a quorum echoing a newer
-   * heartbeat timestamp. Lease renewals are then held back, so `LeaseClock` stops as well.
-   * Otherwise a lease could expire while its renewal is waiting.
+   * True while this leader has gone for an election timeout without a quorum responding to a newer
+   * heartbeat (each heartbeat carries a timestamp, which the followers send back). Lease renewals
+   * are then held back, so `LeaseClock` stops as well. Otherwise a lease could expire while its
+   * renewal is waiting.
    */
   isLapsed = false;
   readonly #clock: Clock;
@@ -41,8 +42,9 @@ export class RenewalWindow {
   readonly #electionTimeoutMs: number;
   readonly #waiters = new Waiters<{ readonly arrivedMs: number }>();
   /**
-   * The latest heartbeat timestamp that a quorum has echoed, and the reading of `LeaseClock` when
-   * `tick` first saw it. `tick` sets `isLapsed` if the timestamp stays the same for too long.
+   * The send time of the latest heartbeat to which a quorum has responded, and the reading of
+   * `LeaseClock` when `tick` first saw that time. `tick` sets `isLapsed` if the send time stays the
+   * same for too long.
    */
   #latest = { stamp: 0, leaseMs: 0 };
 
@@ -56,8 +58,9 @@ export class RenewalWindow {
   /**
    * Whether a lease renewal that arrived at `arrivedMs` may be acknowledged, because any later
    * leader would keep the lease for its TTL from that time. That holds if it arrived less than an
-   * election timeout after the latest heartbeat timestamp that a quorum has echoed. The result is
-   * always true on a member that is not the leader, because its lessor refuses renewals anyway.
+   * election timeout after this leader sent the latest heartbeat to which a quorum has responded,
+   * since no other leader can have been elected before then. The result is always true on a member
+   * that is not the leader, because its lessor refuses renewals anyway.
    */
   covers(arrivedMs: number = this.#clock.monotonic()): boolean {
     if (!this.isEnforced || this.#raft.state !== 'leader') return true;
@@ -65,9 +68,10 @@ export class RenewalWindow {
   }
 
   /**
-   * Resolves once the renewal that arrived at `arrivedMs` may be acknowledged (see `covers`).
-   * Rejects with `notPrimaryLessor` if that takes more than `WAIT_ELECTIONS` election timeouts, or
-   * with `stopped` if the member stops.
+   * Resolves once the renewal that arrived at `arrivedMs` may be acknowledged, which is when a
+   * quorum has responded to a heartbeat that is recent enough (see `covers`). Rejects with
+   * `notPrimaryLessor` if that takes more than `WAIT_ELECTIONS` election timeouts, or with
+   * `stopped` if the member stops.
    */
   whenCovers(arrivedMs: number = this.#clock.monotonic()): Promise<void> {
     const timeoutMs = WAIT_ELECTIONS * this.#electionTimeoutMs;

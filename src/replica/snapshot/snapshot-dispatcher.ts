@@ -20,7 +20,10 @@ interface DispatcherParts {
   readonly fail: (error: unknown) => void;
 }
 
-/** What the dispatcher needs from the replica's loop. `loop.ts` documents these methods. */
+/**
+ * What `SnapshotDispatcher` needs from the replica's loop: `schedule` requests another pass of the
+ * loop, and `runOrFail` runs a function and stops the replica if it throws.
+ */
 interface DispatcherLoop {
   schedule(): void;
   runOrFail(step: () => void): void;

@@ -218,8 +218,8 @@ function count(totals: Counted, rows: PackedRows): void {
 }
 
 /**
- * Generates the bbolt file in chunks. Backend records that are local to this member, such as its
- * state digest, belong to no bucket and are left out of the file.
+ * Generates the bbolt file in chunks. Backend records that are local to this member, such as the
+ * checksums of its applied writes, belong to no bucket and are left out of the file.
  */
 async function* chunksOf(
   view: EngineSnapshot,

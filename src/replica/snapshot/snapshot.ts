@@ -217,7 +217,8 @@ export class Snapshots {
     // Give up if the backend is behind the requested index. Also give up if it has applied entries
     // of a later term than the message's, which means that this leader was deposed while it waited
     // for the backend to be written to disk. That check does not apply to a snapshot that a peer
-    // requested to repair its backend, because such a message always has `REQUEST_TERM`.
+    // requested to repair its backend, because such a message always has the placeholder term
+    // `REQUEST_TERM`.
     const isDeposed = message.term !== REQUEST_TERM && metadata.term > message.term;
     if (isDeposed) reached('the sender of a snapshot is deposed during its flush');
     if (metadata.index < message.snapshot.metadata.index || isDeposed) {

@@ -44,15 +44,16 @@ interface FetchOptions extends Rebuilding {
    */
   readonly index: Index;
   /**
-   * Returns the lowest index at which a peer's snapshot is acceptable. That is below `index` if the
-   * local WAL still has the entries that bring such an older snapshot up to date.
+   * Returns the lowest index at which a peer's snapshot is acceptable as the basis of the rebuilt
+   * backend. That is below `index` if the local WAL still has the entries that bring such an older
+   * snapshot up to date.
    */
   readonly snapshotIndex: () => Index;
   readonly peers: Peers;
   /** The peers known so far. Messages from other senders are ignored. */
   readonly members: ReadonlySet<MemberId>;
   /**
-   * Peers that supplied a state in an earlier attempt which then failed verification. They are not
+   * Peers whose data failed verification in an earlier attempt to rebuild the backend. They are not
    * asked again, and their snapshots and entries are refused.
    */
   readonly distrusted: ReadonlySet<MemberId>;
@@ -69,8 +70,9 @@ const POLL_MS = 10;
 const REQUEST_INTERVAL_MS = 500;
 /**
  * How many times each connected peer is asked for a snapshot before this member tries to force a
- * leader change. The total number of requests allowed doubles with each forced change, so that a
- * fetch that keeps failing causes elections less and less often.
+ * leader change, since a new leader may send the data that the current one does not. The total
+ * number of requests allowed doubles with each forced change, so that a fetch that keeps failing
+ * causes elections less and less often.
  */
 const ROUNDS = 3;
 
@@ -216,9 +218,9 @@ class StateFetch {
     const response = { type: 'app-resp', from: to, to: from, term, logTerm: 0 } as const;
     const applied = state.appliedIndex;
     if (index > applied) {
-      // The leader of `#stuckTerm` will not go back below its match index for this member. It could
-      // respond to each rejection by resending the same append at once, in a busy loop, so stay
-      // silent.
+      // In `#stuckTerm`, the leader believes that this member already has the missing entries (its
+      // match index is past them), so it will never send them. It could respond to each rejection
+      // by resending the same append at once, in a busy loop, so stay silent.
       if (term === this.#stuckTerm) return;
       return peers.send([{ ...response, index, reject: true, rejectHint: applied }]);
     }
