@@ -221,8 +221,8 @@ export function mayOppose({ replica }: ComparisonDeps, group: readonly Finding[]
   const members = replica.view().members.list();
   const among = members.filter((member) => group.some(({ id }) => id === member.id));
   // A single peer is a quorum only if it is the sole voter and this member is a learner. If that
-  // voter does not have this member in its member list, then the voter has lost its data and
-  // started a new cluster. Its different keys then do not show that this member's data is wrong.
+  // voter does not have this member in its member list, then the voter is the one that has lost its
+  // data. Its different keys then do not show that this member's data is wrong.
   const isWitness = (one: Finding): boolean =>
     one.result === 'different' && (one.knowsThisMember || among.length > 1);
   return group.some(isWitness) && isQuorum(among, members);

@@ -84,9 +84,9 @@ const NEXT_PHASES: Readonly<Record<Phase, readonly Phase[]>> = {
   // rejoin the cluster (`replacing`). Otherwise it builds a new backend (`rebuilding`).
   repairing: ['serving', 'rebuilding', 'replacing'],
   // After building a new backend, the member opens it (`opening`). If the build failed, it reopens
-  // the damaged backend to serve the intact keys or, during a start, gives up its member ID and
-  // data to rejoin the cluster (`replacing`). After either of the two phases below, damage that is
-  // reported before the backend is reopened leads to another build (`rebuilding`).
+  // the damaged backend to serve the intact keys if it can or, during a start, gives up its member
+  // ID and data to rejoin the cluster (`replacing`). After either of the two phases below, damage
+  // that is reported before the backend is reopened leads to another build (`rebuilding`).
   rebuilding: ['opening', 'replacing', 'rebuilding'],
   replacing: ['opening', 'rebuilding'],
 };

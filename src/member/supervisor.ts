@@ -43,23 +43,34 @@ import { type StartupRepair, type State, startupRepairOf, transition } from './s
  */
 export type StopMode = 'alone' | 'together' | 'killed';
 
-/** A member from the opening of its backend to its closing. */
+/**
+ * A member's backend, replica and services, from the opening of the backend to its closing. If the
+ * backend has to be rebuilt, the member stops its `Run` and opens a new one afterwards.
+ */
 export interface Run {
   readonly replica: Replica;
-  /** Waits for a quorum, and resolves when the run serves clients. */
+  /** Waits for a quorum, and resolves when the member serves clients. */
   serve(): Promise<void>;
-  /** Begins an online repair. Returns `null` if the backend keeps no values in separate files. */
+  /**
+   * Returns the object that fetches damaged values from peers while the member keeps running.
+   * Returns `null` if the backend keeps no values in separate files, since only those can be
+   * repaired in this way.
+   */
   onlineRepair(damage: Error): OnlineRepair | null;
   /**
-   * Stops the run and closes its backend. Only the first call has an effect. With `repair`, the
-   * listeners stay open for the next run, and nothing is flushed to the backend.
+   * Stops the replica and the services, and closes the backend. Only the first call has an effect.
+   * With `repair`, the listeners stay open so that the member can serve again after the repair, and
+   * the changes held in memory are not written to the backend.
    */
   stop(how: StopMode | 'repair'): Promise<void>;
 }
 
-/** The functions through which a run reports to its supervisor. */
+/**
+ * The functions through which a member's backend, replica and services report faults to the
+ * `Supervisor`.
+ */
 export interface RunHooks {
-  /** Called when the run cannot continue, as after a disk failure, a lost WAL or a bug. */
+  /** Called when the replica cannot continue, as after a disk failure, a lost WAL or a bug. */
   readonly onFatal: (error: unknown) => void;
   /** Called when the backend finds corruption, possibly from inside a read. */
   readonly onDamage: (error: Error) => void;
@@ -69,29 +80,41 @@ export interface RunHooks {
 
 interface SupervisorOptions<R> extends WhileServingOptions {
   readonly open: (hooks: RunHooks) => Promise<R>;
-  /** Replaces the damaged backend, which must be closed. It is `null` for an in-memory member. */
+  /**
+   * Builds a new backend from the WAL or from peers, in place of the damaged one, which must be
+   * closed. It is `null` for an in-memory member.
+   */
   readonly rebuild: ((damage: Error, index: KeyIndexLookup) => Promise<Rebuilt>) | null;
   /**
-   * Removes the member from its cluster and empties the data directory, so that the next run joins
-   * as a new member. It is set only with `--ext-join`.
+   * Removes the member's ID from its cluster and moves its data into a `set-aside-N` directory, so
+   * that it joins as a new member when it is opened again. It is set only with `--ext-join`.
    */
   readonly replace?: ((loss: Error) => Promise<void>) | undefined;
-  /** Called if the member fails after `start` has resolved. The owner should then close it. */
+  /**
+   * Called if the member fails after `start` has resolved. The code that started the member should
+   * then close it.
+   */
   readonly onFatal: (error: unknown) => void;
 }
 
 /**
- * Invariant: only one task at a time opens, stops or rebuilds. The first is `start`. Another begins
- * only in the phase `serving`, and a task does none of these things after it has reached `serving`.
- * The hooks, which may be called at any moment, only record the fault, and then begin such a task
- * or interrupt the one that is waiting for a quorum.
+ * Starts a member, and repairs or stops it when it fails.
+ *
+ * Invariant: only one asynchronous task at a time opens the backend, stops the replica or rebuilds
+ * the backend. The first task is `start`. A repair task begins only in the phase `serving`, and a
+ * task does none of these things after it has reached `serving`. The callbacks `onDamage` and
+ * `onFatal`, which may be called at any moment, only record the fault, and then begin a repair task
+ * or interrupt the task that is waiting for a quorum.
  */
 export class Supervisor<R extends Run> {
   readonly #options: SupervisorOptions<R>;
   readonly #faults: Faults;
   readonly #rebuildLimit = new RebuildLimit();
   #state: State<R> = { phase: 'new', run: null };
-  /** The latest start or repair, which may be over. It is kept only for `close` to wait for. */
+  /**
+   * The promise of the latest start or repair of the member, which may have settled already. It is
+   * kept only so that `close` can wait for it.
+   */
   #task: Promise<void> | null = null;
 
   constructor(options: SupervisorOptions<R>) {
@@ -100,20 +123,27 @@ export class Supervisor<R extends Run> {
     this.#faults = new Faults({ config, log, metrics, isOnDisk: rebuild !== null });
   }
 
-  /** The current run. During a rebuild, this is the run that was stopped. */
+  /**
+   * The backend, replica and services that were opened last. While a damaged backend is being
+   * rebuilt, these are the old ones, which have been stopped.
+   */
   get run(): R {
     return must(this.#state.run, 'the backend has been opened');
   }
 
-  /** Resolves when clients are served. `onRunning` is called once, when `run` becomes available. */
+  /**
+   * Starts the member, and resolves when it serves clients. `onRunning` is called once before that,
+   * when the backend and the replica have first been opened and the getter `run` can be used.
+   */
   async start(onRunning: () => void): Promise<void> {
     this.#task = this.#bringUp(onRunning);
     await this.#task;
   }
 
   /**
-   * Stops the run, and waits until a start or repair in progress has given up. A run whose backend
-   * is damaged is stopped as if it were killed, so that nothing is flushed to that backend.
+   * Stops the replica and its services, and waits until a start or repair in progress has given up.
+   * If the backend is damaged, they are stopped as if the process were killed, so that nothing more
+   * is written to that backend.
    */
   async close(stopMode: StopMode): Promise<void> {
     this.#options.stopping.abort(errors.stopped);
@@ -129,11 +159,14 @@ export class Supervisor<R extends Run> {
   }
 
   /**
-   * All runs share these hooks. A run that was stopped for a repair reports no more faults, because
-   * its replica is abandoned and its backend is closed, with one exception: with `--ext-join`, the
-   * check that follows the member's removal (`checkNoSuccessor`) waits for peers, and can fail later.
-   * That failure is equally true of the next run, which has the same member ID, because a member
-   * whose ID has been removed is refused a replacement.
+   * The callbacks through which the backend and the replica report faults. The same callbacks are
+   * used again when the member is reopened after a repair. That is safe because the old replica is
+   * stopped and the old backend is closed, so they report no more faults.
+   *
+   * There is one exception. With `--ext-join`, the check that follows the member's removal from the
+   * cluster (`checkNoSuccessor`) waits for peers, and can fail later. That failure applies to the
+   * reopened member too, which still has the removed ID, because `--ext-join` refuses to give a
+   * removed member a new one.
    */
   readonly #hooks: RunHooks = {
     isDamaged: () => this.#faults.damage !== null,
@@ -146,7 +179,8 @@ export class Supervisor<R extends Run> {
     const { phase, run } = this.#state;
     if (phase === 'serving' || phase === 'repairing') this.#beginRepair();
     else if (this.#faults.needsRebuild && run?.replica.stopping.aborted === false) {
-      // Stopping the replica makes the run's wait for a quorum fail, so that the rebuild can begin.
+      // The member is still starting. Stopping the replica makes its wait for a quorum fail, so
+      // that the damaged backend can be closed and rebuilt.
       run.replica.abandon();
     } else this.#repairDuringStartup();
   }
@@ -156,13 +190,18 @@ export class Supervisor<R extends Run> {
     if (stopping.signal.aborted) return log.warn('failed while closing', { error: String(error) });
     if (this.#faults.failure !== null) return;
     this.#faults.noteFailure(error);
-    // In any other phase a start or a repair is in progress, and finds the failure on record.
+    // In any phase other than `serving`, a start or a repair is in progress. It will find the
+    // failure in `#faults` and handle it, so nothing more is needed here.
     if (this.#state.phase !== 'serving') return;
     if (this.#faults.mayBeDamage(error) || error instanceof DivergedError) this.#beginRepair();
     else onFatal(error);
   }
 
-  /** Opens runs until one serves. Before each, rebuilds or replaces the data if that is needed. */
+  /**
+   * Tries to start the member until it serves clients. Before each attempt, builds a new backend if
+   * the present one is damaged. If the data is beyond repair, `--ext-join` moves it away so that
+   * the next attempt joins as a new member; without that flag, this rejects.
+   */
   async #bringUp(onRunning?: () => void): Promise<void> {
     const { stopping } = this.#options;
     for (;;) {
@@ -177,8 +216,9 @@ export class Supervisor<R extends Run> {
   }
 
   /**
-   * Opens a run, and returns true once it serves clients. Otherwise it stops the run, and returns
-   * false if the backend must be rebuilt, or rejects if the start failed for another reason.
+   * Makes one attempt to start the member: opens its backend, replica and services, and returns
+   * true once they serve clients. Otherwise it stops them again, and returns false if the backend
+   * must be rebuilt, or rejects if the start failed for another reason.
    */
   async #tryRun(onRunning?: () => void): Promise<boolean> {
     const { open, stopping } = this.#options;
@@ -197,7 +237,8 @@ export class Supervisor<R extends Run> {
       return true;
     } catch (thrown) {
       this.#settle();
-      // If the replica has failed, the start was only interrupted, and the failure is the cause.
+      // If the replica has failed, `thrown` only says that this interrupted the start. Use the
+      // replica's own error, which is the real cause.
       const error = faults.failure === null ? thrown : faults.failure.error;
       faults.noteDamage(error);
       const continues = faults.mayBeDamage(error) || this.#callsForReplacement(error);
@@ -219,7 +260,10 @@ export class Supervisor<R extends Run> {
     }
   }
 
-  /** Ends the attempt to start a run, unless it has ended already. */
+  /**
+   * Enters the phase `settling`, which marks the attempt to start the member as over, whether it
+   * has succeeded or failed. Does nothing if that phase has been entered already.
+   */
   #settle(): void {
     const state = this.#state;
     if (state.phase === 'settling') return;
@@ -227,9 +271,9 @@ export class Supervisor<R extends Run> {
   }
 
   /**
-   * Begins to repair damaged values while the run waits for a quorum. The repair cannot be left
-   * until the run serves: the quorum may depend on a follower that needs a snapshot from this
-   * member, and a snapshot cannot be sent while values are damaged.
+   * Begins to fetch damaged values from peers while the starting member waits for a quorum. That
+   * cannot be left until the member serves: the quorum may depend on a follower that needs a
+   * snapshot from this member, and a snapshot cannot be sent while values are damaged.
    */
   #repairDuringStartup(): void {
     const state = this.#state;
@@ -237,7 +281,8 @@ export class Supervisor<R extends Run> {
     if (this.#faults.damage === null) return;
     const { clock, stopping } = this.#options;
     const { replica } = state.run;
-    // The pause gives the peers time to connect before they are asked for the values.
+    // The pause gives the peers time to connect before they are asked for copies of the damaged
+    // values.
     const repair = pause(clock, ONLINE_REPAIR_INTERVAL_MS, replica.stopping)
       .then(() => this.#repairOnline(state.run))
       .catch((error: unknown) => {
@@ -245,7 +290,8 @@ export class Supervisor<R extends Run> {
         return false;
       })
       .then((isRepaired) => {
-        // Stopping the replica makes the wait for a quorum fail, so that a rebuild can begin.
+        // If the damaged values could not be fetched from peers, the whole backend must be rebuilt.
+        // Stopping the replica makes the member's wait for a quorum fail, so that this can begin.
         if (!isRepaired && this.#state.phase === 'starting') replica.abandon();
         return isRepaired;
       });
@@ -253,14 +299,16 @@ export class Supervisor<R extends Run> {
   }
 
   /**
-   * Begins the repair of a run that serves, unless a repair is in progress or the member is being
-   * closed. If `startupRepair` is given, its result is used instead of a new online repair.
+   * Begins to repair a member that is serving clients, unless a repair is in progress or the member
+   * is being closed. `startupRepair` is an attempt to fetch damaged values from peers that began
+   * during startup. If it is given, its result is awaited instead of making a new attempt.
    */
   #beginRepair(startupRepair: StartupRepair = null): void {
     const { stopping, onFatal } = this.#options;
     const { phase, run } = this.#state;
     if (stopping.signal.aborted || phase !== 'serving') return;
-    // Invariant: a repair has a cause on record, which tells it what to do after stopping the run.
+    // Invariant: a repair begins only after damage or a replica failure has been recorded.
+    // `#repairOrReplace` reads that record to decide what to do after it has stopped the replica.
     assert(this.#faults.damage !== null || this.#faults.failure !== null, 'a repair has a cause');
     this.#enter({ phase: 'repairing', run });
     this.#task = this.#repairOrReplace(run, startupRepair).catch((error: unknown) => {
@@ -268,7 +316,10 @@ export class Supervisor<R extends Run> {
     });
   }
 
-  /** Tries to repair the damage online. Returns true if the damage is gone and the run continues. */
+  /**
+   * Tries to replace the damaged values with copies from peers, without stopping the member.
+   * Returns true if the damage is gone and the member can keep running.
+   */
   async #repairOnline(run: R): Promise<boolean> {
     const { damage, rebuildError } = this.#faults;
     if (damage === null) return false;
@@ -276,8 +327,9 @@ export class Supervisor<R extends Run> {
     const damaged = { replica: run.replica, damage, onlineRepair, rebuildError };
     const isRepaired = await repairWhileServing(this.#options, damaged);
     if (!isRepaired || this.#faults.failure !== null) return false;
-    // Safety: do not await from here on. After `finish`, the backend reports new damage only once.
-    // If that report came while the old damage was still on record, it would be ignored and lost.
+    // Safety: do not await between `finish` and `#faults.clear()`. After `finish`, the backend
+    // reports new damage, but only once. If that report came while `#faults` still held the old
+    // damage, it would be ignored and lost.
     onlineRepair?.finish();
     const state = this.#state;
     if (state.phase === 'repairing') this.#enter({ phase: 'serving', run });
@@ -287,15 +339,18 @@ export class Supervisor<R extends Run> {
   }
 
   /**
-   * Repairs a run that was serving: online if possible, and otherwise by stopping it, rebuilding
-   * or replacing its data, and opening a new run. Rejects if the member cannot continue.
+   * Repairs a member that was serving clients. It first tries to fetch the damaged values from
+   * peers without stopping. Otherwise it stops the replica, and starts the member again after
+   * building a new backend or, if the data has diverged from the cluster's, after giving up the
+   * data and the member ID (`--ext-join`). Rejects if the member cannot continue.
    */
   async #repairOrReplace(run: R, startupRepair: StartupRepair): Promise<void> {
     if (await (startupRepair ?? this.#repairOnline(run))) return;
     this.#options.stopping.signal.throwIfAborted();
     const hasFailed = run.replica.stopping.aborted;
     await run.stop('repair');
-    // Read the faults only now, because closing the backend can reveal the damage behind a failure.
+    // Read `#faults` only after the replica has stopped. A damaged backend can make the replica
+    // fail an assertion first, and report the damage itself only when it is closed.
     const { damage, failure } = this.#faults;
     if (failure?.error instanceof DivergedError) {
       await this.#replaceOrThrow(failure.error);
@@ -313,8 +368,8 @@ export class Supervisor<R extends Run> {
   }
 
   /**
-   * Opens the damaged backend again after a rebuild has failed, so that the member serves its
-   * intact keys while it waits for a peer that can help.
+   * Opens the damaged backend again after the attempt to build a new one has failed, so that the
+   * member serves its intact keys while it waits for a peer that can help.
    */
   async #resume(damage: Error, rebuildError: BootstrapError): Promise<void> {
     this.#faults.suspendDamage(rebuildError);
@@ -353,8 +408,9 @@ export class Supervisor<R extends Run> {
   }
 
   /**
-   * Whether `--ext-join` should replace this member with a new one because of `error`. It should
-   * not after too many rebuilds, because the same disk would damage the new member's data too.
+   * Whether `error` means that this member should give up its data and its ID, and rejoin the
+   * cluster as a new member through `--ext-join`. It should not do so after its backend had to be
+   * rebuilt too often, because the same disk would damage the new data too.
    */
   #callsForReplacement(error: unknown): error is Error {
     const { replace, config } = this.#options;

@@ -63,7 +63,10 @@ interface DurabilityOptions {
   readonly compaction: Pick<CompactionRunner, 'stop'>;
   readonly failed: (error: unknown) => void;
   readonly recordDigest?: ((digest: Uint8Array) => void) | undefined;
-  /** Called each time that the changes staged in memory have been written to the backend. */
+  /**
+   * Called each time that the changes that applied entries have made in memory have been written to
+   * the backend.
+   */
   readonly flushed?: () => void;
 }
 
@@ -74,25 +77,36 @@ interface Install {
 }
 
 export class Durability {
-  /** The first state machine is left out, so that it is freed when a snapshot replaces it. */
+  /**
+   * The constructor's options. The initial state machine (`state`) is left out, because a reference
+   * here would keep it in memory after a snapshot from the leader has replaced it.
+   */
   readonly #options: Omit<DurabilityOptions, 'state'>;
   #state: StateMachine;
   #isReplaced = new AbortController();
   #stage: 'idle' | 'flush' | 'mark' | 'release' | 'install' = 'idle';
-  /** Settles when the background work (a flush and what follows it, or an install) has ended. */
+  /**
+   * Settles when the current background work has ended. That is either a write of the applied state
+   * to the backend, with any WAL snapshot record that follows it, or the installation of a received
+   * snapshot.
+   */
   #stages: Promise<void> | null = null;
   /** The last queued WAL write, or `null` if none is pending. */
   #write: Promise<void> | null = null;
   /**
-   * The callers of `flush` that are waiting. A flush that is already running serves only those that
-   * came before it began, because it does not contain the entries that were applied since.
+   * The callers of `flush`, which wait for the applied state to be written to the backend. A write
+   * that is already running serves only the callers that came before it began, because it does not
+   * contain the entries that were applied since.
    */
   #flushWaiters: {
     readonly withSnapshotRecord: boolean;
     readonly resolve: () => void;
     readonly reject: (error: unknown) => void;
   }[] = [];
-  /** The installation of a snapshot that is running, or is waiting for a flush to finish. */
+  /**
+   * The installation of a received snapshot that is running, or is waiting for a write of the
+   * applied state to the backend to finish.
+   */
   #install: Install | null = null;
   #flushedIndex: Index;
   #flushedMs: number;
@@ -107,8 +121,9 @@ export class Durability {
     this.#flushedIndex = state.appliedIndex;
     this.#flushedMs = options.clock.monotonic();
     this.#snapshotRecordIndex = options.snapshotIndex;
-    // Record the state digest, the summary against which a rebuilt backend is verified, without
-    // waiting for the first flush. A backend that another program has written has no digest yet.
+    // Store the state digest now, instead of waiting for the first write to the backend. The digest
+    // is a summary of the state, against which a rebuilt backend is verified, and a backend that
+    // another program has written has none yet.
     const digest = digestRow(state);
     if (digest !== null) options.recordDigest?.(digest.value);
   }
@@ -156,12 +171,13 @@ export class Durability {
   }
 
   /**
-   * Starts the installation of a snapshot, or else a flush of the staged changes to the backend, if
-   * one is due. The replica's loop calls this after each pass, and it is called again whenever that
-   * background work finishes.
+   * Starts the installation of a snapshot, or else a write of the applied changes from memory to
+   * the backend, if one is due. The replica's loop calls this after each pass, and it is called
+   * again whenever that background work finishes.
    *
    * Both need a state that corresponds to exactly one applied index. So they wait while an entry is
-   * partly applied, and while the v2 store has applied entries whose records it has not staged yet.
+   * partly applied, and while the v2 store has applied entries whose backend records it has not
+   * produced yet.
    */
   advance(): void {
     const { wal, failed } = this.#options;
@@ -198,8 +214,9 @@ export class Durability {
   }
 
   /**
-   * Works off the v2 store's backlog: the backend records of applied v2 entries that are not staged
-   * yet. It does so in slices of limited time, between which the event loop runs.
+   * Works off the v2 store's backlog: the backend writes of applied v2 entries that have not been
+   * added to the next batch for the disk yet. It does so in slices of limited time, between which
+   * the event loop runs.
    */
   #stageSoon(backlog: RowBacklog): void {
     if (this.#isStagingDue) return;
@@ -252,7 +269,8 @@ export class Durability {
   }
 
   /**
-   * Runs a flush and, if a snapshot record is due or requested, the `mark` and `release` stages.
+   * Writes the applied state to the backend. If a snapshot record is due or requested, then also
+   * writes that record to the WAL, and lets the WAL delete the segments before it.
    */
   async #checkpoint(): Promise<void> {
     const { clock, raft, wal, observer } = this.#options;

@@ -77,7 +77,10 @@ export class Replica
   readonly walGuard: WalGuard;
   onLeaseExpiry?: (id: LeaseId, revoked: Promise<Outcomes['leaseRevoke']>) => void;
   readonly #options: ReplicaOptions;
-  /** The first state machine is left out, so that it is freed when a snapshot replaces it. */
+  /**
+   * What `bootstrap` returned at startup. Its state machine (`state`) is left out, because a
+   * reference here would keep that in memory after a snapshot from the leader has replaced it.
+   */
   readonly #started: Omit<Bootstrapped, 'state'>;
   readonly #raft: Raft;
   readonly #requestTimeoutMs: number;
@@ -95,8 +98,9 @@ export class Replica
    * Creates a replica by recovering from disk, or by bootstrapping or joining a cluster. Call
    * `start` to run it. Call `close` even if it was never started.
    *
-   * `rows` and `known` belong to the first state machine. They are not among the options, which the
-   * replica keeps, because their memory must be freed when a snapshot replaces that state machine.
+   * `rows` (the backend's records) and `known` (what the caller has already read) are used to build
+   * the initial state machine. They are not part of `options`, which the replica keeps, because
+   * their memory must be freed when a snapshot replaces that state machine.
    */
   static async open(
     options: ReplicaOptions,

@@ -50,9 +50,9 @@ export function listWithUnstartedSelf(
 ): Promise<PeerMembers> {
   const unstartedIdIn = ({ members }: PeerMembers) =>
     members.find((one) => !one.isLearner && isUnstartedSelf(config, one))?.id;
-  // Safety: the list shows a voter with this member's peer URL that was added but has never
-  // started, and this member is about to take its ID. But the list may come from a lagging member,
-  // and the voter may have run since. Taking its ID with an empty WAL would then lose its votes and
+  // Safety: if the list shows a voter with this member's peer URL that was added but has never
+  // started, this member will take its ID. But the list may come from a lagging member, and the
+  // voter may have run since. Taking its ID with an empty WAL would then lose its votes and
   // acknowledged entries. So every voter that has started must list it as unstarted too.
   const confirmed = async (list: PeerMembers): Promise<PeerMembers> => {
     const voters = unstartedIdIn(list) === undefined ? [] : list.members.filter(isStartedVoter);

@@ -40,14 +40,18 @@ import { clearMarker, setMarker } from './markers.ts';
 import { type StopVerdict, verdictOn } from './policy.ts';
 
 /**
- * While a peer's member list is being fetched, this many of its latest messages are kept for later.
- * Older ones are dropped, which is safe because Raft sends them again.
+ * A member with an empty log fetches a peer's member list, to learn whether it has lost its WAL,
+ * before it lets Raft see that peer's messages. Meanwhile, this many of the peer's latest messages
+ * are kept for later. Older ones are dropped, which is safe because Raft sends them again.
  */
 const HELD_MAX = 8;
 
 interface GuardedReplica {
   readonly view: () => View;
-  /** Puts a message that was kept back into the replica's queue again. */
+  /**
+   * Puts a peer's message, which was kept from Raft while the sender's member list was fetched,
+   * into the replica's queue again.
+   */
   readonly receive: (message: Message) => void;
   readonly fail: (error: unknown) => void;
   readonly stopping: AbortSignal;
@@ -74,7 +78,10 @@ export class WalGuard {
    * once a new proposal of this member has been applied, or after --force-new-cluster.
    */
   #isLogComplete: boolean;
-  /** Whether the `wal-lost` marker file is on disk, and its removal has not been started. */
+  /**
+   * Whether the empty file `wal-lost`, which tells the next start that this member is still
+   * recovering from a lost WAL, is on disk, and its removal has not been started.
+   */
   #hasMarker: boolean;
   #isUncompared: boolean;
   #isContradicted = false;
@@ -91,16 +98,21 @@ export class WalGuard {
    */
   readonly #callers = new Map<MemberId, readonly string[]>();
   /**
-   * For each peer, the latest term in which it had no record that this member has run before. Its
-   * messages of that term are let through. In a later term it is checked again, because it may have
+   * For each peer, the latest term in which that peer had no record that this member has run
+   * before, and so gave no sign that this member has lost its WAL. The peer's messages of that term
+   * are passed to Raft. In a later term its member list is checked again, because the peer may have
    * applied more entries by then.
    */
   readonly #unawareIn = new Map<MemberId, Term>();
-  /** For each peer whose member list is being fetched, its messages that wait for the result. */
+  /**
+   * For each peer whose member list is being fetched to learn whether this member has lost its WAL,
+   * the messages from that peer that are kept from Raft until the list arrives.
+   */
   readonly #held = new Map<MemberId, Message[]>();
   /**
-   * The peer whose member list was requested last, or `null` once a request has had a result. It is
-   * kept to report what this member is waiting for.
+   * The peer whose member list was requested last, to learn whether this member has lost its WAL,
+   * or `null` once a request has had a result. It is kept so that the log can say what this member
+   * is waiting for.
    */
   #asked: PeerAddress | null = null;
 
@@ -121,17 +133,18 @@ export class WalGuard {
 
   /**
    * Whether the member has created its data itself, by bootstrapping a cluster or restoring a
-   * backup, and has not yet found by comparison that a quorum has the same data.
+   * backup, and has not yet confirmed, by comparing hashes of the keys with its peers, that a
+   * quorum has the same data.
    */
   get isUncompared(): boolean {
     return this.#isUncompared;
   }
 
   /**
-   * Whether a peer's message has given a reason to doubt this member's log, since a comparison last
-   * showed that a quorum has the same data. One such reason is a leader whose commit index is below
-   * this member's. That also happens briefly after an ordinary election, so it counts only until
-   * this member has caught up.
+   * Whether a peer's message has given a reason to doubt this member's log, since a comparison of
+   * key hashes last showed that a quorum has the same data. One such reason is a leader whose
+   * commit index is below this member's. That also happens briefly after an ordinary election, so
+   * it counts only until this member has caught up.
    */
   get isContradicted(): boolean {
     return this.#isContradicted || (this.#isAheadOfLeader && !this.#isLogComplete);
@@ -140,7 +153,7 @@ export class WalGuard {
   /**
    * The members that have dialed this one with this cluster's ID, but that its member table lists
    * neither as current nor as removed. They may belong to a different history of the cluster, so
-   * the data is compared with theirs too.
+   * this member's keys are compared with theirs too.
    */
   get strangers(): readonly PeerAddress[] {
     const { members } = this.#replica.view();
@@ -151,9 +164,10 @@ export class WalGuard {
   }
 
   /**
-   * Whether proposals must wait, because the log has no entry from any leader yet. If the member
-   * published its client URLs now, it could later take them for a sign that it has lost its WAL.
-   * The only voter of a cluster need not wait, because it asks no peer for a member list.
+   * Whether proposals must wait, because the log has no entry from any leader yet. Such a member
+   * concludes that it has run before and lost its WAL if a peer's member list has its client URLs.
+   * If it published those URLs now, it could draw that conclusion wrongly. The only voter of a
+   * cluster need not wait, because it asks no peer for a member list.
    */
   get holdsProposals(): boolean {
     return this.#isBlank && !this.#raft.isSingleVoter;
@@ -175,8 +189,9 @@ export class WalGuard {
   }
 
   /**
-   * Returns whether Raft may step the message now. If not, the message is either dropped, or kept
-   * and put into the replica's queue again once the sender's member list has been checked.
+   * Returns whether a peer's message may be given to Raft now. If not, the message is either
+   * dropped, or kept and put into the replica's queue again once the sender's member list has been
+   * checked for a sign that this member has lost its WAL.
    */
   admits(message: Message): boolean {
     if (this.#isStopping) return false;
@@ -187,25 +202,28 @@ export class WalGuard {
     }
     if (!this.#isBlank || this.#hasMarker || !('term' in message)) return true;
     if (this.#options.membersAt === undefined) return true;
-    // The member has just found that it has lost its WAL, and the marker file that records this is
-    // still being written. Raft must not store or acknowledge anything until that is durable.
+    // The member has just found that it has lost its WAL, and the file `wal-lost`, which records
+    // this for the next start, is still being written. Raft must not store or acknowledge anything
+    // until that file is durable.
     if (this.#raft.abstains) return this.#hold(message);
     const { from, term } = message;
     let isUnaware = this.#unawareIn.get(from) === term;
     switch (message.type) {
       case 'vote':
       case 'pre-vote':
-        // Do not ask a peer that cannot know whether this member has run: a candidate whose log has
-        // only the bootstrap entries or, in the next case, a leader that has committed no more than
-        // this member. So the members of a new cluster need not fetch any member list.
+        // Do not fetch the member list of a peer that cannot know whether this member has run
+        // before: a candidate whose log has only the bootstrap entries or, in the next case, a
+        // leader that has committed no more than this member. So the members of a new cluster need
+        // not fetch any member list.
         isUnaware ||= message.logTerm <= BOOTSTRAP_TERM;
         break;
       case 'app':
         isUnaware ||= message.commit <= this.#raft.commit;
         break;
       case 'heartbeat':
-        // A heartbeat that commits more than the log has proves the loss without any member list.
-        // Let it through: Raft refuses it, and the replica then calls `logFellShort`.
+        // A leader's heartbeat commits only entries that this member has acknowledged. If it
+        // commits more than the log has, that proves the loss of the WAL, and no peer needs to be
+        // asked. Let it through: Raft refuses it, and the replica then calls `logFellShort`.
         if (message.commit > this.#raft.lastIndex) return true;
         break;
       case 'snap':
@@ -227,8 +245,8 @@ export class WalGuard {
    * ID. If it is a leader, this member is stopped.
    *
    * This is also called for a message that is addressed to a different member ID. The other cluster
-   * may know this member by a new ID, under which it rejoined after it had bootstrapped that
-   * cluster.
+   * may know this member by a new ID, if this member bootstrapped that cluster and later rejoined
+   * it under that ID.
    */
   noticeRival({ type, from }: Message): boolean {
     const leads = type === 'app' || type === 'heartbeat';
@@ -290,8 +308,9 @@ export class WalGuard {
 
   /**
    * Finds out from the peer's member list whether this member has lost its WAL, and starts the
-   * recovery if so. The peer's messages are kept meanwhile, and are then queued again. If there is
-   * no result, they are dropped, and the peer's next message causes another attempt.
+   * recovery if so. The peer's messages are kept meanwhile, and are then queued again. If no member
+   * list could be fetched, the messages are dropped, and the peer's next message causes another
+   * attempt.
    */
   #ask({ id, peerUrls }: PeerAddress, term: Term): void {
     const held: Message[] = [];
@@ -336,8 +355,10 @@ export class WalGuard {
 
   async #beginRecovery(witness: MemberId): Promise<void> {
     if (this.#replica.stopping.aborted) return;
-    // The member may have stored a leader's entries while the list was being fetched, and so may
-    // have published its client URLs itself. The URLs prove a loss only if it is still blank.
+    // This member's client URLs in a peer's member list prove that it has lost its WAL only while
+    // its log has no entry from any leader (`#isBlank`). So check that again: while the list was
+    // being fetched, the member may have stored a leader's entries, and then published those URLs
+    // itself.
     if (this.#isBlank && !this.#raft.abstains) {
       this.#raft.beginRecovery();
       this.#options.observer.walLost(witness);
@@ -364,8 +385,9 @@ export class WalGuard {
   }
 
   /**
-   * Stops the replica with `error`, and resolves once it has stopped. The marker file, if there is
-   * one, is made durable first, because the process may exit as soon as the error is reported.
+   * Stops the replica with `error`, and resolves once it has stopped. If `marker` is set, an empty
+   * file of that name, which tells the next start about the finding, is made durable first, because
+   * the process may exit as soon as the error is reported.
    */
   async stop({ marker, error }: StopVerdict): Promise<void> {
     if (this.#replica.stopping.aborted) return;
@@ -393,18 +415,19 @@ export class WalGuard {
     assert(!this.#isBlank, 'a member that has applied its own proposal is not blank');
     this.#isLogComplete = true;
     if (!this.#raft.abstains) return;
-    // `resumeVoting` records a vote, and `persisted` removes the marker file once that is durable.
-    // But the vote may exist already, if the member crashed between those two steps. No vote is
-    // written then, so the marker has to be removed here.
+    // `resumeVoting` records a vote, and `persisted` removes the file `wal-lost` (which makes a
+    // restart continue the recovery) once that vote is durable. But the vote may exist already, if
+    // the member crashed between those two steps. No vote is written then, so the file has to be
+    // removed here.
     if (this.#raft.vote !== null) this.#clearLostWal();
     this.#raft.resumeVoting();
     this.#options.observer.walRecovered();
   }
 
   /**
-   * Called after each WAL write. At the end of a recovery, Raft records a vote in the current term,
-   * so that the member cannot vote a second time in it. The `wal-lost` marker file is removed only
-   * here, once that vote is durable.
+   * Called after each WAL write. At the end of the recovery from a lost WAL, Raft records a vote in
+   * the current term, so that the member cannot vote a second time in it. The file `wal-lost`,
+   * which makes a restart continue the recovery, is removed only here, once that vote is durable.
    */
   persisted(hardState: HardState | null): void {
     if (this.#isBlank) this.#updateBlank();
