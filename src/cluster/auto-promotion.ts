@@ -11,9 +11,10 @@ import type { ReplicaDiagnostics, ReplicaPeers } from '../replica/roles.ts';
 import { HEALTHY_MS, type MemberChanges } from './member-changes.ts';
 
 /**
- * Under a constant write load, a healthy learner may never reach the leader's current commit index,
- * and would never be promoted. The leader therefore samples its commit index at this interval, and
- * a learner counts as caught up once it has reached the latest sample.
+ * A learner is promoted automatically once it has caught up. Under a constant write load, though,
+ * even a healthy learner may never reach the leader's current commit index. The leader therefore
+ * samples its commit index at this interval, and a learner counts as caught up once it has reached
+ * the latest sample.
  */
 const LAG_MS_MAX = 1000;
 const RETRY_MS = 5000;
@@ -54,9 +55,9 @@ export function createAutoPromotion(
     if (nowMs - target.sampledMs >= LAG_MS_MAX)
       target = { index: replica.commit, sampledMs: nowMs };
     const members = replica.view().members.list();
-    // Skip learners without a name. A member publishes its name once it has started. A member that
-    // joins through `--ext-join` also waits until a majority of the voters have dialed its peer
-    // URL, so a learner that the voters cannot reach is not promoted.
+    // Skip learners without a name. A learner publishes its name only once it has started and, if
+    // it joins through `--ext-join`, once a majority of the voters have dialed its peer URL. So a
+    // learner that is not running, or that has joined but cannot be reached, is not promoted.
     const learner = members.find(
       (one) => one.isLearner && one.name !== '' && isReady(one.id, nowMs),
     );

@@ -63,17 +63,19 @@ type RequestForm = 'v2' | 'v3';
 /** How often the leader polls the members' versions, as in etcd. */
 const MONITOR_MS = 4000;
 /**
- * How soon the leader polls the members' versions again if it could not yet choose whether to
- * encode its proposal of the cluster version as a v2 request (for etcd 3.4) or as a v3 request,
- * because a member did not respond.
+ * The leader proposes the cluster version as a v2 request if some member runs etcd 3.4, and
+ * otherwise as a v3 request. If it cannot tell which to use because a member did not report its
+ * version, it polls the members again after this time.
  */
 const RETRY_MS = 200;
 /**
- * How long to wait for the version of a member that might run etcd 3.4, which needs the cluster
- * version and a member's name and client URLs to be proposed as v2 requests. This is the timeout of
- * the version requests before this member publishes its name, and before the first cluster version
- * is set. It is also the time after startup at which this member stops waiting for unresponsive
- * members and proposes them as v3 requests.
+ * How long to wait for the version of a member that might run etcd 3.4. If one does, the cluster
+ * version and each member's name and client URLs must be proposed as v2 requests. The value is used
+ * in two ways:
+ * - It is the timeout for asking a peer for its version, before this member publishes its name and
+ *   before the first cluster version is set.
+ * - This long after startup, this member stops waiting for unresponsive peers, and uses v3
+ *   requests.
  */
 const VERSION_WAIT_MS = 1000;
 const LOCAL_VERSION = must(parseVersion(SERVER_VERSION), 'the local version is valid');
@@ -122,10 +124,10 @@ export function versionFor({ servers, cluster }: ReportedVersions): Version | nu
 }
 
 /**
- * Used instead of `versionFor` while a downgrade is enabled. Returns the cluster version to set,
- * which is `null` to keep the current one. The downgrade target must be exactly one minor version
- * below both the cluster version and the lowest server version. If it is not, the result names the
- * one of those two versions that conflicts with the target, for the error log.
+ * Returns the cluster version to set while a downgrade to `target` is enabled, or a `version` of
+ * `null` to keep the current one. The target must be exactly one minor version below both the
+ * cluster version and the lowest server version. If it is not, the result instead names the version
+ * that conflicts with the target, for the error log.
  */
 export function downgradedVersionFor(
   { servers, cluster }: ReportedVersions,
@@ -173,7 +175,9 @@ export class ClusterVersion {
   #polledTerm = -1;
   #polledMs = 0;
   #deciding: Promise<void> | null = null;
-  /** The applied cluster version as of the last call of `#logChange`, to detect a change. */
+  /**
+   * The cluster version that was last logged, so that a change of the applied one can be detected.
+   */
   #applied = '';
 
   constructor(deps: ClusterVersionDeps) {
@@ -182,10 +186,10 @@ export class ClusterVersion {
   }
 
   /**
-   * Called on every tick. A new leader runs `decide`, which polls the members' versions and updates
-   * the cluster version, as soon as it has applied an entry of its own term, and then every four
-   * seconds. If `decide` fails with an `EtcdError`, the error is logged; any other error rejects
-   * the returned promise.
+   * Keeps the cluster version up to date, and is called on every tick. The leader polls the
+   * members' versions and proposes a new cluster version if they call for one. It does so as soon
+   * as it has applied an entry of its own term, and then every four seconds. An `EtcdError`, such
+   * as a timeout of the proposal, is only logged. Any other error rejects the returned promise.
    */
   async tick(now: number): Promise<void> {
     const { replica, log } = this.#deps;
@@ -256,8 +260,8 @@ export class ClusterVersion {
 
   /**
    * Polls the members' versions, and proposes a new cluster version if they call for one. Rejects
-   * with the errors of `Replica.propose`. Concurrent callers share one attempt, because the member
-   * of a single-member cluster calls this at startup as well as from `tick`, and would otherwise
+   * if the proposal fails, for example on a timeout. Concurrent callers share one attempt. A
+   * single-member cluster calls this at startup as well as periodically, and would otherwise
    * propose the same version twice.
    */
   decide(): Promise<void> {
@@ -315,9 +319,8 @@ export class ClusterVersion {
    */
   async publishForm(): Promise<RequestForm | null> {
     const { replica } = this.#deps;
-    // With a cluster version of 3.5 or later, no member runs etcd 3.4. Only that version needs the
-    // proposal to be encoded as a v2 request, so a v3 request is then safe, and no peer needs to be
-    // polled.
+    // Only etcd 3.4 needs the proposal to be encoded as a v2 request. With a cluster version of 3.5
+    // or later, no member runs 3.4, so a v3 request is safe and no peer needs to be polled.
     const known = { servers: [], cluster: parseVersion(replica.view().clusterVersion) };
     const isKnown = known.cluster !== null && compareMinor(known.cluster, V3_SINCE) >= 0;
     // Wait until the committed entries in the WAL have been applied. Before that, the member list
@@ -326,7 +329,11 @@ export class ClusterVersion {
     return this.#formNow(isKnown ? known : await this.#pollVersions(VERSION_WAIT_MS));
   }
 
-  /** Proposes this member's name and client URLs. Rejects with the errors of `Replica.propose`. */
+  /**
+   * Proposes this member's name and client URLs, encoded as a v2 or a v3 request according to
+   * `form`. Resolves once this member has applied the entry, and rejects if the proposal fails or
+   * times out.
+   */
   async publish(
     form: RequestForm,
     memberAttributes: CommandOf<'clusterMemberAttrSet'>['memberAttributes'],

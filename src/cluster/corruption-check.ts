@@ -33,7 +33,7 @@ interface CorruptionCheckDeps {
   readonly fetchHash: (url: string, revision: Revision) => Promise<PeerHash>;
   /**
    * Waits until this member has applied every entry that was committed before the call, as for a
-   * linearizable read. Rejects with the errors of such a read, for example without a quorum.
+   * linearizable read. Rejects if that cannot be confirmed in time, for example without a quorum.
    */
   readonly readBarrier: () => Promise<void>;
   /**
@@ -91,7 +91,8 @@ export class CorruptionCheck {
 
   /**
    * The periodic corruption check, in which the leader compares its hash at its current revision
-   * with each peer's. Rejects if `readBarrier` or the local `hash` fails.
+   * with each peer's, and raises the CORRUPT alarm on a mismatch. Rejects if the local hash cannot
+   * be computed, or if the linearizable read that the check makes fails.
    */
   async periodic(): Promise<void> {
     const { log, memberId, readBarrier } = this.#deps;
@@ -116,9 +117,10 @@ export class CorruptionCheck {
   }
 
   /**
-   * The compaction hash check. Each member stores a hash when it compacts. The leader compares
-   * those of its stored hashes that it has not verified yet with its peers', newest first, and
-   * stops at the first compaction for which all members agree or some member differs.
+   * The compaction hash check. Each member stores a hash of its keys whenever it compacts. The
+   * leader goes through its own unverified hashes, newest first, and compares each with the peers'
+   * hashes for the same compaction. It stops at the first compaction for which all members agree or
+   * some member differs.
    */
   async compactions(): Promise<void> {
     const { log, compactionHashes, requestTimeout } = this.#deps;
@@ -209,7 +211,11 @@ export class CorruptionCheck {
     return isCorrupt;
   }
 
-  /** `before` and `after` are the local hashes from before and after the request to the peer. */
+  /**
+   * Whether the peer's response shows corruption: the peer is ahead of the leader in its revision
+   * or compact revision, or has a different hash at the same compact revision. `before` and `after`
+   * are the leader's own hashes from before and after the request to the peer.
+   */
   #isPeerCorrupt(peer: PeerHash, id: MemberId, before: HashResult, after: HashResult): boolean {
     const { log } = this.#deps;
     const follower = { 'follower-peer-id': hexId(id) };
@@ -339,10 +345,10 @@ function numbered({ hashRevision, compactRevision, hash }: HashResult, which: 1 
 }
 
 /**
- * Whether two hashes have the same compact revision and yet differ. While the store has no keys, a
- * hash also covers compacted records that have not been deleted yet, so healthy members can have
- * different hashes. `compareHash` allows for that if it is given `countsCompacted`. The field is
- * left out here on purpose: etcd reports such a difference, even though it may be a false alarm.
+ * Whether two hashes have the same compact revision and yet differ. This can be a false alarm:
+ * while the store has no keys, a hash also covers compacted records that have not been deleted yet,
+ * so healthy members can have different hashes. That case is not excluded here, on purpose, because
+ * etcd reports it as a difference too.
  */
 function differ({ hash, compactRevision }: HashResult, other: HashResult | PeerHash): boolean {
   return compareHash({ hash, compactRevision }, other) === 'different';

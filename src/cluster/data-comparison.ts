@@ -155,10 +155,10 @@ export class Comparison {
     if (own instanceof EtcdError) return { result: 'unknown', detail: own.message } as const;
     const result = compareHash(own, theirs);
     // Equal hashes at an old revision do not prove that the data is the same, because two different
-    // histories can begin with the same revisions. The hashes count only if they cover this
-    // member's current revision, or at least one write made after this member caught up with the
-    // leader (`#caughtUpAt`). If the histories differed, the two members would have stored that
-    // write at different revisions.
+    // histories can begin with the same revisions. So equal hashes count only in two cases. Either
+    // they cover this member's current revision, or they cover a write that was made after this
+    // member caught up with the leader (`#caughtUpAt`). If the histories differed, the two members
+    // would have stored that write at different revisions.
     const coversAll = isCurrent && (at === revision || at > (this.#caughtUpAt ?? at));
     if (result === 'same' && !coversAll) return { result: 'unknown', detail: revisions } as const;
     const detail =
@@ -214,8 +214,8 @@ export class Comparison {
 
 /**
  * Whether the peers in `group` could prove that this member's data is the wrong one: they are a
- * quorum of the voters, and at least one of them was found to differ from this member. Whether the
- * peers agree with each other is not checked here; `opposingQuorum` does that.
+ * quorum of the voters, and at least one of them was found to differ from this member. For a proof
+ * they must also agree with each other, which the caller still has to check.
  */
 export function mayOppose({ replica }: ComparisonDeps, group: readonly Finding[]): boolean {
   const members = replica.view().members.list();
@@ -293,10 +293,10 @@ async function hashAt(
 ) {
   const { clusterId, stopping } = replica;
   const hash = await peers.hashKv(url, revision, clusterId, timeoutMs, stopping);
-  // etcd: after a compaction to revision 0, a request for revision 0 returns the hash stored by
-  // that compaction, instead of the hash of the current revision. That hash says nothing about the
-  // peer's keys. Its compact revision is replaced with NaN, which equals no other, so that
-  // `compareHash` gives `unknown` for it.
+  // etcd has a quirk: after a compaction to revision 0, a request for revision 0 returns the hash
+  // stored by that compaction, instead of the hash of the current revision. That hash says nothing
+  // about the peer's keys. Its compact revision is therefore replaced with NaN, which equals no
+  // other number, so that comparing the hash gives the result `unknown`.
   const isStored = revision === 0 && hash.revision > 1 && hash.compactRevision < 0;
   const compactRevision = isStored && hash.hash === EMPTY_HASH ? Number.NaN : hash.compactRevision;
   // Before 3.6, etcd's response does not say which revision was hashed, so derive that here: it is
@@ -310,8 +310,8 @@ async function succeeds(request: Promise<unknown>): Promise<boolean> {
 
 /**
  * Whether `one` has a lower revision or a lower compact revision than `other`. A store that was
- * never compacted has the compact revision -1. It is not behind a store that was compacted to
- * revision 0, because such a compaction removes nothing.
+ * never compacted has the compact revision -1, which is treated as 0 here, because a compaction to
+ * revision 0 removes nothing.
  */
 function isBehind(one: Position, other: Position): boolean {
   return one.revision < other.revision || Math.max(one.compactRevision, 0) < other.compactRevision;

@@ -124,8 +124,8 @@ export type InitialClusterSettings = Pick<
 
 /**
  * Returns why the `--initial-cluster` settings cannot bootstrap a cluster, or `null` if they can.
- * Unlike `bootstrapProblem`, which compares URLs as text, this accepts advertised peer URLs that
- * resolve to the same addresses as this member's entry in `--initial-cluster`.
+ * This member's advertised peer URLs need not have the same text as its entry in
+ * `--initial-cluster`, as long as they resolve to the same addresses.
  */
 export async function initialClusterProblem(
   config: InitialClusterSettings,
@@ -294,12 +294,12 @@ export async function isCompatible(
     const version = parseVersion(reported?.cluster ?? '');
     return version !== null && sideOf(version, low, high) === 'high';
   });
-  // A peer serves its downgrade status with a linearizable read, which needs a quorum, and the
-  // cluster may have no quorum until this member has started. As in etcd, getting no response
-  // counts as "no downgrade". So if the reachable members are not a quorum, wait only briefly, and
-  // do not ask at all if there can be no quorum without this member. The exception is a cluster
-  // whose version is so high that this member may join it only during a downgrade. Giving up early
-  // would then make the join fail, so the full timeout applies.
+  // Choose how long to wait for the peers' downgrade status. A peer serves it with a linearizable
+  // read, which needs a quorum, and the cluster may have no quorum until this member has started.
+  // As in etcd, getting no response counts as "no downgrade". So wait only briefly if the reachable
+  // members are not a quorum, and do not ask at all if every quorum needs this member. The full
+  // timeout applies, though, if the cluster version is so high that this member may join only
+  // during a downgrade, because giving up early would make the join fail.
   const isWorthWaiting = needsDowngrade || isQuorum(reachable, members);
   const timeoutMs = isWorthWaiting ? requestTimeoutMs : UNLIKELY_QUORUM_TIMEOUT_MS;
   const asked = isWorthWaiting || isQuorum(others, members) ? reachable : [];

@@ -40,8 +40,9 @@ export interface LeaderTransfer {
    */
   moveLeader(to: MemberId): Promise<void>;
   /**
-   * Transfers leadership to the longest-connected voter. Does nothing on a follower or a sole
-   * voter. Rejects with `unhealthy` if no other voter is connected, or as `moveLeader` does.
+   * Transfers leadership to the voter that has been connected longest. Does nothing on a follower
+   * or a sole voter. Rejects with `unhealthy` if no other voter is connected, or with
+   * `timeoutLeaderTransfer` if that voter does not become the leader within an election timeout.
    */
   transferBeforeStop(): Promise<void>;
 }

@@ -12,11 +12,7 @@ import type { LeaseView } from '../lease/lessor.ts';
 import type { View } from '../replica/apply/state-machine.ts';
 import type { ReplicaLeadership, ReplicaReads, ReplicaWrites } from '../replica/roles.ts';
 
-// The leader's lessor (the primary) serves both local clients and the requests that followers
-// forward. A lease may be reported as missing only after `caughtUp` has resolved, because its grant
-// could be committed but not yet applied. `timeToLive` calls `caughtUp` itself. `renew` does not,
-// so its caller must.
-
+/** The parts of the replica that are needed to replicate the remaining TTLs of leases. */
 type Checkpointer = Pick<ReplicaWrites, 'propose' | 'term'> & { view(): Pick<View, 'lessor'> };
 
 interface PrimaryLeasesDeps {
@@ -41,10 +37,13 @@ export interface LeaseTimes {
   readonly keys: readonly Key[];
 }
 
+/** The leader's lease operations, for both its own clients and the calls that followers forward. */
 export interface PrimaryLeases {
   /**
    * Waits until this member has applied its current commit index. Rejects with
-   * `timeoutWaitAppliedIndex` after one second.
+   * `timeoutWaitAppliedIndex` after one second. A lease may be reported as missing only after this
+   * wait, because its grant could be committed but not yet applied. `timeToLive` waits by itself,
+   * but the caller of `renew` must call this method.
    */
   caughtUp(): Promise<void>;
   /**
@@ -63,14 +62,17 @@ export interface PrimaryLeases {
    */
   renew(id: LeaseId, arrivedMs?: number): Promise<number>;
   /**
-   * The synchronous fast path of `renew`, which returns the granted TTL. If the renewal would have
-   * to wait or would fail, this changes nothing and returns `null`, and the caller must use
-   * `renew`.
+   * Renews the lease synchronously if that is possible, and returns its granted TTL. If the renewal
+   * would have to wait or would fail, this changes nothing and returns `null`, and the caller must
+   * use the asynchronous `renew`.
    */
   renewNow(id: LeaseId): number | null;
   /**
-   * Returns the lease's TTLs and keys, or `null` if the lease does not exist. Rejects with
-   * `notPrimaryLessor` if this member is not the leader, or with the error of `caughtUp`.
+   * Returns the lease's TTLs and keys, or `null` if the lease does not exist. It first waits until
+   * this member has applied all committed entries, because one of them may grant the lease, and
+   * rejects with `timeoutWaitAppliedIndex` if that takes over a second. Rejects with
+   * `notPrimaryLessor` if this member is not the leader. Before it reports a lease as missing, it
+   * may confirm the leadership with a linearizable read, and rejects if that read fails.
    */
   timeToLive(id: LeaseId): Promise<LeaseTimes | null>;
 }
@@ -83,10 +85,11 @@ export function createPrimaryLeases({
   const caughtUp = (): Promise<void> => replica.whenApplied(replica.commit);
   const extend = (id: LeaseId): void => replica.view().lessor.extend(id, clock.monotonic());
   /**
-   * Whether a lease that is missing on this leader might exist on a newer one. With fast failover,
-   * the followers can elect a new leader before the election timeout, while this member still
-   * believes that it leads, and the new leader may have granted the lease. The caller must then
-   * confirm the leadership with a linearizable read before it reports the lease as missing.
+   * Whether a lease that is missing on this leader might exist on a newer one. Unless
+   * `--ext-disable-fast-failover` is set, the followers can elect a new leader before the election
+   * timeout, while this member still believes that it leads. The new leader may have granted the
+   * lease. The caller must then confirm the leadership with a linearizable read before it reports
+   * the lease as missing.
    */
   const mayBeElsewhere = (id: LeaseId): boolean => {
     const { lessor } = replica.view();
@@ -112,8 +115,8 @@ export function createPrimaryLeases({
       if (mayBeElsewhere(id)) await replica.readBarrier();
       const { lessor } = replica.view();
       // Look for a checkpoint (a remaining TTL that was replicated to all members) before renewing,
-      // because `lessor.renew` erases this member's copy of it. The other members keep theirs until
-      // `clearCheckpoint` below has been applied.
+      // because the renewal erases this member's copy of it. If there was one, the other members
+      // still have it, and it is cleared below with a Raft proposal.
       const isCheckpointed = checkpoints && mayHaveCheckpoint(lessor.get(id));
       const nowMs = clock.monotonic();
       const renewal = lessor.renew(id, nowMs);

@@ -130,9 +130,10 @@ export class MemberChanges {
         'requested-member-add': formatMember(member),
       });
     }
-    // The healthy voters (this member, and those connected to it for `HEALTHY_MS`) must be a quorum
-    // of the enlarged cluster without the new member, which has not started yet. A sole voter is
-    // exempt, because it could otherwise never add a member.
+    // Allow the addition only if the cluster would have a quorum while the new member is still
+    // down. So the healthy voters must be a majority of `voters.length + 1`. This member counts as
+    // healthy, and so does each voter that has been connected to it for `HEALTHY_MS`. A cluster
+    // with one voter is exempt, because it could otherwise never grow.
     if (voters.length === 1 || this.#healthy(voters) >= quorum(voters.length + 1)) return;
     throw this.#logRejection('add', errors.unhealthy, {
       why: `local member has not been connected to majority peers, ${BREAKS_QUORUM}`,

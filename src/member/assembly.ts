@@ -66,9 +66,9 @@ export interface AssembledMember {
 }
 
 /**
- * Starts a member, and resolves when it serves clients. The member owns the network, the lock on
- * the data directory and the metrics, which stay open while a damaged backend is rebuilt. They are
- * closed when the member is closed, and also if startup fails.
+ * Starts a member, and resolves when it serves clients. The member owns its listeners, the lock on
+ * the data directory and the metrics. It keeps them while a damaged backend is rebuilt, and
+ * releases them when it is closed or if startup fails.
  */
 export async function assembleMember(options: AssemblyOptions): Promise<AssembledMember> {
   const { log, directory, network, observation, openAuth, stopping } = options;

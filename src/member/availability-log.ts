@@ -15,8 +15,8 @@ const INTERVAL_ELECTIONS = 5;
 
 export class AvailabilityLog {
   /**
-   * Set by the code that starts the member (`run.ts`), once the member has published its name and
-   * client URLs through Raft.
+   * Whether the member has published its name and client URLs through Raft. The code that starts
+   * the member sets this.
    */
   isPublished = false;
   readonly #replica: ReplicaPeers & ReplicaDiagnostics;

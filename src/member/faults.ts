@@ -53,8 +53,8 @@ export class Faults {
   }
 
   /**
-   * The error of the last attempt to build a new backend in place of the damaged one. It is set
-   * only after that attempt has failed, while the member serves the intact keys of the damaged
+   * The error with which the last attempt to replace the damaged backend with a new one failed, or
+   * `null` if none has failed. While it is set, the member serves the intact keys of the damaged
    * backend.
    */
   get rebuildError(): BootstrapError | null {
@@ -62,9 +62,9 @@ export class Faults {
   }
 
   /**
-   * Whether the damage requires building a whole new backend. That is so unless the damage is in
-   * the separate files that hold large values, which can be fetched from peers while the member
-   * keeps running.
+   * Whether the backend has damage that can be repaired only by building a whole new backend.
+   * Damage to the separate files that hold large values does not count, because those values can be
+   * fetched from peers while the member keeps running.
    */
   get needsRebuild(): boolean {
     return this.#damage !== null && !isInValues(this.#damage);
@@ -105,9 +105,10 @@ export class Faults {
   }
 
   /**
-   * Records that building a new backend has failed. It also clears `damage` until `restoreDamage`
-   * is called, because the supervisor would otherwise refuse to serve from the damaged backend when
-   * it opens that again. The metric keeps showing the damage.
+   * Records that building a new backend has failed, so the damaged one is about to be opened again.
+   * The supervisor refuses to serve from a backend with recorded damage, so the record is cleared
+   * for the time being, and the caller sets it again with `restoreDamage`. The metric keeps showing
+   * the damage.
    */
   suspendDamage(rebuildError: BootstrapError): void {
     this.#damage = null;
@@ -115,8 +116,9 @@ export class Faults {
   }
 
   /**
-   * Sets `damage` again after `suspendDamage` has cleared it, without logging it a second time. If
-   * newer damage has been found meanwhile, that is kept instead.
+   * Records the damage again after it was cleared temporarily so that the damaged backend could be
+   * reopened. It is not logged a second time. If newer damage has been found meanwhile, that is
+   * kept instead.
    */
   restoreDamage(damage: Error): void {
     this.#damage ??= damage;

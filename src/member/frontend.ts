@@ -83,14 +83,18 @@ export interface Frontend {
   servePeers(http: HttpServer): void;
   serve(served: Served): void;
   /**
-   * Disconnects all clients. Until the next call of `serve`, the HTTP server `status`, which
-   * reports that the member is being repaired or is joining, answers their HTTP requests, and gRPC
-   * connections are refused.
+   * Disconnects all clients. Until the next call of `serve`, gRPC connections are refused, and HTTP
+   * requests go to the server `status`, which reports that the member is being repaired or is
+   * joining.
    */
   suspendClients(status: HttpServer): void;
   /** Disconnects all peers, and responds with 503 until the next `servePeers`. */
   suspendPeers(): void;
-  /** Called once per heartbeat interval until the frontend is closed. */
+  /**
+   * Runs the timed work for client connections, such as checking their timeouts and, during a
+   * shutdown, closing those that are idle and ending the grace period for the rest. Call it once
+   * per heartbeat interval until the frontend is closed.
+   */
   tick(nowMs: number): void;
   /**
    * Stops accepting client connections and calls, ends watches, and waits a bounded time for

@@ -44,9 +44,9 @@ interface MemberOptions extends NetworkOptions {
   /** Called during `start`, when the member serves its peers and begins to wait for a quorum. */
   readonly onRunning?: (member: Member) => void;
   /**
-   * Lets `WatchPacer` delay the events of busy watches briefly under load, to merge their
-   * responses. Must be off if a test can pause the clock, because delayed events would then never
-   * be sent.
+   * Lets the member delay the events of busy watches briefly under load, so that several are sent
+   * in one response. Must be off if a test can pause the clock, because delayed events would then
+   * never be sent.
    */
   readonly pacesWatches?: boolean;
   /**
@@ -56,7 +56,8 @@ interface MemberOptions extends NetworkOptions {
   readonly toleratesStalls?: boolean;
   /**
    * Lets the member seek a new leader before the election timeout when the current one refuses
-   * connections. The settings can still turn this off.
+   * connections. Even if this is set, `--ext-disable-fast-failover`, `--pre-vote=false` and
+   * `--ext-behave-as 3.7` each turn that off.
    */
   readonly failsOverFast?: boolean;
   /**

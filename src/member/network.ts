@@ -40,13 +40,13 @@ export interface NetworkOptions {
   /** Called with each client connection, after any TLS handshake and before it is served. */
   readonly onClient?: (socket: Socket) => void;
   /**
-   * Called when `--ext-join` has to add or replace this member before it can serve clients. It may
-   * be called more than once.
+   * Called when this member, through `--ext-join`, has to add itself to the cluster or rejoin under
+   * a new ID before it can serve clients. It may be called more than once.
    */
   readonly onJoining?: () => void;
   /**
-   * Lets `peer/pacer.ts` delay Raft messages that no client is waiting for by a few milliseconds,
-   * to merge them. Must be off if a test can pause the clock, because a delayed message might then
+   * Lets the transport delay Raft messages that no client is waiting for by a few milliseconds, to
+   * merge them. Must be off if a test can pause the clock, because a delayed message might then
    * never be sent.
    */
   readonly holdsCommits?: boolean;

@@ -280,7 +280,10 @@ function perKind<I>(make: (label: string, success: string) => I): (kind: string,
   return (kind, ok) => (ok ? succeeded : failed)(kind);
 }
 
-/** No-op and configuration change entries do not count as requests. */
+/**
+ * Whether an applied entry of this kind counts as a request in the metrics. No-op entries and
+ * configuration changes do not.
+ */
 function isRequest(kind: string): boolean {
   return kind !== 'noop' && kind !== 'confChange';
 }
@@ -326,7 +329,7 @@ function replicaObserver(
       for (const { level, msg, fields } of notes ?? []) log[level](msg, fields);
       if (!isRequest(kind)) return;
       const ok = !(result instanceof EtcdError);
-      // As in etcd, the `compacted` error counts as a success.
+      // As in etcd, the metric of apply durations counts the `compacted` error as a success.
       applyDuration(kind, ok || result === errors.compacted).observe(seconds);
       if (ok) countLease(lease, kind, result);
       slow.applied(applied, entry, seconds);
@@ -355,7 +358,8 @@ function replicaObserver(
       server.readIndexesFailedTotal.inc();
     },
     requestCompleted(kind, seconds) {
-      // As in etcd, a request that was applied with an error counts as a success here.
+      // As in etcd, the metric of request durations counts every applied request as a success, even
+      // if its result was an error.
       if (isRequest(kind)) answered(kind, true).observe(seconds);
     },
     proposalFailed() {
@@ -497,7 +501,7 @@ function readGauges(metrics: Metrics, { replica, size, watch, responses }: Obser
   showAlarms(metrics, replica.view().alarms);
   if (clusterVersion !== '') {
     const shown = clusterVersion.split('.').slice(0, 2).join('.');
-    // As in etcd, the series of earlier versions remain, with the value 0.
+    // As in etcd, the gauge keeps a series for each earlier cluster version, with the value 0.
     for (const [, version] of server.clusterVersion.entries()) version.set(0);
     server.clusterVersion.with({ cluster_version: shown }).set(1);
   }
@@ -637,7 +641,10 @@ const REASONS: ReadonlyMap<EtcdError, string> = new Map([
   [errors.memberNotLearner, 'membership: can only promote a learner member'],
 ]);
 
-/** As in etcd, `notLeader` is not a failure, because the request is forwarded to the leader. */
+/**
+ * Counts a learner promotion as a success or a failure in the metrics. As in etcd, `notLeader`
+ * counts as neither, because the request is then forwarded to the leader.
+ */
 function countPromotion({ server }: Metrics, error: EtcdError | null): void {
   if (error === null) server.learnerPromoteSuccesses.inc();
   else if (error !== errors.notLeader) {
@@ -645,7 +652,10 @@ function countPromotion({ server }: Metrics, error: EtcdError | null): void {
   }
 }
 
-/** A larger quota is allowed but logs a warning, as in etcd. */
+/**
+ * The largest recommended `--quota-backend-bytes`. A larger quota is allowed but logs a warning, as
+ * in etcd.
+ */
 const QUOTA_BYTES_MAX = 8 * 1024 * 1024 * 1024;
 
 function logQuota({ quotaBackendBytes: bytes }: Settings, log: Log): void {

@@ -33,9 +33,9 @@ export interface MemberPorts extends RuntimePorts {
   readonly directory: DataDirectory;
   readonly network: MemberNetwork;
   /**
-   * Creates a token provider and a password hasher. It is called again each time that a backend is
-   * opened, whether to serve requests or to replay the WAL into a new backend that replaces a
-   * damaged one.
+   * Creates an auth token provider and a password hasher. It is called each time that a backend is
+   * opened: when the member starts to serve from it, and when the WAL is replayed into a new
+   * backend that replaces a damaged one.
    */
   readonly openAuth: () => AuthParts;
   /** V8's heap size limit. */
@@ -70,8 +70,9 @@ export interface JoinerParts
  */
 export interface SelfJoin {
   /**
-   * Called before the backend and the WAL are opened. If the process was stopped while it removed
-   * this member's old ID from the cluster and moved its data away (`replace`), completes that work.
+   * Called before the backend and the WAL are opened. If the previous process was stopped while it
+   * was removing this member's old ID from the cluster or moving the old data away, completes that
+   * work.
    */
   resume(): Promise<void>;
   /**
@@ -84,7 +85,11 @@ export interface SelfJoin {
    * instead agree with the other initial members to bootstrap a new cluster.
    */
   start(): Promise<Start>;
-  /** Called when the member has a WAL, before its replica starts. */
+  /**
+   * Called when the member has a WAL, before it takes part in Raft. Deletes the token that was
+   * stored for bootstrapping a cluster, if there is one. Also starts the background checks of
+   * `--ext-join`, such as whether this member could rejoin if it lost its disk.
+   */
   opened(replica: ReplicaPeers): Promise<void>;
   /**
    * Called when a peer dials this process to open a Raft stream. Such requests show that the other
@@ -143,7 +148,10 @@ export interface Backends {
   takeOver(): Promise<PreloadedState>;
   /** Opens a damaged backend for reading. Returns `null` if none of it is readable. */
   openDamaged(path: string): Promise<DamagedBackend | null>;
-  /** Copies an older, intact state out of a damaged backend. Rejects if there is none. */
+  /**
+   * Copies an earlier state of the damaged backend at `from`, one that the damage does not affect,
+   * to the directory `to`. Rejects if there is no such state.
+   */
   copyIntactPrefix(from: string, to: string): Promise<unknown>;
   /**
    * Stores the latest state digest: the totals and checksums of the applied state, against which a
@@ -167,7 +175,10 @@ export interface MemberNetwork
   serve(served: Omit<ForClients, 'monotonic' | 'before' | 'onClient'>): void;
   /** Disconnects all clients, and rejects their requests until the next `serve`. */
   suspendClients(reason?: 'joining'): void;
-  /** Called once per heartbeat interval. */
+  /**
+   * Runs the timed work for client connections, such as checking their timeouts. Called once per
+   * heartbeat interval.
+   */
   tick(): void;
 }
 
@@ -186,7 +197,10 @@ export interface PeerTransport {
 
 /** Hooks through which the simulator inspects a member. */
 export interface Probe extends Pick<ReplicaOptions, 'checkpointSizes'> {
-  /** Overrides methods of `Observation.replica`. */
+  /**
+   * Callbacks for the replica's events. Each replaces the member's own callback of that name, which
+   * would write logs and metrics.
+   */
   readonly observer: Partial<ReplicaObserver>;
   /**
    * Called each time that the member has started a replica (at startup, and again after its backend

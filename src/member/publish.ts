@@ -15,9 +15,9 @@ import type { ReplicaPeers, ReplicaReads, ReplicaStatus } from '../replica/roles
 
 const RETRY_MS = 100;
 /**
- * How long to wait for the proposal to be applied before proposing it again. A lagging member may
- * never see its own proposal applied, because the entry's effect can reach it inside a snapshot.
- * Publishing is idempotent, so a duplicate does no harm.
+ * How long to wait for the proposal of this member's name and client URLs to be applied, before
+ * proposing it again. A lagging member may never see its own proposal applied, because the entry's
+ * effect can reach it inside a snapshot. Publishing is idempotent, so a duplicate does no harm.
  */
 const RESPONSE_MS_MAX = 1000;
 
@@ -50,9 +50,9 @@ export async function publish(
     isSettled = true;
   };
   await retryUntilDone(member, async () => {
-    // `publishForm` asks the peers for their versions, to choose between the v2 and the v3 form of
-    // the request. It runs before the `RESPONSE_MS_MAX` timer starts, because waiting for an
-    // unresponsive peer would use up that whole time, and nothing would ever be proposed.
+    // Choose between a v2 request (for etcd 3.4) and a v3 request, which may involve asking the
+    // peers for their versions. Do this before the timer for the proposal starts. Otherwise waiting
+    // for an unresponsive peer would use up that whole time, and nothing would ever be proposed.
     const form = isSettled ? null : await clusterVersion.publishForm();
     if (form !== null && !isSettled) {
       const ended = new AbortController();
@@ -84,8 +84,9 @@ export async function publish(
 
 /**
  * Waits until the WAL is replayed and the other members are known. A member with a new or rebuilt
- * backend starts with an empty member list. If it published at that point, it would not notice a
- * peer that runs etcd 3.4, and would use the v3 form of the request, which crashes that version.
+ * backend starts with an empty member list. If it published its name and client URLs at that point,
+ * it would not notice a peer that runs etcd 3.4, and would propose them as a v3 request, which
+ * crashes that version.
  */
 export function whenPeersKnown(replica: ReplicaReads & ReplicaPeers, clock: Clock): Promise<void> {
   const { commit } = replica;

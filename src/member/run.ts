@@ -96,8 +96,8 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
   replica.start();
   options.probe?.started({ replica, served });
   const availability = new AvailabilityLog(replica, log, effective(config).electionTimeoutMs);
-  // The check that this member's configured peer URLs match those in the cluster's member list is
-  // delayed. If this member's URLs were updated while it was down, it needs time to receive that
+  // Delay the check that this member's configured peer URLs match those in the cluster's member
+  // list. If this member's URLs were updated while it was down, it needs time to receive that
   // update, or it would warn about a difference that is already fixed.
   let urlCheckMs = clock.monotonic() + URL_CHECK_ELECTIONS * effective(config).electionTimeoutMs;
   const backgroundTasks: BackgroundTasks = {
@@ -144,9 +144,9 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
       replica.abandon();
       await network.close();
     } else {
-      // In tests, `orderPolicy` delays watch events at random. Release those events before `drain`
-      // cancels the watches. Synced watchers then still receive the events of all acknowledged
-      // writes.
+      // With `--ext-behave-as 3.7`, `orderPolicy` delays watch events at random. Release those
+      // events before the shutdown below cancels the watches. Synced watchers then still receive
+      // the events of all acknowledged writes.
       parts.orderPolicy?.end();
       await network.drain();
       if (stopMode === 'alone') await tryTransferLeadership(served.leaderTransfer, log);
@@ -251,11 +251,10 @@ async function openParts(options: RunOptions): Promise<Parts> {
         log,
         members() {
           const known = storage.replica.view().members.list();
-          // A peer that repairs its backend may ask this member for copies of records. Return the
-          // members whose requests are answered. A member that has just joined has an empty member
-          // list, so it uses the peers that it was given when it joined. It has no records to offer
-          // but must respond, because a peer that gets no response assumes that this member is Go's
-          // etcd.
+          // These are the members that may ask this one for copies of backend records, in order to
+          // repair their own backends. A member that has just joined has an empty member list, so
+          // it uses the peers that it was given when it joined. It has no records to offer but must
+          // respond, because a peer that gets no response assumes that this member runs Go's etcd.
           return (known.length > 0 ? known : storage.replica.remotes).map(({ id }) => id);
         },
         read: (range) => pageOfEngine(engine, range),
@@ -372,7 +371,10 @@ async function untilStopped<T>(
   });
 }
 
-/** Closes the components that `openParts` created. Pending requests fail with `stopped`. */
+/**
+ * Stops the background tasks and the replica, and closes the backend and the client for requests to
+ * peers. Pending requests fail with `stopped`.
+ */
 async function closeParts(parts: Parts): Promise<void> {
   const { storage, auth, peerClient, monitors, scrub } = parts;
   const scrubbed = scrub?.close();

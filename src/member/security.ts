@@ -23,8 +23,8 @@ export interface Security {
   /** The TLS configuration for dialing peers. */
   readonly toPeers: () => ClientTls;
   /**
-   * This function and `logClientSettings` log the TLS settings at startup. Each is called just
-   * before the listeners that it describes are opened.
+   * `logPeerSettings` and `logClientSettings` log the TLS settings of the peer and the client
+   * listeners at startup. Each is called just before those listeners are opened.
    */
   readonly logPeerSettings: () => void;
   readonly logClientSettings: () => void;

@@ -12,7 +12,11 @@ import type { Log } from '../log/log.ts';
 
 type DirType = 'member' | 'proxy' | 'empty';
 
-/** Exits the process if the data directory cannot be used for a member. */
+/**
+ * Logs whether the server is starting with an empty data directory or an initialized one, and then
+ * logs the warnings about its settings. Exits the process if the data directory cannot be listed,
+ * or if it belongs to a v2 proxy.
+ */
 export function announceStart(config: Settings, log: Log): void {
   const dirType = dirTypeOf(config.dataDir, log);
   const isNew = dirType === 'empty';

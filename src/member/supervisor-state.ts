@@ -12,9 +12,9 @@
 import { assert } from '../base/assert.ts';
 
 /**
- * The result of an attempt to fetch damaged values from peers that began while the starting member
- * was waiting for a quorum, or `null` if there is no such attempt. It resolves with true if it has
- * repaired the damage, and never rejects.
+ * A member whose backend has unreadable values tries to fetch copies from peers, even while it is
+ * still starting and waiting for a quorum. This is the promise of such an attempt, or `null` if
+ * there is none. It resolves with true if the attempt has repaired the damage, and never rejects.
  */
 export type StartupRepair = Promise<boolean> | null;
 
@@ -38,16 +38,16 @@ export type State<R> =
   /** The replica is waiting for a quorum, so that the member can serve clients. */
   | { readonly phase: 'starting'; readonly run: R; readonly repair: StartupRepair }
   /**
-   * The wait for a quorum is over, or the start failed before it. After a failure, the replica and
-   * its services are being stopped.
+   * The attempt to start the member is over: the wait for a quorum has ended, or the start failed
+   * before that wait. After a failure, the replica and its services are stopped in this phase.
    */
   | { readonly phase: 'settling'; readonly run: R | null; readonly repair: StartupRepair }
   /** The member serves clients, and no repair is in progress. */
   | { readonly phase: 'serving'; readonly run: R }
   /**
-   * The member was serving when its backend was found damaged or its replica failed. It keeps
-   * serving what it can while it tries to fetch the damaged values from peers. If that does not
-   * succeed, its replica and services are stopped, still in this phase.
+   * The member was serving when its backend was found damaged or its Raft loop failed. It keeps
+   * serving what it can while it tries to replace any unreadable values with copies from peers. If
+   * that does not succeed, its replica and services are stopped, still in this phase.
    */
   | { readonly phase: 'repairing'; readonly run: R }
   /**
@@ -74,19 +74,22 @@ const NEXT_PHASES: Readonly<Record<Phase, readonly Phase[]>> = {
   // opening found damage that requires a new backend.
   opened: ['starting', 'settling'],
   starting: ['settling'],
-  // After a successful start, the member is `serving`. After a failed one, it builds a new backend
-  // (`rebuilding`) if the backend is damaged. If its data is lost in a way that a new backend
-  // cannot fix, it gives up its member ID and data to rejoin the cluster (`replacing`).
+  // After a successful start, the member is `serving`. If the start failed because the backend is
+  // damaged, the member builds a new backend (`rebuilding`). If its data is lost in a way that a
+  // new backend cannot fix, and `--ext-join` is set, it moves the data away and rejoins the cluster
+  // under a new ID (`replacing`).
   settling: ['serving', 'rebuilding', 'replacing'],
   serving: ['repairing'],
-  // The member returns to `serving` if it could fetch the damaged values from peers without
-  // stopping. If its data has diverged from the cluster's, it gives up its member ID and data to
-  // rejoin the cluster (`replacing`). Otherwise it builds a new backend (`rebuilding`).
+  // A repair ends in `serving` if the backend's unreadable values could be replaced with copies
+  // from peers without stopping. If the member's data has diverged from the cluster's, and
+  // `--ext-join` is set, the member moves the data away and rejoins under a new ID (`replacing`).
+  // If the backend is still damaged, the member builds a new one (`rebuilding`).
   repairing: ['serving', 'rebuilding', 'replacing'],
-  // After building a new backend, the member opens it (`opening`). If the build failed, it reopens
-  // the damaged backend to serve the intact keys if it can or, during a start, gives up its member
-  // ID and data to rejoin the cluster (`replacing`). After either of the two phases below, damage
-  // that is reported before the backend is reopened leads to another build (`rebuilding`).
+  // After building a new backend, the member opens it (`opening`). If the build failed, a member
+  // that was serving may reopen the damaged backend to serve the intact keys (also `opening`), and
+  // a member that was starting may rejoin the cluster under a new ID (`replacing`). Both
+  // `rebuilding` and `replacing` lead to another build if new damage is reported before a backend
+  // is opened.
   rebuilding: ['opening', 'replacing', 'rebuilding'],
   replacing: ['opening', 'rebuilding'],
 };

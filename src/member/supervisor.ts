@@ -52,9 +52,9 @@ export interface Run {
   /** Waits for a quorum, and resolves when the member serves clients. */
   serve(): Promise<void>;
   /**
-   * Returns the object that fetches damaged values from peers while the member keeps running.
-   * Returns `null` if the backend keeps no values in separate files, since only those can be
-   * repaired in this way.
+   * Returns the object that replaces the backend's unreadable values with copies from peers, while
+   * the member keeps running. Returns `null` if the backend keeps no values in separate files,
+   * since only those can be repaired in this way.
    */
   onlineRepair(damage: Error): OnlineRepair | null;
   /**
@@ -101,10 +101,11 @@ interface SupervisorOptions<R> extends WhileServingOptions {
  * Starts a member, and repairs or stops it when it fails.
  *
  * Invariant: only one asynchronous task at a time opens the backend, stops the replica or rebuilds
- * the backend. The first task is `start`. A repair task begins only in the phase `serving`, and a
- * task does none of these things after it has reached `serving`. The callbacks `onDamage` and
- * `onFatal`, which may be called at any moment, only record the fault, and then begin a repair task
- * or interrupt the task that is waiting for a quorum.
+ * the backend. The first task is the member's start, and each later one is a repair. A task's work
+ * ends when the member serves clients (the phase `serving`), and a repair begins only in that
+ * phase, so tasks never overlap. Faults can be reported at any moment, but the callbacks for them
+ * only record the fault, and then either begin a repair or interrupt a task that is waiting for a
+ * quorum.
  */
 export class Supervisor<R extends Run> {
   readonly #options: SupervisorOptions<R>;
@@ -163,10 +164,10 @@ export class Supervisor<R extends Run> {
    * used again when the member is reopened after a repair. That is safe because the old replica is
    * stopped and the old backend is closed, so they report no more faults.
    *
-   * There is one exception. With `--ext-join`, the check that follows the member's removal from the
-   * cluster (`checkNoSuccessor`) waits for peers, and can fail later. That failure applies to the
-   * reopened member too, which still has the removed ID, because `--ext-join` refuses to give a
-   * removed member a new one.
+   * There is one exception. With `--ext-join`, a member that learns of its removal from the cluster
+   * asks its peers whether a newer member has taken its place, and that check can fail after the
+   * reopening. Its failure rightly stops the reopened member too, which still has the removed ID,
+   * because `--ext-join` refuses to give a removed member a new one.
    */
   readonly #hooks: RunHooks = {
     isDamaged: () => this.#faults.damage !== null,
@@ -271,9 +272,10 @@ export class Supervisor<R extends Run> {
   }
 
   /**
-   * Begins to fetch damaged values from peers while the starting member waits for a quorum. That
-   * cannot be left until the member serves: the quorum may depend on a follower that needs a
-   * snapshot from this member, and a snapshot cannot be sent while values are damaged.
+   * If the backend has unreadable values, begins to fetch copies from peers while the starting
+   * member waits for a quorum. That cannot be left until the member serves: the quorum may depend
+   * on a follower that needs a snapshot from this member, and a snapshot cannot be sent while
+   * values are unreadable.
    */
   #repairDuringStartup(): void {
     const state = this.#state;
@@ -281,8 +283,8 @@ export class Supervisor<R extends Run> {
     if (this.#faults.damage === null) return;
     const { clock, stopping } = this.#options;
     const { replica } = state.run;
-    // The pause gives the peers time to connect before they are asked for copies of the damaged
-    // values.
+    // Pause first, so that the peers have time to connect before they are asked for copies of the
+    // values that this member's backend can no longer read.
     const repair = pause(clock, ONLINE_REPAIR_INTERVAL_MS, replica.stopping)
       .then(() => this.#repairOnline(state.run))
       .catch((error: unknown) => {
@@ -290,8 +292,9 @@ export class Supervisor<R extends Run> {
         return false;
       })
       .then((isRepaired) => {
-        // If the damaged values could not be fetched from peers, the whole backend must be rebuilt.
-        // Stopping the replica makes the member's wait for a quorum fail, so that this can begin.
+        // If the backend's unreadable values could not be replaced with copies from peers, the
+        // whole backend must be rebuilt. Stop Raft on this member, so that its wait for a quorum
+        // fails and the rebuild can begin.
         if (!isRepaired && this.#state.phase === 'starting') replica.abandon();
         return isRepaired;
       });
@@ -300,15 +303,17 @@ export class Supervisor<R extends Run> {
 
   /**
    * Begins to repair a member that is serving clients, unless a repair is in progress or the member
-   * is being closed. `startupRepair` is an attempt to fetch damaged values from peers that began
-   * during startup. If it is given, its result is awaited instead of making a new attempt.
+   * is being closed. A repair starts by trying to fetch copies of the backend's unreadable values
+   * from peers. If such an attempt began during startup, it is passed as `startupRepair`, and its
+   * result is awaited instead of making a new attempt.
    */
   #beginRepair(startupRepair: StartupRepair = null): void {
     const { stopping, onFatal } = this.#options;
     const { phase, run } = this.#state;
     if (stopping.signal.aborted || phase !== 'serving') return;
-    // Invariant: a repair begins only after damage or a replica failure has been recorded.
-    // `#repairOrReplace` reads that record to decide what to do after it has stopped the replica.
+    // Invariant: a repair begins only after damage to the backend or a failure of the Raft loop has
+    // been recorded in `#faults`. The repair relies on that record to choose between building a new
+    // backend, rejoining the cluster under a new ID, and giving up.
     assert(this.#faults.damage !== null || this.#faults.failure !== null, 'a repair has a cause');
     this.#enter({ phase: 'repairing', run });
     this.#task = this.#repairOrReplace(run, startupRepair).catch((error: unknown) => {
@@ -317,8 +322,8 @@ export class Supervisor<R extends Run> {
   }
 
   /**
-   * Tries to replace the damaged values with copies from peers, without stopping the member.
-   * Returns true if the damage is gone and the member can keep running.
+   * Tries to replace the values that the backend can no longer read with copies from peers, without
+   * stopping the member. Returns true if the damage is gone and the member can keep running.
    */
   async #repairOnline(run: R): Promise<boolean> {
     const { damage, rebuildError } = this.#faults;
@@ -327,9 +332,9 @@ export class Supervisor<R extends Run> {
     const damaged = { replica: run.replica, damage, onlineRepair, rebuildError };
     const isRepaired = await repairWhileServing(this.#options, damaged);
     if (!isRepaired || this.#faults.failure !== null) return false;
-    // Safety: do not await between `finish` and `#faults.clear()`. After `finish`, the backend
-    // reports new damage, but only once. If that report came while `#faults` still held the old
-    // damage, it would be ignored and lost.
+    // Safety: do not await between `finish` and `#faults.clear()`. `finish` tells the backend that
+    // the repair is over, after which it reports any new damage, but only once. `#faults` ignores a
+    // report while it still holds the old damage, so a report between the two calls would be lost.
     onlineRepair?.finish();
     const state = this.#state;
     if (state.phase === 'repairing') this.#enter({ phase: 'serving', run });
@@ -339,10 +344,15 @@ export class Supervisor<R extends Run> {
   }
 
   /**
-   * Repairs a member that was serving clients. It first tries to fetch the damaged values from
-   * peers without stopping. Otherwise it stops the replica, and starts the member again after
-   * building a new backend or, if the data has diverged from the cluster's, after giving up the
-   * data and the member ID (`--ext-join`). Rejects if the member cannot continue.
+   * Repairs a member whose backend was found damaged, or whose Raft loop failed, while it was
+   * serving clients. It first tries to replace any stored values that have become unreadable with
+   * copies from peers, while the member keeps serving. If that is not enough, it closes the backend
+   * and starts the member again in one of two ways:
+   * - If the backend is damaged, with a new backend that is built from the WAL or from peers.
+   * - If the data has diverged from the cluster's, as a new, empty member with a new ID. This
+   *   requires `--ext-join`. The old data is moved into a `set-aside-N` directory, not deleted.
+   *
+   * Rejects if the member cannot continue, for example with diverged data and no `--ext-join`.
    */
   async #repairOrReplace(run: R, startupRepair: StartupRepair): Promise<void> {
     if (await (startupRepair ?? this.#repairOnline(run))) return;

@@ -110,10 +110,9 @@ function unusedName(names: readonly string[]): string {
 }
 
 /**
- * Whether there is no database to open. If `db` is absent but `db.next` exists, the database is not
- * missing, because `finishReplacement` renames `db.next` into place. An empty `db` directory counts
- * as missing even if `db.next` exists, because `finishReplacement` does nothing while there is a
- * `db`.
+ * Whether there is no database to open. `db.next` is a complete replacement for `db`, which is
+ * renamed into place at startup if `db` is absent. So the database is not missing if only `db.next`
+ * exists. An empty `db` directory does count as missing, because it prevents that rename.
  */
 export async function isDatabaseMissing(disk: Disk, snapDir: string): Promise<boolean> {
   const names = await disk.list(snapDir);
@@ -181,8 +180,9 @@ async function convertDatabase(path: string, disk: Disk, config: Settings) {
   await checkNotInUse(disk, config);
   if (await hasNothingToConvert(disk, config)) return null;
   await disk.remove(path);
-  // Read the WAL while LevelDB creates its files. `load` awaits the promise and reports any error,
-  // so the empty handler only prevents an unhandled rejection in the meantime.
+  // Start reading the WAL now, while LevelDB creates its files. The promise is awaited later, and
+  // any error is reported then. The empty handler only prevents an unhandled rejection in the
+  // meantime.
   const reading = readLog(disk, config);
   reading.catch(() => {});
   const engine = await LevelEngine.open(path);

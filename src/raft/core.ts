@@ -42,9 +42,11 @@ export const AFTER_PERSIST_MAX = 1024;
 export type StateName = 'follower' | 'pre-candidate' | 'candidate' | 'leader';
 
 /**
- * Why a leader stepped down of its own accord. `slower`: its WAL write has stalled, while the
- * followers commit much faster without it. `stuck`: its WAL write or a commit has hung, and the
- * other voters may be able to elect a leader that works.
+ * Why a leader stepped down of its own accord:
+ * - `slower`: its WAL write has stalled, while the followers commit much faster without its copy of
+ *   the entries.
+ * - `stuck`: its WAL write or a commit has hung, and the other voters may be able to elect a leader
+ *   that works.
  */
 export type GiveWayReason = 'slower' | 'stuck';
 
@@ -95,8 +97,8 @@ interface Outbox {
    */
   readsDue: boolean;
   /**
-   * Whether a change of the commit index alone justifies a WAL write. Each tick sets this flag and
-   * each write clears it, so such writes happen at most once per tick, not after every commit.
+   * Whether a WAL write may be started only to store a new commit index. Each tick sets this flag
+   * and each write clears it, so such writes happen at most once per tick, not after every commit.
    */
   commitDue: boolean;
 }
@@ -179,15 +181,15 @@ export interface Core {
   electionElapsed: number;
   /**
    * How many ticks of `electionElapsed` do not count towards the election timeout, because they
-   * were spent waiting for a disk. These are the ticks of this member's own WAL writes and, on a
-   * candidate, an allowance for the voters' writes (`countOwnVote`). Without this, an fsync that
-   * takes longer than the election timeout could make every election time out.
+   * were spent waiting for a disk. These are the ticks of this member's own WAL writes. A candidate
+   * adds as many again, up to a limit, because the voters must sync their votes too. Without this,
+   * an fsync that takes longer than the election timeout could make every election time out.
    */
   electionDiskTicks: number;
   heartbeatElapsed: number;
   /**
-   * The randomized election timeout, in [electionTicks, 2 * electionTicks). `resetForTerm` draws a
-   * new value.
+   * The randomized election timeout, in [electionTicks, 2 * electionTicks). A new value is drawn
+   * whenever this member becomes a follower, a candidate or the leader.
    */
   electionTimeout: number;
   commitTimer: CommitTimer;
@@ -212,9 +214,10 @@ export interface Core {
   readonly returnedStamps: Map<MemberId, number>;
   /**
    * The candidate that this member supports in an early election, which replaces a leader that
-   * seems dead before the election timeout (`succession.ts`). `forgetLeader` sets it to this
-   * member, and a better candidate can replace it. It is `null` again once the election timer is
-   * reset, or the minimum election timeout has passed since the leader was last heard.
+   * seems dead without waiting for the election timeout. At first the member supports itself. It
+   * switches to any candidate with a more up-to-date log, or with an equal log and a lower ID. The
+   * field is `null` outside such an election, which ends when the election timer is reset or the
+   * minimum election timeout has passed since the leader was last heard.
    */
   favorite: Candidate | null;
   transferee: MemberId | null;
@@ -222,9 +225,8 @@ export interface Core {
   pendingConfIndex: Index;
   uncommittedBytes: number;
   /**
-   * Why, and in which term, this member was last not allowed to start an election, as reported to
-   * `onCampaignRefused`. They are kept so that the same refusal is not reported again on every
-   * tick.
+   * The reason why this member was last not allowed to start an election, and the term in which
+   * that happened. They are kept so that the same refusal is not reported again on every tick.
    */
   refusedCampaign: { readonly reason: string; readonly term: Term } | null;
 }

@@ -39,8 +39,9 @@ type CampaignKind = 'pre-election' | 'election' | 'transfer';
 type VoteRequest = Extract<Message, { type: 'vote' | 'pre-vote' }>;
 
 /**
- * The context of a vote request during a leadership transfer. As in etcd, a voter handles such a
- * request even if it has heard from the leader within the election timeout (`inLeaderLease`).
+ * The context that marks a vote request as part of a leadership transfer. A voter normally ignores
+ * vote requests if it has heard from the leader within the election timeout. As in etcd, it handles
+ * a request with this context nevertheless.
  */
 const TRANSFER_CONTEXT: Uint8Array = Buffer.from('CampaignTransfer', 'latin1');
 
@@ -75,9 +76,9 @@ function campaign(core: Core, kind: CampaignKind): void {
   const term = pre ? core.term + 1 : core.term;
   for (const id of voterIds(core)) {
     if (id === core.id) continue;
-    // The request cites our last entry, which must be durable first. Otherwise we could lose the
-    // entry and the new term in a crash, campaign in the same term again, and win with votes that
-    // were granted for the longer log.
+    // A vote request names this member's last log entry, so the request is sent only once that
+    // entry is durable. Otherwise this member could lose the entry and the new term in a crash,
+    // campaign in the same term again, and win with votes that were granted for the longer log.
     sendAfterPersist(core, {
       type: pre ? 'pre-vote' : 'vote',
       from: core.id,
@@ -173,7 +174,9 @@ export function handleVoteRequest(core: Core, message: VoteRequest): void {
     type: pre ? 'pre-vote-resp' : 'vote-resp',
     from: core.id,
     to: message.from,
-    // A granted pre-vote echoes the future term, or the candidate could drop it as stale.
+    // A response that grants a pre-vote has the term of the request, which is the term that the
+    // candidate would campaign in. With this member's lower term, the candidate could drop the
+    // response as stale.
     term: granted ? message.term : core.term,
     reject: !granted,
     ...hintInReturn(core, message),

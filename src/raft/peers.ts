@@ -36,8 +36,8 @@ export interface PeerEvents {
   /** Messages to peer `id` may have been lost. */
   unreachable(id: MemberId): void;
   /**
-   * Reports that a peer has refused a connection. `Peers.linkTo` may now return `refused` for that
-   * peer, so a follower can check at once whether its leader has died.
+   * Reports that a peer has refused a connection, as the host of a dead process does. A follower
+   * can then check at once whether that peer is its leader, and start an election early.
    */
   refused?(): void;
   /**
@@ -83,8 +83,9 @@ export interface Peers {
   /** Monotonic time at which the connection to the peer became active, or `null` if it is down. */
   activeSinceMs(id: MemberId): number | null;
   /**
-   * Whether peer `id` checks the term of forwarded proposals: it drops a forwarded proposal whose
-   * entry has a term other than the peer's own (`proposals.ts`). Go's etcd does not.
+   * Whether peer `id` checks the term of forwarded proposals. Such a peer drops a proposal whose
+   * entry names a term other than the peer's current one, which lets the proposer retry safely
+   * after an election. Go's etcd makes no such check.
    *
    * A peer announces its support when it opens a stream, and it may restart as a different program.
    * The result therefore holds only for a proposal that is sent immediately. If the result is false

@@ -21,7 +21,11 @@ import type { Entry, EntryType } from './messages.ts';
 import { entryBytes } from './raft-log.ts';
 import { appendAsLeader } from './replication.ts';
 
-/** Returns false if the proposal was dropped. */
+/**
+ * Appends an entry if this member is the leader, or queues it to be forwarded to the leader. With
+ * `isBound`, a forwarded entry names the current term, and may be appended only in that term.
+ * Returns false if the proposal was dropped.
+ */
 export function propose(core: Core, type: EntryType, data: Uint8Array, isBound = false): boolean {
   if (core.state === 'leader') return proposeAsLeader(core, type, data);
   if (core.state !== 'follower' || core.lead === null) return false;
@@ -40,10 +44,10 @@ function proposeAsLeader(core: Core, type: EntryType, data: Uint8Array): boolean
 
 /**
  * Whether a proposal of `bytes` would exceed the leader's limit on uncommitted bytes. Despite the
- * name of the limit, an entry counts against it until the entry is applied. Two kinds of proposal
- * are always accepted: any proposal while no bytes are counted, so that one larger than the limit
- * can still succeed, and an empty proposal, so that the limit cannot block the empty conf change
- * that leaves a joint configuration.
+ * name of the limit, an entry counts against it until the entry is applied. There are two
+ * exceptions. While nothing counts against the limit, any proposal is accepted, so that one larger
+ * than the limit can still succeed. And an empty proposal is always accepted, so that the limit
+ * cannot block the empty conf change that leaves a joint configuration.
  */
 function exceedsUncommitted(core: Core, bytes: number): boolean {
   if (bytes === 0 || core.uncommittedBytes === 0) return false;
@@ -60,9 +64,9 @@ function appendConfChange(core: Core, type: EntryType, data: Uint8Array): void {
 }
 
 /**
- * Whether the leader may append this conf change. It may not while an earlier conf change is
- * unapplied. Otherwise the active configuration is the latest one in the log, so a change that is
- * valid against it now will still be valid when the change is applied.
+ * Whether the leader may append this conf change. The answer is no while an earlier conf change is
+ * unapplied. Once all earlier ones are applied, the active configuration is the latest one in the
+ * log, so a change that is valid against it now will still be valid when the change is applied.
  */
 function canAppendConfChange(core: Core, entry: Entry): boolean {
   if (core.pendingConfIndex > core.log.applied) {

@@ -11,7 +11,10 @@ import type { Index, MemberId } from '../base/types.ts';
 
 type VoteResult = 'won' | 'lost' | 'pending';
 
-/** What `majorityIndex` returns for an empty set of voters. It exceeds every real index. */
+/**
+ * The index that an empty set of voters counts as having acknowledged. It exceeds every real index,
+ * so an empty set never holds back a commit.
+ */
 export const MAX_INDEX: Index = Number.MAX_SAFE_INTEGER;
 
 /** The largest index that more than half of the voters have acknowledged. */

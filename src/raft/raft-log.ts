@@ -83,7 +83,7 @@ export class RaftLog {
     return this.#baseIndex + this.#entries.length;
   }
 
-  /** The total size of the entries, as `entryBytes` estimates it. */
+  /** The estimated total size of the entries: their data, plus a fixed overhead for each. */
   get bytes(): number {
     return this.#bytes;
   }

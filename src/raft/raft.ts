@@ -100,7 +100,7 @@ export interface RaftOptions {
   readonly onGaveWay?: (successor: MemberId, reason: GiveWayReason) => void;
   /**
    * Set this if the member has lost its WAL and has not caught up yet. The member then follows a
-   * leader but counts towards no quorum, as if `beginRecovery` had been called.
+   * leader, but grants no votes and helps to commit no entry until `resumeVoting` is called.
    */
   readonly abstains?: boolean;
   readonly restored: RestoredState;
@@ -180,9 +180,9 @@ export class Raft {
   }
 
   /**
-   * Whether this leader's quorum check is due, but has been postponed because the leader's own WAL
-   * writes are slow (`timers.ts`). The leader may have lost its quorum meanwhile, and another may
-   * have been elected, so the caller must not renew leases while this is true.
+   * Whether this leader should by now have checked that a quorum still responds to it, but has
+   * postponed the check because its own WAL writes are slow. Another leader may have been elected
+   * meanwhile, so the caller must not renew leases while this is true.
    */
   get isQuorumOverdue(): boolean {
     return isQuorumCheckDue(this.#core);
@@ -269,10 +269,10 @@ export class Raft {
    * paused. A timer that was reset just before the pause therefore does not expire, and delayed
    * messages can still arrive in time to prevent an election or a failed quorum check.
    *
-   * `stamp` is the caller's monotonic time, which a leader sends in its heartbeats. Followers that
-   * see such a timestamp may replace the leader before their election timeout. So a caller that
-   * passes one must renew leases only within an election timeout of the latest one that a quorum
-   * has echoed (`quorumStamp`, see `stamps.ts`).
+   * `stamp` is the caller's monotonic time. A leader sends this timestamp in its heartbeats, and
+   * the followers echo it. Followers that have seen a timestamp may replace the leader before their
+   * election timeout. So a caller that passes `stamp` must stop renewing leases one election
+   * timeout after the latest timestamp that a quorum has echoed, which `quorumStamp` returns.
    */
   tick(ticks = 1, stamp: number | null = this.#core.stamp): void {
     const core = this.#core;
@@ -321,7 +321,12 @@ export class Raft {
     confirmMembership(this.#core);
   }
 
-  /** Requests a read index for `ready.reads`. The request can be lost, so callers must retry. */
+  /**
+   * Starts a ReadIndex request for a linearizable read. The resulting index appears later in
+   * `ready.reads`, together with `context`. Returns false if the request was dropped at once,
+   * because no leader is known, this member is recovering from a lost WAL, or this member leads and
+   * its queue of reads is full. Even after true, the request can be lost, so callers must retry.
+   */
   requestRead(context: Uint8Array): boolean {
     return requestRead(this.#core, this.#core.id, context);
   }
@@ -333,8 +338,11 @@ export class Raft {
 
   /**
    * Tells a follower that its leader seems to be dead, so that it starts a pre-vote without waiting
-   * for the election timeout. Returns false, and does nothing, if the conditions for that are not
-   * met, for example because pre-vote is off (`succession.ts`).
+   * for the election timeout. Returns false, and does nothing, unless all of these hold:
+   * - Pre-vote is enabled.
+   * - This member is a voter that follows a leader, and is not recovering from a lost WAL.
+   * - The leader has sent a heartbeat with a timestamp in this term. Only such a leader, should it
+   *   be alive after all, stops renewing leases soon enough after it has been replaced.
    */
   forgetLeader(): boolean {
     return forgetLeader(this.#core);
@@ -344,7 +352,10 @@ export class Raft {
     transferLeadership(this.#core, to);
   }
 
-  /** Reports that the last `ready.persist` is durable and its snapshot, if any, is installed. */
+  /**
+   * Tells Raft that the WAL write that it last requested in `ready.persist` is durable, and that
+   * the snapshot in that request, if any, is installed.
+   */
   persisted(): void {
     persisted(this.#core);
   }
@@ -373,7 +384,8 @@ export class Raft {
     syncProgress(core);
     // As in etcd, a leader that was removed or demoted does not step down here.
     if (core.state !== 'leader') return core.config;
-    // The new quorum may already commit entries or confirm reads, and new members need appends.
+    // The set of voters has changed, so the acknowledgements received so far may now be a quorum
+    // that commits entries or confirms reads. New members also need to be sent the log.
     maybeCommit(core);
     respondToConfirmedReads(core);
     core.outbox.appendsDue = true;

@@ -50,10 +50,10 @@ function addRead(core: Core, read: PendingRead): void {
  * voters. If so, the leader can respond to the follower's read without a round of heartbeats.
  *
  * Safety: the read could be stale only if a later leader was elected before the read began. This
- * leader is still in its term when it responds. A follower, in Go's etcd too, drops a response from
- * an earlier term than its own, so a follower that accepts the response has not passed that term
- * either. The two are a quorum, and neither had voted in a later term when the read began, so there
- * was no later leader. A round of heartbeats would prove no more than that.
+ * leader is still in its term when it responds. The follower is not in a later term either, because
+ * a follower (in Go's etcd too) drops a response from an earlier term than its own. So neither of
+ * the two had voted in a later term when the read began. They are a quorum, so there was no later
+ * leader. A round of heartbeats would prove no more than that.
  */
 function isQuorumWith(core: Core, from: MemberId): boolean {
   if (from === core.id) return false;

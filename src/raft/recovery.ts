@@ -50,8 +50,8 @@ export function beginRecovery(core: Core): void {
 
 /**
  * Whether a ReadIndex request comes from a member that is recovering from a lost WAL. The leader
- * normally counts the requesting follower towards the quorum that confirms a read (`isQuorumWith`
- * in `read-index.ts`), but must not count a recovering member.
+ * normally counts the requesting follower towards the quorum that confirms a read. It must not
+ * count a recovering member, which may have forgotten that it voted for a later leader.
  */
 export function isRecoveryRead(context: Uint8Array): boolean {
   const { length } = CONTEXT_PREFIX;
@@ -89,11 +89,13 @@ export function stepRecovering(core: Core, recovery: Recovery, message: Message)
   const response = { from: core.id, to: from, term: core.term };
   switch (type) {
     case 'heartbeat':
-      // Do not adopt the heartbeat's commit index. The leader bases it on what this member has
-      // acknowledged, possibly before the WAL was lost, so our log may not match up to there. A
-      // commit index above 0 does show that the leader has a match index for this member. The
-      // leader never resends entries up to that index in its term. So clear `doubtsBootstrap`,
-      // which makes this member reject appends until the leader has sent the log from entry 1.
+      // Do not adopt the heartbeat's commit index. The leader derives it from what this member has
+      // acknowledged, possibly before the WAL was lost, so our log may not match up to there.
+      //
+      // While `doubtsBootstrap` is set, this member rejects appends in order to make the leader
+      // send its log from entry 1. A commit index above 0 shows that this cannot work: the leader
+      // believes that this member has those entries, and never resends them in its term. So clear
+      // the flag.
       if (message.commit > 0) recovery.doubtsBootstrap = false;
       sendNow(core, { type: 'heartbeat-resp', ...response, context: EMPTY_BYTES });
       break;

@@ -62,10 +62,10 @@ export function maybeCommit(core: Core): boolean {
   }
   core.outbox.appendsDue = true;
   releasePostponedReads(core);
-  // Send this term's first heartbeat with a stamp (a reading of the leader's clock, which followers
-  // echo) now, instead of at the next tick. The new leader cannot renew leases until a quorum has
-  // echoed a stamp, and its followers cannot replace it before their election timeout, should it
-  // die, until they have seen one.
+  // Send this term's first heartbeat with a timestamp now, instead of at the next tick. Two things
+  // are waiting for it. The new leader cannot renew leases until a quorum has echoed a timestamp.
+  // And if the leader dies, only followers that have seen a timestamp may replace it before their
+  // election timeout.
   if (core.stamp !== null && !core.isTermStamped) broadcastHeartbeat(core, core.stamp);
   return true;
 }
@@ -84,7 +84,11 @@ export function broadcastAppends(core: Core): void {
   }
 }
 
-/** Like `maybeSendAppend`, but sends even without entries, to probe or carry the commit index. */
+/**
+ * Sends the follower an append, even if there are no new entries for it. An empty append probes
+ * where the two logs match, or delivers the commit index. Nothing is sent while replication to the
+ * follower is paused.
+ */
 export function sendAppend(core: Core, id: MemberId, progress: Progress): void {
   maybeSendAppend(core, id, progress, true);
 }

@@ -46,8 +46,8 @@ export function withoutStamp(context: Uint8Array): Uint8Array {
 /**
  * Returns the latest stamp (a reading of this leader's clock) that a quorum has echoed in heartbeat
  * responses, or -Infinity if no quorum has echoed any. The leader sends itself no heartbeats, so it
- * counts as having echoed every stamp. If it is the only voter, the result is therefore
- * `MAX_INDEX`, which is later than any real time.
+ * counts as having echoed every stamp. A leader that is the only voter therefore gets `MAX_INDEX`,
+ * a number that is later than any real time.
  */
 export function quorumStamp(core: Core): number {
   const { voters, votersOutgoing } = core.config;

@@ -85,8 +85,9 @@ function isResponseFromNonMember(core: Core, message: Message): boolean {
 
 /** Compares the message's term with ours, and may step down. Returns false to drop the message. */
 function checkTerm(core: Core, message: Message): boolean {
-  // As in etcd, forwarded proposals and ReadIndex requests have no message term. A proposal may
-  // have a term in its entries instead, which `handleProp` checks.
+  // As in etcd, forwarded proposals and ReadIndex requests have no message term, so they always
+  // pass here. The entries of a proposal may name a term instead, which is checked when they are
+  // appended or forwarded.
   if (message.type === 'prop' || message.type === 'read-index') return true;
   const { term } = message;
   if (term === core.term) return true;
@@ -124,9 +125,10 @@ function handleHigherTerm(core: Core, message: Message, term: Term): boolean {
 function handleLowerTerm(core: Core, message: Message): false {
   const { checkQuorum, preVote } = core.settings;
   if (message.type === 'app' || message.type === 'heartbeat') {
-    // The sender leads an earlier term than ours. With CheckQuorum it ignores our vote requests,
-    // and with pre-vote they do not raise its term. So, as in etcd, send it an append response,
-    // whose higher term makes it step down. Otherwise this member could never rejoin the cluster.
+    // The sender is the leader of an earlier term than ours, and cannot learn our term from our
+    // campaigns: with CheckQuorum it ignores our vote requests, and a pre-vote request changes no
+    // term. So, as in etcd, send it an append response, whose higher term makes it step down.
+    // Otherwise this member could never rejoin the cluster.
     if (checkQuorum || preVote) acknowledge(core, message.from, 0);
   } else if (message.type === 'pre-vote') {
     sendAfterPersist(core, {

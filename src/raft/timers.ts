@@ -76,9 +76,9 @@ function tickLeader(core: Core, ticks: number): void {
 }
 
 /**
- * Whether this member is the leader, and an election timeout has passed since its last quorum
- * check. A tick normally runs the check at once and resets the timer. So between ticks, this is
- * true only while `checkQuorum` is postponing its decision because the leader's disk is slow.
+ * Whether this member is the leader, and an election timeout has passed since it last checked that
+ * a quorum responds to it. A tick normally runs that check at once and resets the timer. So between
+ * ticks, this is true only while the check is being postponed because the leader's disk is slow.
  */
 export function isQuorumCheckDue(core: Core): boolean {
   return core.state === 'leader' && core.electionElapsed >= core.settings.electionTicks;
@@ -161,8 +161,8 @@ function isInTheWay(core: Core): boolean {
 
 /**
  * Whether the entry whose commit time the leader is measuring (`commitTimer`) has stayed
- * uncommitted for too long. The limit is twice that of a WAL write, because a commit may have to
- * wait for two fsyncs of a follower in a row.
+ * uncommitted for too long. The limit is twice the time after which a WAL write counts as hung,
+ * because a commit may have to wait for two fsyncs of a follower in a row.
  *
  * The first commit of a term has no limit while a responsive follower is being sent a snapshot,
  * because the commit may need that follower. Otherwise each new leader would step down before a

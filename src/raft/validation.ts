@@ -85,8 +85,8 @@ function payloadProblem(
 /**
  * Detects from a heartbeat that this member has lost entries. A leader caps the commit index in a
  * heartbeat at what this member has acknowledged. So a commit index beyond the end of our log means
- * that acknowledged entries are gone. Heartbeats of earlier terms are not checked, because `step`
- * ignores their commit index.
+ * that acknowledged entries are gone. Heartbeats of earlier terms are not checked, because Raft
+ * ignores their commit index anyway.
  */
 function heartbeatProblem(
   core: Core,

@@ -63,10 +63,7 @@ interface DurabilityOptions {
   readonly compaction: Pick<CompactionRunner, 'stop'>;
   readonly failed: (error: unknown) => void;
   readonly recordDigest?: ((digest: Uint8Array) => void) | undefined;
-  /**
-   * Called each time that the changes that applied entries have made in memory have been written to
-   * the backend.
-   */
+  /** Called after each batch of applied changes has been written from memory to the backend. */
   readonly flushed?: () => void;
 }
 
@@ -104,8 +101,8 @@ export class Durability {
     readonly reject: (error: unknown) => void;
   }[] = [];
   /**
-   * The installation of a received snapshot that is running, or is waiting for a write of the
-   * applied state to the backend to finish.
+   * The request to install a received snapshot, or `null` if there is none. The installation is
+   * either running, or is waiting until the current write to the backend has finished.
    */
   #install: Install | null = null;
   #flushedIndex: Index;
@@ -214,9 +211,9 @@ export class Durability {
   }
 
   /**
-   * Works off the v2 store's backlog: the backend writes of applied v2 entries that have not been
-   * added to the next batch for the disk yet. It does so in slices of limited time, between which
-   * the event loop runs.
+   * Drains the v2 store's backlog, which is a queue of backend writes for v2 entries that are
+   * already applied in memory. Each write is moved into the next batch for the disk. The work is
+   * done in slices of limited time, between which the event loop runs.
    */
   #stageSoon(backlog: RowBacklog): void {
     if (this.#isStagingDue) return;

@@ -22,9 +22,9 @@ export class LeaderLink {
   readonly #raft: Raft;
   readonly #peers: Peers;
   /**
-   * The other voters that ran etcd-node, and not Go's etcd, when they were last connected. They are
-   * recognized by an extension that etcd-node has had since 0.5.0: forwarded proposals that the
-   * leader appends only in the term that they name.
+   * The other voters that ran etcd-node, and not Go's etcd, when they were last connected. A peer
+   * is recognized as etcd-node if it announces that it checks the term of forwarded proposals,
+   * which etcd-node has done since 0.5.0.
    */
   #ownKind: readonly MemberId[] = [];
   /** When the transport first reported the leader as unreachable, or `null` if it is reachable. */
@@ -55,10 +55,10 @@ export class LeaderLink {
   }
 
   /**
-   * Called at the start of each pass of the replica's loop. A long gap since the previous pass
-   * means that the process was stalled. The peers may have closed their connections meanwhile, so
-   * `isReconnecting` is then true for one heartbeat interval, which gives this member time to
-   * notice.
+   * Detects a stall of the process, from a long gap between the start of the previous pass of the
+   * replica's loop (`previousMs`) and the start of this one. The peers may have closed their
+   * connections during the stall. So this member then forwards no proposals for one heartbeat
+   * interval, which gives it time to notice a closed connection.
    */
   turnBegan(nowMs: number, previousMs: number): void {
     const { toleratesStalls, config } = this.#options;
@@ -87,8 +87,9 @@ export class LeaderLink {
   }
 
   /**
-   * Whether the leader refuses connections, as the host of a dead process does, and this member is
-   * configured to replace such a leader without waiting for the election timeout.
+   * Whether the leader refuses connections, as the host of a dead process does, and this member may
+   * replace such a leader without waiting for the election timeout. `--ext-disable-fast-failover`
+   * turns that off.
    */
   get seemsDead(): boolean {
     return this.#options.failsOverFast === true && this.#state === 'refused';
@@ -109,8 +110,9 @@ export class LeaderLink {
   }
 
   /**
-   * If the leader refuses connections and fast failover is on, makes Raft forget it and start a
-   * pre-vote at once.
+   * If the leader refuses connections, as the host of a dead process does, makes Raft forget that
+   * leader and start a pre-vote at once, instead of waiting for the election timeout. Does nothing
+   * if such early elections are turned off, for example with `--ext-disable-fast-failover`.
    */
   forgetDeadLeader(): void {
     const { lead } = this.#raft;

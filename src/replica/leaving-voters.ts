@@ -90,9 +90,9 @@ export async function withLeavingVoters(
 }
 
 /**
- * Returns the backend record for the leaving voters (removed, but still needed for their votes)
- * that `withLeavingVoters` has put into a received snapshot's `data`, or nothing if the snapshot
- * has none.
+ * A received snapshot's `data` may have the field `LeavingVoters`, which lists the voters that were
+ * removed but whose votes the cluster still needs. Returns the backend record that stores this
+ * list, or nothing if the field is absent.
  */
 export function leavingVoterRows(data: Uint8Array): readonly RowWrite[] {
   const head = Buffer.from(data.subarray(0, SNAPSHOT_FIELD_BYTES_MAX)).toString('latin1');

@@ -87,9 +87,9 @@ export class Loop {
   /** The monotonic time up to which Raft has been given its ticks. */
   #tickedMs: number;
   /**
-   * In etcd, Raft stands still during a WAL sync. If this member is configured to behave likewise
-   * (`runsDuringSync` is off), this is when the WAL write in flight began. Otherwise, or if no
-   * write is in flight, it is infinite.
+   * With `--ext-behave-as 3.7`, Raft stands still during a WAL sync, as it does in etcd. This is
+   * then the time at which the WAL write in flight began. It is infinite without that setting, or
+   * if no write is in flight.
    */
   #blockedSinceMs = Number.POSITIVE_INFINITY;
 
@@ -122,7 +122,10 @@ export class Loop {
     return this.#nowMs - this.#blockedSinceMs >= ms;
   }
 
-  /** `remotes` are the peers that a joining member must reach before it has a member list. */
+  /**
+   * Starts the heartbeat timer and the peer transport, and schedules the first pass of the loop.
+   * `remotes` are the peers that a joining member must reach before it has a member list.
+   */
   start(remotes: readonly PeerAddress[]): void {
     const { clock, config } = this.#options;
     const { raft, peers, durability, applier, snapshots, peerList, walGuard } = this.#parts;
@@ -204,8 +207,8 @@ export class Loop {
     if (this.#isTurnScheduled || this.#phase !== 'running') return;
     this.#isTurnScheduled = true;
     this.#options.clock.defer(() => {
-      // The flag is cleared only here, and not by a pass of the loop (`#turn`) that the heartbeat
-      // timer runs. While a long entry is applied, every pass schedules the next one. If the
+      // Only this deferred callback clears the flag. A pass of the loop that the heartbeat timer
+      // runs does not. While a long entry is applied, every pass schedules the next one. If the
       // timer's passes could schedule one too, each heartbeat would add another such chain of
       // passes.
       this.#isTurnScheduled = false;
@@ -214,8 +217,9 @@ export class Loop {
   }
 
   /**
-   * Runs `step`, unless the replica has already failed. An exception from it is a bug or a storage
-   * failure, after which the replica's state cannot be trusted, so it stops the replica.
+   * Runs `step`, unless the replica has already failed. If `step` throws, the replica is stopped,
+   * because the exception means a bug or a storage failure, and the replica's state can no longer
+   * be trusted.
    */
   runOrFail(step: () => void): void {
     if (this.#phase === 'failed') return;
@@ -234,8 +238,9 @@ export class Loop {
     this.#nowMs = clock.monotonic();
     this.#link.turnBegan(this.#nowMs, previousMs);
     if (this.#blockedSinceMs <= this.#nowMs && !applier.hasEntries) {
-      // This member imitates etcd, whose Raft loop handles no input during a WAL sync. Go's ticker
-      // keeps only one of the ticks that are missed meanwhile, so the others are dropped here too.
+      // With `--ext-behave-as 3.7`, this member imitates etcd, whose Raft loop handles no input
+      // during a WAL sync. Go's ticker keeps only one of the ticks that are missed meanwhile, so
+      // the others are dropped here too.
       this.#tickedMs = Math.max(this.#tickedMs, this.#nowMs - config.heartbeatInterval);
       return this.#expire();
     }
@@ -281,14 +286,14 @@ export class Loop {
   }
 
   /**
-   * Tells the leader how far this follower's log is committed. A heartbeat with commit index 0
-   * shows that the leader has no match index for this member. That state can persist after this
-   * member has rebuilt its backend, because it rejected appends meanwhile as if its log were empty
-   * (`state-fetch.ts`). The leader may then offer only a snapshot, which it cannot send if its own
-   * backend is damaged.
+   * Tells the leader how far this follower's log is committed. It is called for a heartbeat with
+   * commit index 0, which shows that the leader believes this member's log to be empty. That
+   * happens after this member has rebuilt its backend, because it rejected appends meanwhile in
+   * order to get the data again. The leader may then offer only a snapshot, which it cannot send if
+   * its own backend is damaged.
    *
    * Raft responds to an append below its commit index by acknowledging the commit index. So this
-   * makes up an empty append at index 0 from the leader, and steps it.
+   * method makes up an empty append at index 0 from the leader, and gives it to Raft.
    */
   #reportCommit({ from, to, term }: Extract<Message, { type: 'heartbeat' }>): void {
     const { raft } = this.#parts;
@@ -374,8 +379,8 @@ export class Loop {
     if (lead === null || walGuard.holdsProposals || this.#proposalsAwaitFlush) return;
     if (!isLeader && this.#link.isReconnecting(this.#nowMs)) return;
     if (!this.#behavior.rescuesWrites) return proposals.submitTo(raft, false);
-    // A forwarded proposal can be retried after an election only if it is bound to the leader's
-    // term, so that it is appended in that term or not at all (`proposals.ts`). If the leader does
+    // A forwarded proposal can be retried after an election only if it is bound to the current
+    // term, which means that the leader appends it in that term or not at all. If the leader does
     // not support that and is unreachable, keep the proposals here, where they cannot get lost.
     const isBound = !isLeader && peers.checksProposalTerms(lead);
     if (isBound || !this.#link.isLost) proposals.submitTo(raft, isBound);

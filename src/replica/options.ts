@@ -40,8 +40,9 @@ export interface ReplicaObserver extends ReadObserver, DurabilityObserver {
   /** Raft dropped an invalid message from a peer. */
   messageRefused(message: Message, reason: string): void;
   /**
-   * This member has found out that it has lost its WAL: its log has no entry from any leader, but
-   * the member list that it got when the peer `witness` contacted it shows that it has run before.
+   * This member has found out that it has lost its WAL: its log has no entry from any leader, yet a
+   * peer's member list shows that it has run before. `witness` is the peer whose message prompted
+   * the check.
    */
   walLost(witness: MemberId): void;
   /** This member has caught up after losing its WAL, and counts for quorums again. */
@@ -87,10 +88,10 @@ export interface ReplicaOptions extends Omit<BootstrapOptions, 'rows'> {
    */
   readonly toleratesStalls?: boolean | undefined;
   /**
-   * If set, this member as a follower starts an election as soon as its leader refuses connections,
-   * without waiting for the election timeout. As a leader, it acknowledges lease renewals only
-   * while a quorum has recently responded to its heartbeats, so that its followers can safely do
-   * the same (`renewal-window.ts`).
+   * If set, this member, as a follower, starts an election as soon as its leader refuses
+   * connections, without waiting for the election timeout. As a leader, it could be replaced early
+   * in the same way, so it acknowledges lease renewals only while a quorum has recently responded
+   * to its heartbeats.
    */
   readonly failsOverFast?: boolean | undefined;
   /**

@@ -49,8 +49,8 @@ export class PeerList {
   update({ members, leaving, confState }: StateMachine): void {
     const gone = new Set([...members.removed()].filter((id) => !leaving.has(id)));
     // `leaving` lists the voters that a change by joint consensus has removed, but whose votes are
-    // still needed. Leave out any whose URLs were not stored. The transport learns its URLs when
-    // that voter dials this member.
+    // still needed. Leave out any such voter whose URLs were not stored. The transport learns the
+    // URLs when that voter dials this member.
     const reachable = leaving.list.filter(({ peerUrls }) => peerUrls.length > 0);
     this.#peers.setMembers([...members.list(), ...reachable], gone);
     this.#isChanging = isJoint(confState) || leaving.list.length > 0;
@@ -78,8 +78,9 @@ export class PeerList {
   }
 
   /**
-   * Rejects the `whenSettled` calls that have timed out, and calls `onRemoved` if that is due.
-   * Called at the end of each pass of the replica's loop.
+   * Called at the end of each pass of the replica's loop. Rejects the callers that have waited too
+   * long for a membership change to complete. If this member was removed from the cluster and its
+   * grace period is over, calls `onRemoved` to shut it down.
    */
   expire(nowMs: number): void {
     this.#waiters.expire(nowMs, () => errors.timeout);

@@ -35,7 +35,10 @@ export class PendingRequests {
   readonly #options: ReplicaOptions;
   readonly #parts: PendingParts;
   readonly #electionTimeoutMs: number;
-  /** The leader that Raft last reported. It helps to choose the error for a proposal's timeout. */
+  /**
+   * The leader that Raft last reported. When a proposal times out, the error says whether the
+   * connection to this leader was lost.
+   */
   #lead: MemberId | null = null;
   /** When this member last learned of an election that may explain why a proposal timed out. */
   #leadElectedMs = Number.NEGATIVE_INFINITY;
@@ -63,7 +66,8 @@ export class PendingRequests {
 
   /**
    * Called whenever Raft reports that the leader has changed, or that this member has become a
-   * follower, candidate or leader.
+   * follower, candidate or leader. If there is a leader now, sends it the waiting reads again and
+   * notifies the listeners for leader changes.
    */
   leaderChanged(lead: MemberId | null, nowMs: number): void {
     if (lead !== null) {
@@ -73,7 +77,7 @@ export class PendingRequests {
       this.requestRead(nowMs);
       // A proposal that was made shortly before an election and times out gets the error "possibly
       // due to previous leader failure". In etcd, only the member that won the election gives that
-      // error. Here every member does, unless it is configured to behave as etcd.
+      // error. Here every member does, except with `--ext-behave-as 3.7`.
       const { rescuesWrites } = behaviorOf(this.#options.config);
       if (rescuesWrites || this.#parts.raft.state === 'leader') this.#leadElectedMs = nowMs;
       for (const listener of this.leaderListeners) listener();

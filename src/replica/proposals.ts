@@ -68,9 +68,8 @@ export class Proposals {
   #appliedTerm: Term;
   /**
    * The latest term in which this member forwarded a proposal that the leader may append only in
-   * that term. Such a proposal is retried if it does not commit in that term. This becomes `null`
-   * once an entry of a later term is applied, because it is then known which proposals need the
-   * retry.
+   * that term. This becomes `null` once an entry of a later term is applied. By then, each such
+   * proposal has either been applied, or is known to be lost and is proposed again.
    */
   #boundTerm: Term | null = null;
   /**
@@ -120,15 +119,15 @@ export class Proposals {
    */
   submitTo(raft: Proposer, isBound: boolean): void {
     const { term } = raft;
-    // Submit nothing while proposals are in flight that could be appended only in an earlier term.
-    // If they were not, they will be retried, and newer proposals must not get into the log before
-    // them.
+    // Some forwarded proposals may be appended only in the term in which they were sent. While such
+    // proposals from an earlier term are unresolved, submit nothing new. If the election has lost
+    // them, they will be retried, and newer proposals must not get into the log before them.
     if (this.#inFlight.size > 0 && (this.#boundTerm ?? term) < term) return;
     for (const [id, offer] of this.#unaccepted) {
       const { kind, data, onlyInTerm, caller } = offer;
       if (isAbandoned(offer)) {
-        // The caller has cancelled. Move the deadline into the past, so that the proposal is
-        // removed by `withdraw` and rejected when the replica's loop next checks the deadlines.
+        // The caller has cancelled. Move the proposal's deadline into the past, so that the
+        // proposal is removed and rejected when the replica's loop next checks the deadlines.
         this.outcomes.shorten(id, Number.NEGATIVE_INFINITY);
         continue;
       }
@@ -204,18 +203,21 @@ export class Proposals {
   }
 
   /**
-   * Forgets a proposal whose deadline has passed. Returns the error for its caller, or `null` if
-   * the cause is not known here, in which case `lostProposalError` chooses the error.
+   * Forgets a proposal whose deadline has passed, and returns the error for the client. Returns
+   * `null` if the cause of the timeout is not known here. The caller then chooses the error from
+   * the recent elections and the state of the connections.
    */
   withdraw(id: bigint): EtcdError | null {
     const offer = this.#unaccepted.get(id);
-    // Raft has not accepted the proposal. etcd gives the same two context errors if a call is
-    // cancelled or times out while its proposal is waiting for a leader.
+    // The proposal was still queued, and never reached Raft. It fails with "context canceled" or
+    // "context deadline exceeded", as a call does in etcd that is cancelled or times out while its
+    // proposal is waiting for a leader.
     if (offer !== undefined) {
       this.#unaccepted.delete(id);
       if (isAbandoned(offer)) return errors.contextCanceled;
       // If the proposal was kept back from an unreachable leader, etcd would have forwarded it and
-      // lost it. So it gets the error of a lost proposal, and not `deadlineExceeded`.
+      // lost it. Return `null`, so that the client gets etcd's "request timed out" error, as for a
+      // lost proposal, and not `deadlineExceeded`.
       return this.#wasWithheld(this.outcomes.sinceMs(id)) ? null : errors.deadlineExceeded;
     }
     const term = this.#inFlight.get(id)?.term ?? this.#appliedTerm;

@@ -64,8 +64,8 @@ export class ReadBarriers {
    */
   readonly #rounds = new Waiters<Round>();
   /**
-   * The promise of the newest group of reads, which further reads share until `open` is called and
-   * their ReadIndex request is sent. `null` if no read has arrived since then.
+   * The promise that a newly arriving read shares with the other reads whose ReadIndex request has
+   * not been sent yet. It is `null` if there are no such reads.
    */
   #joining: Promise<void> | null = null;
   /**
@@ -100,8 +100,9 @@ export class ReadBarriers {
   }
 
   /**
-   * Adds a read, and resolves when it may run. A read without a `caller` is the member's own and
-   * not a client's. It is always retried with a new leader, even if `followsNewLeader` is off.
+   * Adds a linearizable read, and resolves when the read may run. If the leader changes meanwhile,
+   * the read is retried with the new leader. With `--ext-behave-as 3.7`, a client's read fails with
+   * `leaderChanged` instead. A read without a `caller` is the member's own, and is always retried.
    */
   join(nowMs: number, caller?: Cancellable): Promise<void> {
     if (this.#joining === null) {
@@ -162,8 +163,8 @@ export class ReadBarriers {
   }
 
   /**
-   * Lets those reads run whose ReadIndex response has arrived, and names an index that is at most
-   * the applied index `applied`.
+   * Lets the waiting reads run that have received their read index, if this member has applied that
+   * index. `applied` is the current applied index.
    */
   release(applied: Index): void {
     for (const round of this.#rounds.all()) {
@@ -173,8 +174,9 @@ export class ReadBarriers {
   }
 
   /**
-   * Makes the next call of `open` send a request to the new leader. Reads that already have their
-   * read index keep it, because it was valid when they got it.
+   * Called when there is a new leader. Marks the reads that still have no read index to be sent
+   * again, in a new ReadIndex request. Reads that already have their read index keep it, because it
+   * was valid when they got it.
    */
   leaderChanged(): void {
     if (this.#requests.size === 0) return;

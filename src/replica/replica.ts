@@ -55,7 +55,10 @@ import type {
 import { removeReceived, Snapshots } from './snapshot/snapshot.ts';
 import { RequestIds } from './waiting.ts';
 
-/** The timeout of `whenApplied`. It equals etcd's `applyTimeout`, which lease requests use. */
+/**
+ * How long a request waits for this member to apply a given log index. It equals etcd's
+ * `applyTimeout`, which lease requests use.
+ */
 const WAIT_APPLIED_MS = 1000;
 
 export class Replica
@@ -78,8 +81,9 @@ export class Replica
   onLeaseExpiry?: (id: LeaseId, revoked: Promise<Outcomes['leaseRevoke']>) => void;
   readonly #options: ReplicaOptions;
   /**
-   * What `bootstrap` returned at startup. Its state machine (`state`) is left out, because a
-   * reference here would keep that in memory after a snapshot from the leader has replaced it.
+   * The results of the member's startup, such as its IDs and its open WAL. The initial state
+   * machine (`state`) is left out, because a reference here would keep it in memory after a
+   * snapshot from the leader has replaced it.
    */
   readonly #started: Omit<Bootstrapped, 'state'>;
   readonly #raft: Raft;
@@ -255,7 +259,7 @@ export class Replica
     this.#options.onFatal(error);
   }
 
-  // ReplicaStatus
+  // Implements `ReplicaStatus`: the current state of Raft and of the state machine.
 
   view(): View {
     return this.#durability.state;
@@ -289,7 +293,7 @@ export class Replica
     return this.#durability.state.confState;
   }
 
-  // ReplicaReads
+  // Implements `ReplicaReads`: waiting until the state machine is recent enough to be read.
 
   readBarrier(caller?: Cancellable): Promise<void> {
     if (!this.#loop.isRunning) return Promise.reject(errors.stopped);
@@ -331,7 +335,7 @@ export class Replica
     }
   }
 
-  // ReplicaWrites
+  // Implements `ReplicaWrites`: proposing changes through Raft's log.
 
   propose<C extends ProposalKind>(
     kind: C,
@@ -392,7 +396,7 @@ export class Replica
     return this.#raisingNoSpace;
   }
 
-  // ReplicaLeadership
+  // Implements `ReplicaLeadership`: following and transferring the leadership.
 
   transferLeadership(to: MemberId, timeoutMs = this.#requestTimeoutMs): Promise<void> {
     if (!this.#loop.isRunning) return Promise.reject(errors.stopped);
@@ -421,7 +425,7 @@ export class Replica
     this.#options.observer.leaseExpired();
   }
 
-  // ReplicaStorage
+  // Implements `ReplicaStorage`: access to the WAL, and writing the applied state to disk.
 
   get restarted(): boolean {
     return this.#started.restarted;
@@ -439,13 +443,13 @@ export class Replica
     return this.#durability.flush(true);
   }
 
-  // ReplicaPeers
+  // Implements `ReplicaPeers`: what is needed to contact the other members outside Raft.
 
   get remotes(): readonly PeerAddress[] {
     return this.#started.remotes;
   }
 
-  // ReplicaDiagnostics
+  // Implements `ReplicaDiagnostics`: values for metrics and log lines.
 
   raftStatus(): RaftStatus {
     return this.#raft.status();

@@ -67,9 +67,10 @@ export interface ReplicaWrites extends ReplicaStatus {
   readonly requestIds: RequestIds;
   /**
    * Proposes a command, and resolves to its result once this member has applied it. `identity` is
-   * the user whose permissions are checked when the entry is applied. Rejects with the command's
-   * own error, `tooManyRequests`, `requestTooLarge`, a timeout, or the error for one of the
-   * `conditions` that is not met.
+   * the user whose permissions are checked when the entry is applied. `conditions` can restrict the
+   * proposal to one term of this member's leadership, or tie it to a client call that may be
+   * cancelled. Rejects if the command itself fails, if a condition is not met, on a timeout, or
+   * with `tooManyRequests` or `requestTooLarge`.
    */
   propose<C extends ProposalKind>(
     kind: C,
@@ -79,8 +80,9 @@ export interface ReplicaWrites extends ReplicaStatus {
   ): Promise<Outcomes[C]>;
   /**
    * Proposes an entry that the caller encodes, and resolves to its result once this member has
-   * applied it. The limits of `propose` on the size of a request and on the backlog do not apply.
-   * `encode` must put the given request ID into the entry, because the result is found by that ID.
+   * applied it. Unlike `propose`, this does not refuse an entry for its size or because too many
+   * others are waiting. `encode` must put the given request ID into the entry, because the result
+   * is found by that ID.
    */
   proposeEncoded<R extends Result>(
     kind: QueuedProposal['kind'],
@@ -149,8 +151,9 @@ export interface ReplicaStorage extends ReplicaStatus {
   /** Resolves once the effects of all entries applied so far are durable in the backend. */
   flush(): Promise<void>;
   /**
-   * Does the same as `flush`, and then writes a snapshot record to the WAL. The next start reads
-   * the log from that record on, so the older WAL segments are no longer needed.
+   * Writes the effects of all entries applied so far to the backend, and then writes a snapshot
+   * record to the WAL. The next start reads the log from that record on, so the older WAL segments
+   * are no longer needed.
    */
   saveSnapshotRecord(): Promise<void>;
 }
@@ -183,8 +186,9 @@ export interface ReplicaDiagnostics extends ReplicaStatus {
   /** Whether the WAL write in flight has already taken longer than an election timeout. */
   readonly isDiskStalled: boolean;
   /**
-   * What this member is waiting for while it recovers from the loss of its WAL, or while it cannot
-   * find out whether it has lost one. `null` at all other times.
+   * What this member is waiting for, as text for the log, in two situations: while it recovers from
+   * the loss of its WAL, and while it has an empty log and no peer has told it yet whether it has
+   * run before. It is `null` at all other times.
    */
   readonly awaited: Awaited | null;
 }

@@ -46,9 +46,10 @@ interface Greeting {
    */
   readonly process: string;
   /**
-   * The random process IDs (`process`) that this greeting's sender got when it last polled the peer
-   * URLs of the other initial members. A member that finds its own ID here knows that the sender's
-   * requests reach it, and not a clone of its machine.
+   * Each initial member has a random process ID, and reports it when it is polled. These are the
+   * IDs that the sender of this status received when it last polled the other initial members. A
+   * member that finds its own ID here knows that the sender's requests reach it, and not a clone of
+   * its machine.
    */
   readonly reaches: readonly unknown[];
   readonly token: string | null;
@@ -116,9 +117,9 @@ export class BootstrapAgreement {
 
   /**
    * Makes one attempt to agree with the other members of `--initial-cluster` on bootstrapping a new
-   * cluster. Returns how to bootstrap the new cluster once they all agree, or `null` if this member
-   * must join an existing cluster instead. Throws `NotYet` while it can do neither, and the caller
-   * then tries again.
+   * cluster. Once they all agree, returns the settings of the new cluster. Returns `null` if this
+   * member must join an existing cluster instead. Throws `NotYet` if neither is certain yet, and
+   * the caller then tries again.
    */
   async round(): Promise<Start | null> {
     const { config, callers, clock } = this.#deps;
@@ -193,9 +194,10 @@ export class BootstrapAgreement {
 
   /**
    * Asks the `--ext-join` endpoints whether a cluster already exists, and returns the reasons not
-   * to bootstrap that they give: an endpoint is in another cluster than the one being agreed on, or
-   * cannot be asked with this member's credentials. This finds a cluster even if none of its
-   * running members is listed in `--initial-cluster`.
+   * to bootstrap a new one. An endpoint gives such a reason if it is in a cluster other than the
+   * one that this member is about to bootstrap, or if it cannot be asked with this member's
+   * credentials. This finds a cluster even if none of its running members is listed in
+   * `--initial-cluster`.
    */
   async #serving(): Promise<readonly string[]> {
     const { endpoints } = this.#deps;

@@ -16,9 +16,9 @@ import type { Member } from '../../replica/apply/members.ts';
 import { describe, NotYet, type RoundDeps } from './rounds.ts';
 
 /**
- * How long a peer's request to open a Raft stream to this process counts as recent, and how long
- * `expect` waits for such requests. A peer keeps dialing a member until it is connected, so one
- * that has not dialed for this long may have found that member running on another machine.
+ * A joining member waits up to this long for its peers to dial it, and counts only the requests
+ * that are at most this old. A peer keeps dialing a member until it is connected, so a peer that
+ * has not dialed for this long may have found that member running on another machine.
  */
 const FRESH_MS = 3000;
 const POLL_MS = 10;
@@ -56,10 +56,10 @@ export class Callers {
   }
 
   /**
-   * Waits until a majority of the started voters, not counting `member`, have dialed this process
-   * to open a Raft stream to the member ID of `member`. Only requests that are at most `ageMsMax`
-   * old count. If that does not happen within `FRESH_MS`, throws `NotYet`, so that the join is
-   * attempted again later.
+   * Waits for proof that the cluster reaches this process under the ID of `member`. The proof is
+   * that a majority of the other started voters have dialed this process to open a Raft stream to
+   * that ID. Only requests that are at most `ageMsMax` old count. Throws `NotYet` if the proof does
+   * not come within `FRESH_MS`, so that the join is attempted again later.
    */
   async expect(
     { clusterId, members }: PeerMembers,

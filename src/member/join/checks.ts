@@ -27,8 +27,9 @@ import { listAt, sharesUrl } from './unstarted-member.ts';
 const FIRST_CHECK_MS = 5000;
 const FAILED_CHECK_MS = 60_000;
 /**
- * The interval between checks of the endpoints while they succeed. It is long because each check
- * adds entries to the Raft log: one login and one request for each endpoint.
+ * A running member regularly checks that it could rejoin its cluster through the `--ext-join`
+ * endpoints. This is the interval while the checks succeed. It is long because each check adds
+ * entries to the Raft log: one login and one request for each endpoint.
  */
 const CHECK_MS = 3_600_000;
 
@@ -159,8 +160,9 @@ export async function checkNoSuccessor(
   const lists = await Promise.all(
     others.map(({ peerUrls }) => listAt(peers, peerUrls).catch(() => null)),
   );
-  // A lagging peer may still list an even older member that had the same peer URL. So a member that
-  // this one knows to be removed does not count as having taken this member's place.
+  // Only a member that was added after this one can have taken its place. A lagging peer may still
+  // list an older member that had the same peer URL, so ignore members that this one knows to be
+  // removed.
   const isNewer = (id: MemberId): boolean =>
     id !== memberId && !replica.view().members.isRemoved(id);
   const successor = lists

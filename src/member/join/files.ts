@@ -30,9 +30,9 @@ import { BOOTSTRAP_TOKEN } from './bootstrap-agreement.ts';
 export interface JoinRecord {
   readonly clusterId: ClusterId;
   /**
-   * Set while this member, whose data is unusable, gives up its old identity in order to rejoin the
-   * cluster under a new ID: from just before its old ID, `memberId`, is removed from the cluster
-   * until its old data has been moved into the directory named `aside`.
+   * Set while this member gives up its unusable data and its old ID, in order to rejoin the cluster
+   * under a new ID. It is set just before the old ID, `memberId`, is removed from the cluster. It
+   * is cleared once the old data has been moved into the directory named `aside`.
    */
   readonly replacing: { readonly memberId: MemberId; readonly aside: string } | null;
 }
@@ -179,9 +179,10 @@ export class JoinFiles {
   }
 
   /**
-   * Moves the files that `isData` selects from the directory `from` to the directory `to`, and
-   * returns an empty list. A rename cannot cross file systems, so if `to` is on another one, the
-   * files go into the subdirectory `aside` of `from` instead, and the list has that path.
+   * Moves the files that `isData` selects from the directory `from` to the directory `to`. A rename
+   * cannot cross file systems, so if `to` is on another one, the files go into the subdirectory
+   * `aside` of `from` instead. Returns a list with the path of that subdirectory if it was used,
+   * and otherwise an empty list.
    */
   async #move(from: string, to: string, aside: string, isData: (name: string) => boolean) {
     const names = (await this.#disk.list(from)).filter(

@@ -79,10 +79,10 @@ export interface Reception extends Pick<SelfJoin, 'called'> {
 }
 
 /**
- * Limit: a member with unusable data refuses to rejoin under a new ID while this many `set-aside-N`
- * directories exist, each of which holds the old data from an earlier time that it did so. A disk
- * that keeps destroying data needs an operator's attention. The limit also bounds the disk space
- * that the old copies use.
+ * Limit: how many `set-aside-N` directories may exist. Each time that a member with unusable data
+ * rejoins under a new ID, it moves the old data into one more such directory. At this limit it
+ * refuses to do so, because a disk that keeps destroying data needs an operator's attention. The
+ * limit also bounds the disk space that the old copies use.
  */
 const ASIDES_MAX = 3;
 
@@ -173,10 +173,10 @@ export class Joiner implements SelfJoin {
     const { config, directory, boundary } = this.#parts;
     const markers = { config, disk: directory.disk };
     if ((await this.#files.readToken()) !== null) {
-      // A stored token shows that this member has negotiated with the other initial members to
-      // bootstrap a cluster. If it also has the file `member/joining` (`#record`), it ended up
-      // joining an existing cluster instead. Otherwise it did bootstrap, which the empty file
-      // `founded` records for later starts.
+      // This member has a stored bootstrap token, so it has negotiated with the other initial
+      // members to bootstrap a cluster. If it ended up joining an existing cluster instead, it has
+      // the file `member/joining` (`#record`). Without that file it did bootstrap, which is
+      // recorded for later starts in the empty file `founded`.
       if (this.#record === null) await setMarker(markers, 'founded');
       // Safety: delete the bootstrap token, from which the new cluster's IDs were derived, before
       // Raft starts. A stored token is taken as proof that this member has never voted. If the
@@ -207,8 +207,8 @@ export class Joiner implements SelfJoin {
     this.close();
     if (this.#record === null) return this.#checkCredentials();
     // Write the applied state to the backend on disk before deleting the file that marks the join
-    // as unfinished. If the WAL is lost later, the member list in the backend is the only remaining
-    // source of this member's ID (see `#oldIdentity`).
+    // as unfinished. If the WAL is lost later, this member must find its own ID in order to remove
+    // it and rejoin, and the member list in the backend is then the only place that has it.
     await replica.flush();
     await this.#write(null);
   }

@@ -96,10 +96,10 @@ const APPLY_POLL_MS = 5;
 const OTHER_LISTS_MS = 1000;
 const CLIENT_PROBE_MS = 2000;
 /**
- * How long to wait before repeating a failed test of whether the voters can reach this process
- * (`#checkReachedAs`). The pause is long because each failed test costs two membership changes: one
- * to add this member's peer URLs to the member whose place it wants to take, and one to take them
- * out again.
+ * Before this member takes the place of a member that is down, it tests whether the voters can
+ * reach this process. This is how long it waits before it repeats a failed test. The pause is long
+ * because each failed test costs two membership changes: one to add this member's peer URLs to the
+ * member that is down, and one to take them out again.
  */
 const UNREACHED_PAUSE_MS = 20_000;
 
@@ -121,15 +121,15 @@ export class MembershipChanges {
   readonly #deps: MembershipChangesDeps;
   readonly #peerUrls: readonly string[];
   /**
-   * The existing member that this one wants to remove in order to take its place, if its peer URLs
-   * have refused every connection since `sinceMs`. `#checkGone` uses this to tell a member that
-   * stays down from one that is restarting.
+   * The existing member whose place this one wants to take, and the time since which that member's
+   * peer URLs have refused every connection. It is `null` if they do not refuse. The time
+   * distinguishes a member that stays down from one that is only restarting.
    */
   #refusing: { readonly id: MemberId; readonly sinceMs: number } | null = null;
   /**
-   * The existing member to whose peer URLs `#checkReachedAs` has added this member's own, to test
-   * whether the voters can reach this process. If that member is not removed afterwards,
-   * `#takeUrlsBack` takes the URLs out again.
+   * To test whether the voters can reach this process, this member temporarily adds its own peer
+   * URLs to those of the member whose place it wants to take. This is the ID of that member. It is
+   * kept so that the URLs can be taken out again if that member is not removed after all.
    */
   #lentTo: MemberId | null = null;
   #unreached: { readonly error: unknown; readonly untilMs: number } | null = null;
@@ -196,10 +196,11 @@ export class MembershipChanges {
     const old = this.#predecessor(list);
     await this.#checkJoinable(list, old);
     if (old !== undefined && isUnstartedSelf(config, old)) {
-      // An operator who follows etcd's procedure runs `member add --learner`, starts the member
-      // with `--initial-cluster-state=existing` and promotes it later, so such a learner does not
-      // promote itself. This exception needs `--ext-join-may-found`. With `--ext-join` alone, the
-      // member always becomes a voter, whatever `--initial-cluster-state` says.
+      // Decide whether this member stays a learner instead of promoting itself. In etcd's
+      // procedure, an operator runs `member add --learner`, starts the member with
+      // `--initial-cluster-state=existing`, and promotes it by hand later. That procedure is
+      // respected only if `--ext-join-may-found` is set. With `--ext-join` alone, the member always
+      // becomes a voter, whatever `--initial-cluster-state` says.
       const staysLearner =
         config.extJoinMayFound &&
         old.isLearner &&
@@ -237,9 +238,11 @@ export class MembershipChanges {
 
   /**
    * Resolves once a majority of the voters have dialed this learner's peer URL, which shows that
-   * they can reach it. Safety: the member publishes its name only after this has resolved, and
-   * neither `promote` nor a leader with `--ext-auto-promote-learners` promotes it before that. A
-   * voter that its peers cannot reach could cost the cluster its quorum.
+   * they can reach it.
+   *
+   * Safety: a voter that its peers cannot reach could cost the cluster its quorum, so the learner
+   * must not be promoted before this has resolved. Until then, it does not ask for its promotion.
+   * It also does not publish its name, without which `--ext-auto-promote-learners` ignores it.
    */
   async whenReached(replica: ReplicaStatus): Promise<void> {
     const { clock, callers } = this.#deps;
@@ -301,9 +304,9 @@ export class MembershipChanges {
 
   /**
    * Returns the client URLs of `member` to which this member may connect. URLs that this member
-   * advertises itself are left out. So are URLs without TLS, unless `--ext-join` has such a URL too
-   * or names the same address. Otherwise the credentials would be sent unencrypted although the
-   * operator has configured TLS.
+   * advertises itself are left out. A URL without TLS is included only if `--ext-join` also has an
+   * `http` or `unix` URL, or lists that URL's address without a scheme. Otherwise the credentials
+   * would be sent unencrypted although the operator has configured TLS.
    */
   #clientUrlsOf(member: Member | null): readonly string[] {
     const { extJoin, advertiseClientUrls } = this.#deps.config;
@@ -516,10 +519,10 @@ export class MembershipChanges {
   }
 
   /**
-   * Cleans up after an earlier attempt that added this member's peer URLs to another member
-   * (`#checkReachedAs`) and then did not remove that member. Takes the URLs out again, and throws
-   * to end the current attempt, whose member list is now outdated. Does nothing if there is no such
-   * member.
+   * An earlier attempt to join may have added this member's peer URLs to another member, to test
+   * whether the voters can reach this process. If that member is still in the cluster, this takes
+   * the URLs out again, and then throws to end the current attempt, whose member list is now
+   * outdated. Otherwise it does nothing.
    */
   async #takeUrlsBack({ endpoint, members }: MemberList): Promise<void> {
     const old = members.find((one) => one.id === this.#lentTo && sharesUrl(this.#deps.config, one));

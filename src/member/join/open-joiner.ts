@@ -48,9 +48,9 @@ function reading<T>(what: string, read: () => T): T {
 }
 
 /**
- * Returns the TLS options for connecting to the `--ext-join` endpoints. The certificate and key are
- * the first that are set of `--ext-join-cert`, `--client-cert-file` and `--cert-file`, with their
- * key flags. The CA bundle is `--ext-join-cacert`, or else `--trusted-ca-file`.
+ * Returns the TLS options for connecting to the `--ext-join` endpoints. The client certificate is
+ * `--ext-join-cert` if that is set, else `--client-cert-file`, else `--cert-file`, each with its
+ * own key flag. The CA bundle is `--ext-join-cacert`, or else `--trusted-ca-file`.
  */
 function tlsOf(config: Settings, log: Log): Pick<ConnectOptions, 'tls'> {
   const [cert = '', key = ''] =

@@ -103,7 +103,10 @@ interface Cluster {
   readonly named: readonly MemberId[] | null;
   /** The peer URLs that could still be read from the damaged backend. */
   readonly stored: PeerUrls;
-  /** The peer URLs of the members that `connect` has added as peers. */
+  /**
+   * The peer URLs of the members that have been added to the transport so far, as possible sources
+   * of the data.
+   */
   readonly urls: Map<MemberId, readonly string[]>;
   /** The peers whose snapshot has failed a check. No further snapshot is accepted from them. */
   readonly distrusted: Set<MemberId>;
@@ -221,9 +224,10 @@ async function check(
     );
   };
   const others = { all: [...cluster.urls.keys()], distrusted: cluster.distrusted };
-  // A peer's snapshot that is older than the WAL's last snapshot record is brought up to date by
-  // replaying the WAL. The result is then compared with the damaged backend record by record. For a
-  // newer snapshot, setting `backend` to `null` turns that comparison off.
+  // Decide whether to compare the result with the damaged backend record by record. That is done
+  // only if the peer's snapshot is older than the WAL's last snapshot record, and so has to be
+  // brought up to date by replaying the WAL. Otherwise `backend` is `null`, which turns the
+  // comparison off.
   const backend = state.appliedIndex < recovered.snapshot.index ? witnesses.backend : null;
   const received = await site.nullOnMismatch(source, async () => {
     const count = await compareRevisions(witnesses, state.rows, state.store);
@@ -245,10 +249,10 @@ async function check(
   if (matches === null) cluster.distrusted.add(fetched.donor);
   if (matches === null) return null;
   // The damaged backend stores checksums of ranges of its records, and `matches` says whether the
-  // peer's snapshot agrees with them. That confirms the snapshot only if the damaged backend is up
-  // to date, because it has no checksums for revisions that it never stored. So its applied index
-  // must have reached both the WAL's last snapshot record and the index that the member noted in
-  // the file `db.digest` after its last write to the backend.
+  // peer's snapshot agrees with them. A match confirms the snapshot only if the damaged backend is
+  // up to date, because it has no checksums for revisions that it never stored. It counts as up to
+  // date if its applied index has reached two others: that of the WAL's last snapshot record, and
+  // that in the file `db.digest`, which is saved after each write to the backend.
   const reached = Math.max(1, recovered.snapshot.index, witnesses.digest?.index ?? 0);
   const isCovered = matches && (witnesses.position?.index ?? 0) >= reached;
   const digests = isCovered ? ['the digests of the damaged backend'] : [];
@@ -323,10 +327,10 @@ async function storedPeers(
 }
 
 /**
- * Returns the IDs of the other members, or `null` if they are unknown. They are computed from the
- * configuration in the file `db.digest` (a summary of the state, written after each write to the
- * backend) or in the WAL's last snapshot record, and from the configuration changes that follow it
- * in the WAL.
+ * Returns the IDs of the other members, or `null` if they are unknown. It starts from the members
+ * in the file `db.digest` (a summary of the state, saved after each write to the backend) or, if
+ * that is missing or outdated, from those in the WAL's last snapshot record. It then applies the
+ * configuration changes that follow in the WAL.
  */
 function namedPeers(
   wal: Recovered,

@@ -39,10 +39,13 @@ export const NO_SOURCE =
   'the WAL does not reach back far enough and no other member can supply the data';
 
 /**
- * Rebuilds the backend and moves the result into place. The sources are tried in this order: an
- * older intact state of the backend plus the WAL, the WAL alone, the backend's intact records if
- * none that is needed is lost, and the peers. Rejects with a `BootstrapError` if none of them gives
- * a correct result.
+ * Rebuilds the backend and moves the result into place. The sources are tried in this order:
+ * 1. An older, intact state of the damaged backend, plus the WAL.
+ * 2. The WAL alone.
+ * 3. The records that can still be read from the damaged backend, if no needed one is lost.
+ * 4. The peers.
+ *
+ * Rejects with a `BootstrapError` if none of them gives a correct result.
  */
 export async function rebuildBackend(options: RebuildOptions, damage: Error): Promise<Rebuilt> {
   const { config, disk, backends, yieldToLoop, signal } = options;
@@ -78,8 +81,8 @@ export async function rebuildBackend(options: RebuildOptions, damage: Error): Pr
     }
     if (proof === null) throw unrepairable(damage, site.mismatch ?? NO_SOURCE);
     await disk.syncDir(site.path);
-    // `replaceDatabase` renames the damaged backend's directory. The damage may be that this
-    // directory is missing, so create it if necessary.
+    // The damaged backend's directory is renamed below, to keep it as `db.damaged`. The damage may
+    // be that this directory is missing, so create it if necessary.
     await disk.makeDir(`${snapDir}/db`);
     await disk.remove(nextDatabase(snapDir));
     await disk.rename(site.path, nextDatabase(snapDir));

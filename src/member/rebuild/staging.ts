@@ -35,8 +35,8 @@ export class Staging {
   readonly witnesses: EvidenceSources;
   readonly path: string;
   /**
-   * Describes the check that the last newly built backend failed, for which it was discarded. It is
-   * `null` if none has failed.
+   * Why the most recently discarded new backend failed its verification, or `null` if none has been
+   * discarded.
    */
   mismatch: string | null = null;
 
@@ -113,10 +113,11 @@ export class Staging {
 }
 
 /**
- * Replays the WAL onto a state that is being rebuilt: up to the WAL's last snapshot record, and
- * then on to the last index at which the state can be compared with the damaged backend or with its
- * recorded checksums. Later entries are left for the normal startup to apply. Returns `null` if the
- * WAL lacks entries that are needed. Rejects with a `Mismatch` if a comparison fails.
+ * Replays the WAL onto a state that is being rebuilt, and verifies the result. The replay goes at
+ * least to the WAL's last snapshot record. It continues for as long as the result can be compared
+ * with the damaged backend or with the checksums recorded for that backend. Later entries are left
+ * for the normal startup to apply. Returns `null` if the WAL lacks entries that are needed. Rejects
+ * with a `Mismatch` if a comparison fails.
  */
 export async function catchUp(
   given: Rebuilding,
@@ -125,8 +126,8 @@ export async function catchUp(
 ): Promise<Proof | null> {
   const { state } = given;
   const start = state.appliedIndex;
-  // Refuse to start the replay from a state whose applied index is beyond the end of the WAL. In a
-  // backend that was restored from a backup, an older state that was copied out of that backend may
+  // Refuse to replay onto a state whose applied index is beyond the end of the WAL. This can happen
+  // if the damaged backend was once restored from a backup: an older state recovered from it may
   // still have the backup's applied index, which does not refer to this WAL. A snapshot from a peer
   // is the exception, because it may be ahead of the WAL legitimately.
   const isReceived = receivedIndex((key) => state.rows.get(key)) === start;

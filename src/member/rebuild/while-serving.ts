@@ -31,9 +31,9 @@ interface DamagedRun {
   readonly replica: Pick<ReplicaPeers & ReplicaStorage, 'stopping' | 'view' | 'peers' | 'wal'>;
   readonly damage: Error;
   /**
-   * Fetches damaged values from peers while the member keeps serving. It is `null` if this kind of
-   * backend does not support that. The member then stops to rebuild the whole backend as soon as
-   * any peer is connected.
+   * Replaces stored values that have become unreadable with copies from peers, while the member
+   * keeps serving. It is `null` if this kind of backend does not support that. With `null`, the
+   * member stops to rebuild the whole backend as soon as any peer is connected.
    */
   readonly onlineRepair: OnlineRepair | null;
   /**
@@ -43,16 +43,19 @@ interface DamagedRun {
   readonly rebuildError: BootstrapError | null;
 }
 
-/** How often the peers are asked again for damaged values that none of them could supply. */
+/**
+ * If stored values have become unreadable and no peer could supply a copy, the peers are asked
+ * again at this interval.
+ */
 export const ONLINE_REPAIR_INTERVAL_MS = 1000;
-/** How often the damage is logged again while no peer can help. */
+/** How often the damage to the backend is logged again while no peer can supply the lost data. */
 const REMINDER_MS = 60_000;
 
 /**
- * Tries to replace the damaged values with copies from peers while the member keeps serving.
- * Resolves with true once the damage is gone. Resolves with false once the member should stop and
- * rebuild the whole backend, because a peer or the WAL can supply the data, or if the replica has
- * stopped. Rejects if the member is closed.
+ * Tries to repair a damaged backend while the member keeps serving, by replacing its unreadable
+ * values with copies from peers. Resolves with true once the damage is gone. Resolves with false if
+ * the replica has stopped, or once the member should stop and rebuild the whole backend because a
+ * peer or the WAL can supply the data. Rejects if the member is closed.
  */
 export async function repairWhileServing(
   { config, clock, disk, log, metrics, stopping }: WhileServingOptions,

@@ -102,10 +102,10 @@ export class Applier {
         this.#steps = null;
         done++;
         this.#entryApplied(entry, step.value, nowMs);
-        // If this entry began in an earlier pass of the replica's loop, let `durability` write the
-        // applied state to the backend now, if that is due. Such a write cannot start while an
-        // entry is partly applied, and it is normally started at the end of a pass. In a series of
-        // long entries, every pass could end inside one of them, and the write would never start.
+        // If applying this entry took more than one pass of the replica's loop, write the applied
+        // state to the backend now, provided that a write is due. Such a write normally starts at
+        // the end of a pass, but cannot start while an entry is partly applied. In a series of long
+        // entries, every pass could end inside an entry, and the write would never start.
         if (this.#stepsBeganMs < turnMs) durability.advance();
       }
       if (nowMs >= untilMs) break;
@@ -121,8 +121,10 @@ export class Applier {
   }
 
   /**
-   * Called when a snapshot from the leader has replaced the state machine. The applied index has
-   * then jumped ahead without the entries in between having been applied here.
+   * Called when a snapshot from the leader has replaced the state machine, so that the applied
+   * index has jumped ahead. Updates the list of peers, resumes the requests that were waiting for
+   * an index that the snapshot covers, and starts any MVCC compaction that is pending in the new
+   * state.
    */
   snapshotInstalled(turnMs: number): void {
     const { durability, snapshots, pending, peerList } = this.#parts;

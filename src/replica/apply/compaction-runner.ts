@@ -14,8 +14,8 @@ export interface CompactionObserver {
   /** Reports how long it took to compact one batch of revisions in the backend. */
   batchCompacted(milliseconds: number): void;
   /**
-   * Reports the result of a compaction, and how long its work in the backend took. That is the time
-   * since `indexTrimmed` was called, including the pauses between batches.
+   * Reports the result of a compaction, and how long its work in the backend took. That time runs
+   * from the end of the key index's compaction, and includes the pauses between batches.
    */
   finished(compaction: FinishedCompaction, milliseconds: number): void;
 }
@@ -62,8 +62,8 @@ export class CompactionRunner {
     this.#running = running.then(
       () => {
         this.#running = null;
-        // Another compaction may have been scheduled while this one was finishing. `start` did
-        // nothing then, because `#running` was still set, so call it again.
+        // Start the next compaction, if one was scheduled while this one was finishing. It could
+        // not start then, because only one compaction runs at a time.
         if (!signal.aborted) this.start(store);
       },
       (error: unknown) => {
@@ -78,8 +78,9 @@ export class CompactionRunner {
    * scheduled in the store, so the next call of `start` resumes it.
    */
   async stop(): Promise<void> {
-    // Without a reason, `abort` would create an error. Its stack trace refers to the caller's
-    // closures, and would keep a received state machine in memory after it has been replaced.
+    // Pass an existing error as the reason. Otherwise `abort` would create a new error, whose stack
+    // trace refers to the caller's closures. That would keep a state machine in memory after a
+    // snapshot has replaced it.
     this.#stop.abort(errors.stopped);
     await this.#running;
   }

@@ -43,8 +43,8 @@ import { type Member, memberJson, memberOf } from './members.ts';
 import type { V2Outcome } from './v2-port.ts';
 
 /**
- * The result of applying a put. Like the other `Outcome` types, it has the contents of the RPC's
- * response without the response header, which the gRPC service on the proposing member adds.
+ * The result of applying a put. It has the contents of the RPC's response except for the response
+ * header, which the gRPC service on the proposing member adds.
  */
 export interface PutOutcome {
   readonly revision: Revision;
@@ -350,8 +350,9 @@ export function encodeJointChange(
 }
 
 /**
- * Decodes a `ConfChangeV2` from `encodeJointChange` into its request ID and one `ConfChange` per
- * member. Each has that member's JSON as its context, like an ordinary membership change.
+ * Decodes a `ConfChangeV2`, which changes several members at once, into its request ID and one
+ * `ConfChange` per member. Each `ConfChange` has that member's JSON as its context, like an
+ * ordinary membership change.
  */
 export function jointChangeOf({ changes, context }: ConfChangeV2): JointChange {
   if (changes.length === 0) return { requestId: null, changes: [] };
@@ -359,9 +360,8 @@ export function jointChangeOf({ changes, context }: ConfChangeV2): JointChange {
     requestId: string;
     members: readonly (object | null)[];
   };
-  // `JSON.parse` has rounded the 64-bit IDs in `members`. That is harmless, because the code that
-  // reads a member's JSON from a change's `context` ignores the ID in it and takes the exact one
-  // from the change's `nodeId`.
+  // `JSON.parse` has rounded the 64-bit IDs in `members`. That is harmless, because the ID in a
+  // member's JSON is never used. The exact ID is taken from the change's `nodeId`.
   const contextOf = (member: object | null): Uint8Array =>
     member === null ? EMPTY_BYTES : Buffer.from(JSON.stringify(member));
   return {

@@ -141,7 +141,8 @@ export function memberOf(text: string, id: MemberId): Member {
 
 /**
  * Stands in for the backend and discards all writes. It is for member tables whose changes must not
- * be stored: the temporary copy in `validateAll`, and the read-only table of `Members.view`.
+ * be stored: a temporary copy on which changes are tried out, or a table that was loaded only to be
+ * read.
  */
 const DISCARD_WRITES: Pick<Rows, 'put' | 'delete'> = { put() {}, delete() {} };
 
@@ -275,7 +276,10 @@ export class Members {
     return null;
   }
 
-  /** Applies a change that has passed `validate`. */
+  /**
+   * Adds, removes, updates or promotes a member, as the conf change says. The caller must have
+   * checked the change with `validate`.
+   */
   apply(change: ConfChange): void {
     const id = change.nodeId;
     if (id === null) return;
@@ -359,8 +363,8 @@ export function membershipStoreJson(membership: Membership): Uint8Array {
 }
 
 /**
- * Extracts the members and the removed IDs from the JSON of a v2 store, as written into a snapshot
- * by Go's etcd or by `membershipStoreJson`. Throws if the JSON or an ID is malformed.
+ * Extracts the members and the removed IDs from a Raft snapshot's `data`, which both Go's etcd and
+ * this server write as the JSON of a v2 store. Throws if the JSON or an ID is malformed.
  */
 export function parseMembershipStore(json: Uint8Array): StoredMembers {
   const { Root } = JSON.parse(Buffer.from(json).toString('utf8') || '{}') as { Root?: StoredNode };

@@ -19,8 +19,8 @@ import { digestRow } from './state-digest.ts';
 import type { StateMachine } from './state-machine.ts';
 
 /**
- * What `replay` needs: a state machine that no running Raft loop is applying entries to, a way to
- * yield to the event loop, and a signal that cancels the replay.
+ * What is needed to apply log entries outside a running member: a state machine that no Raft loop
+ * is applying entries to, a way to yield to the event loop, and a signal that cancels the work.
  */
 export interface Replaying extends Pick<StateOptions, 'clock' | 'yieldToLoop'> {
   readonly state: StateMachine;

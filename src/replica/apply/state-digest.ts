@@ -18,9 +18,9 @@ import type { StateMachine } from './state-machine.ts';
 export interface StateDigest {
   readonly index: Index;
   /**
-   * Values such as the revision and the number of keys. They describe the whole state, so two state
-   * summaries (`StateDigest`) at the same applied index can be compared by them, even if their
-   * checksums (`sums`) cover the writes since different indexes (`since`).
+   * Values that describe the whole state, such as the revision and the number of keys. Two correct
+   * states at the same applied index have the same totals. So these can always be compared, whereas
+   * the checksums in `sums` can be compared only if they cover the same range of entries.
    */
   readonly totals: Readonly<Record<string, number | string>>;
   /** Member IDs in hexadecimal. */
@@ -73,10 +73,10 @@ export function digestRow(state: StateMachine): (RowWrite & { value: Buffer }) |
 }
 
 /**
- * Parses a stored summary of the state (a line of JSON and a line with its CRC, as `digestRow`
- * writes them), and returns `null` if it is missing or fails its CRC. Text after the CRC line is
- * ignored: the file `db.digest` is overwritten without being truncated, so the end of a longer,
- * earlier summary may follow.
+ * Parses a stored summary of the state, which is a line of JSON followed by a line with its CRC.
+ * Returns `null` if the summary is missing or fails its CRC. Text after the CRC line is ignored:
+ * the file `db.digest` is overwritten without being truncated, so the end of a longer, earlier
+ * summary may follow.
  */
 export function parseDigest(text: string): StateDigest | null {
   const [line = '', checksum] = text.split('\n');

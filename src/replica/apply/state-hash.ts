@@ -52,8 +52,8 @@ export async function hashView(
 
 /**
  * Inserts the backend's hash as the first field, `BackendHash`, of the JSON object in a Raft
- * snapshot's `data`. The receiver extracts it with `hashIn`. A receiver that does not know the
- * field, such as Go's etcd, ignores it.
+ * snapshot's `data`, so that the receiver can verify the data that it has loaded. A receiver that
+ * does not know the field, such as Go's etcd, ignores it.
  */
 export function withHash(data: Uint8Array, hash: number): Uint8Array {
   return Buffer.concat([Buffer.from(`{"BackendHash":${hash},`), data.subarray(1)]);

@@ -87,8 +87,8 @@ export interface View {
   readonly auth: AuthView;
   readonly members: MembersView;
   /**
-   * The registry of this member's watchers. The same hub stays in use when a snapshot replaces the
-   * rest of the state, so open watches continue.
+   * The registry of this member's watchers. The same registry stays in use when a snapshot replaces
+   * the rest of the state, so open watches continue.
    */
   readonly hub: Pick<
     WatchHub,

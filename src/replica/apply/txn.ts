@@ -47,9 +47,9 @@ import type { DeleteRangeOutcome, PutOutcome, TxnOutcome } from './entry.ts';
 import { keepsPrevious, readsHistory } from './footprint.ts';
 
 /**
- * A transaction's generator yields after this many compares, so that a large transaction does not
- * block the event loop. `applyTxn` also yields after this many operations, which it counts
- * separately from the compares.
+ * A transaction yields to the event loop after this many compares, and also after this many
+ * operations, so that a large transaction does not block other work. Compares and operations are
+ * counted separately.
  */
 const OPS_PER_STEP = 50;
 
@@ -160,8 +160,8 @@ interface Change {
   readonly write: WriteTxn;
   readonly state: TxnState;
   /**
-   * The total of the range, put and delete counters when this write began. `countTxn` subtracts it
-   * from the total at the end, to find how many operations the write had.
+   * The total of the range, put and delete counters when this write began. Subtracting it from
+   * their total at the end gives the number of operations in the write, for the transaction metric.
    */
   readonly before: number;
 }
@@ -432,9 +432,9 @@ function put(request: PutRequest, { write, state }: Change): EncodedKeyValue | n
   let { value, lease: leaseId } = request;
   if (keepsPrevious(request)) {
     const kv = write.latest(request.key);
-    // The key existed when `checkPut` ran, but an open-ended range delete earlier in the same
-    // transaction may have removed it. There is then no value or lease to keep, and the put uses
-    // those of the request. (etcd 3.7.1 panics here.)
+    // The key existed when the transaction was validated, but an open-ended range delete earlier in
+    // the same transaction may have removed it since. There is then no value or lease to keep, and
+    // the put uses those of the request. (etcd 3.7.1 panics here.)
     if (kv !== null && request.ignoreValue) value = valueBytesOf(kv);
     if (kv !== null && request.ignoreLease) leaseId = leaseOf(kv);
   }

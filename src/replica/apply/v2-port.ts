@@ -17,7 +17,7 @@ import type { Membership } from './members.ts';
 
 /**
  * The range of backend keys under which the v2 store is saved. It sorts after all of etcd's buckets
- * and belongs to none of them, so `v2-bucket.ts` adds it to backups separately.
+ * and belongs to none of them, so a backup has to copy it separately, into an extra bucket.
  */
 export const V2_ROWS = { from: 'v' as RowKey, to: 'w' as RowKey } as const;
 
@@ -87,8 +87,8 @@ export interface V2Backend {
   restore(rows: Rows, snapshot: Snapshot, yieldToLoop: RuntimePorts['yieldToLoop']): Promise<void>;
   /**
    * Builds the `data` of an outgoing Raft snapshot, which is the JSON of a v2 store, from the
-   * backend image `view`. The JSON always lists the members. It includes the v2 keys and users only
-   * if this member's v2 store is complete (see `missedUpTo`).
+   * backend image `view`. The JSON always lists the members. It leaves out the v2 keys and users if
+   * this member's v2 store may be incomplete, as after a restore from a backup that had no v2 data.
    */
   save(
     view: EngineSnapshot,

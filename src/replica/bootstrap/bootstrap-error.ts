@@ -6,22 +6,22 @@ export class BootstrapError extends Error {
 }
 
 /**
- * The backend is missing, or has lost writes. The latter shows in an applied index below that of
- * the WAL's last snapshot record, or below the index recorded in the file `db.digest`, since both
- * are written only after the backend has reached that index on disk.
+ * The backend is missing, or has lost writes. Lost writes are detected when the backend's applied
+ * index is below the index of the WAL's last snapshot record, or below the index in the file
+ * `db.digest`. Both are written only after the backend has reached that index on disk.
  */
 export class StaleBackendError extends BootstrapError {}
 
 /**
- * The member's data is lost or damaged beyond repair, so it cannot start from this data directory.
- * It has to be removed from the cluster and added again with an empty directory, or be restored
- * from a backup.
+ * The member's data is lost or damaged beyond repair, so the member cannot start from this data
+ * directory. The member has to be removed from the cluster and added again with an empty directory,
+ * or be restored from a backup.
  */
 export class LostDataError extends BootstrapError {
   /**
    * The part of the error message that says what is wrong, without the advice to the operator. A
-   * member with `--ext-join` reports only this part, because it needs no advice: it removes its old
-   * ID and rejoins the cluster by itself.
+   * member with `--ext-join` reports only this part. The operator then needs no advice, because the
+   * member removes its old ID and rejoins the cluster by itself.
    */
   readonly evidence: string;
 

@@ -212,8 +212,9 @@ export function restoreRaft(
   restored: RestoredState,
   markers: readonly Marker[],
 ): Raft {
-  // Raft keeps the callbacks below. They must not refer to `options`, or they would keep the first
-  // state machine's rows in memory after a snapshot has replaced it.
+  // Raft keeps the callbacks below for as long as it runs, so they must not refer to `options`.
+  // That object holds the initial state machine's backend records, which could then not be freed
+  // after a snapshot has replaced them.
   const { config, observer } = options;
   const verdict = verdictOn.markers(config, markers);
   if (verdict.action === 'stop') throw verdict.error;

@@ -68,11 +68,12 @@ export async function forceSingleMember(
   const before = state.members.get(id);
   const committed = Math.max(hardState.commit, state.appliedIndex);
   const tail = log.entries.filter(({ index }) => index > state.appliedIndex);
-  // Decide which unreadable entries to skip. This member has not applied any entry of `tail`, and
-  // could never get past an unreadable one. It is skipped if it is not known to be committed, or if
-  // it is a conf change, since the membership is about to be replaced anyway. An unreadable request
-  // that is committed must still stop the member: another release may have applied and acknowledged
-  // it, and skipping it would silently lose that write.
+  // Decide which unreadable entries to skip. `tail` holds the entries that this member has not
+  // applied yet, and applying an unreadable one would stop the member. Such an entry is skipped if
+  // it is not known to be committed. An unreadable conf change is always skipped, since the
+  // membership is about to be replaced anyway. An unreadable request that is committed must still
+  // stop the member: another release may have applied and acknowledged it, and skipping it would
+  // silently lose that write.
   const isSkipped = (entry: Entry): boolean =>
     (entry.type !== 'normal' || entry.index > committed) && entryProblem(entry) !== null;
   await replay(
@@ -114,8 +115,9 @@ export async function forceSingleMember(
   }
   const result = { ...log, entries, hardState: { ...hardState, commit: state.appliedIndex } };
   // Write a snapshot record and drop the entries before it, so that members added later receive a
-  // snapshot instead of those entries. After `resetMembers`, applying the entries would give them a
-  // different membership than this member has. And Go's etcd cannot apply a `ConfChangeV2` entry.
+  // snapshot instead of those entries. That is needed in two cases. If the member table was
+  // overwritten directly (`needsReset`), applying the entries would give a new member a different
+  // membership than this member has. And Go's etcd cannot apply a `ConfChangeV2` entry.
   if (needsReset || entries.some(({ type }) => type === 'conf-change-v2')) {
     await wal.saveSnapshot(state.position, result.hardState);
     return { log: { ...result, snapshot: state.position, entries: [] }, forced };

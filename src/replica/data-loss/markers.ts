@@ -26,8 +26,9 @@ const MARKERS = [
    */
   'disputed',
   /**
-   * The member has bootstrapped its cluster through `--ext-join-may-found`. It may have done so
-   * while an earlier cluster was only unreachable, so it keeps watching for that cluster's members.
+   * The member has bootstrapped a new cluster by itself, as `--ext-join-may-found` allows when all
+   * initial members are empty. An earlier cluster may still exist and only have been unreachable at
+   * the time, so the member keeps watching for that cluster's members.
    */
   'founded',
 ] as const;

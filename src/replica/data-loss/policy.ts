@@ -76,9 +76,9 @@ export const verdictOn = {
    * `initialMembers` is their number, and otherwise 0.
    */
   origin(found: readonly Marker[], initialMembers: number): Verdict<'continue' | 'compare first'> {
-    // The only initial member of a cluster has no peer to compare with, and its data is the
-    // cluster's by definition. So only a count above 1 calls for a comparison. If a sole member
-    // later hears from another leader, `anotherLeader` stops that member.
+    // Only a cluster with more than one initial member needs the comparison. A sole initial member
+    // has no peer to compare with, and its data is the cluster's by definition. If it later hears
+    // from another leader, a separate check stops it.
     return {
       action: initialMembers > 1 || found.includes('uncompared') ? 'compare first' : 'continue',
     };
@@ -104,12 +104,13 @@ export const verdictOn = {
   },
 
   /**
-   * Returns the order to stop this member because a leader's heartbeat commits entries beyond
-   * `lastIndex`, the end of this member's log. The member must have acknowledged those entries and
-   * then lost them, and that leader will not send them again in its term. The file `wal-lost` is
-   * created, so that after a restart the member stays out of quorums until it has caught up. That
-   * is left out if `list`, the leader's member list if known, shows that the cluster is too small
-   * to need it.
+   * Returns the decision that this member must stop, for the case that a leader's heartbeat commits
+   * entries beyond `lastIndex`, the end of this member's log. The member must have acknowledged
+   * those entries and then lost them, and that leader will not send them again in its term.
+   *
+   * The decision also asks for the file `wal-lost`, which keeps the member out of quorums after a
+   * restart until it has caught up. That is unnecessary, and left out, if the leader's member list
+   * (`list`, or `null` if unknown) has at most two voters.
    */
   shortLog(config: Settings, lastIndex: Index, list: readonly Member[] | null): StopVerdict {
     const evidence = `it ends at entry ${lastIndex}, but more was acknowledged`;
@@ -119,10 +120,11 @@ export const verdictOn = {
   },
 
   /**
-   * Returns the order to stop this member because it is the only voter in its own configuration,
-   * yet has received a message from another leader, which is not one of its removed members. That
-   * leader cannot have been elected without this member's vote, so it belongs to another cluster
-   * with the same ID.
+   * Returns the decision that this member must stop, for the case that it believes itself to be the
+   * only voter but has received a message from another leader. The caller has checked that the
+   * sender is not a former member that was removed from this member's cluster. In this cluster, no
+   * leader can be elected without this member's vote, so the sender must lead a different cluster
+   * that has the same cluster ID.
    */
   anotherLeader(leader: MemberId): StopVerdict {
     return diverged(
@@ -132,8 +134,8 @@ export const verdictOn = {
   },
 
   /**
-   * Returns the order to stop this member because it has bootstrapped a cluster with a random ID
-   * through `--ext-join-may-found`, and a quorum of another cluster now dials its peer URL,
+   * Returns the decision that this member must stop, for the case that it has bootstrapped a new
+   * cluster through `--ext-join-may-found`, and a quorum of another cluster now dials its peer URL,
    * expecting one of their own members there. The member has probably lost its disk and created a
    * second cluster beside the first.
    */
@@ -198,9 +200,9 @@ function hasRun(list: readonly Member[], self: MemberId): boolean {
 }
 
 /**
- * Whether a member that has lost its WAL must stay out of quorums until it has caught up. With only
- * two voters it need not, because the other voter is part of every quorum. That voter therefore has
- * every committed entry and the latest term, and it could not lead without this member anyway.
+ * Whether a member that has lost its WAL must stay out of quorums until it has caught up. That is
+ * needed only with more than two voters. With two, the other voter is part of every quorum, so it
+ * has every committed entry and the latest term. It also could not lead without this member.
  */
 function needsRecovery(list: readonly Member[]): boolean {
   return list.filter(({ isLearner }) => !isLearner).length > 2;

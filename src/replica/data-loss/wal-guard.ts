@@ -49,8 +49,8 @@ const HELD_MAX = 8;
 interface GuardedReplica {
   readonly view: () => View;
   /**
-   * Puts a peer's message, which was kept from Raft while the sender's member list was fetched,
-   * into the replica's queue again.
+   * Puts a peer's message into the replica's queue of incoming messages again. It is for messages
+   * that were held back while this member checked whether it has lost its WAL.
    */
   readonly receive: (message: Message) => void;
   readonly fail: (error: unknown) => void;
@@ -58,8 +58,9 @@ interface GuardedReplica {
 }
 
 /**
- * What a member is waiting for before it can take part in the cluster (`reason`), and the members
- * from which it is waiting for that, each with its peer URLs. Both are texts for the log.
+ * Texts for the log that explain why a member cannot take part in the cluster yet. `reason` says
+ * what the member is waiting for. `members` lists the peers that could supply it, each with its
+ * peer URLs.
  */
 export interface Awaited {
   readonly reason: string;
@@ -98,21 +99,21 @@ export class WalGuard {
    */
   readonly #callers = new Map<MemberId, readonly string[]>();
   /**
-   * For each peer, the latest term in which that peer had no record that this member has run
-   * before, and so gave no sign that this member has lost its WAL. The peer's messages of that term
-   * are passed to Raft. In a later term its member list is checked again, because the peer may have
-   * applied more entries by then.
+   * A member with an empty log asks its peers whether it has run before, because it has then lost
+   * its WAL. This map has, for each peer, the latest term in which that peer knew of no earlier
+   * run. The peer's messages of that term are passed to Raft. In a later term the peer is asked
+   * again, because it may have applied more entries by then.
    */
   readonly #unawareIn = new Map<MemberId, Term>();
   /**
-   * For each peer whose member list is being fetched to learn whether this member has lost its WAL,
-   * the messages from that peer that are kept from Raft until the list arrives.
+   * The messages that are held back from Raft, by sender. They wait while this member fetches the
+   * sender's member list, which shows whether this member has run before and lost its WAL.
    */
   readonly #held = new Map<MemberId, Message[]>();
   /**
-   * The peer whose member list was requested last, to learn whether this member has lost its WAL,
-   * or `null` once a request has had a result. It is kept so that the log can say what this member
-   * is waiting for.
+   * The peer that this member last asked for its member list, in order to learn whether this member
+   * has lost its WAL. It is `null` once such a request has succeeded. It is kept so that the log
+   * can say which peer this member is waiting for.
    */
   #asked: PeerAddress | null = null;
 
@@ -141,10 +142,10 @@ export class WalGuard {
   }
 
   /**
-   * Whether a peer's message has given a reason to doubt this member's log, since a comparison of
-   * key hashes last showed that a quorum has the same data. One such reason is a leader whose
-   * commit index is below this member's. That also happens briefly after an ordinary election, so
-   * it counts only until this member has caught up.
+   * Whether a peer's message has given a reason to doubt this member's log. The doubt lasts until a
+   * comparison of key hashes shows that a quorum has the same data. A leader whose commit index is
+   * below this member's is also such a reason, but only until this member has caught up after its
+   * start, because the same happens briefly after an ordinary election.
    */
   get isContradicted(): boolean {
     return this.#isContradicted || (this.#isAheadOfLeader && !this.#isLogComplete);
@@ -164,10 +165,11 @@ export class WalGuard {
   }
 
   /**
-   * Whether proposals must wait, because the log has no entry from any leader yet. Such a member
-   * concludes that it has run before and lost its WAL if a peer's member list has its client URLs.
-   * If it published those URLs now, it could draw that conclusion wrongly. The only voter of a
-   * cluster need not wait, because it asks no peer for a member list.
+   * Whether this member must not propose anything yet, because its log has no entry from any
+   * leader. In that state, the member takes its own client URLs in a peer's member list as proof
+   * that it has run before and lost its WAL. Proposing those URLs now could make it draw that
+   * conclusion wrongly. The only voter of a cluster need not wait, because it asks no peer for a
+   * member list.
    */
   get holdsProposals(): boolean {
     return this.#isBlank && !this.#raft.isSingleVoter;
@@ -212,9 +214,9 @@ export class WalGuard {
       case 'vote':
       case 'pre-vote':
         // Do not fetch the member list of a peer that cannot know whether this member has run
-        // before: a candidate whose log has only the bootstrap entries or, in the next case, a
-        // leader that has committed no more than this member. So the members of a new cluster need
-        // not fetch any member list.
+        // before. That is true of a candidate whose log has only the entries derived from
+        // `--initial-cluster`. In the `app` case below, it is true of a leader that has committed
+        // no more than this member. So the members of a new cluster need not fetch any member list.
         isUnaware ||= message.logTerm <= BOOTSTRAP_TERM;
         break;
       case 'app':
@@ -223,7 +225,8 @@ export class WalGuard {
       case 'heartbeat':
         // A leader's heartbeat commits only entries that this member has acknowledged. If it
         // commits more than the log has, that proves the loss of the WAL, and no peer needs to be
-        // asked. Let it through: Raft refuses it, and the replica then calls `logFellShort`.
+        // asked. Let the heartbeat through. Raft refuses it as invalid, and that refusal stops this
+        // member.
         if (message.commit > this.#raft.lastIndex) return true;
         break;
       case 'snap':
@@ -252,9 +255,9 @@ export class WalGuard {
     const leads = type === 'app' || type === 'heartbeat';
     if (!leads && type !== 'vote' && type !== 'pre-vote') return false;
     if (!this.#isAlone || this.#replica.view().members.isRemoved(from)) return false;
-    // Only a leader stops this member. A candidate has not shown that it has a quorum, so either
-    // side may be the one with the wrong data. That case is left to the comparison of the members'
-    // keys (`background/data-check.ts`), which reports it.
+    // Only a message from a leader stops this member. A candidate has not shown that it has a
+    // quorum, so either side may be the one with the wrong data. That case is left to the
+    // background task that compares the members' keys, which reports any difference.
     if (leads && !this.#isStopping) void this.stop(verdictOn.anotherLeader(from));
     return true;
   }
@@ -262,9 +265,8 @@ export class WalGuard {
   /**
    * Whether the message is from a leader that lacks an entry which this member knows to be
    * committed. Either that leader has been deposed, and will step down by itself, or it has a
-   * different history than this member. In both cases the message is dropped without a response.
-   * The comparison of the members' keys (`background/data-check.ts`) then decides which side is
-   * wrong.
+   * different history than this member. In both cases the message is dropped without a response. A
+   * background task then compares the members' keys to decide which side is wrong.
    */
   #contradictsLog(message: Message): boolean {
     if (message.type !== 'app' && message.type !== 'heartbeat') return false;
@@ -274,9 +276,10 @@ export class WalGuard {
     // would respond with that cluster's higher term, and so depose the leader of the present
     // cluster.
     if (!this.#isLogComplete && message.term < this.#replica.view().appliedTerm) return true;
-    // Ignore an append whose previous entry is this member's last committed one, but with a
-    // different term. Raft would reject it, the leader would retry at a lower index, and Raft would
-    // respond to that by acknowledging its commit index. The two would repeat this without end.
+    // Ignore an append whose previous entry has the index of this member's last committed entry,
+    // but a different term. Raft would reject the append, and the leader would retry at a lower
+    // index. Raft would respond to that by acknowledging its commit index, and the leader would
+    // send the first append again, without end.
     const raft = this.#raft;
     if (message.type !== 'app' || message.index !== raft.commit) return false;
     return message.term >= raft.term && raft.termAt(raft.commit) !== message.logTerm;
@@ -415,10 +418,10 @@ export class WalGuard {
     assert(!this.#isBlank, 'a member that has applied its own proposal is not blank');
     this.#isLogComplete = true;
     if (!this.#raft.abstains) return;
-    // `resumeVoting` records a vote, and `persisted` removes the file `wal-lost` (which makes a
-    // restart continue the recovery) once that vote is durable. But the vote may exist already, if
-    // the member crashed between those two steps. No vote is written then, so the file has to be
-    // removed here.
+    // The file `wal-lost` makes a restart continue the recovery from a lost WAL. Normally
+    // `resumeVoting` below records a vote, and the file is removed once that vote is durable. If
+    // the member crashed between those two steps, the vote exists already and is not written again,
+    // so the file has to be removed here.
     if (this.#raft.vote !== null) this.#clearLostWal();
     this.#raft.resumeVoting();
     this.#options.observer.walRecovered();

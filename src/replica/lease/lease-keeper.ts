@@ -21,13 +21,16 @@ import type { Lessor } from '../../lease/lessor.ts';
  * same delay on average.
  */
 const GRACE_MS = 250;
-/** A failed revocation is retried after this delay plus `GRACE_MS`. */
+/**
+ * A failed revocation of an expired lease is retried after this delay, plus the short delay
+ * (`GRACE_MS`) that precedes every revocation.
+ */
 const RETRY_MS = 500;
 /**
- * The interval at which expired leases are collected when the member imitates etcd's timing for
- * tests, which is when it has an `OrderPolicy`. The leases that expired within one interval are
- * then revoked together, and `GRACE_MS` is not added. The revocation may wait for the next
- * heartbeat (100 ms by default), so in total it is no later than with etcd's 500 ms interval.
+ * With `--ext-behave-as 3.7`, the member imitates etcd's timing, and looks for expired leases only
+ * at this interval. The leases that expired within one interval are then revoked together, without
+ * any further grace period. The revocation may wait for the next heartbeat (100 ms by default), so
+ * in total it is no later than with etcd's 500 ms interval.
  */
 const POLL_MS = 400;
 
@@ -154,8 +157,8 @@ export class LeaseKeeper {
         this.revokeExpired();
       },
       () => {
-        // Unlike after a success, do not start more revocations right away, because they might fail
-        // for the same reason. The next pass of the Raft loop calls `revokeExpired` again.
+        // The revocation has failed. Do not start more revocations right away, because they might
+        // fail for the same reason. The next pass of the Raft loop looks for expired leases again.
         this.#revokes--;
         lessor.revokeFailed(id, this.#clock.monotonic() + RETRY_MS);
       },

@@ -1,15 +1,16 @@
 /**
  * Stops a leader that may have been replaced from acknowledging lease renewals that its successor
  * would not honor. Renewals are not replicated, and a new leader restarts every lease with its TTL
- * plus one election timeout. With fast failover, the followers can elect that leader at any moment,
- * without waiting for their election timeout.
+ * plus one election timeout. With *fast failover*, followers whose connections the leader refuses
+ * can elect a new leader at any moment, without waiting for their election timeout.
  *
  * The leader therefore puts a *stamp*, a reading of its monotonic clock, into its heartbeats, and
  * the followers echo it (`raft/stamps.ts`). No successor can have been elected before the latest
  * stamp that a quorum has echoed. The *renewal window* ends one election timeout after that stamp.
  * A renewal that arrives later must wait until a quorum has echoed a newer stamp.
  *
- * Without fast failover, the leader sends no stamps, and no renewal is held back here.
+ * With fast failover off (`--ext-disable-fast-failover`), the leader sends no stamps, and no
+ * renewal is held back here.
  */
 
 import { errors } from '../../base/errors.ts';
@@ -19,22 +20,23 @@ import type { ReplicaOptions } from '../options.ts';
 import { Waiters } from '../waiting.ts';
 
 /**
- * How many election timeouts a lease renewal waits for a quorum to respond to a recent heartbeat.
- * After that, the attempt fails with `notPrimaryLessor`.
+ * How many election timeouts a leader holds back a lease renewal while it waits for a quorum to
+ * respond to a recent heartbeat, which confirms that it still leads. After that, the renewal fails
+ * with `notPrimaryLessor`.
  */
 const WAIT_ELECTIONS = 3;
 
 export class RenewalWindow {
   /**
-   * Whether fast failover is on, so that the followers may replace this member as leader before
-   * their election timeout. Only then are lease renewals ever held back.
+   * Whether followers may replace a leader that refuses connections without waiting for their
+   * election timeout (`--ext-disable-fast-failover` turns that off). Only then does this member, as
+   * the leader, hold back lease renewals until a quorum has confirmed that it still leads.
    */
   readonly isEnforced: boolean;
   /**
-   * True while this leader has gone for an election timeout without a quorum responding to a newer
-   * heartbeat (each heartbeat carries a timestamp, which the followers send back). Lease renewals
-   * are then held back, so `LeaseClock` stops as well. Otherwise a lease could expire while its
-   * renewal is waiting.
+   * True while this leader holds back lease renewals, because no quorum has responded to a new
+   * heartbeat for an election timeout. The clock by which leases expire is stopped meanwhile.
+   * Otherwise a lease could expire while its renewal is waiting.
    */
   isLapsed = false;
   readonly #clock: Clock;
@@ -42,9 +44,9 @@ export class RenewalWindow {
   readonly #electionTimeoutMs: number;
   readonly #waiters = new Waiters<{ readonly arrivedMs: number }>();
   /**
-   * The send time of the latest heartbeat to which a quorum has responded, and the reading of
-   * `LeaseClock` when `tick` first saw that time. `tick` sets `isLapsed` if the send time stays the
-   * same for too long.
+   * `stamp` is the send time of the latest heartbeat to which a quorum has responded. `leaseMs` is
+   * when that response was first noticed, by the clock that times leases. If `stamp` does not
+   * advance for an election timeout, that clock is stopped, because renewals are being held back.
    */
   #latest = { stamp: 0, leaseMs: 0 };
 
@@ -56,11 +58,13 @@ export class RenewalWindow {
   }
 
   /**
-   * Whether a lease renewal that arrived at `arrivedMs` may be acknowledged, because any later
-   * leader would keep the lease for its TTL from that time. That holds if it arrived less than an
-   * election timeout after this leader sent the latest heartbeat to which a quorum has responded,
-   * since no other leader can have been elected before then. The result is always true on a member
-   * that is not the leader, because its lessor refuses renewals anyway.
+   * Whether a lease renewal that arrived at `arrivedMs` may be acknowledged. It may if every later
+   * leader would keep the lease for its TTL from that time.
+   *
+   * Take the latest heartbeat to which a quorum has responded. No other leader was elected before
+   * that heartbeat was sent, and a new leader extends every lease by an election timeout. So a
+   * renewal is safe if it arrived less than an election timeout after that heartbeat. The result is
+   * always true on a member that is not the leader, because its lessor refuses renewals anyway.
    */
   covers(arrivedMs: number = this.#clock.monotonic()): boolean {
     if (!this.isEnforced || this.#raft.state !== 'leader') return true;
@@ -68,10 +72,10 @@ export class RenewalWindow {
   }
 
   /**
-   * Resolves once the renewal that arrived at `arrivedMs` may be acknowledged, which is when a
-   * quorum has responded to a heartbeat that is recent enough (see `covers`). Rejects with
-   * `notPrimaryLessor` if that takes more than `WAIT_ELECTIONS` election timeouts, or with
-   * `stopped` if the member stops.
+   * Resolves once the lease renewal that arrived at `arrivedMs` may be acknowledged. That is when a
+   * quorum has responded to a heartbeat that was sent later than one election timeout before
+   * `arrivedMs`. Rejects with `notPrimaryLessor` if that takes more than `WAIT_ELECTIONS` election
+   * timeouts, or with `stopped` if the member stops.
    */
   whenCovers(arrivedMs: number = this.#clock.monotonic()): Promise<void> {
     const timeoutMs = WAIT_ELECTIONS * this.#electionTimeoutMs;
@@ -86,9 +90,10 @@ export class RenewalWindow {
   }
 
   /**
-   * Resumes the waiting renewals that may now be acknowledged, and rejects those that have waited
-   * too long. If this member has stepped down, all of them resume. This is therefore called at the
-   * end of each pass of the Raft loop, by when the lessor has been demoted and will refuse them.
+   * Resumes the waiting lease renewals that may now be acknowledged, and rejects those that have
+   * waited too long. If this member is no longer the leader, all of them resume, and must then be
+   * refused by the lessor. So call this only at the end of a pass of the Raft loop, when the lessor
+   * already knows of the change of leader.
    */
   release(nowMs: number): void {
     if (this.#waiters.size === 0) return;

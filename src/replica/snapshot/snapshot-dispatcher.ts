@@ -43,10 +43,10 @@ export class SnapshotDispatcher {
     const { raft, snapshots, fail } = this.#parts;
     const report = (isSent: boolean): void => {
       raft.snapshotSent(message.to, isSent);
-      // Propose an empty entry for the sake of a receiver that runs Go's etcd, which advances its
-      // applied index only when it applies entries, and not when it installs a snapshot. While that
-      // index is more than 5000 behind the commit index, the receiver rejects all its own
-      // proposals, even the one that publishes its attributes.
+      // Propose an empty entry after the snapshot, in case the receiver runs Go's etcd. That
+      // program advances its applied index only when it applies entries, and not when it installs a
+      // snapshot. While its applied index is more than 5000 behind the commit index, it rejects all
+      // its own proposals, even the one that publishes its name and client URLs.
       if (isSent && raft.state === 'leader') raft.propose(EMPTY_BYTES);
       this.#loop.schedule();
     };

@@ -273,9 +273,10 @@ export async function loadPeerSnapshot(
   let replacement: Replacement | null = null;
   let isReceived = false;
   try {
-    // The new state machine keeps calling this function after the snapshot is loaded. It must
-    // ignore `signal` from then on, or aborting the finished transfer would make the state
-    // machine's later work fail.
+    // This function yields to the event loop, and also checks `signal` while the snapshot is being
+    // loaded. The new state machine keeps calling the function afterwards, so it must then ignore
+    // `signal`. Otherwise aborting the finished transfer would make the state machine's later work
+    // fail.
     const yieldToLoop = async (): Promise<void> => {
       await options.yieldToLoop();
       if (!isReceived) signal.throwIfAborted();

@@ -45,8 +45,8 @@ interface FetchOptions extends Rebuilding {
   readonly index: Index;
   /**
    * Returns the lowest index at which a peer's snapshot is acceptable as the basis of the rebuilt
-   * backend. That is below `index` if the local WAL still has the entries that bring such an older
-   * snapshot up to date.
+   * backend. The result can be lower than the `index` option, if the local WAL still has the
+   * entries that bring such an older snapshot up to date.
    */
   readonly snapshotIndex: () => Index;
   readonly peers: Peers;
@@ -69,10 +69,10 @@ export interface Fetched {
 const POLL_MS = 10;
 const REQUEST_INTERVAL_MS = 500;
 /**
- * How many times each connected peer is asked for a snapshot before this member tries to force a
- * leader change, since a new leader may send the data that the current one does not. The total
- * number of requests allowed doubles with each forced change, so that a fetch that keeps failing
- * causes elections less and less often.
+ * To rebuild its backend, this member asks each connected peer for a snapshot this many times. It
+ * then tries to force a leader change, since a new leader may send the data that the current one
+ * does not. The total number of requests allowed doubles with each forced change, so that a fetch
+ * that keeps failing causes elections less and less often.
  */
 const ROUNDS = 3;
 
@@ -96,9 +96,9 @@ class StateFetch {
   #receiving: Promise<void> | null = null;
   #incoming: ReceivedSnapshot | null = null;
   /**
-   * The latest term in which a heartbeat showed that the leader's match index for this member is
-   * ahead of the state rebuilt so far. That leader will not send the entries up to its match index
-   * again, so rejecting its appends cannot help.
+   * The latest term in which a heartbeat showed that the leader believes this member to have
+   * entries that are missing from the backend being rebuilt. A leader never resends entries that a
+   * follower has acknowledged in its term, so rejecting that leader's appends cannot help.
    */
   #stuckTerm: number | null = null;
   #fetched: Fetched | null = null;
@@ -245,10 +245,10 @@ class StateFetch {
   }
 
   /**
-   * Forces a leader change if the current leader's match index for this member keeps it from
-   * sending the missing data, because a new leader starts with a match index of 0. Each call asks
-   * the leader to transfer leadership to the next connected peer. When all have been tried, it
-   * sends a message with a higher term, which makes the leader step down.
+   * Forces a leader change if the current leader will not send the missing entries, because it
+   * believes that this member already has them. A new leader has no such belief. Each call asks the
+   * leader to transfer leadership to the next connected peer. When all peers have been tried, this
+   * member sends a message with a higher term, which makes the leader step down.
    */
   #changeLeader(active: readonly MemberId[]): void {
     const { id, lead: to, term } = this.#raft;
