@@ -120,7 +120,7 @@ export const limits = {
   sharedPieceBytesMin: 4 * KIB,
   /**
    * Bytes of responses buffered for one stream before its producer waits. Under a memory limit it
-   * is so small that one paused stream cannot make the memory for responses tight.
+   * is a quarter of what would make the memory for small responses tight.
    */
   streamBufferedBytesMax: withinMemory(4 * MIB, 1 / 512),
   /** Replaces that, and `watchCatchUpBytesMax`, while the memory for responses is tight. */

@@ -39,6 +39,8 @@ class Client {
   queued = 0;
   unsent = 0;
   waits = 0;
+  /** A client that does not read still fills its receive buffer. */
+  receivable = 0;
   isReset = false;
   isReading: boolean;
   readonly #buffer;
@@ -57,6 +59,10 @@ class Client {
     this.#buffer = buffers.track(socket, { moved() {}, stalled: () => this.#buffer.abort() });
   }
 
+  get isHeldBack(): boolean {
+    return this.#buffer.isHeldBack();
+  }
+
   /** Writes as the transports do. As in Linux, the kernel takes at most 4 MiB. */
   send(bytes: number): void {
     this.unsent += bytes;
@@ -69,7 +75,9 @@ class Client {
       }
       this.#buffer.wrote(slice);
       this.unsent -= slice;
-      if (!this.isReading) this.queued += slice;
+      const received = this.isReading ? slice : Math.min(slice, this.receivable);
+      this.receivable = Math.max(0, this.receivable - received);
+      this.queued += slice - received;
     }
   }
 }
@@ -119,6 +127,36 @@ it('resets stalled clients only after a reader has waited, and only as many as n
   expect(reader.unsent).toBe(0);
   expect(queued()).toBeLessThan(BUDGET / 2);
   expect(queued()).toBeGreaterThanOrEqual(BUDGET / 2 - 4 * MIB);
+});
+
+it.each(['at once', 'one after the other'])(
+  'a download needs few samples beside 1500 clients that paused %s',
+  async (how) => {
+    const paused = many(1500, false);
+    for (const client of paused) {
+      client.receivable = 128 * 1024;
+      client.send(300_000);
+      if (how !== 'at once') await pass(8);
+    }
+    await pass(5000);
+    const [reader, before] = [new Client(true), samples];
+    reader.send(30 * MIB);
+    while (reader.unsent > 0) await pass(1);
+    expect(samples - before).toBeLessThan(60);
+  },
+);
+
+it('does not take clients that were idle for stalled when their acknowledgements are late', async () => {
+  const [remote, local] = [many(300, true), new Client(true)];
+  for (const client of remote) client.send(100_000);
+  await pass(2 * limits.responseStallMs);
+  for (const client of remote) Object.assign(client, { isReading: false }).send(400_000);
+  local.send(MIB);
+  await pass(100);
+  const heldBack = remote.filter(({ isHeldBack }) => isHeldBack).length;
+  expect([resets(), heldBack > 0, buffers.waiting]).toEqual([0, true, heldBack]);
+  await pass(5000);
+  expect([remote.some(({ isHeldBack }) => isHeldBack), buffers.waiting]).toEqual([false, 0]);
 });
 
 it('keeps slow clients, and serves a paused one when it reads again', async () => {

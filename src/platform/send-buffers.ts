@@ -23,6 +23,8 @@ import { endpointsOf, readTcpQueues, type TcpQueues } from './tcp-queues.ts';
 
 /** While only stuck connections wait, the pause between samples doubles up to this. */
 const PAUSE_MS_MAX = 1000;
+/** A connection that has been stuck for less than this may only be waiting for an acknowledgement. */
+const ROUND_TRIP_MS_MAX = 1000;
 /** Counted in addition to the writers, so that each share leaves room for later writers. */
 const SPARE_SHARES = 8;
 
@@ -45,8 +47,23 @@ interface Connection {
   backlog: number;
   /** Whether there was a backlog at the last sample, and nothing was taken since the one before. */
   isStuck: boolean;
-  /** When a sample last found the connection not stuck. */
-  movedMs: number;
+  /** When the first and the latest of the consecutive samples that found it stuck were taken. */
+  stuckFromMs: number;
+  stuckUntilMs: number;
+}
+
+/** How long the connection is known to have been stuck. Time without a sample proves nothing. */
+function stuckMsOf({ stuckFromMs, stuckUntilMs }: Connection): number {
+  return stuckUntilMs - stuckFromMs;
+}
+
+function mayBeReading(connection: Connection): boolean {
+  return stuckMsOf(connection) < ROUND_TRIP_MS_MAX;
+}
+
+/** The first bytes in each buffer are part of what a connection costs, and not of the budget. */
+function chargeOf(backlog: number): number {
+  return Math.max(0, backlog - limits.socketBufferBytes);
 }
 
 export class KernelSendBuffers implements SendBuffers {
@@ -61,7 +78,7 @@ export class KernelSendBuffers implements SendBuffers {
   readonly #waiting = new Map<Connection, () => void>();
   /** The addresses at which clients connect. Closed connections keep their buffers there a while. */
   readonly #listening = new Set<string>();
-  /** What the last sample found at those addresses, and what was written since it began. */
+  /** What the last sample charged to the budget, and what was written since it began. */
   #sampledBytes = 0;
   #newBytes = 0;
   #pauseMs = 1;
@@ -74,7 +91,7 @@ export class KernelSendBuffers implements SendBuffers {
   }
 
   get waiting(): number {
-    return [...this.#waiting.keys()].filter(({ isStuck }) => !isStuck).length;
+    return [...this.#waiting.keys()].filter(mayBeReading).length;
   }
 
   monotonic(): number {
@@ -94,7 +111,8 @@ export class KernelSendBuffers implements SendBuffers {
       taken: 0,
       backlog: 0,
       isStuck: false,
-      movedMs: this.monotonic(),
+      stuckFromMs: 0,
+      stuckUntilMs: 0,
     };
     this.#listening.add(connection.endpoints[0]);
     socket.once('close', () => this.#forget(connection));
@@ -102,6 +120,7 @@ export class KernelSendBuffers implements SendBuffers {
       room: () => this.#roomOf(connection),
       onRoom: (fn) => this.#wait(connection, fn),
       wrote: (bytes) => this.#wrote(connection, bytes),
+      isHeldBack: () => this.#waiting.has(connection) && mayBeReading(connection),
       abort: () => this.#abort(connection),
     };
   }
@@ -114,17 +133,22 @@ export class KernelSendBuffers implements SendBuffers {
     return this.#freeBytes < limits.sendBuffersBytesMax / 2;
   }
 
-  /** How much one connection may have in the kernel while room is scarce. */
-  get #shareBytes(): number {
+  /**
+   * How much a connection may have in the kernel while room is scarce. The share also grows with
+   * what its client has taken, so a client that has only filled its receive buffer gets little.
+   */
+  #shareOf({ taken }: Connection): number {
     const writers = Math.max(this.#writers.size, this.#earlierWriters);
-    const share = Math.floor(this.#freeBytes / (writers + SPARE_SHARES));
-    return Math.max(share, limits.socketBufferBytes);
+    const share = Math.min(this.#freeBytes / (writers + SPARE_SHARES), taken / 4);
+    return Math.max(Math.floor(share), limits.socketBufferBytes);
   }
 
-  #roomOf({ isStuck, written, taken }: Connection): number {
+  #roomOf(connection: Connection): number {
+    const { isStuck, written, taken } = connection;
     // Stuck connections stop early, so that they do not take the room that a reset has just freed.
     if (isStuck && this.#sampledBytes > limits.sendBuffersBytesMax / 4) return 0;
-    return this.#isScarce ? this.#shareBytes - (written - taken) : Number.POSITIVE_INFINITY;
+    if (!this.#isScarce) return Number.POSITIVE_INFINITY;
+    return this.#shareOf(connection) - (written - taken);
   }
 
   #wrote(connection: Connection, bytes: number): void {
@@ -135,7 +159,7 @@ export class KernelSendBuffers implements SendBuffers {
     this.#writers.add(connection);
     // Sample before the room runs out, so that a client that reads seldom has to wait.
     const unsampled = connection.written - connection.taken - connection.backlog;
-    const isRunningOut = this.#isScarce && unsampled > this.#shareBytes / 2;
+    const isRunningOut = this.#isScarce && unsampled > this.#shareOf(connection) / 2;
     if (isRunningOut || this.#newBytes > limits.sendBuffersBytesMax / 4) this.#sampleSoon();
   }
 
@@ -156,7 +180,7 @@ export class KernelSendBuffers implements SendBuffers {
     const tcp = underTls.get(connection.socket) ?? connection.socket;
     // libuv refuses to reset a socket while it shuts down, and would then leave it open.
     if (!tcp.destroyed && !connection.socket.writableEnded) tcp.resetAndDestroy();
-    this.#sampledBytes -= connection.backlog;
+    this.#sampledBytes -= chargeOf(connection.backlog);
     connection.backlog = 0;
     this.#forget(connection);
   }
@@ -188,7 +212,7 @@ export class KernelSendBuffers implements SendBuffers {
     this.#newBytes -= sampledNewBytes;
     this.#sampledBytes = 0;
     for (const local of this.#listening) {
-      for (const bytes of queues.get(local)?.values() ?? []) this.#sampledBytes += bytes;
+      for (const bytes of queues.get(local)?.values() ?? []) this.#sampledBytes += chargeOf(bytes);
     }
     for (const [connection, bytes] of handedOver) this.#update(connection, bytes, queues);
     const waiting = [...this.#waiting.keys()];
@@ -207,8 +231,10 @@ export class KernelSendBuffers implements SendBuffers {
     const hasMoved = taken > connection.taken;
     connection.backlog = backlog;
     connection.taken = taken;
+    const wasStuck = connection.isStuck;
     connection.isStuck = backlog > 0 && !hasMoved;
-    if (!connection.isStuck) connection.movedMs = this.monotonic();
+    connection.stuckUntilMs = this.monotonic();
+    if (!wasStuck || !connection.isStuck) connection.stuckFromMs = connection.stuckUntilMs;
     if (hasMoved) connection.owner.moved();
     if (taken === connection.written) this.#loaded.delete(connection);
   }
@@ -222,10 +248,8 @@ export class KernelSendBuffers implements SendBuffers {
 
   /** Resets the stalled connections that hold the most, until writing is free again. */
   #resetStalled(): void {
-    const latestMs = this.monotonic() - limits.responseStallMs;
     const stalled = [...this.#loaded].filter(
-      ({ isStuck, movedMs, backlog }) =>
-        isStuck && movedMs <= latestMs && backlog > limits.socketBufferBytes,
+      (one) => one.isStuck && stuckMsOf(one) >= limits.responseStallMs && chargeOf(one.backlog) > 0,
     );
     for (const { owner, backlog } of stalled.sort((a, b) => b.backlog - a.backlog)) {
       if (2 * this.#sampledBytes < limits.sendBuffersBytesMax) return;

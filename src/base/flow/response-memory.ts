@@ -450,6 +450,7 @@ export class CallAccount {
     const isPaused = connection.heardMs < stoppedMs + SIGN_OF_LIFE_MS;
     const allowedMs = isAlone && isPaused ? limits.responseAbandonedMs : stallMs;
     if (this.#memory.tickMs - this.#lastProgressMs() < allowedMs) return false;
+    if (connection.sendBuffer.isHeldBack()) return false;
     const held = [...(this.#held ?? [])];
     if (!held.some((one) => sizeClass === undefined || one.sizeClass === sizeClass)) return false;
     connection.report(this.method, 'stalled', this.#heldBytes);

@@ -10,6 +10,8 @@ export interface SendBuffer {
   /** Calls `fn` once, when there is room again. A later call replaces `fn`. */
   onRoom(fn: () => void): void;
   wrote(bytes: number): void;
+  /** Whether the connection waits for room although its client, as far as is known, still reads. */
+  isHeldBack(): boolean;
   /** Makes the kernel discard the unsent bytes, which closing the socket would not do. */
   abort(): void;
 }
@@ -37,5 +39,6 @@ export const UNLIMITED_SEND_BUFFER: SendBuffer = {
   room: () => Number.POSITIVE_INFINITY,
   onRoom: ignore,
   wrote: ignore,
+  isHeldBack: () => false,
   abort: ignore,
 };

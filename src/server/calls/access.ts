@@ -192,7 +192,9 @@ export class Access {
     const { revision } = this.auth;
     if (who.revision === 0 || who.revision === revision) return result;
     if (caller?.account?.hasWaited !== true) throw errors.authOldRevision;
-    const refusedNow = check({ user: who.user, revision });
+    // This fails if the token has been revoked. A JWT still names the old auth revision.
+    const { user } = await this.identify(caller);
+    const refusedNow = check({ user, revision: this.auth.revision });
     if (refusedNow !== null) throw refusedNow;
     return result;
   }

@@ -69,6 +69,7 @@ export function createMaintenance(
     ended: (seconds: number) => void,
   ): Promise<T> =>
     hashes.run(caller, async () => {
+      await authorizeAfterWait(context, caller);
       const started = clock.monotonic();
       const result = await work();
       ended((clock.monotonic() - started) / 1000);
@@ -179,7 +180,15 @@ export function createSnapshot(
   // Limit concurrent snapshots: each one pins the disk space of rows deleted while it runs.
   const snapshots = new Slots(limits.snapshotsMax, context.responses);
   return (_request, caller, output) =>
-    snapshots.run(caller, () => streamSnapshot(context, engine, caller, output));
+    snapshots.run(caller, async () => {
+      await authorizeAfterWait(context, caller);
+      await streamSnapshot(context, engine, caller, output);
+    });
+}
+
+/** While a call waited for its slot, authentication may have been enabled or its token revoked. */
+async function authorizeAfterWait({ access }: ServiceContext, caller: Caller): Promise<void> {
+  if (caller.account?.hasWaited === true) await access.requireAdmin(caller);
 }
 
 /**

@@ -219,7 +219,7 @@ it('stops when the caller cancels, even during backpressure', async () => {
     const output = new TestOutput();
     output.onSend = () => {
       output.bufferedBytes = buffered;
-      if (output.messages.length === 5) setImmediate(() => caller.cancel());
+      if (output.messages.length === 1) setImmediate(() => caller.cancel());
     };
     expect(await take(output, caller).ended).toBe(errors.contextCanceled);
     expect(engine.views).toBe(0);

@@ -26,6 +26,7 @@ import { behaviorOf } from '../../config/behavior.ts';
 import { effective } from '../../config/start.ts';
 import type { Event } from '../../mvcc/event.ts';
 import { FROM_KEY } from '../../mvcc/key-range.ts';
+import { bytesOf } from '../../mvcc/recent-events.ts';
 import type { Watcher, WatchSink } from '../../mvcc/watch-hub.ts';
 import { after } from '../../platform/clock.ts';
 import { type Caller, effectiveAuthRevision, ReadPermission } from '../calls/access.ts';
@@ -128,6 +129,8 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   #nextProgressMs: number;
   #stopProgressTimer: Stop | null = null;
   #waitsForDrain = false;
+  /** The size of catch-up batches. A refused batch lowers it, and each admitted one doubles it. */
+  #batchBytesMax = Number.POSITIVE_INFINITY;
   /** Requests served since the stream's buffer was last within its limit. */
   #requestsWhileFull = 0;
   /** Requests queued while a create request waits for its token to resolve, otherwise `null`. */
@@ -198,8 +201,11 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     this.#onClose();
   }
 
-  get catchUpBytesMax(): number | undefined {
-    return this.#context.responses.isTight ? limits.streamTightBytesMax : undefined;
+  get catchUpBytesMax(): number {
+    const { isTight } = this.#context.responses;
+    return isTight
+      ? Math.min(limits.streamTightBytesMax, this.#batchBytesMax)
+      : this.#batchBytesMax;
   }
 
   deliver(watcher: Watcher, events: readonly Event[], revision: Revision): boolean {
@@ -219,12 +225,18 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     if (wanted.length === 0) return true;
     const batch = this.#encoder.batch(wanted, revision, watch);
     if (this.#caller.account?.admit(batch.bytes.length, turnBytes) === false) {
-      // Catching up delivers revisions apart, so that small ones need not wait with the others.
-      const mayShrink = watcher.state === 'live' && wanted[0]?.revision !== revision;
-      if (mayShrink) this.#context.clock.defer(() => this.#resume(watcher));
-      else this.#queue?.wait(watcher, batch.bytes.length);
+      if (wanted[0]?.revision === wanted.at(-1)?.revision) {
+        this.#queue?.wait(watcher, batch.bytes.length);
+      } else {
+        // Offer fewer revisions instead of waiting. Previous values can make a batch much larger
+        // than its events, so this may take several attempts.
+        this.#batchBytesMax = Math.floor(bytesOf(events) / 4);
+        this.#context.clock.defer(() => this.#resume(watcher));
+      }
       return false;
     }
+    const isGrown = this.#batchBytesMax >= limits.watchCatchUpBytesMax;
+    this.#batchBytesMax = isGrown ? Number.POSITIVE_INFINITY : 2 * this.#batchBytesMax + 1;
     watch.quiet = false;
     this.#pacer.add(watch, batch);
     return true;

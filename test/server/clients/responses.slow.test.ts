@@ -6,6 +6,8 @@ import { ResponseMemory } from '../../../src/base/flow/response-memory.ts';
 import { limits } from '../../../src/base/limits.ts';
 import { connect as connectClient } from '../../../src/client/client.ts';
 import { KV, Lease, Maintenance, Watch } from '../../../src/codec/gen/methods.ts';
+import { LOCAL_CALLER } from '../../../src/server/calls/access.ts';
+import type { Slots } from '../../../src/server/services/slots.ts';
 import { referenceProgram } from '../../support/go-programs.mjs';
 import { startProxy } from '../../support/proxies.ts';
 import { newAccount } from '../../support/response-memory.ts';
@@ -277,6 +279,32 @@ describe('while others fill every class', () => {
     },
   );
 
+  alone(grpc, 'previous values do not make a watcher wait', async ({ member, connect }) => {
+    const client = connectClient(`127.0.0.1:${member.port}`);
+    const keys = Array.from({ length: 1000 }, (_, i) => `deleted/${i}`);
+    const puts = await Promise.all(keys.map((key) => client.put(key, 'v'.repeat(SMALL))));
+    await Promise.all(keys.map((key) => client.delete(key)));
+    await client.close();
+    const start_revision = Math.max(...puts.map(({ revision }) => revision)) + 1;
+    const watch = {
+      key: btoa('deleted/'),
+      range_end: btoa('deleted0'),
+      start_revision,
+      prev_kv: true,
+    };
+    for (const sizes of [[HUGE], [VALUES, LISTS, HUGE]]) {
+      const free = fill(...sizes);
+      const call = (await connect()).rpc(Watch.Watch, { create_request: watch });
+      let events = 0;
+      call.onText = (text) => {
+        events += text.split('"prev_kv"').length - 1;
+      };
+      await until(() => events === keys.length || responseMemory.waiting > 0);
+      expect(events).toBe(keys.length);
+      free();
+    }
+  });
+
   alone(v3, 'a watcher catches up in small responses', async ({ member, connect, transport }) => {
     const written = Array.from({ length: 40 }, (_, i) => `${i}`.padEnd(1000));
     for (const value of written) await member.put(transport, 'history', value);
@@ -303,9 +331,38 @@ describe('a call that has waited is authorized again', () => {
   const CHANGES = {
     'another user is added': [(auth: Auth) => auth.addUser('other', 'secret'), null],
     'its role is revoked': [(auth: Auth) => auth.revokeRole('reader', 'readers'), /denied/],
+    'its password is changed': [
+      (auth: Auth) => auth.changePassword('reader', 'new'),
+      /invalid auth token/,
+    ],
     'authentication is enabled': [(auth: Auth) => auth.enable(), /user name is empty/],
   } as const;
   type Auth = Member['etcd']['client']['auth'];
+
+  it.each([Maintenance.Snapshot, Maintenance.HashKV])(
+    'a $name, when authentication is enabled',
+    async (method) => {
+      withLimits({ snapshotsMax: 1, hashesMax: 1 });
+      await using member = await startMember({ bcryptCost: 4 });
+      responseMemory = member.memory;
+      let release = () => {};
+      const held = new Promise<void>((resolve) => {
+        release = resolve;
+      });
+      for (const slots of member.memory.slotQueues)
+        void (slots as Slots).run(LOCAL_CALLER, () => held);
+      const client = await member.client(TRANSPORTS.find(grpc) as Transport).connect();
+      const call = client.rpc(method, {});
+      await waiting(1);
+      const { auth } = member.etcd.client;
+      await auth.addUser('root', 'secret');
+      await auth.grantRole('root', 'root');
+      await auth.enable();
+      release();
+      await until(() => call.outcome !== null);
+      expect([call.outcome, call.text]).toEqual(['etcdserver: user name is empty', '']);
+    },
+  );
 
   describe.each(Object.entries(CALLS))('a %s', (_, [method, request]) => {
     it.each(Object.entries(CHANGES))('when %s', async (name, [change, failure]) => {
@@ -385,7 +442,7 @@ describe('a client that has stopped reading', () => {
     expect(responseMemory.bytes).toBeGreaterThan(3e6);
     // Each watcher has about 4 MiB, and the JSON of all the values has 13 MiB.
     expect(responseMemory.bytes).toBeLessThan(14 * MIB);
-    expect(responseMemory.waiting).toBe(0);
+    await waiting(0);
   });
 
   on(
