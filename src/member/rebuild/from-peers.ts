@@ -224,10 +224,10 @@ async function check(
     );
   };
   const others = { all: [...cluster.urls.keys()], distrusted: cluster.distrusted };
-  // Decide whether to compare the result with the damaged backend record by record. That is done
-  // only if the peer's snapshot is older than the WAL's last snapshot record, and so has to be
-  // brought up to date by replaying the WAL. Otherwise `backend` is `null`, which turns the
-  // comparison off.
+  // The state that the peer's snapshot and the WAL add up to can be compared, record by record, with
+  // what is still readable of the damaged backend. That is done only if the snapshot is older than
+  // the WAL's last snapshot record, and so has to be brought up to date by replaying the WAL.
+  // Otherwise `backend` is `null`, which turns the comparison off.
   const backend = state.appliedIndex < recovered.snapshot.index ? witnesses.backend : null;
   const received = await site.nullOnMismatch(source, async () => {
     const count = await compareRevisions(witnesses, state.rows, state.store);

@@ -62,8 +62,9 @@ export function digestOf(state: StateMachine, { since, sums }: WriteSums): State
 /**
  * Returns the backend record that holds the digest of `state` (a short summary with its totals and
  * checksums), to be written in the same batch as the state's changes. Its value is a line of JSON
- * and a line with that JSON's CRC. Returns `null` for a backend that keeps no checksums of its
- * writes, because it is never rebuilt.
+ * and a line with that JSON's CRC. After damage, a backend that was built anew from the WAL is
+ * checked against this digest. Returns `null` for a backend that keeps no checksums of its writes,
+ * because such a backend is never repaired.
  */
 export function digestRow(state: StateMachine): (RowWrite & { value: Buffer }) | null {
   const { writes } = state.rows;

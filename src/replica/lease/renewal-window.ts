@@ -45,8 +45,9 @@ export class RenewalWindow {
   readonly #waiters = new Waiters<{ readonly arrivedMs: number }>();
   /**
    * `stamp` is the send time of the latest heartbeat to which a quorum has responded. `leaseMs` is
-   * when that response was first noticed, by the clock that times leases. If `stamp` does not
-   * advance for an election timeout, that clock is stopped, because renewals are being held back.
+   * when that response was first noticed, by the separate clock on which leases expire. If `stamp`
+   * does not advance for an election timeout, the leader delays its responses to renewals until a
+   * quorum responds again. The lease clock stops meanwhile, so that no lease expires for that delay.
    */
   #latest = { stamp: 0, leaseMs: 0 };
 
