@@ -15,7 +15,7 @@ const RUN_MS_MAX = 900_000;
 
 /** Removed, so that no test can pass by running the release's own member or client. */
 const IMPLEMENTATION = [
-  ...['server', 'member', 'embed', 'client/transport/connection.ts'],
+  ...['server', 'member', 'embed', 'client/connection.ts', 'client/transport/connection.ts'],
   ...['cli', 'kit/control', 'kit/dev', 'kit/embed'],
 ];
 const PACKAGE = `export * from 'etcd-node';`;
@@ -40,7 +40,7 @@ const PUBLIC_MODULES: Readonly<Record<string, string>> = {
   'index.ts': PACKAGE,
   'client/client.ts': PACKAGE,
   'client/errors.ts': PACKAGE,
-  'client/kv/txn.ts': PACKAGE,
+  'client/txn.ts': PACKAGE,
   'kit/control/server.ts': CONTROL,
   'kit/embed/cluster.ts': PACKAGE,
   'kit/embed/member.ts': PACKAGE,

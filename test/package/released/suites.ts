@@ -16,7 +16,7 @@ const SECOND = [
 const THIRD = [
   ...SECOND,
   'src/client/resilience.test.ts',
-  'src/client/transport/unix-socket.test.ts',
+  'src/client/unix-socket.test.ts',
   'src/simulation/simulate.test.ts',
   'test/e2e/directory-lock.test.ts',
   'test/e2e/tls-cluster.test.ts',
@@ -37,7 +37,7 @@ const FOURTH = [
 ];
 const FIFTH = [
   ...FOURTH.map((path) => path.replace('src/simulation/', 'src/kit/simulation/')),
-  'src/client/kv/decode.test.ts',
+  'src/client/decode.test.ts',
   'src/kit/simulation/confinement.test.ts',
   'src/kit/simulation/etcd3.test.ts',
   'src/kit/simulation/inline-work.test.ts',
