@@ -145,7 +145,7 @@ export const limits = {
   snapshotsMax: Math.max(4, Math.floor(withinMemory(1024 * MIB, 1) / (64 * MIB))),
   /** Most Hash and HashKV requests of clients that run at once. Each may scan the whole backend. */
   hashesMax: 16,
-  /** Snapshots, and separately hashes, that wait for their turn. Further ones are refused. */
+  /** Snapshots that wait for their turn. Further ones are refused. */
   slotQueueMax: 1000,
   /** etcd: maximum number of snapshots in flight to peers. */
   snapshotsInflightMax: 16,

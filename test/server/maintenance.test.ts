@@ -4,11 +4,14 @@ import { expect, it } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { startEtcd } from '../../src/index.ts';
 
-it('lets hash requests beyond its concurrency limit wait', async () => {
+it('rejects hash requests beyond its concurrency limit', async () => {
   await using etcd = await startEtcd({ memory: true });
-  const ask = async () => (await etcd.client.rpc.hashKV()).hash;
-  const hashes = await Promise.all(Array.from({ length: limits.hashesMax + 1 }, ask));
-  expect(new Set(hashes)).toEqual(new Set([1084519789]));
+  const ask = () => etcd.client.rpc.hashKV();
+  const asked = Array.from({ length: limits.hashesMax + 1 }, ask);
+  const settled = await Promise.allSettled(asked);
+  const refused = settled.filter(({ status }) => status === 'rejected');
+  expect(refused).toMatchObject([{ reason: { text: 'etcdserver: too many requests' } }]);
+  expect((await ask()).hash).toBe(1084519789);
 });
 
 it('reports the revision that it hashed, under concurrent writes', async () => {

@@ -67,14 +67,17 @@ export function createMaintenance(
     caller: Caller,
     work: () => Promise<T>,
     ended: (seconds: number) => void,
-  ): Promise<T> =>
-    hashes.run(caller, async () => {
+  ): Promise<T> => {
+    // A hash runs on after its client has left. It then makes a new one wait, and not fail.
+    if (hashes.wanted >= limits.hashesMax) return Promise.reject(errors.tooManyRequests);
+    return hashes.run(caller, async () => {
       await authorizeAfterWait(context, caller);
       const started = clock.monotonic();
       const result = await work();
       ended((clock.monotonic() - started) / 1000);
       return result;
     });
+  };
   /** Lists local damage as a CORRUPT alarm. Raising a real alarm would stop the whole cluster. */
   const withDamage = (alarms: readonly AlarmMember[]): readonly AlarmMember[] => {
     const own = { memberId: replica.memberId, alarm: AlarmType.CORRUPT };

@@ -23,6 +23,11 @@ export class Slots implements SlotQueue {
     return this.#waiting.size;
   }
 
+  /** The number of running and waiting calls whose clients have not cancelled them. */
+  get wanted(): number {
+    return [...this.#running].filter(({ caller }) => !caller.cancelled).length + this.waiting;
+  }
+
   async run<T>(caller: Caller, work: () => Promise<T>): Promise<T> {
     const call = { caller };
     if (this.#running.size < this.#count) this.#running.add(call);

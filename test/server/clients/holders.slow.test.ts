@@ -24,8 +24,8 @@ import { Client, TRANSPORTS, type Transport } from './transports.ts';
 // The size classes then have 4, 8, 16 and 8 MiB, uploads have 16 MiB, and backups have 4 slots.
 vi.hoisted(() => vi.spyOn(process, 'constrainedMemory').mockReturnValue(128 * 1024 * 1024));
 const STEP_MS = 5000;
-/** More than fit into their budget or their slots. */
-const MANY = { list: 8, 'range stream': 8, watch: 8, backup: 5, hash: 20, upload: 24 };
+/** Enough to fill their budget or their slots. */
+const MANY = { list: 8, 'range stream': 8, watch: 8, backup: 5, hash: 16, upload: 24 };
 
 // A Unix socket buffers little, and always the same, so small responses are enough to fill it.
 const directory = mkdtempSync(join(tmpdir(), 'holders-'));

@@ -282,7 +282,7 @@ const LIMITS: Record<string, Limit> = {
   },
   'Concurrent hashes': {
     ...refusing(unary, {}, (client) => client.rpc(Maintenance.Hash, {}), TOO_MANY),
-    lowered: { hashesMax: 0, slotQueueMax: 0 },
+    lowered: { hashesMax: 0 },
   },
   'Queued password checks': {
     on: (transport) => unary(transport) && transport.isHttp2,

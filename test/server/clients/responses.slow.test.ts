@@ -350,7 +350,7 @@ describe('a call that has waited is authorized again', () => {
         release = resolve;
       });
       for (const slots of member.memory.slotQueues)
-        void (slots as Slots).run(LOCAL_CALLER, () => held);
+        void (slots as Slots).run({ ...LOCAL_CALLER, cancelled: true }, () => held);
       const client = await member.client(TRANSPORTS.find(grpc) as Transport).connect();
       const call = client.rpc(method, {});
       await waiting(1);
