@@ -114,7 +114,7 @@ const READ_CASES = TRANSPORTS.filter(({ api }) => /gRPC|gateway|v2/.test(api)).f
 
 it.runIf(process.platform === 'linux' && process.getuid?.() === 0).each(READ_CASES)(
   '%s, %s: the member stays within its limit while 300 readers stall, and then serves the rest',
-  async (_, __, read, transport) => {
+  async (_, name, read, transport) => {
     const { url, socket, pid } = await startLimited(transport);
     const value = 'v'.repeat(1000);
     for (let batch = 0; batch < 50; batch++) {
@@ -136,13 +136,16 @@ it.runIf(process.platform === 'linux' && process.getuid?.() === 0).each(READ_CAS
       client.wire.tcp.pause();
     }
     const calls = clients.map(read);
-    const metric = async (name: string): Promise<number> => {
+    const metric = async (series: string): Promise<number> => {
       const lines = (await (await fetch(`${url}/metrics`)).text()).split('\n');
-      return Number(lines.find((line) => line.startsWith(`${name} `))?.split(' ')[1]);
+      return Number(lines.find((line) => line.startsWith(`${series} `))?.split(' ')[1]);
     };
-    await expect
-      .poll(() => metric('etcd_ext_responses_waiting'), { ...WAIT, interval: 200 })
-      .toBeGreaterThan(READERS / 5);
+    const polled = (series: string) =>
+      expect.poll(() => metric(series), { ...WAIT, interval: 200 });
+    // A range stream gets smaller chunks instead of waiting, so each reader holds one.
+    if (name === 'streamed list') {
+      await polled('etcd_ext_responses_unread_bytes').toBeGreaterThan(READERS * 20_000);
+    } else await polled('etcd_ext_responses_waiting').toBeGreaterThan(READERS / 5);
     for (const { wire } of clients.slice(-40)) wire.tcp.resume();
     for (const client of clients.slice(0, -40)) client.close();
     await expect
