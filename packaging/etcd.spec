@@ -47,4 +47,5 @@ exit 0
 /usr/lib/systemd/system/etcd.service
 /usr/lib/systemd/system/etcd.service.d
 /usr/share/doc/etcd
+/usr/share/etcd
 /usr/share/man/man1/*

@@ -129,6 +129,9 @@ function stage(tree) {
   const units = join(tree, 'usr/lib/systemd/system');
   put(join(PACKAGING, 'etcd.service'), join(units, 'etcd.service'));
   put(join(PACKAGING, 'notify-access.conf'), join(units, 'etcd.service.d/10-notify-access.conf'));
+  put(join(PACKAGING, 'data-directory.conf'), join(units, 'etcd.service.d/10-data-directory.conf'));
+  // The scripts install this copy, because minimal systems leave out /usr/share/doc.
+  put(join(PACKAGING, 'etcd.conf.yml'), join(tree, 'usr/share/etcd/etcd.conf.yml'));
   const doc = join(tree, 'usr/share/doc/etcd');
   put(join(PACKAGING, 'etcd.conf.yml'), join(doc, 'examples/etcd.conf.yml'));
   put(join(ROOT, 'LICENSE'), join(doc, 'copyright'));
@@ -210,11 +213,11 @@ function buildDeb(tree, work, out) {
     VERSION: versionText(),
     DEB_ARCH: archOf(DEB_ARCH),
     SIZE_KB: String(Math.ceil(bytes / 1024)),
-    USER: accountScript(),
+    ...sharedScripts(),
     SAMPLE: digest('sha256', join(PACKAGING, 'etcd.conf.yml')),
   };
   write(join(root, 'DEBIAN/control'), filled('debian/control', texts));
-  for (const name of ['postinst', 'prerm', 'postrm']) {
+  for (const name of ['preinst', 'postinst', 'prerm', 'postrm']) {
     write(join(root, 'DEBIAN', name), filled(`debian/${name}`, texts), 0o755);
   }
   const sums = files.map((path) => `${digest('md5', path)}  ${relative(tree, path)}\n`);
@@ -228,7 +231,7 @@ function buildRpm(tree, work, out) {
   // RPM sorts by what comes after a plus as Debian does.
   const version = versionText();
   const spec = join(work, 'etcd.spec');
-  write(spec, filled('etcd.spec', { VERSION: version, USER: accountScript() }));
+  write(spec, filled('etcd.spec', { VERSION: version, ...sharedScripts() }));
   const root = join(work, 'rpm');
   fs.cpSync(tree, root, { recursive: true });
   const define = ['--define', `_topdir ${join(work, 'rpmbuild')}`, '--define', `_rpmdir ${out}`];
@@ -238,10 +241,10 @@ function buildRpm(tree, work, out) {
   return join(out, `etcd-${version}-1.${archOf(RPM_ARCH)}.rpm`);
 }
 
-/** Without its head comment. */
-function accountScript() {
-  const text = fs.readFileSync(join(PACKAGING, 'user.sh'), 'utf8');
-  return text.slice(text.indexOf('\n') + 1).trimEnd();
+/** The parts that the scripts of the deb and the RPM share, each without its first line. */
+function sharedScripts() {
+  const read = (name) => filled(name, {}).replace(/^.*\n/, '').trimEnd();
+  return { USER: read('user.sh'), KEEP_UNIT: read('keep-unit.sh') };
 }
 
 function archOf(names) {
