@@ -43,6 +43,12 @@ describe('default host', () => {
     expect(found).toEqual({ host: '192.0.2.2', problem: null });
   });
 
+  it('is unknown if the interfaces cannot be listed', () => {
+    const interfaces = () => expect.fail('no netlink');
+    const found = defaultHost({ ...machine(HEAD + DEFAULT_V4, ''), interfaces });
+    expect(found).toEqual({ host: null, problem: 'no netlink' });
+  });
+
   it('falls back to IPv6 if IPv4 has no default route', () => {
     const found = defaultHost(machine(HEAD + LOCAL_NET, REJECT_V6 + DEFAULT_V6));
     expect(found).toEqual({ host: '2001:db8::2', problem: null });

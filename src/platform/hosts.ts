@@ -3,6 +3,7 @@
 import { Resolver } from 'node:dns/promises';
 import { readFileSync } from 'node:fs';
 import { networkInterfaces } from 'node:os';
+import { errorMessage } from '../base/errors.ts';
 import { goArch } from '../base/version.ts';
 import type { DefaultHost } from '../config/validate.ts';
 import { nameLookup } from './name-lookup.ts';
@@ -83,7 +84,7 @@ function lookupError(name: string, resolver: Resolver, error: unknown): Error {
 // The default host is the address of the default route's interface. etcd queries netlink; we read
 // the same routing table from /proc.
 
-/** What `defaultHost` needs from the system. `readFile` throws as node:fs does. */
+/** What `defaultHost` needs from the system. Its functions throw as those of Node do. */
 export interface Routes {
   readonly platform: string;
   readonly arch: string;
@@ -103,7 +104,13 @@ export function defaultHost(machine: Routes = thisMachine()): DefaultHost {
     ['IPv4', interfaceV4(textOf(machine, '/proc/net/route'))],
     ['IPv6', interfaceV6(textOf(machine, '/proc/net/ipv6_route'))],
   ] as const;
-  const interfaces = machine.interfaces();
+  let interfaces: ReturnType<Routes['interfaces']>;
+  try {
+    interfaces = machine.interfaces();
+  } catch (error) {
+    // Listing them needs a netlink socket, which systemd's `RestrictAddressFamilies=` can forbid.
+    return { host: null, problem: errorMessage(error) };
+  }
   for (const [family, name] of routes) {
     if (name === null) continue;
     const found = interfaces[name]?.find((each) => each.family === family);

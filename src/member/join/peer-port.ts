@@ -91,8 +91,19 @@ export function joinPeerPort(
 async function namesThisMachine(url: string): Promise<boolean> {
   const { scheme, host } = splitUrl(url);
   if (scheme.startsWith('unix') || host === 'localhost' || isIP(host) !== 0) return false;
-  const own = Object.values(networkInterfaces()).flatMap((list) => list ?? []);
-  const isOwn = (found: string): boolean =>
-    found.startsWith('127.') || own.some(({ address }) => address === found);
-  return (await nameLookup.addresses(host).catch(() => [])).some(isOwn);
+  return (await nameLookup.addresses(host).catch(() => [])).some(mayBeOwnAddress);
+}
+
+/**
+ * Safety: returns true if the interfaces cannot be listed, as under systemd's
+ * `RestrictAddressFamilies=`. A refused connection is then no evidence that a member is gone.
+ */
+function mayBeOwnAddress(found: string): boolean {
+  if (found.startsWith('127.')) return true;
+  try {
+    const own = Object.values(networkInterfaces()).flatMap((list) => list ?? []);
+    return own.some(({ address }) => address === found);
+  } catch {
+    return true;
+  }
 }
