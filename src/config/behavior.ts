@@ -33,7 +33,10 @@ export interface Behavior {
    * `base/order-policy.ts` varies them by `--ext-order-seed`.
    */
   readonly keepsOrder: boolean;
-  /** A1, A43: the gateway sends the error fields of older releases, and allows more WebSockets. */
+  /**
+   * A1, A43, A55: the gateway has the error fields and the `/v3alpha` prefix of older releases, and
+   * allows more WebSockets.
+   */
   readonly hasLenientGateway: boolean;
 }
 

@@ -242,7 +242,7 @@ function frontendOf(given: Opened): Frontend {
       responses = served.responses;
       const calls = { gate, observer: observation.calls, boundary, monotonic };
       v2 = served.v2(gate);
-      const http = { ...httpDeps(config, served, calls), v2 };
+      const http = { ...httpDeps(config, served, calls), v2, log };
       gateway = http.gateway;
       const clientHttp = createHttp(http, 'client');
       const metricsHttp = createHttp(http, 'metrics');
@@ -447,7 +447,7 @@ function http2Handler(config: Settings, { served, calls, connections, onPlain }:
   };
 }
 
-function httpDeps(config: Settings, served: Served, calls: Calls): HttpDeps {
+function httpDeps(config: Settings, served: Served, calls: Calls): Omit<HttpDeps, 'log'> {
   const { replica, observation, debugVars } = served;
   const gateway = createGateway({
     methods: served.methods,

@@ -213,7 +213,7 @@ const ROUTING: readonly Probe[] = [
   post('upper case', '/v3/KV/Range', `{${KEY}}`),
   post('query string', '/v3/kv/range?key=YQ==&limit=1', `{${KEY}}`),
   post('percent encoding', '/v3/kv/%72ange', `{${KEY}}`),
-  post('v3alpha', '/v3alpha/kv/range', `{${KEY}}`),
+  post('unknown prefix', '/v3gamma/kv/range', `{${KEY}}`),
   post('v3beta', '/v3beta/kv/range', `{${KEY}}`),
   post('v3 alone', '/v3', '{}'),
   post('v3 slash', '/v3/', '{}'),

@@ -111,6 +111,7 @@ const methods: readonly Method[] = [
 ];
 
 let isStrict: boolean;
+let warnings: unknown[];
 
 beforeEach(async () => {
   streams = [];
@@ -145,6 +146,7 @@ beforeEach(async () => {
     requestBytesMax: REQUEST_BYTES_MAX,
   });
   isStrict = false;
+  warnings = [];
   server = createHttp(
     {
       gateway,
@@ -163,6 +165,7 @@ beforeEach(async () => {
       clusterVersion: () => '3.7.0',
       renderMetrics: async () => 'm 1\n',
       debugVars: () => '{}',
+      log: { warn: (_message, fields) => void warnings.push(fields) },
       boundary,
     },
     'client',
@@ -709,16 +712,26 @@ describe('HTTP routing', () => {
   });
 });
 
+it('serves the prefix /v3alpha, unless it behaves as etcd', async () => {
+  const range = (prefix: string) => post(`/${prefix}/kv/range`, '{"key":"YQ=="}');
+  expect(await range('v3alpha')).toMatchObject({ status: 200, body: (await range('v3')).body });
+  isStrict = true;
+  expect((await range('v3alpha')).status).toBe(404);
+  expect((await range('v3beta')).status).toBe(200);
+});
+
 it('rejects gateway calls with a common name in the client certificate', async () => {
   certificateUser = 'alice';
   try {
-    for (const path of ['/v3/kv/range', '/v3beta/kv/range']) {
+    for (const path of ['/v3/kv/range', '/v3beta/kv/range', '/v3alpha/kv/range']) {
       const { status, body } = await post(path, '{}');
       expect(status).toBe(400);
       expect(body).toBe(
         'CommonName of client sending a request against gateway will be ignored and ' +
           'not used as expected\n',
       );
+      const advice = expect.stringContaining('--ext-gateway-cert-auth');
+      expect(warnings.splice(0)).toEqual([{ 'common-name': 'alice', advice }]);
     }
     expect((await call('GET', '/version')).status).toBe(200);
   } finally {

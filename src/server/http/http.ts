@@ -12,6 +12,7 @@ import type { Boundary } from '../../base/boundary.ts';
 import { limits } from '../../base/limits.ts';
 import { SERVER_VERSION } from '../../base/version.ts';
 import type { PlainExchange } from '../../h2/plain-exchange.ts';
+import type { Log } from '../../log/log.ts';
 import { tokenOf } from '../calls/access.ts';
 import { HttpConnections } from '../front/http-connection.ts';
 import { connectionOf, type HttpSocket } from '../front/http-socket.ts';
@@ -57,6 +58,7 @@ export interface HttpDeps {
   readonly renderMetrics: () => Promise<string>;
   readonly debugVars: () => string;
   readonly boundary: Boundary;
+  readonly log: Pick<Log, 'warn'>;
 }
 
 /** The 'metrics' scope (--listen-metrics-urls) serves only /metrics and the health endpoints. */
@@ -117,7 +119,13 @@ function serve(deps: HttpDeps, scope: HttpScope, bare: Exchange): void | Promise
   if (scope === 'metrics') return route(deps, scope, bare);
   if (!hostAllowed(deps.hostWhitelist, request, client))
     return respondText(bare, 421, HOST_REFUSED);
-  if (hasCommonNameOnGateway(deps, bare)) return respondText(bare, 400, COMMON_NAME_REFUSED);
+  if (hasCommonNameOnGateway(deps, bare)) {
+    deps.log.warn('refused a gateway request because its certificate has a common name', {
+      'common-name': client.commonName,
+      advice: 'to make that name the user, start every member with --ext-gateway-cert-auth',
+    });
+    return respondText(bare, 400, COMMON_NAME_REFUSED);
+  }
   if (!originAllowed(deps, request)) return respondText(bare, 403, ORIGIN_REFUSED);
   const certificateUser = certificateUserOf(deps, client);
   const common =
@@ -216,15 +224,25 @@ const COMMON_NAME_REFUSED =
   'not used as expected\n';
 
 /**
+ * The prefixes of the gateway's paths. As in etcd, the legacy /v3beta/ still works. Patroni uses
+ * /v3alpha/ if the cluster version is 3.0.0, which it is until every initial member has run once.
+ * It keeps that prefix for minutes after the version has risen, so we serve it at any version.
+ */
+function gatewayPrefix({ isStrict }: HttpDeps): RegExp {
+  return isStrict ? /^\/v3(beta)?\// : /^\/v3(alpha|beta)?\//;
+}
+
+/**
  * As in etcd, while auth is enabled the gateway refuses a client whose certificate has a common
  * name, unless `certAuth` is set. Unlike in etcd, WebSocket upgrades skip this check, unless
  * `isStrict` is set.
  */
 function hasCommonNameOnGateway(
-  { gateway, certAuth, isAuthEnabled }: HttpDeps,
+  deps: HttpDeps,
   exchange: Pick<Exchange, 'request' | 'client'>,
 ): boolean {
-  if (gateway === null || !/^\/v3(beta)?\//.test(exchange.request.url ?? '')) return false;
+  const { gateway, certAuth, isAuthEnabled } = deps;
+  if (gateway === null || !gatewayPrefix(deps).test(exchange.request.url ?? '')) return false;
   return !certAuth && isAuthEnabled() && exchange.client.commonName !== '';
 }
 
@@ -297,8 +315,7 @@ function route(deps: HttpDeps, scope: HttpScope, exchange: Exchange): void | Pro
   if (found.kind === 'redirect') return redirect(exchange, found.location);
   let { path } = found;
   if (scope === 'client' && deps.gateway !== null) {
-    // As in etcd, the legacy /v3beta/ prefix still works.
-    if (path.startsWith('/v3beta/')) path = path.replace('/v3beta/', '/v3/');
+    path = path.replace(gatewayPrefix(deps), '/v3/');
     if (path.startsWith('/v3/')) return deps.gateway.serve(path, exchange);
     if (path === '/v3') return redirect(exchange, target.replace('/v3', '/v3/'));
   }
