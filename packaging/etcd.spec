@@ -1,5 +1,7 @@
 # Built by scripts/package.mjs, which has put everything in place before.
 Name: etcd
+# The epoch ranks this package above every release of Go's etcd, which cannot read its data.
+Epoch: 1
 Version: #VERSION#
 Release: 1
 Summary: etcd-compatible key-value store in TypeScript
@@ -18,13 +20,21 @@ sample configuration. It speaks etcd's client and peer protocols.
 
 %pre
 #USER#
+#KEEP_UNIT#
 exit 0
 
 %post
 [ -e /var/lib/etcd ] || install -d -o etcd -g etcd -m 0700 /var/lib/etcd
-[ -e /etc/etcd/etcd.conf.yml ] || install -D -m 0644 \
-  /usr/share/doc/etcd/examples/etcd.conf.yml /etc/etcd/etcd.conf.yml
-[ ! -d /run/systemd/system ] || systemctl daemon-reload
+# The sample is for the packaged unit. A unit in /etc has its own settings.
+[ -e /etc/etcd/etcd.conf.yml ] || [ -f /etc/systemd/system/etcd.service ] ||
+  install -D -m 0644 /usr/share/etcd/etcd.conf.yml /etc/etcd/etcd.conf.yml
+if [ -d /run/systemd/system ]; then
+  systemctl daemon-reload
+  # RPM has no policy by which an operator could keep all members from restarting together.
+  if systemctl --quiet is-active etcd.service; then
+    echo 'etcd: to run this release, restart one member at a time: systemctl restart etcd'
+  fi
+fi
 exit 0
 
 %preun
@@ -34,10 +44,7 @@ fi
 exit 0
 
 %postun
-if [ -d /run/systemd/system ]; then
-  systemctl daemon-reload
-  [ "$1" = 0 ] || systemctl try-restart etcd.service
-fi
+[ ! -d /run/systemd/system ] || systemctl daemon-reload
 exit 0
 
 %files
@@ -49,3 +56,9 @@ exit 0
 /usr/share/doc/etcd
 /usr/share/etcd
 /usr/share/man/man1/*
+# The settings of another package named etcd, which rpm would otherwise rename or delete when this
+# one replaces it.
+%ghost %config(noreplace) %attr(0644,root,root) /etc/etcd/etcd.conf
+%ghost %config(noreplace) %attr(0644,root,root) /etc/etcd/etcd.conf.yml
+%ghost %config(noreplace) %attr(0644,root,root) /etc/sysconfig/etcd
+%ghost %config(noreplace) %attr(0644,root,root) /etc/default/etcd

@@ -1,13 +1,12 @@
-// The packages: what they put where, that they start a member by their own unit, and that neither
-// installing nor removing touches what belongs to the operator. On a machine of their own, as root.
+// The packages: what they put where, and that neither installing nor removing touches what belongs
+// to the operator. On a machine of their own, as root. service.package.test.ts runs their unit.
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest';
 import manifest from '../../package.json' with { type: 'json' };
-import type { Program } from '../support/program.ts';
 import { Sandbox } from './sandbox.ts';
-import { buildPackages, NotifyReceiver } from './staged.ts';
+import { buildPackages } from './staged.ts';
 
 const UNIT = '/usr/lib/systemd/system/etcd.service';
 const READY = 'successfully notified init daemon';
@@ -45,35 +44,12 @@ function install(): Promise<string> {
   return machine.sh('dpkg --force-depends --install /tmp/etcd.deb </dev/null >/tmp/dpkg.log 2>&1');
 }
 
-async function unitSetting(name: string): Promise<string> {
-  return machine.sh(`sed -n 's/^${name}=//p' ${UNIT}`);
-}
-
-/** The unit's command line, as systemd would run it. */
-async function startUnit(...more: readonly string[]): Promise<Program> {
-  const [user, folderOfWork, command] = await Promise.all(
-    ['User', 'WorkingDirectory', 'ExecStart'].map(unitSetting),
-  );
-  const script = `cd ${folderOfWork} && exec setpriv --reuid=${user} --regid=${user} \
-    --init-groups --no-new-privs ${command} ${more.join(' ')}`;
-  const env = { NOTIFY_SOCKET: '/run/notify' };
-  const program = machine.start(['/bin/sh', '-c', script], { env });
-  open.push(program);
-  return program;
-}
-
-async function listen(address: string): Promise<NotifyReceiver> {
-  const receiver = await NotifyReceiver.listenIn(machine, address);
-  open.push(receiver);
-  return receiver;
-}
-
 it('asks for Node 20, and takes the place of server and client', async () => {
   const field = (name: string) => machine.sh(`dpkg-deb --field /tmp/etcd.deb ${name}`);
   expect(await field('Package')).toBe('etcd');
   expect(await field('Depends')).toBe('nodejs (>= 20.19)');
   expect(await field('Provides')).toBe('etcd-client, etcd-server');
-  expect(await field('Version')).toBe(`3.7.5+node${manifest.version}-1`);
+  expect(await field('Version')).toBe(`1:3.7.5+node${manifest.version}-1`);
 });
 
 it('lists every file in SHA256SUMS', async () => {
@@ -112,23 +88,6 @@ it('puts program, account, unit and sample in place, and starts nothing', async 
   expect(await machine.sh('etcdctl version')).toMatch(/^etcdctl version: 3\.7\.5\n/);
   expect(await machine.sh('ls -A /var/lib/etcd')).toBe('');
   expect(await machine.sh('cd / && md5sum --quiet -c /var/lib/dpkg/info/etcd.md5sums')).toBe('');
-  const units = `${UNIT} 2>&1 || test "$(command -v systemd-analyze)" = ""`;
-  expect(await machine.sh(`systemd-analyze verify --man=no ${units}`)).toBe('');
-});
-
-it('starts and stops a member by its unit', async () => {
-  const receiver = await listen('/run/notify');
-  const program = await startUnit();
-  const uid = Number(await machine.sh('id -u etcd'));
-  expect(await receiver.first()).toMatchObject({ text: 'READY=1', pid: program.pid, uid });
-  await program.saw(READY);
-  const post = (path: string, body: string) =>
-    machine.sh(`curl -sS -m 10 -d '${body}' http://127.0.0.1:2379${path}`);
-  await post('/v3/kv/put', '{"key":"aw==","value":"dg=="}');
-  expect(await post('/v3/kv/range', '{"key":"aw=="}')).toContain('"value":"dg=="');
-  expect(await program.stop()).toEqual({ code: null, signal: 'SIGTERM' });
-  expect(await machine.sh('ls -A /var/lib/etcd')).toBe('default.etcd');
-  expect(await machine.sh('stat -c %A /var/lib/etcd/default.etcd')).toBe('drwx------');
 });
 
 it('writes scheduled backups, which run in a thread with its own file', async () => {
@@ -141,28 +100,8 @@ it('writes scheduled backups, which run in a thread with its own file', async ()
   await expect.poll(() => machine.sh('ls /tmp/backups')).toMatch(/\.db$/m);
 });
 
-it('speaks to the journal where that is asked for', async () => {
-  await machine.sh(`mkdir -p /run/systemd/journal
-    sed -i 's#^log-outputs:.*#log-outputs: [systemd/journal]#' /etc/etcd/etcd.conf.yml`);
-  const journal = await listen('/run/systemd/journal/socket');
-  await machine.sh('rm -f /run/notify');
-  const notified = await listen('/run/notify');
-  const program = await startUnit();
-  await notified.first();
-  await program.stop();
-  expect(program.log).toBe('');
-  const entries = journal.received;
-  expect(new Set(entries.map(({ pid }) => pid))).toEqual(new Set([program.pid]));
-  const texts = entries.map(({ text }) => text);
-  const serving = texts.find((text) => text.includes('"msg":"serving client traffic'));
-  expect(serving).toMatch(
-    /^PRIORITY=6\nMESSAGE\n[\s\S]{8}\{"level":"info",[^\n]+\}\n\nPACKAGE=\w+\n/,
-  );
-  expect(serving).toMatch(/\nSYSLOG_IDENTIFIER=etcd\n$/);
-  expect(texts.filter((text) => text.startsWith('PRIORITY=4\n')).length).toBeGreaterThan(0);
-});
-
 it('leaves data and a changed configuration when it goes, and takes its own', async () => {
+  await machine.sh(`mkdir /var/lib/etcd/default.etcd; echo '# mine' >>/etc/etcd/etcd.conf.yml`);
   await machine.sh('dpkg --remove etcd >/tmp/remove.log 2>&1');
   expect(await machine.sh('ls /usr/bin/etcd /usr/lib/etcd-node 2>/dev/null || true')).toBe('');
   expect(await machine.sh('ls /etc/etcd /var/lib/etcd')).toContain('etcd.conf.yml');

@@ -1,13 +1,11 @@
 // Upgrades the deb and RPM of each release, made by its own script, to this build. Needs root.
-import { execFile } from 'node:child_process';
-import { mkdtemp, readdir, rm } from 'node:fs/promises';
+import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
-import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import manifest from '../../package.json' with { type: 'json' };
-import { cached } from '../support/cache.mjs';
-import { builtRelease, RELEASES } from '../support/releases.mjs';
+import { RELEASES } from '../support/releases.mjs';
+import { packagesOf } from './package-files.ts';
 import { Sandbox } from './sandbox.ts';
 import { buildPackages } from './staged.ts';
 
@@ -22,7 +20,7 @@ const MANAGERS = {
   rpm: {
     // Between releases, this build has the version of the newest one.
     install: `${RPM} --nodeps --upgrade --replacepkgs --replacefiles`,
-    version: `${RPM} -q --qf '%{VERSION}-%{RELEASE}' etcd`,
+    version: `${RPM} -q --qf '%{EPOCH}:%{VERSION}-%{RELEASE}' etcd`,
     verify: `${RPM} --verify --nodeps etcd`,
   },
 };
@@ -36,14 +34,6 @@ beforeAll(async () => {
   current = await buildPackages(folder, 'deb', 'rpm');
 });
 afterAll(() => rm(folder, { recursive: true, force: true }));
-
-async function packagesOf(commit: string): Promise<string[]> {
-  const cwd = await builtRelease(commit);
-  const directory = await cached(`etcd-node-release-packages/${commit}`, async (path) => {
-    await promisify(execFile)(process.execPath, ['scripts/package.mjs', '--out', path], { cwd });
-  });
-  return (await readdir(directory)).map((name) => join(directory, name));
-}
 
 /** Starts the member as its unit does, and returns the response to one request. */
 async function request(machine: Sandbox, method: string, body: object): Promise<string> {
@@ -71,13 +61,13 @@ describe.each(RELEASES)('from %s', (commit) => {
       rm -rf /etc/etcd /var/lib/etcd
       ${RPM} --initdb`);
 
-    await install(await packagesOf(commit));
+    await install(Object.values(await packagesOf(commit)));
     expect(await machine.sh(manager.version)).toMatch(/\+node0\.[1456]\.0-1$/);
     await machine.sh(`echo '# mine' >>${CONFIG}`);
     await request(machine, 'put', { key: 'aw==', value: 'dg==' });
 
     await install(current);
-    expect(await machine.sh(manager.version)).toBe(`3.7.5+node${manifest.version}-1`);
+    expect(await machine.sh(manager.version)).toBe(`1:3.7.5+node${manifest.version}-1`);
     expect(await machine.sh(manager.verify)).toBe('');
     expect(await machine.sh(`tail -n 1 ${CONFIG}`)).toBe('# mine');
     expect(await request(machine, 'range', { key: 'aw==' })).toContain('"value":"dg=="');
