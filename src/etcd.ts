@@ -19,10 +19,9 @@ import { defaultHost } from './platform/hosts.ts';
 import { memberProxies } from './platform/http-proxy.ts';
 import { honorNohup } from './platform/nohup.ts';
 import {
-  extendStart,
   type Launched,
-  notifyReady,
   prepareForSignals,
+  StartupReport,
   stopOnSignals,
   takeLaunched,
 } from './platform/service.ts';
@@ -148,7 +147,7 @@ async function run(config: Settings, launched: Launched, log: Log): Promise<void
   announceStart(config, log);
   memberProxies.env = process.env;
   let running: Member | null = null;
-  const extension = extendStart(launched.notify, log);
+  const startup = new StartupReport(launched.notify, log);
   const member = await startMember({
     config,
     log,
@@ -164,7 +163,7 @@ async function run(config: Settings, launched: Launched, log: Log): Promise<void
       const { SocketChannel } = await import('./cli/etcdctl/transport/channel.ts');
       return new SocketChannel(url, options, log);
     },
-    onJoining: extension.begin,
+    startup,
     onFatal: (error) => log.fatal('member failed', { error: textOf(error) }),
     onRemoved() {
       log.warn('server error', {
@@ -179,7 +178,6 @@ async function run(config: Settings, launched: Launched, log: Log): Promise<void
       );
     },
   });
-  extension.end();
   running = member;
   stopOnSignals((signal) => {
     log.info('received signal; shutting down', { signal });
@@ -187,7 +185,7 @@ async function run(config: Settings, launched: Launched, log: Log): Promise<void
       log.fatal('failed to close etcd server', { error: textOf(error) });
     });
   });
-  await notifyReady(launched.notify, log);
+  await startup.ready();
 }
 
 const DEFAULT_LOG = { level: 'info', format: 'json', outputs: ['default'] } as const;

@@ -260,3 +260,13 @@ export interface SnapshotImage {
   read(): AsyncIterable<Uint8Array>;
   close(): Promise<void>;
 }
+
+/** Follows the start of a member, for a service manager. Calls after the start are ignored. */
+export interface StartupObserver {
+  /** The member has just done some of the work that it needs to serve. This may be called often. */
+  progressed(): void;
+  /** The running member has been unable to serve for some time, because it waits for `what`. */
+  waiting(what: string): void;
+  /** An attempt of `--ext-join` has failed for `reason`. `null` means that one has succeeded. */
+  blocked(reason: string | null): void;
+}

@@ -2,6 +2,7 @@
  * While a member cannot serve requests, logs at a fixed interval what the member is waiting for.
  */
 
+import type { StartupObserver } from '../base/ports.ts';
 import { hexId } from '../base/types.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import type { Log } from '../log/log.ts';
@@ -22,11 +23,18 @@ export class AvailabilityLog {
   readonly #replica: ReplicaPeers & ReplicaDiagnostics;
   readonly #log: Log;
   readonly #electionTimeoutMs: number;
+  readonly #startup: StartupObserver | undefined;
   #sinceMs: number | null = null;
   #loggedMs = Number.NEGATIVE_INFINITY;
   #tickedMs = Number.POSITIVE_INFINITY;
 
-  constructor(replica: ReplicaPeers & ReplicaDiagnostics, log: Log, electionTimeoutMs: number) {
+  constructor(
+    replica: ReplicaPeers & ReplicaDiagnostics,
+    log: Log,
+    electionTimeoutMs: number,
+    startup?: StartupObserver,
+  ) {
+    this.#startup = startup;
     this.#replica = replica;
     this.#log = log;
     this.#electionTimeoutMs = electionTimeoutMs;
@@ -50,6 +58,7 @@ export class AvailabilityLog {
   #warn(reason: string, waitedMs: number, nowMs: number): void {
     const { applied, commit, lead, memberId } = this.#replica;
     this.#loggedMs = nowMs;
+    this.#startup?.waiting(reason);
     this.#log.warn('member cannot serve requests', {
       'local-member-id': hexId(memberId),
       'waiting-for': reason,

@@ -1,7 +1,7 @@
 /** The two implementations of `DataDirectory`: on disk with LevelDB, and in memory. */
 
 import { statSync } from 'node:fs';
-import type { Disk } from '../base/ports.ts';
+import type { Disk, StartupObserver } from '../base/ports.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
@@ -35,7 +35,11 @@ export function memoryDirectory(config: Settings, memory: MemoryDataDir): DataDi
   };
 }
 
-export function diskDirectory(config: Settings, log: Log): DataDirectory {
+export function diskDirectory(
+  config: Settings,
+  log: Log,
+  startup?: StartupObserver,
+): DataDirectory {
   const { snapDir } = effective(config);
   const syncs = !config.unsafeNoFsync;
   const disk = syncs ? systemDisk : unsyncedDisk;
@@ -49,7 +53,7 @@ export function diskDirectory(config: Settings, log: Log): DataDirectory {
     isMissing: async () =>
       statSync(`${snapDir}/db`, { throwIfNoEntry: false })?.isFile() !== true &&
       isDatabaseMissing(disk, snapDir),
-    takeOver: () => takeOver(disk, config, log),
+    takeOver: () => takeOver(disk, config, log, startup),
     openDamaged: (path) => DamagedBackend.open(path),
     copyIntactPrefix,
     recordDigest: digestWriter(snapDir, log),

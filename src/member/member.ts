@@ -6,7 +6,7 @@
 import { availableParallelism } from 'node:os';
 import { getHeapStatistics } from 'node:v8';
 import type { Boundary } from '../base/boundary.ts';
-import type { Disk } from '../base/ports.ts';
+import type { Disk, StartupObserver } from '../base/ports.ts';
 import type { ClientRuntime } from '../client/runtime.ts';
 import { clusterFromSrv, type SrvResolver } from '../cluster/srv-records.ts';
 import type { Settings } from '../config/flags.ts';
@@ -41,6 +41,7 @@ interface MemberOptions extends NetworkOptions {
   readonly openChannel?: ClientRuntime['openChannel'];
   /** Wraps the replica's disk, so that tests can inject faults. */
   readonly wrapDisk?: (disk: Disk) => Disk;
+  readonly startup?: StartupObserver;
   /** Called during `start`, when the member serves its peers and begins to wait for a quorum. */
   readonly onRunning?: (member: Member) => void;
   /**
@@ -148,6 +149,7 @@ export async function openMember(options: MemberOptions): Promise<OpenedMember> 
         openJoiner:
           join && ((parts) => join.systemJoiner(parts, frontend, security, options.openChannel)),
         stopping,
+        startup: options.startup,
         onRunning: (running) => options.onRunning?.(listening(running)),
         onFatal: options.onFatal,
         onRemoved: options.onRemoved,
@@ -190,9 +192,11 @@ function directoryOf({
   config,
   log,
   memory,
+  startup,
   wrapDisk = (disk) => disk,
 }: MemberOptions): DataDirectory {
-  const directory = memory === null ? diskDirectory(config, log) : memoryDirectory(config, memory);
+  const directory =
+    memory === null ? diskDirectory(config, log, startup) : memoryDirectory(config, memory);
   return {
     ...directory,
     async open(onDamage) {

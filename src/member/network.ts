@@ -40,11 +40,6 @@ export interface NetworkOptions {
   /** Called with each client connection, after any TLS handshake and before it is served. */
   readonly onClient?: (socket: Socket) => void;
   /**
-   * Called when this member, through `--ext-join`, has to add itself to the cluster or rejoin under
-   * a new ID before it can serve clients. It may be called more than once.
-   */
-  readonly onJoining?: () => void;
-  /**
    * Lets the transport delay Raft messages that no client is waiting for by a few milliseconds, to
    * merge them. Must be off if a test can pause the clock, because a delayed message might then
    * never be sent.
@@ -106,7 +101,6 @@ export function systemNetwork(options: NetworkOptions, listening: Listening): Me
     resolve: resolveHost,
     serve: (served) => frontend.serve({ ...served, monotonic, before, onClient }),
     suspendClients(reason) {
-      if (reason === 'joining') options.onJoining?.();
       frontend.suspendClients(createRepairStatus(() => observation.renderMetrics(), reason));
     },
     tick: () => frontend.tick(monotonic()),

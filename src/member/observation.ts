@@ -138,6 +138,11 @@ export class Observation {
     this.#metrics.server.id.with({ server_id: hexId(memberId) }).set(1);
   }
 
+  /** Whether a snapshot is arriving, or is being loaded. A transfer that stalls fails. */
+  get isReceivingSnapshot(): boolean {
+    return this.#metrics.server.snapshotApplyInProgressTotal.value > 0;
+  }
+
   peersOf(memberId: MemberId): PeerObserver {
     return this.#boundary.observer('observation', peerObserver(this.#metrics, memberId));
   }

@@ -8,7 +8,7 @@
 
 import type { Boundary } from '../base/boundary.ts';
 import type { SendBuffers } from '../base/flow/send-buffer.ts';
-import type { Disk, Engine, RuntimePorts } from '../base/ports.ts';
+import type { Disk, Engine, RuntimePorts, StartupObserver } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
 import type { WalMetadata } from '../codec/walpb.ts';
 import type { Settings } from '../config/flags.ts';
@@ -49,6 +49,7 @@ export interface MemberPorts extends RuntimePorts {
   readonly toleratesStalls?: boolean | undefined;
   readonly failsOverFast?: boolean | undefined;
   readonly probe?: Probe;
+  readonly startup?: StartupObserver | undefined;
   /**
    * Creates the object that carries out `--ext-join`, and is set only with that flag. Joining needs
    * the etcd client, which is slow to load, so this function is passed in instead of imported.
@@ -58,6 +59,7 @@ export interface MemberPorts extends RuntimePorts {
 
 export interface JoinerParts
   extends Pick<MemberPorts, 'clock' | 'random' | 'log' | 'boundary' | 'directory' | 'network'> {
+  readonly startup?: StartupObserver | undefined;
   readonly config: Settings;
   /** Aborted when the member stops. */
   readonly signal: AbortSignal;

@@ -95,12 +95,21 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
   transport.serve({ ...served.peerApi, v2Store: parts.v2.status, requestComparison, called });
   replica.start();
   options.probe?.started({ replica, served });
-  const availability = new AvailabilityLog(replica, log, effective(config).electionTimeoutMs);
+  const { electionTimeoutMs } = effective(config);
+  const availability = new AvailabilityLog(replica, log, electionTimeoutMs, options.startup);
   // Delay the check that this member's configured peer URLs match those in the cluster's member
   // list. If this member's URLs were updated while it was down, it needs time to receive that
   // update, or it would warn about a difference that is already fixed.
-  let urlCheckMs = clock.monotonic() + URL_CHECK_ELECTIONS * effective(config).electionTimeoutMs;
+  let urlCheckMs = clock.monotonic() + URL_CHECK_ELECTIONS * electionTimeoutMs;
+  let { applied } = replica;
   const backgroundTasks: BackgroundTasks = {
+    'startup progress'() {
+      // A member has caught up once it has applied its own publication. Later entries only show
+      // that the cluster is busy.
+      const isCatchingUp = !availability.isPublished && replica.applied > applied;
+      applied = replica.applied;
+      if (isCatchingUp || observation.isReceivingSnapshot) options.startup?.progressed();
+    },
     availability: (nowMs) => availability.tick(nowMs),
     'peer URLs'(nowMs) {
       if (

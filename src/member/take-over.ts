@@ -11,7 +11,7 @@
 
 import { spawnSync } from 'node:child_process';
 import { statSync } from 'node:fs';
-import type { Disk, Engine } from '../base/ports.ts';
+import type { Disk, Engine, StartupObserver } from '../base/ports.ts';
 import { hexId } from '../base/types.ts';
 import { openBboltFile } from '../bbolt/source.ts';
 import { receivedFile } from '../codec/snappb.ts';
@@ -42,7 +42,12 @@ const OLD = 'db.old';
  * the conversion read, so that startup need not read them again. The result is empty if there was
  * nothing to convert. Rejects with a `BootstrapError` if the conversion fails.
  */
-export async function takeOver(disk: Disk, config: Settings, log: Log): Promise<PreloadedState> {
+export async function takeOver(
+  disk: Disk,
+  config: Settings,
+  log: Log,
+  startup?: StartupObserver,
+): Promise<PreloadedState> {
   const { snapDir } = effective(config);
   await finishReplacement(disk, snapDir);
   const path = `${snapDir}/${CURRENT}`;
@@ -50,7 +55,7 @@ export async function takeOver(disk: Disk, config: Settings, log: Log): Promise<
   log.info('taking over the data directory of Go etcd', { path });
   const since = systemClock.monotonic();
   const next = nextDatabase(snapDir);
-  const made = await convertDatabase(next, disk, config).catch(async (cause: unknown) => {
+  const made = await convertDatabase(next, disk, config, startup).catch(async (cause: unknown) => {
     await disk.remove(next);
     const reason = cause instanceof Error ? cause.message : String(cause);
     throw new BootstrapError(
@@ -176,7 +181,12 @@ async function isEmpty(disk: Disk, path: string): Promise<boolean> {
  * Converts the bbolt file into a backend at `path`. Returns the key index, the recovered WAL and
  * the index of the last fully applied entry, or `null` if there is nothing to convert.
  */
-async function convertDatabase(path: string, disk: Disk, config: Settings) {
+async function convertDatabase(
+  path: string,
+  disk: Disk,
+  config: Settings,
+  startup?: StartupObserver,
+) {
   await checkNotInUse(disk, config);
   if (await hasNothingToConvert(disk, config)) return null;
   await disk.remove(path);
@@ -186,12 +196,18 @@ async function convertDatabase(path: string, disk: Disk, config: Settings) {
   const reading = readLog(disk, config);
   reading.catch(() => {});
   const engine = await LevelEngine.open(path);
-  const made = await load(engine, reading, disk, config).finally(() => engine.close());
+  const made = await load(engine, reading, disk, config, startup).finally(() => engine.close());
   await disk.syncDir(path);
   return made;
 }
 
-async function load(engine: Engine, reading: Promise<RecoveredLog>, disk: Disk, config: Settings) {
+async function load(
+  engine: Engine,
+  reading: Promise<RecoveredLog>,
+  disk: Disk,
+  config: Settings,
+  startup?: StartupObserver,
+) {
   const { snapDir } = effective(config);
   const log = await reading;
   // When etcd receives a snapshot, it writes the snapshot record to the WAL before it renames the
@@ -205,7 +221,14 @@ async function load(engine: Engine, reading: Promise<RecoveredLog>, disk: Disk, 
   const file = await disk.open(`${snapDir}/${CURRENT}`, 'read');
   try {
     const items = (await openBboltFile(file)).all();
-    const rows = await replaceRows(engine, { items, record: (row) => index.add(row), yieldToLoop });
+    const rows = await replaceRows(engine, {
+      items,
+      record(row) {
+        index.add(row);
+        startup?.progressed();
+      },
+      yieldToLoop,
+    });
     await rows.commit(() => undefined);
   } finally {
     await file.close();

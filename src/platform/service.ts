@@ -7,6 +7,7 @@ import { closeSync, writeFileSync, writeSync } from 'node:fs';
 import { basename } from 'node:path';
 import { promisify } from 'node:util';
 import { errorMessage } from '../base/errors.ts';
+import type { StartupObserver } from '../base/ports.ts';
 import type { Log } from '../log/log.ts';
 import { drainQueues } from '../log/write-queue.ts';
 
@@ -105,30 +106,68 @@ export async function notifyReady(socket: number | null, log: Log): Promise<void
   log.info('successfully notified init daemon');
 }
 
-/** A member that stops renewing the extension is killed a minute later. */
+/** A start that makes no more progress times out a minute later, or after `TimeoutStartSec`. */
 const EXTEND = 'EXTEND_TIMEOUT_USEC=60000000';
-const EXTEND_EVERY_MS = 5000;
+const EXTEND_EVERY_MS = 2000;
 
-/** Keeps systemd's start timeout from expiring between the first `begin` and `end`. */
-export function extendStart(socket: number | null, log: Log): Record<'begin' | 'end', () => void> {
-  let timer: NodeJS.Timeout | undefined;
-  let hasEnded = false;
-  const extend = (): void => {
-    send(socket, EXTEND).catch((error: unknown) =>
-      log.warn('failed to ask systemd for more time', { error: errorMessage(error) }),
-    );
-  };
-  return {
-    begin() {
-      if (hasEnded || timer !== undefined) return;
-      timer = setInterval(extend, EXTEND_EVERY_MS).unref();
-      extend();
-    },
-    end() {
-      hasEnded = true;
-      clearInterval(timer);
-    },
-  };
+/**
+ * Reports a member's start to systemd. Progress extends the start timeout, so that a long catch-up
+ * is not begun again. A member that only waits times out, and `systemctl status` shows why.
+ */
+export class StartupReport implements StartupObserver {
+  readonly #socket: number | null;
+  readonly #log: Log;
+  /** The messages are sent one after the other, because each may need a process of its own. */
+  #sending: Promise<void> = Promise.resolve();
+  #extendedMs = performance.now();
+  #status = '';
+  #isBlocked = false;
+  #isReady = false;
+
+  constructor(socket: number | null, log: Log) {
+    this.#socket = socket;
+    this.#log = log;
+  }
+
+  progressed(): void {
+    // A learner that cannot be promoted still applies the entries of a busy cluster.
+    if (this.#isBlocked || performance.now() - this.#extendedMs < EXTEND_EVERY_MS) return;
+    this.#extendedMs = performance.now();
+    this.#send(EXTEND);
+  }
+
+  waiting(what: string): void {
+    if (!this.#isBlocked) this.#show(`waiting for ${what}`);
+  }
+
+  blocked(reason: string | null): void {
+    this.#isBlocked = reason !== null;
+    this.#show(reason === null ? '' : `waiting to join the cluster: ${reason}`);
+  }
+
+  /** Clears the status, and reports readiness with `notifyReady`. */
+  async ready(): Promise<void> {
+    this.#show('');
+    this.#isReady = true;
+    await this.#sending;
+    await notifyReady(this.#socket, this.#log);
+  }
+
+  #show(status: string): void {
+    if (status === this.#status) return;
+    this.#status = status;
+    // Safety: a reason can quote a peer, and systemd would read a further line as an assignment.
+    this.#send(`STATUS=${status.replace(/\p{Cc}/gu, ' ')}`);
+  }
+
+  #send(message: string): void {
+    if (this.#isReady) return;
+    this.#sending = this.#sending
+      .then(() => send(this.#socket, message))
+      .catch((error: unknown) =>
+        this.#log.warn('failed to notify systemd', { message, error: errorMessage(error) }),
+      );
+  }
 }
 
 async function send(socket: number | null, message: string, argument = message): Promise<void> {

@@ -93,17 +93,6 @@ it.each(['path', 'abstract'])(
   },
 );
 
-it('does not come before there is a quorum', async () => {
-  const first = await listen(join(folder, 'first'));
-  const second = await listen(join(folder, 'second'));
-  const one = await start({ position: 0, env: { NOTIFY_SOCKET: join(folder, 'first') } });
-  await one.saw('now serving peer/client/metrics');
-  expect(first.received).toEqual([]);
-  const two = await start({ position: 1, env: { NOTIFY_SOCKET: join(folder, 'second') } });
-  expect(await first.first()).toMatchObject({ text: 'READY=1', pid: one.pid });
-  expect(await second.first()).toMatchObject({ text: 'READY=1', pid: two.pid });
-});
-
 it('comes through systemd-notify where nobody has opened the socket', async () => {
   const address = join(folder, 'notify');
   const receiver = await listen(address);

@@ -1,58 +1,50 @@
 // Pigsty's procedures with `ext-join-may-found` in its template, under mutual TLS and authentication.
-// The steps are those of its playbooks. Neither Ansible nor systemd runs them.
+// The steps are those of its playbooks, run under real systemd but without Ansible.
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
-import { must } from '../../src/base/assert.ts';
 import { referenceProgram } from '../support/go-programs.mjs';
 import { until } from '../support/until.ts';
 import {
   Authority,
   asOperator,
   configuration,
-  type Host,
-  openHosts,
   prepareHost,
-  put,
   ROOT_PASSWORD,
-  type Service,
-  startService,
 } from './pigsty-hosts.ts';
 import { buildPackages } from './staged.ts';
+import { type Host, Network } from './systemd-hosts.ts';
 
 const PREPARE_MS_MAX = 600_000;
-/** The unit's `TimeoutStartSec`. */
-const START_MS_MAX = 60_000;
 
 let folder: string;
 let one: Host;
 let two: Host;
 let three: Host;
 let inventory: readonly Host[] = [];
-const services = new Map<Host, Service>();
+let network: Network;
 
 beforeAll(async () => {
   folder = await mkdtemp(join(tmpdir(), 'etcd-pigsty-'));
   const [deb = ''] = await buildPackages(folder, 'deb');
   const etcdctl = await referenceProgram('etcdctl');
   const authority = await Authority.create(join(folder, 'ca'), 'pigsty-ca');
-  const hosts = await openHosts(folder, ['10.10.10.10', '10.10.10.11', '10.10.10.12']);
-  [one, two, three] = hosts as [Host, Host, Host];
-  for (const host of hosts) {
-    await prepareHost(host, { deb, etcdctl, authority, initialCluster: '', state: 'new' });
-    await put(host.machine, '/etc/etcd/join-user', `root:${ROOT_PASSWORD}`);
+  network = await Network.open();
+  const boot = () => network.boot({ 'etcd.deb': deb });
+  [one, two, three] = [await boot(), await boot(), await boot()];
+  for (const host of [one, two, three]) {
+    await prepareHost(host, { etcdctl, authority, initialCluster: '', state: 'new' });
+    await host.write('/etc/etcd/join-user', `root:${ROOT_PASSWORD}`);
   }
 }, PREPARE_MS_MAX);
 
 afterAll(async () => {
-  for (const service of services.values()) await service.close();
-  for (const host of [one, two, three]) await host?.machine.close();
+  await network?.[Symbol.asyncDispose]();
   if (folder !== undefined) await rm(folder, { recursive: true, force: true });
 }, PREPARE_MS_MAX);
 
-const operate = (script: string, { machine } = one) => machine.sh(asOperator(script));
-const serviceOf = (host: Host) => must(services.get(host), 'it was started');
+const operate = (script: string, host = one) => host.sh(asOperator(script));
 
 /** The cluster refuses a change until its members have been connected for five seconds. */
 function change(command: string): Promise<string> {
@@ -76,27 +68,19 @@ async function launch(host: Host, state: 'new' | 'existing' = 'new'): Promise<vo
     'ext-join-may-found: true',
     'ext-join-user-file: /etc/etcd/join-user',
   ];
-  await put(host.machine, '/etc/etcd/etcd.conf', lines.join('\n'));
-  await stop(host);
-  services.set(host, await startService(host));
-  await serviceOf(host).program.saw('successfully notified init daemon', START_MS_MAX);
-}
-
-async function stop(host: Host): Promise<void> {
-  await services.get(host)?.program.stop();
-  await services.get(host)?.close();
+  await host.write('/etc/etcd/etcd.conf', lines.join('\n'));
+  await host.sh('systemctl restart etcd');
 }
 
 async function purge(host: Host): Promise<void> {
-  await stop(host);
-  await host.machine.sh('rm -r /data/etcd/*');
+  await host.sh('systemctl stop etcd; rm -r /data/etcd/*');
 }
 
 async function deploy(...hosts: readonly Host[]): Promise<void> {
   inventory = hosts;
   await Promise.all(hosts.map((host) => launch(host)));
   const auth = `etcdctl user add root --new-user-password='${ROOT_PASSWORD}' && etcdctl auth enable`;
-  await one.machine.sh(asOperator(auth, null));
+  await one.sh(asOperator(auth, null));
   expect(await operate('etcdctl get kept')).toBe('');
   await operate('etcdctl put kept yes');
 }
@@ -131,7 +115,7 @@ it('adds a learner for the operator to promote, and restarts the others', async 
 
 it('removes a member, which exits with 0, and adds it again', async () => {
   expect(await change(`remove ${(await listed(three))[0]}`)).toContain('removed');
-  expect(await serviceOf(three).program.end()).toEqual({ code: 0, signal: null });
+  expect(await three.ending()).toBe('exited 0');
   await purge(three);
   inventory = [one, two];
   await expectWhole();
@@ -145,20 +129,13 @@ it('purges all members, and deploys them again', async () => {
   await expectWhole();
 });
 
-it('replaces a lost disk, and asks systemd for more time until it is ready', async () => {
+it('replaces a lost disk, and shows that it waits for a quorum until there is one', async () => {
   const [before] = await listed(two);
   await purge(two);
-  await stop(three);
+  await three.sh('systemctl stop etcd');
   const launched = launch(two);
-  const { program: old } = serviceOf(two);
-  await expect.poll(() => serviceOf(two).program.pid).not.toBe(old.pid);
-  const { receiver, program } = serviceOf(two);
-  await expect.poll(() => receiver.received.length).toBeGreaterThan(1);
+  await expect.poll(() => two.property('StatusText')).toMatch(/^waiting to join the cluster: /);
   await Promise.all([launched, launch(three)]);
-  await expect.poll(() => receiver.received.at(-1)?.text).toBe('READY=1');
-  for (const message of receiver.received.slice(0, -1)) {
-    expect(message).toMatchObject({ text: 'EXTEND_TIMEOUT_USEC=60000000', pid: program.pid });
-  }
   expect((await listed(two))[0]).not.toBe(before);
   await expectWhole();
 });

@@ -1,5 +1,5 @@
-// Pigsty's way with etcd, step by step on three machines: its configuration file, unit,
-// certificates and playbook commands. A replacement for etcd must meet these requirements:
+// Pigsty's way with etcd, step by step on three hosts with real systemd: its configuration file,
+// unit, certificates and playbook commands. A replacement for etcd must meet these requirements:
 // - Installation: over existing directories; one process named `etcd`, run as the user `etcd`, that
 //   writes only to its data directory (mode 0700).
 // - Configuration: Pigsty's YAML template, 24 h of history and an 8 GiB quota. A restart ignores
@@ -13,7 +13,6 @@
 // - Operation: `/metrics` over mutual TLS; JSON logs on stderr. SIGTERM transfers leadership, and a
 //   failed start exits with 1.
 import { createHash } from 'node:crypto';
-import { readFileSync } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -25,18 +24,12 @@ import {
   Authority,
   asOperator,
   configuration,
-  type Host,
-  openHosts,
   prepareHost,
-  put,
   ROOT_PASSWORD,
-  type Service,
-  startService,
 } from './pigsty-hosts.ts';
 import { buildPackages } from './staged.ts';
+import { type Host, Network } from './systemd-hosts.ts';
 
-const IPS = ['10.10.10.10', '10.10.10.11', '10.10.10.12'];
-const READY = 'successfully notified init daemon';
 const PREPARE_MS_MAX = 600_000;
 const COUNTED = 8;
 
@@ -45,9 +38,8 @@ let one: Host;
 let two: Host;
 let three: Host;
 let authority: Authority;
-let deb: string;
 let etcdctl: string;
-const services = new Map<Host, Service>();
+let network: Network;
 /** An event stream that lives through the whole story, as vip-manager's. */
 let watch: Program | null = null;
 
@@ -59,50 +51,40 @@ const step = it.runIf(ctl !== undefined);
 beforeAll(async () => {
   if (ctl === undefined) return;
   folder = await mkdtemp(join(tmpdir(), 'etcd-pigsty-'));
-  [deb = ''] = await buildPackages(folder, 'deb');
+  const [deb = ''] = await buildPackages(folder, 'deb');
   etcdctl = ctl.path;
   authority = await Authority.create(join(folder, 'ca'), 'pigsty-ca');
-  const hosts = await openHosts(folder, IPS);
-  [one, two, three] = hosts as [Host, Host, Host];
+  network = await Network.open();
+  const boot = () => network.boot({ 'etcd.deb': deb });
+  [one, two, three] = [await boot(), await boot(), await boot()];
   const initialCluster = [one, two].map(({ name, ip }) => `${name}=https://${ip}:2380`).join(',');
   for (const host of [one, two]) {
-    const files = { deb, etcdctl, authority, initialCluster, state: 'new' as const };
+    const files = { etcdctl, authority, initialCluster, state: 'new' as const };
     await prepareHost(host, files);
   }
 }, PREPARE_MS_MAX);
 
 afterAll(async () => {
   await watch?.close();
-  for (const service of services.values()) await service.close();
-  for (const host of [one, two, three]) await host?.machine.close();
+  await network?.[Symbol.asyncDispose]();
   if (folder !== undefined) await rm(folder, { recursive: true, force: true });
 }, PREPARE_MS_MAX);
 
-async function start(host: Host): Promise<Service> {
-  await services.get(host)?.close();
-  const service = await startService(host);
-  services.set(host, service);
-  return service;
-}
-
-function serviceOf(host: Host): Service {
-  const service = services.get(host);
-  if (service === undefined) throw new Error(`${host.name} is not started`);
-  return service;
-}
+/** Returns when the member has reported that it is ready, and rejects if it fails to start. */
+const start = (host: Host) => host.sh('systemctl start etcd');
 
 /** On the first host unless said otherwise, as root of the cluster. */
 function operate(
   script: string,
-  { machine }: Host = one,
+  host: Host = one,
   user: string | null = `root:${ROOT_PASSWORD}`,
 ): Promise<string> {
-  return machine.sh(asOperator(script, user));
+  return host.sh(asOperator(script, user));
 }
 
-function curl(args: string, { machine }: Host = one): Promise<string> {
+function curl(args: string, host: Host = one): Promise<string> {
   const files = '--cacert /etc/etcd/ca.crt --cert /etc/etcd/server.crt --key /etc/etcd/server.key';
-  return machine.sh(`curl -sS -m 10 ${files} ${args}`);
+  return host.sh(`curl -sS -m 10 ${files} ${args}`);
 }
 
 async function post(path: string, body: object, more = ''): Promise<Record<string, unknown>> {
@@ -115,54 +97,45 @@ function base64(text: string): string {
   return Buffer.from(text).toString('base64');
 }
 
-async function expectReady({ program, receiver }: Service, host: Host): Promise<void> {
-  const uid = Number(await host.machine.sh('id -u etcd'));
-  expect(await receiver.first()).toMatchObject({ text: 'READY=1', pid: program.pid, uid });
-  await program.saw(READY);
-}
-
 step('1: comes as a package that leaves account and folders as it finds them', async () => {
-  const modes = await one.machine.sh(`stat -c '%a %U:%G' /etc/etcd /var/lib/etcd /data/etcd`);
+  const modes = await one.sh(`stat -c '%a %U:%G' /etc/etcd /var/lib/etcd /data/etcd`);
   expect(modes.split('\n')).toEqual(['750 etcd:etcd', '770 etcd:etcd', '700 etcd:etcd']);
-  await one.machine.sh('test -x /usr/bin/etcd && test -x /usr/bin/etcdutl && id etcd');
-  await one.machine.sh('dpkg --force-depends --install /tmp/etcd.deb </dev/null >/dev/null 2>&1');
-  expect(await one.machine.sh(`stat -c '%a %U:%G' /etc/etcd /var/lib/etcd /data/etcd`)).toBe(modes);
+  await one.sh('test -x /usr/bin/etcd && test -x /usr/bin/etcdutl && id etcd');
+  await one.sh('dpkg --install /srv/etcd.deb');
+  expect(await one.sh(`stat -c '%a %U:%G' /etc/etcd /var/lib/etcd /data/etcd`)).toBe(modes);
 });
 
-step('7, 9: waits for the others as long as it takes, and is ready with a quorum', async () => {
-  await one.machine.sh('touch /tmp/before');
-  const first = await start(one);
-  await first.program.saw('now serving peer/client/metrics');
-  await first.program.saw('prober detected unhealthy status');
-  expect(first.receiver.received).toEqual([]);
-  const second = await start(two);
-  await expectReady(first, one);
-  await expectReady(second, two);
+step('7, 9: waits for the others, and is ready with a quorum', async () => {
+  await one.sh('touch /tmp/before');
+  await one.sh('systemctl start --no-block etcd');
+  await one.logged('now serving peer/client/metrics');
+  await one.logged('prober detected unhealthy status');
+  expect(await one.property('ActiveState')).toBe('activating');
+  await Promise.all([one, two].map(start));
 });
 
 step('2, 4, 10: is one process of user etcd that writes nowhere but to its folder', async () => {
-  const { pid } = serviceOf(one).program;
-  const { machine } = one;
-  expect(readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0').slice(-3, -1)).toEqual([
+  const pid = await one.property('MainPID');
+  expect((await one.sh(`cat /proc/${pid}/cmdline`)).split('\0').slice(-3, -1)).toEqual([
     '--config-file',
     '/etc/etcd/etcd.conf',
   ]);
   // As the playbook looks for it that removes a member.
-  expect(await machine.sh('ps -u etcd -o pid,command | grep etcd')).toMatch(
+  expect(await one.sh('ps -u etcd -o pid,command | grep etcd')).toMatch(
     new RegExp(`^ *${pid} /usr/bin/etcd `, 'm'),
   );
-  expect(await machine.sh(`ps -p ${pid} -o user=,comm=`)).toMatch(/^etcd +etcd$/);
-  expect(await machine.sh(`ps --ppid ${pid} -o pid= || true`)).toBe('');
-  expect(await machine.sh(`readlink /proc/${pid}/cwd`)).toBe('/data/etcd');
+  expect(await one.sh(`ps -p ${pid} -o user=,comm=`)).toMatch(/^etcd +etcd$/);
+  expect(await one.sh(`ps --ppid ${pid} -o pid= || true`)).toBe('');
+  expect(await one.sh(`readlink /proc/${pid}/cwd`)).toBe('/data/etcd');
   const written = 'find / -xdev -newer /tmp/before -user etcd -not -path "/data/etcd*"';
-  expect(await machine.sh(`${written} -not -path "/etc/etcd*"`)).toBe('');
-  expect(await machine.sh('cd /data/etcd && stat -c %a . member member/snap member/wal')).toBe(
+  expect(await one.sh(`${written} -not -path "/etc/etcd*"`)).toBe('');
+  expect(await one.sh('cd /data/etcd && stat -c %a . member member/snap member/wal')).toBe(
     '700\n700\n700\n700',
   );
 });
 
-step('3, 24, 25: reads the file, and tells of it in one line of JSON each', () => {
-  const { log } = serviceOf(one).program;
+step('3, 24, 25: reads the file, and tells of it in one line of JSON each', async () => {
+  const log = await one.journal();
   const lines = log.trimEnd().split('\n');
   const records = lines.map((line) => JSON.parse(line) as Record<string, unknown>);
   for (const record of records) {
@@ -186,12 +159,12 @@ step('3, 24, 25: reads the file, and tells of it in one line of JSON each', () =
 });
 
 step('5: serves gRPC and HTTP on the same ports, over TLS with ALPN', async () => {
-  const { machine, ip } = one;
+  const { ip } = one;
   for (const host of [ip, '127.0.0.1']) {
     for (const protocol of ['h2', 'http/1.1']) {
       const client = `openssl s_client -connect ${host}:2379 -alpn ${protocol} -CAfile ca.crt`;
       const asked = `cd /etc/etcd; ${client} -cert server.crt -key server.key </dev/null 2>&1`;
-      const answer = await machine.sh(`${asked} | grep -E 'ALPN|Verify return' | sort -u`);
+      const answer = await one.sh(`${asked} | grep -E 'ALPN|Verify return' | sort -u`);
       expect(answer).toMatch(new RegExp(`ALPN protocol: ${protocol}\\n[^]*Verify return code: 0`));
     }
     expect(JSON.parse(await curl(`https://${host}:2379/version`))).toEqual({
@@ -206,32 +179,30 @@ step('5: serves gRPC and HTTP on the same ports, over TLS with ALPN', async () =
 step(
   '6, 11: wants a certificate of its authority on both ports, survives who has none',
   async () => {
-    const { machine, ip } = one;
+    const { ip } = one;
     const other = await Authority.create(join(folder, 'other'), 'other-ca');
     const pairs = [await other.issue('stranger', 'x', [`IP:${ip}`])];
     pairs.push(await authority.issue('infra', 'infra', ['DNS:infra']));
     for (const pair of pairs) {
       for (const ending of ['crt', 'key']) {
-        await machine.copy(`${pair}.${ending}`, `/tmp/${pair.split('/').at(-1)}.${ending}`);
+        await one.copy(`${pair}.${ending}`, `/tmp/${pair.split('/').at(-1)}.${ending}`);
       }
     }
     const ask = (name: string, port: number): Promise<string> => {
       const pair = name === '' ? '' : `--cert /tmp/${name}.crt --key /tmp/${name}.key`;
       const path = port === 2379 ? 'health' : 'version';
       const files = `--cacert /etc/etcd/ca.crt ${pair}`;
-      return machine.sh(
-        `curl -sS -m 10 ${files} https://${ip}:${port}/${path} 2>/dev/null || echo no`,
-      );
+      return one.sh(`curl -sS -m 10 ${files} https://${ip}:${port}/${path} 2>/dev/null || echo no`);
     };
     for (const port of [2379, 2380]) {
       expect(await ask('', port)).toBe('no');
       expect(await ask('stranger', port)).toBe('no');
     }
     expect(await ask('infra', 2379)).toBe('{"health":"true","reason":""}');
-    await machine.sh('exec 3<>/dev/tcp/127.0.0.1/2379; exec 3>&-');
+    await one.sh('exec 3<>/dev/tcp/127.0.0.1/2379; exec 3>&-');
     expect(await ask('infra', 2379)).toBe('{"health":"true","reason":""}');
-    await serviceOf(one).program.saw('rejected connection on client endpoint');
-    await serviceOf(one).program.saw('rejected connection on peer endpoint');
+    await one.logged('rejected connection on client endpoint');
+    await one.logged('rejected connection on peer endpoint');
   },
 );
 
@@ -247,11 +218,11 @@ step('8: has the ids that etcd derives from addresses and token', async () => {
 });
 
 step('12, 13: tells whether users are checked, and gives root its role', async () => {
-  const status = () => one.machine.sh(asOperator('etcdctl auth status', null));
+  const status = () => one.sh(asOperator('etcdctl auth status', null));
   expect(await status()).toMatch(/^Authentication Status: false$/m);
   const steps = `etcdctl auth enable 2>&1 || true
     etcdctl user add root --new-user-password='${ROOT_PASSWORD}' && etcdctl auth enable`;
-  const said = await one.machine.sh(asOperator(steps, null));
+  const said = await one.sh(asOperator(steps, null));
   expect(said).toContain('etcdserver: root user does not exist');
   expect(said).toContain('User root created');
   expect(said).toContain('Authentication Enabled');
@@ -265,9 +236,7 @@ step('14: lets only known users in', async () => {
     expect(answer).toContain('etcdserver: user name is empty');
   }
   const wrong = asOperator('etcdctl get a 2>&1 || true', 'root:wrong');
-  expect(await one.machine.sh(wrong)).toContain(
-    'authentication failed, invalid user ID or password',
-  );
+  expect(await one.sh(wrong)).toContain('authentication failed, invalid user ID or password');
   expect(await operate('etcdctl role list && etcdctl user list')).toBe('root\nroot');
 });
 
@@ -280,8 +249,7 @@ step('20: takes the commands of the roles for PostgreSQL', async () => {
     echo 'DBUser.Patroni' | etcdctl user passwd pg-test --interactive=false
     etcdctl user grant-role pg-test pg-test
     etcdctl user get pg-test`);
-  const asCluster = (script: string) =>
-    one.machine.sh(asOperator(script, 'pg-test:DBUser.Patroni'));
+  const asCluster = (script: string) => one.sh(asOperator(script, 'pg-test:DBUser.Patroni'));
   await asCluster('etcdctl put /pg/pg-test/a 1 && etcdctl put /pg/pg-test/b 2');
   expect(await asCluster('etcdctl put /pg/other/a 1 2>&1 || true')).toContain('permission denied');
   expect(await operate('etcdctl del /pg/pg-test/ --prefix=true')).toBe('2');
@@ -328,7 +296,7 @@ step(
       'exec etcdctl --keepalive-time=10s watch /pg/pg-test/leader',
       'pg-test:DBUser.Patroni',
     );
-    watch = one.machine.start(['bash', '-c', script]);
+    watch = one.start(script);
     const program = watch;
     await until('an event', async () => {
       await operate('etcdctl put /pg/pg-test/leader first');
@@ -342,11 +310,11 @@ step(
   async () => {
     const hosts = [one, two, three];
     const initialCluster = hosts.map(({ name, ip }) => `${name}=https://${ip}:2380`).join(',');
-    const files = { deb, etcdctl, authority, initialCluster, state: 'existing' as const };
+    const files = { etcdctl, authority, initialCluster, state: 'existing' as const };
     await prepareHost(three, files);
     const add = `etcdctl member add etcd-3 --peer-urls=https://${three.ip}:2380`;
     await operate(add);
-    await expectReady(await start(three), three);
+    await start(three);
     // etcd: not before the members have been connected for some seconds.
     await until('the answer to a second time', async () => {
       const twice = await operate(`${add} 2>/tmp/add.err && echo added || cat /tmp/add.err`);
@@ -380,17 +348,12 @@ step(
     }
     const leader = (await Promise.all(hosts.map(leads))).indexOf(true);
     const host = hosts[leader] ?? one;
-    const before = serviceOf(host);
-    expect(await before.program.stop()).toEqual({ code: null, signal: 'SIGTERM' });
-    expect(before.program.messages).toContain('leadership transfer finished');
-    await before.close();
+    await host.sh('systemctl stop etcd');
+    expect(await host.ending()).toBe('killed 15');
+    expect(await host.journal()).toContain('"leadership transfer finished"');
     const changed = { ...host, initialCluster: `${host.name}=https://${host.ip}:2380` };
-    await put(
-      host.machine,
-      '/etc/etcd/etcd.conf',
-      configuration({ ...changed, state: 'existing' }),
-    );
-    await expectReady(await start(host), host);
+    await host.write('/etc/etcd/etcd.conf', configuration({ ...changed, state: 'existing' }));
+    await start(host);
     const { members } = await machineMembers();
     expect(members).toHaveLength(hosts.length);
   },
@@ -404,10 +367,8 @@ step('19: ends with success when it has removed itself', async () => {
     const answer = await operate(`etcdctl member remove ${id} 2>&1 || true`, three);
     return answer.includes('unhealthy cluster') ? null : answer;
   });
-  expect(await serviceOf(three).program.end()).toEqual({ code: 0, signal: null });
-  expect(serviceOf(three).program.messages.slice(-20)).toContain(
-    'data-dir used by this member must be removed',
-  );
+  expect(await three.ending()).toBe('exited 0');
+  expect(await three.journal()).toContain('"data-dir used by this member must be removed"');
   const left = (await machineMembers()).members.map(({ name }) => name);
   expect(left.sort()).toEqual(['etcd-1', 'etcd-2']);
 });
@@ -424,16 +385,15 @@ step('22, at the end: the stream has seen every event', async () => {
 });
 
 step('26: ends at once with an error when it cannot start', async () => {
-  const { machine } = three;
-  await machine.sh('mv /etc/etcd/server.key /tmp/kept.key');
-  const first = await start(three);
-  expect(await first.program.end()).toEqual({ code: 1, signal: null });
-  await first.close();
-  await machine.sh('cp -p /tmp/kept.key /etc/etcd/server.key; rm -rf /data/etcd/member');
+  await three.sh('mv /etc/etcd/server.key /tmp/kept.key');
+  await expect(start(three)).rejects.toThrow('exited with error code');
+  expect(await three.ending()).toBe('exited 1');
+  await three.sh('systemctl stop etcd');
+  await three.sh('cp -p /tmp/kept.key /etc/etcd/server.key; rm -rf /data/etcd/member');
   // No member any more, and its name is still in the file.
-  const second = await start(three);
-  expect(await second.program.end()).toEqual({ code: 1, signal: null });
-  expect(second.program.log).toContain('"level":"fatal"');
+  await expect(start(three)).rejects.toThrow('exited with error code');
+  expect(await three.ending()).toBe('exited 1');
+  expect(await three.journal()).toContain('"level":"fatal"');
 });
 
 interface Members {

@@ -5,7 +5,6 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { Program } from '../support/program.ts';
-import type { Sandbox } from './sandbox.ts';
 
 const run = promisify(execFile);
 const RECEIVER = fileURLToPath(new URL('notify-receiver.py', import.meta.url));
@@ -48,29 +47,23 @@ export class NotifyReceiver {
     return NotifyReceiver.of(new Program(['python3', RECEIVER, address]));
   }
 
-  /** In a sandbox, where the socket is that sandbox's. */
-  static async listenIn(sandbox: Sandbox, address: string): Promise<NotifyReceiver> {
-    await sandbox.copy(RECEIVER, '/tmp/notify-receiver.py');
-    const command = ['python3', '/tmp/notify-receiver.py', address];
-    return NotifyReceiver.of(sandbox.start(command));
-  }
-
   private static async of(program: Program): Promise<NotifyReceiver> {
     await program.saw('listening\n');
     return new NotifyReceiver(program);
   }
 
-  /** All so far, in order. */
+  /** All so far, in order, except the requests for more time that a slow start makes. */
   get received(): readonly Notification[] {
     return this.#program.output
       .split('\n')
       .filter((line) => line.startsWith('{') && line.endsWith('}'))
-      .map((line) => JSON.parse(line) as Notification);
+      .map((line) => JSON.parse(line) as Notification)
+      .filter(({ text }) => !text.startsWith('EXTEND_TIMEOUT_USEC='));
   }
 
-  /** The first notification, when it has come. */
+  /** Waits for `READY=1`, and returns the first notification. */
   async first(): Promise<Notification> {
-    await this.#program.saw('}\n');
+    await this.#program.saw('READY=1');
     const [first] = this.received;
     if (first === undefined) throw new Error(this.#program.output);
     return first;

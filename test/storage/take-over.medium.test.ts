@@ -90,6 +90,14 @@ function endingAt(step: number): Disk {
   };
 }
 
+it('reports its progress, so that systemd does not cut a long conversion short', async () => {
+  const { config } = configFromOptions({ dataDir: await copyOf(theirs) });
+  let reports = 0;
+  const startup = { progressed: () => void reports++, waiting() {}, blocked() {} };
+  await takeOver(systemDisk, config, silentLog(), startup);
+  expect(reports).toBeGreaterThan(KEYS);
+});
+
 describe.each([
   ['taking over', () => theirs, take],
   ['giving back', () => mine, giveBack],

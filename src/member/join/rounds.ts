@@ -5,7 +5,7 @@
  */
 
 import { errorMessage, errors } from '../../base/errors.ts';
-import { type Clock, pause } from '../../base/ports.ts';
+import { type Clock, pause, type StartupObserver } from '../../base/ports.ts';
 import { type ClusterId, hexId } from '../../base/types.ts';
 import { ClientError } from '../../client/errors.ts';
 import type { Settings } from '../../config/flags.ts';
@@ -19,6 +19,7 @@ export interface RoundDeps {
   readonly clock: Pick<Clock, 'every' | 'monotonic'>;
   readonly log: Log;
   readonly signal: AbortSignal;
+  readonly startup?: StartupObserver | undefined;
 }
 
 /**
@@ -54,17 +55,20 @@ export const CREDENTIALS_ADVICE: string =
  * credentials, and with `stopped` once the signal is aborted.
  */
 export async function inRounds<T>(
-  { clock, log, signal }: RoundDeps,
+  { clock, log, signal, startup }: RoundDeps,
   round: () => Promise<T>,
 ): Promise<T> {
   let logged = { reason: '', atMs: 0 };
   for (let waitMs = RETRY_MS_MIN; ; waitMs = Math.min(2 * waitMs, RETRY_MS_MAX)) {
     if (signal.aborted) throw errors.stopped;
     try {
-      return await round();
+      const result = await round();
+      startup?.blocked(null);
+      return result;
     } catch (error) {
       if (signal.aborted) throw errors.stopped;
       const { message: reason, fields } = obstacleOf(error);
+      startup?.blocked(reason);
       const nowMs = clock.monotonic();
       if (reason !== logged.reason || nowMs - logged.atMs >= REMINDER_MS) {
         logged = { reason, atMs: nowMs };

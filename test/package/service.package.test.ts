@@ -1,0 +1,214 @@
+// The packaged service under real systemd: its start, its status and its upgrades.
+import { mkdtemp, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { run } from './installation.ts';
+import {
+  APT,
+  buildDebVariant,
+  NEXT_VERSION,
+  packagesOf,
+  RELEASE_0_7,
+  RPM,
+} from './package-files.ts';
+import { buildPackages } from './staged.ts';
+import { DEBIAN_ETCD, type Host, Network } from './systemd-hosts.ts';
+
+const CONFIG = '/etc/etcd/etcd.conf.yml';
+const INSTALL = { deb: `${APT} install /srv/etcd.deb`, rpm: `${RPM} --install /srv/etcd.rpm` };
+
+let directory: string;
+let files: Record<'etcd.deb' | 'next.deb' | 'etcd.rpm' | 'old.rpm', string>;
+let network: Network;
+
+beforeAll(async () => {
+  directory = await mkdtemp(join(tmpdir(), 'etcd-service-'));
+  const [deb = '', rpm = ''] = await buildPackages(directory, 'deb', 'rpm');
+  const next = await buildDebVariant(deb, directory, NEXT_VERSION);
+  const old = await packagesOf(RELEASE_0_7);
+  files = { 'etcd.deb': deb, 'next.deb': next, 'etcd.rpm': rpm, 'old.rpm': old.rpm };
+});
+afterAll(() => rm(directory, { recursive: true, force: true }));
+beforeEach(async () => {
+  network = await Network.open();
+});
+afterEach(() => network[Symbol.asyncDispose]());
+
+async function boot(install = INSTALL.deb): Promise<Host> {
+  const host = await network.boot(files);
+  await host.sh(install);
+  return host;
+}
+
+async function override(host: Host, ...settings: string[]): Promise<void> {
+  const path = '/etc/systemd/system/etcd.service.d/override.conf';
+  await host.write(path, ['[Service]', ...settings].join('\n'));
+  await host.sh('systemctl daemon-reload');
+}
+
+describe.each(Object.entries(INSTALL))('the %s', (kind, install) => {
+  it('starts nothing, runs a member on request, and stops it on removal', async () => {
+    const host = await boot(install);
+    expect(await host.property('UnitFileState')).toBe('disabled');
+    expect(await host.property('ActiveState')).toBe('inactive');
+    expect(await host.sh('systemd-analyze verify --man=no etcd.service 2>&1')).toBe('');
+    await host.sh('systemctl enable --now etcd; etcdctl put a b');
+    expect(await host.sh(`ps -o user=,comm= ${await host.property('MainPID')}`)).toMatch(
+      /^etcd +etcd$/,
+    );
+    await host.sh('systemctl stop etcd');
+    expect(await host.property('Result')).toBe('success');
+    expect(await host.sh('systemctl start etcd; etcdctl get a')).toBe('a\nb');
+    await host.sh(kind === 'deb' ? `${APT} remove etcd` : `${RPM} --erase etcd`);
+    expect(await host.property('ActiveState')).toBe('inactive');
+    expect(await host.sh('find /etc/systemd -name "etcd*"')).toBe('');
+    expect(await host.sh('stat -c "%a %n" /var/lib/etcd/*')).toBe('700 /var/lib/etcd/default.etcd');
+    await host.sh(`test -f ${CONFIG}`);
+  });
+
+  it('starts on a new disk at /var/lib/etcd', async () => {
+    const host = await boot(install);
+    await host.sh('mount -t tmpfs -o mode=755 disk /var/lib/etcd');
+    expect(await host.sh('systemctl start etcd; etcdctl put a b')).toBe('OK');
+  });
+});
+
+it('is installed on a system that leaves out documentation', async () => {
+  const host = await boot("dpkg --path-exclude='/usr/share/doc/*' --install /srv/etcd.deb");
+  expect(await host.sh('systemctl start etcd; etcdctl put a b')).toBe('OK');
+});
+
+it('starts without netlink sockets', async () => {
+  const host = await boot();
+  await override(host, 'RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX');
+  expect(await host.sh('systemctl start etcd; etcdctl put a b')).toBe('OK');
+  expect(await host.journal()).toContain('failed to detect default host');
+});
+
+it('logs to the journal with priorities, if it is configured to', async () => {
+  const host = await boot();
+  await host.sh(`sed -i 's#^log-outputs:.*#log-outputs: [systemd/journal]#' ${CONFIG}`);
+  await host.sh('systemctl start etcd');
+  const pid = await host.property('MainPID');
+  const text = await host.sh(`journalctl --sync; journalctl --all -o json _PID=${pid}`);
+  const entries: Record<string, string>[] = text.split('\n').map((line) => JSON.parse(line));
+  expect(new Set(entries.map((entry) => entry['_TRANSPORT']))).toEqual(new Set(['journal']));
+  expect(
+    entries.find((entry) => entry['MESSAGE']?.includes('"serving client traffic')),
+  ).toMatchObject({
+    MESSAGE: expect.stringMatching(/^\{"level":"info",/),
+    PRIORITY: '6',
+    PACKAGE: expect.stringMatching(/^\w+$/),
+    SYSLOG_IDENTIFIER: 'etcd',
+  });
+  expect(entries.map((entry) => entry['PRIORITY'])).toContain('4');
+});
+
+describe('an upgrade', () => {
+  async function restarts(host: Host, upgrade: string): Promise<boolean> {
+    await host.sh('systemctl start etcd');
+    const before = await host.property('InvocationID');
+    await host.sh(upgrade);
+    expect(await host.sh('etcdctl put a b')).toBe('OK');
+    return (await host.property('InvocationID')) !== before;
+  }
+
+  it('of the deb restarts the member, unless policy-rc.d forbids it', async () => {
+    const host = await boot();
+    const upgrade = `${APT} install --reinstall /srv/next.deb`;
+    expect(await restarts(host, upgrade)).toBe(true);
+    await host.write('/usr/sbin/policy-rc.d', '#!/bin/sh\nexit 101');
+    await host.sh('chmod 755 /usr/sbin/policy-rc.d');
+    expect(await restarts(host, upgrade)).toBe(false);
+  });
+
+  it('of the deb does not start a member that was stopped', async () => {
+    const host = await boot();
+    await host.sh(`systemctl enable etcd; ${APT} install /srv/next.deb`);
+    expect(await host.property('ActiveState')).toBe('inactive');
+  });
+
+  it('of the RPM does not restart the member', async () => {
+    const host = await boot(INSTALL.rpm);
+    expect(await restarts(host, `${RPM} --upgrade --replacepkgs /srv/etcd.rpm`)).toBe(false);
+    // Only a change of version runs this package's %postun.
+    expect(await restarts(host, `${RPM} --upgrade --oldpackage /srv/old.rpm`)).toBe(false);
+  });
+});
+
+it('has maintainer scripts and units that lintian accepts, unlike those of 0.7.0', async () => {
+  const checks = 'scripts,maintainer-scripts/systemctl,maintainer-scripts/diversion,init-d,systemd';
+  // Files that are only read, such as those of dependencies, may begin with #!.
+  const options = ['--fail-on=none', '--suppress-tags=script-not-executable'];
+  const lintian = (deb: string) => run(['lintian', ...options, `--check-part=${checks}`, deb]);
+  expect(await lintian((await packagesOf(RELEASE_0_7)).deb)).toContain('script-calls-systemctl');
+  // The one exception is deliberate. It keeps a purge of etcd-server from deleting that file.
+  expect(await lintian(files['etcd.deb'])).toMatch(
+    /^E: etcd: diversion-for-unknown-file etc\/default\/etcd \[preinst:\d+\]$/,
+  );
+});
+
+describe('the start timeout', () => {
+  const settingsOf = ({ name, ip }: Host) => `name: ${name}
+data-dir: /var/lib/etcd/default.etcd
+listen-client-urls: http://0.0.0.0:2379
+advertise-client-urls: http://${ip}:2379
+listen-peer-urls: http://${ip}:2380
+initial-advertise-peer-urls: http://${ip}:2380`;
+  const JOIN = 'ext-join: http://10.10.10.10:2379,http://10.10.10.11:2379';
+  const TWO = 'initial-cluster: etcd-1=http://10.10.10.10:2380,etcd-2=http://10.10.10.11:2380';
+  const TIMEOUT_SECONDS = 10;
+
+  it.each([
+    ['a plain member', '', /^waiting for a leader/],
+    ['a founder', `${JOIN}\next-join-may-found: true`, /^waiting to join the cluster: \w/],
+  ])(
+    'ends the wait of %s that reaches no peer, and the status says why',
+    async (_, more, status) => {
+      const [host, peer] = [await boot(), await boot()];
+      for (const each of [host, peer])
+        await each.write(CONFIG, `${settingsOf(each)}\n${TWO}\n${more}`);
+      await override(host, `TimeoutStartSec=${TIMEOUT_SECONDS}`, 'Restart=no');
+      // An extension would last for a minute.
+      await expect(host.sh('timeout 40 systemctl start etcd')).rejects.toThrow(
+        'a timeout was exceeded',
+      );
+      expect(await host.property('StatusText')).toMatch(status);
+
+      await override(host);
+      await host.sh('systemctl start --no-block etcd');
+      await expect.poll(() => host.property('StatusText')).toMatch(status);
+      await Promise.all([host, peer].map((each) => each.sh('systemctl start etcd')));
+      expect(await host.property('StatusText')).toBe('');
+    },
+  );
+
+  // Our leader sends a new member a snapshot, and Go's sends the whole log.
+  const GO = `${APT} install ${DEBIAN_ETCD}; systemctl stop etcd
+    echo ETCD_CONFIG_FILE=${CONFIG} >/etc/default/etcd`;
+  it.each([
+    ['entries', GO],
+    ['a snapshot', INSTALL.deb],
+  ])('is extended while a joining member receives %s', async (what, install) => {
+    const [leader, host] = [await boot(install), await boot()];
+    await leader.write(
+      CONFIG,
+      `${settingsOf(leader)}\ninitial-cluster: etcd-1=http://${leader.ip}:2380`,
+    );
+    // These 8 MB take 16 s on the slow link.
+    await leader.sh(`systemctl start etcd
+      for i in $(seq 80); do
+        echo "{\\"key\\":\\"$(echo $i | base64)\\",\\"value\\":\\"$(head -c 100000 /dev/urandom | base64 -w0)\\"}" |
+          curl -fsS -d @- http://127.0.0.1:2379/v3/kv/put
+      done`);
+    await network.limitRate(host, '4mbit');
+    await host.write(CONFIG, `${settingsOf(host)}\n${JOIN}`);
+    await override(host, `TimeoutStartSec=${TIMEOUT_SECONDS}`, 'Restart=no');
+    const seconds = await host.sh('systemctl start etcd; echo $SECONDS');
+    expect(Number(seconds)).toBeGreaterThan(TIMEOUT_SECONDS);
+    expect((await host.journal()).includes('receiving database snapshot')).toBe(
+      what === 'a snapshot',
+    );
+  });
+});
