@@ -171,6 +171,10 @@ describe('a single member of Debian’s etcd-server', () => {
     await rebootAndServe(host);
     expect(await host.sh('etcdctl get leader')).toBe('leader\npg2');
     expect(await host.sh('ls /var/lib/etcd')).toBe('default\ndefault.etcd');
+    // The manual's way back to the old member.
+    await host.sh(`systemctl stop etcd; mv /etc/etcd/etcd.conf.yml /root
+      ${APT} install --reinstall /srv/etcd.deb; systemctl start etcd`);
+    await expectMember(host);
   });
 
   it('keeps the configuration file to which an operator moved it under 0.7.0', async () => {
