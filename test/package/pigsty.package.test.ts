@@ -65,8 +65,8 @@ beforeAll(async () => {
 }, PREPARE_MS_MAX);
 
 afterAll(async () => {
-  await watch?.close();
   await network?.[Symbol.asyncDispose]();
+  await watch?.close();
   if (folder !== undefined) await rm(folder, { recursive: true, force: true });
 }, PREPARE_MS_MAX);
 

@@ -133,7 +133,8 @@ describe('an upgrade', () => {
     const host = await boot(INSTALL.rpm);
     expect(await restarts(host, `${RPM} --upgrade --replacepkgs /srv/etcd.rpm`)).toBe(false);
     // Only a change of version runs this package's %postun.
-    expect(await restarts(host, `${RPM} --upgrade --oldpackage /srv/old.rpm`)).toBe(false);
+    expect(await restarts(host, `${RPM} --upgrade --force /srv/old.rpm`)).toBe(false);
+    expect(await host.sh(`rpm --query --qf '%{EPOCH}' etcd`)).toBe('(none)');
   });
 });
 
@@ -194,7 +195,7 @@ initial-advertise-peer-urls: http://${ip}:2380`;
     const [leader, host] = [await boot(install), await boot()];
     await leader.write(
       CONFIG,
-      `${settingsOf(leader)}\ninitial-cluster: etcd-1=http://${leader.ip}:2380`,
+      `${settingsOf(leader)}\ninitial-cluster: etcd-1=http://${leader.ip}:2380\nenable-grpc-gateway: true`,
     );
     // These 8 MB take 16 s on the slow link.
     await leader.sh(`systemctl start etcd

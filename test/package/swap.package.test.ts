@@ -152,8 +152,7 @@ describe('a single member of Debian’s etcd-server', () => {
 
   it('keeps the data directory that a drop-in names', async () => {
     const host = await boot();
-    const dropIn =
-      '[Service]\nExecStart=\nExecStart=/usr/bin/etcd --name=mine --data-dir=/home/etcd/data';
+    const dropIn = '[Service]\nEnvironment=ETCD_NAME=mine ETCD_DATA_DIR=/home/etcd/data';
     await host.write('/etc/systemd/system/etcd.service.d/override.conf', dropIn);
     await host.sh(`useradd --system --create-home etcd; ${APT} install ${DEBIAN_ETCD}
       etcdctl put leader pg1

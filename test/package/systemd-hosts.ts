@@ -105,6 +105,7 @@ export class Host {
     return program.output.trim();
   }
 
+  /** A signal reaches only `nsenter`, and not the script, which runs until the host is killed. */
   start(script: string): Program {
     return new Program(this.#enter(script));
   }
