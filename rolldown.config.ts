@@ -69,6 +69,7 @@ export default defineConfig([
     'jest.cjs': 'jest',
   }),
   forNode('backup', 'cjs', { 'backup-process.cjs': 'backup-process' }),
+  forNode('relay', 'cjs', { 'relay-process.cjs': 'relay-process' }),
   ...['etcd', 'etcdctl', 'etcdutl'].map(program),
   {
     input: 'src/ui/main.tsx',

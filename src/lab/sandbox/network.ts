@@ -8,6 +8,7 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
 import { type Lab, until } from '../cluster/lab.ts';
 import { valueAt } from '../config/directory.ts';
 import type { Host } from './host.ts';
@@ -28,14 +29,6 @@ const TOOL_MS_MAX = 60_000;
 /** Both ends of each link have it, so they need no ARP, which would refuse shared addresses. */
 const MAC = '02:00:00:00:00:01';
 const RELAY_PORTS = { postgresql: 12_298, restapi: 12_299 };
-
-/** A program for Node that forwards ports within a node's network. */
-const RELAY = `const net = require('node:net');
-Promise.all(JSON.parse(process.argv[1]).map(([from, to]) => new Promise((resolve) =>
-  net.createServer({ noDelay: true }, (client) => {
-    const server = net.connect({ ...to, noDelay: true });
-    client.on('error', () => server.destroy()).pipe(server).on('error', () => client.destroy()).pipe(client);
-  }).listen(from, resolve)))).then(() => console.log('listening'));`;
 
 export const inNetworkOf = ({ tools }: Host, node: string): [string, string] => [
   tools.nsenter,
@@ -134,7 +127,8 @@ async function startRelay(lab: Lab, host: Host, machine: NodeMachine, etcd: Layo
   }
   if (pairs.length === 0) return;
   const name = `relay/${node}`;
-  const args = [process.execPath, '-e', RELAY, JSON.stringify(pairs)];
+  const relay = fileURLToPath(new URL('./relay-process.cjs', import.meta.url));
+  const args = [process.execPath, relay, JSON.stringify(pairs)];
   await lab.processes.start(name, [...inNetworkOf(host, node), ...args], null);
   const isListening = () =>
     /^listening$/m.test(readFileSync(join(lab.folder, `${name}.log`), 'utf8'));
