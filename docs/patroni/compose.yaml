@@ -13,7 +13,8 @@
 #     'postgres://postgres:postgres@pg1,pg2,pg3/postgres?target_session_attrs=read-write'
 #
 # Removing the containers deletes the data. This needs Compose 2.23.1 or later, and a clone of the
-# repository, whose Dockerfile builds the etcd image.
+# repository, whose Dockerfile builds the etcd image. The Dockerfile beside this file builds the
+# nodes' image. Neither needs BuildKit.
 name: patroni-lab
 
 services:
@@ -65,12 +66,7 @@ services:
 
   # Patroni runs PostgreSQL. The variables add each node's own settings to the file below.
   pg1: &postgres
-    build:
-      dockerfile_inline: |
-        FROM postgres:17-bookworm
-        RUN apt-get update && apt-get install -y --no-install-recommends patroni python3-etcd
-        USER postgres
-        ENTRYPOINT ["patroni", "/etc/patroni/lab.yml"]
+    build: .
     configs:
       - source: patroni
         target: /etc/patroni/lab.yml

@@ -41,3 +41,12 @@ it('the server takes the variables of each member in compose.yaml', () => {
     expect(configOf([], services[name].environment).name).toBe(name);
   }
 });
+
+it('compose.yaml builds each image from a Dockerfile, which needs no BuildKit', () => {
+  const { services } = parse(readFileSync(COMPOSE, 'utf8'), { merge: true });
+  for (const { build } of Object.values<{ build: unknown }>(services)) {
+    expect(build).toBeTypeOf('string');
+    const dockerfile = readFileSync(new URL(`${build}/Dockerfile`, COMPOSE), 'utf8');
+    expect(dockerfile).not.toMatch(/^# *syntax=|--mount=|--link|--chmod|<</m);
+  }
+});
