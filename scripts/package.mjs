@@ -1,7 +1,10 @@
 // Makes the files of a release from the current build, and prints their paths: the tarball, a
-// wheel, a deb, an RPM, an SBOM and SHA256SUMS. The only download is pip's, of the build backend.
+// wheel, archives like etcd's, a deb, an RPM, an SBOM and SHA256SUMS. pip downloads the build
+// backend, and npm the Node that packaging/node.json names.
 //   --out DIR     where they go (default: packages)
-//   --only KIND   only this one of tarball, wheel, deb, rpm and sbom; may be repeated
+//   --only KIND   only this one of tarball, wheel, archive, deb, rpm and sbom; may be repeated
+//   --arch NAME   only the archive for x64 or arm64; may be repeated
+//   --node NODE   embed another Node: a version, or the directory of an unpacked release
 //   --stage DIR   only lay out the files of the deb and RPM, as they will lie under /
 
 import { execFileSync, spawnSync } from 'node:child_process';
@@ -10,7 +13,15 @@ import { tmpdir } from 'node:os';
 import { basename, dirname, join, relative, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
-import { dependencies, digest, writeSbom, writeSums, writeTarball } from './release-files.mjs';
+import { ARCHES, embeddedNode } from './embedded-node.mjs';
+import {
+  dependencies,
+  digest,
+  licensesOf,
+  writeSbom,
+  writeSums,
+  writeTarball,
+} from './release-files.mjs';
 
 const ROOT = fileURLToPath(new URL('..', import.meta.url));
 const PACKAGING = join(ROOT, 'packaging');
@@ -23,16 +34,31 @@ const NOT_NEEDED = /\.(cc|gyp|h|md|d\.[cm]?ts|map)$|^(deps|docs|test|benchmarks)
 const LIBRARY = /^(index|thread|jest|node-test|vitest)\b|^(cjs|esm|licenses\.txt)$/;
 const PIP = [process.platform === 'win32' ? 'python' : 'python3', '-m', 'pip'];
 const TOOLS = { wheel: PIP, deb: ['dpkg-deb'], rpm: ['rpmbuild'] };
+const PROGRAMS = ['etcd', 'etcdctl', 'etcdutl'];
+/** The kinds that hold the single executable, whose build runs the embedded Node. */
+const WITH_NODE = ['archive'];
+const RUNS_NODE = process.platform === 'linux' && ARCHES.includes(process.arch);
+/** The files of an archive that are pages of the manual, by their names in etcd's archive. */
+const READMES = {
+  'README.md': 'README.md',
+  'README-etcdctl.md': 'docs/etcdctl.md',
+  'Documentation/install.md': 'docs/install.md',
+  'Documentation/flags.md': 'docs/flags.md',
+  'Documentation/compat.md': 'docs/compat.md',
+};
 
 const { values: options } = parseArgs({
   options: {
     out: { type: 'string', default: join(ROOT, 'packages') },
     only: { type: 'string', multiple: true },
+    arch: { type: 'string', multiple: true, default: ARCHES },
+    node: { type: 'string' },
     stage: { type: 'string' },
   },
 });
 const manifest = JSON.parse(fs.readFileSync(join(ROOT, 'package.json'), 'utf8'));
 const loaded = dependencies();
+const nodeFor = once((arch) => embeddedNode(arch, options.node));
 
 if (options.stage === undefined) release(resolve(options.out), options.only);
 else stage(options.stage);
@@ -45,28 +71,42 @@ function release(out, only) {
     if (!fs.existsSync(tree)) stage(tree);
     return tree;
   };
+  const executableFor = once((arch) => buildExecutable(arch, work));
   const makers = {
     tarball: () => writeTarball(out),
     wheel: () => buildWheel(work, out),
+    archive: () => options.arch.map((arch) => buildArchive(executableFor(arch), arch, work, out)),
     deb: () => buildDeb(staged(), work, out),
     rpm: () => buildRpm(staged(), work, out),
-    sbom: () => writeSbom(out, loaded),
+    sbom: () => writeSbom(out, loaded, options.arch.map(nodeFor)),
   };
   try {
     const unknown = only?.find((kind) => !Object.hasOwn(makers, kind));
     if (unknown !== undefined) {
       throw new Error(`--only takes ${Object.keys(makers).join(', ')}, not ${unknown}`);
     }
+    const arch = options.arch.find((each) => !ARCHES.includes(each));
+    if (arch !== undefined) throw new Error(`--arch takes ${ARCHES.join(', ')}, not ${arch}`);
     fs.mkdirSync(out, { recursive: true });
-    const paths = (only ?? Object.keys(makers).filter(hasTool)).map((kind) => makers[kind]());
+    const paths = (only ?? Object.keys(makers).filter(hasTool)).flatMap((kind) => makers[kind]());
     console.log([...paths, writeSums(out, paths)].join('\n'));
   } finally {
     fs.rmSync(work, { recursive: true, force: true });
   }
 }
 
+/** Calls `make` only once for each key. */
+function once(make) {
+  const made = new Map();
+  return (key) => made.get(key) ?? made.set(key, make(key)).get(key);
+}
+
 /** @type {(kind: string) => boolean} */
 function hasTool(kind) {
+  if (WITH_NODE.includes(kind) && !RUNS_NODE) {
+    console.error(`no ${kind} is made: that needs Linux on ${ARCHES.join(' or ')}`);
+    return false;
+  }
   if (TOOLS[kind] === undefined) return true;
   const [program, ...args] = TOOLS[kind];
   if (spawnSync(program, [...args, '--version']).status === 0) return true;
@@ -74,13 +114,18 @@ function hasTool(kind) {
   return false;
 }
 
-/** Version of etcd whose behaviour this is, and ours. */
-function versionText() {
+/** The version of etcd whose behaviour this is. */
+function etcdVersion() {
   const program = join(ROOT, 'dist', 'etcd.js');
   const text = execFileSync(process.execPath, [program, '--version'], { encoding: 'utf8' });
   const etcd = /^etcd Version: (\S+)$/m.exec(text)?.[1];
   if (etcd === undefined) throw new Error(`no version in:\n${text}`);
-  return `${etcd}+node${manifest.version}`;
+  return etcd;
+}
+
+/** The version of the deb and the RPM. */
+function versionText() {
+  return `${etcdVersion()}+node${manifest.version}`;
 }
 
 /** What a program says of itself. The server does so on its help, which is laid out already. */
@@ -99,10 +144,10 @@ function manual(program) {
 }
 
 /**
- * The programs and what they read. `filter` selects the files of their dependencies.
- * @type {(lib: string, filter: (path: string) => boolean) => void}
+ * The programs and what they read, without their dependencies.
+ * @type {(lib: string) => void}
  */
-function stagePrograms(lib, filter) {
+function stagePrograms(lib) {
   for (const name of fs.readdirSync(join(ROOT, 'dist'))) {
     if (!LIBRARY.test(name)) put(join(ROOT, 'dist', name), join(lib, 'dist', name));
   }
@@ -111,19 +156,69 @@ function stagePrograms(lib, filter) {
   }
   const { name, version, license, engines } = manifest;
   write(join(lib, 'package.json'), `${JSON.stringify({ name, version, license, engines })}\n`);
+}
+
+/** @type {(lib: string, filter: (path: string) => boolean) => void} */
+function stageDependencies(lib, filter) {
   for (const folder of loaded) put(folder, join(lib, relative(ROOT, folder)), filter);
+}
+
+/**
+ * Returns the path of one file that holds Node and all three programs.
+ * @type {(arch: string, work: string) => string}
+ */
+function buildExecutable(arch, work) {
+  if (!RUNS_NODE) throw new Error(`the executable is built on Linux on ${ARCHES.join(' or ')}`);
+  const directory = join(work, `executable-${arch}`);
+  const output = join(directory, 'etcd');
+  stagePrograms(join(directory, 'files/etcd-node'));
+  const script = join(ROOT, 'scripts/executable/build.ts');
+  quietly(nodeFor(process.arch).program, [script, directory, nodeFor(arch).program, arch, output]);
+  return output;
+}
+
+/** Puts the executable into `bin` under the name of each program, as hard links. */
+function linkPrograms(executable, bin) {
+  fs.mkdirSync(bin, { recursive: true, mode: 0o755 });
+  fs.chmodSync(executable, 0o755);
+  for (const program of PROGRAMS) fs.linkSync(executable, join(bin, program));
+}
+
+/** The licences of what the executable holds besides this project's code. */
+function stageLicenses(arch, doc) {
+  put(nodeFor(arch).license, join(doc, 'LICENSE-node'));
+  write(join(doc, 'licenses.txt'), licensesOf(loaded));
+}
+
+/**
+ * An archive with the name and layout of etcd's.
+ * @type {(executable: string, arch: string, work: string, out: string) => string}
+ */
+function buildArchive(executable, arch, work, out) {
+  const name = `etcd-v${etcdVersion()}-linux-${DEB_ARCH[arch]}`;
+  const root = join(work, name);
+  linkPrograms(executable, root);
+  for (const [to, from] of Object.entries(READMES)) put(join(ROOT, from), join(root, to));
+  put(join(ROOT, 'LICENSE'), join(root, 'LICENSE'));
+  stageLicenses(arch, root);
+  const path = join(out, `${name}.tar.gz`);
+  // Sorted by name, `etcd` comes first and has the data, so that it can be extracted alone.
+  const flags = ['--sort=name', '--owner=0', '--group=0', '--numeric-owner', '--mode=go=u-w'];
+  quietly('tar', [...flags, '-C', work, '-czf', path, name]);
+  return path;
 }
 
 function stage(tree) {
   const lib = join(tree, 'usr/lib/etcd-node');
-  stagePrograms(lib, (path) => isNeeded(path) && isForThisMachine(path));
+  stagePrograms(lib);
+  stageDependencies(lib, (path) => isNeeded(path) && isForThisMachine(path));
   put(join(PACKAGING, 'launch.pl'), join(lib, 'launch.pl'));
-  for (const program of ['etcd', 'etcdctl', 'etcdutl']) {
+  for (const program of PROGRAMS) {
     const starter = program === 'etcd' ? program : 'tool';
     put(join(PACKAGING, starter), join(tree, 'usr/bin', program));
     fs.chmodSync(join(tree, 'usr/bin', program), 0o755);
   }
-  for (const program of ['etcd', 'etcdctl', 'etcdutl']) {
+  for (const program of PROGRAMS) {
     write(join(tree, 'usr/share/man/man1', `${program}.1`), manual(program));
   }
   const units = join(tree, 'usr/lib/systemd/system');
@@ -194,7 +289,9 @@ function buildWheel(work, out) {
   write(join(project, 'pyproject.toml'), `${settings}\n${filled('wheel.toml', {})}`);
   put(join(ROOT, 'LICENSE'), join(project, 'LICENSE'));
   put(join(ROOT, 'dist/licenses.txt'), join(project, 'LICENSES-web-ui.txt'));
-  stagePrograms(join(project, 'pytest_etcd_node/server'), isNeeded);
+  const server = join(project, 'pytest_etcd_node/server');
+  stagePrograms(server);
+  stageDependencies(server, isNeeded);
   const built = join(root, 'built');
   // An older Python than the plugin needs can still build it.
   const flags = ['--no-deps', '--ignore-requires-python', '--wheel-dir', built];

@@ -1,13 +1,13 @@
-// What `npm run package` makes besides the deb, RPM and wheel. Each writer returns its path.
+// What `npm run package` makes besides the archives, deb, RPM and wheel. Each writer returns its path.
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { readFileSync, writeFileSync } from 'node:fs';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 
 const ROOT = join(import.meta.dirname, '..');
 
 /** @type {(...args: string[]) => unknown} */
-function npmJson(...args) {
+export function npmJson(...args) {
   const options = { cwd: ROOT, encoding: 'utf8', maxBuffer: 1 << 26 };
   return JSON.parse(execFileSync('npm', args, options));
 }
@@ -48,9 +48,9 @@ export function writeTarball(out) {
 /**
  * A CycloneDX list of what is shipped. `npm sbom --omit=dev` would leave out the packages bundled
  * into the web UI, and those that a development tool also uses, such as yaml.
- * @type {(out: string, loaded: string[]) => string}
+ * @type {(out: string, loaded: string[], nodes: import('./embedded-node.mjs').Node[]) => string}
  */
-export function writeSbom(out, loaded) {
+export function writeSbom(out, loaded, nodes) {
   const { name, version } = manifestOf(ROOT);
   const licenses = readFileSync(join(ROOT, 'dist/licenses.txt'), 'utf8');
   const bundled = [...licenses.matchAll(/^(\S+) \d+\.\d+\.\d+\S*$/gm)];
@@ -69,10 +69,59 @@ export function writeSbom(out, loaded) {
   sbom.dependencies = sbom.dependencies
     .filter(({ ref }) => shipped.has(ref) || ref === sbom.metadata.component['bom-ref'])
     .map(({ ref, dependsOn }) => ({ ref, dependsOn: dependsOn.filter((on) => shipped.has(on)) }));
+  const runtimes = nodes.map(componentOf);
+  sbom.components.push(...runtimes);
+  const root = sbom.dependencies.find(({ ref }) => ref === sbom.metadata.component['bom-ref']);
+  root.dependsOn.push(...runtimes.map((runtime) => runtime['bom-ref']));
 
   const path = join(out, `${name}-${version}.cdx.json`);
   writeFileSync(path, `${JSON.stringify(sbom, null, 2)}\n`);
   return path;
+}
+
+/**
+ * Scanners find Node's vulnerabilities by the CPE name.
+ * @type {(node: import('./embedded-node.mjs').Node) => object}
+ */
+function componentOf({ version, arch, sha256 }) {
+  return {
+    'bom-ref': `node-linux-${arch}@${version}`,
+    type: 'application',
+    name: 'node',
+    version,
+    scope: 'required',
+    description: `Node.js for Linux on ${arch}, which is part of the single executable`,
+    hashes: [{ alg: 'SHA-256', content: sha256 }],
+    licenses: [{ license: { id: 'MIT' } }],
+    cpe: `cpe:2.3:a:nodejs:node.js:${version}:*:*:*:*:*:*:*`,
+    purl: `pkg:generic/node@${version}?arch=${arch}`,
+  };
+}
+
+/**
+ * The licences of the web UI's packages and of `loaded`, with those of the libraries inside them.
+ * @type {(loaded: string[]) => string}
+ */
+export function licensesOf(loaded) {
+  const texts = loaded.map((directory) => {
+    const { name, version, license } = manifestOf(directory);
+    const files = readdirSync(directory, { recursive: true })
+      .filter((path) => /^(licen[cs]e|copying|notice)([.-]\w+)?$/i.test(basename(path)))
+      .filter((path) => !path.includes('node_modules'))
+      .sort()
+      .map((path) => readFileSync(join(directory, path), 'utf8').trim());
+    // A few packages have their licence only in the README.
+    const text = files.length > 0 ? files.join('\n\n') : licenseInReadme(directory);
+    return `${name} ${version}\n\n${text ?? `License: ${license}`}\n`;
+  });
+  return [readFileSync(join(ROOT, 'dist/licenses.txt'), 'utf8'), ...texts.sort()].join('\n');
+}
+
+/** @type {(directory: string) => string | undefined} */
+function licenseInReadme(directory) {
+  const readme = readdirSync(directory).find((name) => /^readme/i.test(name));
+  const text = readme === undefined ? '' : readFileSync(join(directory, readme), 'utf8');
+  return /^#+ licen[cs]e\s+([\s\S]+)/im.exec(text)?.[1].trim();
 }
 
 /**

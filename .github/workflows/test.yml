@@ -72,7 +72,7 @@ jobs:
         run: test "$GITHUB_REF_NAME" = "v$(node -p 'require("./package.json").version')"
       - run: sudo apt-get update && sudo apt-get install -y rpm
       # Naming each kind makes a missing tool an error.
-      - run: npm ci && npm run package -- --only tarball --only wheel --only deb --only rpm --only sbom
+      - run: npm ci && npm run package -- --only tarball --only wheel --only archive --only deb --only rpm --only sbom
       - uses: actions/upload-artifact@v4
         with:
           name: etcd-node-${{ github.ref_name }}

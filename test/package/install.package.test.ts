@@ -57,18 +57,20 @@ it('lists every file in SHA256SUMS', async () => {
   expect((await machine.sh('cd /tmp; sha256sum --check SHA256SUMS')).split('\n')).toEqual([
     `etcd-node-${version}.tgz: OK`,
     `pytest_etcd_node-${version}-py3-none-any.whl: OK`,
+    'etcd-v3.7.5-linux-amd64.tar.gz: OK',
+    'etcd-v3.7.5-linux-arm64.tar.gz: OK',
     expect.stringMatching(/^etcd_.*\.deb: OK$/),
     expect.stringMatching(/^etcd-.*\.rpm: OK$/),
     `etcd-node-${version}.cdx.json: OK`,
   ]);
 });
 
-it('has an SBOM of the packages in the deb and in the web UI, and no others', async () => {
+it('has an SBOM of the packages in the deb and in the web UI, Node, and no others', async () => {
   const sbom = JSON.parse(await machine.sh('cat /tmp/*.cdx.json'));
   expect(sbom.metadata.component).toMatchObject({ name: 'etcd-node', version: manifest.version });
   const files = await machine.sh('dpkg-deb --contents /tmp/etcd.deb');
   const found = files.matchAll(/node_modules\/((?:@[^/]+\/)?[^/\n]+)\/package\.json$/gm);
-  const shipped = new Set([...[...found].map(([, name]) => name), 'diff', 'preact']);
+  const shipped = new Set([...[...found].map(([, name]) => name), 'diff', 'preact', 'node']);
   expect(shipped).toContain('yaml');
   expect(new Set(sbom.components.map(({ name }: { name: string }) => name))).toEqual(shipped);
 });

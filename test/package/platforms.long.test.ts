@@ -68,11 +68,14 @@ describe('the newest', { timeout: TIMEOUT_MS }, () => {
   it('npm makes the release files in a clone', async () => {
     const clone = join(root, 'clone');
     await run(['git', 'clone', '--quiet', '.', clone]);
-    await run(['bash', '-ec', commandsOf(page, { containing: 'run package' }).join('\n')], clone);
+    await run(
+      ['bash', '-ec', commandsOf(page, { containing: 'npm ci && npm run package' }).join('\n')],
+      clone,
+    );
     const names = await readdir(join(clone, 'packages'));
     expect(names).toContain(basename(tarball));
     const kinds = names.map((name) => name.split('.').at(-1)).sort();
-    expect(kinds).toEqual(['SHA256SUMS', 'deb', 'json', 'rpm', 'tgz', 'whl']);
+    expect(kinds).toEqual(['SHA256SUMS', 'deb', 'gz', 'gz', 'json', 'rpm', 'tgz', 'whl']);
   });
 
   it('npm installs the tarball', async () => {
