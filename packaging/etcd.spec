@@ -6,13 +6,14 @@ Version: #VERSION#
 Release: 1
 Summary: etcd-compatible key-value store in TypeScript
 License: Apache-2.0
-# An epoch outranks any version, and vendors give nodejs different ones, so each has its own minimum.
-Requires: ((nodejs >= 20.19 without nodejs >= 1:0) or (nodejs >= 1:20.19 without nodejs >= 2:0) or nodejs >= 2:20.19)
+Requires: glibc >= 2.28, libatomic, libgcc, libstdc++
 Requires(pre): shadow-utils
 AutoReqProv: no
 %global __os_install_post %{nil}
 %global debug_package %{nil}
 %global _build_id_links none
+# The default level of gzip takes several times as long for the large executable.
+%global _binary_payload w6.gzdio
 
 %description
 A member of an etcd cluster: the programs etcd, etcdctl and etcdutl, a unit and a
@@ -50,7 +51,6 @@ exit 0
 %files
 %defattr(-,root,root)
 /usr/bin/*
-/usr/lib/etcd-node
 /usr/lib/systemd/system/etcd.service
 /usr/lib/systemd/system/etcd.service.d
 /usr/share/doc/etcd

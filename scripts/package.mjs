@@ -5,7 +5,7 @@
 //   --only KIND   only this one of tarball, wheel, archive, deb, rpm and sbom; may be repeated
 //   --arch NAME   only the archive for x64 or arm64; may be repeated
 //   --node NODE   embed another Node: a version, or the directory of an unpacked release
-//   --stage DIR   only lay out the files of the deb and RPM, as they will lie under /
+//   --stage DIR   only lay out the files of the image, as they will lie under /
 
 import { execFileSync, spawnSync } from 'node:child_process';
 import fs from 'node:fs';
@@ -26,8 +26,8 @@ import {
 const ROOT = fileURLToPath(new URL('..', import.meta.url));
 const PACKAGING = join(ROOT, 'packaging');
 /** Node's names of processors as Debian and RPM call them. */
-const DEB_ARCH = { x64: 'amd64', arm64: 'arm64', arm: 'armhf' };
-const RPM_ARCH = { x64: 'x86_64', arm64: 'aarch64', arm: 'armv7hl' };
+const DEB_ARCH = { x64: 'amd64', arm64: 'arm64' };
+const RPM_ARCH = { x64: 'x86_64', arm64: 'aarch64' };
 /** What a package of a dependency carries for those who build it. */
 const NOT_NEEDED = /\.(cc|gyp|h|md|d\.[cm]?ts|map)$|^(deps|docs|test|benchmarks)$/;
 /** The files of dist that only `import 'etcd-node'` needs. */
@@ -36,7 +36,7 @@ const PIP = [process.platform === 'win32' ? 'python' : 'python3', '-m', 'pip'];
 const TOOLS = { wheel: PIP, deb: ['dpkg-deb'], rpm: ['rpmbuild'] };
 const PROGRAMS = ['etcd', 'etcdctl', 'etcdutl'];
 /** The kinds that hold the single executable, whose build runs the embedded Node. */
-const WITH_NODE = ['archive'];
+const WITH_NODE = ['archive', 'deb', 'rpm'];
 const RUNS_NODE = process.platform === 'linux' && ARCHES.includes(process.arch);
 /** The files of an archive that are pages of the manual, by their names in etcd's archive. */
 const READMES = {
@@ -61,24 +61,25 @@ const loaded = dependencies();
 const nodeFor = once((arch) => embeddedNode(arch, options.node));
 
 if (options.stage === undefined) release(resolve(options.out), options.only);
-else stage(options.stage);
+else stageImage(options.stage);
 
 /** @type {(out: string, only?: string[]) => void} */
 function release(out, only) {
   const work = fs.mkdtempSync(join(tmpdir(), 'etcd-package-'));
-  const tree = join(work, 'tree');
-  const staged = () => {
-    if (!fs.existsSync(tree)) stage(tree);
-    return tree;
-  };
   const executableFor = once((arch) => buildExecutable(arch, work));
+  const staged = (kind) => stageService(executableFor(process.arch), join(work, kind));
   const makers = {
     tarball: () => writeTarball(out),
     wheel: () => buildWheel(work, out),
     archive: () => options.arch.map((arch) => buildArchive(executableFor(arch), arch, work, out)),
-    deb: () => buildDeb(staged(), work, out),
-    rpm: () => buildRpm(staged(), work, out),
-    sbom: () => writeSbom(out, loaded, options.arch.map(nodeFor)),
+    deb: () => buildDeb(staged('deb'), out),
+    rpm: () => buildRpm(staged('rpm'), work, out),
+    sbom: () =>
+      writeSbom(
+        out,
+        loaded,
+        RUNS_NODE ? [...new Set([...options.arch, process.arch])].map(nodeFor) : [],
+      ),
   };
   try {
     const unknown = only?.find((kind) => !Object.hasOwn(makers, kind));
@@ -208,7 +209,8 @@ function buildArchive(executable, arch, work, out) {
   return path;
 }
 
-function stage(tree) {
+/** The files of the image, which runs on the Node of its base image. */
+function stageImage(tree) {
   const lib = join(tree, 'usr/lib/etcd-node');
   stagePrograms(lib);
   stageDependencies(lib, (path) => isNeeded(path) && isForThisMachine(path));
@@ -218,6 +220,12 @@ function stage(tree) {
     put(join(PACKAGING, starter), join(tree, 'usr/bin', program));
     fs.chmodSync(join(tree, 'usr/bin', program), 0o755);
   }
+  stageDocs(tree);
+}
+
+/** The files of the deb and the RPM, as they will lie under /. Returns `tree`. */
+function stageService(executable, tree) {
+  linkPrograms(executable, join(tree, 'usr/bin'));
   for (const program of PROGRAMS) {
     write(join(tree, 'usr/share/man/man1', `${program}.1`), manual(program));
   }
@@ -227,6 +235,12 @@ function stage(tree) {
   put(join(PACKAGING, 'data-directory.conf'), join(units, 'etcd.service.d/10-data-directory.conf'));
   // The scripts install this copy, because minimal systems leave out /usr/share/doc.
   put(join(PACKAGING, 'etcd.conf.yml'), join(tree, 'usr/share/etcd/etcd.conf.yml'));
+  stageDocs(tree);
+  stageLicenses(process.arch, join(tree, 'usr/share/doc/etcd'));
+  return tree;
+}
+
+function stageDocs(tree) {
   const doc = join(tree, 'usr/share/doc/etcd');
   put(join(PACKAGING, 'etcd.conf.yml'), join(doc, 'examples/etcd.conf.yml'));
   put(join(ROOT, 'LICENSE'), join(doc, 'copyright'));
@@ -301,14 +315,14 @@ function buildWheel(work, out) {
   return join(out, name);
 }
 
-function buildDeb(tree, work, out) {
-  const root = join(work, 'deb');
-  fs.cpSync(tree, root, { recursive: true });
-  const files = under(tree).filter((path) => fs.statSync(path).isFile());
-  const bytes = files.reduce((sum, path) => sum + fs.statSync(path).size, 0);
+function buildDeb(root, out) {
+  const files = under(root).filter((path) => fs.statSync(path).isFile());
+  // Hard links count once.
+  const sizes = new Map(files.map((path) => fs.statSync(path)).map(({ ino, size }) => [ino, size]));
+  const bytes = [...sizes.values()].reduce((sum, size) => sum + size, 0);
   const texts = {
     VERSION: versionText(),
-    DEB_ARCH: archOf(DEB_ARCH),
+    DEB_ARCH: DEB_ARCH[process.arch],
     SIZE_KB: String(Math.ceil(bytes / 1024)),
     ...sharedScripts(),
     SAMPLE: digest('sha256', join(PACKAGING, 'etcd.conf.yml')),
@@ -317,37 +331,29 @@ function buildDeb(tree, work, out) {
   for (const name of ['preinst', 'postinst', 'prerm', 'postrm']) {
     write(join(root, 'DEBIAN', name), filled(`debian/${name}`, texts), 0o755);
   }
-  const sums = files.map((path) => `${digest('md5', path)}  ${relative(tree, path)}\n`);
+  const sums = files.map((path) => `${digest('md5', path)}  ${relative(root, path)}\n`);
   write(join(root, 'DEBIAN/md5sums'), sums.sort().join(''));
   const path = join(out, `etcd_${texts.VERSION}-1_${texts.DEB_ARCH}.deb`);
   quietly('dpkg-deb', ['--root-owner-group', '-Zxz', '-z1', '--build', root, path]);
   return path;
 }
 
-function buildRpm(tree, work, out) {
+function buildRpm(root, work, out) {
   // RPM sorts by what comes after a plus as Debian does.
   const version = versionText();
   const spec = join(work, 'etcd.spec');
   write(spec, filled('etcd.spec', { VERSION: version, ...sharedScripts() }));
-  const root = join(work, 'rpm');
-  fs.cpSync(tree, root, { recursive: true });
   const define = ['--define', `_topdir ${join(work, 'rpmbuild')}`, '--define', `_rpmdir ${out}`];
   const name = ['--define', '_rpmfilename %{NAME}-%{VERSION}-%{RELEASE}.%{ARCH}.rpm'];
-  const target = ['--target', archOf(RPM_ARCH), '--buildroot', root];
+  const target = ['--target', RPM_ARCH[process.arch], '--buildroot', root];
   quietly('rpmbuild', ['-bb', '--noclean', ...define, ...name, ...target, spec]);
-  return join(out, `etcd-${version}-1.${archOf(RPM_ARCH)}.rpm`);
+  return join(out, `etcd-${version}-1.${RPM_ARCH[process.arch]}.rpm`);
 }
 
 /** The parts that the scripts of the deb and the RPM share, each without its first line. */
 function sharedScripts() {
   const read = (name) => filled(name, {}).replace(/^.*\n/, '').trimEnd();
   return { USER: read('user.sh'), KEEP_UNIT: read('keep-unit.sh') };
-}
-
-function archOf(names) {
-  const name = names[process.arch];
-  if (name === undefined) throw new Error(`no package for ${process.arch}`);
-  return name;
 }
 
 function quietly(program, args) {

@@ -56,9 +56,10 @@ function exitBySignal(signal: StopSignal): void {
   process.kill(process.pid, signal);
 }
 
-// The packaged `/usr/bin/etcd` opens sockets that Node cannot, then execs Node. It passes each as
-// `pid:descriptor` in an environment variable. The PID guards against a child inheriting the
-// variable, which is also deleted once read.
+// A launcher opens the sockets for which Node has no API: packaging/executable/systemd.ts in the
+// single executable, and packaging/launch.pl in the image. It passes each as `pid:descriptor` in an
+// environment variable. The PID guards against a child inheriting the variable, which is also
+// deleted once read.
 
 export interface Launched {
   /** The path by which the program was invoked, for the log. */

@@ -39,15 +39,14 @@ async function forgetEtcd(): Promise<void> {
     rm -rf /etc/etcd /var/lib/etcd /etc/default/etcd`);
 }
 
-/** Node need not have come as a package; what the package asks for has a test of its own. */
 function install(): Promise<string> {
-  return machine.sh('dpkg --force-depends --install /tmp/etcd.deb </dev/null >/tmp/dpkg.log 2>&1');
+  return machine.sh('dpkg --install /tmp/etcd.deb </dev/null >/tmp/dpkg.log 2>&1');
 }
 
-it('asks for Node 20, and takes the place of server and client', async () => {
+it('asks for libraries but no Node, and takes the place of server and client', async () => {
   const field = (name: string) => machine.sh(`dpkg-deb --field /tmp/etcd.deb ${name}`);
   expect(await field('Package')).toBe('etcd');
-  expect(await field('Depends')).toBe('nodejs (>= 20.19)');
+  expect(await field('Depends')).toBe('libatomic1, libc6 (>= 2.28), libgcc-s1, libstdc++6');
   expect(await field('Provides')).toBe('etcd-client, etcd-server');
   expect(await field('Version')).toBe(`1:3.7.5+node${manifest.version}-1`);
 });
@@ -68,9 +67,13 @@ it('lists every file in SHA256SUMS', async () => {
 it('has an SBOM of the packages in the deb and in the web UI, Node, and no others', async () => {
   const sbom = JSON.parse(await machine.sh('cat /tmp/*.cdx.json'));
   expect(sbom.metadata.component).toMatchObject({ name: 'etcd-node', version: manifest.version });
-  const files = await machine.sh('dpkg-deb --contents /tmp/etcd.deb');
-  const found = files.matchAll(/node_modules\/((?:@[^/]+\/)?[^/\n]+)\/package\.json$/gm);
-  const shipped = new Set([...[...found].map(([, name]) => name), 'diff', 'preact', 'node']);
+  const licenses = await machine.sh(
+    'dpkg-deb --fsys-tarfile /tmp/etcd.deb | tar xO ./usr/share/doc/etcd/licenses.txt',
+  );
+  const found = [...licenses.matchAll(/^([@a-z]\S*) \d+\.\d+\.\d+\S*$/gm)];
+  const shipped = new Set([...found.map(([, name]) => name), 'node']);
+  expect(shipped).toContain('preact');
+  expect(shipped).not.toContain('vitest');
   expect(shipped).toContain('yaml');
   expect(new Set(sbom.components.map(({ name }: { name: string }) => name))).toEqual(shipped);
 });
@@ -105,7 +108,7 @@ it('writes scheduled backups, which run in a thread with its own file', async ()
 it('leaves data and a changed configuration when it goes, and takes its own', async () => {
   await machine.sh(`mkdir /var/lib/etcd/default.etcd; echo '# mine' >>/etc/etcd/etcd.conf.yml`);
   await machine.sh('dpkg --remove etcd >/tmp/remove.log 2>&1');
-  expect(await machine.sh('ls /usr/bin/etcd /usr/lib/etcd-node 2>/dev/null || true')).toBe('');
+  expect(await machine.sh('ls /usr/bin/etcd* 2>/dev/null || true')).toBe('');
   expect(await machine.sh('ls /etc/etcd /var/lib/etcd')).toContain('etcd.conf.yml');
   await machine.sh('dpkg --purge etcd >/tmp/purge.log 2>&1');
   expect(await machine.sh('ls /etc/etcd')).toBe('etcd.conf.yml');

@@ -1,4 +1,4 @@
-// The packaged program and systemd's notify protocol: exactly one READY=1, from the main process,
+// The image's program and systemd's notify protocol: exactly one READY=1, from the main process,
 // by a user without privileges, when the member is published and not before.
 import { execFile } from 'node:child_process';
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs';

@@ -13,13 +13,13 @@ import {
   RPM,
 } from './package-files.ts';
 import { buildPackages } from './staged.ts';
-import { DEBIAN_ETCD, type Host, Network } from './systemd-hosts.ts';
+import { DEBIAN_ETCD, type Host, Network, provideNode } from './systemd-hosts.ts';
 
 const CONFIG = '/etc/etcd/etcd.conf.yml';
 const INSTALL = { deb: `${APT} install /srv/etcd.deb`, rpm: `${RPM} --install /srv/etcd.rpm` };
 
 let directory: string;
-let files: Record<'etcd.deb' | 'next.deb' | 'etcd.rpm' | 'old.rpm', string>;
+let files: Record<'etcd.deb' | 'next.deb' | 'etcd.rpm' | 'old.deb' | 'old.rpm', string>;
 let network: Network;
 
 beforeAll(async () => {
@@ -27,7 +27,13 @@ beforeAll(async () => {
   const [deb = '', rpm = ''] = await buildPackages(directory, 'deb', 'rpm');
   const next = await buildDebVariant(deb, directory, NEXT_VERSION);
   const old = await packagesOf(RELEASE_0_7);
-  files = { 'etcd.deb': deb, 'next.deb': next, 'etcd.rpm': rpm, 'old.rpm': old.rpm };
+  files = {
+    'etcd.deb': deb,
+    'next.deb': next,
+    'etcd.rpm': rpm,
+    'old.deb': old.deb,
+    'old.rpm': old.rpm,
+  };
 });
 afterAll(() => rm(directory, { recursive: true, force: true }));
 beforeEach(async () => {
@@ -123,6 +129,27 @@ describe('an upgrade', () => {
     expect(await restarts(host, upgrade)).toBe(false);
   });
 
+  it.each([
+    ['deb', `${APT} install`],
+    ['rpm', `${RPM} --upgrade`],
+  ])("from 0.7.0's %s keeps the data, the settings and NODE_OPTIONS", async (kind, install) => {
+    const host = await network.boot(files);
+    await provideNode(host);
+    await host.sh(`${install} /srv/old.${kind}; sed -i 's/: default/: mine/' ${CONFIG}`);
+    const options = '--max-old-space-size=500 --max-semi-space-size=16';
+    await override(host, `Environment="NODE_OPTIONS=${options}"`);
+    await host.sh(`systemctl start etcd; etcdctl put a b; ${install} /srv/etcd.${kind}`);
+    await host.sh('dpkg --purge nodejs; rm /usr/bin/node; test ! -e /usr/lib/etcd-node');
+    expect(await host.sh(`readlink /proc/${await host.property('MainPID')}/exe`)).toBe(
+      '/usr/bin/etcd',
+    );
+    expect(await host.sh('etcdctl get a; etcdctl member list')).toMatch(/^a\nb\n.*, mine,/);
+    const metrics = await host.sh('curl -fsS http://127.0.0.1:2379/metrics');
+    const limit = Number(/^go_gc_gomemlimit_bytes (.+)$/m.exec(metrics)?.[1]);
+    expect(limit / 2 ** 20).toBe(500 + 3 * 16);
+    expect(await host.sh('stat -c %h /usr/bin/etcd')).toBe('3');
+  });
+
   it('of the deb does not start a member that was stopped', async () => {
     const host = await boot();
     await host.sh(`systemctl enable etcd; ${APT} install /srv/next.deb`);
@@ -132,6 +159,7 @@ describe('an upgrade', () => {
   it('of the RPM does not restart the member', async () => {
     const host = await boot(INSTALL.rpm);
     expect(await restarts(host, `${RPM} --upgrade --replacepkgs /srv/etcd.rpm`)).toBe(false);
+    await provideNode(host);
     // Only a change of version runs this package's %postun.
     expect(await restarts(host, `${RPM} --upgrade --force /srv/old.rpm`)).toBe(false);
     expect(await host.sh(`rpm --query --qf '%{EPOCH}' etcd`)).toBe('(none)');

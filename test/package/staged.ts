@@ -8,7 +8,7 @@ import { Program } from '../support/program.ts';
 
 const run = promisify(execFile);
 const RECEIVER = fileURLToPath(new URL('notify-receiver.py', import.meta.url));
-const STAGE_MS_MAX = 170_000;
+const STAGE_MS_MAX = 600_000;
 
 /** Debian's user `nobody`. */
 export const NOBODY = 65534;
@@ -21,7 +21,7 @@ export interface Notification {
   readonly gid: number;
 }
 
-/** Lays out the package in `folder` and returns the path of its etcd. Expects a fresh build. */
+/** Lays out the image's files in `folder` and returns the path of its etcd. Expects a fresh build. */
 export async function stage(folder: string): Promise<string> {
   const args = ['scripts/package.mjs', '--stage', folder];
   await run(process.execPath, args, { timeout: STAGE_MS_MAX });

@@ -15,7 +15,7 @@ import {
   RPM,
 } from './package-files.ts';
 import { buildPackages } from './staged.ts';
-import { DEBIAN_ETCD, type Host, Network } from './systemd-hosts.ts';
+import { DEBIAN_ETCD, type Host, Network, provideNode } from './systemd-hosts.ts';
 
 const OWN_VERSION = /"etcdserver":"3\.7\.5"/;
 const PURGE = `${APT} purge '~c'`;
@@ -75,6 +75,7 @@ describe('a cluster of Debian’s etcd-server', () => {
   }, async () => {
     const hosts = [await boot(), await boot(), await boot()] as const;
     for (const host of hosts) {
+      expect(await host.sh('command -v node nodejs || true')).toBe('');
       await host.sh(
         `${APT} install ${DEBIAN_ETCD}; systemctl stop etcd; rm -r /var/lib/etcd/default`,
       );
@@ -142,6 +143,7 @@ describe('a single member of Debian’s etcd-server', () => {
     ['0.7.0, then upgraded', `${APT} install /srv/old.deb; ${APT} install /srv/etcd.deb; ${PURGE}`],
   ])('comes back after a reboot when replaced by %s', async (_, script) => {
     const host = await bootMember();
+    if (script.includes('old.deb')) await provideNode(host);
     await host.sh(script);
     expect(await host.sh('dpkg --get-selections etcd-server')).toBe('');
     await rebootAndServe(host);
@@ -162,6 +164,7 @@ describe('a single member of Debian’s etcd-server', () => {
 
   it('is not put in place of a store that 0.7.0 has begun beside it', async () => {
     const host = await bootMember();
+    await provideNode(host);
     await host.sh(`${APT} install /srv/old.deb; systemctl start etcd; etcdctl put leader pg2`);
     expect(await host.sh(`${APT} install /srv/etcd.deb`)).toContain(
       'both /var/lib/etcd/default and',
@@ -178,6 +181,7 @@ describe('a single member of Debian’s etcd-server', () => {
 
   it('keeps the configuration file to which an operator moved it under 0.7.0', async () => {
     const host = await bootMember();
+    await provideNode(host);
     await host.sh(`${APT} install /srv/old.deb
       sed -i 's/default.etcd$/default/; s/^name: default/name: mine/' /etc/etcd/etcd.conf.yml
       echo ETCD_NAME=outdated >/etc/default/etcd

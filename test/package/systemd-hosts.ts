@@ -13,7 +13,7 @@ import { until } from '../support/until.ts';
 import { run } from './installation.ts';
 
 const SUITE = 'bookworm';
-const PACKAGES = 'systemd-sysv,dbus,iproute2,curl,adduser,procps,openssl,rpm';
+const PACKAGES = 'systemd-sysv,dbus,iproute2,curl,adduser,procps,openssl,rpm,libatomic1';
 const WAIT_MS_MAX = 120_000;
 
 /** Where each host has the debs of Debian's `etcd-server` and `etcd-client`, not yet installed. */
@@ -144,8 +144,8 @@ export class Host {
   }
 }
 
-/** Gives a host the Node that runs the tests, as the package `nodejs` that our packages need. */
-async function provideNode(host: Host): Promise<void> {
+/** Gives a host the Node that runs the tests, as the package `nodejs` that 0.7.0 needs. */
+export async function provideNode(host: Host): Promise<void> {
   await host.copy(process.execPath, '/usr/bin/node');
   const fields = `Version: ${process.versions.node}\nArchitecture: all\nMaintainer: -\nDescription: -`;
   await host.write('/tmp/nodejs/DEBIAN/control', `Package: nodejs\n${fields}`);
@@ -197,7 +197,6 @@ export class Network implements AsyncDisposable {
         nsenter --target=${holder.pid} --net sh -ec '
           ip link set lo up; ip link set eth0 up; ip address add ${ip}/24 dev eth0'`),
     );
-    await provideNode(host);
     for (const [file, path] of Object.entries(files)) await host.copy(path, `/srv/${file}`);
     return host;
   }
