@@ -1,7 +1,7 @@
 /**
  * `build.ts WORK NODE ARCH OUTPUT` builds the single executable. scripts/package.mjs has put the
  * programs in WORK/files/etcd-node, and runs this with a Node of the same version as NODE, which is
- * the executable to embed. docs/decisions/0013-single-executable.md has the design.
+ * the executable to embed. docs/decisions/0014-single-executable.md has the design.
  */
 
 import { execFileSync } from 'node:child_process';
