@@ -186,12 +186,16 @@ export class Cluster {
     throw new Error('the cluster has no leader');
   }
 
+  /** The CPU time of all members since their start. */
+  cpuMs(): number {
+    return this.members.reduce((sum, one) => sum + cpuMs(one.program.pid), 0);
+  }
+
   /** The time that `work` takes, and the CPU time of all members meanwhile. */
   async timed(name: string, work: () => Promise<unknown>): Promise<{ ms: number; cpuMs: number }> {
-    const cpu = (): number => this.members.reduce((sum, one) => sum + cpuMs(one.program.pid), 0);
     const timed = async (): Promise<{ ms: number; cpuMs: number }> => {
-      const before = cpu();
-      return { ms: await elapsedMs(work), cpuMs: cpu() - before };
+      const before = this.cpuMs();
+      return { ms: await elapsedMs(work), cpuMs: this.cpuMs() - before };
     };
     return this.#profile === undefined ? timed() : profiled(this, this.#profile, name, timed);
   }

@@ -28,10 +28,12 @@ const start: Row = {
   title: () => 'a new member',
   lines: [
     { figure: 'ms', what: 'process start to first write, ms' },
+    { figure: 'cpuMs', what: 'CPU time until then, ms' },
     { figure: 'rss', what: 'peak RSS, MiB' },
   ],
   async measure({ cluster }) {
-    return { ms: await elapsedMs(() => cluster.start(1)), ...cluster.memory() };
+    const ms = await elapsedMs(() => cluster.start(1));
+    return { ms, cpuMs: cluster.cpuMs(), ...cluster.memory() };
   },
 };
 

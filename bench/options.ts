@@ -18,8 +18,8 @@ export const HELP = `Usage: npm run bench -- [options]
   --scale X       multiplies the size of each row (default: 1)
   --cold-only     leaves out the warm run of each load
   --node PATH     the Node that runs etcd-node (default: this one)
-  --dist DIR      the build to measure (default: this checkout's)
-  --against A,B   what to compare with: etcd (default), none, a built directory or a commit
+  --dist DIR      the build or deb to measure (default: this checkout's)
+  --against A,B   what to compare with: etcd (default), none, a built directory, a deb or a commit
   --profile DIR   writes CPU profiles of the measured build, which slows it
   --out FILE      saves every round, and keeps the file's other rows
   --resume        keeps the rounds in that file, and measures the missing ones

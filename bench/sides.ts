@@ -1,7 +1,8 @@
 /** The servers that are compared: builds of etcd-node, and etcd. */
 
-import { existsSync } from 'node:fs';
-import { join, resolve } from 'node:path';
+import { existsSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { basename, join, resolve } from 'node:path';
 import { referenceProgram } from '../test/support/go-programs.mjs';
 import { builtRelease } from '../test/support/releases.mjs';
 import { PRINT_STATUS, peakMib, run } from './processes.ts';
@@ -10,7 +11,7 @@ export interface Side {
   readonly label: string;
   readonly server: readonly string[];
   readonly etcdctl: readonly string[];
-  /** Null for etcd. */
+  /** Null for etcd and for a deb, whose programs are used only as etcd's are. */
   readonly build: { readonly node: string; readonly dist: string } | null;
   /** The peak RSS of a Node process that does nothing; 0 for etcd. */
   readonly bareMib: number;
@@ -27,8 +28,30 @@ export async function ownCommit(): Promise<string> {
   return (await git('status', '--porcelain', ...inputs)) === '' ? commit : `${commit} with changes`;
 }
 
-/** `directory` is a dist directory or a checkout that has one. */
+async function bareMibOf(node: string): Promise<number> {
+  return peakMib((await run([node, '-e', PRINT_STATUS])).log);
+}
+
+/** Unpacks a deb for the duration of the run. One that contains no Node finds `node` on its PATH. */
+async function debSide(label: string, deb: string, node: string): Promise<Side> {
+  const root = mkdtempSync(join(tmpdir(), 'etcd-bench-deb-'));
+  process.once('exit', () => rmSync(root, { recursive: true }));
+  await run(['dpkg-deb', '--extract', deb, root]);
+  const bin = join(root, 'usr/bin');
+  symlinkSync((await run([node, '-p', 'process.execPath'])).output.trim(), join(bin, 'node'));
+  const env = ['env', `PATH=${bin}:/usr/bin`];
+  return {
+    label: basename(label),
+    server: [...env, join(bin, 'etcd')],
+    etcdctl: [...env, join(bin, 'etcdctl')],
+    build: null,
+    bareMib: await bareMibOf(node),
+  };
+}
+
+/** `directory` is a dist directory, a checkout that has one, or a deb. */
 export async function buildSide(label: string, directory: string, node: string): Promise<Side> {
+  if (directory.endsWith('.deb')) return debSide(label, directory, node);
   const dist = [resolve(directory), resolve(directory, 'dist')].find((path) =>
     existsSync(join(path, 'etcd.js')),
   );
@@ -38,7 +61,7 @@ export async function buildSide(label: string, directory: string, node: string):
     server: [node, join(dist, 'etcd.js')],
     etcdctl: [node, join(dist, 'etcdctl.js')],
     build: { node, dist },
-    bareMib: peakMib((await run([node, '-e', PRINT_STATUS])).log),
+    bareMib: await bareMibOf(node),
   };
 }
 
@@ -54,7 +77,7 @@ export async function etcdSide(server: string, etcdctl: string): Promise<Side> {
   };
 }
 
-/** `name` is `etcd`, a directory with a build, or a commit. */
+/** `name` is `etcd`, a directory with a build, a deb or a commit. */
 export async function otherSide(name: string, node: string): Promise<Side> {
   if (name === 'etcd') {
     return etcdSide(await referenceProgram('etcd'), await referenceProgram('etcdctl'));
