@@ -6,7 +6,7 @@ Version: #VERSION#
 Release: 1
 Summary: etcd-compatible key-value store in TypeScript
 License: Apache-2.0
-Requires: glibc >= 2.28, libatomic, libgcc, libstdc++
+Requires: #DEPENDS#
 Requires(pre): shadow-utils
 AutoReqProv: no
 %global __os_install_post %{nil}
@@ -31,8 +31,7 @@ exit 0
   install -D -m 0644 /usr/share/etcd/etcd.conf.yml /etc/etcd/etcd.conf.yml
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload
-  # RPM has no policy by which an operator could keep all members from restarting together.
-  if systemctl --quiet is-active etcd.service; then
+  if [ -e /etc/systemd/system/etcd.service ] && systemctl --quiet is-active etcd.service; then
     echo 'etcd: to run this release, restart one member at a time: systemctl restart etcd'
   fi
 fi
@@ -45,12 +44,18 @@ fi
 exit 0
 
 %postun
-[ ! -d /run/systemd/system ] || systemctl daemon-reload
+if [ -d /run/systemd/system ]; then
+  systemctl daemon-reload
+  # An upgrade restarts a member of the packaged unit. A unit in /etc is usually that of a deployment
+  # tool, which upgrades all hosts at once, and RPM has no policy by which it could forbid a restart.
+  [ "$1" = 0 ] || [ -e /etc/systemd/system/etcd.service ] || systemctl try-restart etcd.service
+fi
 exit 0
 
 %files
 %defattr(-,root,root)
 /usr/bin/*
+#SCRIPTS#
 /usr/lib/systemd/system/etcd.service
 /usr/lib/systemd/system/etcd.service.d
 /usr/share/doc/etcd

@@ -25,7 +25,7 @@ export function embeddedNode(arch, choice = PINNED.version) {
   const isVersion = VERSION.test(choice);
   if (!isVersion && !fs.existsSync(join(choice, 'bin/node'))) {
     throw new Error(
-      `--node takes a version such as ${PINNED.version} or a directory with bin/node`,
+      `--node takes a version such as ${PINNED.version}, a directory with bin/node, or host`,
     );
   }
   const version = isVersion ? choice : versionOf(join(choice, 'bin/node'), arch);

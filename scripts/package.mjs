@@ -4,8 +4,9 @@
 //   --out DIR     where they go (default: packages)
 //   --only KIND   only this one of tarball, wheel, archive, deb, rpm and sbom; may be repeated
 //   --arch NAME   only the archive for x64 or arm64; may be repeated
-//   --node NODE   embed another Node: a version, or the directory of an unpacked release
-//   --stage DIR   only lay out the files of the image, as they will lie under /
+//   --node NODE   embed another Node: a version, or the directory of an unpacked release. With
+//                 `host`, the deb and the RPM need the host's nodejs, and no archive is made
+//   --stage DIR   only lay out the files of a package for the host's Node, as the image has them
 
 import { execFileSync, spawnSync } from 'node:child_process';
 import fs from 'node:fs';
@@ -26,8 +27,20 @@ import {
 const ROOT = fileURLToPath(new URL('..', import.meta.url));
 const PACKAGING = join(ROOT, 'packaging');
 /** Node's names of processors as Debian and RPM call them. */
-const DEB_ARCH = { x64: 'amd64', arm64: 'arm64' };
-const RPM_ARCH = { x64: 'x86_64', arm64: 'aarch64' };
+const DEB_ARCH = { x64: 'amd64', arm64: 'arm64', arm: 'armhf' };
+const RPM_ARCH = { x64: 'x86_64', arm64: 'aarch64', arm: 'armv7hl' };
+/** What the deb and the RPM depend on, with the embedded Node and with the host's. */
+const DEPENDS = {
+  embedded: {
+    deb: 'libatomic1, libc6 (>= 2.28), libgcc-s1, libstdc++6',
+    rpm: 'glibc >= 2.28, libatomic, libgcc, libstdc++',
+  },
+  host: {
+    deb: 'nodejs (>= 20.19)',
+    // An epoch outranks any version, and vendors give nodejs different ones, so each has a minimum.
+    rpm: '((nodejs >= 20.19 without nodejs >= 1:0) or (nodejs >= 1:20.19 without nodejs >= 2:0) or nodejs >= 2:20.19)',
+  },
+};
 /** What a package of a dependency carries for those who build it. */
 const NOT_NEEDED = /\.(cc|gyp|h|md|d\.[cm]?ts|map)$|^(deps|docs|test|benchmarks)$/;
 /** The files of dist that only `import 'etcd-node'` needs. */
@@ -35,9 +48,9 @@ const LIBRARY = /^(index|thread|jest|node-test|vitest)\b|^(cjs|esm|licenses\.txt
 const PIP = [process.platform === 'win32' ? 'python' : 'python3', '-m', 'pip'];
 const TOOLS = { wheel: PIP, deb: ['dpkg-deb'], rpm: ['rpmbuild'] };
 const PROGRAMS = ['etcd', 'etcdctl', 'etcdutl'];
-/** The kinds that hold the single executable, whose build runs the embedded Node. */
-const WITH_NODE = ['archive', 'deb', 'rpm'];
+/** The build of the single executable runs the Node that it embeds. */
 const RUNS_NODE = process.platform === 'linux' && ARCHES.includes(process.arch);
+const ARCHIVE_NEEDS = `Linux on ${ARCHES.join(' or ')}, and another --node than host`;
 /** The files of an archive that are pages of the manual, by their names in etcd's archive. */
 const READMES = {
   'README.md': 'README.md',
@@ -59,15 +72,18 @@ const { values: options } = parseArgs({
 const manifest = JSON.parse(fs.readFileSync(join(ROOT, 'package.json'), 'utf8'));
 const loaded = dependencies();
 const nodeFor = once((arch) => embeddedNode(arch, options.node));
+const embedsNode = RUNS_NODE && options.node !== 'host';
+const depends = embedsNode ? DEPENDS.embedded : DEPENDS.host;
 
 if (options.stage === undefined) release(resolve(options.out), options.only);
-else stageImage(options.stage);
+else stageService(null, options.stage);
 
 /** @type {(out: string, only?: string[]) => void} */
 function release(out, only) {
   const work = fs.mkdtempSync(join(tmpdir(), 'etcd-package-'));
   const executableFor = once((arch) => buildExecutable(arch, work));
-  const staged = (kind) => stageService(executableFor(process.arch), join(work, kind));
+  const staged = (kind) =>
+    stageService(embedsNode ? executableFor(process.arch) : null, join(work, kind));
   const makers = {
     tarball: () => writeTarball(out),
     wheel: () => buildWheel(work, out),
@@ -78,7 +94,7 @@ function release(out, only) {
       writeSbom(
         out,
         loaded,
-        RUNS_NODE ? [...new Set([...options.arch, process.arch])].map(nodeFor) : [],
+        embedsNode ? [...new Set([...options.arch, process.arch])].map(nodeFor) : [],
       ),
   };
   try {
@@ -104,8 +120,8 @@ function once(make) {
 
 /** @type {(kind: string) => boolean} */
 function hasTool(kind) {
-  if (WITH_NODE.includes(kind) && !RUNS_NODE) {
-    console.error(`no ${kind} is made: that needs Linux on ${ARCHES.join(' or ')}`);
+  if (kind === 'archive' && !embedsNode) {
+    console.error(`no archive is made: that needs ${ARCHIVE_NEEDS}`);
     return false;
   }
   if (TOOLS[kind] === undefined) return true;
@@ -169,7 +185,7 @@ function stageDependencies(lib, filter) {
  * @type {(arch: string, work: string) => string}
  */
 function buildExecutable(arch, work) {
-  if (!RUNS_NODE) throw new Error(`the executable is built on Linux on ${ARCHES.join(' or ')}`);
+  if (!embedsNode) throw new Error(`the archive needs ${ARCHIVE_NEEDS}`);
   const directory = join(work, `executable-${arch}`);
   const output = join(directory, 'etcd');
   stagePrograms(join(directory, 'files/etcd-node'));
@@ -209,8 +225,8 @@ function buildArchive(executable, arch, work, out) {
   return path;
 }
 
-/** The files of the image, which runs on the Node of its base image. */
-function stageImage(tree) {
+/** The programs as scripts, for the Node on the host's PATH. */
+function stageScripts(tree) {
   const lib = join(tree, 'usr/lib/etcd-node');
   stagePrograms(lib);
   stageDependencies(lib, (path) => isNeeded(path) && isForThisMachine(path));
@@ -220,12 +236,19 @@ function stageImage(tree) {
     put(join(PACKAGING, starter), join(tree, 'usr/bin', program));
     fs.chmodSync(join(tree, 'usr/bin', program), 0o755);
   }
-  stageDocs(tree);
 }
 
-/** The files of the deb and the RPM, as they will lie under /. Returns `tree`. */
+/**
+ * The files of the deb and the RPM, as they will lie under /. Returns `tree`.
+ * @type {(executable: string | null, tree: string) => string}
+ */
 function stageService(executable, tree) {
-  linkPrograms(executable, join(tree, 'usr/bin'));
+  stageDocs(tree);
+  if (executable === null) stageScripts(tree);
+  else {
+    linkPrograms(executable, join(tree, 'usr/bin'));
+    stageLicenses(process.arch, join(tree, 'usr/share/doc/etcd'));
+  }
   for (const program of PROGRAMS) {
     write(join(tree, 'usr/share/man/man1', `${program}.1`), manual(program));
   }
@@ -235,8 +258,6 @@ function stageService(executable, tree) {
   put(join(PACKAGING, 'data-directory.conf'), join(units, 'etcd.service.d/10-data-directory.conf'));
   // The scripts install this copy, because minimal systems leave out /usr/share/doc.
   put(join(PACKAGING, 'etcd.conf.yml'), join(tree, 'usr/share/etcd/etcd.conf.yml'));
-  stageDocs(tree);
-  stageLicenses(process.arch, join(tree, 'usr/share/doc/etcd'));
   return tree;
 }
 
@@ -322,7 +343,8 @@ function buildDeb(root, out) {
   const bytes = [...sizes.values()].reduce((sum, size) => sum + size, 0);
   const texts = {
     VERSION: versionText(),
-    DEB_ARCH: DEB_ARCH[process.arch],
+    DEB_ARCH: archOf(DEB_ARCH),
+    DEPENDS: depends.deb,
     SIZE_KB: String(Math.ceil(bytes / 1024)),
     ...sharedScripts(),
     SAMPLE: digest('sha256', join(PACKAGING, 'etcd.conf.yml')),
@@ -342,12 +364,24 @@ function buildRpm(root, work, out) {
   // RPM sorts by what comes after a plus as Debian does.
   const version = versionText();
   const spec = join(work, 'etcd.spec');
-  write(spec, filled('etcd.spec', { VERSION: version, ...sharedScripts() }));
+  const texts = {
+    VERSION: version,
+    DEPENDS: depends.rpm,
+    SCRIPTS: embedsNode ? '' : '/usr/lib/etcd-node',
+  };
+  write(spec, filled('etcd.spec', { ...texts, ...sharedScripts() }));
   const define = ['--define', `_topdir ${join(work, 'rpmbuild')}`, '--define', `_rpmdir ${out}`];
   const name = ['--define', '_rpmfilename %{NAME}-%{VERSION}-%{RELEASE}.%{ARCH}.rpm'];
-  const target = ['--target', RPM_ARCH[process.arch], '--buildroot', root];
+  const target = ['--target', archOf(RPM_ARCH), '--buildroot', root];
   quietly('rpmbuild', ['-bb', '--noclean', ...define, ...name, ...target, spec]);
-  return join(out, `etcd-${version}-1.${RPM_ARCH[process.arch]}.rpm`);
+  return join(out, `etcd-${version}-1.${archOf(RPM_ARCH)}.rpm`);
+}
+
+/** @type {(names: Record<string, string>) => string} */
+function archOf(names) {
+  const name = names[process.arch];
+  if (name === undefined) throw new Error(`no package for ${process.arch}`);
+  return name;
 }
 
 /** The parts that the scripts of the deb and the RPM share, each without its first line. */

@@ -80,6 +80,22 @@ describe.each(Object.entries(INSTALL))('the %s', (kind, install) => {
   });
 });
 
+it("is built for the host's Node with --node host", async () => {
+  const flags = ['--node=host', '--only=deb', '--only=rpm', `--out=${join(directory, 'host')}`];
+  const built = await run([process.execPath, 'scripts/package.mjs', ...flags]);
+  const [deb = '', rpm = ''] = built.split('\n');
+  expect(await run(['dpkg-deb', '--field', deb, 'Depends'])).toBe('nodejs (>= 20.19)');
+  expect(await run(['rpm', '--query', '--requires', rpm])).toContain('nodejs >= 20.19');
+  for (const install of Object.values(INSTALL)) {
+    const host = await network.boot({ 'etcd.deb': deb, 'etcd.rpm': rpm });
+    await provideNode(host);
+    await host.sh(install);
+    expect(await host.sh('systemctl start etcd; etcdctl put a b')).toBe('OK');
+    const pid = await host.property('MainPID');
+    expect(await host.sh(`readlink /proc/${pid}/exe`)).toBe('/usr/bin/node');
+  }
+});
+
 it('is installed on a system that leaves out documentation', async () => {
   const host = await boot("dpkg --path-exclude='/usr/share/doc/*' --install /srv/etcd.deb");
   expect(await host.sh('systemctl start etcd; etcdctl put a b')).toBe('OK');
@@ -156,12 +172,18 @@ describe('an upgrade', () => {
     expect(await host.property('ActiveState')).toBe('inactive');
   });
 
-  it('of the RPM does not restart the member', async () => {
-    const host = await boot(INSTALL.rpm);
-    expect(await restarts(host, `${RPM} --upgrade --replacepkgs /srv/etcd.rpm`)).toBe(false);
+  it.each([
+    ['restarts a member of the packaged unit', ':', true],
+    [
+      'does not restart one with a unit in /etc',
+      'cp /usr/lib/systemd/system/etcd.service /etc/systemd/system',
+      false,
+    ],
+  ])('of the RPM %s', async (_, setup, isRestarted) => {
+    const host = await boot(`${INSTALL.rpm}; ${setup}; systemctl daemon-reload`);
     await provideNode(host);
     // Only a change of version runs this package's %postun.
-    expect(await restarts(host, `${RPM} --upgrade --force /srv/old.rpm`)).toBe(false);
+    expect(await restarts(host, `${RPM} --upgrade --force /srv/old.rpm`)).toBe(isRestarted);
     expect(await host.sh(`rpm --query --qf '%{EPOCH}' etcd`)).toBe('(none)');
   });
 });
