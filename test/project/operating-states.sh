@@ -23,7 +23,7 @@ section() {
     'Restoring a backup') check=after_restore ;;
     'Scheduled backups') check=after_scheduled_backup ;;
     'Recovering from lost quorum') crash s2; crash s3; check=after_lost_quorum ;;
-    'Changing the addresses of all members') check=after_move ;;
+    'Changing the addresses of all members') before_move; check=after_move ;;
   esac
 }
 
@@ -105,6 +105,14 @@ after_lost_quorum() {
   grep -q 'permanently removed' s3.log
   [ "$(etcdctl member list | wc -l)" = 2 ]
   ETCDCTL_ENDPOINTS=https://127.0.0.2:2379 expect_value /app/state recovered
+}
+
+# The step of the page that has no commands. 127.0.0.1 is the source address of connections on loopback.
+before_move() {
+  echo 'subjectAltName=IP:127.0.0.1,IP:127.0.0.11,IP:127.0.0.12,IP:127.0.0.13' >names
+  for name in s1 s2 s3; do
+    openssl x509 -req -in $name.csr -CA ca.crt -CAkey ca.key -days 365 -extfile names -out $name.crt
+  done
 }
 
 after_move() {

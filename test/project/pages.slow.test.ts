@@ -13,6 +13,7 @@ import {
   scriptOf,
 } from '../support/page.ts';
 import { builtRelease } from '../support/releases.mjs';
+import { onOneMachine, securityCertificates } from './page-commands.ts';
 
 const ROOT = join(import.meta.dirname, '../..');
 const read = (path: string): string => readFileSync(join(ROOT, path), 'utf8');
@@ -76,10 +77,11 @@ in_another_terminal() {
 
 function textOf(page: string): string {
   const next = CONTINUED_BY.get(page);
-  return read(page) + (next === undefined ? '' : read(next));
+  return read(page) + (next === undefined ? '' : onOneMachine(read(next)));
 }
 
 async function commandsOf(page: string): Promise<string> {
+  if (page === 'docs/security.md') return securityCertificates() + scriptOf(read(page));
   const states = STATES.get(page);
   if (states === undefined) return scriptOf(textOf(page));
   const commands = scriptOf(textOf(page), (title) => `section "${title}"\n`);
@@ -117,6 +119,16 @@ it('notices a failing step, and output that is wrong or out of order', async () 
   expect(missingOutput(page, 'FAIL 3\nPASS 4', /\d/g)).toEqual([]);
   expect(missingOutput(page, 'FAIL 3\nPASS 2')).toEqual(['FAIL 1']);
   expect(missingOutput(page, 'PASS 2\nFAIL 1')).toEqual(['PASS 2']);
+});
+
+it('runs no command of the recovery page on the real service', () => {
+  for (const command of [
+    'systemctl stop etcd',
+    '# On s1\nrm -r /etc/etcd',
+    '# On s1\nsystemctl kill etcd',
+  ]) {
+    expect(() => onOneMachine(`\`\`\`sh\n${command}\n\`\`\``)).toThrow('cannot translate');
+  }
 });
 
 it('pages that are run elsewhere name a test that exists', () => {

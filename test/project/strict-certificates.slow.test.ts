@@ -8,6 +8,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { writeCertificate } from '../../src/kit/embed/state/credentials.ts';
 import { writeFiles } from '../../src/lab/config/files.ts';
 import { blocksOf } from '../support/markdown.ts';
+import { securityCertificates } from './page-commands.ts';
 
 let cwd: string;
 beforeEach(() => {
@@ -56,12 +57,10 @@ describe.runIf(process.platform === 'linux')('strict verification', () => {
     expect(statSync(join(cwd, 'tls/ca.key')).mode & 0o777).toBe(0o600);
   });
 
-  it.each([
-    ['security.md', 2],
-    ['operating.md', 1],
-  ])('accepts the certificates of %s', (page, count) => {
-    expect(recipesOf(page)).toHaveLength(count);
-    for (const recipe of recipesOf(page)) {
+  it("accepts the manual's certificates, also after the rotation of their CA", () => {
+    const recipes = [securityCertificates(), ...recipesOf('security.md')];
+    expect(recipes).toHaveLength(2);
+    for (const recipe of recipes) {
       expect(run('bash', '-ec', recipe)).toBe('ok');
       expectStrict('ca.crt', leaves());
     }
@@ -75,7 +74,7 @@ describe.runIf(process.platform === 'linux')('strict verification', () => {
   });
 
   it('rejects a CA without a key usage', () => {
-    const [recipe = ''] = recipesOf('security.md');
+    const recipe = securityCertificates();
     expect(run('bash', '-ec', recipe.replace(/-addext keyUsage=\S+/, ''))).toBe('ok');
     expect(verify('ca.crt', 'server.crt', 'sslserver')).toContain('key usage');
   });
