@@ -111,13 +111,24 @@ export class DataCheck {
 
   /** Runs the rounds that are due. */
   async tick(): Promise<void> {
-    if (this.#isLooping) return;
+    if (this.#isLooping || this.#isFinished) return;
     this.#isLooping = true;
     try {
       for (let due = this.#due(); due.length > 0; due = this.#due()) await this.#round(due);
     } finally {
       this.#isLooping = false;
     }
+  }
+
+  /**
+   * Whether every peer has been found to have the same data, and nothing has come up since. This is
+   * a member's state for most of its life, so each heartbeat checks it before it does anything else.
+   */
+  get #isFinished(): boolean {
+    const hasNews = this.#isRequested || this.#isSuspected || this.#hasReported;
+    if (!this.#isConfirmed || hasNews) return false;
+    for (const finding of this.#findings.values()) if (finding?.result !== 'same') return false;
+    return this.#deps.replica.walGuard.strangers.length === 0;
   }
 
   /** The peers to ask now. */

@@ -36,7 +36,10 @@ export function withStamp(context: Uint8Array, time: number): Uint8Array {
 export function stampOf(context: Uint8Array): number | null {
   const at = context.length - STAMP_BYTES;
   if ((at !== 0 && at !== READ_COUNT_BYTES) || context[at] !== MARK) return null;
-  return Buffer.from(context).readUIntLE(at + 1, TIME_BYTES);
+  // The time is little-endian. Reading it through a Buffer would allocate one for every heartbeat.
+  let time = 0;
+  for (let i = context.length - 1; i > at; i--) time = 256 * time + (context[i] ?? 0);
+  return time;
 }
 
 export function withoutStamp(context: Uint8Array): Uint8Array {
