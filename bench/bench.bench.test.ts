@@ -1,9 +1,10 @@
 import { execFile } from 'node:child_process';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, describe, expect, it } from 'vitest';
+import { buildDebVariant, packagesOf, RELEASE_0_7 } from '../test/package/package-files.ts';
 import { chartOf, SECTIONS } from './chart.ts';
 import { LOADS } from './loads.ts';
 import { NEIGHBOUR } from './neighbour.ts';
@@ -78,6 +79,20 @@ describe('a run', () => {
     await expect(bench('--guard', '--rows=put-1', `--tool=${tool}`)).rejects.toMatchObject({
       code: 1,
       stdout: expect.stringContaining('FAIL put-1'),
+    });
+  });
+
+  it("measures a deb's own programs", async () => {
+    const { deb } = await packagesOf(RELEASE_0_7);
+    const { stdout } = await bench(`--against=${deb}`, '--rows=start,etcdctl');
+    expect(stdout).toContain(`etcd-node / ${basename(deb)}`);
+    expect(stdout).toMatch(/CPU time until then, ms \| [1-9][\d ]* \/ [1-9]/);
+    const broken = await buildDebVariant(deb, directory, "sed -i '1a exit 3' usr/bin/etcdctl");
+    await expect(
+      bench(`--dist=${broken}`, '--against=none', '--rows=etcdctl'),
+    ).rejects.toMatchObject({
+      code: 1,
+      stdout: expect.stringContaining('exited with 3'),
     });
   });
 
