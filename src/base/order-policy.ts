@@ -8,7 +8,16 @@
 import { type Clock, type Random, type Stop, workClock } from './ports.ts';
 
 /** Each has its own random sequence, so that the timing of one does not change another's choices. */
-export type Topic = 'call' | 'response' | 'request' | 'event' | 'sync' | 'map' | 'lease' | 'peer';
+export type Topic =
+  | 'call'
+  | 'response'
+  | 'request'
+  | 'event'
+  | 'sync'
+  | 'map'
+  | 'lease'
+  | 'peer'
+  | 'apply';
 
 /** A step waits for up to this many turns of the event loop. */
 const TURNS_MAX = 8;

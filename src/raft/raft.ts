@@ -232,6 +232,11 @@ export class Raft {
     return this.#core.config;
   }
 
+  /** Whether a conf change is committed, but not yet applied. */
+  get hasUnappliedConfChange(): boolean {
+    return this.#core.log.hasUnappliedConfChange;
+  }
+
   /** Whether this member alone is a quorum. */
   get isSingleVoter(): boolean {
     const { voters, votersOutgoing } = this.#core.config;

@@ -33,6 +33,7 @@ import type { Raft, RaftStatus } from '../raft/raft.ts';
 import { Applier } from './apply/applier.ts';
 import { CompactionRunner } from './apply/compaction-runner.ts';
 import type { CommandOf, Outcomes, ProposalKind, Result } from './apply/entry.ts';
+import { LaggingApplier } from './apply/lagging-applier.ts';
 import type { StateMachine, View } from './apply/state-machine.ts';
 import { type Bootstrapped, bootstrap, type PreloadedState } from './bootstrap/bootstrap.ts';
 import { type Awaited, WalGuard } from './data-loss/wal-guard.ts';
@@ -199,11 +200,14 @@ export class Replica
       leases,
       fail,
     };
-    const applier = new Applier(options, {
+    const applierParts = {
       ...parts,
       compaction: this.#compaction,
       raiseNoSpace: () => this.raiseNoSpace(),
-    });
+    };
+    const applier = options.orderPolicy
+      ? new LaggingApplier(options, applierParts, options.orderPolicy, () => this.#loop.schedule())
+      : new Applier(options, applierParts);
     this.#loop = new Loop(options, openedMs, {
       ...parts,
       applier,

@@ -30,7 +30,7 @@ import type { CompactionRunner } from './compaction-runner.ts';
 import type { Result } from './entry.ts';
 import type { Applied } from './state-machine.ts';
 
-interface ApplierParts {
+export interface ApplierParts {
   readonly raft: Raft;
   readonly durability: Pick<Durability, 'state' | 'advance'>;
   readonly pending: Pick<PendingRequests, 'proposals' | 'reads' | 'releaseApplied'>;

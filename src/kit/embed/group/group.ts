@@ -254,7 +254,10 @@ export class Group {
     const member = this.memberOf(host);
     if (host.pause.isPaused) throw new ValueError(`${host.name} is paused: resume it first`);
     const canAsk = this.isCluster ? hasQuorum(this, host) : member.replica.lead !== null;
+    const { replica } = member;
     if (canAsk) await readBarrier(member);
+    // With `behaveAs: '3.7'`, a member applies some entries a few milliseconds after their commit.
+    else if (this.orderSeed !== null) await this.poll(() => replica.applied >= replica.commit, 0.1);
     return member;
   }
 

@@ -1,0 +1,98 @@
+/**
+ * With `behaveAs: '3.7'`, the members of a cluster apply a write at different times.
+ * `test/compat/programs.compat.test.ts` compares the consequences with three members of Go's etcd.
+ */
+
+import { describe, expect, it } from 'vitest';
+import { must } from '../../src/base/assert.ts';
+import { type Etcd, type EtcdCluster, startCluster } from '../../src/index.ts';
+
+const ROUNDS_MAX = 300;
+
+interface Roles {
+  readonly leader: Etcd;
+  readonly follower: Etcd;
+}
+
+async function rolesOf(cluster: EtcdCluster): Promise<Roles> {
+  const leader = await cluster.leader();
+  const name = cluster.names.find((each) => each !== leader.name);
+  return { leader, follower: cluster.member(must(name, 'a follower')) };
+}
+
+const lacks = async ({ client }: Etcd, key: string): Promise<boolean> =>
+  (await client.get(key, { serializable: true })) === null;
+
+/** Each tells whether one round had that outcome. */
+const OUTCOMES: Record<string, (roles: Roles, key: string) => Promise<boolean>> = {
+  async 'the leader lacks a write that a follower has acknowledged'({ leader, follower }, key) {
+    await follower.client.put(key, '');
+    return lacks(leader, key);
+  },
+  async 'a follower is two writes behind'({ leader, follower }, key) {
+    for (const value of '12') await leader.client.put(key, value);
+    return lacks(follower, key);
+  },
+  async 'a follower lacks a write whose event has arrived'({ leader, follower }, key) {
+    await using watch = leader.client.watch(key);
+    await watch.ready();
+    await Promise.all([watch[Symbol.asyncIterator]().next(), leader.client.put(key, '')]);
+    return lacks(follower, key);
+  },
+};
+
+describe.each(['real', 'manual'] as const)('in %s time', (time) => {
+  const options = { behaveAs: '3.7', time, orderSeed: 1 } as const;
+
+  it.each(Object.entries(OUTCOMES))('it happens often that %s', async (_, round) => {
+    await using cluster = await startCluster(3, options);
+    const roles = await rolesOf(cluster);
+    let seen = 0;
+    for (let i = 0; i < ROUNDS_MAX && seen < 10; i++) if (await round(roles, `k${i}`)) seen++;
+    expect(seen).toBe(10);
+  });
+
+  it('linearizable reads and lease calls see every acknowledged write', async () => {
+    await using cluster = await startCluster(3, options);
+    const at = (i: number) => cluster.member(`m${1 + (i % 3)}`).client;
+    for (let i = 0; i < 21; i++) {
+      const { id } = await at(i).rpc.leaseGrant({ ttl: 600 });
+      expect(await at(i + 1).rpc.leaseKeepAlive({ id })).toMatchObject({ ttl: 600 });
+      await at(i).put('k', `${i}`, { lease: id });
+      expect((await at(i + 2).rpc.leaseTimeToLive({ id, keys: true })).keys).toHaveLength(1);
+      expect(await at(i + 1).get('k')).toBe(`${i}`);
+    }
+  });
+
+  it('the dump of a leader that is cut off has all that it has committed', async () => {
+    await using cluster = await startCluster(3, options);
+    for (let i = 0; i < 15; i++) {
+      const { leader, follower } = await rolesOf(cluster);
+      await follower.client.put('k', `${i}`);
+      const cut = cluster.isolate(leader.name);
+      expect(await leader.dump()).toEqual({ k: `${i}` });
+      cut.clear();
+    }
+  });
+});
+
+it('no member lags after an advance', async () => {
+  await using cluster = await startCluster(3, { behaveAs: '3.7', time: 'manual', orderSeed: 1 });
+  for (let i = 0; i < 15; i++) {
+    await cluster.client.put(`k${i}`, '');
+    await cluster.advance(1);
+    for (const name of cluster.names)
+      expect(await lacks(cluster.member(name), `k${i}`)).toBe(false);
+  }
+});
+
+it("a test's very first read can be stale, although it has to connect", async () => {
+  let stale = 0;
+  for (let orderSeed = 0; orderSeed < 60 && stale < 2; orderSeed++) {
+    await using cluster = await startCluster(3, { behaveAs: '3.7', time: 'manual', orderSeed });
+    const { leader, follower } = await rolesOf(cluster);
+    await leader.client.put('k', '');
+    if (await lacks(follower, 'k')) stale++;
+  }
+  expect(stale).toBe(2);
+}, 120_000);
