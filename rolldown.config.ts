@@ -1,8 +1,10 @@
 // Bundles this project's own modules, which load much faster as a few files than as hundreds.
 // Dependencies stay in node_modules. tsc has written the declarations before this runs.
+import { resolve } from 'node:path';
 import { defineConfig, type RolldownOptions } from 'rolldown';
 import manifest from './package.json' with { type: 'json' };
 import { declarations } from './scripts/declarations.ts';
+import { esmEntries, LOCATION } from './scripts/esm-entries.ts';
 import { webUiAssets } from './scripts/web-ui-assets.ts';
 
 /** Globals that DOM test environments remove or replace. The global Buffer is also slower. */
@@ -53,21 +55,39 @@ function program(name: string): RolldownOptions {
   return { ...options, output: { ...options.output, codeSplitting } };
 }
 
-const esm = forNode('index', 'esm', {
-  'index.mjs': 'index',
-  'thread.mjs': 'thread',
-  'vitest.mjs': 'vitest',
-  'node-test.mjs': 'node-test',
-  'jest.mjs': 'jest',
-});
+/** The only copy of the library. As in a program, the code that always loads is one chunk. */
+function library(): RolldownOptions {
+  const published = { 'index.js': 'index', 'node-test.cjs': 'node-test', 'jest.cjs': 'jest' };
+  const options = forNode('index', 'cjs', {
+    ...published,
+    'thread.cjs': 'thread',
+    'index-fixture.cjs': 'kit/embed/fixture',
+  });
+  const entryPoints = Object.values(options.input).map((path) => resolve(path));
+  const test = (id: string): boolean => !entryPoints.includes(id);
+  const codeSplitting = { groups: [{ name: 'core', tags: ['$initial' as const], test }] };
+  const define = { 'import.meta.url': `require('${LOCATION}').url` };
+  return {
+    ...options,
+    transform: { ...options.transform, define },
+    plugins: [declarations(), esmEntries(Object.keys(published))],
+    output: { ...options.output, codeSplitting, cleanDir: true },
+  };
+}
+
+/** Vitest cannot be required, so its entry point is an ES module that imports the library. */
+function vitestEntry(): RolldownOptions {
+  const resolveId = (id: string) =>
+    id === './kit/embed/fixture.ts' ? { id: './index-fixture.cjs', external: true } : null;
+  return {
+    ...forNode('vitest', 'esm', { 'vitest.mjs': 'vitest' }),
+    plugins: [{ name: 'built-fixture', resolveId }],
+  };
+}
 
 export default defineConfig([
-  { ...esm, plugins: [declarations()], output: { ...esm.output, cleanDir: true } },
-  forNode('index', 'cjs', {
-    'index.js': 'index',
-    'node-test.cjs': 'node-test',
-    'jest.cjs': 'jest',
-  }),
+  library(),
+  vitestEntry(),
   forNode('backup', 'cjs', { 'backup-process.cjs': 'backup-process' }),
   forNode('relay', 'cjs', { 'relay-process.cjs': 'relay-process' }),
   ...['etcd', 'etcdctl', 'etcdutl'].map(program),

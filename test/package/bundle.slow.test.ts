@@ -1,5 +1,5 @@
 // An application that imports the client works as one file, away from node_modules.
-import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterAll, expect, it } from 'vitest';
@@ -28,4 +28,19 @@ it.each([
     root,
   );
   expect(await run(['node', resolve('dist/etcd.js'), 'run', '--', 'node', out], root)).toBe('b');
+});
+
+it('an ES module bundle of the test kit finds bcrypt in the node_modules beside it', async () => {
+  const esbuild = await runtime(`@esbuild/${process.platform}-${process.arch}@0.28.2`, 'esbuild');
+  const project = join(root, 'kit');
+  await mkdir(project);
+  await symlink(resolve('node_modules'), join(project, 'node_modules'));
+  const source = `import { startEtcd } from ${JSON.stringify(resolve('dist/index.mjs'))};
+    const etcd = await startEtcd({ auth: true, seed: { a: 'b' } });
+    console.log(await etcd.client.get('a'));
+    await etcd.close();`;
+  await writeFile(join(project, 'app.mjs'), source);
+  const flags = ['--platform=node', '--format=esm', `--banner:js=${REQUIRE}`];
+  await run([esbuild, 'app.mjs', '--bundle', '--outfile=out.mjs', ...flags], project);
+  expect(await run(['node', 'out.mjs'], project)).toBe('b');
 });

@@ -22,7 +22,7 @@ export interface ThreadResponse {
 /** Owns the worker thread, which keeps the process alive only while a call is pending. */
 export class ThreadChannel {
   // The flags for the test's own files, such as loaders, do not apply to this one.
-  readonly #worker = new Worker(new URL('./thread.mjs', import.meta.url), { execArgv: [] });
+  readonly #worker = new Worker(new URL('./thread.cjs', import.meta.url), { execArgv: [] });
   readonly #waiting = new Map<number, (response: ThreadResponse | null) => void>();
   #lastId = 0;
   #users = 0;
