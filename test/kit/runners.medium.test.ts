@@ -55,7 +55,7 @@ describe('node:test', () => {
     const told = await run('node', [path], { env, cwd: folder }).catch((error: unknown) => error);
     const { stdout, stderr } = told as { readonly stdout: string; readonly stderr: string };
     expect(stdout).toMatch(/pass 2\n[\s\S]*fail 1\n/);
-    expect(stderr).toMatch(/^The last lines of etcd's log:[\s\S]*ready to serve client requests/);
+    expect(stderr).toMatch(/^The last lines of etcd's log:\ninfo ready to serve client requests/);
     expect(stderr).toMatch(/The end of etcd's call log:.*became the leader.*range "k": OK/s);
   });
 
@@ -214,6 +214,72 @@ describe('the handling of unhitFaults and behaveAs', () => {
     expect(stdout).toMatch(NEAR);
     expect(stderr).toContain('[ETCD_NODE_UNHIT_FAULT] Warning: in the test "warns"');
   });
+});
+
+describe('clusterTest', () => {
+  const SOURCE = `import assert from 'node:assert/strict';
+    const options = { behaveAs: '3.7', time: 'manual', orderSeed: 7 };
+    let earlier;
+    check('has three members', options, async ({ cluster, client }) => {
+      earlier = cluster;
+      await client.put('passing', '1');
+      assert.deepEqual([cluster.names.length, await cluster.dump()], [3, { passing: '1' }]);
+    });
+    check('is new, and has its size', { ...options, size: 2 }, async ({ cluster }) => {
+      assert.deepEqual([cluster.names.length, await cluster.dump()], [2, {}]);
+      await assert.rejects(earlier.leader(), /is closed/);
+    });
+    check('misses a fault', { ...options, unhitFaults: 'fail' }, async ({ cluster, client }) => {
+      cluster.fail({ method: 'txn' });
+      await client.put('failing', '1');
+      await cluster.crash('m3');
+    });`;
+  /** Each prints its results in the TAP format. */
+  const RUNNERS = {
+    'node-test': `import { clusterTest as check } from 'etcd-node/node-test';${SOURCE}`,
+    jest: `import { clusterTest as check } from 'etcd-node/jest';
+      const tests = [];
+      globalThis.test = (_, run) => tests.push(run);
+      ${SOURCE}
+      for (const run of tests) console.log(await run().then(() => 'ok', () => 'not ok'));`,
+    vitest: `import { clusterTest } from 'etcd-node/vitest';
+      const check = (name, etcdOptions, body) => clusterTest.extend({ etcdOptions })(name, body);
+      ${SOURCE}`,
+  };
+
+  it.each(Object.entries(RUNNERS))('works in %s', { timeout: 120_000 }, async (runner, source) => {
+    const path = join(folder, `cluster-${runner}.test.mjs`);
+    await writeFile(path, source);
+    await writeFile(join(folder, 'vitest.config.mjs'), 'export default {};');
+    const vitest = [join(process.cwd(), 'node_modules/vitest/vitest.mjs'), 'run', '--no-cache'];
+    const args =
+      runner === 'vitest'
+        ? [...vitest, '--testTimeout=60000', '--reporter=tap-flat']
+        : ['--test-reporter=tap'];
+    const { NODE_TEST_CONTEXT: _, ...env } = process.env;
+    const options = { cwd: folder, env, timeout: 100_000 };
+    const { stdout, stderr } = await run('node', [...args, path], options).catch((error) => error);
+    expect(stdout.match(/^(not )?ok/gm), stdout + stderr).toEqual(['ok', 'ok', 'not ok']);
+    expect(stderr).toMatch(/^.*ETCD_NODE_ORDER_SEED=7\nThe fault .* was never hit/);
+    expect(stderr).toMatch(
+      /call log:.*put "failing": OK.*m3 crashed.*etcd's log:.*m3 info closed/s,
+    );
+    expect(stderr).not.toMatch(/passing|simple token is not/);
+  });
+});
+
+it('import and require give the same copy of the library', async () => {
+  const source = `import assert from 'node:assert/strict';
+    import { createRequire } from 'node:module';
+    for (const name of ['etcd-node', 'etcd-node/jest', 'etcd-node/node-test']) {
+      assert.deepEqual({ ...(await import(name)) }, { ...createRequire(import.meta.url)(name) });
+    }
+    const etcd = await (await import('etcd-node')).startEtcd();
+    const error = await etcd.client.rpc.leaseRevoke({ id: 1n }).catch((error) => error);
+    await etcd.close();
+    console.log(String(error instanceof createRequire(import.meta.url)('etcd-node').ClientError));`;
+  await writeFile(join(folder, 'both.mjs'), source);
+  expect((await run('node', ['both.mjs'], { cwd: folder })).stdout).toBe('true\n');
 });
 
 describe('etcd-node run', () => {

@@ -1,4 +1,7 @@
-/** The fixture for all test runners: one member per test, whose logs are printed on failure. */
+/**
+ * The fixtures for all test runners: one member or one cluster per test, whose logs are printed if
+ * the test fails.
+ */
 
 import type { EtcdClient } from '../../client/client.ts';
 import { checkFields } from '../../config/check-fields.ts';
@@ -6,6 +9,8 @@ import type { WithDurations } from '../../config/duration-options.ts';
 import { ValueError } from '../../config/go-text.ts';
 import { orderSeedLine } from '../../config/order-seed.ts';
 import { ScopedCalls } from './calls/controls.ts';
+import { type ClusterOptions, type EtcdCluster, startCluster } from './cluster.ts';
+import type { ServerLog } from './group/server-logs.ts';
 import { type Etcd, startEtcd } from './member.ts';
 import { type EtcdOptions, LOG_SETTINGS } from './options.ts';
 import { warn } from './warnings.ts';
@@ -28,8 +33,22 @@ export interface FixtureOptions extends EtcdOptions {
   readonly unhitFaults?: 'warn' | 'fail' | 'ignore';
 }
 
+/** The objects that each test of a cluster receives. */
+export interface ClusterFixture {
+  /** A new cluster, closed after the test. */
+  readonly cluster: EtcdCluster;
+  /** The same client as `cluster.client`. */
+  readonly client: EtcdClient;
+}
+
+/** The options of the cluster, and those of the fixture. */
+export interface ClusterFixtureOptions extends ClusterOptions, Pick<FixtureOptions, 'unhitFaults'> {
+  /** The number of members. Default: 3. */
+  readonly size?: number;
+}
+
 /** The function of a test. */
-type Body = (fixture: Fixture) => Promise<void>;
+type Body<Given> = (fixture: Given) => Promise<void>;
 
 /** Options that are passed on to the test runner. */
 interface RunnerOptions {
@@ -42,27 +61,37 @@ interface RunnerOptions {
 }
 
 /** The arguments after a test's name. The options and the timeout may be omitted. */
-type Arguments =
-  | [body: Body, timeout?: number]
-  | [options: WithDurations<FixtureOptions> & RunnerOptions, body: Body, timeout?: number];
+type Arguments<Given, Settings> =
+  | [body: Body<Given>, timeout?: number]
+  | [options: WithDurations<Settings> & RunnerOptions, body: Body<Given>, timeout?: number];
 
 /** Declares a test. */
-type Declare = (name: string, ...given: Arguments) => void;
+type Declare<Given, Settings> = (name: string, ...given: Arguments<Given, Settings>) => void;
 
 /**
- * A `test` function that starts a new member for each test. If the test fails, the end of the
- * member's log and of its call log are printed to stderr. A fault that was never hit is reported as
- * the option `unhitFaults` says.
+ * A `test` function that starts a new member or cluster for each test. If the test fails, the order
+ * seed and the ends of the call log and of the server's log are printed to stderr. A fault that was
+ * never hit is reported as the option `unhitFaults` says.
  */
-export interface EtcdTest extends Declare {
+export interface EtcdTest<Given = Fixture, Settings = FixtureOptions>
+  extends Declare<Given, Settings> {
   /** Declares a test that is skipped. */
-  readonly skip: Declare;
+  readonly skip: Declare<Given, Settings>;
   /** Declares a test with the runner's `only`. */
-  readonly only: Declare;
+  readonly only: Declare<Given, Settings>;
+}
+
+/** The running member or cluster of one test. */
+export interface Started<Server extends Etcd | EtcdCluster> {
+  readonly etcd: Server;
+  /** For a failed test: the order seed, the unhit faults and the ends of both logs. */
+  logs(): string;
+  /** For a test that has passed: warns or throws if one of its faults was never hit. */
+  checkFaults(testName: string): void;
 }
 
 /** The runner must call `cleanUp` after the test, because `run` never ends if the test hangs. */
-type Register = (
+export type Register = (
   name: string,
   run: () => Promise<void>,
   options: RunnerOptions,
@@ -70,18 +99,35 @@ type Register = (
 ) => void;
 
 export function testWith(register: Register): EtcdTest {
+  return testFunction(register, startLogged, (etcd) => ({ etcd, client: etcd.client }));
+}
+
+export function clusterTestWith(
+  register: Register,
+): EtcdTest<ClusterFixture, ClusterFixtureOptions> {
+  return testFunction(register, startLoggedCluster, (cluster) => ({
+    cluster,
+    client: cluster.client,
+  }));
+}
+
+function testFunction<Server extends Etcd | EtcdCluster, Given, Settings>(
+  register: Register,
+  start: (options: WithDurations<Settings>) => Promise<Started<Server>>,
+  fixtureOf: (server: Server) => Given,
+): EtcdTest<Given, Settings> {
   const declare =
-    (preset: RunnerOptions): Declare =>
+    (preset: RunnerOptions): Declare<Given, Settings> =>
     (name, ...given) => {
       const full = typeof given[0] === 'function' ? [{}, ...given] : given;
-      const [options, body, last] = full as [
-        WithDurations<FixtureOptions> & RunnerOptions,
-        Body,
-        number?,
-      ];
+      const [options, body, last] = full as [RunnerOptions, Body<Given>, number?];
       if (typeof body !== 'function') throw new ValueError(`test ${name} needs a function`);
       const { timeout = last, skip, only, ...etcdOptions } = options;
-      const { run, cleanUp } = testCase(name, etcdOptions, body);
+      const { run, cleanUp } = testCase(
+        name,
+        () => start(etcdOptions as WithDurations<Settings>),
+        (server) => body(fixtureOf(server)),
+      );
       register(name, run, { timeout, skip, only, ...preset }, cleanUp);
     };
   return Object.assign(declare({}), {
@@ -90,10 +136,14 @@ export function testWith(register: Register): EtcdTest {
   });
 }
 
-function testCase(name: string, options: WithDurations<FixtureOptions>, body: Body) {
+function testCase<Server extends Etcd | EtcdCluster>(
+  name: string,
+  start: () => Promise<Started<Server>>,
+  body: Body<Server>,
+) {
   // A runner may retry a test whose first attempt still hangs.
-  const unfinished = new Set<ReturnType<typeof startLogged>>();
-  const finish = async (starting: ReturnType<typeof startLogged>, hasPassed: boolean) => {
+  const unfinished = new Set<Promise<Started<Server>>>();
+  const finish = async (starting: Promise<Started<Server>>, hasPassed: boolean) => {
     if (!unfinished.delete(starting)) return;
     const { etcd, logs } = await starting;
     if (!hasPassed) process.stderr.write(logs());
@@ -101,12 +151,12 @@ function testCase(name: string, options: WithDurations<FixtureOptions>, body: Bo
   };
   return {
     async run(): Promise<void> {
-      const starting = startLogged(options);
+      const starting = start();
       unfinished.add(starting);
       let hasPassed = false;
       try {
         const { etcd, checkFaults } = await starting;
-        await body({ etcd, client: etcd.client });
+        await body(etcd);
         // A test that has timed out is already reported.
         if (unfinished.has(starting)) checkFaults(name);
         hasPassed = true;
@@ -124,12 +174,28 @@ const LINES_MAX = 200;
 const CALLS_MAX = 50;
 
 /** Starts the member of one test. */
-export async function startLogged(given: WithDurations<FixtureOptions>) {
+export function startLogged(given: WithDurations<FixtureOptions>): Promise<Started<Etcd>> {
+  return withReports(given, startEtcd);
+}
+
+/** Starts the cluster of one test. */
+export function startLoggedCluster(
+  given: WithDurations<ClusterFixtureOptions>,
+): Promise<Started<EtcdCluster>> {
+  const { size = 3, ...others } = given;
+  return withReports(others, (options) => startCluster(size, options));
+}
+
+async function withReports<Server extends Etcd | EtcdCluster>(
+  given: WithDurations<FixtureOptions>,
+  start: (options: WithDurations<EtcdOptions>) => Promise<Server>,
+): Promise<Started<Server>> {
   const { unhitFaults = 'warn', ...options } = given;
   checkFields('options', { unhitFaults }, { unhitFaults: ['warn', 'fail', 'ignore'] });
   const logOptions = ['log', 'logger', ...LOG_SETTINGS] as const;
   const { keepLog = logOptions.every((name) => options[name] === undefined) } = options;
-  const etcd = await startEtcd({ ...options, keepLog });
+  const etcd = await start({ ...options, keepLog });
+  const atStart = keepLog ? etcd.serverLog() : null;
   const unhitText = (): string =>
     (unhitFaults === 'ignore' ? [] : ScopedCalls.unhitFaultsOf(etcd))
       .flatMap(({ text, nearMisses }) => [
@@ -141,15 +207,15 @@ export async function startLogged(given: WithDurations<FixtureOptions>) {
       .join('');
   return {
     etcd,
-    /** For a failed test: the ends of both logs, the unhit faults and the order seed. */
     logs(): string {
-      const lines = keepLog ? etcd.serverLog().lines.slice(-LINES_MAX) : null;
-      const server = lines === null ? '' : `The last lines of etcd's log:\n${lines.join('\n')}\n`;
+      const server = atStart === null ? '' : logSince(atStart, etcd.serverLog());
       const calls = options.callLogSize === 0 ? null : etcd.callLog({ last: CALLS_MAX }).text;
       const callLog = calls === null ? '' : `The end of etcd's call log:\n${calls}`;
-      return server + callLog + unhitText() + orderSeedLine(etcd.orderSeed);
+      // A single member usually logs nothing during a test, but one crash in a cluster takes about
+      // thirty lines, which would bury the calls.
+      const both = 'names' in etcd ? callLog + server : server + callLog;
+      return orderSeedLine(etcd.orderSeed) + unhitText() + both;
     },
-    /** For a test that has passed: warns or throws if one of its faults was never hit. */
     checkFaults(testName: string): void {
       const text = unhitText();
       if (text === '') return;
@@ -158,4 +224,14 @@ export async function startLogged(given: WithDurations<FixtureOptions>) {
       warn('ETCD_NODE_UNHIT_FAULT', `in the test "${testName}":\n${text}${advice}`);
     },
   };
+}
+
+/** The end of the server's log. Of the start, it has only the line that says that all is ready. */
+function logSince(atStart: ServerLog, now: ServerLog): string {
+  const startLines = Math.max(0, atStart.dropped + atStart.lines.length - now.dropped);
+  const ready = now.lines
+    .slice(0, startLines)
+    .filter((line) => line.includes('ready to serve client requests'));
+  const lines = [...ready.slice(-1), ...now.lines.slice(startLines)].slice(-LINES_MAX);
+  return `The last lines of etcd's log:\n${lines.join('\n')}\n`;
 }
