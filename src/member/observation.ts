@@ -497,6 +497,11 @@ function readGauges(metrics: Metrics, { replica, size, watch, responses }: Obser
   const Local = hexId(replica.memberId);
   for (const { id } of members.list()) network.knownPeers.with({ Local, Remote: hexId(id) }).set(1);
   for (const id of members.removed()) network.knownPeers.with({ Local, Remote: hexId(id) }).set(0);
+  // A partition of the test kit leaves the connections open, so the transport reports no change.
+  for (const [labels, gauge] of network.activePeers.entries()) {
+    const peer = members.list().find(({ id }) => hexId(id) === labels['Remote']);
+    if (peer !== undefined) gauge.set(replica.peers.activeSinceMs(peer.id) === null ? 0 : 1);
+  }
   server.hasLeader.set(replica.lead === null ? 0 : 1);
   server.isLeader.set(replica.isLeader ? 1 : 0);
   server.isLearner.set(members.get(replica.memberId)?.isLearner === true ? 1 : 0);

@@ -4,6 +4,7 @@ import { useRef } from 'preact/hooks';
 import type { Gateway, Status } from './gateway.ts';
 import { hexOf } from './key-pane.tsx';
 import { ErrorMessage, Fact, useQuery } from './parts.tsx';
+import { type ReachedMember, toleranceText } from './reach.ts';
 import { sizeOf } from './value.tsx';
 
 const EVERY_MS = 3000;
@@ -22,10 +23,12 @@ export const SAMPLES_MAX = 120;
 interface ClusterViewProps {
   readonly gateway: Gateway;
   readonly samples: readonly Sample[];
+  readonly members: readonly ReachedMember[] | null;
+  /** Why `members` is missing or out of date. */
+  readonly errorText: string | null;
 }
 
-export function ClusterView({ gateway, samples }: ClusterViewProps) {
-  const { data: members, errorText } = useQuery(() => gateway.members(), gateway, EVERY_MS);
+export function ClusterView({ gateway, samples, members, errorText }: ClusterViewProps) {
   const status = samples.at(-1)?.status;
   if (status === undefined) return null;
   return (
@@ -53,13 +56,7 @@ export function ClusterView({ gateway, samples }: ClusterViewProps) {
                 <code>{hexOf(member.id)}</code>
               </td>
               <td>
-                {member.id === status.leader ? (
-                  <b class="good">leader</b>
-                ) : member.isLearner ? (
-                  'learner'
-                ) : (
-                  'follower'
-                )}
+                <Role member={member} leader={status.leader} />
               </td>
               <td data-name="Clients">{member.clientUrls.join(' ')}</td>
               <td data-name="Peers">{member.peerUrls.join(' ')}</td>
@@ -67,6 +64,11 @@ export function ClusterView({ gateway, samples }: ClusterViewProps) {
           ))}
         </tbody>
       </table>
+      {members !== null && errorText === null && (
+        <p class={members.every(({ isReachable }) => isReachable) ? 'dim' : 'bad'}>
+          {toleranceText(members)}
+        </p>
+      )}
       <h2>Writes</h2>
       <Chart samples={samples} />
       <Requests gateway={gateway} />
@@ -81,6 +83,12 @@ export function ClusterView({ gateway, samples }: ClusterViewProps) {
       </dl>
     </section>
   );
+}
+
+function Role({ member, leader }: { member: ReachedMember; leader: string }) {
+  if (!member.isReachable) return <b class="bad">unreachable{member.isLearner && ' learner'}</b>;
+  if (member.id === leader) return <b class="good">leader</b>;
+  return <>{member.isLearner ? 'learner' : 'follower'}</>;
 }
 
 /** Shows the request rate per method since the last poll, including the web UI's own requests. */

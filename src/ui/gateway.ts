@@ -11,6 +11,8 @@ const STORAGE_KEY = 'etcd user';
 const UNAUTHENTICATED = 16;
 /** Matches the request counters in /metrics, which has one line per method and status code. */
 const HANDLED = /^grpc_server_handled_total\{.*grpc_method="(\w+)".*\} (\S+)$/gm;
+/** Matches the peers in /metrics to which the member is connected. Their IDs are hexadecimal. */
+const ACTIVE_PEER = /^etcd_network_active_peers\{.*Remote="([0-9a-f]+)".*\} 1$/gm;
 
 export interface KeyValue {
   readonly key: Bytes;
@@ -46,7 +48,7 @@ export interface Status {
   readonly bytesMax: number;
 }
 
-interface Member {
+export interface Member {
   readonly id: string;
   readonly name: string;
   readonly isLearner: boolean;
@@ -143,12 +145,23 @@ export class Gateway {
 
   /** Returns the number of client requests that the member has handled, by method. */
   async requests(): Promise<ReadonlyMap<string, number>> {
-    const response = await fetch(new URL('../metrics', document.baseURI), this.#timeoutOptions());
     const counts = new Map<string, number>();
-    for (const [, method = '', count = ''] of (await response.text()).matchAll(HANDLED)) {
+    for (const [, method = '', count = ''] of (await this.#metrics()).matchAll(HANDLED)) {
       counts.set(method, (counts.get(method) ?? 0) + Number(count));
     }
     return counts;
+  }
+
+  /** Returns the IDs of the other members that this one can reach. */
+  async activePeers(): Promise<ReadonlySet<string>> {
+    const lines = (await this.#metrics()).matchAll(ACTIVE_PEER);
+    return new Set(Array.from(lines, ([, hex]) => String(BigInt(`0x${hex}`))));
+  }
+
+  async #metrics(): Promise<string> {
+    const response = await fetch(new URL('../metrics', document.baseURI), this.#timeoutOptions());
+    if (!response.ok) throw new Error(`Cannot read /metrics: HTTP status ${response.status}`);
+    return response.text();
   }
 
   /** Returns the ranges that the user may read. etcd rejects a range that is partly forbidden. */

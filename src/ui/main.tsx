@@ -12,12 +12,14 @@ import { KeysView } from './keys-view.tsx';
 import { LeasesView } from './leases-view.tsx';
 import { Login } from './login.tsx';
 import { ErrorMessage, useQuery } from './parts.tsx';
+import { failuresTolerated, type ReachedMember } from './reach.ts';
 import { sizeOf } from './value.tsx';
 import { WatchView } from './watch-view.tsx';
 
 const VIEWS = ['keys', 'watch', 'leases', 'cluster'] as const;
 type View = (typeof VIEWS)[number];
 const EVERY_MS = 1000;
+const MEMBERS_EVERY_MS = 2000;
 
 /** The current view and key. They are kept in the URL fragment so that Back and Forward work. */
 interface Route {
@@ -73,7 +75,10 @@ function Cluster({ gateway }: { gateway: Gateway }) {
   };
   const { data: alarms, errorText } = useQuery(ask, gateway, EVERY_MS);
   const status = samples.at(-1)?.status;
-  const problem = problemOf(status?.leader !== '0', errorText === null, alarms ?? []);
+  // A query of its own, because the request for alarms hangs while there is no quorum.
+  const members = useQuery(() => reachedMembers(gateway), gateway, MEMBERS_EVERY_MS);
+  const current = members.errorText === null ? members.data : null;
+  const problem = problemOf(status?.leader !== '0', errorText === null, alarms ?? [], current);
   const open = (key: Bytes): void => goTo('keys', key);
   return (
     <>
@@ -88,7 +93,9 @@ function Cluster({ gateway }: { gateway: Gateway }) {
         </nav>
         {status !== undefined && (
           <p class="state">
-            {problem === null ? <b class="good">healthy</b> : <b class="bad">{problem}</b>}
+            {problem !== null && <b class="bad">{problem}</b>}
+            {problem === null &&
+              (current === null ? <b class="dim">unknown</b> : <b class="good">healthy</b>)}
             <span title="Revision">rev {status.revision.toLocaleString()}</span>
             <span>{Math.round(ratesOf(samples).at(-1) ?? 0).toLocaleString()} writes/s</span>
             <span title="Database size">{sizeOf(status.bytes)}</span>
@@ -117,21 +124,41 @@ function Cluster({ gateway }: { gateway: Gateway }) {
         )}
         {route.view === 'watch' && <WatchView gateway={gateway} onSelect={open} />}
         {route.view === 'leases' && <LeasesView gateway={gateway} onSelect={open} />}
-        {route.view === 'cluster' && <ClusterView gateway={gateway} samples={samples} />}
+        {route.view === 'cluster' && (
+          <ClusterView
+            gateway={gateway}
+            samples={samples}
+            members={members.data}
+            errorText={members.errorText}
+          />
+        )}
       </main>
     </>
   );
 }
 
-/** Returns the most severe problem, or null if the cluster is healthy. */
+async function reachedMembers(gateway: Gateway): Promise<readonly ReachedMember[]> {
+  const members = await gateway.members();
+  if (members.length === 1) return members.map((member) => ({ ...member, isReachable: true }));
+  const [{ memberId }, peers] = await Promise.all([gateway.status(), gateway.activePeers()]);
+  return members.map((member) => ({
+    ...member,
+    isReachable: member.id === memberId || peers.has(member.id),
+  }));
+}
+
+/** Returns the most severe problem, or null if none is known. */
 function problemOf(
   hasLeader: boolean,
   isReachable: boolean,
   alarms: readonly Alarm[],
+  members: readonly ReachedMember[] | null,
 ): string | null {
   if (!hasLeader) return 'no leader';
+  if (members !== null && failuresTolerated(members) < 0) return 'no quorum';
   if (!isReachable) return 'unreachable';
-  return alarms.length > 0 ? 'alarm' : null;
+  if (alarms.length > 0) return 'alarm';
+  return members?.some((member) => !member.isReachable) ? 'degraded' : null;
 }
 
 render(<App gateway={new Gateway()} />, document.body);

@@ -1,0 +1,22 @@
+/** Which members the member that serves the page can reach, and what that means for the quorum. */
+
+import type { Member } from './gateway.ts';
+
+export interface ReachedMember extends Member {
+  readonly isReachable: boolean;
+}
+
+/** How many more voting members may fail. It is negative if this member reaches no quorum. */
+export function failuresTolerated(members: readonly ReachedMember[]): number {
+  const voters = members.filter(({ isLearner }) => !isLearner);
+  const quorum = Math.floor(voters.length / 2) + 1;
+  return voters.filter(({ isReachable }) => isReachable).length - quorum;
+}
+
+export function toleranceText(members: readonly ReachedMember[]): string {
+  const count = failuresTolerated(members);
+  if (count < 0) return 'This member cannot reach a quorum.';
+  const further = members.every(({ isReachable }) => isReachable) ? '' : 'further ';
+  if (count === 0) return `No ${further}failure is tolerated.`;
+  return `${count} ${further}${count === 1 ? 'failure is' : 'failures are'} tolerated.`;
+}

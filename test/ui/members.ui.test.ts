@@ -1,0 +1,68 @@
+// The web UI shows which members its own member cannot reach, and how many more may fail.
+import { createRequire } from 'node:module';
+import type { Page } from 'playwright-core';
+import { afterAll, expect, it, onTestFinished } from 'vitest';
+import { freeAddresses } from '../support/member-flags.ts';
+import { ProcessCluster } from '../support/process-cluster.ts';
+import { launch } from './browser.ts';
+
+/** Only the built package has the files of the UI. */
+const built: typeof import('../../src/index.ts') = createRequire(import.meta.url)(
+  '../../dist/index.js',
+);
+const browser = await launch();
+afterAll(() => browser.close());
+
+async function open(url: string | undefined): Promise<Page> {
+  const page = await browser.newPage();
+  onTestFinished(() => page.close());
+  await page.goto(`${url}/ui/#cluster`);
+  return page;
+}
+
+async function expectShown(page: Page, state: RegExp, tolerance: string, unreachable: unknown[]) {
+  const names = page.getByRole('row').filter({ hasText: 'unreachable' }).locator('td:first-child');
+  const shown = async () => [
+    await page.locator('.state b').textContent(),
+    await page.locator('table + p').textContent(),
+    (await names.allTextContents()).sort(),
+  ];
+  await expect
+    .poll(shown, { timeout: 30_000 })
+    .toEqual([expect.stringMatching(state), tolerance, unreachable]);
+}
+
+it('follows crashes, a restart and a partition', { timeout: 120_000 }, async () => {
+  await using cluster = await built.startCluster(3, { extUi: true, behaveAs: '3.7' });
+  const page = await open(cluster.member('m1').clientUrls[0]);
+  await expectShown(page, /healthy/, '1 failure is tolerated.', []);
+  await cluster.crash('m2');
+  await expectShown(page, /degraded/, 'No further failure is tolerated.', ['m2']);
+  await cluster.restart('m2');
+  await expectShown(page, /healthy/, '1 failure is tolerated.', []);
+  cluster.isolate('m3');
+  await expectShown(page, /degraded/, 'No further failure is tolerated.', ['m3']);
+  await cluster.crash('m2');
+  await expectShown(page, /no (quorum|leader)/, 'This member cannot reach a quorum.', ['m2', 'm3']);
+});
+
+it('notices on a follower that the process of the other is frozen', async () => {
+  await using cluster = await ProcessCluster.of(await freeAddresses(3), {
+    flags: ['--ext-ui'],
+  }).start();
+  const [own, other] = cluster.followersOf(await cluster.leader());
+  const page = await open(own?.url);
+  await expectShown(page, /healthy/, '1 failure is tolerated.', []);
+  other?.freeze();
+  await expectShown(page, /degraded/, 'No further failure is tolerated.', [other?.name]);
+});
+
+it('does not count a learner, and claims nothing without the metrics', async () => {
+  await using cluster = await built.startCluster(3, { extUi: true, behaveAs: '3.7' });
+  await cluster.crash((await cluster.addMember({ isLearner: true })).name);
+  const page = await open(cluster.member('m1').clientUrls[0]);
+  await expectShown(page, /degraded/, '1 further failure is tolerated.', ['m4']);
+  await page.route('**/metrics', (route) => route.fulfill({ status: 403 }));
+  await page.getByText('Cannot read /metrics: HTTP status 403').waitFor();
+  expect(await page.locator('.state b').textContent()).toBe('unknown');
+});
