@@ -1,6 +1,7 @@
 // In manual time, a lease that only a sleep would have expired causes a warning.
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { startCluster, startEtcd } from '../../src/index.ts';
+import type { EmbeddedEtcd } from '../../src/kit/embed/member.ts';
 import { CHECK_MS } from '../../src/kit/embed/time/idle-leases.ts';
 import { memberClock } from '../../src/platform/clock.ts';
 
@@ -60,4 +61,34 @@ it('is silent in real time, and while the member is stopped', async () => {
   for (const { client } of [real, stopped]) await client.rpc.leaseGrant({ ttl: 5 });
   await stopped.stop();
   expect(sleep(60)).toEqual([]);
+});
+
+it('ignores a lease that an earlier test has left, until it is used again', async () => {
+  const sleep = manualSleep();
+  await using etcd = (await startEtcd({ time: 'manual' })) as EmbeddedEtcd;
+  etcd.beginTest();
+  const { id } = await etcd.client.rpc.leaseGrant({ ttl: 5 });
+  for (const _ of ['second', 'third']) {
+    etcd.endTest();
+    etcd.beginTest();
+    expect(sleep(60)).toEqual([]);
+  }
+  await etcd.client.rpc.leaseKeepAlive({ id });
+  expect(sleep(6)).toEqual([WARNING]);
+});
+
+it('still warns of the lease of a parallel test, and of a wider fixture', async () => {
+  const sleep = manualSleep();
+  await using etcd = (await startEtcd({ time: 'manual' })) as EmbeddedEtcd;
+  etcd.beginTest();
+  etcd.beginTest();
+  await etcd.client.rpc.leaseGrant({ ttl: 5 });
+  etcd.endTest();
+  expect(sleep(6)).toEqual([WARNING]);
+  etcd.endTest();
+  expect(sleep(6)).toEqual([WARNING]);
+  await etcd.client.rpc.leaseGrant({ ttl: 5 });
+  etcd.beginTest();
+  etcd.endTest();
+  expect(sleep(6)).toEqual([WARNING, WARNING]);
 });

@@ -107,7 +107,7 @@ it('serves every documented route, with the documented request and response', as
   for (const name of ['cut', 'blackHole', 'silenceConnections', 'heal']) await on(link, name);
   for (const { path } of [store, cluster, member, link, fault]) await call('GET', path);
   for (const each of [store, cluster]) {
-    for (const name of ['heal', 'reset', 'serverLog']) await on(each, name);
+    for (const name of ['heal', 'reset', 'serverLog', 'beginTest', 'endTest']) await on(each, name);
     await on(each, 'advance', { duration: '1s' });
     await on(each, 'rewind', await on(each, 'checkpoint'));
   }

@@ -221,7 +221,7 @@ export async function startCluster(
 
 const CUT = { loss: 1, delayMs: 0 } as const;
 
-class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
+export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
   readonly #group: Group;
   readonly #handles = new Map<Host, EmbeddedEtcd>();
   /** Faults that the next one with the same key replaces. */
@@ -442,6 +442,14 @@ class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
 
   serverLog(): ServerLog {
     return this.#group.logs.read();
+  }
+
+  beginTest(): void {
+    this.#group.idleLeases.beginTest();
+  }
+
+  endTest(): void {
+    this.#group.idleLeases.endTest();
   }
 
   heal(): void {

@@ -89,9 +89,14 @@ export class LeaseHolders {
     };
   }
 
+  /** The leases that a client has granted or renewed. Some may have ended since. */
+  get ids(): LeaseId[] {
+    return [...this.#uses.keys()];
+  }
+
   /** The leases of `replica` that a client has granted or renewed. */
   usedIn(replica: ReplicaStatus | undefined): LeaseView[] {
-    return [...this.#uses.keys()].flatMap((id) => replica?.view().lessor.get(id) ?? []);
+    return this.ids.flatMap((id) => replica?.view().lessor.get(id) ?? []);
   }
 
   /** Forgets all leases, because the store has been replaced. */

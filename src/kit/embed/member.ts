@@ -375,6 +375,14 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
     this.#group.memberOf(this.#host);
   }
 
+  beginTest(): void {
+    this.#group.idleLeases.beginTest();
+  }
+
+  endTest(): void {
+    this.#group.idleLeases.endTest();
+  }
+
   checkResettable(): void {
     this.#group.checkResettable();
   }

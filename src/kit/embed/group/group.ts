@@ -62,8 +62,9 @@ export class Group {
   /** Open links, each with the current URLs that it should lead to. */
   readonly #links = new Map<Link, () => readonly string[]>();
   readonly #operations = new Exclusive();
-  readonly #idleLeases = new IdleLeases(
+  readonly idleLeases: IdleLeases = new IdleLeases(
     () => this.leases.usedIn(leaderOf(this)?.running?.replica),
+    () => this.leases.ids,
     (text) => this.warn('ETCD_NODE_UNRENEWED_LEASE', text),
   );
   #pending = 0;
@@ -86,7 +87,7 @@ export class Group {
     this.leases = new LeaseHolders(
       this.time.clock,
       (id) => this.hosts.some(({ latest }) => latest?.replica.view().lessor.has(id)),
-      (id) => this.#idleLeases.renewed(id),
+      (id) => this.idleLeases.renewed(id),
     );
     this.network = new PeerNetwork(this.hosts, this.time, () => {
       for (const host of this.hosts) host.applyNetwork();
@@ -143,7 +144,7 @@ export class Group {
   async #boot(): Promise<void> {
     const { hosts } = this;
     this.stalls.start();
-    if (this.plan.kit.time === 'manual') this.#idleLeases.start();
+    if (this.plan.kit.time === 'manual') this.idleLeases.start();
     if (this.#baseline !== null) must(hosts[0], 'a host').directory = this.#baseline.copy();
     await allSettled(hosts.map((host) => host.listen()));
     if (this.isCluster) {
@@ -363,7 +364,7 @@ export class Group {
   async advance(duration: string | number): Promise<void> {
     this.checkOpen();
     this.calls.log.note('state', operationText({}, 'advance', String(duration)));
-    await this.#idleLeases.during(this.time.advance(duration));
+    await this.idleLeases.during(this.time.advance(duration));
     this.clients.expire(this.expiredLeases(this.clients.leaseIds));
   }
 
@@ -471,7 +472,7 @@ export class Group {
         await this.#stopAll();
       } finally {
         this.stalls.stop();
-        this.#idleLeases.stop();
+        this.idleLeases.stop();
         this.logs.close();
         for (const { ports } of this.hosts) ports.release();
         if (this.#tempDir !== null) removeTempDir(this.#tempDir);

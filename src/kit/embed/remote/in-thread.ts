@@ -177,7 +177,13 @@ async function openMember(
 
 /** Builds the member's proxy object, and adds the clients, which run in the test's thread. */
 function memberIn(thread: ThreadChannel, reference: Reference<'member'>): EtcdInThread {
-  const { expiredLeases, checkResettable, ...remote } = stubOf(thread, 'member', reference);
+  const {
+    expiredLeases,
+    checkResettable,
+    beginTest: _begin,
+    endTest: _end,
+    ...remote
+  } = stubOf(thread, 'member', reference);
   const clients = new Clients();
   const opened: EtcdClient[] = [];
   const connect = (urls: readonly string[], options: ConnectOptions): EtcdClient => {

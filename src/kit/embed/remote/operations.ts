@@ -6,7 +6,7 @@
 import type { Fault } from '../../../base/fault.ts';
 import { ValueError } from '../../../config/go-text.ts';
 import type { CallHold } from '../calls/types.ts';
-import type { EtcdCluster, startCluster } from '../cluster.ts';
+import type { EmbeddedCluster, startCluster } from '../cluster.ts';
 import type { ClientLink } from '../link.ts';
 import type { EmbeddedEtcd, startEtcd } from '../member.ts';
 import {
@@ -53,7 +53,7 @@ export interface Objects {
     readonly startCluster: typeof startCluster;
   };
   readonly member: EmbeddedEtcd;
-  readonly cluster: EtcdCluster;
+  readonly cluster: EmbeddedCluster;
   readonly link: ClientLink;
   readonly fault: Fault;
   readonly hold: CallHold;
@@ -116,6 +116,10 @@ const serverLog = {
   summary: "Read the end of the server's log",
   returns: ['log', allOf({ lines: TEXTS, dropped: COUNT })],
 } as const;
+const testBounds = {
+  beginTest: { summary: 'Note that a test begins on a store or cluster that tests share' },
+  endTest: { summary: 'Note that the test has ended, so that the leases it left cause no warning' },
+} as const;
 const close = { summary: 'Close the store, cluster or link' } as const;
 const params = { name: NAME } as const;
 const callControls = {
@@ -173,6 +177,7 @@ export const OPERATIONS = {
     checkpoint,
     rewind,
     ...reads,
+    ...testBounds,
     close,
     // For the kit's clients on the caller's side, which must notice an advance or a reset.
     expiredLeases: { params: { ids: null } },
@@ -234,6 +239,7 @@ export const OPERATIONS = {
     checkpoint,
     rewind,
     ...reads,
+    ...testBounds,
     close,
   },
   link: {

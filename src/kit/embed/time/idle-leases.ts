@@ -13,19 +13,33 @@ export const CHECK_MS = 250;
 
 export class IdleLeases {
   readonly #leases: () => Iterable<LeaseView>;
+  readonly #ids: () => readonly LeaseId[];
   readonly #warn: (text: string) => void;
   #idleMs = new Map<LeaseId, number>();
   #advances = 0;
   #stop: Stop | undefined;
+  #hasWarned = false;
+  /** How many tests of a shared store are running, and the leases that are older than all of them. */
+  #tests = 0;
+  #beforeTests = new Set<LeaseId>();
+  /** The leases that finished tests have left behind, and that nobody has renewed since. */
+  #abandoned = new Set<LeaseId>();
 
-  constructor(leases: () => Iterable<LeaseView>, warn: (text: string) => void) {
+  /** `leases` are those that the leader times. `ids` are known even while there is no leader. */
+  constructor(
+    leases: () => Iterable<LeaseView>,
+    ids: () => readonly LeaseId[],
+    warn: (text: string) => void,
+  ) {
     this.#leases = leases;
+    this.#ids = ids;
     this.#warn = warn;
   }
 
-  /** It warns at most once after each start. */
+  /** It warns at most once after each start, and after each test. */
   start(): void {
     this.stop();
+    this.#hasWarned = false;
     this.#stop = memberClock.every(CHECK_MS, () => this.#check());
   }
 
@@ -36,6 +50,24 @@ export class IdleLeases {
 
   renewed(id: LeaseId): void {
     this.#idleMs.delete(id);
+    this.#abandoned.delete(id);
+  }
+
+  beginTest(): void {
+    if (this.#tests++ === 0) this.#beforeTests = new Set(this.#ids());
+  }
+
+  /**
+   * Stops watching the leases that were granted during the test, so that no later test is blamed
+   * for them. Those of a wider fixture stay watched. Tests that overlap count as one.
+   */
+  endTest(): void {
+    this.#tests = Math.max(0, this.#tests - 1);
+    if (this.#tests > 0) return;
+    this.#abandoned = new Set(
+      this.#ids().filter((id) => this.#abandoned.has(id) || !this.#beforeTests.has(id)),
+    );
+    if (this.#hasWarned) this.start();
   }
 
   /** The count begins again when `advance` has ended. */
@@ -51,10 +83,12 @@ export class IdleLeases {
     const earlier = this.#idleMs;
     this.#idleMs = new Map();
     for (const { id, ttlSeconds } of this.#leases()) {
+      if (this.#abandoned.has(id)) continue;
       const ms = (earlier.get(id) ?? -CHECK_MS) + CHECK_MS;
       this.#idleMs.set(id, ms);
       if (ms < ttlSeconds * 1000) continue;
       this.stop();
+      this.#hasWarned = true;
       return this.#warn(
         `lease ${id} was not renewed for its TTL of ${ttlSeconds} s, so it would have expired on ` +
           'etcd. Time is manual, and sleeping expires no lease: call advance(), or use real time',
