@@ -4,6 +4,7 @@ package example
 import (
 	"errors"
 	"testing"
+	"time"
 
 	"etcd-node.invalid/etcdtest"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -12,8 +13,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
-
-type Fields = etcdtest.Fields
 
 func check(t *testing.T, err error) {
 	t.Helper()
@@ -53,26 +52,26 @@ func expect(t *testing.T, client *clientv3.Client, key, want string) int64 {
 
 func TestLeaseExpiresWithoutWaiting(t *testing.T) {
 	t.Parallel()
-	store := etcdtest.NewStore(t, Fields{"behaveAs": "3.7", "time": "manual"})
+	store := etcdtest.StartStore(t, etcdtest.Options{BehaveAs: "3.7", ManualTime: true})
 	client := connect(t, store)
 	lease, err := client.Grant(t.Context(), 60)
 	check(t, err)
 	put(t, client, "service/a", "10.0.0.1", clientv3.WithLease(lease.ID))
-	store.Call(t, "advance", Fields{"duration": "59s"})
+	store.Advance(t, 59*time.Second)
 	expect(t, client, "service/a", "10.0.0.1")
-	store.Call(t, "advance", Fields{"duration": "2s"})
+	store.Advance(t, 2*time.Second)
 	expect(t, client, "service/a", "")
 }
 
 func TestWriteSurvivesCrashOfLeader(t *testing.T) {
 	t.Parallel()
-	cluster := etcdtest.NewCluster(t, 3, Fields{"behaveAs": "3.7", "time": "manual"})
+	cluster := etcdtest.StartCluster(t, 3, etcdtest.Options{BehaveAs: "3.7", ManualTime: true})
 	client := connect(t, cluster)
 	put(t, client, "job", "done")
-	old := cluster.Call(t, "leader", nil)
-	cluster.Call(t, "crash", Fields{"name": old.Name})
+	old := cluster.Leader(t)
+	cluster.Crash(t, old.Name)
 	// This advances time until the election is over.
-	if cluster.Call(t, "leader", nil).Name == old.Name {
+	if cluster.Leader(t).Name == old.Name {
 		t.Fatal("the crashed member still leads")
 	}
 	expect(t, client, "job", "done")
@@ -80,9 +79,9 @@ func TestWriteSurvivesCrashOfLeader(t *testing.T) {
 
 func TestWriteTakesEffectAlthoughResponseIsLost(t *testing.T) {
 	t.Parallel()
-	store := etcdtest.NewStore(t, Fields{"behaveAs": "3.7"})
+	store := etcdtest.StartStore(t, etcdtest.Options{BehaveAs: "3.7"})
 	client := connect(t, store)
-	fault := store.Call(t, "fail", Fields{"method": "put", "isCarriedOut": true})
+	fault := store.Fail(t, etcdtest.CallFault{Method: "put", IsCarriedOut: true})
 	if _, err := client.Put(t.Context(), "owner", "me"); status.Code(err) != codes.Unavailable {
 		t.Fatalf("got %v, want Unavailable", err)
 	}
@@ -94,13 +93,13 @@ func TestWriteTakesEffectAlthoughResponseIsLost(t *testing.T) {
 
 func TestWatchResumesAfterItsLastEvent(t *testing.T) {
 	t.Parallel()
-	store := etcdtest.NewStore(t, Fields{"behaveAs": "3.7"})
+	store := etcdtest.StartStore(t, etcdtest.Options{BehaveAs: "3.7"})
 	client := connect(t, store)
 	responses := client.Watch(t.Context(), "config")
 	seen := put(t, client, "config", "1")
 	<-responses
-	store.Call(t, "fail", Fields{"method": "watch", "key": "config"})
-	again := store.Call(t, "waitForCall", Fields{"method": "watch", "count": 2}).Awaited
+	store.Fail(t, etcdtest.CallFault{Method: "watch", Key: "config"})
+	again := store.Call(t, "waitForCall", etcdtest.Fields{"method": "watch", "count": 2}).Awaited
 	if again.RequestedRevision != seen+1 {
 		t.Fatalf("resumed at revision %d, want %d", again.RequestedRevision, seen+1)
 	}
@@ -108,19 +107,19 @@ func TestWatchResumesAfterItsLastEvent(t *testing.T) {
 
 func TestWatchResumesAcrossCompaction(t *testing.T) {
 	t.Parallel()
-	store := etcdtest.NewStore(t, Fields{"behaveAs": "3.7"})
-	link := store.Call(t, "link", nil)
+	store := etcdtest.StartStore(t, etcdtest.Options{BehaveAs: "3.7"})
+	link := store.Link(t)
 	writer, watcher := connect(t, store), connect(t, link)
 	responses := watcher.Watch(t.Context(), "config", clientv3.WithRev(put(t, writer, "config", "1")))
 	if first := <-responses; len(first.Events) != 1 {
 		t.Fatalf("got %+v, want one event", first)
 	}
 
-	cut := link.Call(t, "cut", nil)
+	cut := link.Cut(t)
 	put(t, writer, "config", "2")
 	_, err := writer.Compact(t.Context(), put(t, writer, "config", "3"))
 	check(t, err)
-	cut.Call(t, "clear", nil)
+	cut.Clear(t)
 
 	// The client reconnects, but the missed events are gone: read the value, and watch from there.
 	if resumed := <-responses; !errors.Is(resumed.Err(), rpctypes.ErrCompacted) {

@@ -1,5 +1,5 @@
 // New Python and Go projects outside the checkout, with the commands and tests of docs/control.md.
-import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
+import { cp, mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
@@ -9,13 +9,11 @@ import { buildPackages } from './staged.ts';
 
 const page = await readFile('docs/control.md', 'utf8');
 const root = await mkdtemp(join(tmpdir(), 'etcd-new-projects-'));
-beforeAll(async () => void (await buildPackages(root, 'tarball', 'wheel')));
+beforeAll(async () => void (await buildPackages(root, 'archive', 'wheel')));
 afterAll(() => rm(root, { recursive: true }));
 
-/** The project is also npm's global prefix. */
 function shell(script: string, project: string): Promise<string> {
-  const surroundings = `unset ETCD_NODE_CMD ETCD_CONTROL_URL
-    export npm_config_prefix="$PWD/.global" npm_config_audit=false PATH="$PWD/.global/bin:$PATH"`;
+  const surroundings = 'unset ETCD_NODE_CMD ETCD_CONTROL_URL';
   return run(['bash', '-ec', `${surroundings}\n${script.replaceAll('/path/to', root)}`], project);
 }
 
@@ -41,6 +39,12 @@ describe('a Python project', () => {
     await writeFile(join(project, 'wrong.py'), test.replace('"done"', '"lost"'));
     const wrong = shell('.venv/bin/pytest wrong.py', project);
     await expect(wrong).rejects.toMatchObject(failure('stdout', '1 failed'));
+  });
+
+  it('keeps its pytest 6, on which the plugin works', async () => {
+    const script = `python3 -m venv .old; .old/bin/pip install -q pytest==6.2.5
+      .old/bin/pip install -q /path/to/*.whl; .old/bin/pytest`;
+    expect(await shell(script, project)).toMatch(/pytest-6\.2\.5.*1 passed/s);
   });
 
   it('has the programs, with their native modules, files and exit codes', async () => {
@@ -74,6 +78,17 @@ describe('a Go module', () => {
     expect(await follow('## Go', project)).toMatch(/^ok\s+example\.com\/app\s/m);
     await writeFile(join(project, 'app_test.go'), test.replace('"done"', '"lost"'));
     await expect(shell('go test', project)).rejects.toMatchObject(failure('stdout', 'job:lost'));
+  });
+
+  it('passes under goleak', async () => {
+    const checked = join(root, 'checked');
+    await cp(project, checked, { recursive: true, filter: (path) => !/etcd(ctl|utl)$/.test(path) });
+    await writeFile(join(checked, 'app_test.go'), test);
+    const main = `package app
+      import ("testing"; "go.uber.org/goleak")
+      func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }`;
+    await writeFile(join(checked, 'main_test.go'), main);
+    expect(await shell('go get go.uber.org/goleak@v1.3.0; go test', checked)).toMatch(/^ok\s/m);
   });
 
   it('lets its importers run go mod tidy', async () => {
