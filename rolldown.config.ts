@@ -63,7 +63,7 @@ function library(): RolldownOptions {
     'thread.cjs': 'thread',
     'index-fixture.cjs': 'kit/embed/fixture',
   });
-  const entryPoints = Object.values(options.input).map((path) => resolve(path));
+  const entryPoints = Object.values<string>(options.input).map((path) => resolve(path));
   const test = (id: string): boolean => !entryPoints.includes(id);
   const codeSplitting = { groups: [{ name: 'core', tags: ['$initial' as const], test }] };
   const define = { 'import.meta.url': `require('${LOCATION}').url` };
