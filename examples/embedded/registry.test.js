@@ -1,7 +1,6 @@
 // Each test gets its own etcd, in this process and in memory.
 import assert from 'node:assert/strict';
-import { startCluster } from 'etcd-node';
-import { test } from 'etcd-node/node-test';
+import { clusterTest, test } from 'etcd-node/node-test';
 import { lookUp, register } from './registry.js';
 
 // Clients meet the same errors as on etcd 3.7.
@@ -24,15 +23,10 @@ test('registration survives a lost response', { behaveAs: '3.7' }, async ({ etcd
   assert.equal(await lookUp(client, 'api'), '10.0.0.1');
 });
 
-test('an instance stays listed when the leader crashes', async () => {
-  const cluster = await startCluster(3, options);
-  try {
-    const first = await cluster.leader();
-    await register(first.client, 'api', '10.0.0.1');
-    await cluster.crash(first.name);
-    const second = await cluster.leader();
-    assert.equal(await lookUp(second.client, 'api'), '10.0.0.1');
-  } finally {
-    await cluster.close();
-  }
+clusterTest('an instance stays listed when the leader crashes', options, async ({ cluster }) => {
+  const first = await cluster.leader();
+  await register(first.client, 'api', '10.0.0.1');
+  await cluster.crash(first.name);
+  const second = await cluster.leader();
+  assert.equal(await lookUp(second.client, 'api'), '10.0.0.1');
 });

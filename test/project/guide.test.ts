@@ -5,13 +5,14 @@ import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import * as face from '../../src/index.ts';
-import { testWith } from '../../src/kit/embed/fixture.ts';
+import { clusterTestWith, testWith } from '../../src/kit/embed/fixture.ts';
 import { test } from '../../src/vitest.ts';
 import { blocksOf } from '../support/markdown.ts';
 
 const MODULES: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   'etcd-node': face,
   'etcd-node/jest': { test: testWith((name, run) => it(name, run)) },
+  'etcd-node/node-test': { clusterTest: clusterTestWith((name, run) => it(name, run)) },
   '@jest/globals': { expect },
   'etcd-node/vitest': { test },
   'node:assert/strict': { default: assert },
@@ -30,14 +31,14 @@ for (const { kind, text: code } of blocksOf(guide)) {
   const values: unknown[] = [];
   for (const [, imported = '', from = ''] of code.matchAll(IMPORT)) {
     const known = must(MODULES[from], from);
-    for (const name of imported.match(/\w+/g) ?? []) {
-      names.push(name);
+    for (const [, name = '', alias = name] of imported.matchAll(/(\w+)(?: as (\w+))?/g)) {
+      names.push(alias);
       values.push(imported === name ? known['default'] : must(known[name], name));
     }
   }
   const source = code.replaceAll(IMPORT, '');
   describe(chapter, () => {
-    if (/^test\(/m.test(source)) new Function(...names, source)(...values);
+    if (/^(test|clusterTest)\(/m.test(source)) new Function(...names, source)(...values);
     else it('does what is shown', () => new AsyncFunction(...names, source)(...values));
   });
 }
