@@ -80,6 +80,12 @@ const COMPUTED_MEMBERS = new Map([
   ],
 ]);
 
+/** Replaces the declarations whose type-level machinery tells a reader less than their comment. */
+const PLAIN_SIGNATURES = new Map([
+  ['Options', 'interface Options'],
+  ['WithDurations', 'type WithDurations<T>'],
+]);
+
 function topicOf({ name, file }: Item): keyof typeof TOPICS {
   if (file.startsWith('kit/simulation/')) return 'simulation';
   if (name.endsWith('Error') || file.endsWith('/errors.d.ts')) return 'errors';
@@ -117,10 +123,10 @@ export function apiPages(api: readonly Item[]): Map<string, string> {
   return pages.set('api.md', linked(page('API reference', index), targets, 'api/'));
 }
 
-/** Functions and variables come first, then exported types, then helper types. */
+/** Functions, variables and the server's options come first, then exported types, then helper types. */
 function byRankAndName(a: Item, b: Item): number {
-  const rank = ({ kind, isExported }: Item): number => {
-    if (kind === 'Function' || kind === 'Variable') return 0;
+  const rank = ({ name, kind, isExported }: Item): number => {
+    if (kind === 'Function' || kind === 'Variable' || name === 'Options') return 0;
     return isExported ? 1 : 2;
   };
   return rank(a) - rank(b) || a.name.localeCompare(b.name, 'en');
@@ -135,7 +141,7 @@ function sections(items: readonly Item[], parent?: Item): string[] {
     const properties = members.filter(({ type }) => type !== null);
     return [
       overloads.length === 0 ? heading : '',
-      `\`\`\`ts\n${signature}\n\`\`\``,
+      `\`\`\`ts\n${PLAIN_SIGNATURES.get(name) ?? signature}\n\`\`\``,
       ...comment(item),
       item.isExported || parent !== undefined ? '' : 'This type cannot be imported by name.',
       seeAlso(uses.filter((used) => used !== parent?.name)),

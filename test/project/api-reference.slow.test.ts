@@ -61,6 +61,12 @@ describe('the built package', () => {
     expect(compileExamples(api, directory)).toMatchObject({ stdout: '', stderr: '', status: 0 });
   });
 
+  it("opens the server's options with their list, and hides how their types are computed", () => {
+    const text = pages().get('api/server-options.md');
+    expect(text?.match(/^## .*/gm)).toEqual(['## Options', '## WithDurations']);
+    expect(text).not.toMatch(/Computed|keyof/);
+  });
+
   it('has current reference pages (npm run docs updates them)', () => {
     if (process.env['npm_lifecycle_event'] === 'docs') {
       for (const [path, text] of pages()) writeFileSync(join(DOCS, path), text);
