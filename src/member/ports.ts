@@ -198,7 +198,7 @@ export interface PeerTransport {
 }
 
 /** Hooks through which the simulator inspects a member. */
-export interface Probe extends Pick<ReplicaOptions, 'checkpointSizes'> {
+export interface Probe extends Pick<ReplicaOptions, 'checkpointSizes' | 'appliesPromptly'> {
   /**
    * Callbacks for the replica's events. Each replaces the member's own callback of that name, which
    * would write logs and metrics.

@@ -246,6 +246,7 @@ async function openParts(options: RunOptions): Promise<Parts> {
       defragmentation: observation.defragmentation,
     },
     checkpointSizes: probe?.checkpointSizes,
+    appliesPromptly: probe?.appliesPromptly,
     toleratesStalls: options.toleratesStalls && behaviorOf(options.config).toleratesStalls,
     failsOverFast: options.failsOverFast && allowsFastFailover(options.config),
     auth,

@@ -41,6 +41,7 @@ export interface StorageOptions
       | 'auth'
       | 'v2'
       | 'checkpointSizes'
+      | 'appliesPromptly'
       | 'toleratesStalls'
       | 'failsOverFast'
       | 'onFatal'

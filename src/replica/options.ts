@@ -95,6 +95,11 @@ export interface ReplicaOptions extends Omit<BootstrapOptions, 'rows'> {
    */
   readonly failsOverFast?: boolean | undefined;
   /**
+   * If set, even a member that behaves as etcd applies committed entries without a random lag. The
+   * simulator sets it, because its network and disks already make members lag.
+   */
+  readonly appliesPromptly?: boolean | undefined;
+  /**
    * Stores the state digest, a short summary of the state machine against which a rebuilt backend
    * is later verified (`state-digest.ts`). Called at startup and after each write to the backend.
    */

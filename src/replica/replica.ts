@@ -205,8 +205,9 @@ export class Replica
       compaction: this.#compaction,
       raiseNoSpace: () => this.raiseNoSpace(),
     };
-    const applier = options.orderPolicy
-      ? new LaggingApplier(options, applierParts, options.orderPolicy, () => this.#loop.schedule())
+    const lags = options.appliesPromptly ? undefined : options.orderPolicy;
+    const applier = lags
+      ? new LaggingApplier(options, applierParts, lags, () => this.#loop.schedule())
       : new Applier(options, applierParts);
     this.#loop = new Loop(options, openedMs, {
       ...parts,

@@ -334,6 +334,7 @@ export class Machine {
       observer,
       // Tiny sizes, so that a few keys with many revisions produce a multi-chunk index checkpoint.
       checkpointSizes: { rowsMin: 50, chunkBytes: 1 },
+      appliesPromptly: true,
       started: (run) => {
         running = { ...run, proc, started: must(found, 'the replica has read its disk') };
         if (!proc.hasExited) this.#running = running;
