@@ -1,5 +1,6 @@
 /**
- * Each of the programs in `programs/` gets the same verdict on Go's etcd and on the kit.
+ * Each of the programs in `programs/` gets the same verdict on Go's etcd and on the kit, with one
+ * member and with three.
  *
  * @module-tag ci-long
  */
@@ -7,8 +8,10 @@
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { startEtcd } from '../../src/index.ts';
+import { startCluster, startEtcd } from '../../src/index.ts';
 import { clientPrograms } from '../support/go-programs.mjs';
+import { freeAddresses } from '../support/member-flags.ts';
+import { ProcessCluster } from '../support/process-cluster.ts';
 import { Server } from '../support/server.ts';
 import { findBinaries } from './binaries.ts';
 
@@ -33,12 +36,19 @@ async function expectVerdict(name: string, url: string, verdict: string): Promis
 const all = await programs('list');
 
 describe.each([
-  { kind: 'wrong', verdict: 'fail', count: 28 },
-  { kind: 'right', verdict: 'pass', count: 14 },
-])('the $kind programs', { timeout: 2 * RUN_MS_MAX }, ({ kind, verdict, count }) => {
-  const names = all.filter((each) => each['kind'] === kind).map(({ name = '' }) => name);
+  { kind: 'wrong', verdict: 'fail', counts: [28, 14] },
+  { kind: 'right', verdict: 'pass', counts: [14, 7] },
+])('the $kind programs', { timeout: 2 * RUN_MS_MAX }, ({ kind, verdict, counts }) => {
+  const needing = (needs?: string): string[] =>
+    all
+      .filter((each) => each['kind'] === kind && each['needs'] === needs)
+      .map(({ name = '' }) => name);
+  const [names, clusterNames] = [needing(), needing('cluster')];
+  /** A program for one member talks to a follower. */
+  const endpointsOf = (name: string, urls: readonly string[], leader?: string): string =>
+    clusterNames.includes(name) ? urls.join() : String(urls.find((url) => url !== leader));
 
-  it('are all listed', () => expect(names).toHaveLength(count));
+  it('are all listed', () => expect([names.length, clusterNames.length]).toEqual(counts));
 
   it.each(names)(`${verdict} on etcd: %s`, async (name) => {
     const server = await Server.start({ label: 'etcd', command: go });
@@ -49,6 +59,26 @@ describe.each([
   it.each(names)(`${verdict} on the kit: %s`, async (name) => {
     await using etcd = await startEtcd({ behaveAs: '3.7', orderSeed });
     await expectVerdict(name, etcd.clientUrls.join(), verdict);
+  });
+
+  it.each([...names, ...clusterNames])(`${verdict} on three members of etcd: %s`, async (name) => {
+    await using cluster = await ProcessCluster.of(await freeAddresses(3), { command: go }).start();
+    const urls = cluster.members.map(({ url }) => url);
+    await expectVerdict(name, endpointsOf(name, urls, (await cluster.leader()).url), verdict);
+  });
+
+  it.each([...names, ...clusterNames])(
+    `${verdict} on three members of the kit: %s`,
+    async (name) => {
+      await using cluster = await startCluster(3, { behaveAs: '3.7', orderSeed });
+      const [leader] = (await cluster.leader()).clientUrls;
+      await expectVerdict(name, endpointsOf(name, cluster.clientUrls, leader), verdict);
+    },
+  );
+
+  it.each(clusterNames)('for a cluster pass on one member of the kit: %s', async (name) => {
+    await using etcd = await startEtcd({ behaveAs: '3.7', orderSeed });
+    await expectVerdict(name, etcd.clientUrls.join(), 'pass');
   });
 });
 

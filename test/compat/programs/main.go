@@ -45,11 +45,19 @@ func main() {
 		for _, p := range all {
 			check(out.Encode(map[string]string{"name": p.name, "kind": p.kind}))
 		}
+		for _, p := range clusterPrograms {
+			check(out.Encode(map[string]string{"name": p.name, "kind": p.kind, "needs": "cluster"}))
+		}
 	case len(args) == 3 && args[0] == "run":
 		res := result{Name: args[1], Verdict: "error", Detail: "unknown program"}
 		for _, p := range all {
 			if p.name == args[1] {
 				res = run(p, args[2])
+			}
+		}
+		for _, p := range clusterPrograms {
+			if p.name == args[1] {
+				res = runCluster(p, args[2])
 			}
 		}
 		check(out.Encode(res))
