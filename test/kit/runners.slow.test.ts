@@ -6,7 +6,7 @@ import { mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
-import { afterEach, beforeAll, beforeEach, expect, it } from 'vitest';
+import { afterEach, beforeAll, beforeEach, expect, it, onTestFinished, vi } from 'vitest';
 import manifest from '../../package.json' with { type: 'json' };
 import { cached } from '../support/cache.mjs';
 
@@ -132,4 +132,25 @@ it('passes skip, only and timeouts to Jest, and closes after a timeout', async (
     skipped: 'pending',
     hangs: expect.stringContaining('timeout of 123 ms'),
   });
+});
+
+it('gives a cluster to a test of Jest that is an ES module', async () => {
+  const source = `import { clusterTest } from ${built('jest.mjs')};
+    import { ValueError } from ${built('index.mjs')};
+    clusterTest('throws', async ({ cluster }) => expect(() => cluster.member('')).toThrow(ValueError));`;
+  await writeFile(join(project, 'package.json'), '{"type":"module","jest":{"transform":{}}}');
+  await writeFile(join(project, 'a.test.js'), source);
+  vi.stubEnv('NODE_OPTIONS', '--experimental-vm-modules');
+  onTestFinished(() => void vi.unstubAllEnvs());
+  const flags = ['--json', '--runInBand', '--cacheDirectory=cache'];
+  expect(await results('jest/bin/jest.js', ...flags)).toEqual({ throws: 'passed' });
+});
+
+it('works in a Vitest that inlines the package', async () => {
+  const source = `import * as api from ${built('index.mjs')}; const timers = vi;${SCENARIOS}`;
+  await writeFile(join(project, 'a.test.mjs'), source);
+  const config = 'export default { test: { server: { deps: { inline: true } } } };';
+  await writeFile(join(project, 'vitest.config.mjs'), config);
+  const flags = ['--run', '--globals', '--no-cache', '--reporter=json'];
+  expect(await results('vitest/vitest.mjs', ...flags)).toEqual(PASSED);
 });
