@@ -1,7 +1,7 @@
 // New Python and Go projects outside the checkout, with the commands and tests of docs/control.md.
 import { cp, mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { commandsOf, firstCode } from '../support/markdown.ts';
 import { run } from './installation.ts';
@@ -45,6 +45,11 @@ describe('a Python project', () => {
     const script = `python3 -m venv .old; .old/bin/pip install -q pytest==6.2.5
       .old/bin/pip install -q /path/to/*.whl; .old/bin/pytest`;
     expect(await shell(script, project)).toMatch(/pytest-6\.2\.5.*1 passed/s);
+    const suite = `-p pytester -p no:cacheprovider '${resolve('fixtures/python/tests')}'`;
+    const server = `ETCD_NODE_CMD="'$PWD/.old/bin/etcd-node'"`;
+    expect(await shell(`${server} .old/bin/python -B -m pytest ${suite}`, project)).toMatch(
+      / \d+ passed/,
+    );
   });
 
   it('has the programs, with their native modules, files and exit codes', async () => {
