@@ -5,11 +5,13 @@ import { join, resolve } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { commandsOf, firstCode } from '../support/markdown.ts';
 import { run } from './installation.ts';
-import { buildPackages } from './staged.ts';
 
 const page = await readFile('docs/control.md', 'utf8');
 const root = await mkdtemp(join(tmpdir(), 'etcd-new-projects-'));
-beforeAll(async () => void (await buildPackages(root, 'archive', 'wheel')));
+beforeAll(async () => {
+  const only = ['--only=wheel', '--only=archive', `--arch=${process.arch}`];
+  await run(['node', 'scripts/package.mjs', '--out', root, ...only], process.cwd());
+}, 600_000);
 afterAll(() => rm(root, { recursive: true }));
 
 function shell(script: string, project: string): Promise<string> {
