@@ -1,9 +1,7 @@
 /** All rows, in the order of the report. */
 
-import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
-import { firstCode } from '../test/support/markdown.ts';
 import { DCS } from './dcs.ts';
 import { MATRIX } from './faults/rows.ts';
 import { FLEET } from './fleet.ts';
@@ -56,14 +54,24 @@ function inProcess(row: string): Row['measure'] {
   };
 }
 
-/** Runs the README's example of the test kit, and counts all threads from after its import. */
+/**
+ * Runs the steps of the README's example, and counts all threads from after the import. It uses no
+ * test runner, whose time would be included, and no fixture, which earlier releases lack.
+ */
 async function readmeExample({ side: { build } }: Site): Promise<Figures> {
   if (build === null) throw new Error('etcd has no test kit');
-  const readme = readFileSync(join(import.meta.dirname, '../README.md'), 'utf8');
-  const example = firstCode(readme, 'js', { containing: '.advance(' });
   const entry = JSON.stringify(pathToFileURL(join(build.dist, 'index.mjs')));
-  const source = `const cpuBefore = process.cpuUsage();
-    ${example.replace("'etcd-node'", entry)}
+  const source = `import { startCluster } from ${entry};
+    const cpuBefore = process.cpuUsage();
+    const cluster = await startCluster(3, { behaveAs: '3.7', time: 'manual' });
+    const { client } = cluster;
+    await client.put('service/a', '10.0.0.1', { lease: await client.lease(3600) });
+    await cluster.advance('61m');
+    console.log(await client.get('service/a'));
+    const leader = await cluster.leader();
+    await cluster.crash(leader.name);
+    console.log((await cluster.leader()).name !== leader.name);
+    await cluster.close();
     console.log(JSON.stringify(process.cpuUsage(cpuBefore)));`;
   const { output } = await run([build.node, '--input-type=module', '--eval', source]);
   const lines = output.trim().split('\n');
