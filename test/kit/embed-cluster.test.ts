@@ -43,6 +43,8 @@ describe('a cluster of three in memory', () => {
     await cluster.stop(first.name);
     expect(() => cluster.member(first.name)).toThrow(`${first.name} is stopped: restart it first`);
     expect(() => cluster.member('m4')).toThrow('unknown member m4: the cluster has m1, m2, m3');
+    expect(() => cluster.member(first as never)).toThrow('pass its name');
+    await expect(startCluster('3' as never)).rejects.toThrow('not the string "3"');
     const second = await cluster.leader();
     expect(second.name).not.toBe(first.name);
     await put(second, 'k/b');

@@ -210,7 +210,8 @@ export async function startCluster(
   options: WithDurations<ClusterOptions> = {},
 ): Promise<EtcdCluster> {
   if (!Number.isSafeInteger(size) || size < 1) {
-    throw new ValueError(`startCluster needs the number of members, such as 3, not ${size}`);
+    const given = typeof size === 'string' ? `the string "${size}"` : size;
+    throw new ValueError(`startCluster needs the number of members, such as 3, not ${given}`);
   }
   const plan = planOf(options);
   // A faster election would end before a client's own timeout, which it outlasts on etcd.
@@ -548,7 +549,8 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
   #host(name: string): Host {
     const found = this.#group.hosts.find((host) => host.name === name);
     if (found !== undefined) return found;
-    throw new ValueError(`unknown member ${name}: the cluster has ${this.names.join(', ')}`);
+    const given = typeof name === 'object' ? '(pass its name, not an object)' : name;
+    throw new ValueError(`unknown member ${given}: the cluster has ${this.names.join(', ')}`);
   }
 
   #handle(host: Host): EmbeddedEtcd {
