@@ -216,6 +216,9 @@ function buildArchive(executable, arch, work, out) {
   const root = join(work, name);
   linkPrograms(executable, root);
   for (const [to, from] of Object.entries(READMES)) put(join(ROOT, from), join(root, to));
+  const unit = filled('etcd.service', {}).replace('=/usr/bin/etcd', '=/usr/local/bin/etcd');
+  write(join(root, 'Documentation/etcd.service'), unit);
+  put(join(PACKAGING, 'etcd.conf.yml'), join(root, 'Documentation/etcd.conf.yml'));
   put(join(ROOT, 'LICENSE'), join(root, 'LICENSE'));
   stageLicenses(arch, root);
   const path = join(out, `${name}.tar.gz`);

@@ -1,8 +1,9 @@
 // The packaged service under real systemd: its start, its status and its upgrades.
-import { mkdtemp, rm } from 'node:fs/promises';
+import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { commandsOf } from '../support/markdown.ts';
 import { run } from './installation.ts';
 import {
   APT,
@@ -94,6 +95,23 @@ it("is built for the host's Node with --node host", async () => {
     const pid = await host.property('MainPID');
     expect(await host.sh(`readlink /proc/${pid}/exe`)).toBe('/usr/bin/node');
   }
+});
+
+it('is set up from the archive by the commands of the manual', async () => {
+  const flags = ['--only=archive', '--arch=x64', `--out=${join(directory, 'archive')}`];
+  const [archive = ''] = (await run([process.execPath, 'scripts/package.mjs', ...flags])).split(
+    '\n',
+  );
+  const host = await network.boot({ [basename(archive)]: archive });
+  const page = await readFile('docs/install.md', 'utf8');
+  const commands = ['tar xzf', 'useradd'].flatMap((containing) => commandsOf(page, { containing }));
+  // A running program is in the way, as Go's etcd would be.
+  await host.sh('cp /usr/bin/sleep /usr/local/bin/etcd; systemd-run -p Type=exec etcd 600');
+  await host.sh(`cd /tmp; ln -s /srv packages; ${commands.join('\n').replaceAll('sudo ', '')}`);
+  expect(await host.sh('stat -c "%h %U" /usr/local/bin/etcd')).toBe('3 root');
+  await host.sh('systemctl enable --now etcd; etcdctl put a b');
+  await host.reboot();
+  expect(await host.sh('systemctl start etcd; etcdctl get a')).toBe('a\nb');
 });
 
 it('is installed on a system that leaves out documentation', async () => {
