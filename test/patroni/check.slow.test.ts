@@ -1,8 +1,7 @@
 // One short `lab patroni check`, and its refusals. A check cannot judge on a busy machine.
 import { expect, it } from 'vitest';
-import { treatmentOf } from '../../src/lab/check/files/settings-table.ts';
 import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
-import { schemaOf } from '../support/patroni-rules.ts';
+import { isUnknownSetting, schemaOf } from '../support/patroni-rules.ts';
 import { patroniFile, startCheck } from '../support/patroni-scenario.ts';
 
 it.runIf(isInstalled)(
@@ -32,7 +31,7 @@ it.runIf(isInstalled)(
 it.runIf(isInstalled)('has each setting of the installed Patroni in its table', () => {
   const paths = schemaOf('patroni');
   expect(paths).toContain('postgresql.authentication.replication.username');
-  expect(paths.filter((path) => treatmentOf(path) === undefined)).toEqual([]);
+  expect(paths.filter(isUnknownSetting)).toEqual([]);
 });
 
 it.each([

@@ -7,7 +7,6 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { describe, expect, it, vi } from 'vitest';
-import { treatmentOf } from '../../src/lab/check/files/settings-table.ts';
 import { postgresPrograms } from '../../src/lab/cluster/setup.ts';
 import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
 import {
@@ -17,6 +16,7 @@ import {
   type Change,
   DEFECT_CASES,
   filesWith,
+  isUnknownSetting,
   schemaOf,
   WITH_SLOT,
   withValues,
@@ -177,7 +177,7 @@ describe.runIf(isCurrent && process.getuid?.() === 0)('Patroni', { timeout: LAB_
   it('has no setting that the table lacks', () => {
     const paths = schemaOf(PATRONI);
     expect(paths).toContain('tags.failover_priority');
-    expect(paths.filter((path) => treatmentOf(path) === undefined)).toEqual([]);
+    expect(paths.filter(isUnknownSetting)).toEqual([]);
   });
 
   it.concurrent.for(Object.entries(ABILITIES))('%s with sound files', async ([name, ability]) => {

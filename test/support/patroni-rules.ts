@@ -1,9 +1,12 @@
 // The files of a sound cluster of two machines, and for each rule that fails a result by reading,
 // the changes that it must find. matrix-rules.long.test.ts runs them on a real Patroni.
+
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
+import { unknownIn } from '../../src/lab/check/files/misplaced.ts';
 import type { Defect } from '../../src/lab/check/files/reading.ts';
 import type { Settings } from '../../src/lab/config/options.ts';
+import { KNOWN_PATHS } from '../../src/lab/config/settings-table.ts';
 import { nested, patched } from '../../src/lab/config/user-config.ts';
 
 export const [A, B] = ['10.0.0.1', '10.0.0.2'];
@@ -162,3 +165,9 @@ export function schemaOf(patroni: string): string[] {
   if (status !== 0) throw new Error(stderr);
   return stdout.trim().split('\n');
 }
+
+/** Whether the lab's table of settings lacks this path. */
+export const isUnknownSetting = (path: string): boolean =>
+  path.startsWith('tags.')
+    ? !KNOWN_PATHS.includes(path)
+    : [...unknownIn(nested(path.split('.'), 1))].length > 0;

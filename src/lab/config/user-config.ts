@@ -10,7 +10,7 @@ import { labError, parseYaml, valueAt } from './directory.ts';
 import { watchdogModeOf } from './features.ts';
 import { type Machine, misfitOf } from './machine.ts';
 import type { LabOptions, Settings } from './options.ts';
-import { COMMAND, fateOf, UNKNOWN } from './rules.ts';
+import { COMMAND, type Fate, fateOf, keysOf, UNKNOWN } from './settings-table.ts';
 
 export interface ConfigChange {
   /** Keys with dots between them. Values are not reported, because they may be secrets. */
@@ -62,7 +62,7 @@ export const withValue = (settings: Settings, path: string, value: unknown): Set
 /** Without the space after its colon, `password:secret` is read as a key. */
 export const shownKey = (key: string): string => key.replace(/([:= ]).+/s, '$1***');
 
-type FateOf = (path: readonly string[], value: unknown) => ReturnType<typeof fateOf>;
+type FateOf = (path: readonly string[], value: unknown) => Fate;
 
 /** Takes from settings what a lab does not run, and keeps the list of the differences. */
 export class Filter {
@@ -226,9 +226,7 @@ export function checkOverrides(overrides: Settings): void {
 /** Refuses a `key=value` for the dynamic configuration that a merge would not keep. */
 export function checkSetting(setting: string, allowCommands = false): void {
   const at = setting.indexOf('=');
-  // The names of parameters can have dots.
-  const keys = /^(postgresql)\.(parameters)\.(.+)/.exec(setting.slice(0, at))?.slice(1);
-  const path = ['bootstrap', 'dcs', ...(keys ?? setting.slice(0, at).split('.'))];
+  const path = keysOf(`bootstrap.dcs.${setting.slice(0, at)}`);
   const overrides = nested(path, yaml().parse(setting.slice(at + 1), YAML));
   const { changes } = new UserConfig({ overrides, allowCommands });
   const change = changes.find(({ kind }) => kind !== 'added');

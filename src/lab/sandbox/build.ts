@@ -17,7 +17,7 @@ import { readDirectory, valueAt } from '../config/directory.ts';
 import { needsOlderEtcd } from '../config/features.ts';
 import { writeFiles } from '../config/files.ts';
 import { type LabOptions, namesOf, type Settings } from '../config/options.ts';
-import { fateInSandbox } from '../config/rules.ts';
+import { fateInSandbox } from '../config/settings-table.ts';
 import { Filter, patched } from '../config/user-config.ts';
 import { Disk, HOME } from './disk.ts';
 import type { Host } from './host.ts';

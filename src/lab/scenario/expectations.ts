@@ -1,8 +1,8 @@
 /** What a scenario can expect of a verdict. What the lab did not observe never passes. */
 
+import type { Topic } from '../config/settings-table.ts';
 import { type ClientKind, type LabRecord, seconds } from '../observe/record.ts';
 import { isUnknown, type Unknown, type Verdict } from '../observe/verdict.ts';
-import type { Topic } from './notes.ts';
 
 export interface Finding {
   readonly status: 'passed' | 'failed' | 'unknown';

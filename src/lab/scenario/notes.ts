@@ -1,30 +1,13 @@
 /** What a reader must know beside the result of an expectation, so that it does not mislead. */
 
+import { keysOf, rowOf, type Topic } from '../config/settings-table.ts';
 import type { ConfigChange } from '../config/user-config.ts';
 import { seconds } from '../observe/record.ts';
 import type { Effective } from '../observe/settings.ts';
 import { CLIENT_NAMES, clientsOf, isUnknown, STALL_MS, type Verdict } from '../observe/verdict.ts';
 
-export type Topic = 'durability' | 'primaries' | 'availability' | 'leader' | 'rejoin';
-
-const ELECTION = 'tags\\..*(fail|sync|stream|from)|sync.*_(mode|node)|maximum_lag|check_timeline';
-const FENCING = 'pre_promote|before_stop|callbacks|failsafe|pause';
-const OTHER_DCS = '^(consul|zookeeper|exhibitor|kubernetes|raft)$';
-const TIMING = `\\.ttl|loop_wait|(retry|start|stop)_timeout|${OTHER_DCS}`;
-const CLUSTER = `${ELECTION}|${FENCING}|${TIMING}|standby_cluster|^citus`;
-
-/** The file's own rules might refuse the connection of pg_rewind or of a standby. */
-const ACCESS = /(pg_hba|postgresql\.authentication)$/;
-
-/** The paths of the settings that bear on each topic. */
-const BEARING: Readonly<Record<Topic, RegExp>> = {
-  durability: new RegExp(`${ELECTION}|${FENCING}|synchron|fsync|full_page|restore_command`, 'i'),
-  primaries: new RegExp(`watchdog$|${FENCING}|${TIMING}|synchron`, 'i'),
-  availability: new RegExp(`${CLUSTER}|synchron|shared_buffers`, 'i'),
-  leader: new RegExp(CLUSTER, 'i'),
-  rejoin:
-    /rewind|remove_data|slots|wal_(keep|log)|restore_command|replica_method|initdb$|tags\.(nostr|rep)/i,
-};
+export const noteOn = ({ path, kind, reason }: ConfigChange): string =>
+  kind === 'added' ? `the lab supplied ${path} (${reason})` : `${path} was ${kind}: ${reason}`;
 
 export const waitsForStandby = ({ synchronous_commit }: Effective): boolean =>
   !/^(off|local)$/.test(synchronous_commit);
@@ -37,16 +20,12 @@ export function notesOn(
 ): string[] {
   // A default of Patroni applies in production too.
   const bearing = changes.filter(
-    ({ path, kind }) =>
-      (kind !== 'default' && BEARING[topic].test(path)) ||
-      (topic === 'rejoin' && kind === 'replaced' && ACCESS.test(path)),
+    ({ path, kind }) => kind !== 'default' && rowOf(keysOf(path)).topics.includes(topic),
   );
   return [
     ...onSettings(topic, settings),
     ...(verdict === null ? [] : onClients(topic, verdict)),
-    ...bearing.map(({ path, kind, reason }) =>
-      kind === 'added' ? `the lab set ${path}: ${reason}` : `${path} was ${kind}: ${reason}`,
-    ),
+    ...bearing.map(noteOn),
   ];
 }
 

@@ -3,12 +3,13 @@
 import { setTimeout } from 'node:timers/promises';
 import { errorMessage } from '../../base/errors.ts';
 import type { Print } from '../cluster/lab.ts';
+import type { Topic } from '../config/settings-table.ts';
 import { seconds } from '../observe/record.ts';
 import { type Effective, readEffective } from '../observe/settings.ts';
 import { describeVerdict, type Verdict } from '../observe/verdict.ts';
 import type { Session } from '../session.ts';
 import { type Condition, isHealthy } from './conditions.ts';
-import { notesOn, type Topic } from './notes.ts';
+import { notesOn } from './notes.ts';
 import type { Check, Result } from './result.ts';
 import type { Scenario } from './scenario.ts';
 

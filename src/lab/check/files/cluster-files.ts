@@ -10,8 +10,8 @@ import { yaml } from '../../../config/yaml.ts';
 import { labError, valueAt } from '../../config/directory.ts';
 import { isOn } from '../../config/features.ts';
 import type { LabOptions, Settings } from '../../config/options.ts';
+import { KNOWN_PATHS } from '../../config/settings-table.ts';
 import { isMapping, nested, patched, readYaml, withValue, YAML } from '../../config/user-config.ts';
-import { isDynamicKey } from './settings-table.ts';
 import { NO_SUPPLEMENTS, type Supplements, supplemented } from './supplements.ts';
 
 export interface Source {
@@ -54,7 +54,7 @@ function readSource(path: string, isAlone: boolean): Source {
   const isDirectory = statSync(path, { throwIfNoEntry: false })?.isDirectory() === true;
   const { text, settings } = isDirectory ? readFolder(path) : readYaml(path);
   const keys = Object.keys(settings);
-  const dynamicKey = keys.find((key) => key !== 'postgresql' && isDynamicKey(key));
+  const dynamicKey = keys.find((key) => KNOWN_PATHS.includes(`${DCS}.${key}`));
   // Users also put these two into the dynamic configuration, where Patroni ignores them.
   const hasOwn = dynamicKey === undefined && ('tags' in settings || 'watchdog' in settings);
   const isOfNode = hasOwn || keys.some((key) => NODE_KEY.test(key));

@@ -2,10 +2,10 @@
 
 import { valueAt } from '../../config/directory.ts';
 import type { Settings } from '../../config/options.ts';
-import { shownKey } from '../../config/user-config.ts';
+import { canonical, KNOWN_PATHS } from '../../config/settings-table.ts';
+import { isMapping, shownKey } from '../../config/user-config.ts';
 import type { Warning } from '../trials/evidence.ts';
 import { type ClusterFiles, DCS, sectionOf } from './cluster-files.ts';
-import { placeOf, unknownIn } from './settings-table.ts';
 
 const PARAMETERS = `${DCS}.postgresql.parameters`;
 /** Patroni takes these parameters only from the dynamic configuration. */
@@ -14,6 +14,34 @@ const CLUSTER_WIDE =
 /** Other parameters of PostgreSQL that decide a failover. */
 const OF_POSTGRES =
   /^(synchronous_(commit|standby_names)|wal_log_hints|hot_standby\w*|archive_\w+|restore_command)$/;
+/** Words that are also common as labels, or as parameters of PostgreSQL. */
+const AMBIGUOUS =
+  /^(name|type|level|format|dir|hosts?|port|url|key|database|method|auth|username|password)$/;
+
+/** The path at which Patroni reads a setting or section, if it has only one. */
+function placeOf(key: string): string | undefined {
+  if (key === 'pg_hba') return 'postgresql.pg_hba';
+  if (/^(use_slots|parameters)$/.test(key)) return `${DCS}.postgresql.${key}`;
+  const places = KNOWN_PATHS.map((path) => path.split('.'))
+    .filter((keys) => keys.includes(key) && !keys.includes('ROLE'))
+    .map((keys) => keys.slice(0, keys.indexOf(key) + 1).join('.'));
+  return new Set(places).size === 1 && !AMBIGUOUS.test(key) ? places[0] : undefined;
+}
+
+/** The paths in a file that Patroni is not known to read. */
+export function* unknownIn(settings: Settings, prefix = ''): Generator<string> {
+  // Users name these themselves: tags, and methods of creating a cluster or a replica.
+  const methods = ['method', 'create_replica_methods', 'create_replica_method'];
+  const named = methods.flatMap((key) => settings[key] ?? []);
+  for (const [key, value] of Object.entries(settings)) {
+    const path = prefix + key;
+    const isMethod = named.includes(key) || (isMapping(value) && 'command' in value);
+    if (value === null || path === 'tags' || isMethod) continue;
+    const isSection = KNOWN_PATHS.some((known) => known.startsWith(`${canonical(path)}.`));
+    if (isSection && isMapping(value)) yield* unknownIn(value, `${path}.`);
+    else if (isSection || !KNOWN_PATHS.includes(canonical(path))) yield path;
+  }
+}
 
 function* placesIn(settings: Settings): Generator<[path: string, place: string | undefined]> {
   for (const path of unknownIn(settings)) {

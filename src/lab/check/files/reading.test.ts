@@ -1,4 +1,3 @@
-import { readFileSync } from 'node:fs';
 import { expect, it } from 'vitest';
 import { clusterOf, DEMANDS, FAILOVER, trialOf } from '../../../../test/support/lab-result.ts';
 import {
@@ -11,11 +10,9 @@ import {
   withValues,
 } from '../../../../test/support/patroni-rules.ts';
 import type { Settings } from '../../config/options.ts';
-import { fateOf } from '../../config/rules.ts';
 import { junitOf, labelOf } from '../../scenario/result.ts';
 import { admits } from './access.ts';
 import { readingsOf } from './reading.ts';
-import { SETTINGS_TABLE, treatmentOf } from './settings-table.ts';
 
 const PG = 'bootstrap.dcs.postgresql';
 const rulesOf = (files: Settings[], wanted: string, allowCommands = false): string[] =>
@@ -137,24 +134,4 @@ it('fails a result that the lab passed', () => {
     demands: { ...DEMANDS, readings },
   });
   expect([status, checks[0]]).toMatchObject(['failed', { status: 'failed', labStatus: 'passed' }]);
-});
-
-it('calls a setting run only if the lab keeps it', () => {
-  const paths = SETTINGS_TABLE.filter(([, , treatment]) => treatment === 'run').flatMap(
-    ([section, keys]) =>
-      keys.split(' ').map((key) => `${section}.${key}`.replace(/^\.|\.\*$/g, '')),
-  );
-  const isKept = (path: string): boolean =>
-    typeof fateOf(path.split('.'), path.endsWith('replicatefrom') ? 'pg2' : true) === 'string';
-  expect(paths.filter((path) => !isKept(path))).toEqual([]);
-  expect(treatmentOf('restapi.novel')).toBeUndefined();
-});
-
-it('has the same table as its page', () => {
-  const code = (text: string): string => (text === '' ? '' : `\`${text}\``);
-  const rows = SETTINGS_TABLE.map(
-    ([section, keys, treatment, reason]) =>
-      `| ${code(section)} | ${keys.split(' ').map(code).join(', ')} | ${treatment} | ${reason} |\n`,
-  );
-  expect(readFileSync('test/patroni/settings.md', 'utf8')).toContain(`---|\n${rows.join('')}\n`);
 });

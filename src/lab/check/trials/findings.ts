@@ -1,5 +1,6 @@
 /** Turns what the lab observed during one failure into the checks of its result. */
 
+import type { Topic } from '../../config/settings-table.ts';
 import type { ConfigChange } from '../../config/user-config.ts';
 import { type LabRecord, seconds, type Write } from '../../observe/record.ts';
 import type { Effective } from '../../observe/settings.ts';
@@ -12,7 +13,7 @@ import {
   type Verdict,
 } from '../../observe/verdict.ts';
 import { EXPECTATIONS, type Finding } from '../../scenario/expectations.ts';
-import { notesOn, type Topic } from '../../scenario/notes.ts';
+import { notesOn } from '../../scenario/notes.ts';
 import type { Check } from '../../scenario/result.ts';
 import { bearsOn, type Reading } from '../files/reading.ts';
 import type { Evidence } from './evidence.ts';
