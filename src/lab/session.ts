@@ -34,20 +34,6 @@ interface VerdictOptions {
   readonly print?: Print;
 }
 
-/** Resolves when all nodes replicate and the probes write. It cleans up if it fails. */
-export async function startLab(
-  options: LabOptions,
-  print: Print,
-  signal: AbortSignal,
-): Promise<Session> {
-  const session = await openLab(options, print, signal);
-  await session.start().catch(async (error: unknown) => {
-    await session.close();
-    throw error;
-  });
-  return session;
-}
-
 /** Creates the directory if necessary, and starts nothing yet. */
 export async function openLab(
   options: LabOptions,
@@ -116,6 +102,7 @@ export class Session {
     this.#releasePorts = prepared.releasePorts;
   }
 
+  /** Resolves when all nodes replicate and the probes write. */
   async start(): Promise<void> {
     const [lab, print] = [this.lab, this.#print];
     const { failsafe, sync } = this.#options;

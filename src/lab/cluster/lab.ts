@@ -11,6 +11,7 @@ import type { Processes, User } from './processes.ts';
 import type { Watchdogs } from './watchdog.ts';
 
 export type Print = (text: string) => void;
+export const quiet: Print = () => undefined;
 
 export interface Programs {
   readonly patroni: string;

@@ -6,13 +6,14 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { isProgramMissing } from '../../platform/child.ts';
 import { configOf, dataDirOf, fileOf, labError } from '../config/directory.ts';
-import { type Lab, until } from './lab.ts';
+import { type Lab, quiet, until } from './lab.ts';
 import { asUser, signalAll } from './processes.ts';
 
-const TOOL_MS_MAX = 60_000;
+export const TOOL_MS_MAX = 120_000;
 
 /** Runs a program to its end. If it is missing, the error says so and has the code ENOENT. */
-export async function run(program: string, args: readonly string[], options: ExecFileOptions) {
+export async function run(program: string, args: readonly string[], given: ExecFileOptions = {}) {
+  const options = { timeout: TOOL_MS_MAX, ...given };
   try {
     return await promisify(execFile)(program, args, { ...options, encoding: 'utf8' });
   } catch (error) {
@@ -54,7 +55,7 @@ export async function stopProgram(
   if (lab.sandbox !== undefined) await killMachine(lab, name);
   else if (lab.nodes.includes(name) && postmasterOf(lab, name) !== null) {
     const args = ['stop', '-m', 'immediate', '-D', dataDirOf(lab, name)];
-    const options = { cwd: lab.folder, timeout: TOOL_MS_MAX, ...asUser(lab.user) };
+    const options = { cwd: lab.folder, ...asUser(lab.user) };
     // It fails if PostgreSQL has crashed and left its PID file.
     await run(join(lab.binDir, 'pg_ctl'), args, options).catch(() => undefined);
   }
@@ -80,7 +81,7 @@ async function killMachine(lab: Lab, name: string): Promise<void> {
     signalAll(pids, 'SIGKILL');
     return pids.length === 0 ? null : `process ${pids[0]} is still running`;
   };
-  await until(lab, () => undefined, `${name} to stop`, obstacle, TOOL_MS_MAX);
+  await until(lab, quiet, `${name} to stop`, obstacle, TOOL_MS_MAX);
 }
 
 /** The PID in postmaster.pid, which may be stale. */
@@ -103,8 +104,8 @@ interface Process {
 /** All processes of the machine, except zombies. */
 export async function processTable(): Promise<Process[]> {
   const args = ['-A', '-ww', '-o', 'pid=', '-o', 'ppid=', '-o', 'stat=', '-o', 'args='];
-  const { stdout } = await run('ps', args, { timeout: TOOL_MS_MAX, maxBuffer: 2 ** 26 }).catch(
-    ({ message }: Error) => Promise.reject(labError(`this fault needs ps: ${message}`)),
+  const { stdout } = await run('ps', args, { maxBuffer: 2 ** 26 }).catch(({ message }: Error) =>
+    Promise.reject(labError(`this fault needs ps: ${message}`)),
   );
   return [...stdout.matchAll(/^ *(\d+) +(\d+) +([^Z ])\S* +(.*)$/gm)].map(
     ([, pid, parent, state, command = '']) => ({

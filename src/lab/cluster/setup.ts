@@ -46,7 +46,6 @@ export const DEFAULT_DIR = 'patroni-lab';
 const USUAL = { first: 12_300, count: 20 };
 const SPREAD = { first: 24_000, count: 87 };
 const PORTS_STEP = 100;
-const TOOL_MS_MAX = 120_000;
 /** A hash of the user's configuration that the lab was created from. */
 const DIGEST = 'config.sha256';
 
@@ -168,7 +167,7 @@ export async function versionsOf(options: Options, programs: Programs): Promise<
 }
 
 async function versionOf(what: string, program: string, user: User | null): Promise<string> {
-  const options = { cwd: '/', timeout: TOOL_MS_MAX, ...asUser(user) };
+  const options = { cwd: '/', ...asUser(user) };
   const { stdout } = await run(program, ['--version'], options).catch((error) => {
     if (error.code === 'ENOENT' && program === 'patroni') throw notInstalled(what);
     const as = user === null ? '' : ' as the user postgres';
@@ -216,8 +215,7 @@ async function makeFolder(plan: Plan, user: User | null, config: UserConfig, dig
   try {
     writeFiles(plan, unfinished, (text, node) => config.mergeOver(text, node));
     if (!config.isEmpty) writeFileSync(join(unfinished, DIGEST), digest);
-    const options = { timeout: TOOL_MS_MAX };
-    if (user !== null) await run('chown', ['-R', `${user.uid}:${user.gid}`, unfinished], options);
+    if (user !== null) await run('chown', ['-R', `${user.uid}:${user.gid}`, unfinished]);
     renameSync(unfinished, plan.folder);
   } catch (error) {
     rmSync(unfinished, { recursive: true, force: true });

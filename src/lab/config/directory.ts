@@ -115,9 +115,11 @@ export function valueAt(settings: unknown, path: string): unknown {
   return path.split('.').reduce((value, key) => Object(value)[key], settings);
 }
 
-/** Empty if there is nothing at `path`. */
-export const mappingAt = (settings: unknown, path: string): Readonly<Record<string, unknown>> =>
-  Object(valueAt(settings, path));
+/** Empty unless there is a mapping at `path`. */
+export function mappingAt(settings: unknown, path: string): Readonly<Record<string, unknown>> {
+  const value = valueAt(settings, path);
+  return typeof value === 'object' && !Array.isArray(value) ? { ...value } : {};
+}
 
 export function configOf(lab: Directory, node: string): NodeConfig {
   const required = ['restapi.connect_address', 'postgresql.connect_address', 'postgresql.data_dir'];

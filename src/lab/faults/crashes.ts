@@ -3,7 +3,7 @@
  * millisecond, so a plain kill loses nothing even if commits do not wait for it.
  */
 
-import { type Lab, machineOf, poll, sleep, until } from '../cluster/lab.ts';
+import { type Lab, machineOf, poll, quiet, sleep, until } from '../cluster/lab.ts';
 import {
   hasQuorum,
   untilVersionIsDecided,
@@ -22,8 +22,6 @@ import { checkProxied, checkStreams, slowReplication } from './replication.ts';
 
 const LAG_MS = CANCELLED_BY_MS + 500;
 const EFFECT_MS_MAX = 30_000;
-
-const quiet = (): void => undefined;
 
 /** Holds the WAL that a primary among `names` sends to other nodes, and then calls `strike`. */
 async function whileLagging<T>(

@@ -1,6 +1,6 @@
 /** Waits for a lab to recover, and reads what its final primary and the replicas hold. */
 
-import { type Lab, type Print, poll, sleep } from '../cluster/lab.ts';
+import { type Lab, type Print, poll, quiet, sleep } from '../cluster/lab.ts';
 import { describeNode, timingOf, whyNotLeader } from '../cluster/nodes.ts';
 import { type Faults, WATCHDOG_RESET } from '../faults/faults.ts';
 import { type Final, isUnknown, STALL_MS, type Unknown } from './verdict.ts';
@@ -57,7 +57,7 @@ export async function readFinal(lab: Lab): Promise<{ toMs: number; final: Final 
     const expected = [primary, ...probes.nodesThatAre('replica')];
     return behind(lab, expected, primary, fromId).join() || null;
   };
-  await poll(lab, () => undefined, 'a new row', obstacle, REPLICATE_MS_MAX);
+  await poll(lab, quiet, 'a new row', obstacle, REPLICATE_MS_MAX);
   const toMs = timeline.now();
   const primary = primaryOf(lab);
   if (isUnknown(primary)) return { toMs, final: primary };

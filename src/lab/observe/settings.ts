@@ -1,6 +1,6 @@
 /** Reads back the settings that Patroni and PostgreSQL use, and compares them with the files. */
 
-import { type Lab, until } from '../cluster/lab.ts';
+import { type Lab, quiet, until } from '../cluster/lab.ts';
 import { dynamicConfigOf, leaderOf } from '../cluster/nodes.ts';
 import { configOf, mappingAt, valueAt } from '../config/directory.ts';
 import {
@@ -23,7 +23,7 @@ async function awaitLeader(lab: Lab): Promise<string> {
     leader = leaderOf(lab);
     return null;
   };
-  await until(lab, () => undefined, 'a primary', obstacle);
+  await until(lab, quiet, 'a primary', obstacle);
   return leader;
 }
 
@@ -68,15 +68,10 @@ export async function readIgnored(lab: Lab): Promise<ConfigChange[]> {
     const file = configOf(lab, node);
     let rows: Parameter[] = [];
     // Patroni restarts a new standby to copy a logical slot.
-    await until(
-      lab,
-      () => undefined,
-      `the settings of ${node}`,
-      async () => {
-        rows = await lab.probes.query<Parameter>(node, PARAMETERS);
-        return null;
-      },
-    );
+    await until(lab, quiet, `the settings of ${node}`, async () => {
+      rows = await lab.probes.query<Parameter>(node, PARAMETERS);
+      return null;
+    });
     found.push(...ignoredByPatroni(file, effective, lab.versions.patroni, lab.nodes.length));
     found.push(...ignoredByPostgres(file, rows));
     // The settings of a standby are parameters since PostgreSQL 12.

@@ -33,8 +33,6 @@ import { accessTo, createNetwork, inNetworkOf, openProxies } from './network.ts'
 import { archivesOf, CONFIG_FILE, dataDirIn, ENV_FILE, UID, writeNodeFiles } from './node-files.ts';
 import { Breach, problemsOf, verifyLab } from './verify.ts';
 
-const TOOL_MS_MAX = 120_000;
-
 export interface Blueprint {
   readonly host: Host;
   readonly layout: Layout;
@@ -80,7 +78,7 @@ export async function buildSandbox(
     return { ...machine, mounts, writable: ['/', ...archives] };
   });
   const { user } = programs;
-  if (user) await run('chown', ['-R', `${user.uid}:${user.gid}`, folder], { timeout: TOOL_MS_MAX });
+  if (user) await run('chown', ['-R', `${user.uid}:${user.gid}`, folder]);
   const machineOf = (name: string) =>
     must(
       built.find(({ node }) => node === name),

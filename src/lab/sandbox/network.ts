@@ -9,7 +9,8 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { type Lab, until } from '../cluster/lab.ts';
+import { type Lab, quiet, until } from '../cluster/lab.ts';
+import { TOOL_MS_MAX } from '../cluster/programs.ts';
 import { valueAt } from '../config/directory.ts';
 import type { Host } from './host.ts';
 import {
@@ -25,7 +26,6 @@ import {
   textOf,
 } from './layout.ts';
 
-const TOOL_MS_MAX = 60_000;
 /** Both ends of each link have it, so they need no ARP, which would refuse shared addresses. */
 const MAC = '02:00:00:00:00:01';
 const RELAY_PORTS = { postgresql: 12_298, restapi: 12_299 };
@@ -132,10 +132,5 @@ async function startRelay(lab: Lab, host: Host, machine: NodeMachine, etcd: Layo
   await lab.processes.start(name, [...inNetworkOf(host, node), ...args], null);
   const isListening = () =>
     /^listening$/m.test(readFileSync(join(lab.folder, `${name}.log`), 'utf8'));
-  await until(
-    lab,
-    () => undefined,
-    name,
-    () => (isListening() ? null : 'it does not listen'),
-  );
+  await until(lab, quiet, name, () => (isListening() ? null : 'it does not listen'));
 }

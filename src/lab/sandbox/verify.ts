@@ -6,7 +6,6 @@ import { asUser } from '../cluster/processes.ts';
 import { run } from '../cluster/programs.ts';
 import { type Host, NAMESPACES } from './host.ts';
 
-const TOOL_MS_MAX = 60_000;
 /** Bubblewrap creates these anew, or takes harmless devices from the host. */
 const OWN_MOUNTS = /^\/(proc|dev(\/(null|zero|full|u?random|tty|pts))?)$/;
 
@@ -40,16 +39,9 @@ export async function problemsOf(
   { namespaces, hidden }: Pick<Host, 'namespaces' | 'hidden'>,
   { writable, absent }: Readonly<Record<'writable' | 'absent', readonly string[]>>,
 ): Promise<string[]> {
-  const [program = '', ...args] = [
-    ...confine,
-    'sh',
-    '-c',
-    SCRIPT,
-    'sh',
-    ...hidden.values(),
-    ...absent,
-  ];
-  const { stdout } = await run(program, args, { timeout: TOOL_MS_MAX, ...asUser(null) });
+  const paths = [...hidden.values(), ...absent];
+  const [program = '', ...args] = [...confine, 'sh', '-c', SCRIPT, 'sh', ...paths];
+  const { stdout } = await run(program, args, asUser(null));
   const lines = stdout.split('\n');
   const isOwn = (kind: string): boolean =>
     lines.some((line) => line.startsWith(`${kind}:[`) && !namespaces.includes(line));

@@ -2,6 +2,8 @@
 
 import { errorAt, lineAt, type TextFile } from '../../config/text-file.ts';
 import { parseYaml, yaml } from '../../config/yaml.ts';
+import type { Settings } from '../config/options.ts';
+import { isMapping } from '../config/user-config.ts';
 
 /** An item of a list in the file. */
 export interface Line {
@@ -10,10 +12,6 @@ export interface Line {
 }
 
 type Path = readonly (string | number)[];
-type Mapping = Readonly<Record<string, unknown>>;
-
-const isMapping = (value: unknown): value is Mapping =>
-  typeof value === 'object' && value !== null && !Array.isArray(value);
 
 export class Source {
   readonly file: TextFile;
@@ -33,13 +31,13 @@ export class Source {
   /** Adds the line to what `convert` throws. */
   read<T>(path: Path, convert: (value: unknown) => T): T {
     try {
-      return convert(path.reduce((value, key) => (value as Mapping | null)?.[key], this.#root));
+      return convert(path.reduce((value, key) => (value as Settings | null)?.[key], this.#root));
     } catch (error) {
       throw errorAt(this.file, this.#offsetOf(path), (error as Error).message);
     }
   }
 
-  mapping(path: Path, keys: readonly string[]): Mapping {
+  mapping(path: Path, keys: readonly string[]): Settings {
     const mapping = this.read(path, (value) => mappingOf(value ?? {}));
     for (const key of Object.keys(mapping)) {
       this.read([...path, key], () => checkName('key', key, keys));
@@ -101,7 +99,7 @@ export function textOf(value: unknown): string {
   throw new Error('expected text');
 }
 
-export function mappingOf(value: unknown): Mapping {
+export function mappingOf(value: unknown): Settings {
   if (isMapping(value)) return value;
   throw new Error('expected "key: value" lines');
 }

@@ -10,7 +10,7 @@ import { errorMessage } from '../../base/errors.ts';
 import type { Print } from '../cluster/lab.ts';
 import { keepLogs } from '../cluster/logs.ts';
 import type { LabOptions } from '../config/options.ts';
-import { type Session, startLab } from '../session.ts';
+import { openLab, type Session } from '../session.ts';
 
 /** Its input closes when this process dies. PostgreSQL is then stopped through its PID file. */
 const REMOVER = `read -r _
@@ -31,8 +31,9 @@ export function withLab(
   work: (session: Session) => Promise<void>,
 ): Promise<void> {
   return withDirectory(options.dir, logPrefix, async (dir) => {
-    const session = await startLab({ spreadPorts: true, ...options, dir }, print, signal);
-    await work(session).finally(() => session.close());
+    const session = await openLab({ spreadPorts: true, ...options, dir }, print, signal);
+    const started = session.start();
+    await started.then(() => work(session)).finally(() => session.close());
   });
 }
 

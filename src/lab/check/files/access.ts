@@ -1,6 +1,8 @@
 /** Reads addresses, pg_hba rules and allowlists. It resolves no names and opens no connection. */
 
 import { BlockList, isIP } from 'node:net';
+import { mappingAt } from '../../config/directory.ts';
+import type { Settings } from '../../config/options.ts';
 
 /** `maybe` depends on something that the files do not say. */
 type Answer = 'yes' | 'maybe' | 'no';
@@ -135,4 +137,17 @@ function matchOf(rule: string, caller: Caller, isTls: boolean): { match: Answer;
 function prefixOf(mask: string): number {
   const bits = mask.split('.').map((byte) => Number(byte).toString(2).padStart(8, '0'));
   return /^1*0*$/.test(bits.join('')) ? bits.join('').replaceAll('0', '').length : Number.NaN;
+}
+
+/** Of two sections, Patroni uses the first in the alphabet. */
+export const dcsKeyOf = (settings: Settings): string => ('etcd' in settings ? 'etcd' : 'etcd3');
+
+export const etcdOf = (settings: Settings): Settings => mappingAt(settings, dcsKeyOf(settings));
+
+export function etcdHostsOf(settings: Settings): { name: string; port: number }[] {
+  const { proxy, url, hosts, host, port = 2379 } = etcdOf(settings);
+  return String(proxy ?? url ?? hosts ?? host ?? '')
+    .split(',')
+    .flatMap((text) => text.trim() || [])
+    .map((text) => ({ name: hostsOf(text)[0] ?? '', port: Number(portOf(text) ?? port) }));
 }

@@ -1,7 +1,7 @@
 /** Gives IP addresses to the host names in a user's files, and to nodes that have no file. */
 
 import { isIP, isIPv4 } from 'node:net';
-import { valueAt } from '../../config/directory.ts';
+import { mappingAt, valueAt } from '../../config/directory.ts';
 import { isOn } from '../../config/features.ts';
 import { NoSandbox, SERVICES } from '../../sandbox/layout.ts';
 import { admits, hostsOf, isListed, isLoopback, isWildcard } from './access.ts';
@@ -12,7 +12,6 @@ import {
   type NodeFile,
   parameterOf,
   postgresqlOf,
-  sectionOf,
 } from './cluster-files.ts';
 
 /** More than the most nodes of a lab. */
@@ -136,7 +135,7 @@ export class Addresses {
       return ['', 'the parameter ssl, which the files do not set'];
     }
     // libpq also finds a certificate through the environment, or in the home directory.
-    const logins = Object.values(sectionOf(file.settings, 'postgresql.authentication')).map(Object);
+    const logins = Object.values(mappingAt(file.settings, 'postgresql.authentication')).map(Object);
     if (/\s(client)?cert\b/.test(rest) && !logins.some((login) => login.sslcert)) {
       return [`${head}${host} reject`, 'a client certificate: name it as sslcert in the files'];
     }

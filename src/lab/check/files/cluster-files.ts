@@ -7,7 +7,7 @@ import { readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { yaml } from '../../../config/yaml.ts';
-import { labError, valueAt } from '../../config/directory.ts';
+import { labError, mappingAt, valueAt } from '../../config/directory.ts';
 import { isOn } from '../../config/features.ts';
 import type { LabOptions, Settings } from '../../config/options.ts';
 import { KNOWN_PATHS } from '../../config/settings-table.ts';
@@ -44,11 +44,6 @@ const NODE_KEY =
 const DYNAMIC_ONLY = /^(wal_level|wal_log_hints|wal_keep_(size|segments))$/;
 /** The slot as the lab creates it. Any PostgreSQL has this database and this plugin. */
 const LAB_SLOT = { database: 'postgres', plugin: 'test_decoding' };
-
-export const sectionOf = (settings: unknown, path: string): Settings => {
-  const section = valueAt(settings, path);
-  return isMapping(section) ? section : {};
-};
 
 function readSource(path: string, isAlone: boolean): Source {
   const isDirectory = statSync(path, { throwIfNoEntry: false })?.isDirectory() === true;
@@ -94,7 +89,7 @@ export function readCluster(paths: readonly string[], supplements = NO_SUPPLEMEN
 }
 
 export function canBePromoted(settings: unknown): boolean {
-  const { nofailover, failover_priority: priority = 1 } = sectionOf(settings, 'tags');
+  const { nofailover, failover_priority: priority = 1 } = mappingAt(settings, 'tags');
   // Patroni ignores a priority that is not a number.
   return nofailover === undefined ? !(Number(priority) <= 0) : !isOn(nofailover);
 }
@@ -103,7 +98,7 @@ export function canBePromoted(settings: unknown): boolean {
 const slotNameOf = (name: string): string => name.toLowerCase().replace(/[-.]/g, '_');
 
 function logicalSlotsIn(section: Settings): [string, Settings][] {
-  const all = SLOT_KEYS.map((key) => Object.entries(sectionOf(section, key)));
+  const all = SLOT_KEYS.map((key) => Object.entries(mappingAt(section, key)));
   return (all.find(({ length }) => length > 0) ?? [])
     .map(([name, slot]): [string, Settings] => [name, Object(slot)])
     .filter(([, { type, database, plugin }]) =>
@@ -144,7 +139,7 @@ export class ClusterFiles {
     this.dynamic =
       sources.find(({ isDynamic }) => isDynamic)?.settings ?? initial.find(isMapping) ?? {};
     const fileOf = ({ settings, ...rest }: typeof first, i: number): NodeFile => {
-      const bootstrap = { ...sectionOf(settings, 'bootstrap'), dcs: this.dynamic };
+      const bootstrap = { ...mappingAt(settings, 'bootstrap'), dcs: this.dynamic };
       return { ...rest, node: `pg${i + 1}`, settings: { ...settings, bootstrap } };
     };
     this.nodes = [fileOf(first, 0), ...others.map((source, i) => fileOf(source, i + 1))];
@@ -175,16 +170,16 @@ export class ClusterFiles {
     const declared = new Map(logicalSlotsIn(this.dynamic));
     const sections = this.nodes.flatMap(({ settings }) => [
       settings,
-      ...['bootstrap', 'postgresql', `${DCS}.postgresql`].map((path) => sectionOf(settings, path)),
+      ...['bootstrap', 'postgresql', `${DCS}.postgresql`].map((path) => mappingAt(settings, path)),
     ]);
     return new Map(sections.flatMap(logicalSlotsIn).filter(([name]) => !declared.has(name)));
   }
 
   /** The settings for a lab with this many nodes. */
   optionsFor(count: number): Pick<LabOptions, 'settings' | 'nodeOverrides'> {
-    const dcs = this.#inLab(sectionOf(this.withLabSlots(this.nodes[0].settings), DCS));
+    const dcs = this.#inLab(mappingAt(this.withLabSlots(this.nodes[0].settings), DCS));
     const [first] = this.nodes;
-    const bootstrap = { ...sectionOf(first.settings, 'bootstrap'), dcs };
+    const bootstrap = { ...mappingAt(first.settings, 'bootstrap'), dcs };
     if (!this.isPerNode) return { settings: { ...first.settings, bootstrap } };
     const own = Array.from({ length: count }, (_, i) => {
       // An added node is like the first.
@@ -198,7 +193,7 @@ export class ClusterFiles {
   withLabSlots(file: Settings): Settings {
     let settings = file;
     for (const path of SLOT_KEYS.map((key) => `${DCS}.${key}`)) {
-      for (const name of Object.keys(sectionOf(file, path))) {
+      for (const name of Object.keys(mappingAt(file, path))) {
         const { database, plugin } = this.logicalSlots.get(name) ?? {};
         if (database && plugin) settings = withValue(settings, path, { [name]: LAB_SLOT });
       }
@@ -244,7 +239,7 @@ export class ClusterFiles {
     }
     const slotNames = new Map([...this.names].map(([name, node]) => [slotNameOf(name), node]));
     for (const key of SLOT_KEYS.filter((one) => isMapping(settings[one]))) {
-      const slots = Object.entries(sectionOf(settings, key)).map(([name, slot]) => [
+      const slots = Object.entries(mappingAt(settings, key)).map(([name, slot]) => [
         slotNames.get(name) ?? name,
         slot,
       ]);
@@ -285,7 +280,7 @@ export function parameterOf({ settings }: NodeFile, name: string): unknown {
   const places = [...(DYNAMIC_ONLY.test(name) ? [] : ['postgresql']), `${DCS}.postgresql`];
   return places
     .flatMap((place) => [`${place}.parameters`, `${place}.recovery_conf`])
-    .flatMap((path) => Object.entries(sectionOf(settings, path)))
+    .flatMap((path) => Object.entries(mappingAt(settings, path)))
     .find(([key, value]) => key.toLowerCase() === name && value !== null)?.[1];
 }
 

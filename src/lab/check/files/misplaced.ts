@@ -1,11 +1,11 @@
 /** Finds settings that Patroni does not read where they stand, and says where they belong. */
 
-import { valueAt } from '../../config/directory.ts';
+import { mappingAt, valueAt } from '../../config/directory.ts';
 import type { Settings } from '../../config/options.ts';
 import { canonical, KNOWN_PATHS } from '../../config/settings-table.ts';
 import { isMapping, shownKey } from '../../config/user-config.ts';
 import type { Warning } from '../trials/evidence.ts';
-import { type ClusterFiles, DCS, sectionOf } from './cluster-files.ts';
+import { type ClusterFiles, DCS } from './cluster-files.ts';
 
 const PARAMETERS = `${DCS}.postgresql.parameters`;
 /** Patroni takes these parameters only from the dynamic configuration. */
@@ -52,7 +52,7 @@ function* placesIn(settings: Settings): Generator<[path: string, place: string |
     ];
   }
   for (const section of ['postgresql.parameters', PARAMETERS]) {
-    for (const key of Object.keys(sectionOf(settings, section))) {
+    for (const key of Object.keys(mappingAt(settings, section))) {
       const place = CLUSTER_WIDE.test(key) ? `${PARAMETERS}.${key}` : placeOf(key);
       if (place !== undefined) yield [`${section}.${key}`, place];
     }

@@ -5,12 +5,14 @@
 
 import { isIP } from 'node:net';
 import { isDeepStrictEqual } from 'node:util';
-import { valueAt } from '../../config/directory.ts';
+import { mappingAt, valueAt } from '../../config/directory.ts';
 import { isOn, watchdogModeOf } from '../../config/features.ts';
 import type { Failure } from '../trials/failures.ts';
 import {
   type Admission,
   admits,
+  etcdHostsOf,
+  etcdOf,
   hostsOf,
   isListed,
   isLoopback,
@@ -24,7 +26,6 @@ import {
   type NodeFile,
   parameterOf,
   postgresqlOf,
-  sectionOf,
 } from './cluster-files.ts';
 import { isPlaceholder } from './supplements.ts';
 
@@ -156,7 +157,7 @@ function* onCluster({ nodes, sources, dynamic }: ClusterFiles): Generator<Readin
       'each REST call reaches the right node, although two have the same restapi.connect_address';
     yield onlyIf('restapi-address', REST_CALLS, text);
   }
-  const { host, port, restore_command: restore } = sectionOf(dynamic, 'standby_cluster');
+  const { host, port, restore_command: restore } = mappingAt(dynamic, 'standby_cluster');
   if (host || port || restore) {
     const text =
       'With standby_cluster, no node accepts writes. The lab ran these settings as a primary ' +
@@ -259,7 +260,7 @@ interface Use {
 }
 
 const loginOf = ({ settings }: NodeFile, role: string) =>
-  sectionOf(settings, `postgresql.authentication.${role}`);
+  mappingAt(settings, `postgresql.authentication.${role}`);
 
 /** Whether `server`, as the primary, admits `client`. Undefined stands for an unknown node. */
 function* onLogins(server: NodeFile, client: NodeFile | undefined): Generator<Reading> {
@@ -360,7 +361,7 @@ function* onHba(
 function* onRest(server: NodeFile, client: NodeFile | undefined): Generator<Reading> {
   const caller = client ?? server;
   const authOf = (file: NodeFile, section: string): string | undefined => {
-    const { username, password } = sectionOf(file.settings, `${section}.authentication`);
+    const { username, password } = mappingAt(file.settings, `${section}.authentication`);
     return username === undefined ? textAt(file, `${section}.auth`) : `${username}:${password}`;
   };
   const wanted = authOf(server, 'restapi');
@@ -399,11 +400,8 @@ function* onDcs(file: NodeFile): Generator<Reading> {
     const text = `${name} keeps and expires the leader key as etcd does, on which the lab ran`;
     yield onlyIf('other-dcs', { failover: [SPLIT, RESUME], 'dcs-outage': [SPLIT, RESUME] }, text);
   }
-  const etcd = sectionOf(file.settings, 'etcd' in file.settings ? 'etcd' : 'etcd3');
-  const { hosts, host, url, proxy } = etcd;
-  const listed = String(proxy ?? url ?? hosts ?? host ?? '')
-    .split(',')
-    .filter(Boolean);
+  const etcd = etcdOf(file.settings);
+  const listed = etcdHostsOf(file.settings);
   if (listed.length === 1 || listed.length === 2) {
     const count = listed.length === 1 ? 'one address' : 'two addresses';
     const text = `etcd stays reachable, with a quorum, when a node's machine dies: the file lists only ${count}`;

@@ -1,9 +1,9 @@
 /** Where the sandbox runs a setting, the run decides. This keeps the findings on what it does not. */
 
-import { valueAt } from '../../config/directory.ts';
+import { mappingAt, valueAt } from '../../config/directory.ts';
 import { isLocal, type Layout } from '../../sandbox/layout.ts';
-import { dcsKeyOf, etcdHostsOf } from '../sandboxed/etcd-layout.ts';
-import { type ClusterFiles, parameterOf, sectionOf } from './cluster-files.ts';
+import { dcsKeyOf, etcdHostsOf } from './access.ts';
+import { type ClusterFiles, parameterOf } from './cluster-files.ts';
 import {
   CATCH_UP,
   EVERYTHING,
@@ -29,11 +29,11 @@ function* assumedIn(
     if (!isWhole || (etcdHostsOf(settings).length < 3 && !machines[i]?.members.length))
       yield 'etcd-hosts';
     // The sandbox trusts its CA by default, and its v2 API has no users.
-    const { cacert, username } = sectionOf(settings, dcsKeyOf(settings));
+    const { cacert, username } = mappingAt(settings, dcsKeyOf(settings));
     if ((etcd.isTls && !cacert) || (etcd.hasV2 && username)) yield 'etcd-credentials';
     const has = (path: string): boolean => Boolean(valueAt(settings, path));
     if (!['restapi.cafile', 'ctl.cacert', 'ctl.insecure'].some(has)) yield 'restapi-tls';
-    const logins = Object.values(sectionOf(settings, 'postgresql.authentication')).map(Object);
+    const logins = Object.values(mappingAt(settings, 'postgresql.authentication')).map(Object);
     if (logins.some((one) => /^verify/.test(one.sslmode) && !one.sslrootcert)) yield 'login-tls';
   }
 }

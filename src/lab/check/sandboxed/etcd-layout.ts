@@ -9,24 +9,10 @@ import {
   portOfMember,
   textOf,
 } from '../../sandbox/layout.ts';
-import { hostsOf, portOf } from '../files/access.ts';
+import { dcsKeyOf, etcdHostsOf, etcdOf } from '../files/access.ts';
 import type { Addresses } from '../files/addresses.ts';
-import { sectionOf } from '../files/cluster-files.ts';
 
 const MEMBERS_MAX = 7;
-
-/** Of two sections, Patroni uses the first in the alphabet. */
-export const dcsKeyOf = (settings: Settings): string => ('etcd' in settings ? 'etcd' : 'etcd3');
-
-const etcdOf = (settings: Settings): Settings => sectionOf(settings, dcsKeyOf(settings));
-
-export function etcdHostsOf(settings: Settings): { name: string; port: number }[] {
-  const { proxy, url, hosts, host, port = 2379 } = etcdOf(settings);
-  return String(proxy ?? url ?? hosts ?? host ?? '')
-    .split(',')
-    .flatMap((text) => text.trim() || [])
-    .map((text) => ({ name: hostsOf(text)[0] ?? '', port: Number(portOf(text) ?? port) }));
-}
 
 function credentialsOf(settings: Settings): [string, string][] {
   const { proxy, url = proxy, username, password } = etcdOf(settings);

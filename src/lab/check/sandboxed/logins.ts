@@ -2,7 +2,7 @@
 
 import { join } from 'node:path';
 import { must } from '../../../base/assert.ts';
-import { type Lab, poll } from '../../cluster/lab.ts';
+import { type Lab, poll, quiet } from '../../cluster/lab.ts';
 import { run } from '../../cluster/programs.ts';
 import { nameOf, valueAt } from '../../config/directory.ts';
 import { isOn } from '../../config/features.ts';
@@ -33,7 +33,7 @@ async function tryLogin(lab: Lab, client: NodeMachine, server: NodeMachine, role
         return String(error.stderr).replace(/^psql: (error: )?|\n.*/gs, '');
       },
     );
-  const reason = await poll(lab, () => undefined, 'a login', obstacle, LOGIN_MS_MAX);
+  const reason = await poll(lab, quiet, 'a login', obstacle, LOGIN_MS_MAX);
   if (reason === null) return [];
   if (code !== CONNECTION_FAILED) throw new Error(`cannot run psql in the sandbox: ${reason}`);
   const use = role === 'replication' ? role : 'pg_rewind';

@@ -15,7 +15,7 @@ import {
   type Service,
 } from '../../sandbox/layout.ts';
 import type { Options } from '../../scenario/scenario.ts';
-import { hostsOf, isLoopback, isWildcard, portOf } from '../files/access.ts';
+import { dcsKeyOf, etcdHostsOf, hostsOf, isLoopback, isWildcard, portOf } from '../files/access.ts';
 import { Addresses, ownHostsOf } from '../files/addresses.ts';
 import {
   type ClusterFiles,
@@ -25,7 +25,7 @@ import {
   postgresqlOf,
 } from '../files/cluster-files.ts';
 import { isPlaceholder } from '../files/supplements.ts';
-import { dcsKeyOf, etcdHostsOf, placeEtcd } from './etcd-layout.ts';
+import { placeEtcd } from './etcd-layout.ts';
 
 const PORTS = { postgresql: 5432, restapi: 8008 };
 const ADDRESS_PATHS = SERVICES.flatMap((one) => [`${one}.listen`, `${one}.connect_address`]);

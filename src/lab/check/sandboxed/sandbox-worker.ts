@@ -19,7 +19,6 @@ import { tryLogins } from './logins.ts';
 
 /** It follows `lab` on the worker's command line. */
 export const WORKER_WORD = 'sandbox-worker';
-const TOOL_MS_MAX = 120_000;
 
 export type Request =
   | { readonly verb: 'try' | 'start'; readonly options: LabOptions; readonly blueprint: Blueprint }
@@ -51,7 +50,7 @@ async function tryPrograms(options: LabOptions, blueprint: Blueprint): Promise<v
   const { sandbox, programs } = await build(options, blueprint);
   for (const program of [programs.patroni, join(programs.binDir, 'postgres')]) {
     const [file, ...args] = sandbox.commandOn('pg1', [program, '--version']);
-    await run(file, args, { timeout: TOOL_MS_MAX }).catch((error: unknown) => {
+    await run(file, args).catch((error: unknown) => {
       throw new NoSandbox(
         `${program} lacks a file in it, which --share can add: ${causeOf(error)}`,
       );

@@ -1,6 +1,6 @@
 /** Reads the logical slots of a lab through a failure, as a change-data-capture client does. */
 
-import { type Lab, poll } from '../../cluster/lab.ts';
+import { type Lab, poll, quiet } from '../../cluster/lab.ts';
 import { leaderOf, timingOf } from '../../cluster/nodes.ts';
 import { configOf } from '../../config/directory.ts';
 import type { Finding } from '../../scenario/expectations.ts';
@@ -13,8 +13,6 @@ const COPY_CYCLES = 5;
 /** A slot moves on at records that PostgreSQL writes every 15 s, on the primary and then its copies. */
 const RESTART_MS_MAX = 60_000;
 const INSERT = /^table etcd_node_lab\.writes: INSERT: .* id\[integer\]:(\d+)$/;
-
-const quiet = (): void => undefined;
 
 /** Waits until each of `nodes` has all slots, needing no WAL before `lsn`. Returns why not. */
 function whoLacks(

@@ -1,6 +1,6 @@
 /** What the nodes' logs and statistics show, beyond what their clients can see. */
 
-import { type Lab, poll, sleep } from '../../cluster/lab.ts';
+import { type Lab, poll, quiet, sleep } from '../../cluster/lab.ts';
 import { errorsIn, followLog } from '../../cluster/logs.ts';
 import { leaderOf, timingOf } from '../../cluster/nodes.ts';
 import { withoutSecrets } from '../../config/commands.ts';
@@ -66,7 +66,7 @@ export async function renewsLeaderKey(lab: Lab, ms: number): Promise<boolean> {
   const hasKey = (line: string): boolean =>
     /leader with the lock|acquired session lock|self to leader/.test(line);
   const obstacle = () => (logs.some((read) => read().some(hasKey)) ? null : 'no node has it');
-  return (await poll(lab, () => undefined, 'the leader key', obstacle, ms)) === null;
+  return (await poll(lab, quiet, 'the leader key', obstacle, ms)) === null;
 }
 
 /** Watches a healthy cluster for one of Patroni's cycles, and for two more if it logs an error. */

@@ -1,7 +1,7 @@
 /** Runs one failure in a healthy lab: injects it, watches, repairs it and reads the outcome. */
 
 import { errorMessage } from '../../../base/errors.ts';
-import { type Lab, poll, sleep, until } from '../../cluster/lab.ts';
+import { type Lab, poll, quiet, sleep, until } from '../../cluster/lab.ts';
 import { DIVERGED } from '../../cluster/logs.ts';
 import {
   dynamicConfigOf,
@@ -55,8 +55,6 @@ export type TrialRunner = (failure: Failure, demands: Demands, logs: string) => 
 /** For what Patroni's timing does not cover: timeouts of its REST calls, promotion and recovery. */
 const MARGIN_MS = 15_000;
 const REJOIN_MS_MAX = 90_000;
-
-const quiet = (): void => undefined;
 
 export function unfinished({ name, description }: Failure, error: string, logs: string): Trial {
   return {

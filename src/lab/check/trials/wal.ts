@@ -1,6 +1,6 @@
 /** Gives an idle lab the WAL of a busy database, which decides whether a node can rejoin. */
 
-import { type Lab, poll, until } from '../../cluster/lab.ts';
+import { type Lab, poll, quiet, until } from '../../cluster/lab.ts';
 import { followLog } from '../../cluster/logs.ts';
 import { leaderOf } from '../../cluster/nodes.ts';
 import { labError, loginOf } from '../../config/directory.ts';
@@ -15,8 +15,6 @@ const RELEASE_MS_MAX = 60_000;
 /** The errors of pg_rewind and of a standby. */
 const MISSING =
   /could not find previous WAL record|requested WAL segment \w+ has already been removed/;
-
-const quiet = (): void => undefined;
 
 export function walBytesOf(text: string): number {
   const [, count, unit] = /^(\d+)(MB|GB)$/.exec(text) ?? [];
