@@ -46,6 +46,7 @@ class Machines implements AsyncDisposable {
       const up = `ip addr add ${[A, B][node]}/24 dev eth0 && ip link set eth0 up && ip link set lo up`;
       await this.#run(node as Node, 'sh', '-c', up);
       const file = withValues(settings, {
+        'etcd3.hosts': [2379, 2379, 2379].map((port) => `${A}:${port}`),
         'postgresql.data_dir': join(this.#dir, `data${node}`),
         'postgresql.pgpass': join(this.#dir, `pgpass${node}`),
         'postgresql.bin_dir': postgresPrograms(),

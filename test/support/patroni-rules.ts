@@ -17,7 +17,7 @@ const REPLICATION = 'host replication replicator 10.0.0.0/24 md5';
 export function soundFile(name: string, host: string): Settings {
   const postgresql = { use_pg_rewind: true, pg_hba: [...LOCAL, ADMIN, REPLICATION] };
   return {
-    ...{ name, scope: 'shop', etcd3: { hosts: [2379, 2379, 2379].map((port) => `${A}:${port}`) } },
+    ...{ name, scope: 'shop', etcd3: { hosts: [1, 2, 3].map((i) => `10.0.1.${i}:2379`) } },
     restapi: { listen: '0.0.0.0:8008', connect_address: `${host}:8008` },
     bootstrap: {
       dcs: { ttl: 20, loop_wait: 1, retry_timeout: 3, failsafe_mode: true, postgresql },

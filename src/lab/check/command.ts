@@ -17,7 +17,7 @@ import { type ClusterFiles, hbaOf, readCluster } from './files/cluster-files.ts'
 import { misplacedIn } from './files/misplaced.ts';
 import { bearsOn, type Reading } from './files/reading.ts';
 import { readSupplements } from './files/supplements.ts';
-import { failuresFor, jobsFor, planned, type Subject, warningsOnEtcd } from './plan.ts';
+import { failuresFor, jobsFor, planned, type Subject } from './plan.ts';
 import { type Advice, curedBy, planAdvice } from './report/advice.ts';
 import { pageOf } from './report/page.ts';
 import {
@@ -221,7 +221,7 @@ function read(call: Call, subject: Subject, chosen: readonly Failure[], into: Pr
   );
   into.readings.push(...readings.filter((one) => chosen.some((failure) => bearsOn(one, failure))));
   const { warnings, unread } = misplacedIn(cluster);
-  into.warnings.push(...[...warnings, ...warningsOnEtcd(subject, chosen)].filter(isOpen));
+  into.warnings.push(...warnings.filter(isOpen));
   into.unread.push(...unread);
   const lines = [
     ...into.readings.map(

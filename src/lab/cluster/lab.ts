@@ -2,7 +2,7 @@
 
 import { setTimeout } from 'node:timers/promises';
 import { type Directory, labError } from '../config/directory.ts';
-import { isQuorum, type Sites } from '../config/sites.ts';
+import type { Sites } from '../config/sites.ts';
 import type { Clients } from '../observe/clients.ts';
 import type { Probes } from '../observe/probes.ts';
 import type { Timeline } from '../observe/timeline.ts';
@@ -25,11 +25,18 @@ export interface Programs {
 
 export type CommandLine = readonly [string, ...string[]];
 
+/** If the nodes log `symptom`, a stand-in of the sandbox may have failed the checks in `affects`. */
+export interface Excuse {
+  readonly text: string;
+  readonly symptom: RegExp;
+  readonly affects: Readonly<Record<string, readonly string[]>>;
+}
+
 /** What differs in a lab whose nodes have machines of their own. */
 export interface Sandbox {
   /** The path of Patroni's file on each machine. */
   readonly configFile: string;
-  readonly runsCommands: boolean;
+  readonly excuses: readonly Excuse[];
   /** With `tellsPid`, it writes the program's PID to descriptor 3, as `Processes.start` reads it. */
   commandOn(node: string, command: readonly string[], tellsPid?: boolean): CommandLine;
   /** The members that fail with the node's machine. */
@@ -60,11 +67,9 @@ const REPORT_MS = 10_000;
 /** Cloning an empty database takes seconds, and a failover as long as `ttl`. */
 export const WAIT_MS_MAX = 180_000;
 
-/** The node, and the members on its machine unless etcd's quorum needs them. */
-export function machineOf({ sandbox, members, processes }: Lab, node: string): string[] {
-  const own = sandbox?.membersOn(node) ?? [];
-  const left = members.filter((name) => processes.has(name) && !own.includes(name));
-  return isQuorum(left, members) ? [node, ...own] : [node];
+/** The node, and the etcd members on its machine. */
+export function machineOf({ sandbox }: Lab, node: string): string[] {
+  return [node, ...(sandbox?.membersOn(node) ?? [])];
 }
 
 export function oneOf(names: readonly string[], name: string | undefined): string {

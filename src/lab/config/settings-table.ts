@@ -13,6 +13,7 @@ export type Fate = 'keep' | 'enter' | Change;
  * `keys` are separated by spaces. A plain word is a setting that Patroni reads, and anything else
  * is a regular expression. Slashes separate the parts of `section`, since keys can have dots.
  * A change in the sandbox must name the ID of its condition, or null if it can affect no result.
+ * `left-out` is the general condition that the setting works.
  */
 type Row = readonly [
   section: string,

@@ -140,17 +140,20 @@ export async function resetByWatchdog(lab: Lab, faults: Faults, node: string): P
   const rebootMs = failoverMsOf(lab);
   // A reset does not wait for another fault's turn, and no WAL leaves the node during it.
   const silence = lab.links.peers.isolate(node);
-  const killed = stopProgram(lab, node, 'SIGKILL').finally(() => silence.clear());
+  const targets = machineOf(lab, node);
+  const stops = targets.map((name) => stopProgram(lab, name, 'SIGKILL'));
+  const killed = Promise.all(stops).finally(() => silence.clear());
   const injected: Injected = {
     text: `the watchdog has reset ${node}`,
-    targets: [node],
-    undo: () => reboot(lab, [node]),
+    targets,
+    undo: () => startIfDown(lab, targets.slice(1)).then(() => reboot(lab, [node])),
     isOver: () => lab.processes.has(node),
   };
   const injecting = faults.inject(WATCHDOG_RESET, () => killed.then(() => injected));
   const [span] = await Promise.all([injecting, killed]);
   await sleep(lab, rebootMs);
-  const host = lab.links.firstHostOf(node);
+  // A machine with an etcd member must not wait for that member.
+  const host = targets.length > 1 ? undefined : lab.links.firstHostOf(node);
   const obstacle = () =>
     host !== undefined && faults.active.includes(span) ? whyNotReadyAt(lab, host) : null;
   await poll(lab, quiet, 'etcd', obstacle, Number.POSITIVE_INFINITY);

@@ -3,7 +3,7 @@
  * files pg1.yml and so on only tell the lab how to reach each node: Patroni's own is on its disk.
  */
 
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { must } from '../../base/assert.ts';
 import { yaml } from '../../config/yaml.ts';
@@ -14,11 +14,9 @@ import { openClient } from '../cluster/members.ts';
 import { run } from '../cluster/programs.ts';
 import type { Prepared } from '../cluster/setup.ts';
 import { readDirectory, valueAt } from '../config/directory.ts';
-import { needsOlderEtcd } from '../config/features.ts';
 import { writeFiles } from '../config/files.ts';
 import { type LabOptions, namesOf, type Settings } from '../config/options.ts';
-import { fateInSandbox } from '../config/settings-table.ts';
-import { Filter, patched } from '../config/user-config.ts';
+import { patched } from '../config/user-config.ts';
 import { Disk, HOME } from './disk.ts';
 import type { Host } from './host.ts';
 import {
@@ -33,19 +31,12 @@ import { accessTo, createNetwork, inNetworkOf, openProxies } from './network.ts'
 import { archivesOf, CONFIG_FILE, dataDirIn, ENV_FILE, UID, writeNodeFiles } from './node-files.ts';
 import { Breach, problemsOf, verifyLab } from './verify.ts';
 
+const LOCK_POLL_MS = 200;
+
 export interface Blueprint {
   readonly host: Host;
   readonly layout: Layout;
 }
-
-/**
- * An older Patroni can neither log in at etcd 3.7 nor read its errors. The files do not say which
- * etcd they are for, so it gets one without users, and with the errors of 3.4.
- */
-export const skipsLogin = (
-  { etcd }: Pick<LabOptions, 'etcd'>,
-  { host, layout }: Blueprint,
-): boolean => !etcd && layout.etcd.passwords.size > 0 && needsOlderEtcd(host.versions.patroni);
 
 export async function buildSandbox(
   options: LabOptions,
@@ -57,33 +48,24 @@ export async function buildSandbox(
   createNetwork(host, layout);
   mkdirSync(join(folder, 'relay'), { recursive: true, mode: 0o700 });
   const ca = makeAuthority('lab-ca', 1, systemClock.now());
-  const isLenient = skipsLogin(options, blueprint);
+  const { isLenient } = layout.etcd;
   const hasUsers = layout.etcd.passwords.size > 0 && !isLenient;
   writeMembers({ ...options, behavesAsEtcd: !isLenient }, layout, ca);
-  const filter = new Filter(
-    (path, value) => fateInSandbox(path, value, options.allowCommands),
-    host.machine,
-  );
   const built = layout.machines.map((machine) => {
     const disk = new Disk(join(folder, machine.node), host);
-    const settings = writeNodeFiles(machine, disk, { ...blueprint, filter, ca });
-    const view = viewOf({ ...machine, settings }, disk, layout);
+    writeNodeFiles(machine, disk, { ...blueprint, ca });
+    const view = viewOf(machine, disk, layout);
     writeFileSync(join(folder, `${machine.node}.yml`), yaml().stringify(view));
-    const [mounts, archives] = [disk.mounts(), archivesOf(settings)];
+    const [mounts, archives] = [disk.mounts(), archivesOf(machine.settings)];
     for (const path of archives) {
       mkdirSync(join(folder, 'archives', path), { recursive: true });
       mounts.push('--bind', join(folder, 'archives', path), path);
-      filter.note([path], 'added', 'an empty directory that all nodes share');
     }
     return { ...machine, mounts, writable: ['/', ...archives] };
   });
   const { user } = programs;
   if (user) await run('chown', ['-R', `${user.uid}:${user.gid}`, folder]);
-  const machineOf = (name: string) =>
-    must(
-      built.find(({ node }) => node === name),
-      'a node',
-    );
+  const byNode = new Map(built.map((machine) => [machine.node, machine]));
   for (const machine of built) {
     const paths = { writable: machine.writable, absent: [join(folder, 'pg1.yml')] };
     const problems = await problemsOf(confinement(host, machine, []), host, paths);
@@ -91,24 +73,35 @@ export async function buildSandbox(
   }
   const sandbox: Sandbox = {
     configFile: CONFIG_FILE,
-    runsCommands: options.allowCommands === true,
+    excuses: layout.excuses,
     commandOn: (node, command, tellsPid) => [
-      ...confinement(host, machineOf(node), tellsPid ? ['--info-fd', '3'] : []),
+      ...confinement(host, must(byNode.get(node), 'a node'), tellsPid ? ['--info-fd', '3'] : []),
       ...['/usr/bin/env', '-i', '/bin/sh', '-c', `. ${ENV_FILE}; exec "$@"`, 'sh', ...command],
     ],
-    membersOn: (node) => built.find((one) => one.node === node)?.members ?? [],
+    membersOn: (node) => byNode.get(node)?.members ?? [],
     urlsOf: (member) => layout.etcd.members.find(({ name }) => name === member)?.urls ?? [],
     async open(lab) {
+      setInterval(removeSocketLocks, LOCK_POLL_MS, lab, layout);
       await Promise.all([openProxies(lab, host, layout), hasUsers && addUsers(lab, layout)]);
     },
   };
-  if (hasUsers) filter.note(['etcd3.username'], 'added', 'the role root');
   return {
     ...{ directory: readDirectory(folder), programs, sandbox, isNew: true },
     versions: isLenient ? { ...versions, etcd: 'etcd-node' } : versions,
-    ...{ sites: namesOf(options).sites, changes: [...layout.changes, ...filter.changes] },
+    ...{ sites: namesOf(options).sites, changes: layout.changes },
     releasePorts: () => undefined,
   };
+}
+
+/**
+ * A clone copies the lock file of a socket in the data directory. A real machine ignores that copy,
+ * since the PID in it is another machine's, but these nodes see each other's PIDs. The socket stays.
+ */
+function removeSocketLocks({ folder }: Lab, { machines }: Layout): void {
+  for (const { node, settings, postgresql } of machines) {
+    const name = `.s.PGSQL.${postgresql.listen.port}.lock`;
+    rmSync(join(folder, node, dataDirIn(settings), name), { force: true });
+  }
 }
 
 /** The nodes share the lab's PID namespace, so the PIDs in their files are valid for its faults. */
@@ -142,11 +135,8 @@ function writeMembers(
   );
   const names = [...hosts.keys(), ...etcd.entrances.map((one) => one.host), LAB_ADDRESS];
   const { cert, key } = ca.issue('lab', [...new Set([...names, 'localhost', '127.0.0.1'])]);
-  for (const [name, text] of Object.entries({
-    'ca.crt': ca.cert,
-    'lab.crt': cert,
-    'lab.key': key,
-  })) {
+  const files = { 'ca.crt': ca.cert, 'lab.crt': cert, 'lab.key': key };
+  for (const [name, text] of Object.entries(files)) {
     writeFileSync(join(folder, name), text, { mode: 0o600 });
   }
   for (const { name } of etcd.isTls ? etcd.members : []) {

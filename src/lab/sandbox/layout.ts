@@ -1,5 +1,6 @@
 /** What a sandbox is built from: the machines of a user's cluster, and where they find etcd. */
 
+import type { Excuse } from '../cluster/lab.ts';
 import type { Settings } from '../config/options.ts';
 import type { ConfigChange } from '../config/user-config.ts';
 
@@ -11,6 +12,7 @@ export const LAB_LOOPBACK = '127.198.18.1';
 export const MEMBER_PORTS = 12_300;
 
 export const SERVICES = ['postgresql', 'restapi'] as const;
+export const PORTS = { postgresql: 5432, restapi: 8008 };
 export type Service = (typeof SERVICES)[number];
 
 /** `host` is an IPv4 address. */
@@ -39,6 +41,8 @@ export interface EtcdLayout {
   readonly isTls: boolean;
   readonly needsCertificate: boolean;
   readonly hasV2: boolean;
+  /** The members have no users, and return the errors of etcd 3.4, for an older Patroni. */
+  readonly isLenient?: boolean;
   readonly passwords: ReadonlyMap<string, string>;
 }
 
@@ -47,8 +51,7 @@ export interface Layout {
   /** The address of each host name. */
   readonly hosts: ReadonlyMap<string, string>;
   readonly etcd: EtcdLayout;
-  /** The lab chose the address of a node, on which `pg_hba` and allowlists depend. */
-  readonly hasChosenAddresses: boolean;
+  readonly excuses: readonly Excuse[];
   readonly changes: readonly ConfigChange[];
 }
 

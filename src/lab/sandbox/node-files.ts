@@ -6,9 +6,9 @@ import { yaml } from '../../config/yaml.ts';
 import type { Authority } from '../../tls/x509.ts';
 import { commandsIn } from '../config/commands.ts';
 import { mappingAt, valueAt } from '../config/directory.ts';
-import { isOn, watchdogModeOf } from '../config/features.ts';
+import { isOn } from '../config/features.ts';
 import type { Settings } from '../config/options.ts';
-import { type Filter, isMapping, withValue, YAML } from '../config/user-config.ts';
+import { isMapping, YAML } from '../config/user-config.ts';
 import { type Disk, HOME, LAB_DIR } from './disk.ts';
 import { type Host, isWithin } from './host.ts';
 import type { Layout, NodeMachine } from './layout.ts';
@@ -24,7 +24,6 @@ const CA_FILE = `${LAB_DIR}/ca.crt`;
 interface Sources {
   readonly host: Host;
   readonly layout: Layout;
-  readonly filter: Filter;
   readonly ca: Authority;
 }
 
@@ -44,27 +43,18 @@ export const archivesOf = (settings: Settings): string[] =>
     .map((path) => resolve(path))
     .filter((path) => !isWithin(path, dataDirIn(settings)) && !isWithin(dataDirIn(settings), path));
 
-/** Returns the settings that Patroni gets. */
-export function writeNodeFiles(machine: NodeMachine, disk: Disk, sources: Sources): Settings {
-  const { filter, host } = sources;
-  let settings = filter.apply(machine.settings);
-  const { binDir } = host.programs;
-  const own = effective(settings, 'postgresql')['bin_dir'];
-  if (own && resolve(String(own)) !== binDir) {
-    filter.note(['postgresql.bin_dir'], 'replaced', `the lab runs ${binDir}`);
-    settings = withValue(settings, 'postgresql.bin_dir', binDir);
-  }
-  if (isMapping(settings['watchdog']) && watchdogModeOf(settings['watchdog']['mode']) !== 'off') {
-    filter.note(['watchdog'], 'added', 'an emulated device, which always works');
-    settings = withValue(settings, 'watchdog', {
-      driver: 'testing',
-      device: `${LAB_DIR}/watchdog`,
-    });
-  }
-  settings = withOwnSockets(settings, filter);
+/** Undefined if PostgreSQL's configuration files are in the data directory. */
+export function configDirIn(settings: Settings): string | undefined {
+  const dataDir = dataDirIn(settings);
+  const path = resolve(HOME, String(effective(settings, 'postgresql')['config_dir'] || dataDir));
+  return isWithin(path, dataDir) ? undefined : path;
+}
+
+export function writeNodeFiles(machine: NodeMachine, disk: Disk, sources: Sources): void {
+  const { settings } = machine;
   writeSystem(machine, disk, sources);
-  writeDirectories(settings, disk, filter);
-  settings = withCertificates({ ...machine, settings }, disk, sources);
+  writeDirectories(machine, disk);
+  writeCertificates(machine, disk, sources);
   for (const [role, login] of Object.entries(effective(settings, 'postgresql.authentication'))) {
     const lines = Object.entries(Object(login))
       .filter(([key, value]) => value && /^(username$|password$|ssl|gss|channel_)/.test(key))
@@ -72,22 +62,6 @@ export function writeNodeFiles(machine: NodeMachine, disk: Disk, sources: Source
     disk.append(LOGINS_FILE, `[${role}]\n${lines.join('')}`);
   }
   disk.append(CONFIG_FILE, yaml().stringify(settings, { ...YAML, lineWidth: 0 }));
-  return settings;
-}
-
-/** A clone would copy the lock file of a socket, and the nodes see each other's PIDs. */
-function withOwnSockets(settings: Settings, filter: Filter): Settings {
-  const [section, name] = ['postgresql.parameters', 'unix_socket_directories'];
-  const dataDir = dataDirIn(settings);
-  const given = String(effective(settings, section)[name] ?? '').match(/[^\s,"]+/g) ?? [];
-  const moved = given.flatMap((path) => {
-    if (resolve(dataDir, path) !== dataDir) return path;
-    // Patroni connects only to a socket with an absolute path.
-    return isAbsolute(path) ? join(path, '..') : [];
-  });
-  if (moved.join() === given.join()) return settings;
-  filter.note([section, name], 'replaced', 'no socket is in the data directory');
-  return withValue(settings, `${section}.${name}`, moved.join());
 }
 
 function writeSystem({ env }: NodeMachine, disk: Disk, { host, layout, ca }: Sources): void {
@@ -100,26 +74,19 @@ function writeSystem({ env }: NodeMachine, disk: Disk, { host, layout, ca }: Sou
   disk.append('/etc/passwd', `postgres:x:${UID}:${UID}::${HOME}:/bin/sh\n`);
   disk.append('/etc/group', `postgres:x:${UID}:\n`);
   disk.append(CA_FILE, ca.cert);
-  const all = {
-    ...env,
-    ...host.env,
-    HOME,
-    USER: 'postgres',
-    LANG: 'C.UTF-8',
-    SSL_CERT_FILE: CA_FILE,
-  };
-  const lines = Object.entries(all)
+  const own = { HOME, USER: 'postgres', LANG: 'C.UTF-8', SSL_CERT_FILE: CA_FILE };
+  const lines = Object.entries({ ...env, ...host.env, ...own })
     .filter(([name, value]) => value !== '' && !/^(LC_|LANGUAGE$)/.test(name))
     .map(([name, value]) => `export ${name}='${value.replaceAll("'", "'\\''")}'\n`);
   disk.append(ENV_FILE, lines.join(''));
 }
 
-function writeDirectories(settings: Settings, disk: Disk, filter: Filter): void {
+function writeDirectories({ node, settings }: NodeMachine, disk: Disk): void {
   const dataDir = dataDirIn(settings);
   // initdb and pg_basebackup need an empty data directory.
   const isElsewhere = (path: unknown): path is string =>
     typeof path === 'string' && path !== '' && !isWithin(resolve(HOME, path), dataDir);
-  const { pgpass, config_dir: configDir, basebackup } = effective(settings, 'postgresql');
+  const { pgpass, basebackup } = effective(settings, 'postgresql');
   const options = [basebackup, valueAt(settings, 'bootstrap.initdb')].flat().filter(isMapping);
   const parameters = effective(settings, 'postgresql.parameters');
   const created = [pgpass, parameters['external_pid_file'], ...options.map((one) => one['waldir'])];
@@ -130,56 +97,59 @@ function writeDirectories(settings: Settings, disk: Disk, filter: Filter): void 
     .filter(([name]) => /[_.]director(y|ies)$/i.test(name))
     .flatMap(([, value]) => String(value).split(/\s*,\s*/));
   for (const path of directories.filter(isAbsolute).filter(isElsewhere)) disk.directory(path);
-  if (!isElsewhere(configDir)) return;
-  if (!isWithin(HOME, resolve(HOME, configDir))) disk.reserve(configDir);
+  const configDir = configDirIn(settings);
+  if (configDir === undefined) return;
+  if (!isWithin(HOME, configDir)) disk.reserve(configDir);
+  disk.directory(configDir);
+  // A command that creates the cluster, such as Debian's pg_createcluster, writes these files itself.
+  if (node === 'pg1' && (valueAt(settings, 'bootstrap.method') ?? 'initdb') !== 'initdb') return;
   for (const name of ['postgresql.conf', 'pg_hba.conf', 'pg_ident.conf']) {
     disk.append(join(configDir, name), '');
   }
-  filter.note(['postgresql.config_dir'], 'added', 'an empty postgresql.conf');
 }
 
-/** A section, and its keys for a certificate, a private key and a CA. */
+/** A section, the ID of its condition, and its keys for a certificate, a private key and a CA. */
 const CERTIFICATES = [
-  ['postgresql.authentication.replication', 'sslcert', 'sslkey', 'sslrootcert'],
-  ['postgresql.authentication.superuser', 'sslcert', 'sslkey', 'sslrootcert'],
-  ['postgresql.authentication.rewind', 'sslcert', 'sslkey', 'sslrootcert'],
-  ['postgresql.parameters', 'ssl_cert_file', 'ssl_key_file', 'ssl_ca_file'],
-  ['restapi', 'certfile', 'keyfile', 'cafile'],
-  ['ctl', 'certfile', 'keyfile', 'cacert'],
-  ['etcd', 'cert', 'key', 'cacert'],
-  ['etcd3', 'cert', 'key', 'cacert'],
+  ['postgresql.authentication.replication', 'login-tls', 'sslcert', 'sslkey', 'sslrootcert'],
+  ['postgresql.authentication.superuser', 'login-tls', 'sslcert', 'sslkey', 'sslrootcert'],
+  ['postgresql.authentication.rewind', 'login-tls', 'sslcert', 'sslkey', 'sslrootcert'],
+  ['postgresql.parameters', 'login-tls', 'ssl_cert_file', 'ssl_key_file', 'ssl_ca_file'],
+  ['restapi', 'restapi-tls', 'certfile', 'keyfile', 'cafile'],
+  ['ctl', 'restapi-tls', 'certfile', 'keyfile', 'cacert'],
+  ['etcd', 'etcd-credentials', 'cert', 'key', 'cacert'],
+  ['etcd3', 'etcd-credentials', 'cert', 'key', 'cacert'],
 ] as const;
 
+/** The sections that name certificates, with the absolute path for each of their three keys. */
+export function* certificatesIn(settings: Settings) {
+  for (const [section, condition, ...keys] of CERTIFICATES) {
+    const values = effective(settings, section);
+    const defaults = isOn(values['ssl']) ? ['server.crt', 'server.key'] : [];
+    if (/^verify/.test(String(values['sslmode']))) defaults[2] = '.postgresql/root.crt';
+    const base = section.endsWith('parameters') ? dataDirIn(settings) : HOME;
+    const paths = keys
+      .map((name, i) => values[name] ?? defaults[i])
+      .map((given) => (typeof given === 'string' && given ? resolve(base, given) : undefined));
+    const user = section.startsWith('postgresql') && values['username'];
+    if (paths.some(Boolean)) yield { section, condition, keys, paths, user };
+  }
+}
+
 /** Puts a certificate of the lab's CA at each path that the settings name. */
-function withCertificates(machine: NodeMachine, disk: Disk, { ca, layout, filter }: Sources) {
-  let { settings } = machine;
-  const dataDir = dataDirIn(settings);
+function writeCertificates(machine: NodeMachine, disk: Disk, { ca, layout }: Sources): void {
   const names = [...layout.hosts].flatMap(([name, one]) =>
     machine.addresses.includes(one) ? name : [],
   );
   const hosts = [...new Set([...names, ...machine.addresses, 'localhost', '127.0.0.1'])];
   const [issued, authorities] = [new Set<string>(), new Set<string>()];
-  for (const [section, ...keys] of CERTIFICATES) {
-    const values = effective(settings, section);
-    const defaults = isOn(values['ssl']) ? ['server.crt', 'server.key'] : [];
-    if (/^verify/.test(String(values['sslmode']))) defaults[2] = '.postgresql/root.crt';
-    const [cert, key = cert, authority] = keys.map((name, i) => {
-      const given = values[name] ?? defaults[i];
-      if (typeof given !== 'string' || given === '') return undefined;
-      const path = resolve(section.endsWith('parameters') ? dataDir : HOME, given);
-      if (!isWithin(path, dataDir)) return path;
-      settings = withValue(settings, `${section}.${name}`, LAB_DIR + path);
-      return LAB_DIR + path;
-    });
-    if (cert ?? authority) filter.note([section], 'added', "certificates of the lab's CA");
+  for (const { paths, user } of certificatesIn(machine.settings)) {
+    const [cert, key = cert, authority] = paths;
     if (authority !== undefined) authorities.add(authority);
     if (cert === undefined || key === undefined || issued.has(cert)) continue;
-    const user = section.startsWith('postgresql') && values['username'];
     const pair = ca.issue(String(user || machine.hostname), hosts);
     issued.add(cert);
     disk.append(cert, pair.cert);
     disk.append(key, pair.key);
   }
   for (const path of authorities) disk.append(path, ca.cert);
-  return settings;
 }

@@ -4,7 +4,7 @@ import { isIP, isIPv4 } from 'node:net';
 import { mappingAt, valueAt } from '../../config/directory.ts';
 import { isOn } from '../../config/features.ts';
 import { NoSandbox, SERVICES } from '../../sandbox/layout.ts';
-import { admits, hostsOf, isListed, isLoopback, isWildcard } from './access.ts';
+import { admits, etcdHostsOf, hostsOf, isListed, isLoopback, isWildcard } from './access.ts';
 import {
   type ClusterFiles,
   DCS,
@@ -12,6 +12,7 @@ import {
   type NodeFile,
   parameterOf,
   postgresqlOf,
+  rewindRoleOf,
 } from './cluster-files.ts';
 
 /** More than the most nodes of a lab. */
@@ -40,11 +41,11 @@ export class Addresses {
   readonly #files: readonly NodeFile[];
   readonly #taken: Set<string>;
 
-  /** `reserved` are the hosts of etcd. */
-  constructor({ nodes, supplements }: ClusterFiles, reserved: readonly string[]) {
+  constructor({ nodes, supplements }: ClusterFiles) {
+    const ofEtcd = nodes.flatMap(({ settings }) => etcdHostsOf(settings)).map(({ name }) => name);
     this.#files = nodes;
     this.hosts = new Map(supplements.hosts);
-    const hosts = [...nodes.flatMap(ownHostsOf), ...reserved];
+    const hosts = [...nodes.flatMap(ownHostsOf), ...ofEtcd];
     if (hosts.some((host) => isIP(host) === 6)) throw new NoSandbox('it has no IPv6 network');
     this.#taken = new Set(hosts.flatMap((host) => this.find(host) ?? []));
   }
@@ -99,17 +100,10 @@ export class Addresses {
     for (const [i, file] of this.#files.entries()) {
       const others = nodes.toSpliced(i, 1);
       const rules = (hbaOf(file) ?? []).map((rule) => this.#inSandbox(file, String(rule)));
-      const isLost = (address: string, role: string): boolean =>
-        this.mayAdmit(file, address, role) &&
-        !this.mayAdmit(
-          file,
-          address,
-          role,
-          rules.map(([rule]) => rule),
-        );
-      const rewind = valueAt(file.settings, 'postgresql.authentication.rewind')
-        ? 'rewind'
-        : 'superuser';
+      const working = rules.map(([rule]) => rule);
+      const isLost = (address: string, role?: string): boolean =>
+        this.mayAdmit(file, address, role) && !this.mayAdmit(file, address, role, working);
+      const rewind = rewindRoleOf(file) ?? 'superuser';
       const reason = rules.map(([, why]) => why).findLast(Boolean);
       if (reason && others.some((one) => isLost(one, 'replication') || isLost(one, rewind))) {
         throw new NoSandbox(`pg_hba needs ${reason}`);

@@ -300,3 +300,9 @@ export function hbaOf(file: NodeFile): readonly unknown[] | undefined {
     file.hba ?? (Array.isArray(initial) && isCopied ? [...INITIAL_HBA, ...initial] : undefined)
   );
 }
+
+/** The key under `postgresql.authentication` with which the node runs pg_rewind, if it does. */
+export function rewindRoleOf(file: Pick<NodeFile, 'settings'>): string | undefined {
+  if (!isOn(postgresqlOf(file, 'use_pg_rewind'))) return undefined;
+  return postgresqlOf(file, 'authentication.rewind.username') ? 'rewind' : 'superuser';
+}

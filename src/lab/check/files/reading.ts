@@ -26,6 +26,7 @@ import {
   type NodeFile,
   parameterOf,
   postgresqlOf,
+  rewindRoleOf,
 } from './cluster-files.ts';
 import { isPlaceholder } from './supplements.ts';
 
@@ -36,30 +37,28 @@ export interface Reading {
   readonly status: 'failed' | 'conditional';
   /** A sentence for a failure. For a condition, a clause that completes "only if". */
   readonly text: string;
-  /** The names of the checks that it bears on, by kind of failure. */
-  readonly affects: Partial<Record<keyof typeof KINDS, readonly string[]>>;
+  /** The names of the checks that it bears on, by the name of a failure or by a key of `KINDS`. */
+  readonly affects: Readonly<Record<string, readonly string[]>>;
 }
 
 type Named = Pick<Failure, 'name' | 'course'>;
 
-const KINDS = {
+const KINDS: Readonly<Record<string, (failure: Named) => boolean>> = {
   any: () => true,
-  failover: ({ name, course }: Named) => course === 'failover' || name === 'standby-then-primary',
-  switchover: ({ name }: Named) => name === 'switchover',
-  hang: ({ name }: Named) => name.endsWith('-hang'),
-  'postgres-crash': ({ name }: Named) => name === 'postgres-crash',
-  'power-cut': ({ name }: Named) => /^(node-crash|standby-then-primary|site-loss)/.test(name),
-  'standby-loss': ({ name }: Named) => name === 'standby-loss',
-  'dcs-outage': ({ name }: Named) => name === 'dcs-outage',
+  failover: ({ name, course }) => course === 'failover' || name === 'standby-then-primary',
+  hang: ({ name }) => name.endsWith('-hang'),
+  'power-cut': ({ name }) => /^(node-crash|standby-then-primary|site-loss)/.test(name),
 };
 
 /** Without `check`, whether it bears on any check of the failure. */
-export function bearsOn({ affects }: Reading, failure: Named, check?: string): boolean {
-  return Object.entries(KINDS).some(
-    ([kind, isOfKind]) =>
-      isOfKind(failure) &&
-      affects[kind as keyof typeof KINDS]?.some((name) => check?.startsWith(name) ?? true),
-  );
+export function bearsOn(
+  { affects }: Pick<Reading, 'affects'>,
+  failure: Named,
+  check?: string,
+): boolean {
+  return Object.entries(affects)
+    .filter(([kind]) => KINDS[kind]?.(failure) ?? kind === failure.name)
+    .some(([, names]) => names.some((name) => check?.startsWith(name) ?? true));
 }
 
 const [LOST, SPLIT, RESUME] = ['no-lost-writes', 'one-primary', 'writes-resume'];
@@ -69,8 +68,13 @@ const PROMOTION = { failover: [RESUME], switchover: [RESUME] };
 const REPLICATION = { any: [REJOIN] };
 export const FOLLOWING = { ...REPLICATION, ...PROMOTION };
 export const CATCH_UP = { failover: [REJOIN], 'standby-loss': [REJOIN] };
-const REWIND = { failover: [REJOIN] };
+export const REWIND = { failover: [REJOIN] };
 export const FAILSAFE = { 'dcs-outage': [RESUME] };
+export const MACHINE_LOSS = {
+  'power-cut': [RESUME],
+  partition: [RESUME],
+  'standby-loss': [RESUME],
+};
 const REST_CALLS = { failover: [LOST, RESUME], switchover: [RESUME], ...FAILSAFE };
 
 /** The rules that fail a result. A test confirms each on a real Patroni. */
@@ -85,7 +89,7 @@ export type Defect =
   | `slot-${'wal-level' | 'use-slots' | 'definition' | 'place'}`
   | 'synchronous-commit';
 
-function fails(rule: Defect, affects: Reading['affects'], text: string): Reading {
+export function fails(rule: Defect, affects: Reading['affects'], text: string): Reading {
   return { rule, id: rule, status: 'failed', text, affects };
 }
 
@@ -97,10 +101,6 @@ export function onlyIf(
 ): Reading {
   return { rule, id, status: 'conditional', text, affects };
 }
-
-/** For a login that PostgreSQL itself has refused. */
-export const refusedLogin = (use: Use['name'], text: string): Reading =>
-  fails(`pg_hba-${use}`, use === 'replication' ? FOLLOWING : REWIND, text);
 
 /** Failures come first. With `allowCommands` the lab runs the commands, so they are not read. */
 export function readingsOf(cluster: ClusterFiles, allowCommands = false): Reading[] {
@@ -267,15 +267,11 @@ function* onLogins(server: NodeFile, client: NodeFile | undefined): Generator<Re
   const caller = client ?? server;
   const affects = FOLLOWING;
   const uses: Use[] = [{ name: 'replication', role: 'replication', database: null, affects }];
-  if (isOn(postgresqlOf(caller, 'use_pg_rewind'))) {
+  const role = rewindRoleOf(caller);
+  if (role !== undefined) {
     const { username } = loginOf(caller, 'rewind');
     const database = String(postgresqlOf(server, 'database') ?? 'postgres');
-    uses.push({
-      name: 'pg_rewind',
-      role: username ? 'rewind' : 'superuser',
-      database,
-      affects: REWIND,
-    });
+    uses.push({ name: 'pg_rewind', role, database, affects: REWIND });
     const text = `the role ${username} exists and may run the functions that pg_rewind needs, which Patroni grants only in a new cluster`;
     if (username) yield onlyIf('rewind-role', REWIND, text);
   }
@@ -405,9 +401,12 @@ function* onDcs(file: NodeFile): Generator<Reading> {
   if (listed.length === 1 || listed.length === 2) {
     const count = listed.length === 1 ? 'one address' : 'two addresses';
     const text = `etcd stays reachable, with a quorum, when a node's machine dies: the file lists only ${count}`;
-    yield onlyIf('etcd-hosts', { 'power-cut': [RESUME] }, text);
+    yield onlyIf('etcd-hosts', MACHINE_LOSS, text);
   }
-  if (['username', 'cacert', 'cert'].some((key) => key in etcd) || etcd['protocol'] === 'https') {
+  if (
+    ['username', 'cacert', 'cert'].some((key) => key in etcd) ||
+    /https|@/.test(Object.values(etcd).join())
+  ) {
     const text = "every etcd member accepts Patroni's credentials and TLS settings after a restart";
     yield onlyIf('etcd-credentials', { 'dcs-outage': [RESUME] }, text);
   }
@@ -470,26 +469,16 @@ function* onCommands(file: NodeFile): Generator<Reading> {
   const command = (id: string, affects: Reading['affects'], text: string): Reading =>
     onlyIf('command', affects, text, id);
   if (postgresqlOf(file, 'pre_promote')) {
-    yield command(
-      'pre_promote',
-      PROMOTION,
-      'pre_promote succeeds in time, also while the old primary is unreachable',
-    );
+    const text = 'pre_promote succeeds in time, also while the old primary is unreachable';
+    yield command('pre_promote', PROMOTION, text);
   }
   if (parameterOf(file, 'recovery_end_command')) {
-    yield command(
-      'recovery_end_command',
-      PROMOTION,
-      'recovery_end_command returns in time: a promotion waits for it',
-    );
+    const text = 'recovery_end_command returns in time: a promotion waits for it';
+    yield command('recovery_end_command', PROMOTION, text);
   }
   if (postgresqlOf(file, 'before_stop')) {
-    const affects = { failover: [SPLIT], switchover: [RESUME] };
-    yield command(
-      'before_stop',
-      affects,
-      'before_stop returns in time: a primary waits for it before it steps down',
-    );
+    const text = 'before_stop returns in time: a primary waits for it before it steps down';
+    yield command('before_stop', { failover: [SPLIT], switchover: [RESUME] }, text);
   }
   const callbacks = ['on_role_change', 'on_start', 'on_stop', 'on_restart'].filter((name) =>
     postgresqlOf(file, `callbacks.${name}`),

@@ -5,12 +5,16 @@ import {
   type EtcdLayout,
   isLocal,
   LAB_ADDRESS,
+  type Layout,
   NoSandbox,
   portOfMember,
   textOf,
 } from '../../sandbox/layout.ts';
 import { dcsKeyOf, etcdHostsOf, etcdOf } from '../files/access.ts';
 import type { Addresses } from '../files/addresses.ts';
+import type { ClusterFiles, NodeFile } from '../files/cluster-files.ts';
+import { EVERYTHING, FOLLOWING, MACHINE_LOSS, onlyIf } from '../files/reading.ts';
+import type { StandIns } from './stand-ins.ts';
 
 const MEMBERS_MAX = 7;
 
@@ -24,7 +28,8 @@ function credentialsOf(settings: Settings): [string, string][] {
  * Three or more addresses are taken for the members themselves. Fewer may be a proxy or a part of
  * the cluster, so one member then stands for all. `count` overrides both.
  */
-export function placeEtcd(files: readonly Settings[], addresses: Addresses, count?: number) {
+export function placeEtcd(nodes: readonly NodeFile[], addresses: Addresses, count?: number) {
+  const files = nodes.map(({ settings }) => settings);
   const all = files.flatMap(etcdHostsOf).map(({ name, port }, i) => {
     if (/^[\w.-]+$/.test(name) && name !== '0.0.0.0' && port > 0 && port < 65_536 && i < 254) {
       return { name, port, host: addresses.name(name, `198.18.2.${i + 1}`) };
@@ -33,8 +38,8 @@ export function placeEtcd(files: readonly Settings[], addresses: Addresses, coun
   });
   const distinct = all.filter((one, i) => all.findIndex((o) => textOf(o) === textOf(one)) === i);
   const remote = distinct.filter((one) => !isLocal(one));
-  const isComplete = count === undefined && remote.length >= 3 && remote.length <= MEMBERS_MAX;
-  const length = count ?? (isComplete ? remote.length : 1);
+  const isListed = remote.length >= 3 && remote.length <= MEMBERS_MAX;
+  const length = count ?? (isListed ? remote.length : 1);
   const entrances = distinct.map((one) => {
     return { ...one, member: `etcd${(Math.max(remote.indexOf(one), 0) % length) + 1}` };
   });
@@ -51,5 +56,49 @@ export function placeEtcd(files: readonly Settings[], addresses: Addresses, coun
     // The first file has the right password of a user.
     passwords: new Map(files.flatMap(credentialsOf).reverse()),
   };
-  return { etcd, isComplete };
+  return { etcd, isComplete: isListed && length === remote.length };
+}
+
+/** The files say where etcd is, but not how it is set up. */
+export function addEtcdStandIns(
+  { nodes }: ClusterFiles,
+  { etcd, machines, hosts }: Pick<Layout, 'etcd' | 'machines' | 'hosts'>,
+  standIns: StandIns,
+): void {
+  const add = (reason: string, ...condition: Parameters<typeof onlyIf>): void =>
+    standIns.add('etcd', reason, onlyIf(...condition));
+  const lists = nodes.map(({ settings }) => [
+    ...new Set(etcdHostsOf(settings).map(({ name }) => hosts.get(name) ?? name)),
+  ]);
+  // A machine with members takes them along when it fails. For any other, the lab has to guess.
+  const isGuessed = machines.some(({ members, addresses }, i) => {
+    const list = lists[i] ?? lists[0] ?? [];
+    const isSpared = etcd.entrances.some(({ host }) => addresses.includes(host));
+    return members.length === 0 && (isSpared || list.length === 1 || list.length === 2);
+  });
+  if (isGuessed) {
+    const text =
+      "etcd stays reachable, with a quorum, when a node's machine fails (list all members)";
+    add('it outlives the nodes', 'etcd-hosts', MACHINE_LOSS, text);
+  }
+  for (const { settings } of machines.filter(
+    (one) => 2 * one.members.length >= etcd.members.length,
+  )) {
+    const text = `the machine that fails is not ${settings['name']}, without which etcd has no quorum`;
+    add('each failure hits only some members', 'etcd-on-nodes', MACHINE_LOSS, text);
+  }
+  const [first = [], ...others] = lists.filter(({ length }) => length > 1);
+  if (others.some((list) => !list.some((host) => first.includes(host)))) {
+    add('one cluster', 'one-etcd', EVERYTHING, 'the hosts of etcd in all files are one cluster');
+  }
+  if (etcd.hasV2) {
+    const text = 'your etcd serves the v2 API, which needs --enable-v2 and is gone since etcd 3.6';
+    add('the v2 API, without users', 'etcd-v2', FOLLOWING, text);
+  }
+  if (etcd.isLenient) {
+    const text =
+      'this Patroni can log in at your etcd, as it cannot at etcd 3.7 (use --etcd or --patroni)';
+    add('without users', 'etcd-version', FOLLOWING, text);
+  }
+  standIns.add('etcd', 'new members, which allow Patroni everything', 'etcd-credentials');
 }

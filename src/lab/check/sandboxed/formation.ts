@@ -7,7 +7,7 @@ import { timingOf } from '../../cluster/nodes.ts';
 import { withoutSecrets } from '../../config/commands.ts';
 import { nameOf } from '../../config/directory.ts';
 import type { Session } from '../../session.ts';
-import { whyConfined } from '../trials/evidence.ts';
+import { excusesFor } from '../trials/evidence.ts';
 import { Strain } from '../trials/strain.ts';
 
 export class NotFormed extends Error {}
@@ -67,7 +67,7 @@ export async function form(session: Session): Promise<void> {
     const what = exited ? 'exited' : 'keeps failing';
     const text = `${nameOf(lab, node)} ${what}: ${withoutSecrets(message)}`;
     if (OF_THIS_MACHINE.test(lines.join('\n'))) throw new Error(text);
-    const doubt = whyConfined(lab, lines) ?? (exited ? null : busy);
+    const doubt = excusesFor(lab, lines)[0]?.text ?? (exited ? null : busy);
     throw doubt === null ? new NotFormed(text) : new Error(`${text}; ${doubt}`);
   } finally {
     isOver = true;

@@ -10,7 +10,7 @@ import type { Layout, NodeMachine } from '../../sandbox/layout.ts';
 import { LOGINS_FILE } from '../../sandbox/node-files.ts';
 import { hostsOf } from '../files/access.ts';
 import { canBePromoted, postgresqlOf } from '../files/cluster-files.ts';
-import { type Reading, refusedLogin } from '../files/reading.ts';
+import { FOLLOWING, fails, REWIND, type Reading } from '../files/reading.ts';
 
 /** Long enough for the restart in which a new standby copies a logical slot. */
 const LOGIN_MS_MAX = 20_000;
@@ -38,7 +38,13 @@ async function tryLogin(lab: Lab, client: NodeMachine, server: NodeMachine, role
   if (code !== CONNECTION_FAILED) throw new Error(`cannot run psql in the sandbox: ${reason}`);
   const use = role === 'replication' ? role : 'pg_rewind';
   const [from, to] = [client, server].map(({ node }) => nameOf(lab, node));
-  return [refusedLogin(use, `${to} does not admit ${use} from ${from}: ${reason}`)];
+  return [
+    fails(
+      `pg_hba-${use}`,
+      use === 'replication' ? FOLLOWING : REWIND,
+      `${to} does not admit ${use} from ${from}: ${reason}`,
+    ),
+  ];
 }
 
 /** Returns the first refusal of each kind, with the message of libpq. */

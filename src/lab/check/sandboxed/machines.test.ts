@@ -5,7 +5,6 @@ import { valueAt } from '../../config/directory.ts';
 import type { Settings } from '../../config/options.ts';
 import { NoSandbox } from '../../sandbox/layout.ts';
 import { ClusterFiles } from '../files/cluster-files.ts';
-import { readingsInSandbox } from '../files/sandbox-reading.ts';
 import { NO_SUPPLEMENTS } from '../files/supplements.ts';
 import { layoutOf } from './machines.ts';
 
@@ -15,10 +14,13 @@ const single = (values: Settings) => clusterOf(withValues(soundFile('db-a', A), 
 const addressesOf = (cluster: ClusterFiles, nodes = 3) =>
   layoutOf(cluster, { nodes }).machines.map(({ addresses }) => addresses[0]);
 const idsOf = (cluster: ClusterFiles) =>
-  readingsInSandbox(cluster, layoutOf(cluster, { nodes: 2 })).map(({ id }) => id);
+  layoutOf(cluster, { nodes: 2 }).readings.map(({ id }) => id);
 
 it("changes nothing in complete files but the access of the lab's clients", () => {
-  const both = { 'postgresql.data_dir': '/pg', 'bootstrap.initdb': ['data-checksums'] };
+  const both = {
+    'postgresql.data_dir': '/pg',
+    'postgresql.parameters.unix_socket_directories': '.',
+  };
   const files = filesWith({ both });
   const { machines, changes } = layoutOf(clusterOf(...files), { nodes: 2 });
   const rules = [
@@ -30,7 +32,11 @@ it("changes nothing in complete files but the access of the lab's clients", () =
       withValues(file, { 'postgresql.pg_hba': [rules, valueAt(file, HBA)].flat() }),
     ),
   );
-  expect(changes.map(({ path }) => path)).toEqual(['pg_hba']);
+  expect(changes.map(({ path }) => path)).toEqual([
+    'pg_hba',
+    'directories, database and roles',
+    'etcd',
+  ]);
 });
 
 it.each<[Settings, string[]]>([
@@ -64,7 +70,8 @@ it('puts members on the machines of nodes only if the files name the whole of et
       ...options,
     }).machines.map(({ members }) => members);
   expect(membersWith(`witness,db-b,${A}`)).toEqual([['etcd3'], ['etcd2']]);
-  expect(membersWith(`witness,db-b,${A}`, { members: 3 })).toEqual([[], []]);
+  expect(membersWith(`witness,db-b,${A}`, { members: 3 })).toEqual([['etcd3'], ['etcd2']]);
+  expect(membersWith(`witness,db-b,${A}`, { members: 5 })).toEqual([[], []]);
   expect(membersWith(`${A},${B}`)).toEqual([[], []]);
 });
 
@@ -98,10 +105,54 @@ it('admits a node that the advice adds', () => {
 });
 
 it.each<[Settings, string[]]>([
-  [{ 'postgresql.authentication.replication': { sslmode: 'verify-ca', sslrootcert: '/ca' } }, []],
+  [
+    { 'postgresql.authentication.replication': { sslmode: 'verify-ca', sslrootcert: '/ca' } },
+    ['login-tls'],
+  ],
   [{ 'restapi.certfile': '/cert' }, ['restapi-tls']],
   [{ 'postgresql.authentication.replication.sslmode': 'verify-ca' }, ['login-tls']],
   [{ 'etcd3.hosts': 'x,y,z' }, ['one-etcd']],
+  [{ 'etcd3.hosts': '10.0.1.1' }, ['etcd-hosts']],
+  [{ 'etcd3.username': 'u' }, ['etcd-credentials']],
+  [{ etcd: { hosts: '10.0.1.1,10.0.1.2,10.0.1.3' } }, ['etcd-v2']],
+  [{ 'postgresql.config_dir': '/etc/postgresql' }, ['config_dir']],
+  [{ 'postgresql.config_dir': '/pg', 'postgresql.data_dir': '/pg' }, []],
+  [{ 'postgresql.authentication.superuser.password': null }, ['no-password']],
+  [
+    {
+      'postgresql.authentication.superuser.password': null,
+      postgresql: { use_unix_socket: true, use_pg_rewind: false },
+    },
+    [],
+  ],
+  [{ 'restapi.allowlist': [A] }, ['restapi-allowlist']],
+  [{ 'restapi.allowlist': [A, B] }, []],
+  [{ 'postgresql.database': 'shop' }, ['postgresql.database']],
+  [{ 'postgresql.parameters.hba_file': '/hba' }, ['pg_hba-unknown']],
+  [{ 'postgresql.parameters.ident_file': '/ident' }, ['postgresql.parameters.ident_file']],
+  [{ 'postgresql.authentication.replication.sslcrl': '/crl' }, ['login-tls']],
+  [{ 'postgresql.before_stop': '/stop' }, ['before_stop']],
+  [{ 'log.dir': '/log', 'bootstrap.post_init': '/init' }, []],
 ])('has a condition only for what it assumes, with %j', (b, ids) => {
   expect(idsOf(clusterOf(...filesWith({ b })))).toEqual(ids);
+});
+
+it.each<[string, object, string[]]>([
+  [`${A},${B},witness`, {}, []],
+  [`${A},${B},witness`, { members: 1 }, ['etcd-hosts']],
+  [`${A},${B},${B}:2479`, {}, ['etcd-on-nodes']],
+])('spares no member of %s in silence, with %j', (hosts, options, ids) => {
+  const cluster = clusterOf(...filesWith({ both: { 'etcd3.hosts': hosts } }));
+  expect(layoutOf(cluster, { nodes: 2, ...options }).readings.map(({ id }) => id)).toEqual(ids);
+});
+
+it.each<[Settings, string[]]>([
+  [{ bin_dir: '/usr/pgsql-17/bin' }, ['postgres-version']],
+  [{ bin_dir: '/usr/pgsql-15/bin', parameters: { shared_buffers: '64GB' } }, []],
+  [{ parameters: { shared_preload_libraries: 'absent' } }, ['machine']],
+])('has a condition for what this machine lacks of %j', (postgresql, ids) => {
+  const machine = { libraries: [], locales: [], postgresMajor: 15, buffersBytesMax: 2 ** 27 };
+  const host = Object({ machine, programs: { binDir: '/bin' }, versions: { patroni: '4.1.5' } });
+  const cluster = clusterOf(...filesWith({ both: { postgresql } }));
+  expect(layoutOf(cluster, { nodes: 2 }, false, host).readings.map(({ id }) => id)).toEqual(ids);
 });

@@ -2,71 +2,48 @@
 
 import { must } from '../../../base/assert.ts';
 import { valueAt } from '../../config/directory.ts';
-import type { Settings } from '../../config/options.ts';
-import { type ConfigChange, withValue } from '../../config/user-config.ts';
+import { needsOlderEtcd } from '../../config/features.ts';
+import { withValue } from '../../config/user-config.ts';
+import type { Host } from '../../sandbox/host.ts';
 import {
-  type EtcdLayout,
-  LAB_ADDRESS,
-  LAB_LOOPBACK,
-  type Layout,
   type NodeMachine,
   NoSandbox,
+  PORTS,
   SERVICES,
   type Service,
 } from '../../sandbox/layout.ts';
 import type { Options } from '../../scenario/scenario.ts';
-import { dcsKeyOf, etcdHostsOf, hostsOf, isLoopback, isWildcard, portOf } from '../files/access.ts';
+import { etcdHostsOf, hostsOf, isLoopback, isWildcard, portOf } from '../files/access.ts';
 import { Addresses, ownHostsOf } from '../files/addresses.ts';
-import {
-  type ClusterFiles,
-  DCS,
-  hbaOf,
-  type NodeFile,
-  postgresqlOf,
-} from '../files/cluster-files.ts';
+import { type ClusterFiles, hbaOf, type NodeFile } from '../files/cluster-files.ts';
+import { FAILSAFE, FOLLOWING, onlyIf } from '../files/reading.ts';
 import { isPlaceholder } from '../files/supplements.ts';
-import { placeEtcd } from './etcd-layout.ts';
+import { addEtcdStandIns, placeEtcd } from './etcd-layout.ts';
+import { type Placed, settingsFor } from './node-settings.ts';
+import { StandIns } from './stand-ins.ts';
 
-const PORTS = { postgresql: 5432, restapi: 8008 };
 const ADDRESS_PATHS = SERVICES.flatMap((one) => [`${one}.listen`, `${one}.connect_address`]);
 const USER_PATHS = ['superuser', 'replication', 'rewind'].map(
   (role) => `postgresql.authentication.${role}.username`,
 );
 
-interface Placed extends NodeFile {
-  readonly address: string;
-}
-
 /** `members` is the number that the user asked for, if any. Throws `NoSandbox`. */
-export function layoutOf(
-  cluster: ClusterFiles,
-  { nodes = 3, members }: Options,
-  addsNode = false,
-): Layout {
+export function layoutOf(cluster: ClusterFiles, options: Options, addsNode = false, host?: Host) {
+  const { nodes = 3, members, allowCommands = false } = options;
+  const standIns = new StandIns(cluster, allowCommands);
   for (const file of cluster.nodes) checkComplete(file);
-  const etcdHosts = cluster.nodes.flatMap(({ settings }) => etcdHostsOf(settings));
-  const addresses = new Addresses(
-    cluster,
-    etcdHosts.map(({ name }) => name),
-  );
+  const addresses = new Addresses(cluster);
   const given = cluster.nodes.map((file) => place(file, addresses));
   const hasChosenAddresses = addresses.hasChosen || !cluster.isPerNode;
   const copies = copiesOf(given, nodes, addresses);
   const all = [...given, ...copies];
-  // A node that the advice adds is in none of the user's rules yet.
   const added = addsNode ? copies.slice(-1).map(({ address }) => address) : [];
   if (!addsNode) addresses.checkRules(all.map(({ address }) => address));
-  const { etcd, isComplete } = placeEtcd(
-    all.map(({ settings }) => settings),
-    addresses,
-    members,
-  );
-  const changes = new Map<string, ConfigChange>();
-  const note = (path: string, reason: string): void =>
-    void changes.set(path, { path, kind: 'added', reason });
+  const { etcd, isComplete } = placeEtcd(all, addresses, members);
+  const context = { cluster, standIns, etcd, added, allowCommands, host };
   const machines = all.map((file): NodeMachine => {
-    const completed = { ...file, settings: withDefaults(file, etcd, note) };
-    const settings = cluster.withLabSlots(withAccess(completed, added, note));
+    const settings = settingsFor(file, context);
+    const completed = { ...file, settings };
     const own = [
       file.address,
       ...ownHostsOf(file).map((host) => addresses.name(host, file.address)),
@@ -83,9 +60,28 @@ export function layoutOf(
   const used = machines.flatMap((machine) => [...new Set(machine.addresses)]);
   const shared = used.find((address, i) => used.indexOf(address) < i);
   if (shared !== undefined) throw new NoSandbox('two nodes have the same host');
-  for (const { node, address } of copies) note(`${node} at ${address}`, 'a copy of the first node');
-  const { hosts } = addresses;
-  return { machines, hosts, etcd, hasChosenAddresses, changes: [...changes.values()] };
+  const chosen = all.map(({ address }) => address).join(', ');
+  const hint = cluster.isPerNode
+    ? 'give their addresses with --hosts'
+    : 'give a file for each node';
+  const text = `your access rules treat the real nodes as they treat ${chosen} (${hint})`;
+  const isByAddress = standIns.found.some(({ id }) =>
+    /^(pg_hba-(repl|pg_rew)|restapi-allow)/.test(id),
+  );
+  const condition = isByAddress ? onlyIf('addresses', { ...FOLLOWING, ...FAILSAFE }, text) : null;
+  if (hasChosenAddresses) standIns.add('addresses', chosen, condition);
+  for (const { node } of copies) standIns.add(node, 'a copy of the first node', null);
+  standIns.add('the network', 'each connect_address leads to its node', 'forwarding');
+  if (allowCommands) standIns.add('commands', 'they reach nothing outside the sandbox', null);
+  // Patroni creates the role for pg_rewind in a new cluster, which a running one may lack.
+  const isLive = cluster.sources.some(({ isDynamic }) => isDynamic);
+  standIns.add('directories, database and roles', 'new and empty', isLive ? 'rewind-role' : null);
+  // An older Patroni can neither log in at etcd 3.7 nor read its errors.
+  const isOld = host !== undefined && !options.etcd && needsOlderEtcd(host.versions.patroni);
+  const isLenient = isOld && etcd.passwords.size > 0;
+  const layout = { machines, hosts: addresses.hosts, etcd: { ...etcd, isLenient } };
+  addEtcdStandIns(cluster, layout, standIns);
+  return { ...layout, ...standIns.lists };
 }
 
 /** A run with a value that production does not have would fail for no true reason. */
@@ -154,71 +150,6 @@ function copiesOf(given: readonly Placed[], count: number, addresses: Addresses)
     }
     return place({ ...first, node, settings, hba: first.hba && mirror(first.hba) }, addresses);
   });
-}
-
-type Note = (path: string, reason: string) => void;
-
-function withDefaults(file: Placed, { members }: EtcdLayout, note: Note): Settings {
-  let { settings } = file;
-  const supply = (path: string, value: unknown): void => {
-    if (valueAt(settings, path) ?? valueAt(settings, `${DCS}.${path}`)) return;
-    settings = withValue(settings, path, value);
-    note(path, 'not in your files');
-  };
-  supply('scope', 'lab');
-  supply('name', file.node);
-  for (const service of SERVICES) {
-    const { listen, connect_address: published = listen } = Object(settings[service]);
-    const port = portOf(String(published)) ?? PORTS[service];
-    supply(`${service}.listen`, `0.0.0.0:${port}`);
-    if (hostsOf(listen).every(isWildcard))
-      supply(`${service}.connect_address`, `${file.address}:${port}`);
-  }
-  if (etcdHostsOf(settings).length === 0) {
-    const hosts = members.flatMap(({ urls }) => urls.map((url) => url.replace(/.*\//, '')));
-    supply(`${dcsKeyOf(settings)}.hosts`, hosts);
-  }
-  supply('postgresql.data_dir', '/var/lib/postgresql/data');
-  supply('postgresql.authentication.superuser.username', 'postgres');
-  supply('postgresql.authentication.replication.username', 'replicator');
-  for (const path of USER_PATHS.filter((one) => valueAt(settings, one))) {
-    const roles = Object.values<Settings | null>(
-      Object(valueAt(settings, 'postgresql.authentication')),
-    );
-    const same = roles.find(
-      (one) => one?.['password'] && one['username'] === valueAt(settings, path),
-    );
-    supply(path.replace(/username$/, 'password'), same?.['password'] ?? 'lab');
-  }
-  supply('bootstrap.initdb', [{ encoding: 'UTF8' }, 'no-locale', 'data-checksums']);
-  return settings;
-}
-
-/** Admits the lab's clients and patronictl. Safety: these rules match no call of another node. */
-function withAccess(file: Placed, added: readonly string[], note: Note): Settings {
-  const own = [
-    ...[LAB_ADDRESS, LAB_LOOPBACK].map((address) => `host all all ${address}/32 trust`),
-    ...added.map((address) => `host all,replication all ${address}/32 md5`),
-  ];
-  let { settings } = file;
-  const allowlist = valueAt(settings, 'restapi.allowlist');
-  if (Array.isArray(allowlist) && allowlist.length > 0) {
-    const hosts = [...allowlist, ...ownHostsOf(file), file.address, ...added];
-    settings = withValue(settings, 'restapi.allowlist', [...new Set(hosts)]);
-    note('restapi.allowlist', "access for the lab's clients");
-  }
-  const rules = hbaOf(file);
-  note('pg_hba', rules ? "access for the lab's clients" : 'not in your files');
-  const isInitial = rules && rules !== file.hba && rules !== postgresqlOf(file, 'pg_hba');
-  if (isInitial) {
-    return withValue(
-      settings,
-      'bootstrap.pg_hba',
-      [own, valueAt(settings, 'bootstrap.pg_hba')].flat(),
-    );
-  }
-  const open = ['local all,replication all trust', 'host all,replication all all md5'];
-  return withValue(settings, 'postgresql.pg_hba', [...own, ...(rules ?? open)]);
 }
 
 function serviceOf(file: Placed, service: Service, addresses: Addresses): NodeMachine[Service] {

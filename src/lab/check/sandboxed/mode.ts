@@ -1,5 +1,6 @@
 /** Decides whether a check runs in the sandbox, and says what it means if it does not. */
 
+import { must } from '../../../base/assert.ts';
 import type { Call } from '../../../cli/commands/command.ts';
 import { inspectHost } from '../../sandbox/host.ts';
 import { NoSandbox } from '../../sandbox/layout.ts';
@@ -47,7 +48,8 @@ export async function chooseMode(
     const layout = layoutOf(given.cluster, given.options);
     const host = await inspectHost(given.options, layout, listIn(call, 'share'), around.signal);
     const subject = { ...given, host };
-    await trySandbox(planned(subject).options, { host, layout }, around);
+    const { options, blueprint } = planned(subject);
+    await trySandbox(options, must(blueprint, 'it has a host'), around);
     const text =
       'Sandbox: each node runs its own file, on a machine that is cut off from this one.';
     return { subject, mode: { isUsed: true, text } };

@@ -13,7 +13,7 @@ import { Session } from '../../session.ts';
 import type { Reading } from '../files/reading.ts';
 import { failuresOf } from '../trials/failures.ts';
 import type { Demands } from '../trials/findings.ts';
-import { type Outcome, runnerFor } from '../trials/trial.ts';
+import { type Outcome, runTrial } from '../trials/trial.ts';
 import { form, NotFormed } from './formation.ts';
 import { tryLogins } from './logins.ts';
 
@@ -67,7 +67,7 @@ export async function serveParent(): Promise<never> {
       const { failure, demands: given, logs } = request;
       const demands = { ...given, readings: [...refusals, ...given.readings] };
       const own = failuresOf(started.lab, true).find(({ name }) => name === failure);
-      return runnerFor(started)(must(own, 'a known failure'), demands, logs);
+      return runTrial(started, must(own, 'a known failure'), demands, logs);
     }
     const { verb, options, blueprint } = request;
     if (verb === 'try') return tryPrograms(options, blueprint).then(() => null);

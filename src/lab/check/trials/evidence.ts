@@ -1,6 +1,6 @@
 /** What the nodes' logs and statistics show, beyond what their clients can see. */
 
-import { type Lab, poll, quiet, sleep } from '../../cluster/lab.ts';
+import { type Excuse, type Lab, poll, quiet, sleep } from '../../cluster/lab.ts';
 import { errorsIn, followLog } from '../../cluster/logs.ts';
 import { leaderOf, timingOf } from '../../cluster/nodes.ts';
 import { withoutSecrets } from '../../config/commands.ts';
@@ -17,38 +17,36 @@ export interface Evidence {
   /** The programs that Patroni could not start. */
   readonly notStarted: readonly string[];
   /** Why a failure may be the sandbox's own. */
-  readonly doubt?: string | undefined;
+  readonly excuses?: readonly Excuse[];
+  /** The error of a pg_rewind that Patroni has given up. */
+  readonly rewindError?: string | undefined;
 }
 
 const MARGIN_MS = 1000;
 
-/** A command that needs another host fails in the sandbox, and may well work in production. */
-export function whyConfined({ sandbox }: Lab, lines: readonly string[]): string | undefined {
-  if (!sandbox?.runsCommands) return undefined;
-  // PostgreSQL uses the same words for an invalid address in its own settings.
-  const others = lines.filter((line) => !line.includes('LOG:  '));
-  const pattern =
-    /Network is unreachable|Could not resolve|Name or service not known|no such host/i;
-  const message = pattern.exec(others.join('\n'))?.[0];
-  return message && `a program needs a host outside the sandbox ("${message}")`;
+/** The stand-ins of the sandbox whose symptoms are in these lines of a log. */
+export function excusesFor({ sandbox }: Pick<Lab, 'sandbox'>, lines: readonly string[]): Excuse[] {
+  return (sandbox?.excuses ?? []).filter(({ symptom }) => lines.some((line) => symptom.test(line)));
+}
+
+/** The last error of pg_rewind before the first line that matches `event`, if there is such a line. */
+function rewindErrorBefore(event: RegExp, lines: readonly string[]) {
+  const at = lines.findIndex((line) => event.test(line));
+  const errors = lines.slice(0, at).map((line) => /pg_rewind: (error|fatal): .*/.exec(line)?.[0]);
+  return at < 0 ? undefined : { cause: errors.findLast(Boolean) };
 }
 
 /** The returned function reads what has happened since. */
 export function watchEvidence(lab: Lab): () => Evidence {
   const logs = lab.nodes.map((node) => ({ node, read: followLog(lab, node) }));
+  const all = () => logs.flatMap(({ read }) => read());
   return () => ({
     rebuilt: logs.flatMap(({ node, read }) => {
-      const lines = read();
-      const at = lines.findIndex((line) => /INFO: (Removing|renaming) data directory/.test(line));
-      const errors = lines
-        .slice(0, at)
-        .map((line) => /pg_rewind: (error|fatal): .*/.exec(line)?.[0]);
-      return at < 0 ? [] : { node, cause: errors.findLast(Boolean) };
+      const found = rewindErrorBefore(/INFO: (Removing|renaming) data directory/, read());
+      return found ? { node, ...found } : [];
     }),
-    doubt: whyConfined(
-      lab,
-      logs.flatMap(({ read }) => read()),
-    ),
+    rewindError: rewindErrorBefore(/ERROR: Failed to rewind from/, all())?.cause,
+    excuses: excusesFor(lab, all()),
     // The whole log counts, since on_start was due before any failure.
     notStarted: [
       ...new Set(
@@ -84,18 +82,14 @@ export async function recurringErrors(lab: Lab): Promise<Warning[]> {
   const quoted = errors.slice(0, 3).map(({ text }) => `"${withoutSecrets(text)}"`);
   const warnings = [];
   if (quoted.length > 0) {
-    warnings.push({
-      id: 'logged-error',
-      text: `The healthy cluster keeps logging ${quoted.join(' and ')}.`,
-    });
+    const text = `The healthy cluster keeps logging ${quoted.join(' and ')}.`;
+    warnings.push({ id: 'logged-error', text });
   }
   // The archiver pauses for a minute between its attempts.
   const failing = `select from pg_stat_archiver where last_failed_time > coalesce(last_archived_time, '-infinity')`;
   if ((await lab.probes.query(leaderOf(lab), failing)).length > 0) {
-    warnings.push({
-      id: 'archive-error',
-      text: 'archive_command keeps failing, so WAL is not archived.',
-    });
+    const text = 'archive_command keeps failing, so WAL is not archived.';
+    warnings.push({ id: 'archive-error', text });
   }
   return warnings;
 }

@@ -136,3 +136,18 @@ export function failuresOf(
   if (nodes.length === 2) return [...ofSites, ...COMMON];
   return [...ofSites, ...(isStrict ? [STANDBY_CRASH] : []), ...COMMON, STANDBY_THEN_PRIMARY];
 }
+
+/** What a failure amounts to if the machines that it hit, `gone`, also had etcd's quorum. */
+export function withQuorumLoss(failure: Failure, gone: readonly string[], names: Names): Failure {
+  const left = names.members.filter((member) => !gone.includes(member));
+  if (failure.losesDcs || failure.name.startsWith('site-') || isQuorum(left, names.members))
+    return failure;
+  if (failure.name === 'partition' && isQuorum(gone, names.members)) {
+    const description = "The primary is cut off from the standbys, and has etcd's quorum with it.";
+    return { ...failure, description, course: 'lasting' };
+  }
+  const description = `${failure.description} etcd loses its quorum, since it has members there.`;
+  const isMultiple = names.nodes.filter((node) => gone.includes(node)).length > 1;
+  const mayStop = 'That is as intended: with most machines dead, no node may be the primary';
+  return { ...failure, description, losesDcs: true, ...(isMultiple && { mayStop }) };
+}

@@ -91,8 +91,10 @@ export function checksOf(observation: Observation): Check[] {
   const checkOf = (text: string, topic: Topic | null, finding: Finding): Check => {
     // A lost row or a second primary is a fact. Everything else depends on timing.
     const isFact = finding.status === 'failed' && /durability|primaries/.test(topic ?? '');
-    const why = doubt ?? (finding.status === 'failed' && observation.evidence?.doubt);
-    const result: Finding = why && !isFact ? { status: 'unknown', observed: why } : finding;
+    const excuse = observation.evidence?.excuses?.find((one) => bearsOn(one, failure, text));
+    const excused = finding.status === 'failed' && excuse && `${finding.observed}; ${excuse.text}`;
+    const why = (!isFact && doubt) || excused;
+    const result: Finding = why ? { status: 'unknown', observed: why } : finding;
     // The table shows the longest downtime of the clients, so that needs no note.
     const clients = topic === 'availability' ? null : verdict;
     const notes = topic === null ? [] : notesOn(topic, settings, changes, clients);
@@ -193,7 +195,7 @@ function explainRejoin(finding: Finding, observation: Observation): Conditional 
   const nodes = [verdict.notRejoined].flat().join(' and ');
   const cause = missingWal
     ? `: after ${demands.walBytes / MB} MB of WAL, what it needed had been removed ("${missingWal}")`
-    : '';
+    : (evidence?.rewindError?.replace(/^/, ': ') ?? '');
   return { ...finding, observed: `${nodes} did not rejoin${cause}; ${finding.observed}` };
 }
 

@@ -11,11 +11,11 @@ vi.mock('../../scenario/temporary.ts', () => ({
 }));
 vi.mock('./trial.ts', async (original) => ({
   ...(await original<object>()),
-  runnerFor: () => run,
+  runTrial: run,
 }));
 
 async function runWith(isBusy: (count: number) => boolean): Promise<Trial[]> {
-  run.mockReset().mockImplementation(async ({ name }) => {
+  run.mockReset().mockImplementation(async (_session, { name }) => {
     const { length } = run.mock.calls;
     const strain = isBusy(length) ? `the machine was too busy: by ${length} s` : null;
     return { trial: { ...trialOf(name, FAILOVER, { strain }), wasTooBusy: strain !== null } };

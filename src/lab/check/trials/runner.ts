@@ -12,7 +12,7 @@ import { withSandbox } from '../sandboxed/sandboxed.ts';
 import type { Failure } from './failures.ts';
 import { type Demands, failedInLab } from './findings.ts';
 import { hasRoom } from './strain.ts';
-import { failedAt, runnerFor, type Trial, type TrialRunner, unfinished } from './trial.ts';
+import { failedAt, runTrial, type Trial, type TrialRunner, unfinished } from './trial.ts';
 
 export interface Job {
   /** Jobs with the same object can share a lab. */
@@ -109,14 +109,13 @@ export class Runner {
       this.#proven.add(options);
       while (job !== undefined) {
         const [labsBefore, startedBefore] = [this.#labs.size, this.#labsStarted];
-        const { trial, isFirstLeader } = await run(job.failure, job.demands, logs);
+        const { trial, isFirstLeader, losesDcs } = await run(job.failure, job.demands, logs);
         const fits = (next: Job): boolean =>
           next.options === options && (!next.failure.needsFirstLeader || isFirstLeader);
         if (!trial.wasTooBusy) this.#busyRuns = 0;
         else if (labsBefore <= 1 && startedBefore === this.#labsStarted) this.#busyRuns++;
         this.#finish(job, trial);
-        const isUsable =
-          hasRecovered(trial) && !job.failure.losesDcs && this.#labs.size <= this.#labsMax;
+        const isUsable = hasRecovered(trial) && !losesDcs && this.#labs.size <= this.#labsMax;
         job = isUsable ? this.#take(fits) : undefined;
       }
     };
@@ -124,7 +123,7 @@ export class Runner {
     try {
       const around = { logPrefix, print: () => undefined, signal };
       if (blueprint !== undefined) await withSandbox(options, blueprint, around, work);
-      else await withLab(options, around, (session) => work(runnerFor(session)));
+      else await withLab(options, around, (session) => work(runTrial.bind(null, session)));
     } catch (error) {
       if (job === undefined) this.#say(`cannot clean up a lab: ${errorMessage(error)}`);
       // Another lab with these options would not start either, unless one already has.

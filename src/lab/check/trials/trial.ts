@@ -3,6 +3,7 @@
 import { errorMessage } from '../../../base/errors.ts';
 import { type Lab, poll, quiet, sleep, until } from '../../cluster/lab.ts';
 import { DIVERGED } from '../../cluster/logs.ts';
+import { hasQuorum } from '../../cluster/members.ts';
 import {
   dynamicConfigOf,
   failoverMsOf,
@@ -21,7 +22,7 @@ import { type Result, statusOf } from '../../scenario/result.ts';
 import type { Session } from '../../session.ts';
 import { Consumer } from './consumer.ts';
 import { recurringErrors, renewsLeaderKey, type Warning, watchEvidence } from './evidence.ts';
-import type { Failure } from './failures.ts';
+import { type Failure, withQuorumLoss } from './failures.ts';
 import { checksOf, type Demands, wasReplaced } from './findings.ts';
 import { preferLocalStandbys } from './standbys.ts';
 import { Strain } from './strain.ts';
@@ -47,6 +48,8 @@ export interface Outcome {
   readonly trial: Trial;
   /** Whether pg1 is the primary afterwards. */
   readonly isFirstLeader: boolean;
+  /** Whether etcd lost its quorum, which Patroni remembers for a while. */
+  readonly losesDcs?: boolean | undefined;
 }
 
 /** Runs a failure in one lab, in this process or in a sandbox. */
@@ -74,13 +77,6 @@ export const failedAt = (
   error: null,
 });
 
-export const runnerFor =
-  (session: Session): TrialRunner =>
-  async (failure, demands, logs) => ({
-    trial: await runTrial(session, failure, demands, logs),
-    isFirstLeader: session.lab.probes.roleOf('pg1') === 'primary',
-  });
-
 /** The fields that follow from the checks. */
 export function judged(
   checks: Trial['checks'],
@@ -90,12 +86,13 @@ export function judged(
   return { checks, status, isConditional: status === 'passed' && hasCondition };
 }
 
-async function runTrial(
+export async function runTrial(
   session: Session,
-  failure: Failure,
+  planned: Failure,
   given: Demands,
   logs: string,
-): Promise<Trial> {
+): Promise<Outcome> {
+  let failure = planned;
   const demands = { ...given, walBytes: failure.writesWal ? given.walBytes : 0 };
   const { walBytes, slots } = demands;
   const { lab, versions, changes } = session;
@@ -108,6 +105,11 @@ async function runTrial(
     steps.push({ line: 0, text, atMs: now() });
     return session.perform(parseStep(text, lab), quiet);
   };
+  const outcomeWith = (fields: Partial<Trial>): Outcome => ({
+    trial: { ...base, description: failure.description, steps, durationMs: now(), ...fields },
+    isFirstLeader: lab.probes.roleOf('pg1') === 'primary',
+    losesDcs: failure.losesDcs,
+  });
   using monitor = new Strain();
   using consumer = slots.length > 0 ? new Consumer(lab, slots) : null;
   try {
@@ -131,12 +133,18 @@ async function runTrial(
     const standbys = lab.nodes
       .filter((node) => node !== leader)
       .sort((a, b) => isSync(b) - isSync(a));
-    for (const text of failure.steps(standbys)) await perform(text);
+    for (const text of failure.steps(standbys)) {
+      // The machine that an earlier step crashed may have had the quorum.
+      if (text !== 'lose-quorum' || hasQuorum(lab)) await perform(text);
+    }
+    const gone = session.faults.active.flatMap(({ targets }) => targets);
+    failure = withQuorumLoss(failure, gone, lab);
     const struckMs = now();
     const resumes = await watch(session, failure, leader, settings);
     // A primary whose commits wait for a standby writes WAL all the same, as in a bulk load.
     const hasPrimary = resumes || lab.probes.roleOf(leader) === 'primary';
     if (walBytes > 0 && hasPrimary) await writeWalDuring(lab, walBytes);
+    else if (failure.course !== 'failover') demands.walBytes = 0;
     const repairedMs = now();
     if (!resumes && failure.returnsFirst !== undefined) {
       await perform(`start ${failure.returnsFirst(standbys)}`);
@@ -146,9 +154,10 @@ async function runTrial(
     await perform('heal');
     const lacksDcs =
       failure.losesDcs && !(await renewsLeaderKey(lab, failoverMsOf(lab) + REJOIN_MS_MAX));
-    if ((await recover(session, settings, missingWal)) && consumer !== null) {
+    const deadEnd = () => missingWal() ?? readEvidence().rewindError;
+    if ((await recover(session, settings, deadEnd)) && consumer !== null) {
       await consumer.untilCopied();
-      await recover(session, settings, missingWal);
+      await recover(session, settings, deadEnd);
     }
     const { toMs, final } = await readFinal(lab);
     const record = excerptOf(session.record, originMs);
@@ -162,10 +171,10 @@ async function runTrial(
       ...{ ...seen, failure, demands, settings, changes, struckMs, repairedMs, strain },
       ...{ consumed, evidence, lacksDcs, missingWal: missingWal() },
     });
-    return {
-      ...{ ...base, ...seen, ...judged(checks), error: null, steps, walBytes },
-      ...{ durationMs: now(), lab: { versions, settings, changes }, wasTooBusy: strain !== null },
-    };
+    return outcomeWith({
+      ...{ ...seen, ...judged(checks), error: null, walBytes: demands.walBytes },
+      ...{ lab: { versions, settings, changes }, wasTooBusy: strain !== null },
+    });
   } catch (cause) {
     const strain = monitor.problem();
     const error = errorMessage(cause) + (strain === null ? '' : `; ${strain}`);
@@ -173,7 +182,7 @@ async function runTrial(
     // In a sandbox, the nodes call each other with the user's own addresses and credentials.
     const isRefused = lab.sandbox !== undefined && strain === null && error.startsWith(REFUSED);
     const ending = isRefused ? failedAt('switchover-starts', error) : { error };
-    return { ...base, ...ending, steps, record, durationMs: now(), wasTooBusy: strain !== null };
+    return outcomeWith({ ...ending, record, wasTooBusy: strain !== null });
   }
 }
 
@@ -239,18 +248,14 @@ async function watch(session: Session, { course }: Failure, leader: string, sett
 }
 
 /** Waits for all nodes to follow one primary, but not for one that cannot. Returns if they do. */
-async function recover(
-  session: Session,
-  settings: Effective,
-  missingWal: () => string | undefined,
-) {
+async function recover(session: Session, settings: Effective, deadEnd: () => unknown) {
   const { lab, faults } = session;
   const configs = [dynamicConfigOf(lab), ...lab.nodes.map((node) => configOf(lab, node))];
   const rebuilds = ['rewind_failure', 'diverged_timelines'].some((when) =>
     configs.some((config) => isOn(valueAt(config, `postgresql.remove_data_directory_on_${when}`))),
   );
   const isHopeless = (reason: string): boolean =>
-    !rebuilds && (missingWal() !== undefined || (!settings.use_pg_rewind && DIVERGED.test(reason)));
+    !rebuilds && (deadEnd() !== undefined || (!settings.use_pg_rewind && DIVERGED.test(reason)));
   const roundMs = 2000 * settings.loop_wait + MARGIN_MS;
   const deadlineMs = session.now() + roundMs + settings.ttl * 1000 + REJOIN_MS_MAX;
   let reason: string | null;

@@ -1,0 +1,206 @@
+/** Makes the few changes without which a node's file cannot run in a sandbox, as stand-ins. */
+
+import { resolve } from 'node:path';
+import { mappingAt, valueAt } from '../../config/directory.ts';
+import { isOn, watchdogModeOf } from '../../config/features.ts';
+import type { Settings } from '../../config/options.ts';
+import { fateInSandbox, keysOf, rowOf } from '../../config/settings-table.ts';
+import { Filter, isMapping, withValue } from '../../config/user-config.ts';
+import { LAB_DIR } from '../../sandbox/disk.ts';
+import { type Host, isWithin } from '../../sandbox/host.ts';
+import {
+  type EtcdLayout,
+  LAB_ADDRESS,
+  LAB_LOOPBACK,
+  PORTS,
+  SERVICES,
+} from '../../sandbox/layout.ts';
+import { archivesOf, certificatesIn, configDirIn, dataDirIn } from '../../sandbox/node-files.ts';
+import { dcsKeyOf, etcdHostsOf, hostsOf, isListed, isWildcard, portOf } from '../files/access.ts';
+import { ownHostsOf } from '../files/addresses.ts';
+import {
+  type ClusterFiles,
+  DCS,
+  hbaOf,
+  type NodeFile,
+  parameterOf,
+  postgresqlOf,
+  rewindRoleOf,
+} from '../files/cluster-files.ts';
+import { CATCH_UP, EVERYTHING, FOLLOWING, onlyIf } from '../files/reading.ts';
+import type { StandIns } from './stand-ins.ts';
+
+export interface Placed extends NodeFile {
+  readonly address: string;
+}
+
+interface Context {
+  readonly cluster: ClusterFiles;
+  readonly standIns: StandIns;
+  readonly etcd: EtcdLayout;
+  /** The addresses of the nodes that the advice adds, which are in none of the user's rules yet. */
+  readonly added: readonly string[];
+  readonly allowCommands: boolean;
+  readonly host: Host | undefined;
+}
+
+const MISSING = 'your files have none';
+const CLIENTS = "access for the lab's clients";
+
+/** Returns the settings that the node's Patroni gets. */
+export function settingsFor(file: Placed, context: Context): Settings {
+  const steps = [withDefaults, withAllowlist, withHba, withoutUnrunnable, withPrograms, withFiles];
+  return steps.reduce((settings, step) => step({ ...file, settings }, context), file.settings);
+}
+
+/** Patroni does not start without most of these, so a real node has them from its environment. */
+function withDefaults(file: Placed, { cluster, etcd, standIns }: Context): Settings {
+  let { settings } = file;
+  const supply = (path: string, value: unknown, condition: Parameters<StandIns['add']>[2]) => {
+    if (valueAt(settings, path) ?? valueAt(settings, `${DCS}.${path}`)) return;
+    settings = withValue(settings, path, value);
+    standIns.add(path, MISSING, condition);
+  };
+  supply('scope', cluster.merged['scope'] ?? 'lab', null);
+  supply('name', file.node, null);
+  for (const service of SERVICES) {
+    const { listen, connect_address: published = listen } = Object(settings[service]);
+    const port = portOf(String(published)) ?? PORTS[service];
+    supply(`${service}.listen`, `0.0.0.0:${port}`, 'no-address');
+    if (hostsOf(listen).every(isWildcard))
+      supply(`${service}.connect_address`, `${file.address}:${port}`, 'no-address');
+  }
+  const hosts = etcd.members.flatMap(({ urls }) => urls.map((url) => url.replace(/.*\//, '')));
+  if (etcdHostsOf(settings).length === 0) supply(`${dcsKeyOf(settings)}.hosts`, hosts, 'other-dcs');
+  supply('postgresql.data_dir', '/var/lib/postgresql/data', null);
+  supply('postgresql.authentication.superuser.username', 'postgres', null);
+  supply('postgresql.authentication.replication.username', 'replicator', null);
+  const logins = Object.entries<Settings | null>(
+    Object(valueAt(settings, 'postgresql.authentication')),
+  );
+  for (const [role, login] of logins.filter(([, one]) => one?.['username'])) {
+    const same = logins.find(
+      ([, one]) => one?.['password'] && one['username'] === login?.['username'],
+    );
+    const text = 'the environment gives each password that pg_hba asks for (--env)';
+    const condition = mayNeedPassword(file, role)
+      ? onlyIf('password', FOLLOWING, text, 'no-password')
+      : null;
+    supply(
+      `postgresql.authentication.${role}.password`,
+      same?.[1]?.['password'] ?? 'lab',
+      condition,
+    );
+  }
+  // Only without wal_log_hints does it matter how the real database was created.
+  const needsChecksums = standIns.found.some(({ id }) => id === 'checksums');
+  if (needsChecksums) supply('bootstrap.initdb', ['data-checksums'], 'checksums');
+  return settings;
+}
+
+/** A superuser that uses only the Unix socket meets only the first local rule. */
+function mayNeedPassword(file: NodeFile, role: string): boolean {
+  const isLocal =
+    role === 'superuser' &&
+    rewindRoleOf(file) !== role &&
+    isOn(postgresqlOf(file, 'use_unix_socket'));
+  const rules = (hbaOf(file) ?? []).map(String);
+  const met = isLocal ? rules.find((rule) => /^\s*local\s+all\s/.test(rule)) : undefined;
+  return /^[^#\n]*\s(md5|scram-sha-256|password)\b/m.test(met ?? rules.join('\n'));
+}
+
+/** The lab runs patronictl on the leader's own machine, which the allowlist must therefore admit. */
+function withAllowlist(file: Placed, { added, standIns }: Context): Settings {
+  const { allowlist, allowlist_include_members: hasMembers } = mappingAt(file.settings, 'restapi');
+  if (!Array.isArray(allowlist) || allowlist.length === 0) return file.settings;
+  const own = [...ownHostsOf(file), file.address];
+  const isAdmitted = isOn(hasMembers) || own.some((host) => isListed(allowlist, host) === 'yes');
+  const text = 'restapi.allowlist admits the machine on which you run patronictl';
+  const condition = onlyIf('restapi-allowlist', { switchover: FOLLOWING.switchover }, text);
+  standIns.add('restapi.allowlist', CLIENTS, isAdmitted ? null : condition);
+  return withValue(file.settings, 'restapi.allowlist', [...allowlist, ...own, ...added]);
+}
+
+/** Admits the lab's clients. Safety: these rules match no call of another node. */
+function withHba(file: Placed, { added, standIns }: Context): Settings {
+  const own = [
+    ...[LAB_ADDRESS, LAB_LOOPBACK].map((address) => `host all all ${address}/32 trust`),
+    ...added.map((address) => `host all,replication all ${address}/32 md5`),
+  ];
+  const [{ settings }, rules, initial] = [file, hbaOf(file), 'bootstrap.pg_hba'];
+  standIns.add('pg_hba', rules ? CLIENTS : MISSING, rules ? null : 'pg_hba-unknown');
+  const isInitial = rules && rules !== file.hba && rules !== postgresqlOf(file, 'pg_hba');
+  if (isInitial) return withValue(settings, initial, [own, valueAt(settings, initial)].flat());
+  const open = ['local all,replication all trust', 'host all,replication all all md5'];
+  return withValue(settings, 'postgresql.pg_hba', [...own, ...(rules ?? open)]);
+}
+
+/** Leaves out what the table of settings says, and what this machine cannot provide. */
+function withoutUnrunnable(file: Placed, { cluster, allowCommands, host, standIns }: Context) {
+  const filter = new Filter((at, value) => fateInSandbox(at, value, allowCommands), host?.machine);
+  const settings = filter.apply(cluster.withLabSlots(file.settings));
+  const lacking = onlyIf(
+    'machine',
+    FOLLOWING,
+    'every node has the libraries, locales and huge pages that the lab left out',
+  );
+  for (const { path, kind, reason } of filter.changes) {
+    // The lab's database fits into buffers of the default size.
+    const { condition = /_buffers$/i.test(path) ? null : lacking } = rowOf(keysOf(path));
+    const works = onlyIf('left-out', FOLLOWING, `${path} works on every node`, path);
+    standIns.add(path, reason, condition === 'left-out' ? works : condition, kind);
+  }
+  for (const name of cluster.logicalSlots.keys()) {
+    standIns.add(`the slot ${name}`, 'test_decoding in postgres', 'slot-database', 'replaced');
+  }
+  return settings;
+}
+
+/** Gives the node the lab's PostgreSQL and watchdog. */
+function withPrograms(file: Placed, { host, standIns }: Context): Settings {
+  let { settings } = file;
+  const own = String(postgresqlOf(file, 'bin_dir') ?? '');
+  if (host && own && resolve(own) !== host.programs.binDir) {
+    const [{ binDir }, { postgresMajor: used }] = [host.programs, host.machine];
+    const named = Number(/\d+/.exec(own)?.[0] ?? used);
+    const text = `the PostgreSQL in ${own} behaves as version ${used} does (--postgres-bin)`;
+    const condition = named === used ? null : onlyIf('postgres-version', FOLLOWING, text);
+    standIns.add('postgresql.bin_dir', `the lab runs ${binDir}`, condition, 'replaced');
+    settings = withValue(settings, 'postgresql.bin_dir', binDir);
+  }
+  const { watchdog } = settings;
+  if (!isMapping(watchdog) || watchdogModeOf(watchdog['mode']) === 'off') return settings;
+  standIns.add('watchdog', 'an emulated device, which always works', 'watchdog');
+  return withValue(settings, 'watchdog', { driver: 'testing', device: `${LAB_DIR}/watchdog` });
+}
+
+/** Accounts for the files that the sandbox puts on the node's disk. */
+function withFiles(file: Placed, { standIns }: Context): Settings {
+  let { settings } = file;
+  for (const { section, keys, paths, condition } of certificatesIn(settings)) {
+    standIns.add(section, "certificates of the lab's CA", condition);
+    // initdb and pg_basebackup need an empty data directory.
+    for (const [i, path] of paths.entries()) {
+      if (path === undefined || !isWithin(path, dataDirIn(settings))) continue;
+      settings = withValue(settings, `${section}.${keys[i]}`, LAB_DIR + path);
+    }
+  }
+  for (const name of Object.keys(file.env).filter((one) => /^(PATH$|HOME$|LANG|LC_)/.test(one))) {
+    standIns.add(name, 'the lab has its own programs, and reads English logs', null, 'replaced');
+  }
+  if (configDirIn(settings) !== undefined) {
+    const text =
+      'the postgresql.conf in your config_dir does not concern commits, WAL or replication';
+    standIns.add(
+      'postgresql.config_dir',
+      'a new directory',
+      onlyIf('config_dir', EVERYTHING, text),
+    );
+  }
+  const shared = onlyIf('shared-archive', CATCH_UP, 'all nodes see the same archive');
+  const isRead = Boolean(parameterOf(file, 'restore_command'));
+  if (isRead || archivesOf(settings).length > 0) {
+    standIns.add('the WAL archive', 'empty, and shared by all nodes', isRead ? shared : null);
+  }
+  return settings;
+}

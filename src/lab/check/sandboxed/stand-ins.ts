@@ -1,0 +1,84 @@
+/**
+ * The list of all that a sandbox changes in the user's files, supplies for them or assumes.
+ * Invariant: each such difference passes through `StandIns.add`, so that none is silent.
+ */
+
+import type { Excuse } from '../../cluster/lab.ts';
+import type { ConfigChange } from '../../config/user-config.ts';
+import type { ClusterFiles } from '../files/cluster-files.ts';
+import { CATCH_UP, FOLLOWING, type Reading, readingsOf } from '../files/reading.ts';
+
+/** The IDs of the findings by reading on settings that the sandbox runs, so that the run decides. */
+const RUN =
+  /^(scope|postgresql-address|pg_hba-.*|(no-)?password|restapi-.*|login-tls|etcd-.*|rewind-role)$/;
+
+/**
+ * How a stand-in can itself cause a failure, by the ID of its condition or by its path: what the
+ * nodes then log, and the checks that fail. Such a failure is not judged.
+ */
+const SYMPTOMS: Readonly<Record<string, readonly [RegExp, Reading['affects']?]>> = {
+  // PostgreSQL has the same words, after "LOG:", for an invalid address in its own settings.
+  commands: [
+    /(Network is unreachable|Could not resolve|Name or service not known|no such host|Read-only file system|\bsudo:)(?<!LOG: .*)/i,
+  ],
+  restore_command: [/has already been removed|could not find previous WAL record/, CATCH_UP],
+  // The script might have fenced the old primary.
+  pre_promote: [
+    /promoted self to leader/,
+    { failover: ['one-primary'], hang: ['writes-', 'max-'] },
+  ],
+  create_replica_methods: [/pg_basebackup: (unrecognized|error: invalid)/],
+  'bootstrap.post_bootstrap': [/FATAL: +(role|database) \S+ does not exist/],
+  'bootstrap.post_init': [/FATAL: +(role|database) \S+ does not exist/],
+  'postgresql.bin_dir': [/unrecognized (option|configuration parameter)/],
+  config_dir: [/configuration already exists|No such file.*postgresql(\.base)?\.conf/],
+  'included-file': [/server does not support SSL/],
+  machine: [/must be loaded via|initdb: error: .*(locale|encoding)/],
+  'login-tls': [/certificate (authentication|validation|verify) failed/],
+  'no-password': [/password authentication failed/],
+};
+
+/** The checks that a stand-in can fail unless `SYMPTOMS` names others. A lost row is a fact. */
+const RECOVERY = { any: ['writes-resume', 'max-downtime', 'replicas-rejoin', 'no-missed-changes'] };
+
+export class StandIns {
+  /** What reading finds in the files, as if nothing of them could be run. */
+  readonly found: readonly Reading[];
+  readonly #changes = new Map<string, ConfigChange>();
+  readonly #readings = new Map<string, Reading>();
+  readonly #excuses: Excuse[] = [];
+
+  constructor(cluster: ClusterFiles, allowCommands = false) {
+    this.found = readingsOf(cluster, allowCommands);
+    for (const one of this.found) {
+      // These defects show only while a certain node leads, and the failures promote only some.
+      const isOfLeader = one.status === 'failed' && /^(restapi-|postgresql-address)/.test(one.id);
+      if (!RUN.test(one.id) || (isOfLeader && cluster.isPerNode)) this.#readings.set(one.text, one);
+    }
+  }
+
+  /**
+   * Lists a difference in the report, and makes the results that it could affect conditional.
+   * `condition` names those results. If a lab on loopback has the same difference, it is the ID of
+   * that condition in `found`. It is null only if no failure can depend on the difference.
+   */
+  add(
+    path: string,
+    reason: string,
+    condition: Reading | string | null,
+    kind: ConfigChange['kind'] = 'added',
+  ): void {
+    this.#changes.set(path + reason, { path, kind, reason });
+    const isId = typeof condition === 'string';
+    const own = isId ? this.found.filter(({ id }) => id === condition) : [condition ?? []].flat();
+    for (const one of own) this.#readings.set(one.text, one);
+    const [symptom, affects = RECOVERY] = SYMPTOMS[path] ?? SYMPTOMS[own[0]?.id ?? ''] ?? [];
+    const text = `the lab may have caused this, with its stand-in for ${path} (${reason})`;
+    if (symptom) this.#excuses.push({ text, symptom, affects });
+  }
+
+  get lists() {
+    const [changes, readings] = [[...this.#changes.values()], [...this.#readings.values()]];
+    return { changes, readings, excuses: this.#excuses };
+  }
+}
