@@ -186,7 +186,15 @@ async function check(call: Call, base: string, into: Progress, signal: AbortSign
   const runner = new Runner({ base, parallel, trialMs, print: call.out, signal });
   const later = call.isSet('advice') ? ' Testing any advice takes about as long again.' : '';
   call.out(`Checking ${call.args.join(', ')}.${later}\n`);
-  await runner.run(jobsFor(subject, chosen, () => into.failures));
+  const onRefusal = (refusal: Reading): void => {
+    const { id, text } = refusal;
+    if ([...into.readings, ...into.warnings].some((one) => one.text === text)) return;
+    call.out(`Found: ${text}\n`);
+    if (chosen.some((failure) => bearsOn(refusal, failure))) into.readings.push(refusal);
+    else if (!into.accepted.includes(id)) into.warnings.push({ id, text });
+  };
+  const first = jobsFor(subject, chosen, () => into.failures);
+  await runner.run(first, onRefusal);
   const logged = into.failures.flatMap(({ warnings }) => warnings);
   into.warnings.push(...logged.filter(({ id }) => !into.accepted.includes(id)));
   const isDefective = subject.host && into.readings.some(({ status }) => status === 'failed');

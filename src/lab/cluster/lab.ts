@@ -1,12 +1,15 @@
 /** A running Patroni lab, and how it waits. */
 
 import { setTimeout } from 'node:timers/promises';
+import { CommandError, Exit } from '../../cli/commands/command.ts';
+import { withoutSecrets } from '../config/commands.ts';
 import { type Directory, labError } from '../config/directory.ts';
 import type { Sites } from '../config/sites.ts';
 import type { Clients } from '../observe/clients.ts';
 import type { Probes } from '../observe/probes.ts';
 import type { Timeline } from '../observe/timeline.ts';
 import type { Links } from './links.ts';
+import { lastMessageOf } from './logs.ts';
 import type { Processes, User } from './processes.ts';
 import type { Watchdogs } from './watchdog.ts';
 
@@ -113,6 +116,18 @@ export function poll(
     }
   };
   return waitingFor(print, () => `${what}: ${reason}`, loop());
+}
+
+/** Patroni and PostgreSQL did not reach the state that their files or a command ask for. */
+export class NotReached extends CommandError {}
+
+/** Like `until`, for a state that depends on the nodes and not on the lab. Throws `NotReached`. */
+export async function untilNodes(lab: Lab, print: Print, what: string, obstacle: Obstacle) {
+  await until(lab, print, what, obstacle).catch(({ message }: Error) => {
+    lab.end.signal.throwIfAborted();
+    const logged = lab.nodes.map((node) => `on ${node}, ${lastMessageOf(lab, node)}`);
+    throw new NotReached(Exit.ERROR, withoutSecrets([message, ...logged].join('; ')));
+  });
 }
 
 export async function until(

@@ -19,7 +19,7 @@ const ERROR =
   /(?:FATAL|PANIC): {2}(.*)|((?:initdb|pg_rewind|pg_basebackup): (?:error|fatal|unrec).*)/;
 /** A message of Patroni or of a query, or the last line of a traceback. */
 const OTHER_ERROR =
-  /\b(?:ERROR|CRITICAL): +(.+)|INFO: (waiting on etcd)|^([\w.]*(?:Error|Exception|Failed)\b.*)/;
+  /\b(?:ERROR|CRITICAL): +(.+)|INFO: (waiting on etcd|PAUSE: running with empty.*)|^([\w.]*(?:Error|Exception|Failed)\b.*)/;
 /** These errors accompany every start, shutdown and client that disconnects. */
 const ROUTINE = /^(the database system is|terminating |connection to client lost)/;
 

@@ -3,6 +3,7 @@
 import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
+import { Exit } from '../../cli/commands/command.ts';
 import { normalizePem } from '../../config/pem.ts';
 import { yaml } from '../../config/yaml.ts';
 import {
@@ -17,8 +18,16 @@ import {
 import { isOn, synchronousModeOf } from '../config/features.ts';
 import { type FaultSpan, seconds } from '../observe/record.ts';
 import { getJson } from './http.ts';
-import { type Lab, type Print, until, WAIT_MS_MAX, waitingFor } from './lab.ts';
-import { lastMessageOf } from './logs.ts';
+import {
+  type Lab,
+  NotReached,
+  type Print,
+  until,
+  untilNodes,
+  WAIT_MS_MAX,
+  waitingFor,
+} from './lab.ts';
+import { followLog, lastMessageOf } from './logs.ts';
 import { hasQuorum } from './members.ts';
 import { asUser } from './processes.ts';
 import { run, startIfDown, stopProgram } from './programs.ts';
@@ -49,12 +58,8 @@ async function patronictl(lab: Lab, print: Print, ...args: string[]): Promise<st
   const { folder: cwd, end } = lab;
   const options = { cwd, ...asUser(null), timeout: PATRONICTL_MS_MAX, signal: end.signal };
   const what = `patronictl ${args[0]}`;
-  const command = [
-    lab.patronictl,
-    '-c',
-    lab.sandbox?.configFile ?? fileOf(lab, 'pg1'),
-    ...args,
-  ] as const;
+  const file = lab.sandbox?.configFile ?? fileOf(lab, 'pg1');
+  const command = [lab.patronictl, '-c', file, ...args] as const;
   const [program, ...all] = lab.sandbox?.commandOn(leaderOf(lab), command) ?? command;
   const work = run(program, all, options).then(
     ({ stdout }) => stdout,
@@ -67,7 +72,7 @@ async function patronictl(lab: Lab, print: Print, ...args: string[]): Promise<st
   return waitingFor(print, () => what, work);
 }
 
-function get<Body>(lab: Lab, node: string, path: string): Promise<Body> {
+export function get<Body>(lab: Lab, node: string, path: string): Promise<Body> {
   const { restapi, ctl } = configOf(lab, node);
   const { certfile, keyfile = certfile, keyfile_password } = ctl?.certfile ? ctl : restapi;
   const read = (file = '') => normalizePem(readFileSync(resolve(lab.folder, file)));
@@ -156,18 +161,17 @@ export async function switchover(lab: Lab, print: Print, name?: string): Promise
   const candidate = name ?? (await candidateOf(lab, print));
   const sinceMs = performance.now();
   lab.timeline.action(`switchover to ${candidate}`);
-  const output = await patronictl(
-    lab,
-    print,
-    'switchover',
-    '--candidate',
-    nameOf(lab, candidate),
-    '--force',
-  );
+  const readLog = followLog(lab, lab.probes.nodesThatAre('primary')[0] ?? candidate);
+  const flags = ['--candidate', nameOf(lab, candidate), '--force'];
+  const output = await patronictl(lab, print, 'switchover', ...flags);
   // patronictl exits with 0 after a refusal. "Status unknown" only means that it takes longer.
-  const refusal = /failed, details: (?!.*status unknown)(.*)/.exec(output)?.[1];
-  if (refusal !== undefined) throw labError(`${REFUSED}: ${refusal}`);
-  await until(lab, print, `${candidate} to become the leader`, () => whyNotLeader(lab, candidate));
+  let refusal = /failed, details: (?!.*status unknown)(.*)/.exec(output)?.[1];
+  await untilNodes(lab, print, `${candidate} to become the leader`, () => {
+    // If patronictl cannot call the leader it asks through etcd, and only the log has the answer.
+    refusal ??= /no healthy members found.*/.exec(readLog().join('\n'))?.[0];
+    return refusal === undefined ? whyNotLeader(lab, candidate) : null;
+  });
+  if (refusal !== undefined) throw new NotReached(Exit.ERROR, `${REFUSED}: ${refusal}`);
   print(`${candidate} is the leader after ${secondsSince(sinceMs)}\n`);
 }
 
@@ -250,7 +254,7 @@ export async function untilModesApply(
   const config = dynamicConfigOf(lab);
   const isWanted = (key: string): boolean => keys.includes(key) && isOn(config[key]);
   if (isWanted('failsafe_mode')) {
-    await until(lab, print, 'failsafe_mode, which needs Patroni 3', async () => {
+    await untilNodes(lab, print, 'failsafe_mode, which needs Patroni 3', async () => {
       for (const node of nodes) {
         const known = await get<object>(lab, node, '/failsafe');
         if (!nodes.every((name) => nameOf(lab, name) in known))
@@ -261,7 +265,7 @@ export async function untilModesApply(
   }
   const mode = synchronousModeOf(config['synchronous_mode'], lab.versions.patroni);
   if (isWanted('synchronous_mode') && mode !== false && !isOn(config['pause'])) {
-    await until(lab, print, 'a synchronous standby', async () => {
+    await untilNodes(lab, print, 'a synchronous standby', async () => {
       const leader = leaderOf(lab);
       const members = await membersOf(lab, leader);
       const isFit = ({ name, tags }: Member): boolean =>

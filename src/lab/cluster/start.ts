@@ -6,7 +6,7 @@ import { configOf, dataDirOf } from '../config/directory.ts';
 import { ownDataDirOf } from '../faults/dcs-data.ts';
 import { queryOnce } from '../observe/sql.ts';
 import { HAPROXY, haproxyLoginOf } from './haproxy.ts';
-import { type Lab, type Print, until, waitingFor } from './lab.ts';
+import { type Lab, type Print, until, untilNodes, waitingFor } from './lab.ts';
 import { untilVersionIsDecided } from './members.ts';
 import { describeNode, leaderOf, whyNotLeader } from './nodes.ts';
 import { startIfDown } from './programs.ts';
@@ -57,12 +57,12 @@ export async function startAll(lab: Lab, print: Print): Promise<void> {
     await startNodes(lab, ['pg1']);
     print('Started pg1, which creates the database\n');
     // The others would look for a leader every ten seconds only.
-    await until(lab, print, 'pg1 to become the leader', () => whyNotLeader(lab, 'pg1'));
+    await untilNodes(lab, print, 'pg1 to become the leader', () => whyNotLeader(lab, 'pg1'));
     finish('pg1');
   }
   await startNodes(lab, nodes);
   print(isNew ? 'Started the other nodes, which clone it\n' : 'Started the nodes\n');
-  await until(lab, print, 'a leader that all nodes follow', () => {
+  await untilNodes(lab, print, 'a leader that all nodes follow', () => {
     const replicas = probes.nodesThatAre('replica');
     for (const node of replicas) finish(node);
     const [leader] = probes.nodesThatAre('primary');
@@ -98,7 +98,7 @@ export async function beginRecord(lab: Lab, print: Print): Promise<void> {
   }
   probes.record();
   lab.clients.start(haproxy);
-  await until(lab, print, 'the first write', () => {
+  await untilNodes(lab, print, 'the first write', () => {
     const { writes } = lab.timeline.record;
     if (writes.some(({ outcome }) => outcome === 'acknowledged')) return null;
     return writes.at(-1)?.error ?? 'its commit has not returned';

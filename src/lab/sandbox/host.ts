@@ -16,6 +16,8 @@ export interface Host {
   readonly programs: Programs;
   readonly versions: Lab['versions'];
   readonly machine: Machine;
+  /** The interpreter of Patroni. */
+  readonly python: string;
   readonly tools: Readonly<Record<keyof typeof PACKAGES, string>>;
   /** The only paths that a node can see. They are read-only. */
   readonly shared: readonly string[];
@@ -104,6 +106,7 @@ export async function inspectHost(
   );
   return {
     ...{ programs: { ...found, patroni, patronictl }, versions, tools, shared },
+    python: basename(python).startsWith('python') ? python : 'python3',
     machine: await inspectMachine(found.binDir, versions.postgres),
     hidden: await findHidden(tools.find, shared, signal),
     namespaces: NAMESPACES.map((kind) => readlinkSync(`/proc/self/ns/${kind}`)),

@@ -27,11 +27,15 @@ export interface Surroundings {
 /** Starts a lab, and stops it after `work`. Without `dir`, only its logs are kept. */
 export function withLab(
   options: Partial<LabOptions>,
-  { logPrefix, print, signal }: Surroundings,
+  around: Surroundings,
   work: (session: Session) => Promise<void>,
 ): Promise<void> {
-  return withDirectory(options.dir, logPrefix, async (dir) => {
-    const session = await openLab({ spreadPorts: true, ...options, dir }, print, signal);
+  return withDirectory(options.dir, around, async (dir) => {
+    const session = await openLab(
+      { spreadPorts: true, ...options, dir },
+      around.print,
+      around.signal,
+    );
     const started = session.start();
     await started.then(() => work(session)).finally(() => session.close());
   });
@@ -40,7 +44,7 @@ export function withLab(
 /** `work` gets `given`, or else a path in a temporary directory. Errors name the logs' copies. */
 export function withDirectory(
   given: string | undefined,
-  logPrefix: string,
+  { logPrefix }: Surroundings,
   work: (dir: string) => Promise<void>,
 ): Promise<void> {
   const runIn = async (dir: string): Promise<void> => {

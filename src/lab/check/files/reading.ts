@@ -75,7 +75,7 @@ export const MACHINE_LOSS = {
   partition: [RESUME],
   'standby-loss': [RESUME],
 };
-const REST_CALLS = { failover: [LOST, RESUME], switchover: [RESUME], ...FAILSAFE };
+export const REST_CALLS = { failover: [LOST, RESUME], switchover: [RESUME], ...FAILSAFE };
 
 /** The rules that fail a result. A test confirms each on a real Patroni. */
 export type Defect =

@@ -128,17 +128,11 @@ function outcomeOf(trial: Trial): string | null {
 /** The findings of the runs, and of the reading where it fails a result. */
 export function findingsOf({ readings, failures, warnings = [] }: Report): string[] {
   const defects = readings.filter(({ status }) => status === 'failed').map(sentenceOf);
-  const refusals = failures.flatMap(({ checks }) => checks.flatMap((one) => one.defects ?? []));
   const outcomes = failures.flatMap((trial) => {
     const outcome = outcomeOf(trial);
     return outcome === null ? [] : `${trial.name}: ${trial.description} ${outcome}`;
   });
-  return [
-    ...new Set([...defects, ...refusals]),
-    ...commonReasonsOf(failures),
-    ...outcomes,
-    ...warnings.map(withId),
-  ];
+  return [...defects, ...commonReasonsOf(failures), ...outcomes, ...warnings.map(withId)];
 }
 
 /** The checks that each column shows. */

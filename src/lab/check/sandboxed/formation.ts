@@ -1,7 +1,7 @@
 /** Starts the cluster of a sandbox, and tells files that cannot form one from a lab that is slow. */
 
 import { errorMessage } from '../../../base/errors.ts';
-import { type Lab, sleep } from '../../cluster/lab.ts';
+import { type Lab, NotReached, sleep } from '../../cluster/lab.ts';
 import { errorsIn, followLog, postgresErrorIn } from '../../cluster/logs.ts';
 import { timingOf } from '../../cluster/nodes.ts';
 import { withoutSecrets } from '../../config/commands.ts';
@@ -23,7 +23,6 @@ const OF_THIS_MACHINE =
 export async function form(session: Session): Promise<void> {
   const { lab } = session;
   using strain = new Strain();
-  const logs = new Map(lab.nodes.map((node) => [node, followLog(lab, node)]));
   let isOver = false;
   const watch = async (): Promise<void> => {
     const failingSince = new Map<string, number>();
@@ -33,8 +32,8 @@ export async function form(session: Session): Promise<void> {
         const hint = 'Compare scope, namespace and the etcd or etcd3 section of their files.';
         throw new NotFormed(`${primaries.join(' and ')} each became a primary. ${hint}`);
       }
-      for (const [node, read] of logs) {
-        const errors = isUp(lab, node) ? [] : errorsIn(read());
+      for (const node of lab.nodes) {
+        const errors = isUp(lab, node) ? [] : errorsIn(logOf(lab, node));
         if (errors.length === 0 || !failingSince.has(node))
           failingSince.set(node, performance.now());
         const ms = performance.now() - Number(failingSince.get(node));
@@ -47,32 +46,32 @@ export async function form(session: Session): Promise<void> {
   try {
     await Promise.race([session.start(), watch()]);
   } catch (error) {
-    if (error instanceof NotFormed) throw error;
-    const hasExited = (name: string) => lab.processes.wasStarted(name) && !lab.processes.has(name);
-    const exited = lab.nodes.find(hasExited);
-    const node =
-      exited ??
-      lab.nodes.find((one) => !isUp(lab, one) && errorsIn(logs.get(one)?.() ?? []).length);
-    const lines = logs.get(node ?? '')?.() ?? [];
-    const message =
-      postgresErrorIn(lines) ??
-      errorsIn(lines)
-        .slice(-2)
-        .map(({ text }) => text)
-        .join('; ');
-    const busy = strain.problem();
-    if (node === undefined || message === '' || lab.members.some(hasExited)) {
-      throw new Error([errorMessage(error), busy ?? []].flat().join('; '));
-    }
-    const what = exited ? 'exited' : 'keeps failing';
-    const text = `${nameOf(lab, node)} ${what}: ${withoutSecrets(message)}`;
-    if (OF_THIS_MACHINE.test(lines.join('\n'))) throw new Error(text);
-    const doubt = excusesFor(lab, lines)[0]?.text ?? (exited ? null : busy);
-    throw doubt === null ? new NotFormed(text) : new Error(`${text}; ${doubt}`);
+    throw error instanceof NotFormed ? error : explained(lab, error, strain.problem());
   } finally {
     isOver = true;
   }
 }
+
+/** Returns `NotFormed` unless this machine or a stand-in may have kept the cluster from forming. */
+function explained(lab: Lab, error: unknown, busy: string | null): Error {
+  const hasExited = (name: string) => lab.processes.wasStarted(name) && !lab.processes.has(name);
+  const isFailing = (node: string) => !isUp(lab, node) && errorsIn(logOf(lab, node)).length > 0;
+  const exited = lab.nodes.find(hasExited);
+  const node = exited ?? lab.nodes.find(isFailing);
+  const lines = (node ? [node] : lab.nodes).flatMap((one) => logOf(lab, one));
+  const errors = errorsIn(lines).map(({ text }) => text);
+  const message = node && withoutSecrets(postgresErrorIn(lines) ?? errors.slice(-2).join('; '));
+  const what = exited ? 'exited' : 'keeps failing';
+  const text = message ? `${nameOf(lab, node)} ${what}: ${message}` : errorMessage(error);
+  // A clone that is still in progress may only be slow.
+  const isStuck = error instanceof NotReached && !text.includes('in progress');
+  const isOfLab = lab.members.some(hasExited) || OF_THIS_MACHINE.test(lines.join('\n'));
+  const doubt = excusesFor(lab, lines)[0]?.text ?? (exited ? null : busy);
+  if (doubt !== null) return new Error(`${text}; ${doubt}`);
+  return (message || isStuck) && !isOfLab ? new NotFormed(text) : new Error(text);
+}
+
+const logOf = (lab: Lab, node: string): string[] => followLog(lab, node, 0)();
 
 const isUp = ({ probes }: Lab, node: string): boolean =>
   /^(primary|replica)$/.test(probes.roleOf(node));

@@ -7,7 +7,7 @@ import { NoSandbox } from '../../sandbox/layout.ts';
 import type { Surroundings } from '../../scenario/temporary.ts';
 import { planned, type Subject } from '../plan.ts';
 import { layoutOf } from './machines.ts';
-import { trySandbox } from './sandboxed.ts';
+import { withSandbox } from './sandboxed.ts';
 
 export interface Mode {
   readonly isUsed: boolean;
@@ -49,7 +49,7 @@ export async function chooseMode(
     const host = await inspectHost(given.options, layout, listIn(call, 'share'), around.signal);
     const subject = { ...given, host };
     const { options, blueprint } = planned(subject);
-    await trySandbox(options, must(blueprint, 'it has a host'), around);
+    await withSandbox(options, must(blueprint, 'it has a host'), around);
     const text =
       'Sandbox: each node runs its own file, on a machine that is cut off from this one.';
     return { subject, mode: { isUsed: true, text } };

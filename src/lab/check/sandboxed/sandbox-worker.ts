@@ -29,8 +29,11 @@ export type Request =
       readonly logs: string;
     };
 
+/** `run` has an outcome, and `start` the logins that the nodes refuse each other. */
+export type Reply = { readonly outcome?: Outcome; readonly refusals?: readonly Reading[] };
+
 export type Response =
-  | { readonly outcome: Outcome | null }
+  | Reply
   | { readonly kind: 'NotFormed' | 'NoSandbox' | 'Error'; readonly message: string };
 
 /** The message of a program that failed, without its long command line. */
@@ -60,34 +63,26 @@ async function tryPrograms(options: LabOptions, blueprint: Blueprint): Promise<v
 
 export async function serveParent(): Promise<never> {
   let session: Session | undefined;
-  let refusals: readonly Reading[] = [];
-  const perform = async (request: Request): Promise<Outcome | null> => {
+  const perform = async (request: Request): Promise<Reply> => {
     if (request.verb === 'run') {
       const started = must(session, 'the lab has started');
-      const { failure, demands: given, logs } = request;
-      const demands = { ...given, readings: [...refusals, ...given.readings] };
+      const { failure, demands, logs } = request;
       const own = failuresOf(started.lab, true).find(({ name }) => name === failure);
-      return runTrial(started, must(own, 'a known failure'), demands, logs);
+      return { outcome: await runTrial(started, must(own, 'a known failure'), demands, logs) };
     }
     const { verb, options, blueprint } = request;
-    if (verb === 'try') return tryPrograms(options, blueprint).then(() => null);
+    if (verb === 'try') return tryPrograms(options, blueprint).then(() => ({}));
     const { signal } = new AbortController();
     session = new Session(await build(options, blueprint), options, () => undefined, signal);
     await form(session);
-    refusals = await tryLogins(session.lab, blueprint.layout);
-    return null;
+    return { refusals: await tryLogins(session.lab, blueprint) };
   };
   process.on('message', async (request: Request) => {
-    const response = await perform(request).then(
-      (outcome): Response => ({ outcome }),
-      (error: unknown): Response => {
-        const kind = error instanceof NoSandbox ? 'NoSandbox' : 'Error';
-        return {
-          kind: error instanceof NotFormed ? 'NotFormed' : kind,
-          message: errorMessage(error),
-        };
-      },
-    );
+    const response = await perform(request).catch((error: unknown): Response => {
+      const kind = error instanceof NoSandbox ? 'NoSandbox' : 'Error';
+      const message = errorMessage(error);
+      return { kind: error instanceof NotFormed ? 'NotFormed' : kind, message };
+    });
     process.send?.(response);
   });
   if (process.connected) await once(process, 'disconnect');

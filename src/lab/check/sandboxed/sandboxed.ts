@@ -10,13 +10,14 @@ import type { Blueprint } from '../../sandbox/build.ts';
 import { NoSandbox } from '../../sandbox/layout.ts';
 import type { Options } from '../../scenario/scenario.ts';
 import { type Surroundings, withDirectory } from '../../scenario/temporary.ts';
-import type { Outcome, TrialRunner } from '../trials/trial.ts';
+import type { Reading } from '../files/reading.ts';
+import type { TrialRunner } from '../trials/trial.ts';
 import { NotFormed } from './formation.ts';
-import { type Request, type Response, WORKER_WORD } from './sandbox-worker.ts';
+import { type Reply, type Request, type Response, WORKER_WORD } from './sandbox-worker.ts';
 
 const ERROR_LENGTH_MAX = 2000;
 
-type Ask = (request: Request) => Promise<Outcome | null>;
+type Ask = (request: Request) => Promise<Reply>;
 
 async function withWorker(
   { host }: Blueprint,
@@ -49,7 +50,7 @@ async function withWorker(
     const response = await Promise.race([responded, closed]);
     signal.throwIfAborted();
     if (response === null) throw new NoSandbox(errors.trim() || "the lab's process has exited");
-    if ('outcome' in response) return response.outcome;
+    if (!('kind' in response)) return response;
     throw new { NotFormed, NoSandbox, Error }[response.kind](response.message);
   };
   try {
@@ -60,30 +61,26 @@ async function withWorker(
   }
 }
 
-/** Builds and verifies a sandbox, and starts no node. Throws `NoSandbox` if the system refuses. */
-export function trySandbox(options: Options, blueprint: Blueprint, around: Surroundings) {
-  return withDirectory(undefined, around.logPrefix, (dir) =>
-    withWorker(blueprint, dir, around.signal, async (ask) => {
-      await ask({ verb: 'try', options: { ...options, dir }, blueprint });
-    }),
-  );
-}
-
-/** Like `withLab`. Throws `NotFormed` if the nodes do not form a cluster. */
+/**
+ * Like `withLab`. Throws `NoSandbox` if the system refuses, and `NotFormed` if the nodes do not
+ * form a cluster. Without `work`, it only builds and verifies the sandbox, and starts no node.
+ */
 export function withSandbox(
   options: Options,
   blueprint: Blueprint,
-  { logPrefix, signal }: Surroundings,
-  work: (run: TrialRunner) => Promise<void>,
+  around: Surroundings,
+  work?: (run: TrialRunner, refusals: readonly Reading[]) => Promise<void>,
 ): Promise<void> {
-  return withDirectory(undefined, logPrefix, (dir) =>
-    withWorker(blueprint, dir, signal, async (ask) => {
-      await ask({ verb: 'start', options: { ...options, dir }, blueprint });
-      await work(async ({ name: failure, writesWal }, given, logs) => {
+  return withDirectory(undefined, around, (dir) =>
+    withWorker(blueprint, dir, around.signal, async (ask) => {
+      const verb = work ? 'start' : 'try';
+      const { refusals = [] } = await ask({ verb, options: { ...options, dir }, blueprint });
+      await work?.(async ({ name: failure, writesWal }, given, logs) => {
         // The worker finds the failure by its name, but the advice may have changed this field.
-        const demands = writesWal ? given : { ...given, walBytes: 0 };
-        return must(await ask({ verb: 'run', failure, demands, logs }), 'a run has an outcome');
-      });
+        const walBytes = writesWal ? given.walBytes : 0;
+        const demands = { ...given, walBytes, readings: [...refusals, ...given.readings] };
+        return must((await ask({ verb: 'run', failure, demands, logs })).outcome, 'an outcome');
+      }, refusals);
     }),
   );
 }

@@ -6,7 +6,7 @@
 import type { Excuse } from '../../cluster/lab.ts';
 import type { ConfigChange } from '../../config/user-config.ts';
 import type { ClusterFiles } from '../files/cluster-files.ts';
-import { CATCH_UP, FOLLOWING, type Reading, readingsOf } from '../files/reading.ts';
+import { CATCH_UP, type Reading, readingsOf } from '../files/reading.ts';
 
 /** The IDs of the findings by reading on settings that the sandbox runs, so that the run decides. */
 const RUN =

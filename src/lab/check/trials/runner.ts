@@ -7,6 +7,7 @@ import type { Blueprint } from '../../sandbox/build.ts';
 import { labelOf } from '../../scenario/result.ts';
 import type { Options } from '../../scenario/scenario.ts';
 import { withLab } from '../../scenario/temporary.ts';
+import type { Reading } from '../files/reading.ts';
 import { NotFormed } from '../sandboxed/formation.ts';
 import { withSandbox } from '../sandboxed/sandboxed.ts';
 import type { Failure } from './failures.ts';
@@ -76,7 +77,7 @@ export class Runner {
   }
 
   /** Resolves when each job has had its result and all labs have stopped. */
-  async run(jobs: readonly Job[]): Promise<void> {
+  async run(jobs: readonly Job[], onRefusal?: (refusal: Reading) => void): Promise<void> {
     const { signal } = this.#setup;
     this.#queue = [...jobs];
     this.#total = jobs.length;
@@ -86,7 +87,7 @@ export class Runner {
       if (this.#queue.length === 0 || this.#labs.size >= this.#labsMax) {
         await Promise.race(this.#labs);
       } else if (this.#labs.size === 0 || (await hasRoom(signal))) {
-        const lab: Promise<void> = this.#runLab().finally(() => this.#labs.delete(lab));
+        const lab: Promise<void> = this.#runLab(onRefusal).finally(() => this.#labs.delete(lab));
         this.#labs.add(lab);
       }
     }
@@ -96,7 +97,7 @@ export class Runner {
   }
 
   /** Starting a lab takes more CPU time than a failure, so one that has recovered is used again. */
-  async #runLab(): Promise<void> {
+  async #runLab(onRefusal?: (refusal: Reading) => void): Promise<void> {
     const { base, signal } = this.#setup;
     const isUnserved = ({ options }: Job): boolean =>
       ![...this.#running.keys()].some((other) => other.options === options);
@@ -105,7 +106,8 @@ export class Runner {
     const { options, blueprint } = job;
     const logPrefix = `${base}.lab${++this.#labsStarted}.`;
     const logs = `${logPrefix}*.log`;
-    const work = async (run: TrialRunner): Promise<void> => {
+    const work = async (run: TrialRunner, refusals: readonly Reading[] = []): Promise<void> => {
+      for (const one of refusals) if (one.status === 'failed') onRefusal?.(one);
       this.#proven.add(options);
       while (job !== undefined) {
         const [labsBefore, startedBefore] = [this.#labs.size, this.#labsStarted];

@@ -1,7 +1,7 @@
 /** Runs one failure in a healthy lab: injects it, watches, repairs it and reads the outcome. */
 
 import { errorMessage } from '../../../base/errors.ts';
-import { type Lab, poll, quiet, sleep, until } from '../../cluster/lab.ts';
+import { type Lab, NotReached, poll, quiet, sleep, untilNodes } from '../../cluster/lab.ts';
 import { DIVERGED } from '../../cluster/logs.ts';
 import { hasQuorum } from '../../cluster/members.ts';
 import {
@@ -110,19 +110,19 @@ export async function runTrial(
     isFirstLeader: lab.probes.roleOf('pg1') === 'primary',
     losesDcs: failure.losesDcs,
   });
+  const readEvidence = watchEvidence(lab);
   using monitor = new Strain();
   using consumer = slots.length > 0 ? new Consumer(lab, slots) : null;
   try {
     await consumer?.start();
     if (walBytes > 0 && failure.course === 'failover') await writeWalBefore(lab, walBytes);
-    await until(lab, quiet, 'the standbys to stream', () => whoIsDetached(lab));
+    await untilNodes(lab, quiet, 'the standbys to stream', () => whoIsDetached(lab));
     await untilModesApply(lab, quiet);
     if (failure.needsFirstLeader && failure.course === 'failover') {
       await preferLocalStandbys(session, quiet);
     }
-    await until(lab, quiet, 'a healthy cluster', () => whoCannotWrite(session, 0, lab.nodes));
+    await untilNodes(lab, quiet, 'a healthy cluster', () => whoCannotWrite(session, 0, lab.nodes));
     if (demands.watchesHealthy) warnings.push(...(await recurringErrors(lab)));
-    const readEvidence = watchEvidence(lab);
     const [settings, leader] = [await readEffective(lab), leaderOf(lab)];
     originMs = session.now();
     // Every client needs rows to lose.
@@ -180,8 +180,13 @@ export async function runTrial(
     const error = errorMessage(cause) + (strain === null ? '' : `; ${strain}`);
     const record = excerptOf(session.record, originMs);
     // In a sandbox, the nodes call each other with the user's own addresses and credentials.
-    const isRefused = lab.sandbox !== undefined && strain === null && error.startsWith(REFUSED);
-    const ending = isRefused ? failedAt('switchover-starts', error) : { error };
+    const isOfFiles = lab.sandbox && strain === null && cause instanceof NotReached;
+    const name = error.startsWith(REFUSED) ? 'switchover-starts' : 'cluster-settles';
+    const [excuse] = readEvidence().excuses ?? [];
+    const ending =
+      isOfFiles && !excuse
+        ? failedAt(name, error)
+        : { error: [error, excuse?.text ?? []].flat().join('; ') };
     return outcomeWith({ ...ending, record, wasTooBusy: strain !== null });
   }
 }
