@@ -2,7 +2,7 @@
 
 import { setMaxListeners } from 'node:events';
 import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
-import { availableParallelism } from 'node:os';
+import { availableParallelism, totalmem } from 'node:os';
 import { basename, dirname, parse, resolve } from 'node:path';
 import { errorMessage } from '../../base/errors.ts';
 import type { Call, Command } from '../../cli/commands/command.ts';
@@ -17,7 +17,7 @@ import { type ClusterFiles, hbaOf, readCluster } from './files/cluster-files.ts'
 import { misplacedIn } from './files/misplaced.ts';
 import { bearsOn, type Reading } from './files/reading.ts';
 import { readSupplements } from './files/supplements.ts';
-import { failuresFor, jobsFor, planned, type Subject } from './plan.ts';
+import { BUFFERS_BYTES, failuresFor, jobsFor, labsThatFit, planned, type Subject } from './plan.ts';
 import { type Advice, curedBy, planAdvice } from './report/advice.ts';
 import { pageOf } from './report/page.ts';
 import {
@@ -58,11 +58,13 @@ export const checkCommand: Command = {
   use: 'check <patroni.yml>...',
   short: 'Find out which failures a configuration survives, and what to change',
   long: `Takes one patroni.yml for all nodes or one for each, and the output of "patronictl show-config".
-A directory counts as one file, as in Patroni. Where the system allows it, each node runs its own
-file in a sandbox that is cut off from this machine. The check runs a switchover, crashes, hangs, a
+A directory counts as one file, as in Patroni. The check runs a switchover, crashes, hangs, a
 partition and outages of etcd, and with --sites the loss of each site. For the bad results it
-proposes one change, and runs the failures again with it. It does not change your files or contact
-the hosts in them.
+proposes one change, and runs the failures again with it. It does not change your files.
+
+Where the system allows it, each node runs in a sandbox that is cut off from this machine. --dcs and
+--tls turn that off. So does --allow-commands without --sandbox, which is deprecated, and asks first
+at a terminal: your commands then act on this machine and on the hosts that they name.
 
 Exit code 0: every failure was survived, perhaps on conditions. 1: one was not. 2: the lab could
 not run or judge one.`,
@@ -70,21 +72,11 @@ not run or judge one.`,
   usageExitCode: EXIT_CODES.error,
   flags: [
     ...FLAGS,
-    flag(
-      'sandbox',
-      'bool',
-      'true',
-      'run the files unedited and confined; if given, never run without',
-    ),
+    flag('sandbox', 'bool', 'false', 'never run without the sandbox; =false never uses it'),
     flag('pg-hba', 'strings', '', 'your pg_hba.conf: one for all nodes, or one for each'),
     flag('env', 'strings', '', 'a file of PATRONI_* variables: one for all nodes, or one for each'),
     flag('hosts', 'strings', '', 'a file like /etc/hosts, with the addresses of your host names'),
-    flag(
-      'share',
-      'strings',
-      '',
-      'further paths that the sandbox can read, such as those of scripts',
-    ),
+    flag('share', 'strings', '', 'further paths that the sandbox can read, such as scripts'),
     flag('accept', 'strings', '', 'the IDs of conditions and warnings that you have verified'),
     flag('only', 'string', '', 'run only these failures, separated by commas'),
     flag('run', 'bool', 'true', 'run the failures; false only reads the files, and never passes'),
@@ -182,7 +174,8 @@ async function check(call: Call, base: string, into: Progress, signal: AbortSign
   const wanted = Number(call.flag('parallel')) || LABS_PER_CORE * availableParallelism();
   const { ttl, loop_wait: loop } = cluster.dynamic;
   const trialMs = 1000 * ((Number(ttl) || 30) + 4 * (Number(loop) || 10) + 20);
-  const parallel = Math.min(wanted, LABS_MAX);
+  const memoryBytes = Math.min(totalmem(), process.constrainedMemory() || Infinity);
+  const parallel = Math.min(wanted, LABS_MAX, labsThatFit(subject, memoryBytes));
   const runner = new Runner({ base, parallel, trialMs, print: call.out, signal });
   const later = call.isSet('advice') ? ' Testing any advice takes about as long again.' : '';
   call.out(`Checking ${call.args.join(', ')}.${later}\n`);
@@ -288,6 +281,7 @@ function optionsFor(call: Call, cluster: ClusterFiles): Options {
     ...(sites !== undefined && { members: count(/[=,]etcd\d/g) }),
     dcs: 'etcd' in cluster.merged ? 'etcd' : 'etcd3',
     behavesAsEtcd: true,
+    buffersBytesMax: BUFFERS_BYTES,
     ...given,
     ...(sites && { sites }),
   };

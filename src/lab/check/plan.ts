@@ -11,6 +11,7 @@ import { type Failure, failuresOf } from './trials/failures.ts';
 import type { Demands } from './trials/findings.ts';
 import type { Job } from './trials/runner.ts';
 import { type Trial, unfinished } from './trials/trial.ts';
+import { MB } from './trials/wal.ts';
 
 /** What is checked, and how strictly. */
 export interface Subject
@@ -32,6 +33,20 @@ export function planned({ cluster, options: given, host, addsNode }: Subject) {
     : { members: given.sites ? 3 : 1, ...given, ...cluster.optionsFor(given.nodes ?? 3) };
   const readings = blueprint?.layout.readings ?? readingsOf(cluster, given.allowCommands);
   return { options, blueprint, readings };
+}
+
+/** PostgreSQL's default for shared_buffers, and the most that a node of a check gets. */
+export const BUFFERS_BYTES = 128 * MB;
+
+/** Limit: the shared memory of all labs stays within a quarter of the memory, unless one exceeds it. */
+export function labsThatFit({ cluster: { nodes }, options }: Subject, memoryBytes: number): number {
+  const count = (name: string, min: number) =>
+    Math.max(Number(parameterOf(nodes[0], name)) || 0, min);
+  const backends = count('max_connections', 100) + count('max_prepared_transactions', 0);
+  // Rounded up from the shared_memory_size that PostgreSQL 15 computes.
+  const backendBytes = 40_000 + 500 * count('max_locks_per_transaction', 64);
+  const nodeBytes = BUFFERS_BYTES + 32 * MB + backends * backendBytes;
+  return Math.max(Math.floor(memoryBytes / 4 / (nodeBytes * Math.max(options.nodes ?? 3, 3))), 1);
 }
 
 export function failuresFor(subject: Subject): Failure[] {

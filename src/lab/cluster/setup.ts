@@ -87,10 +87,9 @@ export async function prepare(options: LabOptions, print: Print): Promise<Prepar
   if (existsSync(folder) && readdirSync(folder).length > 0) {
     throw labError(`${folder} is not empty and is not a lab: choose another --dir`);
   }
-  const config = new UserConfig(
-    options,
-    await inspectMachine(programs.binDir, common.versions.postgres),
-  );
+  const { postgres } = common.versions;
+  const machine = await inspectMachine(programs.binDir, postgres, options.buffersBytesMax);
+  const config = new UserConfig(options, machine);
   const { nodes = 3, members = 3, tls: isTls = false } = options;
   const ranges = options.spreadPorts ? rangesOf(SPREAD, folder) : rangesOf(USUAL);
   const { firstPort, releasePorts } = await freePorts(ranges, { nodes, members });

@@ -24,6 +24,9 @@ export function* commandsIn(settings: unknown, prefix = ''): Generator<[string, 
   }
 }
 
+/** The absolute paths in a command. */
+export const pathsIn = (text: string): string[] => text.match(/(?<![\w./%-])\/[\w./+@-]+/g) ?? [];
+
 /** Hides the passwords in URLs, connection strings and assignments. */
 export const withoutSecrets = (text: string): string =>
   text

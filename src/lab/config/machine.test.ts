@@ -5,7 +5,7 @@ const MACHINE = {
   libraries: ['here'],
   locales: ['en_US.utf8'],
   postgresMajor: 15,
-  memoryBytes: 2 ** 32,
+  buffersBytesMax: 2 ** 30,
 };
 
 it('keeps the libraries that are installed, and loads none from another directory', () => {
@@ -21,6 +21,7 @@ it.each([
   ['locale-provider', 'icu', 'builtin'],
   ['huge_pages', 'try', true],
   ['shared_buffers', '1GB', '64GB'],
+  ['wal_buffers', '16MB', '1.5GB'],
 ])('keeps %s: %j and leaves out %j', (name, fitting, other) => {
   expect(misfitOf(MACHINE, name, fitting)).toBeUndefined();
   expect(misfitOf(MACHINE, name, other)).toEqual({ reason: expect.any(String) });

@@ -10,7 +10,7 @@ export interface Machine {
   readonly libraries: readonly string[] | null;
   readonly locales: readonly string[] | null;
   readonly postgresMajor: number;
-  readonly memoryBytes: number;
+  readonly buffersBytesMax: number;
 }
 
 /** Without `value`, the whole setting is left out. */
@@ -34,14 +34,14 @@ function outputOf(program: string, flag: string): Promise<string | null> {
   });
 }
 
-export async function inspectMachine(binDir: string, postgresVersion: string): Promise<Machine> {
+export async function inspectMachine(binDir: string, version: string, bytesMax = totalmem() / 4) {
   const libDir = await outputOf(join(binDir, 'pg_config'), '--pkglibdir');
   const files = libDir === null ? null : await readdir(libDir).catch(() => null);
   return {
     libraries: files?.map((file) => parse(file).name) ?? null,
     locales: (await outputOf('locale', '-a'))?.split('\n') ?? null,
-    postgresMajor: Number.parseInt(postgresVersion, 10),
-    memoryBytes: totalmem(),
+    postgresMajor: Number.parseInt(version, 10),
+    buffersBytesMax: bytesMax,
   };
 }
 
@@ -59,10 +59,10 @@ export function misfitOf(machine: Machine, name: string, value: unknown): Misfit
   if (/^huge_pages$/i.test(name) && /^(on|true)$/i.test(text)) {
     return { reason: 'this machine may have no huge pages' };
   }
-  const [, count, unit = ''] = /^(\d+) *(\w*)$/.exec(text) ?? [];
+  const [, count, unit = ''] = /^([\d.]+) *(\w*)$/.exec(text.trim()) ?? [];
   const bytes = Number(count) * (UNITS[unit] ?? 0);
-  if (/^shared_buffers$/i.test(name) && bytes > machine.memoryBytes / 4) {
-    return { reason: "it is more than a quarter of this machine's memory" };
+  if (/^(shared|wal)_buffers$/i.test(name) && bytes > machine.buffersBytesMax) {
+    return { reason: "it would take too much of this machine's memory" };
   }
   return undefined;
 }

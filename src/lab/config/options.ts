@@ -38,6 +38,8 @@ export interface LabOptions {
   /** A number of sites, or their layout. */
   readonly sites?: string;
   readonly haproxy?: boolean;
+  /** A larger `shared_buffers` is left out. The default is a quarter of the memory. */
+  readonly buffersBytesMax?: number;
 }
 
 export const flag = (name: string, kind: Flag['kind'], byDefault: string, usage: string): Flag => ({

@@ -6,7 +6,7 @@ import { basename, delimiter, dirname, join, resolve } from 'node:path';
 import type { Lab, Programs } from '../cluster/lab.ts';
 import { run } from '../cluster/programs.ts';
 import { findPrograms, versionsOf } from '../cluster/setup.ts';
-import { commandsIn } from '../config/commands.ts';
+import { commandsIn, pathsIn } from '../config/commands.ts';
 import { labError, valueAt } from '../config/directory.ts';
 import { inspectMachine, type Machine } from '../config/machine.ts';
 import type { LabOptions } from '../config/options.ts';
@@ -89,7 +89,7 @@ export async function inspectHost(
   const python = /^#! *(\S+)/.exec(readFileSync(patroni, 'latin1'))?.[1] ?? '';
   const scripts = (options.allowCommands ? machines : [])
     .flatMap(({ settings }) => [...commandsIn(settings)])
-    .flatMap(([, text]) => text.match(/(?<![\w./%-])\/[\w./+@-]+/g) ?? [])
+    .flatMap(([, text]) => pathsIn(text))
     .filter(isProgram);
   const { PYTHONPATH = '', LD_LIBRARY_PATH = '' } = process.env;
   const libraries = `${PYTHONPATH}:${LD_LIBRARY_PATH}`.split(':').filter((one) => one[0] === '/');
@@ -107,7 +107,7 @@ export async function inspectHost(
   return {
     ...{ programs: { ...found, patroni, patronictl }, versions, tools, shared },
     python: basename(python).startsWith('python') ? python : 'python3',
-    machine: await inspectMachine(found.binDir, versions.postgres),
+    machine: await inspectMachine(found.binDir, versions.postgres, options.buffersBytesMax),
     hidden: await findHidden(tools.find, shared, signal),
     namespaces: NAMESPACES.map((kind) => readlinkSync(`/proc/self/ns/${kind}`)),
     env: {
