@@ -228,7 +228,7 @@ function read(call: Call, subject: Subject, chosen: readonly Failure[], into: Pr
     ...into.readings.map(
       (one) => `${one.status === 'failed' ? 'FAIL' : 'CONDITIONAL'} ${sentenceOf(one)}`,
     ),
-    ...into.warnings.map((one) => `WARNING ${withId(one)}`),
+    ...into.warnings.map(withId),
   ];
   if (lines.length > 0) call.out(`${listOf('Found by reading', lines)}\n`);
   else if (subject.host === undefined) call.out('Reading found no defect and no condition.\n');
@@ -296,15 +296,12 @@ function* notTested(subject: Subject, skipped: readonly string[]): Generator<str
   const { options, cluster, walBytes } = subject;
   const { nodes, members, sites } = namesOf(planned(subject).options);
   if (skipped.length > 0) yield `What --only left out: ${skipped.join(', ')}.`;
-  const files = cluster.isPerNode ? '' : ', with the same file on every node';
-  yield `Clusters other than ${[...nodes, ...members].join(', ')}${files}.`;
+  yield `A cluster of another size: the lab had ${nodes.length} nodes and ${members.length === 1 ? 'one etcd member' : `${members.length} etcd members`}.`;
+  if (!cluster.isPerNode) yield 'Differences between your nodes. Give the file of each node.';
   if (!cluster.sources.some(({ isDynamic }) => isDynamic)) {
     yield 'The live settings of your cluster. Add the output of "patronictl show-config" as a file.';
   }
-  yield 'What is not in the files: further variables (--env), ALTER SYSTEM, firewalls and DNS.';
-  if (subject.host !== undefined) {
-    yield 'Your real certificates, directories, database roles and permissions in etcd: the sandbox creates them.';
-  }
+  yield 'What is not in the files: further variables (--env), ALTER SYSTEM, firewalls, DNS and the logins of applications.';
   if (cluster.nodes.some((file) => file.hba && hbaOf(file) !== file.hba)) {
     yield 'The file of --pg-hba, since Patroni overwrites it with postgresql.pg_hba.';
   }

@@ -259,12 +259,15 @@ export function readYaml(path: string): { text: string; settings: Settings } {
   return { text, settings };
 }
 
-/** One line for each kind and reason. */
-export function describeChanges(changes: readonly ConfigChange[]): string {
+export const describeChanges = (changes: readonly ConfigChange[]): string =>
+  [...linesOn(changes), ''].join('\n');
+
+/** One line for each kind and reason. `verbs` replace the names of kinds. */
+export function linesOn(changes: readonly ConfigChange[], verbs: Settings = {}): string[] {
   const groups = new Map<string, string[]>();
   for (const { path, kind, reason } of changes) {
-    const head = `${kind.charAt(0).toUpperCase()}${kind.slice(1)} (${reason})`;
+    const head = `${verbs[kind] ?? kind.charAt(0).toUpperCase() + kind.slice(1)} (${reason})`;
     groups.set(head, [...(groups.get(head) ?? []), path]);
   }
-  return [...groups].map(([head, paths]) => `${head}: ${paths.join(', ')}\n`).join('');
+  return [...groups].map(([head, paths]) => `${head}: ${paths.join(', ')}`);
 }

@@ -48,6 +48,10 @@ export interface Verdict {
   readonly clients?: Partial<Record<ClientKind, Verdict>>;
 }
 
+/** The rows that are known to be lost. */
+export const lostIn = (verdict?: Verdict | null): readonly number[] =>
+  !verdict || isUnknown(verdict.lost) ? [] : verdict.lost;
+
 /** Each completes "a client". */
 export const CLIENT_NAMES: Readonly<Record<ClientKind, string>> = {
   reconnecting: 'that opens new connections',
@@ -272,10 +276,10 @@ export function describeVerdict(verdict: Verdict): string {
 
 /** The verdict on one kind of client, in a few words. */
 export function briefOf({ lost, splitBrain, unavailableMs }: Verdict): string {
-  const count = isUnknown(splitBrain) ? 'unknown' : Math.max(splitBrain.nodes.length, 1);
+  const hasTwo = isUnknown(splitBrain) ? 'perhaps' : splitBrain.nodes.length > 0 ? 'had' : 'never';
   return [
     `lost writes ${isUnknown(lost) ? 'unknown' : lost.length}`,
-    `primaries at once ${count}`,
+    `${hasTwo} two primaries`,
     `downtime ${isUnknown(unavailableMs) ? 'unknown' : seconds(unavailableMs)}`,
   ].join(', ');
 }

@@ -1,7 +1,14 @@
 /** The timeline of a result's page: a lane for the cluster, and one for each node. */
 
-import { type LabRecord, type Message, type Role, seconds, type Write } from '../observe/record.ts';
-import { isUnknown, STALL_MS, WRITE_EVERY_MS } from '../observe/verdict.ts';
+import {
+  type ClientKind,
+  type LabRecord,
+  type Message,
+  type Role,
+  seconds,
+  type Write,
+} from '../observe/record.ts';
+import { isUnknown, lostIn, STALL_MS, WRITE_EVERY_MS } from '../observe/verdict.ts';
 import { html, type Markup } from './markup.ts';
 import type { Result } from './result.ts';
 
@@ -38,13 +45,26 @@ export function eventsOf({ steps, record }: Result): Message[] {
   return [...own, ...(record?.messages ?? [])].sort((a, b) => a.atMs - b.atMs);
 }
 
-/** `prefix` begins each ID, so that a page can have several charts. */
-export function chartOf(result: Result, record: LabRecord, prefix: string): Markup {
+/**
+ * `prefix` begins each ID, so that a page can have several charts. The bars show the writes of the
+ * persistent connections, and the counts of lost rows include those of the clients in `kinds`.
+ */
+export function chartOf(
+  result: Result,
+  record: LabRecord,
+  prefix: string,
+  kinds: ClientKind[] = [],
+) {
   const { verdict } = result;
   const events = eventsOf(result);
   const lastMs = Math.max(events.at(-1)?.atMs ?? 0, record.writes.at(-1)?.startMs ?? 0, 1000);
   const endMs = verdict?.toMs ?? lastMs;
-  const lost = new Set(verdict === null || isUnknown(verdict.lost) ? [] : verdict.lost);
+  const lost = new Set(lostIn(verdict));
+  const lostByOthers = kinds.flatMap((kind) => {
+    const ids = new Set(lostIn(verdict?.clients?.[kind]));
+    return record.clients[kind]?.filter(({ id }) => ids.has(id)) ?? [];
+  });
+  const allLost = [...record.writes.filter(({ id }) => lost.has(id)), ...lostByOthers];
   const percent = (ms: number): string =>
     `${((100 * Math.max(0, Math.min(ms, endMs))) / endMs).toFixed(3)}%`;
 
@@ -96,7 +116,7 @@ export function chartOf(result: Result, record: LabRecord, prefix: string): Mark
     lane(node, [
       ...faults((targets) => targets.includes(node)),
       track('role', roleBars(record, node, endMs)),
-      track('writes', writeBars(record, node, lost, endMs)),
+      track('writes', writeBars(record, node, allLost, endMs)),
       marks('Patroni', node),
     ]),
   );
@@ -139,17 +159,17 @@ function roleBars({ roles }: LabRecord, node: string, endMs: number): Bar[] {
   }));
 }
 
-/** One bar for consecutive writes with the same fate. */
-function writeBars(record: LabRecord, node: string, lost: Set<number>, endMs: number): Bar[] {
-  const kindOf = ({ id, outcome, startMs, endMs: toMs }: Write): keyof typeof WRITES => {
-    if (lost.has(id)) return 'lost';
+/** One bar for consecutive writes with the same fate. Those of lost rows are drawn on top. */
+function writeBars(record: LabRecord, node: string, allLost: Write[], endMs: number): Bar[] {
+  const lost = new Set(allLost.toSorted((a, b) => a.startMs - b.startMs));
+  const kindOf = ({ outcome, startMs, endMs: toMs }: Write): keyof typeof WRITES => {
     if (outcome === 'failed') return 'failed';
     return outcome === 'unknown' || (toMs ?? endMs) - startMs > STALL_MS ? 'pending' : 'kept';
   };
   const runs: { fromMs: number; toMs: number; kind: keyof typeof WRITES; count: number }[] = [];
-  for (const write of record.writes) {
+  for (const write of [...record.writes.filter((one) => !lost.has(one)), ...lost]) {
     if (write.node !== node || write.startMs > endMs) continue;
-    const kind = kindOf(write);
+    const kind = lost.has(write) ? 'lost' : kindOf(write);
     const toMs = (write.endMs ?? endMs) + WRITE_EVERY_MS;
     const last = runs.at(-1);
     if (last?.kind === kind && write.startMs - last.toMs < STALL_MS) {

@@ -4,7 +4,14 @@ import { keysOf, rowOf, type Topic } from '../config/settings-table.ts';
 import type { ConfigChange } from '../config/user-config.ts';
 import { seconds } from '../observe/record.ts';
 import type { Effective } from '../observe/settings.ts';
-import { CLIENT_NAMES, clientsOf, isUnknown, STALL_MS, type Verdict } from '../observe/verdict.ts';
+import {
+  CLIENT_NAMES,
+  clientsOf,
+  isUnknown,
+  lostIn,
+  STALL_MS,
+  type Verdict,
+} from '../observe/verdict.ts';
 
 export const noteOn = ({ path, kind, reason }: ConfigChange): string =>
   kind === 'added' ? `the lab supplied ${path} (${reason})` : `${path} was ${kind}: ${reason}`;
@@ -58,13 +65,12 @@ function* onSettings(topic: Topic, settings: Effective): Generator<string> {
 
 /** Where another kind of client fared worse than the one that the verdict is about. */
 function* onClients(topic: Topic, verdict: Verdict): Generator<string> {
-  const count = ({ lost }: Verdict) => (isUnknown(lost) ? 0 : lost.length);
   const isSplit = ({ splitBrain }: Verdict) =>
     !isUnknown(splitBrain) && splitBrain.nodes.length > 0;
   const downMs = ({ unavailableMs }: Verdict) => (isUnknown(unavailableMs) ? 0 : unavailableMs);
   for (const [kind, own] of clientsOf(verdict)) {
     const client = `a client ${CLIENT_NAMES[kind]}`;
-    if (topic === 'durability' && count(own) > 0 && count(verdict) === 0) {
+    if (topic === 'durability' && lostIn(own).length > 0 && lostIn(verdict).length === 0) {
       yield `${client} lost acknowledged rows`;
     } else if (topic === 'primaries' && isSplit(own) && !isSplit(verdict)) {
       yield `${client} wrote to two primaries`;

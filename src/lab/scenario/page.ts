@@ -15,7 +15,8 @@ export function pageOf(result: Result): string {
   const body = html`${checksOf(result, '')}
 ${record === null ? '' : chartOf(result, record, '')}
 ${description === '' ? '' : html`<h2>Scenario</h2><p id="description">${description}`}
-${log && html`<h2>Messages</h2>${log}`}`;
+${log && html`<h2>Messages</h2>${log}`}
+${configurationOf(result)}`;
   return documentOf(result, summaryOf(result), body);
 }
 
@@ -55,7 +56,6 @@ export function documentOf(result: Head, summary: string, body: Markup): string 
 <header class="${classOf(result)}"><h1>${title}</h1><p>${summary}</header>
 <p class="note">${aboutOf(result)}
 ${body}
-${configurationOf(result)}
 </html>
 `.markup;
 }

@@ -4,10 +4,12 @@ import { basename } from 'node:path';
 import { chartOf } from '../../scenario/chart.ts';
 import { html, type Markup } from '../../scenario/markup.ts';
 import { badgeOf, checksOf, documentOf, logOf } from '../../scenario/page.ts';
+import { COUNTED } from '../trials/findings.ts';
 import type { Trial } from '../trials/trial.ts';
 import type { Advice } from './advice.ts';
 import {
   type Cell,
+  caveatsOf,
   describeFile,
   findingsOf,
   HOW_TO_APPLY,
@@ -15,20 +17,18 @@ import {
   type Report,
   type Row,
   recommendationOf,
-  sentenceOf,
   summaryOf,
   tablesOf,
   termsOf,
-  unreadIn,
 } from './report.ts';
 
-const listOf = (id: string, title: string, items: readonly string[]): Markup | string =>
-  items.length === 0
-    ? ''
-    : html`<h2>${title}</h2><ul id="${id}">${items.map((text) => html`<li>${text}`)}</ul>`;
+function listOf(title: string, items: readonly string[]): Markup | string {
+  const [id, lines] = [title.toLowerCase().replace(' ', '-'), items.map((one) => html`<li>${one}`)];
+  return items.length === 0 ? '' : html`<h2>${title}</h2><ul id="${id}">${lines}</ul>`;
+}
 
 export function pageOf(report: Report): string {
-  const { head, before, after, marks, notes } = tablesOf(report);
+  const { head, before, after, marks } = tablesOf(report);
   const trials = [...before, ...after].map(({ trial }) => trial);
   const idOf = (trial: Trial): string => `t${trials.indexOf(trial)}`;
   const cellOf = ({ text, isBad, marks: own }: Cell): Markup => {
@@ -44,18 +44,13 @@ export function pageOf(report: Report): string {
     return html`<section id="${id}"><h2>${title}</h2><div class="wide"><table class="grid">
 <tr><td>${head.map((column) => html`<th>${column}`)}</tr>${lines}</table></div></section>`;
   };
-  // Without a table, no cell refers to the conditions.
-  const conditions = report.readings.filter(({ status }) => status === 'conditional');
-  const body = html`<p id="sandbox">${report.sandbox?.text ?? ''}</p>
-${listOf('findings', 'Findings', findingsOf(report))}
+  const body = html`<p id="sandbox">${report.sandbox?.text ?? ''}</p><p>${namesIn(report)}</p>
+${listOf('Findings', findingsOf(report))}
 ${tableOf('failures', 'As it is', before)}${tableOf('changed', 'With the change', after)}
 ${[...marks].map(([text, mark]) => html`<p class="mark" id="m${mark}">(${mark}) ${text}`)}
-${marks.size === 0 ? listOf('conditions', 'Conditions', conditions.map(sentenceOf)) : ''}
+${caveatsOf(report).map(([title, items]) => listOf(title, items))}
 <section class="advice">${report.advice.length > 0 ? html`<h2>The change</h2>` : ''}
 ${recommendationOf(report).map((text) => html`<p>${text}</p>`)}${report.advice.map(changeOf)}</section>
-${listOf('accepted', 'Accepted', report.accepted ?? [])}
-${listOf('notes', 'Notes', [...unreadIn(report), ...notes, ...(namesIn(report) ? [namesIn(report)] : [])])}
-${listOf('not-tested', 'Not tested', report.notTested)}
 ${before.map(({ trial }) => sectionOf(trial, trial.name, idOf(trial)))}
 ${after.map(({ trial }) => sectionOf(trial, `${trial.name} with the change`, idOf(trial)))}`;
   return documentOf(report, summaryOf(report), body);
@@ -75,7 +70,7 @@ function sectionOf(trial: Trial, title: string, id: string): Markup {
   const { description, error, record, logs } = trial;
   return html`<section class="trial" id="${id}"><h2>${title}</h2>
 <p>${description} <span class="bad">${error ?? ''}</span></p>${checksOf(trial, id)}
-${record === null ? '' : chartOf(trial, record, id)}
+${record === null ? '' : chartOf(trial, record, id, COUNTED)}
 <details><summary>Messages</summary><p class="note">Logs: ${basename(logs)}</p>
 ${logOf(trial, id)}</details></section>\n`;
 }

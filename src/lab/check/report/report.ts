@@ -1,8 +1,9 @@
 /** The result of `check`, which is also its JSON file, and its sentences, tables and text. */
 
-import { describeChanges } from '../../config/user-config.ts';
+import { linesOn } from '../../config/user-config.ts';
 import { seconds } from '../../observe/record.ts';
-import { isUnknown, type Verdict, WRITE_EVERY_MS } from '../../observe/verdict.ts';
+import { isUnknown, lostIn, type Verdict, WRITE_EVERY_MS } from '../../observe/verdict.ts';
+import { noteOn } from '../../scenario/notes.ts';
 import { type Check, labelOf, type Result, versionsOf } from '../../scenario/result.ts';
 import type { Reading } from '../files/reading.ts';
 import type { Mode } from '../sandboxed/mode.ts';
@@ -72,6 +73,8 @@ export const sentenceOf = ({
 
 export const unreadIn = ({ unread = [] }: Pick<Report, 'unread'>): string[] =>
   unread.length === 0 ? [] : [`Patroni is not known to read ${unread.join(', ')}`];
+
+const LAB_VERBS = { added: 'Supplied by the lab', replaced: 'Replaced by the lab' };
 
 const isUnformed = ({ checks }: Trial): boolean => checks[0]?.text === 'cluster-forms';
 
@@ -163,9 +166,7 @@ function figureOf(check: Check, verdict: Verdict, { resumes, steps, rebuilt }: T
   if (text === 'replicas-rejoin' && status === 'passed' && rebuilt.length > 0) return 'rebuilt';
   if (/^(replicas-rejoin|no-missed-changes)$/.test(text)) return status === 'passed' ? 'yes' : 'no';
   const all = countedIn(verdict);
-  if (text === 'no-lost-writes') {
-    return String(all.flatMap(({ lost }) => (isUnknown(lost) ? [] : lost)).length || 'none');
-  }
+  if (text === 'no-lost-writes') return String(all.flatMap(lostIn).length || 'none');
   if (text === 'one-primary') {
     // If the lab's repair ended the split, its length says nothing about the configuration.
     const repairMs = steps.find((step) => step.text === 'heal')?.atMs ?? Number.NaN;
@@ -223,14 +224,34 @@ export function tablesOf({ failures, advice: [advice] }: Pick<Report, 'failures'
   });
   const before = failures.every(isUnformed) ? [] : failures.map(rowOf);
   const after = changed.sort((a, b) => place(a) - place(b)).map(rowOf);
-  const notesIn = (trials: readonly Trial[]): string[] => [
-    ...new Set(trials.flatMap((trial) => trial.checks.flatMap(({ notes = [] }) => notes))),
-  ];
+  // What the lab changed has a list of its own.
+  const notesOf = ({ checks: own, lab }: Trial): string[] => {
+    const [changes, all] = [lab?.changes ?? [], own.flatMap(({ notes = [] }) => notes)];
+    const others = all.filter((note) => !changes.map(noteOn).includes(note));
+    return [...others, ...linesOn(changes.filter(({ kind }) => kind === 'ignored'))];
+  };
+  const notesIn = (trials: readonly Trial[]): string[] => [...new Set(trials.flatMap(notesOf))];
   const head = ['failure', ...columns.map(([name]) => name)];
   const notes = notesIn(failures);
   const added = notesIn(changed).filter((note) => !notes.includes(note));
   notes.push(...added.map((note) => `with the change, ${note}`));
   return { head, before, after, marks, notes };
+}
+
+/** The three kinds of caveat, apart from the conditions that the tables refer to by letter. */
+export function caveatsOf(report: Report): [title: string, items: string[]][] {
+  const { readings, accepted = [], notTested, lab } = report;
+  const { marks, notes } = tablesOf(report);
+  const open = readings.filter(({ status }) => status === 'conditional' && marks.size === 0);
+  const changes = lab?.changes.filter(({ kind }) => kind !== 'ignored') ?? [];
+  return [
+    [
+      'Conditions',
+      [...open.map(sentenceOf), ...accepted.map((id) => `You have accepted [${id}].`)],
+    ],
+    ['Notes', [...unreadIn(report), ...notes]],
+    ['Not tested', [...notTested, ...linesOn(changes, LAB_VERBS)]],
+  ];
 }
 
 /** Whether to make the change, and what remains with it. */
@@ -293,7 +314,7 @@ export const listOf = (title: string, items: readonly string[]): string =>
   items.length === 0 ? '' : [`${title}:`, ...items].join('\n- ');
 
 export function textOf(report: Report): string {
-  const { head, before, after, marks, notes } = tablesOf(report);
+  const { head, before, after, marks } = tablesOf(report);
   const { lab, advice } = report;
   const last = `${labelOf(report)} ${report.name}: ${summaryOf(report)}`;
   if (report.failures.length === 0) return `${last}\n`;
@@ -306,13 +327,8 @@ export function textOf(report: Report): string {
     `${after.length > 0 ? 'As it is:\n' : ''}${textTable(head, before)}`,
     after.length > 0 && `With the change below:\n${textTable(head, after)}`,
     [...marks].map(([text, mark]) => `(${mark}) ${text}`).join('\n'),
-    listOf('Accepted', report.accepted ?? []),
-    listOf('Notes', [...unreadIn(report), ...notes]),
-    listOf('Not tested', report.notTested),
-    lab &&
-      [versionsOf(lab), namesIn(report), describeChanges(lab.changes).trimEnd()]
-        .filter(Boolean)
-        .join('\n'),
+    ...caveatsOf(report).map(([title, items]) => listOf(title, items)),
+    lab && `${versionsOf(lab)}\n${namesIn(report)}`.trim(),
     recommendationOf(report).join('\n'),
     ...advice.flatMap(({ diff, parts, files, command }) => [
       diff,

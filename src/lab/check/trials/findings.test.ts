@@ -15,6 +15,7 @@ import { UserConfig } from '../../config/user-config.ts';
 import { worstOrder } from '../../observe/libpq.ts';
 import { verdictOf } from '../../observe/verdict.ts';
 import { labelOf } from '../../scenario/result.ts';
+import { pageOf } from '../report/page.ts';
 import { tablesOf, textOf } from '../report/report.ts';
 import { failuresOf } from './failures.ts';
 import { hasRecovered, hidesFailure } from './runner.ts';
@@ -210,4 +211,23 @@ it('tells of a node that was rebuilt, until the user accepts that', () => {
 it('fails a cluster that keeps writing, but does not find etcd again', () => {
   expect(trialOf('dcs-outage', STEADY).status).toBe('passed');
   expect(trialOf('dcs-outage', STEADY, { lacksDcs: true }).status).toBe('failed');
+});
+
+it('gives one count of lost rows, and three kinds of caveat', () => {
+  const record = recordOf(SPLIT);
+  record.clients.libpq = structuredClone(record.writes.filter(({ id }) => id % 5 === 0));
+  const final = finalOf(record, 'pg2');
+  const verdict = verdictOf(record, [0, 40_000], { ...final, clientIds: final.ids });
+  const changes = [{ path: 'watchdog', kind: 'added', reason: 'emulated' }] as const;
+  const trial = trialOf('partition', SPLIT, { record, verdict, changes });
+  const lists = { readings: [], advice: [], notTested: ['x'], unread: ['y'], accepted: ['z'] };
+  const report = { ...trial, ...lists, nodes: {}, failures: [trial] };
+  const [text, page] = [textOf(report), pageOf(report)];
+  expect(page.match(/\d+(?= lost<| (of \d+ )?acknowledged rows)/g)).toEqual(['60', '60', '60']);
+  expect(text).toMatch(/^FAIL +partition +60 /m);
+  expect(text.match(/^.*(?=:$)/gm)).toEqual(['Findings', 'Conditions', 'Notes', 'Not tested']);
+  expect(text.match(/emulated/g)).toHaveLength(1);
+  expect(page.match(/(?<=<h2>)[^<]*/g)?.join()).toBe(
+    'Findings,As it is,Conditions,Notes,Not tested,partition',
+  );
 });

@@ -2,12 +2,12 @@
 
 import type { Topic } from '../../config/settings-table.ts';
 import type { ConfigChange } from '../../config/user-config.ts';
-import { type LabRecord, seconds, type Write } from '../../observe/record.ts';
+import { CLIENT_KINDS, type LabRecord, seconds, type Write } from '../../observe/record.ts';
 import type { Effective } from '../../observe/settings.ts';
 import {
   CLIENT_NAMES,
-  clientsOf,
   isUnknown,
+  lostIn,
   STALL_MS,
   type Unknown,
   type Verdict,
@@ -66,9 +66,11 @@ const WITHOUT_DCS: Finding = {
 };
 
 /** No setting protects a cancelled commit, so that client is reported and fails nothing. */
+export const COUNTED = CLIENT_KINDS.filter((kind) => kind !== 'cancelling');
+
 export const countedIn = (verdict: Verdict): Verdict[] => [
   verdict,
-  ...clientsOf(verdict).flatMap(([kind, own]) => (kind === 'cancelling' ? [] : own)),
+  ...COUNTED.flatMap((kind) => verdict.clients?.[kind] ?? []),
 ];
 
 /** That of the client that waited longest. */
@@ -110,7 +112,7 @@ export function checksOf(observation: Observation): Check[] {
   const resumption = failure.mayStop ? 'writes-resume-after-repair' : 'writes-resume';
   const hasBudget = demands.maxDowntimeMs !== null && !mustStop && !failure.mayStop;
   return [
-    ...expected('no-lost-writes'),
+    ...expected('no-lost-writes', (finding) => withAllClients(finding, verdict)),
     ...expected('one-primary'),
     mustStop
       ? checkOf('writes-stop', 'availability', writesStop(observation))
@@ -174,6 +176,14 @@ function* notesOnRun(topic: Topic | null, observation: Observation): Generator<s
     const when = hasLostPrimary ? 'before the failure and as much during it' : 'during the failure';
     yield `in ${failure.name}, the rejoin followed ${demands.walBytes / MB} MB of WAL ${when}${kept}`;
   }
+}
+
+/** The table and the timeline count the rows of all clients, so this sentence does too. */
+function withAllClients(finding: Finding, verdict: Verdict): Finding {
+  const all = countedIn(verdict);
+  const total = all.reduce((sum, { writes }) => sum + writes.acknowledged, 0);
+  const counts = `${all.flatMap(lostIn).length} of ${total}`;
+  return { ...finding, observed: finding.observed.replace(/^\d+ of \d+/, counts) };
 }
 
 function explainRejoin(finding: Finding, observation: Observation): Conditional {
