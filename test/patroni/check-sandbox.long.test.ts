@@ -1,12 +1,13 @@
 // Real Patroni and PostgreSQL judge files in the sandbox: defective ones, and demanding sound ones.
 
+import { readdirSync } from 'node:fs';
 import { describe, expect, it, type TestContext, vi } from 'vitest';
 import type { Report } from '../../src/lab/check/report/report.ts';
 import { failedInLab } from '../../src/lab/check/trials/findings.ts';
 import { needsOlderEtcd } from '../../src/lab/config/features.ts';
 import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
 import { A, B, type Change, DEFECTS, filesWith, WITH_SLOT } from '../support/patroni-rules.ts';
-import { ScenarioRun } from '../support/patroni-scenario.ts';
+import { ScenarioRun, startCheck } from '../support/patroni-scenario.ts';
 
 vi.setConfig({ maxConcurrency: 3 });
 
@@ -26,6 +27,8 @@ async function check(
   const [a, b] = filesWith({ ...change, both: { ...SYNC, ...change.both } });
   const files = { 'a.yml': JSON.stringify(a), 'b.yml': JSON.stringify(b) };
   const args = ['a.yml', 'b.yml', '--sandbox', '--advice=false', '--only', only, ...flags];
+  // One member takes less CPU time, unless the test is about where they are.
+  if (!JSON.stringify(change).includes('hosts')) args.push('--members=1');
   const run = new ScenarioRun<Report>(args, files, test.onTestFinished, 'check');
   await run.expectExit(code);
   expect(run.file('html') + run.file('json')).not.toContain('secret-');
@@ -40,6 +43,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
       /invalid IP mask/,
     ],
     ['two APIs of etcd', { b: { etcd3: null, 'etcd.host': `${A}:2379` } }, /each became a primary/],
+    ['pause', { both: { 'bootstrap.dcs.pause': true } }, /db-b .*PAUSE: running with empty data/],
     ['two scopes', DEFECTS.scope[0], /each became a primary/],
     ['a loopback address', DEFECTS['postgresql-address'][0], /pg_basebackup.*127.0.0.1/],
     ['a loopback listener', DEFECTS['postgresql-address'][1], /pg_basebackup.*10.0.0.1/],
@@ -82,6 +86,92 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     expect(failures.map((trial) => failedInLab(trial, text))).toEqual([true]);
   });
 
+  it('a socket in the data directory stops pg_rewind', async (test) => {
+    const both = { 'postgresql.parameters.unix_socket_directories': '.' };
+    const { output } = await check(test, { both }, 'node-crash', 1);
+    expect(output).toMatch(/pg1 did not rejoin: pg_rewind: .*\.s\.PGSQL/);
+  });
+
+  it("a machine takes etcd's quorum along", async (test) => {
+    const both = { 'etcd3.hosts': `${A}:2379,${A}:2479,${B}:2379` };
+    const { output } = await check(test, { both }, 'node-crash', 1);
+    expect(output).toMatch(/etcd loses its quorum.*^FAIL +node-crash .*until repaired !/ms);
+  });
+
+  it('three nodes with etcd on each may stop when two have died', async (test) => {
+    const values = { ...SYNC, 'etcd3.hosts': `${A},${B},10.0.0.3` };
+    const file = JSON.stringify(filesWith({ both: values })[0]);
+    const run = startCheck(file, ['--sandbox', '--only=standby-loss'], test.onTestFinished);
+    await run.expectExit(0);
+    expect(run.result.failures).toMatchObject([{ resumes: false }]);
+    expect(run.program.output).toContain('with most machines dead');
+  });
+
+  it("a watchdog resets a machine's member too", async (test) => {
+    const both = { 'etcd3.hosts': `${A},${B},witness`, 'watchdog.mode': 'required' };
+    const { failures } = await check(test, { both }, 'patroni-hang', 0);
+    const reset = failures[0]?.record?.faults.find(({ action }) => action === 'watchdog');
+    expect(reset?.targets).toEqual(['pg1', 'etcd1']);
+  });
+
+  it("Debian's commands create the cluster", async (test) => {
+    const version = readdirSync('/usr/lib/postgresql').at(-1);
+    const command = (name: string) => ({ command: `/usr/share/patroni/${name}_patroni` });
+    const both = {
+      scope: `${version}-main`,
+      bootstrap: { method: 'create', create: command('pg_createcluster') },
+      postgresql: {
+        create_replica_methods: ['clone'],
+        clone: command('pg_clonecluster'),
+        config_dir: `/etc/postgresql/${version}/main`,
+        use_unix_socket: true,
+        parameters: { unix_socket_directories: '/var/run/postgresql' },
+      },
+    };
+    const { readings } = await check(test, { both }, 'switchover', 0, '--allow-commands');
+    expect(readings.map(({ id }) => id)).toEqual(['config_dir']);
+  });
+
+  it('a password that the lab invented fails nothing', async (test) => {
+    const b = { 'postgresql.authentication.replication.password': null };
+    const { error } = await check(test, { b }, 'switchover', 2);
+    expect(error).toMatch(/authentication failed.*the lab may have caused this/);
+  });
+
+  it('nodes that cannot call each other fail a switchover, with the cause', async (test) => {
+    const both = {
+      'restapi.connect_address': '127.0.0.1:8008',
+      'bootstrap.dcs.failsafe_mode': false,
+    };
+    const change = {
+      both: { ...both, 'restapi.listen': `${A}:8008` },
+      b: { 'restapi.listen': `${B}:8008` },
+    };
+    const { output } = await check(test, change, 'switchover', 1);
+    expect(output).toMatch(/^Found: db-b cannot call the REST API of db-a: .*refused/m);
+    expect(output).toContain('no healthy members found');
+  });
+
+  it('a refused login of pg_rewind is reported before any failure needs it', async (test) => {
+    const { output, warnings } = await check(
+      test,
+      DEFECTS['pg_hba-pg_rewind'][0] ?? {},
+      'switchover',
+      0,
+    );
+    expect(output).toMatch(/^Found: .* does not admit pg_rewind.*\] PASS switchover/ms);
+    expect(warnings).toMatchObject([{ id: 'pg_hba-pg_rewind' }]);
+  });
+
+  it('a cluster that never takes a write is a finding', async (test) => {
+    const both = {
+      'bootstrap.dcs.synchronous_mode': false,
+      'postgresql.parameters.synchronous_standby_names': 'absent',
+    };
+    const { output } = await check(test, { both }, 'switchover', 1);
+    expect(output).toMatch(/did not form: timed out.*on pg1, Patroni says/);
+  });
+
   it('a node that no failure promotes must admit the others', async (test) => {
     const b = {
       'postgresql.pg_hba': ['host all all all md5', 'host replication all 127.0.0.1/32 md5'],
@@ -109,7 +199,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     expect(output).toContain('Patroni refused the switchover');
   });
 
-  it('strict access rules, TLS and etcd on the nodes pass without a condition', async (test) => {
+  it('strict access rules, TLS and etcd on the nodes pass, given their files', async (test) => {
     const [cert, key, ca] = ['/etc/ssl/db.crt', '/etc/ssl/private/db.key', '/etc/ssl/ca.crt'];
     const both = {
       etcd3: {
@@ -138,7 +228,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
       'postgresql.parameters': {
         ssl: true,
         ssl_ca_file: ca,
-        unix_socket_directories: '/sockets, .',
+        unix_socket_directories: '/sockets',
       },
       'postgresql.authentication.replication': {
         sslmode: 'verify-full',
@@ -157,6 +247,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
       'switchover,node-crash,dcs-outage',
       0,
       '--fail-conditional',
+      '--accept=login-tls,restapi-tls,etcd-credentials,config_dir',
       OLDER_ETCD,
     );
     expect(failures[1]?.record?.faults[0]?.targets.join()).toMatch(/^pg(\d),etcd\1$/);
@@ -166,7 +257,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     const both = { etcd3: { username: 'u', password: 'secret-3' } };
     const { readings, lab } = await check(test, { both }, 'dcs-outage', 0);
     const ids = needsOlderEtcd(lab?.versions.patroni ?? '') ? ['etcd-version'] : [];
-    expect(readings.map(({ id }) => id)).toEqual(ids);
+    expect(readings.map(({ id }) => id)).toEqual([...ids, 'etcd-credentials']);
   });
 
   it('a logical slot and an archive work', async (test) => {

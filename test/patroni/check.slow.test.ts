@@ -1,5 +1,10 @@
 // One short `lab patroni check`, and its refusals. A check cannot judge on a busy machine.
-import { expect, it } from 'vitest';
+
+import { spawnSync } from 'node:child_process';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, it, onTestFinished } from 'vitest';
 import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
 import { isUnknownSetting, schemaOf } from '../support/patroni-rules.ts';
 import { patroniFile, startCheck } from '../support/patroni-scenario.ts';
@@ -8,7 +13,12 @@ it.runIf(isInstalled)(
   'checks one failure of a production file, and names what it could not test',
   { timeout: LAB_MS_MAX, tags: 'ci-alone' },
   async () => {
-    const parameters = { fsync: 'off', shared_preload_libraries: 'absent', max_connections: 77 };
+    const parameters = {
+      fsync: 'off',
+      shared_preload_libraries: 'absent',
+      max_connections: 77,
+      shared_buffers: '200MB',
+    };
     const dcs = { ttl: 120, loop_wait: 1, retry_timeout: 50 };
     const flags = ['--only', 'postgres-crash', '--nodes', '2', '--advice=false'];
     const run = startCheck(patroniFile(dcs, { postgresql: { parameters } }), flags);
@@ -18,9 +28,10 @@ it.runIf(isInstalled)(
     expect(trial?.wasTooBusy, `the machine was too busy for a verdict:\n${output}`).toBe(false);
     await run.expectExit(0);
     expect(run.file('lab1.pg1.log')).toContain('initialized a new cluster');
-    expect(output).toMatch(/^PASS +postgres-crash +none .* yes/m);
+    expect(output).toMatch(/^CONDITIONAL +postgres-crash +none .* yes/m);
     expect(trial?.verdict).toMatchObject({ lost: [], primary: 'pg1' });
     for (const text of [output, run.file('json'), run.file('xml'), run.file('html')]) {
+      expect(text).toContain('it would take too much');
       expect(text).toContain('fsync is off');
       expect(text).toContain('this PostgreSQL lacks absent');
       expect(text).toContain('PostgreSQL runs with 100');
@@ -53,6 +64,44 @@ it('lists the commands and warns before --allow-commands runs them', async () =>
   const run = startCheck(patroniFile({}, { postgresql: { parameters } }), flags);
   await run.expectExit(2);
   expect(run.program.output).toMatch(/overwrite your real WAL archive.*\n- .*: cp %p .*\nChecking/);
+});
+
+/** A file whose archive_command names a directory that has the file `name`. */
+function withArchive(name: string, target = '/%f') {
+  const dir = mkdtempSync(join(tmpdir(), 'archive-'));
+  onTestFinished(() => rmSync(dir, { recursive: true }));
+  writeFileSync(join(dir, name), 'real');
+  const parameters = { archive_mode: 'on', archive_command: `cp %p ${dir}${target}` };
+  return { dir, file: patroniFile({}, { postgresql: { parameters } }) };
+}
+
+const SEGMENT = '000000010000000000000001';
+
+it.each([
+  [SEGMENT, '/%f', [], /another cluster's WAL/],
+  [`${SEGMENT}.gz`, '', ['--sandbox=false'], /another cluster's WAL/],
+  ['README', '/%f', [], /deprecated.*starting a lab/s],
+])(
+  'looks at an archive with %s before commands run unconfined',
+  async (name, target, flags, text) => {
+    const all = [...flags, '--allow-commands', '--postgres-bin', '/absent'];
+    const run = startCheck(withArchive(name, target).file, all);
+    await run.expectExit(2);
+    expect(run.program.output + run.program.log).toMatch(text);
+  },
+);
+
+// The sandbox refuses --tls, which shows the choice without a lab.
+it.runIf(isInstalled).each([
+  ['\n', 'cannot use the sandbox'],
+  ['unconfined\n', "another cluster's WAL"],
+  ['\x04', 'no answer'],
+])('asks at a terminal before --allow-commands drops the sandbox: %j', (input, text) => {
+  const { dir, file } = withArchive(SEGMENT);
+  writeFileSync(join(dir, 'a.yml'), file);
+  const command = `${process.execPath} dist/etcd.js lab patroni check ${dir}/a.yml --out ${dir} --allow-commands --tls`;
+  const { stdout } = spawnSync('script', ['-qc', command, '/dev/null'], { input, timeout: 60_000 });
+  expect(String(stdout)).toMatch(new RegExp(`in the sandbox instead.*${text}`, 's'));
 });
 
 it.each([

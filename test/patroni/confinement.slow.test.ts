@@ -25,6 +25,7 @@ import { patroniFile } from '../support/patroni-scenario.ts';
 import { Program } from '../support/program.ts';
 
 const AS_POSTGRES = ['setpriv', '--reuid=postgres', '--regid=postgres', '--clear-groups'] as const;
+const NO_NAMESPACE = 'No permissions to create new namespace';
 const WAIT = { timeout: LAB_MS_MAX / 2, interval: 200 };
 
 const attempts = (dir: string, pid: number | undefined, port: number) => `#!/usr/bin/python3
@@ -154,11 +155,25 @@ describe.runIf(isInstalled && process.getuid?.() === 0)(
     });
 
     it.for([
-      [[], /^No sandbox: .*privileged container.*\n.*pg_hba.*may pass.*starting a lab/s],
-      [['--sandbox', '--allow-commands'], /^Error: cannot use the sandbox: .*namespace/],
-    ] as const)('says that the system forbids it, with %j', async ([flags, text]) => {
+      [
+        [],
+        /^No sandbox: .*privileged container.*\n.*pg_hba.*may pass.*starting a lab/s,
+        NO_NAMESPACE,
+      ],
+      [
+        ['--sandbox', '--allow-commands'],
+        /^Error: cannot use the sandbox: .*namespace/,
+        NO_NAMESPACE,
+      ],
+      [
+        ['--sandbox'],
+        /AppArmor: run .*sysctl/,
+        'loopback: Failed RTM_NEWADDR: Operation not permitted',
+      ],
+      [['--sandbox'], /needs bubblewrap 0.4.1/, 'unable to drop root uid: Invalid argument'],
+    ] as const)('says that the system forbids it, with %j: %s', async ([flags, text, message]) => {
       const dir = mkdtempSync(join(tmpdir(), 'confined-'));
-      const refusal = '#!/bin/sh\necho "bwrap: No permissions to create new namespace" >&2; exit 1';
+      const refusal = `#!/bin/sh\necho "bwrap: ${message}" >&2; exit 1`;
       writeFileSync(join(dir, 'bwrap'), refusal, { mode: 0o755 });
       writeFileSync(join(dir, 'a.yml'), patroniFile());
       const args = ['lab', 'patroni', 'check', join(dir, 'a.yml'), '--out', dir, ...flags];

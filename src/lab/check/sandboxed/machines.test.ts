@@ -34,6 +34,7 @@ it("changes nothing in complete files but the access of the lab's clients", () =
   );
   expect(changes.map(({ path }) => path)).toEqual([
     'pg_hba',
+    'the network',
     'directories, database and roles',
     'etcd',
   ]);

@@ -1,5 +1,6 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
 import {
+  clusterOf,
   DEMANDS,
   FAILOVER,
   finalOf,
@@ -17,7 +18,9 @@ import { verdictOf } from '../../observe/verdict.ts';
 import { labelOf } from '../../scenario/result.ts';
 import { pageOf } from '../report/page.ts';
 import { tablesOf, textOf } from '../report/report.ts';
-import { failuresOf } from './failures.ts';
+import { layoutOf } from '../sandboxed/machines.ts';
+import { excusesFor } from './evidence.ts';
+import { failuresOf, withQuorumLoss } from './failures.ts';
 import { hasRecovered, hidesFailure } from './runner.ts';
 import { Strain } from './strain.ts';
 import type { Trial } from './trial.ts';
@@ -231,3 +234,37 @@ it('gives one count of lost rows, and three kinds of caveat', () => {
     'Findings,As it is,Conditions,Notes,Not tested,partition',
   );
 });
+
+it.each([
+  ['standby-loss', 'pg2 etcd2 pg3 etcd3', { losesDcs: true, mayStop: expect.any(String) }],
+  ['standby-loss', 'pg2 etcd2 pg3', {}],
+  ['node-crash', 'pg1 etcd1 etcd2', { losesDcs: true }],
+  ['partition', 'pg1 etcd1 etcd2', { course: 'lasting' }],
+  ['site-loss-dc1', 'pg1 pg3 etcd1 etcd3', {}],
+])('judges %s of %s by what became of the quorum', (name, gone, change) => {
+  const names = namesOf({ sites: '2' });
+  const failure = must(
+    failuresOf(names, false).find((one) => one.name === name),
+    'a failure',
+  );
+  const description = expect.any(String);
+  expect(withQuorumLoss(failure, gone.split(' '), names)).toEqual({
+    ...failure,
+    ...change,
+    description,
+  });
+});
+
+it.each([
+  [{ pre_promote: '/fence' }, 'failed unknown unknown passed'],
+  [{ before_stop: '/stop' }, 'failed failed failed passed'],
+])(
+  'does not fail what leaving out %j may have caused, except for lost rows',
+  (postgresql, statuses) => {
+    const sandbox = Object(layoutOf(clusterOf({ postgresql }), {}));
+    const excuses = excusesFor({ sandbox }, ['INFO: promoted self to leader']);
+    const evidence = { rebuilt: [], notStarted: [], excuses };
+    expect(statusesOf(trialOf('patroni-hang', SPLIT, { evidence, resumes: false }))).toBe(statuses);
+    expect(trialOf('patroni-hang', FAILOVER, { evidence }).status).toBe('passed');
+  },
+);

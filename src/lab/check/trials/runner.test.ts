@@ -1,6 +1,6 @@
 import { expect, it, vi } from 'vitest';
 import { clusterOf, DEMANDS, FAILOVER, trialOf } from '../../../../test/support/lab-result.ts';
-import { failuresFor, jobsFor } from '../plan.ts';
+import { failuresFor, jobsFor, labsThatFit } from '../plan.ts';
 import { findingsOf } from '../report/report.ts';
 import { Runner } from './runner.ts';
 import type { Trial } from './trial.ts';
@@ -48,4 +48,13 @@ it('stops after two runs on a machine that is too busy, and says each reason onc
 it('goes on if the machine is busy now and then', async () => {
   const failures = await runWith((count) => count < 10 && count % 2 === 1);
   expect(failures.map(({ status }) => status)).toEqual(Array(10).fill('passed'));
+});
+
+it.each([
+  [24, {}, 12],
+  [4, {}, 2],
+  [24, { max_connections: 1000, max_locks_per_transaction: 1000 }, 3],
+])('fits the labs into a quarter of %i GB, with %j', (gigabytes, parameters, labs) => {
+  const cluster = clusterOf({ ttl: 30, postgresql: { parameters } });
+  expect(labsThatFit({ ...DEMANDS, cluster, options: {} }, gigabytes * 2 ** 30)).toBe(labs);
 });
