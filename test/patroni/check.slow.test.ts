@@ -1,7 +1,7 @@
 // One short `lab patroni check`, and its refusals. A check cannot judge on a busy machine.
 
 import { spawnSync } from 'node:child_process';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
@@ -20,9 +20,12 @@ it.runIf(isInstalled)(
       shared_buffers: '200MB',
     };
     const dcs = { ttl: 120, loop_wait: 1, retry_timeout: 50 };
-    const flags = ['--only', 'postgres-crash', '--nodes', '2', '--advice=false'];
+    const flags = ['--only', 'postgres-crash', '--nodes', '2', '--advice=false', '--dir=labs'];
     const run = startCheck(patroniFile(dcs, { postgresql: { parameters } }), flags);
+    const labs = () => readdirSync(join(run.dir, 'labs'));
+    await expect.poll(labs, { timeout: 120_000 }).toHaveLength(1);
     await run.program.end(LAB_MS_MAX);
+    expect(labs()).toEqual([]);
     const { output } = run.program;
     const [trial] = run.result.failures;
     expect(trial?.wasTooBusy, `the machine was too busy for a verdict:\n${output}`).toBe(false);
@@ -109,7 +112,6 @@ it.each([
   [['--sites', 'a=pg1,etcd1/b=pg1'], {}, /pg1 must be in exactly one site/],
   [['--wal', '1TB'], {}, /--wal must be 0 or a size/],
   [['--max-downtime', 'long'], {}, /--max-downtime must be a duration/],
-  [['--dir', 'lab'], {}, /takes no --dir/],
   [['--patroni', './none'], {}, /none|not installed/],
   [[], { tags: { nofailover: true } }, /forbid a promotion/],
 ])('%j with %j exits with 2', async (flags, local, error) => {

@@ -61,6 +61,7 @@ export const checkCommand: Command = {
 A directory counts as one file, as in Patroni. The check runs a switchover, crashes, hangs, a
 partition and outages of etcd, and with --sites the loss of each site. For the bad results it
 proposes one change, and runs the failures again with it. It does not change your files.
+Its labs are temporary. They are in --dir if you give it, and otherwise in TMPDIR.
 
 Where the system allows it, each node runs in a sandbox that is cut off from this machine. --dcs and
 --tls turn that off. So does --allow-commands without --sandbox, which is deprecated, and asks first
@@ -157,7 +158,9 @@ async function check(call: Call, base: string, into: Progress, signal: AbortSign
   const names = failuresFor(given).map(({ name }) => name);
   const only = call.isGiven('only') ? call.flag('only').split(',') : names;
   for (const name of only) checkName('failure', name, names);
-  const around = { logPrefix: `${base}.`, print: call.out, signal };
+  const tmp = call.isGiven('dir') ? resolve(call.flag('dir')) : undefined;
+  if (tmp !== undefined) mkdirSync(tmp, { recursive: true });
+  const around = { logPrefix: `${base}.`, tmp, print: call.out, signal };
   const { subject, mode } = await chooseMode(call, given, around);
   const { cluster } = subject;
   into.sandbox = mode;
@@ -176,7 +179,7 @@ async function check(call: Call, base: string, into: Progress, signal: AbortSign
   const trialMs = 1000 * ((Number(ttl) || 30) + 4 * (Number(loop) || 10) + 20);
   const memoryBytes = Math.min(totalmem(), process.constrainedMemory() || Infinity);
   const parallel = Math.min(wanted, LABS_MAX, labsThatFit(subject, memoryBytes));
-  const runner = new Runner({ base, parallel, trialMs, print: call.out, signal });
+  const runner = new Runner({ ...around, base, parallel, trialMs });
   const later = call.isSet('advice') ? ' Testing any advice takes about as long again.' : '';
   call.out(`Checking ${call.args.join(', ')}.${later}\n`);
   const onRefusal = (refusal: Reading): void => {
@@ -251,7 +254,6 @@ function removeChangedFiles(base: string, inputs: readonly string[]): void {
 }
 
 function subjectOf(call: Call): Subject {
-  if (call.isGiven('dir')) throw new Error('check uses temporary labs, and takes no --dir');
   const budget = call.flag('max-downtime');
   const maxDowntimeMs = call.isGiven('max-downtime') ? (parseDuration(budget) ?? -1) : null;
   if (Number(maxDowntimeMs) < 0) throw new Error('--max-downtime must be a duration, such as 45s');

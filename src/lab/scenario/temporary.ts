@@ -20,6 +20,8 @@ for _ in 1 2 3; do sleep 1; rm -rf "$1"; done`;
 export interface Surroundings {
   /** The start of the paths to which the logs are copied. */
   readonly logPrefix: string;
+  /** Where the temporary directory is made. The default is that of the system. */
+  readonly tmp?: string | undefined;
   readonly print: Print;
   readonly signal: AbortSignal;
 }
@@ -44,7 +46,7 @@ export function withLab(
 /** `work` gets `given`, or else a path in a temporary directory. Errors name the logs' copies. */
 export function withDirectory(
   given: string | undefined,
-  { logPrefix }: Surroundings,
+  { logPrefix, tmp = tmpdir() }: Surroundings,
   work: (dir: string) => Promise<void>,
 ): Promise<void> {
   const runIn = async (dir: string): Promise<void> => {
@@ -59,11 +61,11 @@ export function withDirectory(
       await keepLogs(dir, logPrefix);
     }
   };
-  return given === undefined ? inTemporaryDirectory(runIn) : runIn(given);
+  return given === undefined ? inTemporaryDirectory(tmp, runIn) : runIn(given);
 }
 
-async function inTemporaryDirectory(work: (dir: string) => Promise<void>): Promise<void> {
-  const parent = mkdtempSync(join(realpathSync(tmpdir()), 'patroni-lab-'));
+async function inTemporaryDirectory(tmp: string, work: (dir: string) => Promise<void>) {
+  const parent = mkdtempSync(join(realpathSync(tmp), 'patroni-lab-'));
   const remover = spawn('sh', ['-c', REMOVER, 'sh', parent], {
     detached: true,
     stdio: ['pipe', 'ignore', 'ignore'],

@@ -2,11 +2,10 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import { errorMessage } from '../../../base/errors.ts';
-import type { Print } from '../../cluster/lab.ts';
 import type { Blueprint } from '../../sandbox/build.ts';
 import { labelOf } from '../../scenario/result.ts';
 import type { Options } from '../../scenario/scenario.ts';
-import { withLab } from '../../scenario/temporary.ts';
+import { type Surroundings, withLab } from '../../scenario/temporary.ts';
 import type { Reading } from '../files/reading.ts';
 import { NotFormed } from '../sandboxed/formation.ts';
 import { withSandbox } from '../sandboxed/sandboxed.ts';
@@ -26,14 +25,12 @@ export interface Job {
   readonly onResult: (trial: Trial) => void;
 }
 
-interface Setup {
+interface Setup extends Omit<Surroundings, 'logPrefix'> {
   /** The path of the results, without an extension. */
   readonly base: string;
   readonly parallel: number;
   /** An estimate for one failure. */
   readonly trialMs: number;
-  readonly print: Print;
-  readonly signal: AbortSignal;
 }
 
 const PROGRESS_MS = 30_000;
@@ -98,7 +95,7 @@ export class Runner {
 
   /** Starting a lab takes more CPU time than a failure, so one that has recovered is used again. */
   async #runLab(onRefusal?: (refusal: Reading) => void): Promise<void> {
-    const { base, signal } = this.#setup;
+    const { base, tmp, signal } = this.#setup;
     const isUnserved = ({ options }: Job): boolean =>
       ![...this.#running.keys()].some((other) => other.options === options);
     let job = this.#take(isUnserved) ?? this.#take(() => true);
@@ -123,7 +120,7 @@ export class Runner {
     };
     this.#say(`starting a lab for ${job.label}`);
     try {
-      const around = { logPrefix, print: () => undefined, signal };
+      const around = { logPrefix, tmp, print: () => undefined, signal };
       if (blueprint !== undefined) await withSandbox(options, blueprint, around, work);
       else await withLab(options, around, (session) => work(runTrial.bind(null, session)));
     } catch (error) {
