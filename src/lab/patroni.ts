@@ -13,6 +13,7 @@ import { serveParent, WORKER_WORD } from './check/sandboxed/sandbox-worker.ts';
 import { list } from './cluster/nodes.ts';
 import { DEFAULT_DIR, folderOf } from './cluster/setup.ts';
 import { LAB_FLAGS, optionsOf } from './config/options.ts';
+import { synonymsOf } from './faults/names.ts';
 import { Console, VERBS } from './prompt/console.ts';
 import {
   ask,
@@ -30,6 +31,16 @@ import { openLab } from './session.ts';
 const SHORTENED =
   /^(list|switchover|fail\w+|kill|start|cut|lose-quorum|latency|fill-quota|heal|stop)$/;
 
+/** One command for each name of a verb. */
+function commandsFor(verb: (typeof VERBS)[number]): Command[] {
+  return synonymsOf(nameOf(verb)).map((name, i) => ({
+    use: verb.use.replace(/\S+/, name),
+    short: i === 0 ? verb.short : `Another name for ${nameOf(verb)}`,
+    needsFullName: !SHORTENED.test(name),
+    run: (call) => ask(name, call),
+  }));
+}
+
 const patroni: Command = {
   use: 'patroni',
   short: 'Run PostgreSQL under Patroni on three etcd members',
@@ -46,14 +57,7 @@ terminal. PostgreSQL and Patroni must be installed.`,
       isDirectory: true,
     },
   ],
-  commands: [
-    ...VERBS.map(({ use, short }): Command => {
-      const needsFullName = !SHORTENED.test(nameOf({ use, short }));
-      return { use, short, needsFullName, run: (call) => ask(use, call) };
-    }),
-    runCommand,
-    checkCommand,
-  ],
+  commands: [...VERBS.flatMap(commandsFor), runCommand, checkCommand],
   run: (call) => untilSignal((signal) => runLab(call, signal)),
 };
 

@@ -108,7 +108,11 @@ it.runIf(isInstalled).each([
 });
 
 it.each([
-  [['--only', 'crash'], {}, /unknown failure "crash"; expected one of switchover/],
+  [
+    ['--only', 'frozen-patroni,crash,fire'],
+    {},
+    /unknown failure "fire"; expected one of switchover/,
+  ],
   [['--sites', 'a=pg1,etcd1/b=pg1'], {}, /pg1 must be in exactly one site/],
   [['--wal', '1TB'], {}, /--wal must be 0 or a size/],
   [['--max-downtime', 'long'], {}, /--max-downtime must be a duration/],

@@ -61,7 +61,7 @@ it.each([
   [['switchover', '--snyc'], /unknown flag: --snyc\nDid you mean --sync\?/],
   [['switchover', '--patroni', './none'], /none|Patroni/],
   [['switchover', '--dir', '.'], /is not empty/],
-  [['none.yml'], /there is no file none.yml.*frozen-patroni/s],
+  [['none.yml'], /there is no file none.yml.*patroni-hang/s],
 ])('%j exits with 2', async (args, error) => {
   const run = new ScenarioRun(args);
   await run.expectExit(2);

@@ -8,7 +8,7 @@ lab:
     bootstrap:
       dcs: { synchronous_mode: true }
 steps:
-  - crash leader
+  - node-crash leader
   - until new-leader
   - heal
 expect:

@@ -7,7 +7,7 @@ lab:
     bootstrap:
       dcs: { failsafe_mode: true }
 steps:
-  - lose-quorum for 25s
+  - dcs-outage for 25s
 expect:
   - no-lost-writes
   - one-primary

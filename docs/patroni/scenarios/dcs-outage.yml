@@ -5,7 +5,7 @@ description: >
 lab:
   nodes: 2
 steps:
-  - lose-quorum for 25s
+  - dcs-outage for 25s
 expect:
   - no-lost-writes
   - one-primary

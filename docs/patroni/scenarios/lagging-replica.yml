@@ -8,7 +8,7 @@ steps:
   - throttle-wal 50kB pg2
   - load 100 10kB for 15s
   - wait 15s
-  - crash pg1
+  - node-crash pg1
   - wait 1m
   - heal
 expect:

@@ -7,7 +7,7 @@ lab:
     bootstrap:
       dcs: { synchronous_mode: true }
 steps:
-  - crash pg1
+  - node-crash pg1
   - until new-leader
   - start pg1
 expect:

@@ -8,7 +8,7 @@ lab:
     bootstrap:
       dcs: { synchronous_mode: true }
 steps:
-  - isolate leader
+  - partition leader
   - until new-leader
   - heal
 expect:

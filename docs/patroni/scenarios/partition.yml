@@ -5,7 +5,7 @@ description: >
 lab:
   nodes: 2
 steps:
-  - isolate leader
+  - partition leader
   - until new-leader
   - heal
 expect:

@@ -8,7 +8,7 @@ lab:
     bootstrap:
       dcs: { loop_wait: 2, retry_timeout: 20, ttl: 60 }
 steps:
-  - crash-postgres leader
+  - postgres-crash leader
   - until healthy
 expect:
   - no-lost-writes

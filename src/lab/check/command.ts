@@ -9,6 +9,7 @@ import type { Call, Command } from '../../cli/commands/command.ts';
 import { parseDuration } from '../../go-forms/duration.ts';
 import { describeCommands } from '../config/commands.ts';
 import { checkOptions, flag, LAB_FLAGS, namesOf, optionsOf } from '../config/options.ts';
+import { taughtNameOf } from '../faults/names.ts';
 import { exitWith, OUT_FLAG, removeLogs, untilEnded } from '../scenario/reporting.ts';
 import { type Check, EXIT_CODES, junitOf } from '../scenario/result.ts';
 import type { Options } from '../scenario/scenario.ts';
@@ -156,7 +157,7 @@ async function check(call: Call, base: string, into: Progress, signal: AbortSign
   removeChangedFiles(base, call.args);
   const given = subjectOf(call);
   const names = failuresFor(given).map(({ name }) => name);
-  const only = call.isGiven('only') ? call.flag('only').split(',') : names;
+  const only = call.isGiven('only') ? listIn(call, 'only').map(taughtNameOf) : names;
   for (const name of only) checkName('failure', name, names);
   const tmp = call.isGiven('dir') ? resolve(call.flag('dir')) : undefined;
   if (tmp !== undefined) mkdirSync(tmp, { recursive: true });

@@ -32,3 +32,17 @@ it.each([
 ])('refuses %j', (line, message) => {
   expect(() => parseStep(line, names)).toThrow(message);
 });
+
+it.each([
+  ['patroni-hang', 'freeze-patroni'],
+  ['frozen-patroni', 'freeze-patroni'],
+  ['postgres-crash', 'crash-postgres'],
+  ['crash-postgres', 'crash-postgres'],
+  ['node-crash', 'crash'],
+  ['freeze-postgres', 'freeze-postgres'],
+])('takes %s for the action %s', (name, action) => {
+  expect(parseStep(`${name} pg1`, { nodes: ['pg1'], members: [] })).toEqual({
+    action,
+    args: ['pg1'],
+  });
+});

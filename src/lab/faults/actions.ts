@@ -19,6 +19,7 @@ import { crash, crashPostgres, hangPostgres, loseSite } from './crashes.ts';
 import { backUp, restore, wipe } from './dcs-data.ts';
 import { blackHole, cut, cutMember, fillQuotaFault, latency, loseQuorum } from './dcs-faults.ts';
 import type { Context, Injected } from './faults.ts';
+import { taughtNameOf } from './names.ts';
 import { cutSite, isolate, siteLatency } from './network.ts';
 import { freezePatroni, freezePostgres, kill, killPatroni, killPostgres } from './node-faults.ts';
 import { load, slowReplication } from './replication.ts';
@@ -204,7 +205,9 @@ const ENTRIES: readonly Entry[] = [
 
 export const ACTIONS: readonly Action[] = ENTRIES.map((entry) => ({
   ...entry,
+  // Results keep the entry's name, and the help shows the taught one.
   name: nameOf(entry),
+  use: entry.use.replace(/\S+/, taughtNameOf),
   isFault: entry.inject !== undefined && !entry.isFinal,
 }));
 
@@ -233,8 +236,8 @@ function heal({ lab, faults, print }: Context): Promise<void> {
   });
 }
 
-export function actionOf(name: string | undefined): Action {
-  const action = ACTIONS.find((one) => one.name === name);
+export function actionOf(name = ''): Action {
+  const action = ACTIONS.find((one) => nameOf(one) === taughtNameOf(name));
   if (action !== undefined) return action;
   throw labError(`unknown action "${name}": the actions are ${ACTIONS.map(nameOf).join(', ')}`);
 }

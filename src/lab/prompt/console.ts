@@ -5,6 +5,7 @@ import { type Print, sleep, WAIT_MS_MAX } from '../cluster/lab.ts';
 import { failoverMsOf, list } from '../cluster/nodes.ts';
 import { labError } from '../config/directory.ts';
 import { ACTIONS, actionOf, parseStep, type Step } from '../faults/actions.ts';
+import { taughtNameOf } from '../faults/names.ts';
 import { settle } from '../observe/final.ts';
 import { seconds } from '../observe/record.ts';
 import { lineOf } from '../observe/timeline.ts';
@@ -36,8 +37,8 @@ export class Console {
 
   async perform(line: string, print: Print): Promise<void> {
     const session = this.#session;
-    const [word, ...args] = line.trim().split(/\s+/);
-    const verb = VERBS.find((one) => nameOf(one) === word);
+    const [word = '', ...args] = line.trim().split(/\s+/);
+    const verb = VERBS.find((one) => nameOf(one) === taughtNameOf(word));
     if (verb === undefined) throw labError(`the commands are ${VERBS.map(nameOf).join(', ')}`);
     if (!('after' in verb) && args.length > 0) throw labError(`usage: ${verb.use}`);
     if (word === 'stop') return session.lab.end.abort();

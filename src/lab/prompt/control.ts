@@ -92,7 +92,7 @@ export function serve(lab: Lab, perform: Perform, socket: Socket): void {
   });
 }
 
-export async function ask(use: string, call: Call): Promise<void> {
+export async function ask(verb: string, call: Call): Promise<void> {
   const folder = folderOf(call);
   const noLab = labError(`no lab is running in ${folder}`);
   if (!existsSync(join(folder, SOCKET))) throw noLab;
@@ -102,7 +102,6 @@ export async function ask(use: string, call: Call): Promise<void> {
   await once(socket, 'connect').catch(() => {
     throw noLab;
   });
-  const [verb] = use.split(' ');
   socket.write(`${[verb, ...call.args].join(' ')}\n`);
   for await (const line of createInterface({ input: socket })) {
     const answer: Answer = JSON.parse(line);

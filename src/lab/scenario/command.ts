@@ -7,6 +7,7 @@ import { errorMessage } from '../../base/errors.ts';
 import type { Call, Command } from '../../cli/commands/command.ts';
 import { MIB, readTextFile } from '../../config/text-file.ts';
 import { LAB_FLAGS, optionsOf } from '../config/options.ts';
+import { synonymsOf, taughtNameOf } from '../faults/names.ts';
 import { readEffective } from '../observe/settings.ts';
 import { pageOf } from './page.ts';
 import { exitWith, OUT_FLAG, removeLogs, untilEnded } from './reporting.ts';
@@ -34,7 +35,7 @@ Exit code 0: all expectations held. 1: one failed. 2: the lab could not run, or 
 
 async function runAndReport(call: Call): Promise<Result['status']> {
   const path = pathOf(call.args);
-  const { name } = parse(path);
+  const { name } = parse(call.args[0] ?? path);
   const base = resolve(call.flag('out'), name);
   if (resolve(path) === `${base}.json`) throw new Error(`the results would overwrite ${path}`);
   const startMs = performance.now();
@@ -89,9 +90,11 @@ function pathOf([name, ...more]: readonly string[]): string {
   if (name !== undefined && existsSync(name) && !statSync(name).isDirectory()) return name;
   const directory = fileURLToPath(new URL(SHIPPED, import.meta.url));
   const names = readdirSync(directory).map((file) => parse(file).name);
-  if (name !== undefined && names.includes(name)) return join(directory, `${name}.yml`);
+  const shipped = synonymsOf(name ?? '').find((one) => names.includes(one));
+  if (shipped !== undefined) return join(directory, `${shipped}.yml`);
   const problem = name === undefined ? 'run needs a scenario' : `there is no file ${name}`;
-  throw new Error(`${problem}. These are in ${directory}:\n  ${names.sort().join('\n  ')}`);
+  const taught = names.map(taughtNameOf).sort();
+  throw new Error(`${problem}. These are in ${directory}:\n  ${taught.join('\n  ')}`);
 }
 
 function write(base: string, result: Result): void {

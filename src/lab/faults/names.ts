@@ -1,0 +1,24 @@
+/** The faults that have several names, each of which works as an action, scenario and failure. */
+
+/** The first name in each row is the one that the manual and the help teach. */
+const SYNONYMS = [
+  ['patroni-hang', 'freeze-patroni', 'frozen-patroni'],
+  ['postgres-hang', 'hang-postgres'],
+  ['postgres-crash', 'crash-postgres'],
+  ['node-crash', 'crash'],
+  ['partition', 'isolate'],
+  ['dcs-outage', 'lose-quorum'],
+  ['site-loss', 'lose-site'],
+  ['site-cut', 'cut-site'],
+];
+
+/** All names of a fault, the taught one first. A suffix such as `-sync` or a site's name is kept. */
+export function synonymsOf(name: string): string[] {
+  for (const row of SYNONYMS) {
+    const used = row.find((one) => `${name}-`.startsWith(`${one}-`));
+    if (used !== undefined) return row.map((one) => name.replace(used, one));
+  }
+  return [name];
+}
+
+export const taughtNameOf = (name: string): string => synonymsOf(name)[0] ?? name;
