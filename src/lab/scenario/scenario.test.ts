@@ -1,6 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { expect, it } from 'vitest';
+import { taughtNameOf } from '../faults/names.ts';
 import { type Options, parseScenario } from './scenario.ts';
 
 const GOOD = `description: An example
@@ -32,7 +33,7 @@ it('reads options, steps and expectations with their lines', () => {
 });
 
 it.each([
-  ['freeze-patroni leader', 'freez leader', /line 6: unknown step "freez"; .*freeze-patroni/],
+  ['freeze-patroni leader', 'freez leader', /line 6: unknown step "freez"; .*patroni-hang/],
   ['leader for', 'pg3 for', /line 6: .*pg1, pg2/],
   ['for 40s', 'for 40', /line 6: /],
   ['new-leader', 'new-lead', /line 7: unknown condition "new-lead"/],
@@ -94,5 +95,7 @@ it('flags replace options, and --config the whole configuration', () => {
 it.each(readdirSync('docs/patroni/scenarios'))('%s says what it teaches', (name) => {
   const text = readFileSync(`docs/patroni/scenarios/${name}`, 'utf8');
   expect(parse(text).description).toMatch(text.includes('# fails') ? /^Fails / : /^Passes /);
-  expect(readFileSync('docs/patroni-lab.md', 'utf8')).toContain(`\`${name.replace('.yml', '')}\``);
+  expect(readFileSync('docs/patroni-lab.md', 'utf8')).toContain(
+    `\`${taughtNameOf(name.replace('.yml', ''))}\``,
+  );
 });

@@ -72,7 +72,7 @@ export function layoutOf(cluster: ClusterFiles, options: Options, addsNode = fal
   if (hasChosenAddresses) standIns.add('addresses', chosen, condition);
   for (const { node } of copies) standIns.add(node, 'a copy of the first node', null);
   standIns.add('the network', 'each connect_address leads to its node', 'forwarding');
-  if (allowCommands) standIns.add('commands', 'they reach nothing outside the sandbox', null);
+  if (allowCommands) standIns.add('machines', 'commands reach nothing outside the sandbox', null);
   // Patroni creates the role for pg_rewind in a new cluster, which a running one may lack.
   const isLive = cluster.sources.some(({ isDynamic }) => isDynamic);
   standIns.add('directories, database and roles', 'new and empty', isLive ? 'rewind-role' : null);

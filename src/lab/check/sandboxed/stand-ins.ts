@@ -17,8 +17,9 @@ const RUN =
  * nodes then log, and the checks that fail. Such a failure is not judged.
  */
 const SYMPTOMS: Readonly<Record<string, readonly [RegExp, Reading['affects']?]>> = {
+  // These come from confined commands that need another host or a privilege.
   // PostgreSQL has the same words, after "LOG:", for an invalid address in its own settings.
-  commands: [
+  machines: [
     /(Network is unreachable|Could not resolve|Name or service not known|no such host|Read-only file system|\bsudo:)(?<!LOG: .*)/i,
   ],
   restore_command: [/has already been removed|could not find previous WAL record/, CATCH_UP],

@@ -226,7 +226,11 @@ it('gives one count of lost rows, and three kinds of caveat', () => {
   const lists = { readings: [], advice: [], notTested: ['x'], unread: ['y'], accepted: ['z'] };
   const report = { ...trial, ...lists, nodes: {}, failures: [trial] };
   const [text, page] = [textOf(report), pageOf(report)];
-  expect(page.match(/\d+(?= lost<| (of \d+ )?acknowledged rows)/g)).toEqual(['60', '60', '60']);
+  expect(page.match(/(?<!of )\b\d+(?= lost<| (of \d+ )?acknowledged rows)/g)).toEqual([
+    '60',
+    '60',
+    '60',
+  ]);
   expect(text).toMatch(/^FAIL +partition +60 /m);
   expect(text.match(/^.*(?=:$)/gm)).toEqual(['Findings', 'Conditions', 'Notes', 'Not tested']);
   expect(text.match(/emulated/g)).toHaveLength(1);
