@@ -43,7 +43,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
       /invalid IP mask/,
     ],
     ['two APIs of etcd', { b: { etcd3: null, 'etcd.host': `${A}:2379` } }, /each became a primary/],
-    ['pause', { both: { 'bootstrap.dcs.pause': true } }, /db-b .*PAUSE: running with empty data/],
+    ['pause', { both: { 'bootstrap.dcs.pause': true } }, /db-a .*PAUSE: running with empty data/],
     ['two scopes', DEFECTS.scope[0], /each became a primary/],
     ['a loopback address', DEFECTS['postgresql-address'][0], /pg_basebackup.*127.0.0.1/],
     ['a loopback listener', DEFECTS['postgresql-address'][1], /pg_basebackup.*10.0.0.1/],

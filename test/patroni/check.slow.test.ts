@@ -94,6 +94,13 @@ it.each([
   },
 );
 
+it('does not stop for an archive_command that is turned off', async () => {
+  const file = withArchive(SEGMENT).file.replace('"on"', '"off"');
+  const run = startCheck(file, ['--allow-commands', '--postgres-bin', '/absent']);
+  await run.expectExit(2);
+  expect(run.program.output).toContain('starting a lab');
+});
+
 // The sandbox refuses --tls, which shows the choice without a lab.
 it.runIf(isInstalled).each([
   ['\n', 'cannot use the sandbox'],

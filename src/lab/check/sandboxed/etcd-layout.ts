@@ -11,7 +11,7 @@ import {
   textOf,
 } from '../../sandbox/layout.ts';
 import { dcsKeyOf, etcdHostsOf, etcdOf } from '../files/access.ts';
-import type { Addresses } from '../files/addresses.ts';
+import { type Addresses, ownHostsOf } from '../files/addresses.ts';
 import type { ClusterFiles, NodeFile } from '../files/cluster-files.ts';
 import { EVERYTHING, FOLLOWING, MACHINE_LOSS, onlyIf } from '../files/reading.ts';
 import type { StandIns } from './stand-ins.ts';
@@ -70,11 +70,14 @@ export function addEtcdStandIns(
   const lists = nodes.map(({ settings }) => [
     ...new Set(etcdHostsOf(settings).map(({ name }) => hosts.get(name) ?? name)),
   ]);
+  // A file with addresses is that of a real node, whose environment may say where etcd is.
+  const isReal = ownHostsOf(nodes[0]).length > 0;
+  const needsHosts = isReal && standIns.found.every(({ id }) => id !== 'other-dcs');
   // A machine with members takes them along when it fails. For any other, the lab has to guess.
   const isGuessed = machines.some(({ members, addresses }, i) => {
     const list = lists[i] ?? lists[0] ?? [];
     const isSpared = etcd.entrances.some(({ host }) => addresses.includes(host));
-    return members.length === 0 && (isSpared || list.length === 1 || list.length === 2);
+    return members.length === 0 && (isSpared || (list.length > 0 ? list.length < 3 : needsHosts));
   });
   if (isGuessed) {
     const text =

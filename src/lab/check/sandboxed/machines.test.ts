@@ -114,6 +114,8 @@ it.each<[Settings, string[]]>([
   [{ 'postgresql.authentication.replication.sslmode': 'verify-ca' }, ['login-tls']],
   [{ 'etcd3.hosts': 'x,y,z' }, ['one-etcd']],
   [{ 'etcd3.hosts': '10.0.1.1' }, ['etcd-hosts']],
+  [{ etcd3: null }, ['etcd-hosts']],
+  [{ etcd3: null, consul: {} }, ['other-dcs']],
   [{ 'etcd3.username': 'u' }, ['etcd-credentials']],
   [{ etcd: { hosts: '10.0.1.1,10.0.1.2,10.0.1.3' } }, ['etcd-v2']],
   [{ 'postgresql.config_dir': '/etc/postgresql' }, ['config_dir']],

@@ -6,6 +6,7 @@ import { createInterface } from 'node:readline';
 import { must } from '../../../base/assert.ts';
 import type { Call } from '../../../cli/commands/command.ts';
 import { COMMANDS_WARNING, pathsIn } from '../../config/commands.ts';
+import { isOn } from '../../config/features.ts';
 import { inspectHost } from '../../sandbox/host.ts';
 import { NoSandbox } from '../../sandbox/layout.ts';
 import type { Surroundings } from '../../scenario/temporary.ts';
@@ -53,7 +54,9 @@ async function wantsSandbox(call: Call, signal: AbortSignal): Promise<boolean | 
 
 /** Safety: a lab is always a new cluster, so any WAL in the archive is that of another one. */
 function checkArchives(file: NodeFile): void {
-  const commands = ['archive_command', 'archive_cleanup_command', 'recovery_end_command'];
+  const commands = ['archive_cleanup_command', 'recovery_end_command'];
+  const mode = parameterOf(file, 'archive_mode');
+  if (isOn(mode) || /^always$/i.test(String(mode))) commands.push('archive_command');
   for (const path of commands.flatMap((name) => pathsIn(String(parameterOf(file, name))))) {
     const dir = [path, dirname(path)].find((one) => existsSync(one) && statSync(one).isDirectory());
     if (dir === undefined || !readdirSync(dir).some((name) => /0000[\dA-F]{20}/.test(name)))
