@@ -174,6 +174,7 @@ it('shows the findings, tables, change and timelines of a check, also on a phone
   expect(await textsOf('.advice p')).toContain('The change is recommended for patroni-hang.');
   expect(await textsOf('pre, #not-tested li, script, img, sup')).toEqual([
     HOSTILE,
+    `Supplied by the lab (${HOSTILE}): watchdog`,
     HOSTILE,
     HOSTILE,
   ]);
