@@ -30,6 +30,14 @@ const OUTCOMES: Record<string, (roles: Roles, key: string) => Promise<boolean>> 
     await follower.client.put(key, '');
     return lacks(leader, key);
   },
+  async "a follower's event arrives before the leader's response"({ leader, follower }, key) {
+    await using watch = follower.client.watch(key);
+    await watch.ready();
+    const event = watch[Symbol.asyncIterator]().next();
+    const both = [event.then(() => true), leader.client.put(key, '').then(() => false)];
+    const [isEventFirst] = await Promise.all([Promise.race(both), ...both]);
+    return isEventFirst;
+  },
   async 'a follower is two writes behind'({ leader, follower }, key) {
     for (const value of '12') await leader.client.put(key, value);
     return lacks(follower, key);
