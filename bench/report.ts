@@ -65,7 +65,7 @@ function linesOf(row: Row, result: Result, other: number, usual?: string): strin
   if (row.group === 'faults') return [[head, ...faultCells(result, other)]];
   const of = (line: Omit<Line, 'what'>): [string, string] => cells(result, other, line);
   const body =
-    lines?.map((line) => [line.what, ...of(line)]) ??
+    lines?.map((line) => [line.what, ...of(line)]).filter(([, medians]) => medians !== '') ??
     (coldOnly ? (['cold'] as const) : (['cold', 'warm'] as const)).map((run) => [
       run,
       ...of({ figure: `${run}.rate`, isRate: true, goal: goals[run] }),
