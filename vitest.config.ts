@@ -42,7 +42,8 @@ const SUITES: Readonly<Record<string, Options>> = {
   bench: SERIAL,
   cluster: SERIAL,
   compat: SERIAL,
-  package: SERIAL,
+  // Their setup builds and compresses up to four packages of an executable of 170 MB.
+  package: { ...SERIAL, hookTimeout: 600_000 },
   scale: SERIAL,
   ui: SERIAL,
 };
