@@ -12,7 +12,7 @@ import { startEtcd } from '../dist/index.mjs';
 
 const DOCS = join(import.meta.dirname, '../docs');
 const PROGRAM = join(import.meta.dirname, '../dist/etcd.js');
-const SCENARIO = 'frozen-patroni';
+const SCENARIO = 'patroni-hang';
 const CONFIG = 'service/batman/config';
 const SETTINGS = { ttl: 30, loop_wait: 10, retry_timeout: 10, maximum_lag_on_failover: 1_048_576 };
 const POSTGRESQL = { use_pg_rewind: true, parameters: { max_connections: 100 } };
