@@ -19,8 +19,9 @@ const SHARED_WORKERS: Options = {
   sequence: { setupFiles: 'list' },
   // Transforming a bundle of test/cluster/sim/bundle.mjs again would take longer than running it.
   server: { deps: { external: [/\/sim\.mjs$/] } },
-  testTimeout: 30_000,
-  hookTimeout: 30_000,
+  // These only detect a hang. On slow cores that CI shares among suites, some tests compute for 30 s.
+  testTimeout: 90_000,
+  hookTimeout: 90_000,
 };
 /** Each file starts real servers of its own, so files run one at a time. */
 const SERIAL: Options = { fileParallelism: false, testTimeout: 300_000, hookTimeout: 180_000 };

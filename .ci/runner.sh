@@ -3,7 +3,7 @@
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 
-STAGE_SECONDS_MAX=${STAGE_SECONDS_MAX:-2700}
+STAGE_SECONDS_MAX=${STAGE_SECONDS_MAX:-3600}
 PHASES=()
 # Shared by all worktrees.
 STATE=$(git rev-parse --path-format=absolute --git-common-dir)/ci || exit 1

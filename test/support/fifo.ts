@@ -35,7 +35,7 @@ export class Fifo {
     const buffer = Buffer.alloc(65_536);
     untilBlocked(() => {
       const length = readSync(this.readEnd, buffer);
-      this.#text += buffer.toString('latin1', 0, length).replaceAll('\0', '');
+      this.#text += buffer.toString('latin1', 0, length).replace(/\0+/g, '');
       return length;
     });
     return this.#text;
