@@ -24,6 +24,8 @@ const TURNS_MAX = 8;
 /** One step in this many waits a millisecond instead, so that another process can overtake it. */
 const SLOW_ONE_IN = 4;
 const LANE_STEPS_MAX = 128;
+/** In a lane that stalls, one wait in `oneIn` lasts up to `msMax`: as long as several writes. */
+const STALL = { oneIn: 12, msMax: 60 } as const;
 
 export class OrderPolicy {
   readonly #clock: Clock;
@@ -98,12 +100,14 @@ export class OrderPolicy {
 export class Lane {
   readonly #orderPolicy: OrderPolicy;
   readonly #topic: Topic;
+  readonly #stalls: boolean;
   readonly #steps: (() => void)[] = [];
   #isClosed = false;
 
-  constructor(orderPolicy: OrderPolicy, topic: Topic) {
+  constructor(orderPolicy: OrderPolicy, topic: Topic, { stalls = false } = {}) {
     this.#orderPolicy = orderPolicy;
     this.#topic = topic;
+    this.#stalls = stalls;
   }
 
   /** Unless it `mayWait`, the step runs now, after the earlier ones. It must not throw. */
@@ -111,13 +115,21 @@ export class Lane {
     if (this.#isClosed) return;
     const count = this.#steps.push(step);
     if (!mayWait || count >= LANE_STEPS_MAX) this.#run();
-    else if (count === 1) this.#orderPolicy.soon(this.#topic, () => this.#run());
+    else if (count === 1) this.#runLater();
   }
 
   /** Drops the waiting steps and all later ones. */
   close(): void {
     this.#isClosed = true;
     this.#steps.length = 0;
+  }
+
+  #runLater(): void {
+    const [policy, topic] = [this.#orderPolicy, this.#topic];
+    const run = (): void => this.#run();
+    if (this.#stalls && policy.below(topic, STALL.oneIn) === 0) {
+      policy.within(topic, STALL.msMax, run);
+    } else policy.soon(topic, run);
   }
 
   #run(): void {

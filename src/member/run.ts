@@ -187,8 +187,11 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
       await options.joiner.finish(replica);
       if (stopped !== null) throw errors.stopped;
     }
+    const { orderPolicy } = parts;
+    const lags = (): boolean =>
+      !options.probe?.appliesPromptly && replica.view().members.list().length > 1;
     network.serve({
-      methods: parts.orderPolicy ? withJitter(served.methods, parts.orderPolicy) : served.methods,
+      methods: orderPolicy ? withJitter(served.methods, orderPolicy, lags) : served.methods,
       nameOf: served.nameOf,
       responses: served.responses,
       kv: served.services.kv,

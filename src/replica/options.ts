@@ -95,8 +95,8 @@ export interface ReplicaOptions extends Omit<BootstrapOptions, 'rows'> {
    */
   readonly failsOverFast?: boolean | undefined;
   /**
-   * If set, even a member that behaves as etcd applies committed entries without a random lag. The
-   * simulator sets it, because its network and disks already make members lag.
+   * If set, even a member that behaves as etcd applies committed entries without a random lag, and
+   * its streams do not stall. The simulator sets it, because its network and disks do both already.
    */
   readonly appliesPromptly?: boolean | undefined;
   /**

@@ -24,8 +24,12 @@ const LAGS = {
    * and the first calls of a test take many milliseconds, because they connect and run cold code.
    */
   long: { oneIn: 3, msMax: 40 },
-  /** While a write or a linearizable read waits on this member, a lag slows that call down. */
-  short: { oneIn: 2, msMax: 4 },
+  /**
+   * While a write or a linearizable read waits on this member, a lag slows that call down, so it is
+   * short. Every such batch lags, because on etcd the watch event from another member arrives
+   * before the response to about one write in three.
+   */
+  short: { oneIn: 1, msMax: 5 },
 } as const;
 /** A longer backlog ends a lag, which must never make the member refuse writes as too many. */
 const BACKLOG_ENTRIES_MAX = 64;

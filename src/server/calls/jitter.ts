@@ -12,13 +12,19 @@ import { isDownload, type Method, type StreamMethod, type UnaryMethod } from './
 /** A larger message of a stream never waits, because backpressure does not count a lane. */
 const WAITING_BYTES_MAX = 8 * 1024;
 
+/**
+ * `lags` tells whether this member lags behind the others of a cluster at random. That makes writes
+ * slower than etcd's, so a watcher would never fall several writes behind, as it can on etcd. The
+ * responses of such a member's streams therefore stall now and then.
+ */
 export function withJitter(
   methods: readonly Method[],
   orderPolicy: OrderPolicy,
+  lags: () => boolean,
 ): readonly Method[] {
   return methods.map((method) => {
     if (method.kind === 'unary') return unary(method, orderPolicy);
-    return isDownload(method) ? method : stream(method, orderPolicy);
+    return isDownload(method) ? method : stream(method, orderPolicy, lags);
   });
 }
 
@@ -36,13 +42,13 @@ function unary(method: UnaryMethod, orderPolicy: OrderPolicy): UnaryMethod {
   };
 }
 
-function stream(method: StreamMethod, orderPolicy: OrderPolicy): StreamMethod {
+function stream(method: StreamMethod, orderPolicy: OrderPolicy, lags: () => boolean): StreamMethod {
   return {
     ...method,
     open(caller, output) {
       const [requests, responses] = [
         new Lane(orderPolicy, 'request'),
-        new Lane(orderPolicy, 'event'),
+        new Lane(orderPolicy, 'event', { stalls: lags() }),
       ];
       const end = (error: unknown): void => responses.add(() => output.end(error), false);
       const add = (lane: Lane, bytes: number, step: () => void): void =>

@@ -9,8 +9,8 @@ import type { Message } from '../../../raft/messages.ts';
 import type { Peers } from '../../../raft/peers.ts';
 
 /** One commit notice in this many is late, by at most `COMMIT_LAG_MS_MAX`. */
-const LATE_COMMIT_ONE_IN = 2;
-const COMMIT_LAG_MS_MAX = 8;
+const LATE_COMMIT_ONE_IN = 3;
+const COMMIT_LAG_MS_MAX = 20;
 
 export function lagging(peers: Peers, orderPolicy: OrderPolicy | undefined): Peers {
   if (orderPolicy === undefined) return peers;
