@@ -42,12 +42,12 @@ const OUTCOMES: Record<string, (roles: Roles, key: string) => Promise<boolean>> 
     for (const value of '12') await leader.client.put(key, value);
     return lacks(follower, key);
   },
-  async 'a watcher is three writes behind its own member'({ follower: { client } }, key) {
+  async 'a watcher is two writes behind its own member'({ follower: { client } }, key) {
     await using watch = client.watch(key);
     await watch.ready();
     const event = watch[Symbol.asyncIterator]().next();
     const write = async () => {
-      for (const value of '123') await client.put(key, value);
+      for (const value of '12') await client.put(key, value);
     };
     const both = [event.then(() => false), write().then(() => true)];
     const [isBehind] = await Promise.all([Promise.race(both), ...both]);
