@@ -17,7 +17,11 @@ import type { ClientTls, Target } from '../tls/client-tls.ts';
 /** etcd's dial timeout when the election timeout has its default value. */
 const CONNECT_TIMEOUT_MS = 2000;
 const TCP_KEEP_ALIVE_MS = 5000;
-const POOL_IDLE_MS = 4000;
+/**
+ * Longer than the four seconds and one heartbeat between a leader's polls of its peers' versions.
+ * Each poll would otherwise need a new connection, and with TLS a handshake.
+ */
+const POOL_IDLE_MS = 4400;
 const POOL_IDLE_MAX = 16;
 const POOL_OPTIONS = { keepAlive: true, maxFreeSockets: POOL_IDLE_MAX, timeout: POOL_IDLE_MS };
 
