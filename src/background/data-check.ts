@@ -110,8 +110,11 @@ export class DataCheck {
   }
 
   /** Runs the rounds that are due. */
-  async tick(): Promise<void> {
-    if (this.#isLooping || this.#isFinished) return;
+  tick(): Promise<void> | undefined {
+    return this.#isLooping || this.#isFinished ? undefined : this.#runDueRounds();
+  }
+
+  async #runDueRounds(): Promise<void> {
     this.#isLooping = true;
     try {
       for (let due = this.#due(); due.length > 0; due = this.#due()) await this.#round(due);

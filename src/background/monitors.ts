@@ -60,11 +60,14 @@ export function createMonitors(deps: MonitorsDeps): Monitors {
   const checksCompactions = gateEnabled(config.featureGates, 'CompactHashCheck');
   const files = (): void => checkFileDescriptors({ used: openFiles, limit: openFilesLimit }, log);
   const countOlderPeers = authRulesCheck(replica, deps.peers, log);
+  let olderPeers = 0;
   const tasks = {
     'permission rules': new Periodic({
       intervalMs: AUTH_RULES_CHECK_MS,
       run: async (signal) => {
-        deps.metrics.olderAuthPeers.set(await orAborted(countOlderPeers(), signal));
+        if (olderPeers === 0 && !replica.view().auth.enabled) return;
+        olderPeers = await orAborted(countOlderPeers(), signal);
+        deps.metrics.olderAuthPeers.set(olderPeers);
       },
     }),
     'file descriptors': new Periodic({

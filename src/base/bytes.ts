@@ -99,37 +99,17 @@ export function copyBytes(
 /** The reflected polynomial. */
 const POLYNOMIAL = 0x82f6_3b78;
 
-const tables = makeTables();
-
-function makeTables(): readonly Uint32Array[] {
-  const result = Array.from({ length: 8 }, () => new Uint32Array(256));
-  const [first] = result as [Uint32Array];
-  for (let byte = 0; byte < 256; byte++) {
-    let crc = byte;
-    for (let bit = 0; bit < 8; bit++) crc = crc & 1 ? (crc >>> 1) ^ POLYNOMIAL : crc >>> 1;
-    first[byte] = crc;
-  }
-  for (let n = 1; n < 8; n++) {
-    const previous = result[n - 1] as Uint32Array;
-    const table = result[n] as Uint32Array;
-    for (let byte = 0; byte < 256; byte++) {
-      const crc = previous[byte] as number;
-      table[byte] = (crc >>> 8) ^ (first[crc & 0xff] as number);
-    }
-  }
-  return result;
+/** The eight tables of 256 entries, in one array, which V8 indexes faster than eight arrays. */
+const tables = new Int32Array(8 * 256);
+for (let byte = 0; byte < 256; byte++) {
+  let crc = byte;
+  for (let bit = 0; bit < 8; bit++) crc = crc & 1 ? (crc >>> 1) ^ POLYNOMIAL : crc >>> 1;
+  tables[byte] = crc;
 }
-
-const [t0, t1, t2, t3, t4, t5, t6, t7] = tables as [
-  Uint32Array,
-  Uint32Array,
-  Uint32Array,
-  Uint32Array,
-  Uint32Array,
-  Uint32Array,
-  Uint32Array,
-  Uint32Array,
-];
+for (let at = 256; at < tables.length; at++) {
+  const crc = tables[at - 256] as number;
+  tables[at] = (crc >>> 8) ^ (tables[crc & 0xff] as number);
+}
 
 /**
  * Returns the CRC-32C of `bytes[from, to)` as an unsigned 32-bit number. To checksum data in
@@ -140,10 +120,6 @@ export function crc32c(bytes: Uint8Array, seed = 0, from = 0, to = bytes.length)
   if (rest === null) return ~crcByTable(bytes, ~seed, from, to) >>> 0;
   return ~crcByTable(rest.bytes, 0, 0, rest.length) >>> 0;
 }
-
-/** The eight tables concatenated into one array, which V8 indexes faster. */
-const joinedTables = new Int32Array(8 * 256);
-for (const [n, table] of tables.entries()) joinedTables.set(table, 256 * n);
 
 /**
  * Like `crc32c`, but returns a signed number, and is meant for many short ranges of one buffer. In
@@ -156,7 +132,7 @@ export function crc32cMoving(
   to: number,
   shift: number,
 ): number {
-  const table = joinedTables;
+  const table = tables;
   let crc = ~seed;
   let i = from;
   for (; i + 8 <= to; i += 8) {
@@ -185,6 +161,7 @@ export function crc32cMoving(
 
 /** Feeds `bytes[from, to)` into the CRC register using the tables, and returns the new value. */
 function crcByTable(bytes: Uint8Array, register: number, from: number, to: number): number {
+  const table = tables;
   const wholeEnd = to - ((to - from) & 7);
   let crc = register;
   let i = from;
@@ -197,23 +174,23 @@ function crcByTable(bytes: Uint8Array, register: number, from: number, to: numbe
         ((bytes[i + 2] as number) << 16) |
         ((bytes[i + 3] as number) << 24));
     crc =
-      (t7[low & 0xff] as number) ^
-      (t6[(low >>> 8) & 0xff] as number) ^
-      (t5[(low >>> 16) & 0xff] as number) ^
-      (t4[low >>> 24] as number) ^
-      (t3[bytes[i + 4] as number] as number) ^
-      (t2[bytes[i + 5] as number] as number) ^
-      (t1[bytes[i + 6] as number] as number) ^
-      (t0[bytes[i + 7] as number] as number);
+      (table[0x700 + (low & 0xff)] as number) ^
+      (table[0x600 + ((low >>> 8) & 0xff)] as number) ^
+      (table[0x500 + ((low >>> 16) & 0xff)] as number) ^
+      (table[0x400 + (low >>> 24)] as number) ^
+      (table[0x300 + (bytes[i + 4] as number)] as number) ^
+      (table[0x200 + (bytes[i + 5] as number)] as number) ^
+      (table[0x100 + (bytes[i + 6] as number)] as number) ^
+      (table[bytes[i + 7] as number] as number);
   }
   if (i + 4 <= to) {
     crc =
-      (t3[(crc ^ (bytes[i] as number)) & 0xff] as number) ^
-      (t2[((crc >>> 8) ^ (bytes[i + 1] as number)) & 0xff] as number) ^
-      (t1[((crc >>> 16) ^ (bytes[i + 2] as number)) & 0xff] as number) ^
-      (t0[(crc >>> 24) ^ (bytes[i + 3] as number)] as number);
+      (table[0x300 + ((crc ^ (bytes[i] as number)) & 0xff)] as number) ^
+      (table[0x200 + (((crc >>> 8) ^ (bytes[i + 1] as number)) & 0xff)] as number) ^
+      (table[0x100 + (((crc >>> 16) ^ (bytes[i + 2] as number)) & 0xff)] as number) ^
+      (table[(crc >>> 24) ^ (bytes[i + 3] as number)] as number);
     i += 4;
   }
-  for (; i < to; i++) crc = (crc >>> 8) ^ (t0[(crc ^ (bytes[i] as number)) & 0xff] as number);
+  for (; i < to; i++) crc = (crc >>> 8) ^ (table[(crc ^ (bytes[i] as number)) & 0xff] as number);
   return crc;
 }

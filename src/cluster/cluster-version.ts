@@ -191,7 +191,7 @@ export class ClusterVersion {
    * as it has applied an entry of its own term, and then every four seconds. An `EtcdError`, such
    * as a timeout of the proposal, is only logged. Any other error rejects the returned promise.
    */
-  async tick(now: number): Promise<void> {
+  tick(now: number): Promise<void> | undefined {
     const { replica, log } = this.#deps;
     this.#logChange();
     const { term } = replica;
@@ -199,12 +199,10 @@ export class ClusterVersion {
     if (term === this.#polledTerm && now - this.#polledMs < MONITOR_MS) return;
     this.#polledTerm = term;
     this.#polledMs = now;
-    try {
-      await this.decide();
-    } catch (error) {
+    return this.decide().catch((error: unknown) => {
       if (!(error instanceof EtcdError)) throw error;
       log.warn('failed to update cluster version', { error: error.message });
-    }
+    });
   }
 
   /**

@@ -130,10 +130,15 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
     backups: (nowMs) => parts.backups.tick(nowMs),
     scrub: (nowMs) => (options.isDamaged() ? undefined : parts.scrub?.tick(nowMs)),
   };
-  const tasks = Object.entries(backgroundTasks);
+  let tickMs = 0;
+  // These closures are made once, because the ticks are much of what an idle member does.
+  const tasks = Object.entries(backgroundTasks).map(([name, work]) => ({
+    name,
+    run: () => work(tickMs),
+  }));
   const tick = (): void => {
-    const nowMs = clock.monotonic();
-    for (const [name, work] of tasks) boundary.run(name, () => work(nowMs));
+    tickMs = clock.monotonic();
+    for (const { name, run } of tasks) boundary.run(name, run);
   };
   const stopTicking = clock.every(config.heartbeatInterval, tick);
   const stop = async (stopMode: StopMode | 'repair'): Promise<void> => {

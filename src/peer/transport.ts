@@ -213,14 +213,13 @@ export class Transport implements Peers {
   rejectionReason(message: Message): string | null {
     const { from, to } = message;
     const { log, memberId } = this.context;
-    const local = hexId(memberId);
     if (this.#removed.has(from)) {
-      const fields = { 'local-member-id': local, 'removed-member-id': hexId(from) };
+      const fields = { 'local-member-id': hexId(memberId), 'removed-member-id': hexId(from) };
       log.warn('rejected Raft message from removed member', fields);
       return 'cannot process message from removed member';
     }
     if (to !== memberId) {
-      const fields = { 'local-member-id': local, 'mismatch-member-id': hexId(to) };
+      const fields = { 'local-member-id': hexId(memberId), 'mismatch-member-id': hexId(to) };
       log.warn('rejected Raft message to mismatch member', fields);
       this.#events?.misaddressed?.(message);
       return 'cannot process message to mismatch member';

@@ -28,8 +28,8 @@ export function majorityIndex(
   for (const id of voters) {
     const index = acknowledged(id);
     let at = sorted.length;
-    while (at > 0 && (sorted[at - 1] ?? 0) > index) at--;
-    sorted.splice(at, 0, index);
+    for (; at > 0 && (sorted[at - 1] ?? 0) > index; at--) sorted[at] = sorted[at - 1] ?? 0;
+    sorted[at] = index;
   }
   // `sorted` is in ascending order, so its last `floor(size / 2) + 1` values belong to a majority.
   // The lowest of those values is the highest index that this whole majority has acknowledged.

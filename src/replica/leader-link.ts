@@ -22,7 +22,7 @@ export class LeaderLink {
   readonly #raft: Raft;
   readonly #peers: Peers;
   /**
-   * The other voters that ran etcd-node, and not Go's etcd, when they were last connected. A peer
+   * The voters that ran etcd-node, and not Go's etcd, when they were last connected. A peer
    * is recognized as etcd-node if it announces that it checks the term of forwarded proposals,
    * which etcd-node has done since 0.5.0.
    */
@@ -102,12 +102,14 @@ export class LeaderLink {
    */
   notePeers(): void {
     if (!this.#options.failsOverFast) return;
-    this.#ownKind = this.#otherVoters.filter((id) =>
-      this.#peers.linkTo(id) === 'open'
-        ? this.#peers.checksProposalTerms(id)
-        : this.#ownKind.includes(id),
-    );
+    this.#ownKind = this.#voters.filter(this.#isOwnKind);
   }
+
+  readonly #isOwnKind = (id: MemberId): boolean => {
+    if (id === this.#raft.id) return true;
+    const isOpen = this.#peers.linkTo(id) === 'open';
+    return isOpen ? this.#peers.checksProposalTerms(id) : this.#ownKind.includes(id);
+  };
 
   /**
    * If the leader refuses connections, as the host of a dead process does, makes Raft forget that
@@ -122,13 +124,13 @@ export class LeaderLink {
     // leader covers those renewals by extending every lease by that time. Go's etcd drops the
     // extension when it renews a lease, so under a Go successor the lease could expire too early.
     this.notePeers();
-    if (this.#otherVoters.some((id) => id !== lead && !this.#ownKind.includes(id))) return;
+    if (this.#voters.some((id) => id !== lead && !this.#ownKind.includes(id))) return;
     if (this.#raft.forgetLeader()) this.#options.observer.leaderForgotten(lead);
   }
 
-  get #otherVoters(): readonly MemberId[] {
+  get #voters(): readonly MemberId[] {
     const { voters, votersOutgoing } = this.#raft.confState;
-    return [...voters, ...votersOutgoing].filter((id) => id !== this.#raft.id);
+    return votersOutgoing.length === 0 ? voters : [...voters, ...votersOutgoing];
   }
 
   get #state(): LinkState {

@@ -61,6 +61,8 @@ interface LoopParts {
   readonly fail: (error: unknown) => void;
 }
 
+const isSnap = (message: Message): message is SnapMessage => message.type === 'snap';
+
 export class Loop {
   readonly #options: ReplicaOptions;
   readonly #parts: LoopParts;
@@ -397,10 +399,10 @@ export class Loop {
   }
 
   #send(messages: readonly Message[]): void {
-    const snapMessages = messages.filter((message) => message.type === 'snap');
-    for (const message of snapMessages) this.#dispatcher.sendToFollower(message);
-    const others = messages.filter(({ type }) => type !== 'snap');
-    this.#parts.peers.send(snapMessages.length === 0 ? messages : others);
+    const { peers } = this.#parts;
+    if (!messages.some(isSnap)) return peers.send(messages);
+    for (const message of messages.filter(isSnap)) this.#dispatcher.sendToFollower(message);
+    peers.send(messages.filter((message) => !isSnap(message)));
   }
 
   /**

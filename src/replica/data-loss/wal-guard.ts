@@ -157,6 +157,7 @@ export class WalGuard {
    * this member's keys are compared with theirs too.
    */
   get strangers(): readonly PeerAddress[] {
+    if (this.#callers.size === 0) return [];
     const { members } = this.#replica.view();
     for (const id of this.#callers.keys()) {
       if (members.get(id) !== null || members.isRemoved(id)) this.#callers.delete(id);
