@@ -2,14 +2,17 @@ import { execFile } from 'node:child_process';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
+import { setImmediate } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { afterAll, describe, expect, it } from 'vitest';
 import { buildDebVariant, packagesOf, RELEASE_0_7 } from '../test/package/package-files.ts';
+import { Barrier } from './barrier.ts';
 import { chartOf, SECTIONS } from './chart.ts';
+import { guard } from './guard.ts';
 import { LOADS } from './loads.ts';
 import { NEIGHBOUR } from './neighbour.ts';
 import { parseOptions } from './options.ts';
-import { goalsOf, guard, publish, report } from './report.ts';
+import { goalsOf, publish, report } from './report.ts';
 import { type Result, readResults, syncMs, writeResults } from './results.ts';
 import { GROUPS } from './row.ts';
 import { rowsNamed } from './rows.ts';
@@ -195,16 +198,37 @@ describe('the report', () => {
   });
 });
 
-it('the guard fails on more CPU time, a failed row and missing figures', () => {
-  const costs = (...ours: number[]) =>
-    resultOf(
-      'warm.cpu',
-      ours.map((value) => [value, 100]),
-    );
-  expect(guard('row', costs(300, 150)).passed).toBe(true);
-  expect(guard('row', costs(300, 151)).passed).toBe(false);
-  expect(guard('row', { ...costs(100), failure: 'errors' }).passed).toBe(false);
-  expect(guard('row', costs()).passed).toBe(false);
+describe('the guard', () => {
+  const passes = (rounds: number[][], more = {}) => {
+    const result = resultOf('warm.cpu', rounds);
+    const sides = ['ours', 'best', 'newest'].slice(0, rounds[0]?.length);
+    const conditions = { ...result.conditions, sides };
+    return guard('row', { ...result, conditions, ...more }).passed;
+  };
+
+  it('judges the median round', () => {
+    expect(passes([300, 115, 50].map((ours) => [ours, 100]))).toBe(true);
+    expect(passes([300, 116, 50].map((ours) => [ours, 100]))).toBe(false);
+  });
+
+  it('fails beside either release', () => {
+    expect(passes([[120, 110, 110]])).toBe(true);
+    expect(passes([[120, 100, 110]])).toBe(false);
+    expect(passes([[120, 110, 100]])).toBe(false);
+  });
+
+  it('fails a row that has failed or measured nothing', () => {
+    expect(passes([[100, 100]], { failure: 'errors' })).toBe(false);
+    for (const rounds of [[], [[100]], [[0, 100]], [[0, 0]]]) expect(passes(rounds)).toBe(false);
+  });
+
+  it('starts the sides together, and does not wait for one that has failed', async () => {
+    const barrier = new Barrier(3);
+    const both = Promise.all([barrier.arrive(), barrier.arrive()]).then(() => 'started');
+    expect(await Promise.race([both, setImmediate('waiting')])).toBe('waiting');
+    barrier.leave();
+    expect(await both).toBe('started');
+  });
 });
 
 it.each([

@@ -8,6 +8,7 @@ import { unaryMethods } from '../src/client/rpc.ts';
 import { Authority } from '../test/support/certificates.ts';
 import { freePort } from '../test/support/ports.ts';
 import type { Program } from '../test/support/program.ts';
+import type { Barrier } from './barrier.ts';
 import { Connection } from './grpc.ts';
 import { cpuMs, elapsedMs, launch, peakMib } from './processes.ts';
 import { PROFILE_HOOK, profiled } from './profile.ts';
@@ -124,6 +125,8 @@ export class Cluster {
   readonly members: Member[] = [];
   /** Before `start`: the places of the members, if they are not on loopback. */
   readonly places: Place[] = [];
+  /** Shared with the clusters of the other sides, if they are measured at the same time. */
+  barrier: Barrier | undefined;
   readonly #side: Side;
   #tls: { readonly ca: string; readonly flags: readonly string[] } | undefined;
   readonly #profile: string | undefined;
@@ -194,6 +197,7 @@ export class Cluster {
   /** The time that `work` takes, and the CPU time of all members meanwhile. */
   async timed(name: string, work: () => Promise<unknown>): Promise<{ ms: number; cpuMs: number }> {
     const timed = async (): Promise<{ ms: number; cpuMs: number }> => {
+      await this.barrier?.arrive();
       const before = this.cpuMs();
       return { ms: await elapsedMs(work), cpuMs: this.cpuMs() - before };
     };

@@ -50,8 +50,8 @@ const idle: Row = {
   group: 'dcs',
   title: (scale) => `three idle members with TLS, ${scaled(IDLE_S, scale)} s`,
   lines: [
-    { figure: 'cold', what: 'after the start: CPU of each, % of a core' },
-    { figure: 'warm', what: 'warm: CPU of each, % of a core', goal: 1 },
+    { figure: 'cold.cpu', what: 'after the start: CPU of each, % of a core' },
+    { figure: 'warm.cpu', what: 'warm: CPU of each, % of a core', goal: 1 },
   ],
   async measure({ cluster, scale }) {
     cluster.useTls();
@@ -65,7 +65,7 @@ const idle: Row = {
     const cold = await idleCpu('cold');
     const gateway = new Gateway(leader);
     for (let i = 0; i < scaled(WARM_UP_READS, scale); i++) await gateway.post('kv/range', PREFIX);
-    return { cold, warm: await idleCpu('warm') };
+    return { 'cold.cpu': cold, 'warm.cpu': await idleCpu('warm') };
   },
 };
 

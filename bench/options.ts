@@ -3,11 +3,9 @@
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { RELEASES } from '../test/support/releases.mjs';
+import { GUARD_RATIO_MAX, GUARD_RELEASES, GUARDED_ROWS } from './guard.ts';
 import { GROUPS, type Row } from './row.ts';
 import { ROWS, rowsNamed } from './rows.ts';
-
-const GUARDED = 'put-1000,range-1000,txn-put,lease-keepalive,watch-events';
 
 const namesIn = (group: string): string[] => rowsNamed([group]).map(({ name }) => name);
 
@@ -24,7 +22,7 @@ export const HELP = `Usage: npm run bench -- [options]
   --out FILE      saves every round, and keeps the file's other rows
   --resume        keeps the rounds in that file, and measures the missing ones
   --publish       only regenerates the tables of bench/README.md from bench/results
-  --guard         fails if a request costs over 1.5 times the CPU time of the last release
+  --guard         runs all sides at once; fails above ${GUARD_RATIO_MAX} times the best release's CPU time
   --parallel N    clusters that run at a time in the group faults (default: 4)
   --counts-only   judges that group by its shares and counts, and not by its times
   --logs DIR      keeps the members' logs and the calls of each of its rounds
@@ -80,8 +78,8 @@ export function parseOptions(args: string[]): Options {
   if (values.profile !== undefined && values.out !== undefined) {
     throw new Error('--profile slows the server, so its figures cannot be saved with --out');
   }
-  const names = values.rows ?? (values.guard ? GUARDED : undefined);
-  const against = values.against ?? (values.guard ? RELEASES.at(-1) : undefined) ?? 'etcd';
+  const names = values.rows ?? (values.guard ? GUARDED_ROWS.join() : undefined);
+  const against = values.against ?? (values.guard ? GUARD_RELEASES.join() : undefined) ?? 'etcd';
   return {
     ...values,
     ...{ rounds, scale, parallel, rows: names === undefined ? ROWS : rowsNamed(names.split(',')) },

@@ -11,8 +11,6 @@ import { median, percentile, ratioOf } from './statistics.ts';
 
 /** Of peak RSS less a bare Node process, in every load. */
 const MEMORY_GOAL = 1.5;
-/** On virtual cores, even the cheapest rounds of one build differ by a fifth. */
-const GUARD_RATIO_MAX = 1.5;
 const LOAD_COLUMNS = [
   ...['run', 'per second', 'ratio', 'p99, ms', 'ratio'],
   ...['server CPU each, µs', 'peak RSS, MiB', 'ratio less bare Node'],
@@ -152,15 +150,6 @@ export function publish(directory: string): void {
   writeFileSync(path, page);
   const chart = chartOf(readResults(join(directory, 'results/node26.json')));
   writeFileSync(join(directory, 'results/ratios.svg'), chart);
-}
-
-/** Compares the warm CPU time per request of the cheapest rounds, since noise only adds to it. */
-export function guard(name: string, result: Result): { passed: boolean; text: string } {
-  const [now, before] = [0, 1].map((side) => Math.min(...valuesOf(result, side, 'warm.cpu')));
-  const ratio = Number(now) / Number(before);
-  const passed = result.failure === undefined && ratio > 0 && ratio <= GUARD_RATIO_MAX;
-  const costs = `${shown(Number(now))} µs, was ${shown(Number(before))} µs`;
-  return { passed, text: `${passed ? 'ok  ' : 'FAIL'} ${name}: ${result.failure ?? costs}` };
 }
 
 /** Judges each line of a row against etcd: a count by its sum, and any other by its median ratio. */

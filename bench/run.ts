@@ -4,12 +4,14 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { benchmarkTool } from '../test/support/go-programs.mjs';
+import { Barrier } from './barrier.ts';
 import { Cluster } from './cluster.ts';
 import { verdictOf } from './faults/verdict.ts';
+import { guard } from './guard.ts';
 import { Lanes } from './lanes.ts';
 import { HELP, type Options, OWN_DIST, parseOptions } from './options.ts';
 import { killAll, run } from './processes.ts';
-import { goalsOf, guard, publish, report } from './report.ts';
+import { goalsOf, publish, report } from './report.ts';
 import {
   machine,
   type Result,
@@ -42,11 +44,18 @@ async function sidesOf({ reference }: Row, { ours, others }: Setup): Promise<Sid
   return [ours, ...builds, old];
 }
 
-async function measureSide(row: Row, side: Side, round: number, setup: Setup): Promise<Figures> {
+async function measureSide(
+  row: Row,
+  side: Side,
+  round: number,
+  setup: Setup,
+  barrier?: Barrier,
+): Promise<Figures> {
   const { profile, tool, scale } = setup;
   const prefix =
     profile !== undefined && side === setup.ours ? resolve(profile, row.name) : undefined;
   const cluster = new Cluster(side, setup.parent, prefix);
+  cluster.barrier = barrier;
   const file = `${row.name}-${round + 1}-${side.label.replace(/[^\w.]+/g, '-')}`;
   const logs = setup.logs === undefined ? undefined : resolve(setup.logs, file);
   try {
@@ -64,7 +73,7 @@ async function measureSide(row: Row, side: Side, round: number, setup: Setup): P
   }
 }
 
-/** In the order A B, then B A, so that no side always goes first. */
+/** In the order A B, then B A, so that no side always goes first. The guard runs them at once. */
 async function measureRound(
   row: Row,
   sides: Side[],
@@ -72,11 +81,13 @@ async function measureRound(
   setup: Setup,
 ): Promise<Figures[]> {
   const figures: Figures[] = [];
+  const barrier = setup.guard && !row.isLight ? new Barrier(sides.length) : undefined;
   const jobs = (round % 2 === 0 ? sides : sides.toReversed()).map((side) => async () => {
-    figures[sides.indexOf(side)] = await measureSide(row, side, round, setup);
+    const measured = measureSide(row, side, round, setup, barrier);
+    figures[sides.indexOf(side)] = await measured.finally(() => barrier?.leave());
   });
-  if (row.isLight) {
-    const runs = jobs.map((job) => setup.lanes.run(job));
+  if (row.isLight || barrier !== undefined) {
+    const runs = jobs.map((job) => (row.isLight ? setup.lanes.run(job) : job()));
     // No cluster may outlast its row.
     await Promise.allSettled(runs);
     await Promise.all(runs);

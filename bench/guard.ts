@@ -1,0 +1,33 @@
+/** `--guard`: fails a build that takes more CPU time than the best or the newest release. */
+
+import { NEWEST_RELEASE } from '../test/support/releases.mjs';
+import { type Result, valuesOf } from './results.ts';
+import { ratioOf } from './statistics.ts';
+
+export const GUARD_RATIO_MAX = 1.15;
+export const GUARDED_ROWS = [
+  ...['three-put-1', 'three-put-500'],
+  ...['put-1000', 'range-1000', 'txn-put', 'lease-keepalive', 'watch-events'],
+];
+/**
+ * The release that takes the least CPU time, 0.6.0. Beside only the newest one, small losses would
+ * add up. Running all releases at once would overload two cores, which distorts the ratios.
+ */
+const BEST_RELEASE = '91097d9b';
+export const GUARD_RELEASES = [...new Set([BEST_RELEASE, NEWEST_RELEASE])];
+
+/** Judges the median ratio of the warm CPU time to that of each other side. */
+export function guard(name: string, result: Result): { passed: boolean; text: string } {
+  const ours = valuesOf(result, 0, 'warm.cpu');
+  const others = result.conditions.sides.slice(1);
+  if (result.failure !== undefined || ours.length === 0 || others.length === 0) {
+    return { passed: false, text: `FAIL ${name}: ${result.failure ?? 'no CPU times to compare'}` };
+  }
+  const ratios = others.map((_, i) => ratioOf(ours, valuesOf(result, i + 1, 'warm.cpu')));
+  const passed = ratios.every(({ median, min }) => min > 0 && median <= GUARD_RATIO_MAX);
+  const texts = ratios.map(
+    ({ median, min, max }, i) =>
+      `${median.toFixed(3)} (${min.toFixed(2)}–${max.toFixed(2)}) times ${others[i]}`,
+  );
+  return { passed, text: `${passed ? 'ok  ' : 'FAIL'} ${name}: ${texts.join(', ')}` };
+}
