@@ -184,7 +184,7 @@ it.each([
 describe('the leader', () => {
   const tick = async (versions: ClusterVersion, ms: number): Promise<void> => {
     now += ms;
-    versions.tick(now).catch((error: unknown) => bugs.push(error));
+    versions.tick(now)?.catch((error: unknown) => bugs.push(error));
     await settle();
   };
 
