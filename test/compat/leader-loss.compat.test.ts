@@ -189,6 +189,9 @@ async function played(play: Play, started: Promise<Subject>, all: Promise<unknow
     Member,
   ];
   const nextEvent = await follower.watch(btoa('last'));
+  // Starting four clusters can stall this process, and the kit's members with it. After a stall,
+  // the first renewal needs a quorum, so it must come before the fault.
+  expect(await leader.call('lease/keepalive', { ID: LEASE })).toBe('OK');
   const result = await play(subject, leader, follower, other);
   expect(await follower.call('kv/put', { key: btoa('last') })).toBe('OK');
   return { ...result, watch: await nextEvent() };
