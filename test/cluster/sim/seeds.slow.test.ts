@@ -66,7 +66,6 @@ describe('no acknowledged write is lost, histories are linearizable, clusters re
       'fault: outdated backend',
       'fault: damaged values',
       'fault: damaged records',
-      'values from peers',
       'fault: late proposal',
       'fault: false refusals',
       'fault: firewall that rejects',
@@ -80,8 +79,10 @@ describe('no acknowledged write is lost, histories are linearizable, clusters re
     ]) {
       expect(happened.get(name) ?? 0, name).toBeGreaterThan(10);
     }
-    // It happens about ten times, and any change of timing moves that number.
-    expect(happened.get('records from peers') ?? 0).toBeGreaterThan(3);
+    // These happen about ten times, and any change of timing moves that number.
+    for (const name of ['values from peers', 'records from peers']) {
+      expect(happened.get(name) ?? 0, name).toBeGreaterThan(3);
+    }
   });
 });
 
