@@ -3,9 +3,10 @@
 import { createServer, type Server } from 'node:http';
 import { connect, type Socket } from 'node:net';
 import { text } from 'node:stream/consumers';
-import { afterEach, beforeEach, expect, it } from 'vitest';
+import { afterEach, beforeEach, expect, it, onTestFinished } from 'vitest';
 import { newResponseMemory } from '../../../test/support/response-memory.ts';
-import { pacedBy } from './http-socket.ts';
+import { limits } from '../../base/limits.ts';
+import { connectionOf, pacedBy } from './http-socket.ts';
 import { type Listener, listen } from './listener.ts';
 
 const HEAD = 'POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n';
@@ -96,4 +97,19 @@ it('sends the responses of one turn, even if their connections are then closed a
   const responses = sockets.map((socket) => text(socket));
   for (const socket of sockets) socket.write('GET / HTTP/1.1\r\nHost: a\r\n\r\n');
   for (const response of await Promise.all(responses)) expect(response).toContain('0 bytes');
+});
+
+it('closes an abandoned connection although a late upgrade clears its timeout', async () => {
+  const { halfClosedIdleMsMax } = limits;
+  Object.assign(limits, { halfClosedIdleMsMax: 200 });
+  onTestFinished(() => void Object.assign(limits, { halfClosedIdleMsMax }));
+  const socket = (await client()).resume();
+  http.once('upgrade', (request) => {
+    const connection = connectionOf(request);
+    // `ws` does this when it takes over a connection.
+    connection.whenHalfClosed(() => connection.setTimeout(0));
+    socket.end();
+  });
+  socket.write('GET / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n');
+  await expect.poll(() => socket.closed, { timeout: 10_000 }).toBe(true);
 });

@@ -105,7 +105,10 @@ export class HttpSocket extends Duplex {
   }
 
   /** `node:http` expects its sockets to have this `net.Socket` method. */
-  setTimeout(ms: number, onTimeout: () => void): void {
+  setTimeout(ms: number, onTimeout?: () => void): void {
+    // After the client's end, only the listener's timeout closes a socket whose writes never
+    // complete. `ws` would clear that timeout when it takes over the connection.
+    if (ms === 0 && this.#socket.readableEnded) return;
     this.#socket.setTimeout(ms, onTimeout);
   }
 
