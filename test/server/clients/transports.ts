@@ -294,6 +294,8 @@ export class Client {
     const call = new Call();
     const socket = new WebSocket(`ws://member${path}`, { createConnection: () => this.socket });
     socket.on('open', () => {
+      // A write after `halfClose` would destroy the socket, at times before TLS has sent its end.
+      if (this.socket.writableEnded) return;
       for (const request of requests) socket.send(request);
     });
     socket.on('message', (data) => {
