@@ -17,7 +17,7 @@ case "${1:-}" in
 esac
 # The programs would take these for their own settings.
 unset "${!ETCD@}"
-# Node would parse this bundle at each of the dozens of starts in a test that has 15 s.
+# Node would parse this bundle at each of the dozens of starts in a test.
 unset NODE_EXTRA_CA_CERTS
 
 WORK=$(mktemp -d -t etcd-e2e.XXXXXX)
@@ -26,7 +26,15 @@ printf '#!/bin/sh\nexec %s "$@"\n' "$SERVER" >"$WORK/etcd"
 printf '#!/bin/sh\nexec %s "$@"\n' "$CTL" >"$WORK/etcdctl"
 chmod 755 "$WORK/etcd" "$WORK/etcdctl"
 cd /usr/share/gocode/src/go.etcd.io/etcd/tests/e2e
-GO111MODULE=off GOPATH=/usr/share/gocode GOFLAGS= /usr/bin/go test -c -o "$WORK/suite" .
+BUILD_FLAGS=
+if [ "$1" = etcdctl ]; then
+  # A test has 15 s, and some start etcdctl dozens of times, which takes Node longer than that on a
+  # slow machine. The overlay adds 30 s to each test's timeout, and leaves the assertions alone.
+  sed 's/timeout := ret.getTestTimeout()/& + 30*time.Second/' ctl_v3_test.go >"$WORK/ctl_v3_test.go"
+  printf '{"Replace": {"ctl_v3_test.go": "%s"}}' "$WORK/ctl_v3_test.go" >"$WORK/overlay.json"
+  BUILD_FLAGS=-overlay=$WORK/overlay.json
+fi
+GO111MODULE=off GOPATH=/usr/share/gocode GOFLAGS=$BUILD_FLAGS /usr/bin/go test -c -o "$WORK/suite" .
 
 EXCLUDED=$(sed -n "/<!-- $LIST -->/,/<!-- \/$LIST -->/p" "$HERE/README.md" |
   sed -n 's/^- `\([A-Za-z0-9_*]*\)`.*/\1/p' | sed 's/\*/.*/g' | paste -sd '|')
