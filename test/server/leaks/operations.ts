@@ -1,5 +1,5 @@
 // What a member does again and again for months. Each repetition checks that it took place.
-import { renameSync } from 'node:fs';
+import { readdirSync, renameSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
 import { type ClientHttp2Session, connect as connectH2, constants } from 'node:http2';
 import { connect as connectTcp } from 'node:net';
@@ -70,6 +70,22 @@ function keptSession(cluster: Cluster): ClientHttp2Session {
   const session = keptSessions.get(cluster) ?? sessionTo(cluster);
   keptSessions.set(cluster, session);
   return session;
+}
+
+/**
+ * After a cut, members open spare peer connections, which close when they have been idle for 4.4 s.
+ * Each holds so much native memory that a few would look like a leak, or hide one. This waits until
+ * the members' number of descriptors has reached no new low for longer than that.
+ */
+async function steadyConnections({ members }: Cluster): Promise<void> {
+  let lowest = Infinity;
+  let since = 0;
+  const isSteady = (): boolean => {
+    const open = members.flatMap((member) => readdirSync(`/proc/${member.process.pid}/fd`)).length;
+    if (open < lowest) [lowest, since] = [open, Date.now()];
+    return Date.now() - since > 6000;
+  };
+  await until('idle peer connections close', isSteady, WAIT_MS, () => sleep(100));
 }
 
 /** A stream that has got its first response. */
@@ -283,6 +299,7 @@ export const OPERATIONS = {
       program.kill('SIGCONT');
       await until('a snapshot arrives', async () => (await received()) > before, WAIT_MS);
     },
+    settle: steadyConnections,
   },
   compactions: {
     parallel: 1,
