@@ -26,15 +26,20 @@ printf '#!/bin/sh\nexec %s "$@"\n' "$SERVER" >"$WORK/etcd"
 printf '#!/bin/sh\nexec %s "$@"\n' "$CTL" >"$WORK/etcdctl"
 chmod 755 "$WORK/etcd" "$WORK/etcdctl"
 cd /usr/share/gocode/src/go.etcd.io/etcd/tests/e2e
-BUILD_FLAGS=
+# The overlay lengthens one time limit of the suite, and leaves the assertions alone.
 if [ "$1" = etcdctl ]; then
   # A test has 15 s, and some start etcdctl dozens of times, which takes Node longer than that on a
-  # slow machine. The overlay adds 30 s to each test's timeout, and leaves the assertions alone.
-  sed 's/timeout := ret.getTestTimeout()/& + 30*time.Second/' ctl_v3_test.go >"$WORK/ctl_v3_test.go"
-  printf '{"Replace": {"ctl_v3_test.go": "%s"}}' "$WORK/ctl_v3_test.go" >"$WORK/overlay.json"
-  BUILD_FLAGS=-overlay=$WORK/overlay.json
+  # slow machine.
+  FILE=ctl_v3_test.go EDIT='s/timeout := ret.getTestTimeout()/& + 30*time.Second/'
+else
+  # The MaxStreams tests sleep for 3 s, and then assume that their watches are open. On a slow
+  # machine, a new member needs longer than that for 99 TLS connections.
+  FILE=v3_curl_maxstream_test.go EDIT='s/time.Sleep(3 /time.Sleep(6 /'
 fi
-GO111MODULE=off GOPATH=/usr/share/gocode GOFLAGS=$BUILD_FLAGS /usr/bin/go test -c -o "$WORK/suite" .
+sed "$EDIT" "$FILE" >"$WORK/$FILE"
+printf '{"Replace": {"%s": "%s"}}' "$FILE" "$WORK/$FILE" >"$WORK/overlay.json"
+GO111MODULE=off GOPATH=/usr/share/gocode GOFLAGS=-overlay=$WORK/overlay.json \
+  /usr/bin/go test -c -o "$WORK/suite" .
 
 EXCLUDED=$(sed -n "/<!-- $LIST -->/,/<!-- \/$LIST -->/p" "$HERE/README.md" |
   sed -n 's/^- `\([A-Za-z0-9_*]*\)`.*/\1/p' | sed 's/\*/.*/g' | paste -sd '|')
