@@ -4,7 +4,7 @@
  */
 
 import { assert } from './assert.ts';
-import { memoryLimitBytes, withinMemory } from './memory-limit.ts';
+import { withinMemory } from './memory-limit.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -258,9 +258,8 @@ export const limits = {
   socketsBufferedBytes: withinMemory(32 * MIB, 1 / 64),
   /** A socket reports backpressure from this size on. Less is charged to no budget. */
   socketBufferBytes: 16 * KIB,
-  /** What the kernel may hold for all clients. Without a memory limit, its own limit applies. */
-  sendBuffersBytesMax:
-    memoryLimitBytes < 2 ** 60 ? withinMemory(memoryLimitBytes, 1 / 8) : Number.POSITIVE_INFINITY,
+  /** Under a memory limit, the kernel takes no more for a client while this much is unsent. */
+  kernelUnsentBytesMax: 16 * KIB,
   /** etcd: idle time before TCP keepalive probes start. */
   tcpKeepaliveMs: 30_000,
   /** Maximum number of connections per listener that wait for the member to become ready. */

@@ -135,7 +135,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     this.callBufferedBytesMax = options.callBufferedBytesMax;
     this.peer = peerName(socket);
     this.commonName = commonName;
-    this.account = new ConnectionAccount(options.responses, this, socket);
+    this.account = new ConnectionAccount(options.responses, this);
     // Flush after pending promise callbacks, so that their responses share the write.
     this.output = new Output(socket, this.account, () => afterPromises(this.#flush));
     this.#pings = new PingPolicy(options.keepalive.minTimeMs);
@@ -196,11 +196,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   // --- StreamHost ---
 
   get congested(): boolean {
-    if (this.output.exceeds(this.account.memory.socketBytesMax)) return true;
-    const { sendBuffer } = this.account;
-    if (sendBuffer.room() > 0) return false;
-    sendBuffer.onRoom(() => this.#pumpNextTurn());
-    return true;
+    return this.output.exceeds(this.account.memory.socketBytesMax);
   }
 
   onResponseFrame(): void {

@@ -117,7 +117,6 @@ export class Output {
       this.#buffer = larger;
     }
     this.#length = pos + bytes;
-    this.#account.sendBuffer.wrote(bytes);
     return pos;
   }
 

@@ -20,6 +20,7 @@ import { peerName } from '../h2/peer-name.ts';
 import type { Log } from '../log/log.ts';
 import { openFilesLimit } from '../metrics/process-families.ts';
 import { fairQueue, systemClock } from '../platform/clock.ts';
+import { UnsentLimit } from '../platform/unsent-limit.ts';
 import type { ReplicaStatus } from '../replica/roles.ts';
 import type { Caller } from '../server/calls/access.ts';
 import { audited } from '../server/calls/audit.ts';
@@ -35,6 +36,7 @@ import {
   ListenError,
   type Listener,
   type ListenerHandlers,
+  type ListenOptions,
   listen,
   type OnConnection,
   servedBy,
@@ -122,12 +124,15 @@ export async function openFrontend(
     new ConnectionLimit(max, (socket, error) =>
       log.warn(`refused a ${side} connection`, { 'remote-addr': peerName(socket), error }),
     );
-  const clientLimit = limitOf('client', clientConnectionsMax(openFilesLimit()));
-  const peerLimit = limitOf('peer', limits.peerConnectionsMax);
+  const clientLimits = {
+    limit: limitOf('client', clientConnectionsMax(openFilesLimit())),
+    unsent: new UnsentLimit(log),
+  };
+  const peerLimits = { limit: limitOf('peer', limits.peerConnectionsMax) };
   const open = async (
     urls: readonly string[],
     tlsOf: () => ServerTls,
-    limit: ConnectionLimit = clientLimit,
+    options: ListenOptions = clientLimits,
   ): Promise<readonly Listener[]> => {
     const listeners: Listener[] = [];
     for (const url of urls) {
@@ -135,7 +140,7 @@ export async function openFrontend(
       // As in etcd, an address that is listed with both schemes serves TLS and plaintext.
       const isMixed = secure && urls.includes(plainUrl(url));
       if (urls.some((other) => other !== url && plainUrl(other) === url)) continue;
-      const listener = await listen(url, { tls: secure ? tlsOf() : null, isMixed, limit });
+      const listener = await listen(url, { ...options, tls: secure ? tlsOf() : null, isMixed });
       opened.push(listener);
       listeners.push(listener);
     }
@@ -144,7 +149,7 @@ export async function openFrontend(
   try {
     log.info('configuring peer listeners', { 'listen-peer-urls': config.listenPeerUrls });
     security.logPeerSettings();
-    peers = await open(config.listenPeerUrls, security.forPeers, peerLimit);
+    peers = await open(config.listenPeerUrls, security.forPeers, peerLimits);
     rejectPeers(peers);
     log.info('configuring client listeners', { 'listen-client-urls': config.listenClientUrls });
     security.logClientSettings();

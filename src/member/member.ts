@@ -14,11 +14,10 @@ import { inertSettings } from '../config/flags.ts';
 import { effective, logLocalAddress, startFields } from '../config/start.ts';
 import { freeze, initialClusterFromName } from '../config/validate.ts';
 import type { Log } from '../log/log.ts';
-import { yieldToLoop } from '../platform/clock.ts';
+import { systemClock, yieldToLoop } from '../platform/clock.ts';
 import { systemDisk } from '../platform/disk.ts';
 import { serviceResolver } from '../platform/hosts.ts';
 import { systemRandom } from '../platform/random.ts';
-import { sendBuffers } from '../platform/send-buffers.ts';
 import { Wal } from '../wal/wal.ts';
 import { type AssembledMember, assembleMember, closeWithLog } from './assembly.ts';
 import { DamageBoundary } from './damage-boundary.ts';
@@ -141,7 +140,7 @@ export async function openMember(options: MemberOptions): Promise<OpenedMember> 
         log,
         boundary,
         observation,
-        sendBuffers,
+        socketClock: systemClock,
         bootstrapsTogether: options.bootstrapsTogether ?? false,
         pacesWatches: options.pacesWatches ?? false,
         toleratesStalls: options.toleratesStalls,

@@ -7,8 +7,7 @@
  */
 
 import type { Boundary } from '../base/boundary.ts';
-import type { SendBuffers } from '../base/flow/send-buffer.ts';
-import type { Disk, Engine, RuntimePorts, StartupObserver } from '../base/ports.ts';
+import type { Clock, Disk, Engine, RuntimePorts, StartupObserver } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
 import type { WalMetadata } from '../codec/walpb.ts';
 import type { Settings } from '../config/flags.ts';
@@ -43,8 +42,8 @@ export interface MemberPorts extends RuntimePorts {
   readonly log: Log;
   readonly boundary: Boundary;
   readonly observation: Observation;
-  /** The kernel's buffers for client connections. The simulator has none. */
-  readonly sendBuffers?: SendBuffers;
+  /** The clock of real sockets, which a test cannot advance. The simulator has none. */
+  readonly socketClock?: Clock;
   readonly pacesWatches?: boolean;
   readonly toleratesStalls?: boolean | undefined;
   readonly failsOverFast?: boolean | undefined;

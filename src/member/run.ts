@@ -301,7 +301,7 @@ async function openParts(options: RunOptions): Promise<Parts> {
     ...services,
     isDamaged: options.isDamaged,
     pacesWatches: options.pacesWatches ?? false,
-    sendBuffers: options.sendBuffers,
+    socketClock: options.socketClock,
   });
   observation.observe({ replica, size, watch: served.services.watch, responses: served.responses });
   const clusterVersion = new ClusterVersion({

@@ -4,9 +4,8 @@ import { startAutoCompaction } from '../background/auto-compaction.ts';
 import { compactionsFinished, type Defragmentation } from '../background/defragmentation.ts';
 import { SpaceWatch } from '../background/space-watch.ts';
 import { ResponseMemory } from '../base/flow/response-memory.ts';
-import type { SendBuffers } from '../base/flow/send-buffer.ts';
 import type { OrderPolicy } from '../base/order-policy.ts';
-import type { RuntimePorts } from '../base/ports.ts';
+import type { Clock, RuntimePorts } from '../base/ports.ts';
 import { createAutoPromotion } from '../cluster/auto-promotion.ts';
 import { createLeaderTransfer, type LeaderTransfer } from '../cluster/leader.ts';
 import { createLeaderCalls } from '../cluster/leader-calls.ts';
@@ -64,7 +63,7 @@ interface ServiceOptions extends RuntimePorts {
   readonly storage: Storage;
   readonly auth: AuthParts;
   readonly observation: Observation;
-  readonly sendBuffers?: SendBuffers | undefined;
+  readonly socketClock?: Clock | undefined;
   readonly peers: PeerCalls;
   readonly orderPolicy?: OrderPolicy | undefined;
   readonly pacesWatches?: boolean;
@@ -97,7 +96,7 @@ export function createServices(options: ServiceOptions): Served {
   const responses = new ResponseMemory({
     log,
     monotonic: clock.monotonic,
-    sendBuffers: options.sendBuffers,
+    socketClock: options.socketClock,
     onReset: options.observation.responseReset,
   });
   const serviceDeps: ServiceContext = { ...options, replica, space, access, responses };

@@ -117,7 +117,7 @@ function serverLabelled(make: Families) {
     ),
     waitingResponses: make.gauge(
       'etcd_ext_responses_waiting',
-      'The number of calls that wait for memory or for a slot, and of connections that wait to write.',
+      'The number of calls that wait for memory or for a slot.',
     ),
     responseResets: make.counterVec(
       'etcd_ext_response_resets_total',

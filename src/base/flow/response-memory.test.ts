@@ -3,7 +3,6 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 import { limits } from '../limits.ts';
 import { CallAccount, ConnectionAccount, ResponseMemory } from './response-memory.ts';
-import { UNLIMITED_SEND_BUFFER } from './send-buffer.ts';
 import { WatcherQueue } from './watcher-queue.ts';
 
 const MIB = 1024 * 1024;
@@ -197,18 +196,6 @@ it.each([
   expect(lost).toEqual(expected);
   pass(limits.responseAbandonedMs);
   expect(lost).toEqual(['unread']);
-});
-
-it('does not reset a client that the member itself holds back', () => {
-  let isHeldBack = true;
-  const sendBuffer = { ...UNLIMITED_SEND_BUFFER, isHeldBack: () => isHeldBack };
-  callOn(Object.assign(connect(), { sendBuffer }), 'reader').hold(piece(16 * MIB));
-  void callOn().wait(3 * MIB);
-  pass(limits.responseStallMs);
-  expect(lost).toEqual([]);
-  isHeldBack = false;
-  pass(1);
-  expect(lost).toEqual(['reader']);
 });
 
 it('shares nothing between the members of a process', () => {

@@ -10,12 +10,7 @@
 import { must } from '../assert.ts';
 import { errors } from '../errors.ts';
 import { limits } from '../limits.ts';
-import {
-  type SendBuffer,
-  type SendBufferOwner,
-  type SendBuffers,
-  UNLIMITED_SEND_BUFFER,
-} from './send-buffer.ts';
+import type { Clock } from '../ports.ts';
 import { SizeClass } from './size-class.ts';
 
 /** What the objects around a held piece take. */
@@ -45,8 +40,8 @@ interface ResponseMemoryOptions {
   readonly log: { warn(msg: string, fields: Readonly<Record<string, string | number>>): void };
   /** The member's clock, by which a client counts as stalled. */
   readonly monotonic: () => number;
-  /** Absent where there are no real sockets. */
-  readonly sendBuffers?: SendBuffers | undefined;
+  /** The clock of real sockets, if a test can hold or advance the member's. */
+  readonly socketClock?: Pick<Clock, 'monotonic'> | undefined;
   readonly onReset?: (reason: ResetReason) => void;
 }
 
@@ -74,9 +69,9 @@ export class ResponseMemory {
     return this.#classes.reduce((sum, { bytes }) => sum + bytes, 0);
   }
 
-  /** The number of calls that wait for room or for a slot, and of connections that wait to write. */
+  /** The number of calls that wait for room or for a slot. */
   get waiting(): number {
-    let count = this.options.sendBuffers?.waiting ?? 0;
+    let count = 0;
     for (const { waiting } of this.slotQueues) count += waiting;
     for (const { waiting } of this.#classes) for (const { size } of waiting.values()) count += size;
     return count;
@@ -108,7 +103,7 @@ export class ResponseMemory {
 
   /** The time by which sockets deliver. It keeps running while a test holds the member's clock. */
   get socketMs(): number {
-    return (this.options.sendBuffers ?? this.options).monotonic();
+    return (this.options.socketClock ?? this.options).monotonic();
   }
 
   classOf(bytes: number, kind: Kind): Class {
@@ -145,9 +140,8 @@ interface Connection {
   destroy(): unknown;
 }
 
-export class ConnectionAccount implements SendBufferOwner {
+export class ConnectionAccount {
   readonly memory: ResponseMemory;
-  readonly sendBuffer: SendBuffer;
   readonly #connection: Connection;
   /** The calls that hold memory or wait for it. */
   readonly calls = new Set<CallAccount>();
@@ -162,11 +156,9 @@ export class ConnectionAccount implements SendBufferOwner {
   downloads = 0;
   isClosed = false;
 
-  constructor(memory: ResponseMemory, connection: Connection, socket?: object) {
+  constructor(memory: ResponseMemory, connection: Connection) {
     this.memory = memory;
     this.#connection = connection;
-    const tracked = socket && memory.options.sendBuffers?.track(socket, this);
-    this.sendBuffer = tracked ?? UNLIMITED_SEND_BUFFER;
     memory.connections.add(this);
   }
 
@@ -213,18 +205,9 @@ export class ConnectionAccount implements SendBufferOwner {
   }
 
   overflow(bytes: number): void {
-    this.#reset('overflow', bytes);
-  }
-
-  stalled(bytes: number): void {
-    this.#reset('stalled', bytes);
-  }
-
-  #reset(reason: ResetReason, bytes: number): void {
     if (this.isClosed) return;
-    this.report(this.calls.values().next().value?.method ?? '', reason, bytes);
+    this.report(this.calls.values().next().value?.method ?? '', 'overflow', bytes);
     this.close();
-    this.sendBuffer.abort();
     this.#connection.destroy();
   }
 
@@ -450,7 +433,6 @@ export class CallAccount {
     const isPaused = connection.heardMs < stoppedMs + SIGN_OF_LIFE_MS;
     const allowedMs = isAlone && isPaused ? limits.responseAbandonedMs : stallMs;
     if (this.#memory.tickMs - this.#lastProgressMs() < allowedMs) return false;
-    if (connection.sendBuffer.isHeldBack()) return false;
     const held = [...(this.#held ?? [])];
     if (!held.some((one) => sizeClass === undefined || one.sizeClass === sizeClass)) return false;
     connection.report(this.method, 'stalled', this.#heldBytes);

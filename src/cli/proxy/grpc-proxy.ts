@@ -16,7 +16,7 @@ import type { Http2Connection, Http2Options } from '../../h2/options.ts';
 import type { Log } from '../../log/log.ts';
 import { openFilesLimit } from '../../metrics/process-families.ts';
 import { fairQueue, systemClock } from '../../platform/clock.ts';
-import { sendBuffers } from '../../platform/send-buffers.ts';
+import { UnsentLimit } from '../../platform/unsent-limit.ts';
 import { ConnectionLimit, clientConnectionsMax } from '../../server/front/connection-limit.ts';
 import { listen, servedBy } from '../../server/front/listener.ts';
 import { type Call, CommandError, Exit } from '../commands/command.ts';
@@ -73,7 +73,7 @@ export async function startGrpcProxy(call: Call, log: Log): Promise<RunningProxy
     log,
     boundary,
     services,
-    responses: new ResponseMemory({ log, monotonic: systemClock.monotonic, sendBuffers }),
+    responses: new ResponseMemory({ log, monotonic: systemClock.monotonic }),
     page: monitoring(upstream, services, tls),
   });
   void boundary.run('leader', () => services.monitorLeader());
@@ -123,11 +123,16 @@ async function serve(call: Call, served: Served): Promise<RunningProxy> {
   if (isMetricsSecure && tls === null)
     throw new CommandError(Exit.ERROR, 'an https --metrics-addr needs --cert-file and --key-file');
   const limit = new ConnectionLimit(clientConnectionsMax(openFilesLimit()));
-  const main = await listen(`${tls === null ? 'http' : 'https'}://${address}`, { tls, limit });
+  const unsent = new UnsentLimit(log);
+  const main = await listen(`${tls === null ? 'http' : 'https'}://${address}`, {
+    tls,
+    limit,
+    unsent,
+  });
   const metrics =
     metricsUrl === ''
       ? null
-      : await listen(metricsUrl, { tls: isMetricsSecure ? tls : null, limit });
+      : await listen(metricsUrl, { tls: isMetricsSecure ? tls : null, limit, unsent });
   log.info('listening for gRPC proxy client requests', { address });
 
   const http = createServer((request, response) => {

@@ -79,7 +79,7 @@ export class HttpSocket extends Duplex {
     this.peer = peerName(socket);
     this.isSecure = 'encrypted' in socket;
     this.commonName = commonName;
-    this.#account = new ConnectionAccount(responses, this, socket);
+    this.#account = new ConnectionAccount(responses, this);
     socket.pause();
     socket.on('data', (chunk: Buffer) => {
       this.#rest = chunk;
@@ -99,7 +99,6 @@ export class HttpSocket extends Duplex {
   }
 
   reset(): void {
-    this.#account.sendBuffer.abort();
     this.#socket.destroy();
     this.destroy();
   }
@@ -132,8 +131,7 @@ export class HttpSocket extends Duplex {
   }
 
   override _write(chunk: string | Uint8Array, encoding: BufferEncoding, done: () => void): void {
-    if (!this.#fits(chunk.length)) return this._writev([{ chunk, encoding }], done);
-    this.#account.sendBuffer.wrote(chunk.length);
+    if (chunk.length > limits.socketBufferBytes) return this._writev([{ chunk, encoding }], done);
     this.#gather();
     this.#written(this.#socket.write(chunk, encoding), done);
   }
@@ -143,14 +141,13 @@ export class HttpSocket extends Duplex {
     done: () => void,
   ): void {
     const bytes = chunks.reduce((sum, { chunk }) => sum + chunk.length, 0);
-    if (!this.#fits(bytes)) {
+    if (bytes > limits.socketBufferBytes) {
       const buffers = chunks.map(({ chunk, encoding }) =>
         typeof chunk === 'string' ? Buffer.from(chunk, encoding) : chunk,
       );
       return this.#writeInSlices(buffers.reverse(), done);
     }
     let canWrite = true;
-    this.#account.sendBuffer.wrote(bytes);
     this.#gather();
     this.#socket.cork();
     for (const { chunk, encoding } of chunks) canWrite = this.#socket.write(chunk, encoding);
@@ -158,21 +155,11 @@ export class HttpSocket extends Duplex {
     this.#written(canWrite, done);
   }
 
-  /** Whether this much may be written at once. */
-  #fits(bytes: number): boolean {
-    return (
-      bytes <= limits.socketBufferBytes && (bytes === 0 || this.#account.sendBuffer.room() > 0)
-    );
-  }
-
   /**
    * Writes `stack` from its end. TLS copies all that it is given, and only a completed write shows
    * that the client is reading.
    */
   #writeInSlices(stack: Uint8Array[], done: () => void): void {
-    const { memory, sendBuffer } = this.#account;
-    const room = sendBuffer.room();
-    if (room <= 0) return sendBuffer.onRoom(() => this.#writeInSlices(stack, done));
     const next = (error?: Error | null): void => {
       this.#account.setBackedUp(false);
       this.#account.moved();
@@ -180,13 +167,12 @@ export class HttpSocket extends Duplex {
       else if (stack.length === 0) done();
       else this.#writeInSlices(stack, done);
     };
-    let left = Math.min(memory.socketBytesMax, SLICE_BYTES_MAX, room);
+    let left = Math.min(this.#account.memory.socketBytesMax, SLICE_BYTES_MAX);
     this.#socket.cork();
     for (let bytes = stack.pop(); bytes !== undefined; bytes = left > 0 ? stack.pop() : undefined) {
       const slice = bytes.subarray(0, left);
       if (bytes.length > left) stack.push(bytes.subarray(left));
       left -= slice.length;
-      sendBuffer.wrote(slice.length);
       this.#socket.write(slice, left === 0 || stack.length === 0 ? next : undefined);
     }
     this.#socket.uncork();

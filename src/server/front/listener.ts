@@ -12,7 +12,7 @@ import { type AddressInfo, createServer, type Server, type Socket } from 'node:n
 import { limits } from '../../base/limits.ts';
 import { joinHostPort, splitUrl } from '../../config/url.ts';
 import { resolveHost } from '../../platform/hosts.ts';
-import { noteTlsSocket } from '../../platform/send-buffers.ts';
+import type { UnsentLimit } from '../../platform/unsent-limit.ts';
 import type { Protocols, ServerTls } from '../../tls/server-tls.ts';
 import type { ConnectionLimit } from './connection-limit.ts';
 
@@ -73,12 +73,14 @@ export interface ListenOptions {
   readonly isMixed?: boolean;
   /** The connection limit, shared by all client listeners or by all peer listeners. */
   readonly limit?: ConnectionLimit | null;
+  /** Limits what the kernel queues for each TCP connection. */
+  readonly unsent?: UnsentLimit | null;
 }
 
 /** Rejects with a `ListenError` when the address cannot be bound. */
 export async function listen(
   url: string,
-  { tls = null, isMixed = false, limit = null }: ListenOptions = {},
+  { tls = null, isMixed = false, limit = null, unsent = null }: ListenOptions = {},
 ): Promise<Listener> {
   const sockets = new Set<Socket>();
   // Connections that have been accepted but not yet passed to a protocol handler.
@@ -91,10 +93,9 @@ export async function listen(
     if (tls === null) return dispatch(socket, ready, '', onDispatched);
     const secure = (): void =>
       // The handlers may be replaced during the handshake.
-      tls.accept(socket, protocolsOf(ready), (secured, commonName) => {
-        noteTlsSocket(secured, socket);
-        dispatch(secured, handlers ?? ready, commonName, onDispatched);
-      });
+      tls.accept(socket, protocolsOf(ready), (secured, commonName) =>
+        dispatch(secured, handlers ?? ready, commonName, onDispatched),
+      );
     if (!isMixed) return secure();
     socket.once('data', (head: Buffer) => {
       socket.pause();
@@ -136,7 +137,7 @@ export async function listen(
       socket.destroy();
     }
   });
-  const bound = await bind(server, url);
+  const bound = await bind(server, url, unsent);
   // Ignore accept errors. They affect only one client, which can retry.
   server.on('error', () => {});
   return {
@@ -244,7 +245,7 @@ function detectProtocol(
 }
 
 /** Returns the URL with the port that was bound. */
-async function bind(server: Server, url: string): Promise<string> {
+async function bind(server: Server, url: string, unsent: UnsentLimit | null): Promise<string> {
   const listening = (address: string): Promise<unknown> =>
     once(server, 'listening').catch((error) => Promise.reject(bindError(error, address)));
   if (/^unixs?:/.test(url)) {
@@ -261,7 +262,8 @@ async function bind(server: Server, url: string): Promise<string> {
     throw new ListenError(`listen tcp: lookup ${hostname}: ${cause.message}`, { cause });
   });
   // Go listens on both IPv4 and IPv6 for either wildcard. Omitting the host makes Node do so too.
-  server.listen(host === '0.0.0.0' || host === '::' ? { port } : { host, port });
+  const address = host === '0.0.0.0' || host === '::' ? { port } : { host, port };
+  server.listen(unsent?.bind(address) ?? address);
   await listening(`tcp ${joinHostPort(host, port)}`);
   return `${protocol}//${hostname}:${(server.address() as AddressInfo).port}`;
 }

@@ -309,7 +309,7 @@ const TESTED_ELSEWHERE: Record<string, readonly [file: string, text: string]> = 
   'Unread responses': ['test/server/clients/responses.slow.test.ts', 'Unread responses'],
   "Responses in the kernel's send buffers": [
     'test/server/clients/send-buffers.slow.test.ts',
-    'sendBuffersBytesMax',
+    'kernelUnsentBytesMax',
   ],
   'WebSocket frames': ['src/server/http/websocket.test.ts', 'frames'],
   'HTTP/2 CONTINUATION frames': ['src/h2/protocol-errors.test.ts', 'CONTINUATION'],

@@ -1,71 +1,163 @@
-// What the kernel holds for watchers that do not read, over real TCP and on every transport.
+// What the kernel holds for clients that read slowly or not at all, over real TCP and under a real
+// memory limit. Expects a fresh build, and Node 26 for the limit itself.
 
-import { expect, it } from 'vitest';
+import { execFileSync } from 'node:child_process';
+import { isBuiltin } from 'node:module';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
-import { readTcpQueues } from '../../../src/platform/tcp-queues.ts';
-import { type Member, startMember, until, withLimits } from './member.ts';
-import { type Call, TRANSPORTS, type Transport } from './transports.ts';
+import { freePort } from '../../support/ports.ts';
+import { mustPost } from '../../support/post.ts';
+import { Program } from '../../support/program.ts';
+import { type Server, testServer } from '../../support/server.ts';
+import { untilWithin } from '../../support/until.ts';
+import { v2 } from '../../support/v2.ts';
+import { CAN_LIMIT, limitedMember } from './limited-member.ts';
+import { MemoryGroup } from './memory-group.ts';
+import { Client, TRANSPORTS, type Transport } from './transports.ts';
 
-const MIB = 1024 * 1024;
-const BUDGET = 4 * MIB;
-const PAUSED = 10;
-const PUTS = 30;
+/** The kernel finishes the packet that it has begun, and one more may be unacknowledged. */
+const QUEUED_BYTES_MAX = limits.kernelUnsentBytesMax + 2 * 65_536;
+const WARNING = 'clients that do not read can fill the memory limit with TCP send buffers';
 /** With HTTP/2's default window, the kernel gets no more than 64 KiB of a stream. */
 const CASES = TRANSPORTS.filter(
   ({ api, isHttp2, hasLargeWindows }) => api !== 'plain' && (!isHttp2 || hasLargeWindows),
 );
+const GATEWAY = CASES.find(({ name }) => name === 'gateway') as Transport;
+const GRPC = CASES.find(({ name }) => name === 'gRPC, large windows') as Transport;
+const HAS_FFI = isBuiltin('node:ffi');
 
-async function queuedBy({ port }: Member): Promise<number> {
-  const queues = (await readTcpQueues()).get(`127.0.0.1:${port}`)?.values() ?? [];
-  return [...queues].reduce((sum, bytes) => sum + bytes, 0);
+const until = untilWithin(60_000);
+const etcd = (...flags: string[]) => [process.execPath, ...flags, 'dist/etcd.js'];
+const WITHOUT_FFI = HAS_FFI ? etcd('--no-experimental-ffi') : etcd();
+
+/** The longest send queue among the connections that were accepted on a port. */
+function longestQueue(port: number): number {
+  const text = execFileSync('ss', ['-Htn', `sport = :${port}`], { encoding: 'utf8' });
+  return Math.max(
+    ...text
+      .trim()
+      .split('\n')
+      .map((line) => Number(line.split(/ +/)[2])),
+  );
 }
 
-async function watch(member: Member, transport: Transport) {
-  const client = await member.client(transport).connect();
+async function watch(port: number, transport: Transport) {
+  const client = await new Client(port, transport).connect();
+  onTestFinished(() => client.close());
   const call = client.watch();
   await until(() => call.hasBegun);
-  return { wire: client.wire, tcp: client.wire.tcp, call };
+  const last = transport.api === 'v2' ? 'the last' : btoa('the last');
+  return { tcp: client.wire.tcp, hasAll: () => call.text.slice(-100_000).includes(last) };
 }
 
-const hasLast = ({ text }: Call, transport: Transport, value: string): boolean =>
-  text.slice(-100_000).includes(transport.api === 'v2' ? value : btoa(value));
+async function writeBurst({ url }: Server, { api }: Transport, puts: number): Promise<void> {
+  for (const value of [...Array(puts).fill('v'.repeat(50_000)), 'small', 'the last']) {
+    if (api === 'v2') await v2(url, 'PUT /keys/watched', { body: `value=${value}` });
+    else await mustPost(url, 'kv/put', { key: btoa('watched'), value: btoa(value) });
+  }
+}
 
-it.runIf(process.platform === 'linux').each(CASES)(
-  '$name: stays within the budget, and a client is reset only when it has held up a reader',
-  async (transport) => {
-    withLimits({ sendBuffersBytesMax: BUDGET, responseStallMs: 3_600_000 });
-    await using member = await startMember();
-    const resets = () => member.warnings.filter((line) => line.startsWith('reset a client'));
-    const reader = await watch(member, transport);
-    const paused: (typeof reader)[] = [];
-    for (let i = 0; i < PAUSED; i++) paused.push(await watch(member, transport));
-    for (const { tcp } of paused) tcp.pause();
-    const write = async (puts: number, bytes: number, last: string): Promise<void> => {
-      for (let i = 0; i < puts; i++) await member.put(transport, 'watched', 'v'.repeat(bytes));
-      for (const value of ['small', last]) await member.put(transport, 'watched', value);
-      await until(() => hasLast(reader.call, transport, last));
-    };
+/** Returns what the kernel queues for a paused watcher, which must then catch up. */
+async function queuedWhilePaused(member: Server, transport: Transport, port = member.port) {
+  const paused = await watch(port, transport);
+  const reader = await watch(port, transport);
+  paused.tcp.pause();
+  await writeBurst(member, transport, 40);
+  await until(reader.hasAll);
+  const bytes = longestQueue(port);
+  expect(bytes).toBeGreaterThan(0);
+  paused.tcp.resume();
+  await until(paused.hasAll);
+  return bytes;
+}
 
-    await write(PUTS, 50_000, 'first round');
-    const queued = await queuedBy(member);
-    expect(queued).toBeGreaterThan(BUDGET / 4);
-    expect(queued).toBeLessThan(BUDGET + PAUSED * 3 * limits.socketBufferBytes);
-    expect(resets()).toEqual([]);
+describe.runIf(CAN_LIMIT && HAS_FFI)('under a memory limit', () => {
+  it.each(CASES)('the kernel queues little for a paused watcher over $name', async (transport) => {
+    const member = await limitedMember(512, etcd());
+    const urls = `${member.url},https://${member.endpoint}`;
+    await member.start(['--enable-v2', '--auto-tls', `--listen-client-urls=${urls}`]);
+    expect(await queuedWhilePaused(member, transport)).toBeLessThan(QUEUED_BYTES_MAX);
+    expect(member.log).not.toContain(WARNING);
+    expect(member.log).not.toContain('ExperimentalWarning');
+  });
 
-    // Now the paused clients have the whole budget, and their stall time is over.
-    withLimits({ sendBuffersBytesMax: queued, responseStallMs: 0 });
-    await write(1, 1_000_000, 'second round');
-    expect(resets()[0]).toContain('"reason":"stalled"');
-    // Closing a socket would leave its bytes with the kernel.
-    expect(await queuedBy(member)).toBeLessThan(queued * 0.6);
+  it('the kernel queues little for a paused watcher of grpc-proxy', async () => {
+    const member = await testServer();
+    await member.start();
+    const port = await freePort();
+    const group = new MemoryGroup(512);
+    onTestFinished(() => group.remove());
+    const flags = [`--endpoints=${member.endpoint}`, `--listen-addr=127.0.0.1:${port}`];
+    const proxy = new Program(group.within([...etcd(), 'grpc-proxy', 'start', ...flags]));
+    onTestFinished(() => proxy.close());
+    await proxy.saw('started gRPC proxy');
+    expect(await queuedWhilePaused(member, GRPC, port)).toBeLessThan(QUEUED_BYTES_MAX);
+  });
 
-    withLimits({ responseStallMs: 3_600_000 });
-    for (const { tcp } of paused) tcp.resume();
-    const hasAll = ({ call }: { call: Call }) => hasLast(call, transport, 'second round');
-    await until(() => paused.every((one) => one.wire.isClosed || hasAll(one)));
-    expect(paused.filter(hasAll).length).toBe(PAUSED - resets().length);
-    expect(resets().length).toBeLessThan(PAUSED);
-    member.closeClients();
-    await member.expectNothingHeld();
-  },
-);
+  it('twenty slow watchers get all events, and the member polls nothing for them', async () => {
+    const member = await limitedMember(256, etcd());
+    await member.start();
+    const watchers = await Promise.all(
+      Array.from({ length: 20 }, () => watch(member.port, GATEWAY)),
+    );
+    for (const { tcp } of watchers) tcp.pause();
+    const trace = new Program(['strace', '-e', 'trace=openat,accept4', '-p', `${member.pid}`]);
+    onTestFinished(() => trace.close());
+    await trace.saw('attached');
+    await writeBurst(member, GATEWAY, 40);
+    await watch(member.port, GATEWAY);
+    await trace.saw('accept4(');
+    for (const { tcp } of watchers) tcp.on('data', () => tcp.pause());
+    await until(() => {
+      for (const { tcp } of watchers) tcp.resume();
+      return watchers.every(({ hasAll }) => hasAll());
+    });
+    expect(trace.log).not.toContain('/proc/net');
+  });
+
+  it('a wildcard listener has the limit, serves IPv6 too, and is not shared', async () => {
+    const member = await limitedMember(512, etcd());
+    const wildcard = [`--listen-client-urls=http://0.0.0.0:${member.port}`];
+    await member.start(wildcard);
+    expect(await queuedWhilePaused(member, GATEWAY)).toBeLessThan(QUEUED_BYTES_MAX);
+    expect((await fetch(`http://[::1]:${member.port}/health`)).status).toBe(200);
+
+    const second = await limitedMember(512, etcd());
+    expect((await second.spawn(wildcard).end()).code).toBe(1);
+    expect(second.log).toContain('bind: address already in use');
+    expect(second.log).not.toContain(WARNING);
+  });
+
+  it('a member with --jitless starts, and either has the limit or warns', async () => {
+    const member = await limitedMember(512, etcd('--jitless'));
+    await member.start();
+    const isLimited = (await queuedWhilePaused(member, GATEWAY)) < QUEUED_BYTES_MAX;
+    expect(member.log.includes(WARNING)).toBe(!isLimited);
+  });
+});
+
+describe.runIf(CAN_LIMIT)('without node:ffi', () => {
+  it('a member under a memory limit warns once of its long queues, and names the sysctl', async () => {
+    const member = await limitedMember(512, WITHOUT_FFI);
+    await member.start([`--listen-metrics-urls=http://127.0.0.1:${await freePort()}`]);
+    expect(await queuedWhilePaused(member, GATEWAY)).toBeGreaterThan(4 * QUEUED_BYTES_MAX);
+    expect(member.log.split('\n').filter((line) => line.includes(WARNING))).toEqual([
+      expect.stringContaining('net.ipv4.tcp_notsent_lowat=16384'),
+    ]);
+  });
+
+  it('a member does not warn if that sysctl is set', async () => {
+    const script = 'ip link set lo up && sysctl net.ipv4.tcp_notsent_lowat=16384 && exec "$@"';
+    const member = await limitedMember(512, [
+      'unshare',
+      '--net',
+      'sh',
+      '-c',
+      script,
+      '-',
+      ...WITHOUT_FFI,
+    ]);
+    await member.spawn().ready();
+    expect(member.log).not.toContain(WARNING);
+  });
+});

@@ -1,0 +1,135 @@
+/**
+ * Limits what Linux queues for a client that does not read. By default that is up to 4 MiB for each
+ * TCP connection, which cgroup v2 charges to the container's memory limit.
+ *
+ * TCP_NOTSENT_LOWAT limits only the bytes that have not been sent, so a connection can still fill a
+ * long link. Connections inherit it from their listener. Node has no API for it, so the C library
+ * is called through node:ffi.
+ */
+
+import { readFileSync } from 'node:fs';
+import net, { type ListenOptions } from 'node:net';
+import { limits } from '../base/limits.ts';
+import { memoryLimitBytes } from '../base/memory-limit.ts';
+
+const IPPROTO_TCP = 6;
+const TCP_NOTSENT_LOWAT = 25;
+
+/** A socket that is bound and does not listen yet. `server.listen` adopts it. */
+interface BoundSocket {
+  fd(): number;
+  close(): void;
+}
+
+interface Libc {
+  setsockopt(fd: number, level: number, name: number, value: Buffer, length: number): number;
+}
+
+interface Ffi {
+  dlopen(path: null, definitions: Record<keyof Libc, object>): { functions: Libc };
+}
+
+/** The classes of node:net that older releases lack. */
+interface NewerNet {
+  readonly BoundSocket: new (address: ListenOptions) => BoundSocket;
+}
+
+interface WarningLog {
+  warn(msg: string, fields: Readonly<Record<string, string>>): void;
+}
+
+/** The limit for the client listeners of one member or proxy. */
+export class UnsentLimit {
+  readonly #log: WarningLog;
+  #hasWarned = false;
+
+  constructor(log: WarningLog) {
+    this.#log = log;
+  }
+
+  /** Returns the argument for `server.listen`: a socket that has the limit, or else `address`. */
+  bind(address: ListenOptions): BoundSocket | ListenOptions {
+    if (process.platform !== 'linux' || memoryLimitBytes >= 2 ** 60) return address;
+    try {
+      return bindWithLimit(address);
+    } catch (error) {
+      // `server.listen` reports an address that cannot be bound.
+      if ((error as NodeJS.ErrnoException).syscall !== 'bind') this.#warn(error as Error);
+      return address;
+    }
+  }
+
+  #warn({ message }: Error): void {
+    if (this.#hasWarned || isLimitedBySysctl()) return;
+    this.#hasWarned = true;
+    this.#log.warn('clients that do not read can fill the memory limit with TCP send buffers', {
+      error: message,
+      hint: `set the sysctl net.ipv4.tcp_notsent_lowat=${limits.kernelUnsentBytesMax}`,
+    });
+  }
+}
+
+function bindWithLimit(address: ListenOptions): BoundSocket {
+  const libc = loadLibc();
+  const socket = bindSocket(address);
+  const value = Buffer.from(Int32Array.of(limits.kernelUnsentBytesMax).buffer);
+  try {
+    const status = libc.setsockopt(
+      socket.fd(),
+      IPPROTO_TCP,
+      TCP_NOTSENT_LOWAT,
+      value,
+      value.length,
+    );
+    if (status !== 0) throw new Error('the kernel refused TCP_NOTSENT_LOWAT');
+    return socket;
+  } catch (error) {
+    socket.close();
+    throw error;
+  }
+}
+
+/** Without a host, this binds as `server.listen` does: to IPv6 and IPv4, or else to IPv4 alone. */
+function bindSocket(address: ListenOptions): BoundSocket {
+  const { BoundSocket } = net as unknown as NewerNet;
+  if (address.host !== undefined) return new BoundSocket(address);
+  try {
+    return new BoundSocket({ ...address, host: '::' });
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'EADDRINUSE') throw error;
+    return new BoundSocket({ ...address, host: '0.0.0.0' });
+  }
+}
+
+function loadLibc(): Libc {
+  const ffi = withoutWarnings(() => process.getBuiltinModule('node:ffi') as Ffi | undefined);
+  if (ffi === undefined || !('BoundSocket' in net)) {
+    throw new Error('setting TCP_NOTSENT_LOWAT needs node:ffi and net.BoundSocket of Node 26');
+  }
+  const setsockopt = {
+    arguments: ['int32', 'int32', 'int32', 'buffer', 'uint32'],
+    return: 'int32',
+  };
+  return ffi.dlopen(null, { setsockopt }).functions;
+}
+
+/** Node's warning about an experimental module would put plain text into the JSON log. */
+function withoutWarnings<T>(load: () => T): T {
+  const { emitWarning } = process;
+  process.emitWarning = () => {};
+  try {
+    return load();
+  } finally {
+    process.emitWarning = emitWarning;
+  }
+}
+
+function isLimitedBySysctl(): boolean {
+  try {
+    const bytes = Number(readFileSync('/proc/sys/net/ipv4/tcp_notsent_lowat', 'latin1'));
+    // Older kernels print the default, which is no limit, as -1.
+    return bytes >= 0 && bytes <= limits.kernelUnsentBytesMax;
+  } catch {
+    return false;
+  }
+}
