@@ -4,6 +4,7 @@
  */
 
 import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants } from 'node:http2';
+import { finished } from 'node:stream/promises';
 import type { Method } from '../src/client/rpc.ts';
 
 const PREFIX_BYTES = 5;
@@ -81,6 +82,19 @@ export class Connection {
     for await (const message of messagesOf(stream)) response = method.decode(message);
     if (response === undefined) throw new Error(`${method.path} sent no response`);
     return response;
+  }
+
+  /** Makes a call and only counts the bytes of its response, which is cheaper than decoding it. */
+  async responseBytes<Req, Res>(
+    method: Method<Req, Res>,
+    request: NoInfer<Partial<Req>>,
+  ): Promise<number> {
+    let bytes = 0;
+    const stream = this.open(method.path).on('data', (chunk: Buffer) => {
+      bytes += chunk.length;
+    });
+    await finished(stream.end(frame(method.encode(request))));
+    return bytes;
   }
 
   get isClosed(): boolean {

@@ -17,7 +17,7 @@ export const PRINT_STATUS =
 
 const running = new Set<Program>();
 
-/** The program's environment is PATH and `env`. */
+/** The program's environment is `env` and what `Program` passes on. */
 export function launch(command: readonly string[], env: NodeJS.ProcessEnv = {}): Program {
   const program = new Program(command, { env });
   const forget = (): boolean => running.delete(program);

@@ -3,7 +3,6 @@
  * watch shares its connection with ten readers of 5 MB each.
  */
 
-import { finished } from 'node:stream/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { keyOf } from '../src/client/kv/pairs.ts';
 import { streamMethods, unaryMethods } from '../src/client/rpc.ts';
@@ -23,12 +22,7 @@ const EVERYTHING = { key: keyOf('large/'), rangeEnd: keyOf('large0') };
 
 /** Only counts the bytes, so that this process delays the watch's responses as little as it can. */
 async function readAll(connection: Connection): Promise<void> {
-  const { path, encode } = unaryMethods.range;
-  let bytes = 0;
-  const stream = connection.open(path).on('data', (chunk: Buffer) => {
-    bytes += chunk.length;
-  });
-  await finished(stream.end(frame(encode(EVERYTHING))));
+  const bytes = await connection.responseBytes(unaryMethods.range, EVERYTHING);
   check('values read', Math.floor(bytes / VALUE.length), KEYS);
 }
 

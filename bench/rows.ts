@@ -3,6 +3,7 @@
 import { join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import { DCS } from './dcs.ts';
+import { DISCOVERY } from './discovery.ts';
 import { MATRIX } from './faults/rows.ts';
 import { FLEET } from './fleet.ts';
 import { GATEWAY } from './gateway.ts';
@@ -13,6 +14,7 @@ import { NEIGHBOUR } from './neighbour.ts';
 import { OPERATIONS } from './operations.ts';
 import { run } from './processes.ts';
 import { PROGRESS } from './progress.ts';
+import { REMOTE_BACKUP } from './remote-backup.ts';
 import { REWIND } from './rewind.ts';
 import { check, type Figures, GROUPS, type Row, type Site } from './row.ts';
 import { rowOf } from './tool.ts';
@@ -89,6 +91,8 @@ export const ROWS: readonly Row[] = [
   ...DCS,
   PROGRESS,
   FLEET,
+  ...DISCOVERY,
+  REMOTE_BACKUP,
   GATEWAY,
   ...V2,
   KIT,
