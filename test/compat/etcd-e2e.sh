@@ -4,15 +4,15 @@
 # etcdctl, in a new network namespace. Without PATTERN it runs the selection that README.md describes.
 set -euo pipefail
 HERE=$(cd "$(dirname "$0")" && pwd)
-OURS="$(command -v node) --no-warnings $HERE/../../dist"
+. "$HERE/../support/shipped.sh"
 
 case "${1:-}" in
   server)
-    SERVER=${ETCD_CMD:-$OURS/etcd.js} CTL=/usr/bin/etcdctl LIST=e2e-known
+    SERVER=${ETCD_CMD:-$(command_of etcd)} CTL=/usr/bin/etcdctl LIST=e2e-known
     SELECTION='TLS|Auth|User|Role|TestEtcd(MultiPeer|UnixPeers|PeerNameAuth)|RevokedCRL|CipherSuites'
     SELECTION+='|TestCtlV2|TestV2Curl|TestGateway|TestGrpcproxy'
     ;;
-  etcdctl) SERVER=/usr/bin/etcd CTL=${ETCDCTL_CMD:-$OURS/etcdctl.js} LIST=ctl-known SELECTION='TestCtlV[23]' ;;
+  etcdctl) SERVER=/usr/bin/etcd CTL=${ETCDCTL_CMD:-$(command_of etcdctl)} LIST=ctl-known SELECTION='TestCtlV[23]' ;;
   *) sed -n '2s/^#/usage:/p' "$0" >&2; exit 2 ;;
 esac
 # The programs would take these for their own settings.

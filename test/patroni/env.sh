@@ -1,6 +1,7 @@
 # Settings and functions shared by the Patroni labs. The environment overrides every setting.
 LAB_HOME=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-: "${ETCD_CMD:=node --no-warnings $LAB_HOME/../../dist/etcd.js}"
+. "$LAB_HOME/../support/shipped.sh"
+: "${ETCD_CMD:=$(command_of etcd)}"
 : "${ETCD_EXTRA:=}" # more server flags
 : "${ETCD_AUTH:=}"  # USER:PASSWORD turns on authentication
 : "${ETCD_TLS:=}"   # any value turns on mutual TLS

@@ -4,7 +4,7 @@
 import { execFile, execFileSync } from 'node:child_process';
 import { chmodSync, mkdtempSync, readlinkSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join, resolve } from 'node:path';
+import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { describe, expect, it, vi } from 'vitest';
 import { postgresPrograms } from '../../src/lab/cluster/setup.ts';
@@ -22,6 +22,7 @@ import {
   withValues,
 } from '../support/patroni-rules.ts';
 import { Program } from '../support/program.ts';
+import { commandOf } from '../support/shipped.ts';
 
 const { PATRONI = 'patroni' } = process.env;
 const WAIT = { timeout: 90_000, interval: 200 };
@@ -59,7 +60,7 @@ class Machines implements AsyncDisposable {
     }
     chmodSync(this.#dir, 0o777);
     const urls = ['listen', 'advertise'].map((kind) => `--${kind}-client-urls=http://${A}:2379`);
-    const etcd = [process.execPath, resolve('dist/etcd.js'), ...urls];
+    const etcd = [...commandOf('etcd'), ...urls];
     this.#etcd = new Program(this.#within(0, ...etcd), { cwd: this.#dir });
     await this.#etcd.saw('ready to serve client requests');
     this.launch(0);

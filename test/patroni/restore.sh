@@ -6,7 +6,7 @@ begin_lab
 
 : "${TOKEN:=restored-$(date +%s)}"
 PEER=http://127.0.0.1:$ETCD_PEER_PORT
-tool() { node "$LAB_HOME/../../dist/$1.js" "${@:2}"; }
+tool() { $(command_of "$1") "${@:2}"; }
 ctl() { tool etcdctl --endpoints="$ETCD_URL" "$@"; }
 term() { ctl endpoint status -w json | grep -o '"raftTerm":[0-9]*' | cut -d: -f2; }
 holds_key() { [ "$(ctl get "/service/$SCOPE/leader" --print-value-only)" = "pg$1" ]; }

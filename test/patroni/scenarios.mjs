@@ -9,6 +9,10 @@ import { parseArgs } from 'node:util';
 
 const ROOT = join(import.meta.dirname, '../..');
 const SHIPPED = join(ROOT, 'docs/patroni/scenarios');
+const { TEST_ARCHIVE } = process.env;
+const ETCD = TEST_ARCHIVE
+  ? [join(TEST_ARCHIVE, 'etcd')]
+  : [process.execPath, join(ROOT, 'dist/etcd.js')];
 const RUN_MS_MAX = 900_000;
 
 const { values, positionals } = parseArgs({
@@ -43,8 +47,8 @@ async function work() {
     const out = mkdtempSync(join(results, `${i}-${name}-`));
     const args = ['lab', 'patroni', 'run', name, '--patroni', patroni, '--out', out];
     const code = await new Promise((resolve) => {
-      const words = [join(ROOT, 'dist/etcd.js'), ...args];
-      execFile(process.execPath, words, { cwd: out, timeout: RUN_MS_MAX }, (error, ...output) => {
+      const [file, ...words] = [...ETCD, ...args];
+      execFile(file, words, { cwd: out, timeout: RUN_MS_MAX }, (error, ...output) => {
         writeFileSync(join(out, 'output.txt'), output.join(''));
         resolve(error === null ? 0 : error.code);
       });

@@ -10,6 +10,7 @@ import { CACHE } from '../support/cache.mjs';
 import { freeAddresses } from '../support/member-flags.ts';
 import { freePort } from '../support/ports.ts';
 import { ProcessCluster } from '../support/process-cluster.ts';
+import { commandOf } from '../support/shipped.ts';
 import { SlowDisk } from '../support/slow-disk.ts';
 
 const SYNC_MS = 1300;
@@ -21,10 +22,7 @@ const PUTS = SLOW_MS / (1000 * LOOP_WAIT_S);
 const START = { timeout: 120_000, interval: 500 };
 
 const ROOT = join(import.meta.dirname, '../..');
-const SERVER = process.env['ETCD_NODE_CMD']?.split(' ') ?? [
-  process.execPath,
-  join(ROOT, 'dist/etcd.js'),
-];
+const SERVER = process.env['ETCD_NODE_CMD']?.split(' ') ?? commandOf('etcd');
 const run = promisify(execFile);
 const canRun = process.getuid?.() === 0 && spawnSync('patroni', ['--version']).status === 0;
 

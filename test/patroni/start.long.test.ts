@@ -145,7 +145,7 @@ postgresql:
 
   it('starts a directory of an earlier release, with a delayed replica', async () => {
     const program = join(await builtRelease('eefdbee'), 'dist/etcd.js');
-    const old = launch(['--nodes', '2'], {}, program);
+    const old = launch(['--nodes', '2'], {}, [process.execPath, program]);
     await old.printed(/^Commands/m);
     await sql("create table t as select 'kept' as word");
     await ask('stop');

@@ -14,8 +14,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterEach, beforeEach, expect, vi } from 'vitest';
+import { commandOf } from './shipped.ts';
 
-const PROGRAM = join(process.cwd(), 'dist/etcd.js');
+const ETCD = commandOf('etcd');
 export const LAB_MS_MAX = 600_000;
 const END_MS_MAX = 90_000;
 
@@ -59,12 +60,12 @@ export interface Launched {
 export function launch(
   flags: readonly string[],
   options: SpawnOptions = {},
-  program = PROGRAM,
+  command = ETCD,
 ): Launched {
   // Other tests must not take the ports of a lab that is stopped for a moment.
-  const ports = program === PROGRAM ? ['--spread-ports'] : [];
-  const args = [program, 'lab', 'patroni', '--dir', dir, ...ports, ...flags];
-  const child = spawn(process.execPath, args, { detached: true, ...options });
+  const ports = command === ETCD ? ['--spread-ports'] : [];
+  const [file, ...args] = [...command, 'lab', 'patroni', '--dir', dir, ...ports, ...flags];
+  const child = spawn(file, args, { detached: true, ...options });
   labs.push(child);
   let text = '';
   let isClosed = false;
@@ -86,6 +87,10 @@ export async function start(...flags: string[]): Promise<ChildProcess> {
   return lab.child;
 }
 
+async function outputOf([file = '', ...args]: readonly string[]): Promise<string> {
+  return (await run(file, args)).stdout;
+}
+
 export async function patronictl(...words: string[]): Promise<string> {
   return (await run('patronictl', ['-c', join(dir, 'pg1.yml'), ...words])).stdout;
 }
@@ -93,7 +98,7 @@ export async function patronictl(...words: string[]): Promise<string> {
 export async function etcdctl(...words: string[]): Promise<string> {
   const url = /^advertise-client-urls: (.*)/m.exec(readFileSync(join(dir, 'etcd1.yml'), 'utf8'));
   const args = [`--endpoints=${url?.[1]}`, '--command-timeout=60s', ...words];
-  return (await run(process.execPath, [join(PROGRAM, '../etcdctl.js'), ...args])).stdout;
+  return outputOf([...commandOf('etcdctl'), ...args]);
 }
 
 /** Waits as long as a failover may take on a busy machine. */
@@ -101,8 +106,7 @@ export const eventually = <T>(read: () => T) =>
   expect.poll(read, { timeout: 180_000, interval: 500 });
 
 export async function ask(...words: string[]): Promise<string> {
-  const args = [PROGRAM, 'lab', 'patroni', '--dir', dir, ...words];
-  return (await run(process.execPath, args)).stdout;
+  return outputOf([...ETCD, 'lab', 'patroni', '--dir', dir, ...words]);
 }
 
 /** On the node with this number, or else on whichever takes writes. */

@@ -10,12 +10,13 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join, parse, resolve } from 'node:path';
+import { join, parse } from 'node:path';
 import { expect, onTestFinished, vi } from 'vitest';
 import type { Report } from '../../src/lab/check/report/report.ts';
 import type { Result } from '../../src/lab/scenario/result.ts';
 import { LAB_MS_MAX, left } from './patroni-lab.ts';
 import { Program } from './program.ts';
+import { commandOf } from './shipped.ts';
 
 const CLEAN_UP_MS_MAX = 120_000;
 
@@ -56,7 +57,7 @@ export class ScenarioRun<Json = Result> {
     for (const [name, text] of Object.entries(files)) writeFileSync(join(this.dir, name), text);
     const name = parse(args[0] ?? '').name + (verb === 'check' ? '-check' : '');
     this.#base = join(this.dir, 'patroni-results', name);
-    const command = [process.execPath, resolve('dist/etcd.js'), 'lab', 'patroni', verb, ...args];
+    const command = [...commandOf('etcd'), 'lab', 'patroni', verb, ...args];
     this.program = new Program(command, { cwd: this.dir, env: { TMPDIR: this.tmp } });
     onFinished(async () => {
       await this.program.close();

@@ -1,6 +1,7 @@
 // A process under test: its output and exit status. It defines when a member is ready, and which
 // log lines fail a test. Every wait has a timeout, and a failed wait shows the log.
 import { type ChildProcess, spawn } from 'node:child_process';
+import { inheritedSettings } from './shipped.ts';
 
 /** What a member logs when an error boundary catches an exception, in either log format. */
 const UNEXPECTED = /"msg":"unexpected error"|\tunexpected error\t/;
@@ -9,7 +10,7 @@ const READY_MS_MAX = 40_000;
 const LOG_BYTES_MAX = 1024 * 1024;
 
 export interface ProgramOptions {
-  /** The program inherits only PATH, and gets these variables in addition. */
+  /** The program inherits only PATH and the shipped settings, and gets these variables too. */
   readonly env?: Readonly<NodeJS.ProcessEnv>;
   readonly cwd?: string;
   /** User and group, for tests that run as root. */
@@ -38,7 +39,7 @@ export class Program {
     const { PATH = '' } = process.env;
     const { env, cwd, user, writeTo = 'pipe', onText } = options;
     this.#child = spawn(file, args, {
-      env: { PATH, ...env },
+      env: { PATH, ...inheritedSettings(), ...env },
       stdio: ['ignore', writeTo, writeTo],
       ...(cwd === undefined ? {} : { cwd }),
       ...(user === undefined ? {} : { uid: user, gid: user }),

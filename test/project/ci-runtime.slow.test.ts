@@ -1,0 +1,21 @@
+// CI must run members as the packages do. Expects a fresh build.
+import { readFileSync } from 'node:fs';
+import { expect, it } from 'vitest';
+import { testServer } from '../support/server.ts';
+import { SHIPPED_SETTINGS } from '../support/shipped.ts';
+
+it.runIf(process.env['CI_TAG'])(
+  'CI runs a member on the pinned Node, with the shipped settings',
+  async () => {
+    const server = await testServer();
+    await server.start();
+    const { version } = JSON.parse(readFileSync('packaging/node.json', 'utf8'));
+    expect(server.log).toContain(`"runtime":"v${version}"`);
+    const variables = readFileSync(`/proc/${server.pid}/environ`, 'utf8').split('\0');
+    const executable = readFileSync('packaging/executable/memory.ts', 'utf8');
+    for (const [name, value] of Object.entries(SHIPPED_SETTINGS)) {
+      expect(variables).toContain(`${name}=${value}`);
+      expect(executable).toContain(`'${value}'`);
+    }
+  },
+);
