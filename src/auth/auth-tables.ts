@@ -4,6 +4,7 @@
  */
 
 import { type Bucket, buckets, keyInBucket, rowKey } from '../base/buckets.ts';
+import { detached } from '../base/copy-pool.ts';
 import type { Row, Rows } from '../base/ports.ts';
 import { EMPTY_BYTES, type Key, keyFromBytes, keyFromText } from '../base/types.ts';
 import {
@@ -54,7 +55,7 @@ export class AuthTable<T extends Named> {
 
   load(rows: readonly Row[]): void {
     for (const { key, value } of rows) {
-      this.#entries.set(keyInBucket(key) as Key, decode(this.#decode, value));
+      this.#entries.set(keyInBucket(key) as Key, decode(this.#decode, detached(value)));
     }
   }
 
@@ -64,8 +65,9 @@ export class AuthTable<T extends Named> {
 
   put(entry: T): void {
     const key = keyFromBytes(entry.name);
-    this.#entries.set(key, entry);
-    this.#rows.put(rowKey(this.#bucket, key), encode(this.#encode, entry));
+    const row = { key: rowKey(this.#bucket, key), value: encode(this.#encode, entry) };
+    this.load([row]);
+    this.#rows.put(row.key, row.value);
   }
 
   delete(name: string): void {

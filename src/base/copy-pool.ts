@@ -1,29 +1,53 @@
 /**
- * A pool for copies of small, long-lived buffers such as Raft entries. Node allocates small buffers
- * from shared slabs, so on an idle member each retained buffer would pin a whole slab of garbage.
+ * Memory for bytes that are kept. A view keeps its whole `ArrayBuffer` alive, which may be a chunk
+ * from a socket, a WAL segment, or a slab of Node's Buffer pool that is otherwise garbage.
  */
 
-const SLAB_BYTES = 8192;
-const POOLED_BYTES_MAX = SLAB_BYTES / 2;
+import { limits } from './limits.ts';
 
-/** Copies share slabs only with each other. Callers should drop them oldest first to free slabs. */
+/** From this size on, a buffer has its own memory, so that responses can share it without a copy. */
+const LONG_BYTES_MIN = limits.sharedPieceBytesMin;
+const SLAB_BYTES = 2 * LONG_BYTES_MIN;
+
+/** Returns `bytes`, or a copy if they would keep more than twice their size alive. */
+export function detached<T extends Uint8Array>(bytes: T): T | Buffer {
+  if (bytes.buffer.byteLength <= 2 * bytes.length) return bytes;
+  const copy = Buffer.allocUnsafeSlow(bytes.length);
+  copy.set(bytes);
+  return copy;
+}
+
+/** Like `Buffer.allocUnsafe`, but a long buffer is already detached, whatever Node's pool size. */
+export function allocate(length: number): Buffer {
+  return length < LONG_BYTES_MIN ? Buffer.allocUnsafe(length) : Buffer.allocUnsafeSlow(length);
+}
+
+/**
+ * Packs short buffers into slabs, which is cheaper than detaching each. They share slabs only with
+ * each other, so their holder must drop them oldest first, or all at once.
+ */
 export class CopyPool {
-  #slab = Buffer.alloc(0);
+  #slab = new ArrayBuffer(0);
   #used = 0;
 
-  copy(bytes: Uint8Array): Buffer {
-    if (bytes.length > POOLED_BYTES_MAX) return Buffer.from(bytes);
-    if (this.#used + bytes.length > this.#slab.length) {
-      this.#slab = Buffer.allocUnsafeSlow(SLAB_BYTES);
+  allocate(length: number): Buffer {
+    if (length >= LONG_BYTES_MIN) return Buffer.allocUnsafeSlow(length);
+    if (this.#used + length > this.#slab.byteLength) {
+      this.#slab = new ArrayBuffer(SLAB_BYTES);
       this.#used = 0;
     }
-    this.#slab.set(bytes, this.#used);
-    this.#used += bytes.length;
-    return this.#slab.subarray(this.#used - bytes.length, this.#used);
+    this.#used += length;
+    return Buffer.from(this.#slab, this.#used - length, length);
   }
 
-  /** Like `copy`, but returns a large buffer as is. The caller must not modify `bytes` later. */
+  copy(bytes: Uint8Array): Buffer {
+    const copy = this.allocate(bytes.length);
+    copy.set(bytes);
+    return copy;
+  }
+
+  /** Like `copy`, but may return `bytes` itself, so the caller must not modify them later. */
   keep(bytes: Uint8Array): Uint8Array {
-    return bytes.length > POOLED_BYTES_MAX ? bytes : this.copy(bytes);
+    return bytes.length < LONG_BYTES_MIN ? this.copy(bytes) : detached(bytes);
   }
 }

@@ -8,6 +8,7 @@
  */
 
 import { writeLatin1 } from '../base/bytes.ts';
+import type { CopyPool } from '../base/copy-pool.ts';
 import {
   EMPTY_BYTES,
   EMPTY_KEY,
@@ -52,6 +53,7 @@ export function encodeFields(
   version: number,
   value: Uint8Array,
   lease: LeaseId,
+  pool?: CopyPool,
 ): EncodedKeyValue {
   const leaseBits = lease === NO_LEASE ? 0n : BigInt.asUintN(64, lease);
   let size = 0;
@@ -62,7 +64,7 @@ export function encodeFields(
   if (value.length > 0) size += 1 + varintSize(value.length) + value.length;
   if (leaseBits !== 0n) size += 1 + varint64Size(leaseBits);
 
-  const target = Buffer.allocUnsafe(size);
+  const target = pool?.allocate(size) ?? Buffer.allocUnsafe(size);
   let at = 0;
   if (key.length > 0) {
     target[at++] = TAG_KEY;
@@ -95,13 +97,13 @@ export function encodeFields(
 }
 
 /** Encodes the backend row of a tombstone, which holds only the key. */
-export function encodeTombstone(key: Key): EncodedKeyValue {
-  return encodeFields(key, 0, 0, 0, EMPTY_BYTES, NO_LEASE);
+export function encodeTombstone(key: Key, pool?: CopyPool): EncodedKeyValue {
+  return encodeFields(key, 0, 0, 0, EMPTY_BYTES, NO_LEASE, pool);
 }
 
 /** Encodes the `kv` of a delete event: the key and the revision of the deletion. */
-export function encodeDeleted(key: Key, modRevision: Revision): EncodedKeyValue {
-  return encodeFields(key, 0, modRevision, 0, EMPTY_BYTES, NO_LEASE);
+export function encodeDeleted(key: Key, modRevision: Revision, pool?: CopyPool): EncodedKeyValue {
+  return encodeFields(key, 0, modRevision, 0, EMPTY_BYTES, NO_LEASE, pool);
 }
 
 /** `value` of the result is a view into the encoded bytes. */

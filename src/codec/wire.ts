@@ -10,6 +10,7 @@
 
 import { assert } from '../base/assert.ts';
 import { copyBytes, writeLatin1 } from '../base/bytes.ts';
+import { allocate, detached } from '../base/copy-pool.ts';
 import { limits } from '../base/limits.ts';
 import { contiguous, type Message, Pieces } from '../base/message.ts';
 import { finish, type Steps } from '../base/steps.ts';
@@ -394,11 +395,6 @@ function* listed(parts: Uint8Array[], tag: number, items: readonly Uint8Array[])
   parts.push(packed.finish());
 }
 
-/** Copies a value that would keep a much larger buffer alive. */
-function detached(value: Uint8Array): Uint8Array {
-  return value.buffer.byteLength > 2 * value.length + Buffer.poolSize ? Buffer.from(value) : value;
-}
-
 /** Scratch space to convert between a bigint and its halves, which beats bigint arithmetic. */
 const bits = new DataView(new Uint8Array(8).buffer);
 
@@ -458,7 +454,7 @@ export class Writer {
 
   /** Returns pieces if values were deferred, and steps if list items were. */
   finishInSteps(): Message | Steps<Message> {
-    const bytes = Buffer.allocUnsafe(this.#pos);
+    const bytes = allocate(this.#pos);
     copyBytes(bytes, 0, this.#buffer, 0, this.#pos);
     if (this.#deferred.length === 0) return bytes;
     const steps = assembled(bytes, this.#deferred);

@@ -4,6 +4,7 @@
  * Limit: too many bytes or frames close the connection with ENHANCE_YOUR_CALM.
  */
 
+import { detached } from '../base/copy-pool.ts';
 import { limits } from '../base/limits.ts';
 import { ConnectionError, ErrorCode } from './frames.ts';
 
@@ -26,7 +27,7 @@ export class HeaderBlock {
     ) {
       throw new ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, 'header block too large');
     }
-    this.#parts.push(part);
+    this.#parts.push(detached(part));
   }
 
   joined(): Buffer {

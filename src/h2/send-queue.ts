@@ -1,7 +1,9 @@
 /** The bytes that one stream has yet to send. Each piece counts in its call's account until then. */
 
 import { must } from '../base/assert.ts';
+import { detached } from '../base/copy-pool.ts';
 import type { CallAccount, Held } from '../base/flow/response-memory.ts';
+import { limits } from '../base/limits.ts';
 import { type Message, partsOf } from '../base/message.ts';
 import { GRPC_PREFIX_BYTES, type Output } from './output.ts';
 
@@ -28,11 +30,13 @@ export class SendQueue {
       if (message.length <= JOINED_BYTES_MAX) return this.#push(Buffer.concat([prefix, ...parts]));
       this.#push(prefix);
     }
-    for (const part of parts) if (part.length > 0) this.#push(part);
+    for (const part of parts) if (part.length > 0) this.#push(part, parts.length > 1);
   }
 
-  #push(piece: Uint8Array): void {
-    this.#pieces.push(this.#account.hold(piece));
+  #push(piece: Uint8Array, isOneOfMany = false): void {
+    // Other calls may share the long parts of a message, and those keep only that message alive.
+    const isShared = isOneOfMany && piece.length >= limits.sharedPieceBytesMin;
+    this.#pieces.push(this.#account.hold(isShared ? piece : detached(piece)));
     this.bytes += piece.length;
   }
 

@@ -8,6 +8,7 @@
 
 import { fstatSync, writeSync } from 'node:fs';
 import timers from 'node:timers';
+import { detached } from '../base/copy-pool.ts';
 import { monotonicMs } from '../base/host.ts';
 
 // Captured at load: fake timers replace it.
@@ -60,7 +61,8 @@ export class WriteQueue {
   }
 
   write(bytes: Uint8Array, done: Done): void {
-    const entry = { rest: bytes, length: bytes.length, done, queuedMs: monotonicMs(), next: null };
+    const rest = this.#first === null ? bytes : detached(bytes);
+    const entry = { rest, length: bytes.length, done, queuedMs: monotonicMs(), next: null };
     if (this.#last === null) this.#first = entry;
     else this.#last.next = entry;
     this.#last = entry;

@@ -1,5 +1,6 @@
 /** One change of one key, as watchers see it. */
 
+import type { CopyPool } from '../base/copy-pool.ts';
 import { type Key, type LeaseId, NO_LEASE, type Revision, type RowKey } from '../base/types.ts';
 import { decodeKeyState, type EncodedKeyValue, encodeDeleted, keyOf } from '../codec/key-value.ts';
 import { parseRecordKey } from './record.ts';
@@ -26,7 +27,7 @@ export function eventBytes({ kv, key }: Event): number {
   return kv.length + key.length + EVENT_OVERHEAD_BYTES;
 }
 
-export function deleteEvent(key: Key, revision: Revision): Event {
+export function deleteEvent(key: Key, revision: Revision, pool?: CopyPool): Event {
   return {
     type: 'delete',
     key,
@@ -34,13 +35,13 @@ export function deleteEvent(key: Key, revision: Revision): Event {
     createRevision: 0,
     version: 0,
     lease: NO_LEASE,
-    kv: encodeDeleted(key, revision),
+    kv: encodeDeleted(key, revision, pool),
   };
 }
 
-export function eventFromRow(rowKey: RowKey, value: EncodedKeyValue): Event {
+export function eventFromRow(rowKey: RowKey, value: EncodedKeyValue, pool: CopyPool): Event {
   const { main, tombstone } = parseRecordKey(rowKey);
-  if (tombstone) return deleteEvent(keyOf(value), main);
+  if (tombstone) return deleteEvent(keyOf(value), main, pool);
   const { key, createRevision, version, lease } = decodeKeyState(value);
-  return { type: 'put', key, revision: main, createRevision, version, lease, kv: value };
+  return { type: 'put', key, revision: main, createRevision, version, lease, kv: pool.keep(value) };
 }

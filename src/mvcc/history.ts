@@ -1,5 +1,6 @@
 /** The stored history as events, for watchers that catch up. */
 
+import { CopyPool } from '../base/copy-pool.ts';
 import type { Interval } from '../base/interval-tree.ts';
 import { limits } from '../base/limits.ts';
 import type { Rows } from '../base/ports.ts';
@@ -25,6 +26,7 @@ export async function readHistory(
   { from, to, revisionsMax }: { from: Revision; to: Revision; revisionsMax: number },
 ): Promise<History> {
   const events: Event[] = [];
+  const pool = new CopyPool();
   let start = firstRowOf(from);
   let revisions = 0;
   let bytes = 0;
@@ -41,7 +43,7 @@ export async function readHistory(
     if (last === undefined) return { events, next: to + 1 };
     start = `${last.key}\x00` as RowKey;
     for (const row of page) {
-      const event = eventFromRow(row.key, row.value);
+      const event = eventFromRow(row.key, row.value, pool);
       if (event.revision !== newest) {
         if (revisions === revisionsMax || bytes >= limits.watchCatchUpBytesMax) {
           return { events, next: event.revision };

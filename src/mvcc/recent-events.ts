@@ -16,7 +16,7 @@ type Change = Event | readonly Event[];
 
 /**
  * The first `add` after a period ends evicts the events from before that period. A byte limit alone
- * would let a quiet member grow for hours, since there each event pins a slab of the buffer pool.
+ * would let a quiet member grow for hours.
  */
 const PERIOD_MS = 60_000;
 

@@ -8,6 +8,7 @@
  */
 
 import { assert, must } from '../base/assert.ts';
+import { CopyPool } from '../base/copy-pool.ts';
 import type { EtcdError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { isDamage } from '../base/ports.ts';
@@ -45,6 +46,9 @@ interface Owner {
   read(options: ReadOptions, current: Revision): Steps<RangeResult | EtcdError>;
   ended(revision: Revision, changes: number, bytes: number): void;
 }
+
+/** Holds new pairs, which the staged rows and the recent events both drop oldest first. */
+const pairPool = new CopyPool();
 
 export class WriteTxn {
   /** Set if a pair needed only for the response is corrupt. The writes are unaffected. */
@@ -98,7 +102,7 @@ export class WriteTxn {
     const createRevision = live ? entry.createRevision : main;
     const version = live ? entry.version + 1 : 1;
     const heldLease = lease === NO_LEASE ? NO_LEASE : lease;
-    const kv = encodeFields(key, createRevision, main, version, value, heldLease);
+    const kv = encodeFields(key, createRevision, main, version, value, heldLease, pairPool);
     rows.put(recordRowKey(main, sub), kv);
     this.#bytes += kv.length;
     if (entry === null) {
@@ -176,9 +180,9 @@ export class WriteTxn {
     const sub = this.#changes++;
     this.#source.newest = main;
     const { key } = entry;
-    this.#source.rows.put(tombstoneRowKey(main, sub), encodeTombstone(key));
+    this.#source.rows.put(tombstoneRowKey(main, sub), encodeTombstone(key, pairPool));
     recordDelete(entry, main, sub);
-    this.#addEvent(deleteEvent(key, main));
+    this.#addEvent(deleteEvent(key, main, pairPool));
     return key;
   }
 

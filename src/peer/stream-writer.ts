@@ -9,6 +9,7 @@
 
 import type { ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
+import { detached } from '../base/copy-pool.ts';
 import { limits } from '../base/limits.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import type { Message } from '../raft/messages.ts';
@@ -180,7 +181,9 @@ export class StreamWriter {
     if (connection.writes === 0) connection.progressMs = clock.monotonic();
     connection.writes++;
     observer.sent(this.#peer, frames.bytes);
-    connection.socket.write(frames.finish(), () => {
+    const chunk = frames.finish();
+    const mustWait = connection.socket.writableLength > 0;
+    connection.socket.write(mustWait ? detached(chunk) : chunk, () => {
       connection.writes--;
       connection.progressMs = clock.monotonic();
       if (connection === this.#connection) this.flush();

@@ -86,7 +86,9 @@ function canAppendConfChange(core: Core, entry: Entry): boolean {
  */
 export function handleProp(core: Core, from: MemberId, entries: readonly Entry[]): void {
   if (core.state === 'leader') {
-    for (const entry of entries) if (isCurrent(core, entry)) propose(core, entry.type, entry.data);
+    for (const entry of entries) {
+      if (isCurrent(core, entry)) propose(core, entry.type, core.log.pool.keep(entry.data));
+    }
   } else if (core.state === 'follower' && core.lead !== null) {
     const unbound = entries.filter(({ term }) => term === 0);
     if (unbound.length > 0) sendNow(core, { type: 'prop', from, to: core.lead, entries: unbound });

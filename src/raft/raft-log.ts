@@ -18,6 +18,7 @@
  */
 
 import { assert } from '../base/assert.ts';
+import { CopyPool } from '../base/copy-pool.ts';
 import type { Index, Term } from '../base/types.ts';
 import type { Entry, Snapshot } from './messages.ts';
 
@@ -35,6 +36,8 @@ interface Position {
 }
 
 export class RaftLog {
+  /** Holds the data that came from a peer or the WAL. A local proposer pools its own. */
+  readonly pool = new CopyPool();
   #baseIndex: Index;
   #baseTerm: Term;
   #entries: Entry[];
@@ -60,7 +63,7 @@ export class RaftLog {
   }) {
     this.#baseIndex = restored.base.index;
     this.#baseTerm = restored.base.term;
-    this.#entries = [...restored.entries];
+    this.#entries = restored.entries.map((entry) => this.#kept(entry));
     assertConsecutive(this.#entries, this.#baseIndex);
     this.#bytes = bytesOf(this.#entries);
     assert(restored.applied >= this.#baseIndex, 'what is compacted has been applied');
@@ -158,11 +161,15 @@ export class RaftLog {
     assert(from > this.#commit, 'nothing committed is overwritten');
     this.#bytes -= bytesOf(this.#entries.splice(from - this.#baseIndex - 1));
     for (const entry of entries.slice(skip)) {
-      this.#entries.push(entry);
+      this.#entries.push(this.#kept(entry));
       this.#bytes += entryBytes(entry);
     }
     this.#durable = Math.min(this.#durable, from - 1);
     this.#persistingTo = Math.min(this.#persistingTo, from - 1);
+  }
+
+  #kept({ type, term, index, data }: Entry): Entry {
+    return { type, term, index, data: this.pool.keep(data) };
   }
 
   /**

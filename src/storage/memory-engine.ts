@@ -7,6 +7,7 @@
  */
 
 import { assert, must } from '../base/assert.ts';
+import { detached } from '../base/copy-pool.ts';
 import { PackedRows } from '../base/packed-rows.ts';
 import type {
   DurableRows,
@@ -278,7 +279,7 @@ function replaceChunk(chunk: Chunk, writes: readonly Write[], target: Chunk[]): 
     }
     if (value === null) continue;
     grown += key.length + value.length;
-    push(key, value);
+    push(key, detached(value));
   }
   keep(null);
   // Split evenly: cutting off full chunks would accumulate chunks of a single row.

@@ -15,6 +15,7 @@
  */
 
 import { totalmem } from 'node:os';
+import { detached } from '../base/copy-pool.ts';
 import { memoryLimitBytes } from '../base/memory-limit.ts';
 import type { RowKey } from '../base/types.ts';
 import { systemRandom } from '../platform/random.ts';
@@ -193,7 +194,7 @@ class Generation {
         this.#long.clear();
         this.#longBytes = value.length;
       }
-      this.#long.set(key, value);
+      this.#long.set(key, detached(value));
       return;
     }
     // Check the size first, because `Map.delete` would hash the key again.

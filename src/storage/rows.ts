@@ -22,6 +22,7 @@ import {
   TOTALS_ROW,
 } from '../base/buckets.ts';
 import { crc32c } from '../base/bytes.ts';
+import { CopyPool } from '../base/copy-pool.ts';
 import { limits } from '../base/limits.ts';
 import { PackedRows } from '../base/packed-rows.ts';
 import type {
@@ -146,6 +147,8 @@ export class RowTable implements StagedRows {
   readonly #engine: DurableRows;
   readonly #cache: RowCache;
   readonly #options: RowTableOptions;
+  /** Holds staged values, except those of the append-only bucket, which their writer pools. */
+  readonly #pool = new CopyPool();
   #staged = new Staged();
   #stagedBytes = 0;
   #inFlight: Staged = NO_ROWS;
@@ -242,7 +245,7 @@ export class RowTable implements StagedRows {
     const old = this.get(key);
     this.#liveBytes += value.length - (old === null ? -key.length : old.length);
     if (old === null) this.#liveRows++;
-    this.#stage(key, value, old?.length ?? 0);
+    this.#stage(key, this.#pool.keep(value), old?.length ?? 0);
   }
 
   /**

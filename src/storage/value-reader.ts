@@ -5,6 +5,7 @@ import { open } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { crc32 } from 'node:zlib';
 import { crc32c } from '../base/bytes.ts';
+import { allocate } from '../base/copy-pool.ts';
 import { limits } from '../base/limits.ts';
 import { corrupt, readError } from './errors.ts';
 import { readAtLeast } from './level-tables.ts';
@@ -59,7 +60,7 @@ export class RandomReader {
 
   value(pointer: Pointer): Buffer {
     const { file, offset, length } = pointer;
-    const value = Buffer.allocUnsafe(length);
+    const value = allocate(length);
     try {
       const descriptor = this.#descriptorOf(file);
       for (let at = 0; at < length; ) {

@@ -7,6 +7,7 @@
 
 import { assert, must } from '../base/assert.ts';
 import { crc32c } from '../base/bytes.ts';
+import { detached } from '../base/copy-pool.ts';
 import type { Index } from '../base/types.ts';
 import { decodeEntry, decodeHardState, encodeHardState } from '../codec/raftpb.ts';
 import { decodeWalSnapshot } from '../codec/walpb.ts';
@@ -253,7 +254,7 @@ class SegmentReader {
     if (this.#metadata !== null && Buffer.compare(this.#metadata, data) !== 0) {
       throw new WalCorruptError(this.#name.file, offset, 'metadata differ');
     }
-    this.#metadata = data;
+    this.#metadata = detached(data);
   }
 }
 

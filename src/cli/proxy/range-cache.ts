@@ -3,6 +3,7 @@
  * the range and that the revision is unchanged, so the cache needs no invalidation.
  */
 
+import { detached } from '../../base/copy-pool.ts';
 import { revisionOf } from '../../client/kv/range.ts';
 import { unaryMethods } from '../../client/rpc.ts';
 import type { Metadata } from '../../client/runtime.ts';
@@ -56,7 +57,7 @@ export class RangeCache {
         timeoutMs: READ_TIMEOUT_MS,
       });
       return {
-        response: encode(encodeRangeResponse, read),
+        response: detached(encode(encodeRangeResponse, read)),
         revision: revisionOf(read),
         clusterId: read.header?.clusterId,
       };

@@ -7,6 +7,7 @@
  */
 
 import type { Boundary } from '../../base/boundary.ts';
+import { detached } from '../../base/copy-pool.ts';
 import { Code, codeOf, EtcdError } from '../../base/errors.ts';
 import type { Message } from '../../base/message.ts';
 import type { Caller } from './access.ts';
@@ -76,8 +77,11 @@ export class UnaryCall {
   }
 
   /** Executes the request. Any further message is ignored. */
-  message(request: Uint8Array): void {
+  message(bytes: Uint8Array): void {
     if (this.#request !== null) return;
+    const { name } = this.#method;
+    // These calls may wait indefinitely.
+    const request = name === 'Lock' || name === 'Campaign' ? detached(bytes) : bytes;
     this.#request = request;
     const { account } = this.#caller;
     if (account !== undefined) account.requestBytes = request.length;

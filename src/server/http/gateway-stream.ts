@@ -6,6 +6,7 @@
 import { constants } from 'node:buffer';
 import { ServerResponse } from 'node:http';
 import type { Writable } from 'node:stream';
+import { detached } from '../../base/copy-pool.ts';
 import { Code, EtcdError, errors } from '../../base/errors.ts';
 import { ReassemblyBuffer, requestMemory } from '../../base/flow/memory-budget.ts';
 import { afterPromises } from '../../base/host.ts';
@@ -193,7 +194,7 @@ function longLine(type: string, message: Message): readonly Buffer[] {
   for (const chunk of jsonChunks(type, pieces, sharedJson)) {
     bytes += chunk.length;
     if (bytes > LINE_BYTES_MAX) throw LINE_TOO_LONG;
-    line.push(chunk);
+    line.push(detached(chunk));
   }
   return [...line, LINE_END];
 }
@@ -201,7 +202,7 @@ function longLine(type: string, message: Message): readonly Buffer[] {
 function sharedJson(type: string, part: Uint8Array): Buffer {
   const known = sharedPairs.get(part)?.deref();
   if (known !== undefined) return known;
-  const json = Buffer.from(jsonFromWire(type, part));
+  const json = detached(Buffer.from(jsonFromWire(type, part)));
   sharedPairs.set(part, new WeakRef(json));
   return json;
 }

@@ -2,6 +2,7 @@
 
 import type { IncomingMessage } from 'node:http';
 import type { Readable, Writable } from 'node:stream';
+import { detached } from '../../base/copy-pool.ts';
 import { Code, type EtcdError, errors } from '../../base/errors.ts';
 import { ReassemblyBuffer, requestMemory } from '../../base/flow/memory-budget.ts';
 import type { CallAccount, Held } from '../../base/flow/response-memory.ts';
@@ -109,8 +110,8 @@ export function writeCounted(
   chunk: Uint8Array,
   onSent?: () => void,
 ): void {
-  const held = account.hold(chunk);
-  response.write(chunk, () => {
+  const held = account.hold(detached(chunk));
+  response.write(held.piece, () => {
     account.drop(held);
     onSent?.();
   });
@@ -157,7 +158,7 @@ export class UnsentLines {
   write(piece: string | Buffer, write: (piece: string | Buffer, done: () => void) => void): void {
     const isCovered = this.#stream.writableLength + piece.length <= limits.socketBufferBytes;
     if (isCovered) return write(piece, this.#onSent);
-    const bytes = typeof piece === 'string' ? Buffer.from(piece) : piece;
+    const bytes = typeof piece === 'string' ? detached(Buffer.from(piece)) : piece;
     const held = this.#account.hold(bytes);
     write(bytes, () => {
       this.#account.drop(held);

@@ -9,6 +9,7 @@ import type { IncomingMessage } from 'node:http';
 import type { Duplex } from 'node:stream';
 import type { WebSocket } from 'ws';
 import type { Boundary } from '../../base/boundary.ts';
+import { detached } from '../../base/copy-pool.ts';
 import type { EtcdError } from '../../base/errors.ts';
 import { requestMemory } from '../../base/flow/memory-budget.ts';
 import type { CallAccount } from '../../base/flow/response-memory.ts';
@@ -84,6 +85,7 @@ export function acceptWebSocket(
     skipUTF8Validation: true,
   };
   const begin = (client: WebSocket): void => {
+    detachWrites(socket);
     const target = open(linesOf(client, new UnsentLines(account, socket), isStrict));
     // `ws` buffers a message until it is complete, so charge those bytes to the budget for partial
     // requests. Each chunk is counted before `ws` sees it.
@@ -122,6 +124,13 @@ export function acceptWebSocket(
   boundary.call('websocket', upgrade, () => socket.destroy());
 }
 
+/** `ws` takes each frame's header from Node's Buffer pool, and a slow client leaves it queued. */
+function detachWrites(socket: Duplex): void {
+  const write = socket.write.bind(socket);
+  socket.write = (chunk: string | Buffer, ...rest: unknown[]) =>
+    write(typeof chunk === 'string' ? chunk : detached(chunk), ...(rest as []));
+}
+
 function linesOf(client: WebSocket, unsent: UnsentLines, isStrict: boolean): LineSink {
   const sendFrame = (text: string | Buffer, fin: boolean): void =>
     unsent.write(text, (piece, done) => client.send(piece, { binary: false, fin }, done));
@@ -130,7 +139,7 @@ function linesOf(client: WebSocket, unsent: UnsentLines, isStrict: boolean): Lin
     if (typeof line === 'string') return sendFrame(line.trimEnd(), true);
     const bytes = line.reduce((sum, { length }) => sum + length, 0);
     if (bytes <= limits.socketBufferBytes || line.length > FRAMES_MAX) {
-      return sendFrame(Buffer.concat(line, bytes - 1), true);
+      return sendFrame(detached(Buffer.concat(line, bytes - 1)), true);
     }
     // Each piece is a fragment of the message, so that shared pieces need no copy.
     for (const [i, piece] of line.entries()) {

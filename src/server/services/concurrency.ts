@@ -101,11 +101,13 @@ export function createLock(deps: ConcurrencyDeps): Service<typeof Lock> {
   return {
     lock: withClientErrors(async ({ name, lease }, caller = LOCAL_CALLER) => {
       const prefix = prefixOf(name);
-      const first = rangeOp(firstCreated(prefix));
-      const own = await enqueue(deps, { name, lease, value: EMPTY_BYTES, also: [first] }, caller);
+      const own = await enqueue(
+        deps,
+        { name, lease, value: EMPTY_BYTES, readsFirst: true },
+        caller,
+      );
       const { header, key, revision } = own;
-      const [holder] = pairsRead(own.response, 1);
-      if (holder === undefined || createRevisionOf(holder) === revision) return { header, key };
+      if (own.isFirst) return { header, key };
       const held = await waitDeletes(deps, prefix, revision - 1, caller)
         .then(() => kv.range(rangeRequest(key), caller))
         .catch(async (error: unknown) => {
@@ -151,13 +153,11 @@ export function createElection(deps: ConcurrencyDeps): ElectionService {
 
   return {
     campaign: withClientErrors(async ({ name, lease, value }, caller = LOCAL_CALLER) => {
-      const own = await enqueue(deps, { name, lease, value, also: [] }, caller);
+      const own = await enqueue(deps, { name, lease, value, readsFirst: false }, caller);
       const { header, key, revision: rev } = own;
       const leader: LeaderKey = { name, key, rev, lease: own.lease };
       try {
-        if (own.pair !== null && Buffer.compare(valueBytesOf(own.pair), value) !== 0) {
-          await proclaim(leader, value, caller);
-        }
+        if (own.hasOtherValue) await proclaim(leader, value, caller);
         await waitDeletes(deps, prefixOf(name), rev - 1, caller);
       } catch (error) {
         // Resigning keeps a key that has been recreated since.
@@ -260,7 +260,8 @@ async function followLeaders(
   caller: Caller,
   output: Output<LeaderResponse>,
 ): Promise<void> {
-  for (;;) {
+  // This function returns before the wait, so that the pair is not kept during it.
+  const sendLeader = async () => {
     const found = await deps.kv.range(firstCreated(prefix), caller);
     if (caller.cancelled) throw errors.contextCanceled;
     const header = must(found.header, 'a response has a header');
@@ -276,8 +277,9 @@ async function followLeaders(
     } else {
       output.send({ header, kv });
     }
-    await followLeader(deps, caller, output, { header, key: keyOf(kv), from });
-  }
+    return { header, key: keyOf(kv), from };
+  };
+  for (;;) await followLeader(deps, caller, output, await sendLeader());
 }
 
 /** Streams the updates to the leader's key, and resolves when the key is deleted. */
@@ -300,29 +302,32 @@ function followLeader(
   });
 }
 
+/** It holds no pair, which would keep a larger buffer alive for as long as the call waits. */
 interface QueueEntry {
   readonly header: ResponseHeader;
   readonly lease: LeaseId;
   readonly key: Key;
   /** The key's create revision, which determines its position in the queue. */
   readonly revision: Revision;
-  /** The existing key-value pair, or `null` if this call created the key. */
-  readonly pair: EncodedKeyValue | null;
-  readonly response: TxnResponse;
+  /** Whether the key already existed, with a different value. */
+  readonly hasOtherValue: boolean;
+  /** Whether `readsFirst` found the key at the head of the queue. */
+  readonly isFirst: boolean;
 }
 
-/** Creates this lease's key in the queue, unless it exists. `also` runs in the same transaction. */
+/** Creates this lease's key in the queue, unless it exists. */
 async function enqueue(
   deps: ConcurrencyDeps,
   params: {
     readonly name: Key;
     readonly lease: LeaseId;
     readonly value: Uint8Array;
-    readonly also: readonly RequestOp[];
+    readonly readsFirst: boolean;
   },
   caller: Caller,
 ): Promise<QueueEntry> {
-  const { name, value, also } = params;
+  const { name, value, readsFirst } = params;
+  const also = readsFirst ? [rangeOp(firstCreated(prefixOf(name)))] : [];
   const lease = params.lease === NO_LEASE ? await newSession(deps.lease, caller) : params.lease;
   const renewal = params.lease === NO_LEASE ? null : renewOnce(deps.lease, lease);
   // etcd does not wait for it, and so sends the put to a leader that may be gone.
@@ -342,7 +347,10 @@ async function enqueue(
   if (deps.rescuesWrites && termBefore < header.raftTerm) caller.onDeviation?.(ETCD_OUTCOMES.write);
   const [pair = null] = response.succeeded ? [] : pairsRead(response, 0);
   const revision = pair === null ? header.revision : createRevisionOf(pair);
-  return { header, lease, key, revision, pair, response };
+  const hasOtherValue = pair !== null && Buffer.compare(valueBytesOf(pair), value) !== 0;
+  const [first] = pairsRead(response, 1);
+  const isFirst = readsFirst && (first === undefined || createRevisionOf(first) === revision);
+  return { header, lease, key, revision, hasOtherValue, isFirst };
 }
 
 /** The TTL of the lease granted to a caller that supplies none, as in etcd. */
@@ -377,13 +385,15 @@ async function waitDeletes(
     limit: 1,
     maxCreateRevision,
   });
-  for (;;) {
+  const findLast = async (): Promise<WatchRange | null> => {
     const found = await kv.range(earlier, caller);
     // The pair is not for the client, so it must not occupy room while the call waits.
     caller.account?.release();
     const [last] = found.kvs;
-    if (last === undefined) return;
-    const where = { key: keyOf(last), rangeEnd: EMPTY_KEY, from: found.header?.revision ?? 0 };
+    if (last === undefined) return null;
+    return { key: keyOf(last), rangeEnd: EMPTY_KEY, from: found.header?.revision ?? 0 };
+  };
+  for (let where = await findLast(); where !== null; where = await findLast()) {
     await nextChange(hub, caller, where, ({ type }) => type === 'delete');
   }
 }

@@ -4,6 +4,7 @@
  */
 
 import { ServerResponse } from 'node:http';
+import { detached } from '../../base/copy-pool.ts';
 import { errors } from '../../base/errors.ts';
 import { writeCounted } from '../../server/http/http-exchange.ts';
 import { v2Limits } from '../limits.ts';
@@ -96,7 +97,7 @@ export class LongPolls {
   #textOf(event: KeyEvent): Buffer {
     const known = this.#texts.get(event)?.deref();
     if (known !== undefined) return known;
-    const text = Buffer.from(eventJson(event));
+    const text = detached(Buffer.from(eventJson(event)));
     this.#texts.set(event, new WeakRef(text));
     return text;
   }
