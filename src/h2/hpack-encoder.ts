@@ -34,6 +34,7 @@ const INDEXING_SUCCESS = Buffer.concat([
 
 export class ResponseEncoder {
   #inserted = 0;
+  // These last as long as the connection, so they must not be slices of Node's Buffer pool.
   #headers: Uint8Array = INDEXING_HEADERS;
   #success: Uint8Array = INDEXING_SUCCESS;
   #emptyTable = false;
@@ -72,17 +73,17 @@ export class ResponseEncoder {
 
   #insertHeaders(): void {
     this.#inserted += 1;
-    this.#headers = Buffer.concat([STATUS_200, Buffer.from([0x80 | FIRST_DYNAMIC])]);
+    this.#headers = Uint8Array.of(...STATUS_200, 0x80 | FIRST_DYNAMIC);
     if (this.#inserted === 3) {
-      this.#success = Buffer.from([0x80 | (FIRST_DYNAMIC + 2), 0x80 | (FIRST_DYNAMIC + 1)]);
+      this.#success = Uint8Array.of(0x80 | (FIRST_DYNAMIC + 2), 0x80 | (FIRST_DYNAMIC + 1));
     }
   }
 
   #insertSuccess(): void {
     this.#inserted += 2;
-    this.#success = Buffer.from([0x80 | (FIRST_DYNAMIC + 1), 0x80 | FIRST_DYNAMIC]);
+    this.#success = Uint8Array.of(0x80 | (FIRST_DYNAMIC + 1), 0x80 | FIRST_DYNAMIC);
     if (this.#inserted === 3) {
-      this.#headers = Buffer.concat([STATUS_200, Buffer.from([0x80 | (FIRST_DYNAMIC + 2)])]);
+      this.#headers = Uint8Array.of(...STATUS_200, 0x80 | (FIRST_DYNAMIC + 2));
     }
   }
 
