@@ -26,22 +26,30 @@ export const ROOT = { name: 'root', password: 'secret' };
 export const WAIT_MS = 30_000;
 const HERE = import.meta.dirname;
 
-/** Deferred sweeping and late compilation would look like leaks. */
+/** None of these flags changes which objects stay reachable. */
 const NODE_FLAGS = [
+  // The probe collects garbage before it measures.
   '--expose-gc',
-  // V8's native tables would grow with the young generation.
+  // V8's native tables would grow with the young generation, on its way to the shipped 8 MiB.
   '--max-semi-space-size=2',
+  // Dead buffers would still count as allocated after a collection.
   '--no-concurrent-array-buffer-sweeping',
+  // Machine code and type feedback for functions that become hot in later rounds would add up.
   '--no-opt',
   '--no-maglev',
   '--no-sparkplug',
-  '--no-flush-bytecode',
   '--no-lazy-feedback-allocation',
+  // Discarded bytecode would hide a leak, and look like one when it is compiled again.
+  '--no-flush-bytecode',
 ];
 const NODE = [process.execPath, ...NODE_FLAGS, '--import', join(HERE, 'probe.mjs')];
 const COMMAND = [...NODE, join(HERE, '../../../dist/etcd.js')];
-/** Memory in glibc's per-thread caches would count as allocated. */
-const ENV = { GLIBC_TUNABLES: 'glibc.malloc.tcache_count=0' };
+const ENV = {
+  // The packages set this too.
+  MALLOC_ARENA_MAX: '1',
+  // Memory in glibc's per-thread caches would count as allocated.
+  GLIBC_TUNABLES: 'glibc.malloc.tcache_count=0',
+};
 /** Small limits, so that bounded structures are full after the first round. */
 const FLAGS = ['--snapshot-count=10', '--snapshot-catchup-entries=10', '--max-snapshots=1'];
 

@@ -10,11 +10,6 @@ import { setTimeout as sleep } from 'node:timers/promises';
 const { LEAK_ADDON, LEAK_PLANTED } = process.env;
 const allocated = createRequire(import.meta.url)(LEAK_ADDON);
 
-// A small Buffer keeps the whole pool that it was cut from. With Node 26's pools of 64 KiB, the
-// memory that a steady member holds that way varies by several times the growth that a round may
-// have. Node 20's size keeps the variation below that limit.
-Buffer.poolSize = 8 * 1024;
-
 const isBusy = () => process.getActiveResourcesInfo().some((kind) => /Req|Process/.test(kind));
 
 process.on('SIGUSR2', async () => {
