@@ -341,6 +341,15 @@ describe('a leader', () => {
     expect(raft.entryAt(4)).toMatchObject({ term: 6, data: Buffer.from('p') });
   });
 
+  test('does not keep the chunk in which a forwarded proposal arrived', () => {
+    const raft = leader();
+    const data = Buffer.alloc(65_536, 'p').subarray(0, 100);
+    const entry: Entry = { type: 'normal', term: 0, index: 0, data };
+    raft.step({ type: 'prop', from: TWO, to: ONE, entries: [entry] });
+    expect(raft.entryAt(4)?.data).toEqual(data);
+    expect(raft.entryAt(4)?.data.buffer).not.toBe(data.buffer);
+  });
+
   test('does not campaign, nor does a follower with an unapplied conf change', () => {
     expect(leader().campaign()).toBe(false);
     const raft = memberOne({ lead: TWO });
