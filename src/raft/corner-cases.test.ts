@@ -87,7 +87,7 @@ function leader(options: Options = {}): Raft {
 }
 
 function entry(index: number, term: number, bytes = 1): Entry {
-  return { type: 'normal', term, index, data: new Uint8Array(bytes) };
+  return { type: 'normal', term, index, data: Buffer.alloc(bytes) };
 }
 
 function snapshotAt(index: number, term = 1, confState = THREE_VOTERS) {
