@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest';
 import { allocate, CopyPool, detached } from './copy-pool.ts';
+import { limits } from './limits.ts';
 
 it('packs small buffers together, whatever is allocated between them', () => {
   const pool = new CopyPool();
@@ -10,12 +11,15 @@ it('packs small buffers together, whatever is allocated between them', () => {
   expect(new Set(kept.map(({ buffer }) => buffer)).size).toBe(3);
 });
 
-it.each([4096, 32_767, 32_768])('keeps %i newly allocated bytes without a copy', (length) => {
-  const pool = new CopyPool();
-  for (const bytes of [allocate(length), pool.allocate(length)]) {
-    expect(pool.keep(bytes)).toBe(bytes);
-  }
-});
+it.each([limits.sharedPieceBytesMin, 32_767, 32_768])(
+  'keeps %i newly allocated bytes without a copy',
+  (length) => {
+    const pool = new CopyPool();
+    for (const bytes of [allocate(length), pool.allocate(length)]) {
+      expect(pool.keep(bytes)).toBe(bytes);
+    }
+  },
+);
 
 it.each([0, 1, 4999])('detaches %i bytes of 10 000', (length) => {
   const copy = detached(Buffer.alloc(10_000, 1).subarray(0, length));

@@ -3,10 +3,8 @@
  * from a socket, a WAL segment, or a slab of Node's Buffer pool that is otherwise garbage.
  */
 
-import { limits } from './limits.ts';
-
 /** From this size on, a buffer has its own memory, so that responses can share it without a copy. */
-const LONG_BYTES_MIN = limits.sharedPieceBytesMin;
+const LONG_BYTES_MIN = 4096;
 const SLAB_BYTES = 2 * LONG_BYTES_MIN;
 
 /** Returns `bytes`, or a copy if they would keep more than twice their size alive. */
