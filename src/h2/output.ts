@@ -93,7 +93,9 @@ export class Output {
     // A write that has to wait keeps its whole buffer.
     const isScarce = this.#backlog > 0 || this.#account.memory.socketBytesMax < BUFFER_BYTES;
     if (!this.#isNetSocket || (isScarce && used < BUFFER_BYTES / 2)) {
-      socket.write(Buffer.from(buffer.subarray(0, used)));
+      const copy = Buffer.allocUnsafeSlow(used);
+      buffer.copy(copy, 0, 0, used);
+      socket.write(copy);
       release(buffer);
     } else {
       socket.write(buffer.subarray(0, used));

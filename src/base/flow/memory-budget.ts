@@ -163,7 +163,7 @@ export class ReassemblyBuffer {
       // operating system commits only the pages that are written.
       const growth = total === Number.POSITIVE_INFINITY ? 2 : 8;
       const capacity = Math.min(growth * this.#buffer.length, total);
-      const larger = Buffer.allocUnsafe(Math.max(length, capacity));
+      const larger = Buffer.allocUnsafeSlow(Math.max(length, capacity));
       this.#buffer.copy(larger, 0, 0, this.#length);
       this.#buffer = larger;
     }

@@ -23,6 +23,7 @@ import type { OnConnection } from './listener.ts';
 /** If a chunk takes longer than this to process, the chunk size is halved. */
 const CHUNK_MS_MAX = 0.25;
 const SLICE_BYTES_MAX = 256 * 1024;
+const NO_INPUT = Buffer.alloc(0);
 
 /**
  * The sockets whose responses leave together at the end of this turn, or `null` before its first
@@ -227,7 +228,8 @@ export class HttpSocket extends Duplex {
     this.#isWaiting = false;
     if (this.destroyed) return;
     const slice = this.#rest.subarray(0, this.#nextChunkBytes());
-    this.#rest = this.#rest.subarray(slice.length);
+    // An empty view would keep the whole chunk for as long as the connection is idle.
+    this.#rest = slice.length < this.#rest.length ? this.#rest.subarray(slice.length) : NO_INPUT;
     const wantsMore = this.push(slice);
     if (!wantsMore || this.#rest.length > 0) this.#socket.pause();
   };

@@ -1,12 +1,16 @@
 // Each holder is given views of much larger buffers, so these tests do not depend on Node's pool.
+import { Duplex } from 'node:stream';
 import { expect, it } from 'vitest';
 import { AuthTable } from '../../../src/auth/auth-tables.ts';
 import { must } from '../../../src/base/assert.ts';
 import { buckets, rowKey } from '../../../src/base/buckets.ts';
+import { ReassemblyBuffer, requestMemory } from '../../../src/base/flow/memory-budget.ts';
+import { ConnectionAccount } from '../../../src/base/flow/response-memory.ts';
 import { partsOf } from '../../../src/base/message.ts';
 import { keyFromText, NO_LEASE } from '../../../src/base/types.ts';
 import { encodeFields } from '../../../src/codec/key-value.ts';
 import { encodeInPieces } from '../../../src/codec/wire.ts';
+import { Output } from '../../../src/h2/output.ts';
 import { readHistory } from '../../../src/mvcc/history.ts';
 import { recordRowKey } from '../../../src/mvcc/record.ts';
 import { seededRandom } from '../../../src/platform/random.ts';
@@ -15,6 +19,7 @@ import { RaftLog } from '../../../src/raft/raft-log.ts';
 import { MemoryEngine } from '../../../src/storage/memory-engine.ts';
 import { RowCache } from '../../../src/storage/row-cache.ts';
 import { RowTable } from '../../../src/storage/rows.ts';
+import { newResponseMemory } from '../../support/response-memory.ts';
 import { allocateUnrelated, FACTOR, SEED, valueSize } from './generated.ts';
 
 type Values = readonly Uint8Array[];
@@ -40,6 +45,30 @@ const HOLDERS: Record<string, (values: Values) => Promise<Values> | Values> = {
   },
   'a replayed Raft log': (values) =>
     dataOf(new RaftLog({ ...EMPTY_LOG, entries: entriesOf(values) })),
+  'an incomplete request': (values) =>
+    values.map((value) => {
+      const request = new ReassemblyBuffer(requestMemory);
+      request.add(value);
+      allocateUnrelated();
+      return request.take();
+    }),
+  "an HTTP/2 connection's socket": (values) => {
+    const written: Buffer[] = [];
+    const socket = new Duplex({
+      write(chunk, _, done) {
+        written.push(chunk);
+        done();
+      },
+    });
+    const account = new ConnectionAccount(newResponseMemory(), { peer: '', destroy() {} });
+    const output = new Output(socket, account, () => {});
+    for (const value of values) {
+      output.data(1, value, 0, value.length);
+      output.flush();
+      allocateUnrelated();
+    }
+    return written;
+  },
   'the row cache': (values) => {
     const cache = new RowCache(2 ** 25);
     return values.filter(isLong).map((value, i) => {
