@@ -94,20 +94,21 @@ export interface RangeSource {
   /** The revision at which the tree counts live keys. It may belong to an open transaction. */
   readonly newest: Revision;
   readonly rows: Rows;
-  /** The memory that all results so far have taken. Reads add to it. */
-  bytesRead: number;
-  /** Likewise, what long reads expected to take after their first step. */
-  bytesForecast: number;
+}
+
+/** The memory of one read, which may have several ranges. Each of its steps adds to it. */
+export interface ReadSize {
+  bytes: number;
+  /** What its long ranges expect to take in all, judging by their first steps. */
+  forecast: number;
 }
 
 /** What the object of a pair or a hit takes. */
 const PAIR_OVERHEAD_BYTES = 100;
-/** Keeps the sum of all forecasts a safe integer. */
-const FORECAST_BYTES_MAX = 4 * 1024 * 1024;
 
-function tallied(source: RangeSource, kv: EncodedKeyValue): EncodedKeyValue {
-  source.bytesRead += kv.length + PAIR_OVERHEAD_BYTES;
-  return kv;
+/** The memory that a pair takes in a result. A missing pair takes none. */
+export function pairBytes(kv: EncodedKeyValue | undefined): number {
+  return kv === undefined ? 0 : kv.length + PAIR_OVERHEAD_BYTES;
 }
 
 type Pairs = { readonly rows: Pick<Rows, 'get'> };
@@ -139,6 +140,7 @@ export function* readRange(
   options: ReadOptions,
   current: Revision,
   pinned: Revision,
+  size: ReadSize = { bytes: 0, forecast: 0 },
   stepKeysMax: number = limits.stepKeysMax,
 ): Steps<RangeResult> {
   const { limit, countOnly } = options;
@@ -150,70 +152,90 @@ export function* readRange(
   }
   const plain = isPlain(options);
   const max = fetchMax(options, plain);
-  const isLong = Math.min(present, max) > limits.rowsCachedPerReadMax;
-  const pairs = listedPairs(source.rows, isLong);
+  const expected = Math.min(present, max);
+  const pairs = listedPairs(source.rows, expected > limits.rowsCachedPerReadMax);
+  const selection = plain || countOnly ? null : new Selection(pairs, options, size);
   const kvs: EncodedKeyValue[] = [];
-  const sorting = sortingOf(options);
-  let hits: Hit[] = [];
-  let passed = 0;
+  const take = (entry: KeyEntry, at: Position): number => {
+    if (selection !== null) return selection.add(entry, at);
+    const kv = pairAt(pairs, options, entry, at);
+    kvs.push(kv);
+    size.bytes += pairBytes(kv);
+    return kv.length;
+  };
   let counted = 0;
-  let fetched = 0;
   const visit = (entry: KeyEntry): number => {
     const at = visibleAt(entry, pinned);
     if (at === ABSENT) return 0;
-    counted++;
-    let bytes = 0;
-    if (fetched < max) {
-      fetched++;
-      if (plain) {
-        const kv = pairAt(pairs, options, entry, at);
-        bytes = kv.length;
-        kvs.push(tallied(source, kv));
-      } else {
-        const hit = hitAt(pairs, options, entry, at);
-        bytes = hit.row?.length ?? 0;
-        if (passes(options, hit)) {
-          passed++;
-          hits.push(hit);
-          if (limit <= 0) source.bytesRead += bytes + PAIR_OVERHEAD_BYTES;
-        }
-      }
-    }
+    const bytes = ++counted <= max ? take(entry, at) : 0;
     // The tree counts keys only at its newest revision. At an older one, scan on to count them.
-    return total === null || (fetched < max && counted < total) ? bytes : STOP_SCAN;
-  };
-  const sortHits = (): void => {
-    if (sorting === null) return;
-    sorting.add(hits);
-    hits = [];
+    return total === null || counted < expected ? bytes : STOP_SCAN;
   };
   const scan = scanSteps(source, { from, to }, visit, stepKeysMax);
-  const before = source.bytesRead;
+  const before = size.bytes;
   for (let step = 0; scan.next().done !== true; step++) {
-    if (step === 0 && fetched > 0) {
-      const bytes = ((source.bytesRead - before) / fetched) * Math.min(present, max);
-      source.bytesForecast += Math.min(Math.ceil(bytes), FORECAST_BYTES_MAX);
+    if (step === 0 && size.bytes > before) {
+      size.forecast += Math.ceil(((size.bytes - before) / Math.min(counted, max)) * expected);
     }
-    // Sort after each step, so that hits beyond the limit release their rows early.
-    sortHits();
+    selection?.sort();
     yield;
   }
-  sortHits();
+  if (selection !== null) yield* selection.readInto(kvs, stepKeysMax);
   const count = total ?? counted;
-  if (countOnly) return { kvs, count, more: false, revision: current };
-  if (plain) return { kvs, count, more: limit > 0 && count > limit, revision: current };
-  const selected = sorting === null ? byKey(hits, options) : yield* sorting.end();
-  const more = limit > 0 && passed > limit;
-  let bytes = 0;
-  for (const hit of selected) {
-    const kv = pairOf(pairs, options, hit);
-    kvs.push(limit <= 0 && kv === hit.row ? kv : tallied(source, kv));
-    bytes += kv.length;
-    if (kvs.length % stepKeysMax !== 0 && bytes < limits.stepBytesMax) continue;
-    bytes = 0;
-    yield;
-  }
+  const more = !countOnly && limit > 0 && (selection?.passed ?? count) > limit;
   return { kvs, count, more, revision: current };
+}
+
+/** Filters, sorts and truncates the keys that a scan finds. */
+class Selection {
+  /** The number of keys that have passed the filters. */
+  passed = 0;
+  readonly #pairs: Pairs;
+  readonly #options: ReadOptions;
+  readonly #size: ReadSize;
+  readonly #sorting: BatchSorter<Hit> | null;
+  #hits: Hit[] = [];
+
+  constructor(pairs: Pairs, options: ReadOptions, size: ReadSize) {
+    this.#pairs = pairs;
+    this.#options = options;
+    this.#size = size;
+    this.#sorting = sortingOf(options);
+  }
+
+  /** Returns how many bytes it has read. */
+  add(entry: KeyEntry, at: Position): number {
+    const hit = hitAt(this.#pairs, this.#options, entry, at);
+    const bytes = hit.row?.length ?? 0;
+    if (!passes(this.#options, hit)) return bytes;
+    this.passed++;
+    this.#hits.push(hit);
+    if (this.#options.limit <= 0) this.#size.bytes += bytes + PAIR_OVERHEAD_BYTES;
+    return bytes;
+  }
+
+  /** Call it after each step, so that hits beyond the limit release their rows early. */
+  sort(): void {
+    if (this.#sorting === null) return;
+    this.#sorting.add(this.#hits);
+    this.#hits = [];
+  }
+
+  *readInto(kvs: EncodedKeyValue[], stepKeysMax: number): Steps<void> {
+    const options = this.#options;
+    this.sort();
+    const hits = this.#sorting === null ? byKey(this.#hits, options) : yield* this.#sorting.end();
+    let bytes = 0;
+    for (const hit of hits) {
+      const kv = pairOf(this.#pairs, options, hit);
+      kvs.push(kv);
+      if (options.limit > 0 || kv !== hit.row) this.#size.bytes += pairBytes(kv);
+      bytes += kv.length;
+      if (kvs.length % stepKeysMax !== 0 && bytes < limits.stepBytesMax) continue;
+      bytes = 0;
+      yield;
+    }
+  }
 }
 
 export const STOP_SCAN = -1;
@@ -256,7 +278,7 @@ function isDescending(options: ReadOptions): boolean {
   return options.sortOrder === SortOrder.DESCEND;
 }
 
-function isFiltered(options: ReadOptions): boolean {
+export function isFiltered(options: ReadOptions): boolean {
   return (
     options.minModRevision !== 0 ||
     options.maxModRevision !== 0 ||
@@ -286,7 +308,7 @@ export function readPoint(
   const entry = source.tree.get(options.key);
   const at = entry === null ? ABSENT : visibleAt(entry, pinned);
   if (entry === null || at === ABSENT) return { kvs: [], count: 0, more: false, revision: current };
-  const kvs = options.countOnly ? [] : [tallied(source, rowAt(source, entry, at))];
+  const kvs = options.countOnly ? [] : [rowAt(source, entry, at)];
   return { kvs, count: 1, more: false, revision: current };
 }
 

@@ -409,7 +409,7 @@ describe('reading in steps', () => {
     const options = { ...readOptions(k('k'), FROM_KEY), revision };
     const expected = store.range(options);
     let slices = 0;
-    const result = drain(store.rangeSteps(options, undefined, 7), () => {
+    const result = drain(store.rangeSteps(options, store.revision, undefined, 7), () => {
       slices++;
       remove(`k${String(slices * 7).padStart(3, '0')}`);
       put(`k${String(slices).padStart(3, '0')}a`);
@@ -423,7 +423,7 @@ describe('reading in steps', () => {
     for (let i = 0; i < 20; i++) put(`k${i}`);
     const options = readOptions(k('k'), FROM_KEY);
     const expected = store.range(options);
-    const held = store.rangeSteps(options, undefined, 5);
+    const held = store.rangeSteps(options, store.revision, undefined, 5);
     held.next();
     const letGo = store.hold(0);
     for (let i = 0; i < 20; i++) put(`k${i}`);
@@ -453,8 +453,8 @@ describe('reading in steps', () => {
     for (let i = 0; i < 20; i++) put(`k${i}`);
     const options = readOptions(k('k'), FROM_KEY);
     const expected = store.range(options);
-    const kept = store.rangeSteps(options, undefined, 5);
-    const overtaken = store.rangeSteps(options, undefined, 5);
+    const kept = store.rangeSteps(options, store.revision, undefined, 5);
+    const overtaken = store.rangeSteps(options, store.revision, undefined, 5);
     kept.next();
     overtaken.next();
     for (let i = 0; i < 20; i++) put(`k${i}`);

@@ -46,10 +46,12 @@ import { type KeySizesStep, readKeySizes } from './key-sizes.ts';
 import { visitPages } from './pages.ts';
 import {
   isPointRead,
+  pairBytes,
   type RangeChunk,
   type RangeResult,
   type RangeSource,
   type ReadOptions,
+  type ReadSize,
   readChunk,
   readPoint,
   readRange,
@@ -113,13 +115,7 @@ export class KvStore {
     // The compact revision may exceed all rows: older etcd versions delete a tombstone at that
     // revision, and a salvage may skip revisions.
     this.#revision = Math.max(this.#revision, this.#compactRevision, FIRST_REVISION);
-    this.#source = {
-      tree: index.tree,
-      newest: this.#revision,
-      rows,
-      bytesRead: 0,
-      bytesForecast: 0,
-    };
+    this.#source = { tree: index.tree, newest: this.#revision, rows };
     this.#compactor = new Compactor(
       {
         tree: index.tree,
@@ -167,16 +163,6 @@ export class KvStore {
     return this.#compactRevision;
   }
 
-  /** The memory that all results of ranges have taken. A reader measures a step by its growth. */
-  get bytesRead(): number {
-    return this.#source.bytesRead;
-  }
-
-  /** Like `bytesRead`, for what long reads expect to take in all. */
-  get bytesForecast(): number {
-    return this.#source.bytesForecast;
-  }
-
   /** The number of keys that are not deleted. */
   get keyCount(): number {
     return this.#tree().weight;
@@ -201,7 +187,10 @@ export class KvStore {
   }
 
   range(options: ReadOptions): RangeResult | EtcdError {
-    return this.#read(options, this.#revision);
+    const pinned = this.#pin(options.revision, this.#revision);
+    if (typeof pinned !== 'number') return pinned;
+    if (isPointRead(options)) return readPoint(this.#source, options, this.#revision, pinned);
+    return finish(readRange(this.#source, options, this.#revision, pinned));
   }
 
   /**
@@ -219,12 +208,17 @@ export class KvStore {
   *rangeSteps(
     options: ReadOptions,
     current: Revision = this.#revision,
+    size?: ReadSize,
     stepKeysMax: number = limits.stepKeysMax,
   ): Steps<RangeResult | EtcdError> {
     const pinned = this.#pin(options.revision, current);
     if (typeof pinned !== 'number') return pinned;
-    if (isPointRead(options)) return readPoint(this.#source, options, current, pinned);
-    const read = readRange(this.#source, options, current, pinned, stepKeysMax);
+    if (isPointRead(options)) {
+      const found = readPoint(this.#source, options, current, pinned);
+      if (size !== undefined) size.bytes += pairBytes(found.kvs[0]);
+      return found;
+    }
+    const read = readRange(this.#source, options, current, pinned, size, stepKeysMax);
     for (;;) {
       const step = read.next();
       if (step.done === true) return step.value;
@@ -464,13 +458,6 @@ export class KvStore {
     if (entry === null) return false;
     const at = visibleAt(entry, revision);
     return at !== ABSENT && mainAt(entry, at) === main && subAt(entry, at) === sub;
-  }
-
-  #read(options: ReadOptions, current: Revision): RangeResult | EtcdError {
-    const pinned = this.#pin(options.revision, current);
-    if (typeof pinned !== 'number') return pinned;
-    if (isPointRead(options)) return readPoint(this.#source, options, current, pinned);
-    return finish(readRange(this.#source, options, current, pinned));
   }
 
   #pin(revision: Revision, current: Revision): Revision | EtcdError {

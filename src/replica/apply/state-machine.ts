@@ -108,8 +108,6 @@ export type StoreView = Pick<
   | 'revision'
   | 'compactRevision'
   | 'keyCount'
-  | 'bytesRead'
-  | 'bytesForecast'
   | 'indexed'
   | 'range'
   | 'rangeSteps'

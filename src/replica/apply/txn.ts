@@ -39,7 +39,7 @@ import {
 import { type EncodedKeyValue, leaseOf, valueBytesOf } from '../../codec/key-value.ts';
 import type { Lessor } from '../../lease/lessor.ts';
 import type { KeyState } from '../../mvcc/key-index.ts';
-import type { RangeResult } from '../../mvcc/range.ts';
+import type { RangeResult, ReadSize } from '../../mvcc/range.ts';
 import type { KvStore } from '../../mvcc/store.ts';
 import type { WatchHub } from '../../mvcc/watch-hub.ts';
 import type { WriteTxn } from '../../mvcc/write-txn.ts';
@@ -109,7 +109,11 @@ export function* applyTxn(request: TxnRequest, state: TxnState): Steps<TxnOutcom
  * that is current when it starts. Other entries can be applied while this generator yields, so the
  * caller must protect that revision from compaction until it finishes.
  */
-export function* readTxn(request: TxnRequest, state: ReadState): Steps<TxnOutcome | EtcdError> {
+export function* readTxn(
+  request: TxnRequest,
+  state: ReadState,
+  size?: ReadSize,
+): Steps<TxnOutcome | EtcdError> {
   const { store, counts } = state;
   const { revision } = store;
   const before = operations(counts);
@@ -117,7 +121,7 @@ export function* readTxn(request: TxnRequest, state: ReadState): Steps<TxnOutcom
   const refused = checkOps(path, state, revision);
   const responses: ResponseOp[] = [];
   if (refused === null) {
-    for (const op of path.ops) responses.push(yield* readOp(op, state, revision));
+    for (const op of path.ops) responses.push(yield* readOp(op, state, revision, size));
   }
   countTxn(counts, before);
   return refused ?? { revision, succeeded: path.succeeded, responses };
@@ -414,9 +418,14 @@ function* runOp(op: RequestOp, path: Path, change: Change): Steps<ResponseOp['re
   }
 }
 
-function* readOp(op: RequestOp, state: ReadState, revision: Revision): Steps<ResponseOp> {
+function* readOp(
+  op: RequestOp,
+  state: ReadState,
+  revision: Revision,
+  size?: ReadSize,
+): Steps<ResponseOp> {
   if (op.request?.case !== 'requestRange') return { response: null };
-  const found = yield* state.store.rangeSteps(op.request.value, revision);
+  const found = yield* state.store.rangeSteps(op.request.value, revision, size);
   return { response: { case: 'responseRange', value: rangeResponse(found, state) } };
 }
 

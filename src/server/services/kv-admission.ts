@@ -12,7 +12,7 @@ import { limits } from '../../base/limits.ts';
 import type { Steps } from '../../base/steps.ts';
 import type { Revision } from '../../base/types.ts';
 import type { RequestOp } from '../../codec/gen/etcdserverpb.ts';
-import { type ReadOptions, readOptions } from '../../mvcc/range.ts';
+import { type ReadOptions, type ReadSize, readOptions } from '../../mvcc/range.ts';
 import type { View } from '../../replica/apply/state-machine.ts';
 import type { Caller } from '../calls/access.ts';
 import type { ServiceContext } from './context.ts';
@@ -38,27 +38,20 @@ interface ReadCall {
 }
 
 /** One attempt at a read. `steps` is `null` once it has been refused room. */
-interface Attempt<T> {
+interface Attempt<T> extends ReadSize {
   readonly view: View;
   steps: Steps<T> | null;
-  bytes: number;
-  /** The size that the read is expected to reach. */
-  forecast: number;
 }
 
 /** A forecast may be far off, so it only keeps a long list out of the class of single values. */
 const FORECAST_BYTES_MAX = classBytesMax(limits.stepBytesMax) + 1;
 
-function neededBy({ bytes, forecast }: Attempt<unknown>): number {
+function neededBy({ bytes, forecast }: ReadSize): number {
   return Math.max(bytes, Math.min(forecast, FORECAST_BYTES_MAX));
 }
 
 function advance<T>(attempt: Attempt<T>, caller: Caller | undefined): { value: T } | null {
-  const { store } = attempt.view;
-  const { bytesRead, bytesForecast } = store;
   const step = attempt.steps?.next();
-  attempt.bytes += store.bytesRead - bytesRead;
-  attempt.forecast += store.bytesForecast - bytesForecast;
   if (hasRoom(caller, neededBy(attempt))) return step?.done === true ? step : null;
   attempt.steps = null;
   return null;
@@ -68,10 +61,10 @@ function advance<T>(attempt: Attempt<T>, caller: Caller | undefined): { value: T
 export function readInSteps<T>(
   context: ServiceContext,
   call: ReadCall,
-  begin: (view: View) => Steps<T>,
+  begin: (view: View, size: ReadSize) => Steps<T>,
 ): T | Promise<T | EtcdError> {
-  const view = context.replica.view();
-  const attempt = { view, steps: begin(view), bytes: 0, forecast: 0 };
+  const attempt: Attempt<T> = { view: context.replica.view(), steps: null, bytes: 0, forecast: 0 };
+  attempt.steps = begin(attempt.view, attempt);
   const done = advance(attempt, call.caller);
   return done === null ? continueRead(context, call, begin, attempt) : done.value;
 }
@@ -80,7 +73,7 @@ export function readInSteps<T>(
 async function continueRead<T>(
   context: ServiceContext,
   call: ReadCall,
-  begin: (view: View) => Steps<T>,
+  begin: (view: View, size: ReadSize) => Steps<T>,
   attempt: Attempt<T>,
 ): Promise<T | EtcdError> {
   const { replica, yieldToLoop } = context;
@@ -167,10 +160,10 @@ export class WriteAdmission {
   ): Promise<T> {
     const { access } = this.#context;
     // What a read finds or refuses does not matter here: the entry decides that when it is applied.
-    const measured = readInSteps(this.#context, { revision: 0, caller }, function* ({ store }) {
+    const measured = readInSteps(this.#context, { revision: 0, caller }, function* (view, size) {
       for (const read of reads) {
         if (access.enabled && access.auth.check(who, 'read', read.key, read.rangeEnd)) continue;
-        yield* store.rangeSteps(read);
+        yield* view.store.rangeSteps(read, view.store.revision, size);
       }
     });
     if (!(measured instanceof Promise)) return propose(who);

@@ -17,6 +17,7 @@ import {
   type TxnRequest,
 } from '../../codec/gen/etcdserverpb.ts';
 import { keyBounds } from '../../mvcc/key-range.ts';
+import { isFiltered } from '../../mvcc/range.ts';
 
 const SORT_ORDERS: ReadonlySet<number> = new Set(Object.values(SortOrder));
 const SORT_TARGETS: ReadonlySet<number> = new Set(Object.values(SortTarget));
@@ -32,14 +33,7 @@ export function checkRangeStream(request: RangeRequest): void {
   const { sortOrder, sortTarget } = request;
   const byKey = sortTarget === SortTarget.KEY && sortOrder === SortOrder.ASCEND;
   if (sortOrder !== SortOrder.NONE && !byKey) throw errors.rangeStreamSort;
-  if (
-    request.minModRevision !== 0 ||
-    request.maxModRevision !== 0 ||
-    request.minCreateRevision !== 0 ||
-    request.maxCreateRevision !== 0
-  ) {
-    throw errors.rangeStreamFilter;
-  }
+  if (isFiltered(request)) throw errors.rangeStreamFilter;
 }
 
 export function checkPut(request: PutRequest): void {

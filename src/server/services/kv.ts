@@ -18,7 +18,7 @@ import {
 import type { KV } from '../../codec/gen/methods.ts';
 import type { EncodedKeyValue } from '../../codec/key-value.ts';
 import { varintSize } from '../../codec/raftpb.ts';
-import { type RangeResult, type ReadOptions, readOptions } from '../../mvcc/range.ts';
+import { pairBytes, type RangeResult, type ReadOptions, readOptions } from '../../mvcc/range.ts';
 import { checkTxnAccess } from '../../replica/apply/auth-apply.ts';
 import { putCost, txnCost } from '../../replica/apply/entry.ts';
 import { readTxn } from '../../replica/apply/txn.ts';
@@ -110,13 +110,13 @@ function readRange(
     return rangeResponse(context, found);
   };
   if (request.rangeEnd === '') {
-    const before = view.store.bytesRead;
     const point = view.store.range(request);
-    if (hasRoom(call.caller, view.store.bytesRead - before)) return respond(point);
+    const bytes = point instanceof EtcdError ? 0 : pairBytes(point.kvs[0]);
+    if (hasRoom(call.caller, bytes)) return respond(point);
   }
   const { revision } = request;
-  const found = readInSteps(context, { revision, caller: call.caller }, ({ store }) =>
-    store.rangeSteps(request),
+  const found = readInSteps(context, { revision, caller: call.caller }, ({ store }, size) =>
+    store.rangeSteps(request, store.revision, size),
   );
   return found instanceof Promise ? found.then(respond) : respond(found);
 }
@@ -162,7 +162,8 @@ async function readOnlyTxn(
   const outcome = await access.guard(
     caller,
     (who) => checkTxnAccess(request, who, replica.view()),
-    async () => readInSteps(context, { revision: 0, caller }, (view) => readTxn(request, view)),
+    async () =>
+      readInSteps(context, { revision: 0, caller }, (view, size) => readTxn(request, view, size)),
   );
   const ok = !(outcome instanceof EtcdError);
   const endedMs = context.clock.monotonic();
@@ -263,8 +264,8 @@ async function readWhole(
   range: ReadOptions,
 ): Promise<RangeResult> {
   const { revision } = range;
-  const found = await readInSteps(context, { revision, caller }, ({ store }) =>
-    store.rangeSteps(range),
+  const found = await readInSteps(context, { revision, caller }, ({ store }, size) =>
+    store.rangeSteps(range, store.revision, size),
   );
   if (found instanceof EtcdError) throw found;
   return found;
