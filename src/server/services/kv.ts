@@ -19,7 +19,6 @@ import type { KV } from '../../codec/gen/methods.ts';
 import type { EncodedKeyValue } from '../../codec/key-value.ts';
 import { varintSize } from '../../codec/raftpb.ts';
 import { pairBytes, type RangeResult, type ReadOptions, readOptions } from '../../mvcc/range.ts';
-import { checkTxnAccess } from '../../replica/apply/auth-apply.ts';
 import { putCost, txnCost } from '../../replica/apply/entry.ts';
 import { readTxn } from '../../replica/apply/txn.ts';
 import type { Caller } from '../calls/access.ts';
@@ -27,6 +26,7 @@ import { drained, type Output, type Service } from '../calls/rpc.ts';
 import { headerAt, type ServiceContext } from './context.ts';
 import { hasRoom, readInSteps, returnedBy, WriteAdmission, waitForRoom } from './kv-admission.ts';
 import { checkDeleteRange, checkPut, checkRange, checkRangeStream, checkTxn } from './kv-checks.ts';
+import { readKeys } from './read-keys.ts';
 
 /** The KV handlers. A long read stops when its caller cancels. */
 export type Kv = Service<typeof KV, 'Range'>;
@@ -37,28 +37,20 @@ export function createKv(context: ServiceContext): Kv {
   return {
     range(request, caller) {
       checkRange(request);
-      const call = { atMs: context.clock.monotonic(), caller };
-      const { key, rangeEnd } = request;
+      const atMs = context.clock.monotonic();
       const failed = (error: EtcdError): void => {
-        const ms = context.clock.monotonic() - call.atMs;
+        const ms = context.clock.monotonic() - atMs;
         context.observation.kv.readServed('range', ms / 1000, false);
         context.observation.kv.rangeDone(request, error, ms);
       };
-      const mayRead = (who: Identity): EtcdError | null => {
-        const refused = access.auth.check(who, 'read', key, rangeEnd);
-        if (refused !== null) failed(refused);
-        return refused;
-      };
-      const read = () => access.guard(caller, mayRead, () => readRange(context, request, call));
-      if (request.serializable) return read();
-      return replica.readBarrier(caller).then(read, (error: unknown) => {
-        if (error instanceof EtcdError) failed(error);
-        throw error;
-      });
+      const read = () => readRange(context, request, caller, atMs);
+      return readKeys(context, request, caller, read, failed);
     },
 
-    rangeStream(request, caller, output) {
-      return streamRange(context, request, caller, output);
+    async rangeStream(request, caller, output) {
+      checkRangeStream(request);
+      const read = () => streamRange(context, request, caller, output);
+      return readKeys(context, request, caller, read);
     },
 
     async put(request, caller) {
@@ -96,7 +88,8 @@ export function createKv(context: ServiceContext): Kv {
 function readRange(
   context: ServiceContext,
   request: RangeRequest,
-  call: { readonly atMs: number; readonly caller: Caller | undefined },
+  caller: Caller | undefined,
+  atMs: number,
 ): RangeResponse | Promise<RangeResponse> {
   const view = context.replica.view();
   const startedMs = context.clock.monotonic();
@@ -104,27 +97,23 @@ function readRange(
     const endedMs = context.clock.monotonic();
     const ok = !(found instanceof EtcdError);
     context.observation.kv.rangeRead((endedMs - startedMs) / 1000, ok);
-    context.observation.kv.readServed('range', (endedMs - call.atMs) / 1000, ok);
-    context.observation.kv.rangeDone(request, found, endedMs - call.atMs);
+    context.observation.kv.readServed('range', (endedMs - atMs) / 1000, ok);
+    context.observation.kv.rangeDone(request, found, endedMs - atMs);
     view.counts.ranges++;
-    return rangeResponse(context, found);
+    if (!ok) throw found;
+    const { kvs, more, count, revision } = found;
+    return { header: headerAt(context, revision), kvs, more, count };
   };
   if (request.rangeEnd === '') {
     const point = view.store.range(request);
     const bytes = point instanceof EtcdError ? 0 : pairBytes(point.kvs[0]);
-    if (hasRoom(call.caller, bytes)) return respond(point);
+    if (hasRoom(caller, bytes)) return respond(point);
   }
   const { revision } = request;
-  const found = readInSteps(context, { revision, caller: call.caller }, ({ store }, size) =>
+  const found = readInSteps(context, { revision, caller }, ({ store }, size) =>
     store.rangeSteps(request, store.revision, size),
   );
   return found instanceof Promise ? found.then(respond) : respond(found);
-}
-
-function rangeResponse(context: ServiceContext, found: RangeResult | EtcdError): RangeResponse {
-  if (found instanceof EtcdError) throw found;
-  const { kvs, more, count, revision } = found;
-  return { header: headerAt(context, revision), kvs, more, count };
 }
 
 async function txn(
@@ -142,7 +131,7 @@ async function txn(
       replica.propose('txn', request, user, { caller }),
     );
   const outcome = ops.every(isRange)
-    ? await readOnlyTxn(context, request, ops, caller)
+    ? await readOnlyTxn(context, request, caller)
     : await write(access.enabled ? await access.identify(caller) : ANONYMOUS_IDENTITY);
   const { revision, succeeded, responses } = outcome;
   return { header: headerAt(context, revision), succeeded, responses };
@@ -151,20 +140,16 @@ async function txn(
 async function readOnlyTxn(
   context: ServiceContext,
   request: TxnRequest,
-  ops: readonly RequestOp[],
   caller: Caller | undefined,
 ) {
-  const { replica, access } = context;
   const receivedMs = context.clock.monotonic();
-  // As in etcd, a transaction with only comparisons counts as serializable and is served locally.
-  if (!ops.every(isSerializable)) await replica.readBarrier(caller);
-  const startedMs = context.clock.monotonic();
-  const outcome = await access.guard(
-    caller,
-    (who) => checkTxnAccess(request, who, replica.view()),
-    async () =>
-      readInSteps(context, { revision: 0, caller }, (view, size) => readTxn(request, view, size)),
-  );
+  let startedMs = receivedMs;
+  const outcome = await readKeys(context, request, caller, () => {
+    startedMs = context.clock.monotonic();
+    return readInSteps(context, { revision: 0, caller }, (view, size) =>
+      readTxn(request, view, size),
+    );
+  });
   const ok = !(outcome instanceof EtcdError);
   const endedMs = context.clock.monotonic();
   context.observation.kv.readServed('readonlyTxn', (endedMs - receivedMs) / 1000, ok);
@@ -175,10 +160,6 @@ async function readOnlyTxn(
 
 function isRange(op: RequestOp): boolean {
   return op.request?.case === 'requestRange';
-}
-
-function isSerializable(op: RequestOp): boolean {
-  return op.request?.case === 'requestRange' && op.request.value.serializable;
 }
 
 async function compact(
@@ -203,21 +184,6 @@ async function compact(
 const FIRST_CHUNK_KEYS = 10;
 
 async function streamRange(
-  context: ServiceContext,
-  request: RangeRequest,
-  caller: Caller,
-  output: Output<RangeStreamResponse>,
-): Promise<RangeStreamResponse | null> {
-  checkRangeStream(request);
-  if (!request.serializable) await context.replica.readBarrier(caller);
-  return context.access.guard(
-    caller,
-    (who) => context.access.auth.check(who, 'read', request.key, request.rangeEnd),
-    () => streamChecked(context, request, caller, output),
-  );
-}
-
-async function streamChecked(
   context: ServiceContext,
   request: RangeRequest,
   caller: Caller,

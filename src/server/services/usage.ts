@@ -5,21 +5,16 @@ import type { KeySize, KeySizesRequest, KeySizesResponse } from '../../codec/gen
 import type { Usage } from '../../codec/gen/methods.ts';
 import type { Service } from '../calls/rpc.ts';
 import { headerAt, type ServiceContext } from './context.ts';
+import { readKeys } from './read-keys.ts';
 
 /** The maximum number of read steps per response, which bounds the response's latency and size. */
 const STEPS_PER_PAGE = 8;
 
 export function createUsage(context: ServiceContext): Service<typeof Usage> {
-  const { replica, access } = context;
   return {
     async keySizes(request, caller) {
       if (request.key === '') throw errors.emptyKey;
-      await replica.readBarrier();
-      return access.guard(
-        caller,
-        (who) => access.auth.check(who, 'read', request.key, request.rangeEnd),
-        () => readPage(context, request),
-      );
+      return readKeys(context, request, caller, () => readPage(context, request));
     },
   };
 }

@@ -278,9 +278,9 @@ export const mutations = {
   ],
   'a read skips the barrier in the KV service': [
     {
-      file: 'src/server/services/kv.ts',
-      from: 'if (request.serializable) return read();',
-      to: 'return read();',
+      file: 'src/server/services/read-keys.ts',
+      from: 'if (isSerializable(request))',
+      to: 'if (true)',
     },
   ],
   'a rebuild drops an entry': [DROPPED_ENTRY],
