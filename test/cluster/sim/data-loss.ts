@@ -4,8 +4,10 @@
  */
 
 import { dirname } from 'node:path/posix';
+import { must } from '../../../src/base/assert.ts';
 import { limits } from '../../../src/base/limits.ts';
 import type { Random } from '../../../src/base/ports.ts';
+import type { RowKey } from '../../../src/base/types.ts';
 import { effective } from '../../../src/config/start.ts';
 import { oneOf } from '../../../src/kit/simulation/cluster.ts';
 import type { RowDamage } from '../../../src/kit/simulation/damageable-engine.ts';
@@ -15,6 +17,7 @@ import type { Cluster } from './cluster.ts';
 import { selfJoinOf } from './self-join.ts';
 
 const RETRY_MS = 200;
+const CALM_MS_MAX = 20_000;
 const LAG_SECONDS_MAX = 5;
 const CANNOT_JOIN = /^(cannot fetch cluster info|error validating peerURLs|incompatible with)/;
 export const REPAIRING = /^(found damage in the backend|backend is damaged)/;
@@ -68,6 +71,32 @@ export class DataLoss {
       if (isAtOnce) strike();
       else this.#leaveAmongLaggards(victim, voters, strike);
     });
+  }
+
+  /**
+   * Damages a value and then a record that every peer can supply, and waits for each repair. Call it
+   * before other faults begin: they leave few moments at which all voters are healthy.
+   */
+  async damageSharedRows(): Promise<void> {
+    for (const kind of ['value', 'record'] as const) {
+      const row = await this.#sharedRow();
+      if (row === undefined) return;
+      const machine = oneOf(this.#random, this.#healthyVoters());
+      this.#noteDamage(machine, `damaged ${kind}s`);
+      machine.disk.backends.damageRow(row, kind);
+    }
+    await this.#sharedRow();
+  }
+
+  /** Waits until all voters are healthy, and returns a row that they have all flushed. */
+  async #sharedRow(): Promise<RowKey | undefined> {
+    for (let ms = 0; ms < CALM_MS_MAX; ms += RETRY_MS) {
+      await this.#cluster.until(RETRY_MS);
+      const flushed = this.#healthyVoters().map(({ disk }) => disk.backends.revisionRows());
+      const row = flushed[0]?.findLast((one) => flushed.every((rows) => rows.includes(one)));
+      if (row !== undefined) return row;
+    }
+    return undefined;
   }
 
   #emptyDisks(ms: number): void {
@@ -235,9 +264,9 @@ export class DataLoss {
   }
 
   #strike(machine: Machine): void {
-    const { config, trace } = this.#cluster;
-    const { disk, running: before, bootstrapFlags } = machine;
-    if (before === null || bootstrapFlags === null) return;
+    const { config } = this.#cluster;
+    const { disk, running, bootstrapFlags } = machine;
+    if (running === null || bootstrapFlags === null) return;
     const { snapDir } = effective(config);
     const whileDown = (harm: () => unknown) => (): void => {
       machine.kill();
@@ -260,11 +289,16 @@ export class DataLoss {
       },
       rows: { 'damaged values': damageRows('value'), 'damaged records': damageRows('record') },
     }[this.kind];
-    this.#damage = { machine, before, replacements: disk.backends.replacements };
     const [name, inject] = oneOf(this.#random, Object.entries(faults));
-    machine.note(`fault: ${name}`);
-    trace.count(`fault: ${name}`);
+    this.#noteDamage(machine, name);
     inject();
+  }
+
+  #noteDamage(machine: Machine, name: string): void {
+    const before = must(machine.running, 'the victim runs');
+    this.#damage = { machine, before, replacements: machine.disk.backends.replacements };
+    machine.note(`fault: ${name}`);
+    this.#cluster.trace.count(`fault: ${name}`);
   }
 
   #explains(machine: Machine, problem: string): boolean {

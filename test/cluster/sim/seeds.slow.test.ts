@@ -66,6 +66,8 @@ describe('no acknowledged write is lost, histories are linearizable, clusters re
       'fault: outdated backend',
       'fault: damaged values',
       'fault: damaged records',
+      'values from peers',
+      'records from peers',
       'fault: late proposal',
       'fault: false refusals',
       'fault: firewall that rejects',
@@ -78,10 +80,6 @@ describe('no acknowledged write is lost, histories are linearizable, clusters re
       'quota alarms disarmed',
     ]) {
       expect(happened.get(name) ?? 0, name).toBeGreaterThan(10);
-    }
-    // These happen about ten times, and any change of timing moves that number.
-    for (const name of ['values from peers', 'records from peers']) {
-      expect(happened.get(name) ?? 0, name).toBeGreaterThan(3);
     }
   });
 });

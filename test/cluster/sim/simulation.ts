@@ -103,6 +103,7 @@ class Run {
   readonly #watchers: readonly WatchClient[];
   readonly #liveness: Liveness | null;
   readonly #busyMs: number;
+  readonly #startFaults: () => Promise<void>;
   #finals: readonly Operation[] = [];
   #last: Client;
 
@@ -135,16 +136,21 @@ class Run {
     for (const actor of [...clients, ...holders, ...this.#watchers]) actor.start();
     if (!cluster.plan.isStorm) new Client('burst', cluster, own()).burst();
     const refusals = new Refusals(cluster);
-    if (liveness?.hasRandomFaults === false) return;
-    this.#operator.start();
-    aim?.start({ cluster, operator: this.#operator, refusals, random: own() });
-    if ((aim === null && !isEmptied) || random.below(3) === 0) this.#faults.start();
-    // A member without its WAL does not vote, so it could not be part of the healed quorum.
-    if (liveness === null && aim === null) loss.start();
-    if (aim === null && !isEmptied && random.below(2) === 0) refusals.start(own());
+    this.#startFaults = async () => {
+      if (liveness?.hasRandomFaults === false) return;
+      // A member without its WAL does not vote, so it could not be part of the healed quorum.
+      const losesData = liveness === null && aim === null;
+      if (losesData && loss.kind === 'rows') await loss.damageSharedRows();
+      this.#operator.start();
+      aim?.start({ cluster, operator: this.#operator, refusals, random: own() });
+      if ((aim === null && !isEmptied) || random.below(3) === 0) this.#faults.start();
+      if (losesData) loss.start();
+      if (aim === null && !isEmptied && random.below(2) === 0) refusals.start(own());
+    };
   }
 
   async play(): Promise<void> {
+    await this.#startFaults();
     await (this.#liveness?.play() ?? this.#cluster.until(this.#busyMs));
     this.#cluster.isInjectingFaults = false;
     this.#cluster.trace.add(this.#cluster.timeline.nowMs, 'everything is healed');
