@@ -1,0 +1,25 @@
+// Conditional writes of the v2 API, with which Patroni guards its keys.
+import { expect, it } from 'vitest';
+import { startEtcd } from '../../src/index.ts';
+import { v2 } from '../support/v2.ts';
+
+const COMPARE_FAILED = 101;
+
+it.each([
+  { method: 'PUT', condition: 'prevIndex', field: 'modifiedIndex', action: 'compareAndSwap' },
+  { method: 'PUT', condition: 'prevValue', field: 'value', action: 'compareAndSwap' },
+  { method: 'DELETE', condition: 'prevIndex', field: 'modifiedIndex', action: 'compareAndDelete' },
+  { method: 'DELETE', condition: 'prevValue', field: 'value', action: 'compareAndDelete' },
+])('$method with $condition succeeds only for a client that saw the last write', async (row) => {
+  await using etcd = await startEtcd({ enableV2: true, time: 'manual' });
+  const send = async (line: string) => JSON.parse((await v2(etcd.clientUrls[0] ?? '', line)).text);
+  const writeIf = (seen: Record<string, unknown>) =>
+    send(`${row.method} /keys/sync?value=c&${row.condition}=${seen[row.field]}`);
+  const { node: created } = await send('PUT /keys/sync?value=a');
+  // Unlike a plain PUT, an update keeps the key's created index.
+  const { node: updated } = await send('PUT /keys/sync?value=b&prevExist=true');
+
+  expect(await writeIf(created)).toMatchObject({ errorCode: COMPARE_FAILED });
+  expect(await writeIf(updated)).toMatchObject({ action: row.action, prevNode: updated });
+  expect(await writeIf(updated)).toHaveProperty('errorCode');
+});
