@@ -162,6 +162,7 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
 
 /** Planted bugs of the long suite. It uses the random mode for those that neither table lists. */
 export const LONG_MUTATIONS: Readonly<Record<string, Expected>> = {
+  'RangeStream inverts its barrier': { mode: 'random', seed: 1, failure: /^real-time:/m },
   'a member votes after losing its WAL': { mode: 'emptied', seed: 7, failure: LOST_WRITE },
   'a repair never forces a leader change': {
     mode: 'aimed',

@@ -1,5 +1,5 @@
 /**
- * Clients that write, read and compare-and-swap, one request at a time, through the KV service of
+ * Clients that write, read and compare-and-swap, one request at a time, through the services of
  * any member, even an unpublished one. Requests and responses are recorded in the history. A client
  * that gives up may cancel its call.
  */
@@ -14,9 +14,10 @@ import { deleteRequest, key as keyTest, op, putRequest } from '../../../src/clie
 import type {
   DeleteRangeResponse,
   PutResponse,
-  RangeResponse,
+  RangeRequest,
   TxnResponse,
 } from '../../../src/codec/gen/etcdserverpb.ts';
+import { oneOf } from '../../../src/kit/simulation/cluster.ts';
 import { remoteCaller } from '../../../src/kit/simulation/connection.ts';
 import type { Machine, Running } from '../../../src/kit/simulation/machine.ts';
 import type { Caller } from '../../../src/server/calls/access.ts';
@@ -24,12 +25,13 @@ import type { Kv } from '../../../src/server/services/kv.ts';
 import type { Operation, Outcome } from '../../support/history.ts';
 import type { Answer, Request, Step } from '../../support/model.ts';
 import type { Cluster } from './cluster.ts';
+import { type Found, LEADER_KEY, methodsFor, READ_METHODS } from './read-methods.ts';
 
 /** The longer of a client's two timeouts. A call without a response has an unknown outcome. */
 const TIMEOUT_MS_MAX = 6000;
 /** Makes some entries large enough to need an append message of their own. */
 const PADDING = '.'.repeat(700);
-const KEYS = 7;
+export const KEYS = ['k0', 'k1', 'k2', 'k3', 'k4', 'k5', LEADER_KEY] as const;
 const BURST_REQUESTS = 40;
 const BURST_PAUSE_MS_MAX = 15_000;
 
@@ -51,6 +53,7 @@ export class Client {
   readonly #cluster: Cluster;
   readonly #random: Random;
   #values = 0;
+  #reads = 0;
   /** The last value that this client read for each key. */
   readonly #seen = new Map<string, string>();
   /** The machine that this client uses while it is up, or `null` to pick one for each request. */
@@ -151,7 +154,11 @@ export class Client {
     };
     running.proc.run(() => {
       hadNoLeader = judge.watchLeader(running.replica);
-      call(running.served.services.kv, request, serializable, caller).then(
+      const called =
+        request.kind === 'get'
+          ? this.#get(running, rangeRequest(targetOf(request), { serializable }), caller)
+          : write(running.served.services.kv, request, caller);
+      called.then(
         (response) => {
           const { revision } = must(response.header, 'a response has a header');
           const answer = answerOf(response);
@@ -162,6 +169,19 @@ export class Client {
       );
     });
     return operation;
+  }
+
+  /** Uses the methods that can serve the request in turn. */
+  async #get(
+    running: Running,
+    request: RangeRequest,
+    caller: ReturnType<typeof remoteCaller>,
+  ): Promise<Found> {
+    const methods = methodsFor(request);
+    const method = must(methods[this.#reads++ % methods.length], 'the index is in range');
+    const found = await READ_METHODS[method](running, request, caller);
+    this.#cluster.trace.count(`read with ${method}`);
+    return found;
   }
 
   #outcomeOf(error: unknown): Outcome {
@@ -179,7 +199,7 @@ export class Client {
   }
 
   #key(): string {
-    return `k${this.#random.below(KEYS)}`;
+    return oneOf(this.#random, KEYS);
   }
 
   value(): string {
@@ -232,12 +252,11 @@ export class Client {
   }
 }
 
-type Response = PutResponse | DeleteRangeResponse | RangeResponse | TxnResponse;
+type Response = PutResponse | DeleteRangeResponse | Found | TxnResponse;
 
-async function call(
+async function write(
   kv: Kv,
-  request: Request,
-  serializable: boolean,
+  request: Exclude<Request, { kind: 'get' }>,
   caller: Caller,
 ): Promise<Response> {
   switch (request.kind) {
@@ -245,8 +264,6 @@ async function call(
       return kv.put(putRequest(request.key, request.value, request), caller);
     case 'delete':
       return kv.deleteRange(deleteRequest(targetOf(request)), caller);
-    case 'get':
-      return kv.range(rangeRequest(targetOf(request), { serializable }), caller);
     case 'txn': {
       const compare = request.compares.map(({ key, target, result, operand }) =>
         keyTest(key)[target](result, operand as never),

@@ -3,8 +3,9 @@
 import type { EtcdError } from '../../../src/base/errors.ts';
 import type { Random } from '../../../src/base/ports.ts';
 import type { LeaseId } from '../../../src/base/types.ts';
+import { oneOf } from '../../../src/kit/simulation/cluster.ts';
 import { ROOT_CALLER } from './auth-and-v2.ts';
-import { Client } from './clients.ts';
+import { Client, KEYS } from './clients.ts';
 import type { Cluster } from './cluster.ts';
 
 export class LeaseHolder {
@@ -61,7 +62,7 @@ export class LeaseHolder {
     for (let keys = 1 + this.#random.below(2); keys > 0; keys--) {
       const running = this.#cluster.anyRunning(this.#random);
       if (running === null) break;
-      const key = `k${this.#random.below(7)}`;
+      const key = oneOf(this.#random, KEYS);
       const value = this.#client.value();
       this.#client.ask(running, { kind: 'put', key, value, lease: id }, false, () => {});
     }

@@ -283,6 +283,13 @@ export const mutations = {
       to: 'if (true)',
     },
   ],
+  'RangeStream inverts its barrier': [
+    {
+      file: 'src/server/services/kv.ts',
+      from: 'return readKeys(context, request, caller, read);',
+      to: 'return readKeys(context, { ...request, serializable: !request.serializable }, caller, read);',
+    },
+  ],
   'a rebuild drops an entry': [DROPPED_ENTRY],
   'a rebuild drops an entry, and its result is not checked': [
     DROPPED_ENTRY,

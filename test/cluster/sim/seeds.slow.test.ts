@@ -13,6 +13,7 @@ import {
 } from './ci-seeds.ts';
 import { MISTAKES, STARTS } from './operated/mistakes.ts';
 import { PROCEDURES } from './operated/procedures.ts';
+import { READ_METHODS } from './read-methods.ts';
 
 // Bundled, because Vitest turns each use of an import into the call of a getter.
 const { simulate } = await load('simulation.ts');
@@ -47,6 +48,7 @@ describe('no acknowledged write is lost, histories are linearizable, clusters re
     for (const name of [
       'heard ok',
       'heard unknown',
+      ...Object.keys(READ_METHODS).map((method) => `read with ${method}`),
       'leaders',
       'members joined',
       'states installed',

@@ -7,12 +7,14 @@ import { EMPTY_KEY, keyFromText, type Revision } from '../../../src/base/types.t
 import { streamMethods } from '../../../src/client/rpc.ts';
 import { eventOf } from '../../../src/client/watch/events.ts';
 import type { WatchCreateRequest, WatchResponse } from '../../../src/codec/gen/etcdserverpb.ts';
+import { oneOf } from '../../../src/kit/simulation/cluster.ts';
 import { InjectedFault } from '../../../src/kit/simulation/disks.ts';
 import type { Running } from '../../../src/kit/simulation/machine.ts';
 import type { Input, Output } from '../../../src/server/calls/rpc.ts';
 import type { WatchRecord } from '../../support/history.ts';
 import type { Event } from '../../support/model.ts';
 import { ROOT_CALLER } from './auth-and-v2.ts';
+import { KEYS } from './clients.ts';
 import type { Cluster } from './cluster.ts';
 
 interface Segment {
@@ -36,7 +38,7 @@ export class WatchClient {
     this.#cluster = cluster;
     this.#random = random;
     const isRange = random.below(2) === 0;
-    this.#key = isRange ? 'k' : `k${random.below(7)}`;
+    this.#key = isRange ? 'k' : oneOf(random, KEYS);
     this.#rangeEnd = isRange ? 'l' : null;
   }
 
