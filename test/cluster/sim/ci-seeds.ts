@@ -49,7 +49,7 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
   },
   'a failed snapshot leaves its receiver inactive': {
     mode: 'liveness',
-    seed: 22,
+    seed: 25,
     failure: /^no quorum serves after damaged leader/,
   },
   'a member replaces damaged values only once it serves': {
@@ -85,7 +85,7 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
   },
   'a proposal that its leader may pass on is proposed again': {
     mode: 'random',
-    seed: 17,
+    seed: 39,
     failure: /^once:/m,
   },
   'a leader appends a proposal of an earlier term': {
@@ -99,7 +99,7 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
     seed: 2,
     failure: STUCK,
   },
-  'a restart forgets the addresses of outgoing voters': { mode: 'aimed', seed: 30, failure: STUCK },
+  'a restart forgets the addresses of outgoing voters': { mode: 'aimed', seed: 50, failure: STUCK },
   'votes do not tell that a joint change is committed': { mode: 'aimed', seed: 2, failure: STUCK },
   'a repair leaves the mark of the torn append in force': {
     mode: 'aimed',
@@ -123,7 +123,7 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
   },
   'the commit index of a snapshot precedes its record': {
     mode: 'aimed',
-    seed: 6,
+    seed: 26,
     failure: COMMIT_BEYOND_LOG,
   },
   'the record of an installed snapshot forgets the vote': {
