@@ -82,7 +82,7 @@ export class DataLoss {
       const row = await this.#sharedRow();
       if (row === undefined) return;
       const machine = oneOf(this.#random, this.#healthyVoters());
-      this.#noteDamage(machine, `damaged ${kind}s`);
+      this.#noteDamage(machine, `damaged a shared ${kind}`);
       machine.disk.backends.damageRow(row, kind);
     }
     await this.#sharedRow();
