@@ -20,7 +20,7 @@ import { promisify } from 'node:util';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { NAMESPACES } from '../../src/lab/sandbox/host.ts';
 import { problemsOf, verifyLab } from '../../src/lab/sandbox/verify.ts';
-import { isInstalled, LAB_MS_MAX, left } from '../support/patroni-lab.ts';
+import { isInstalled, LAB_MS_MAX, left, temporaryFiles } from '../support/patroni-lab.ts';
 import { patroniFile } from '../support/patroni-scenario.ts';
 import { Program } from '../support/program.ts';
 
@@ -114,7 +114,7 @@ describe.runIf(isInstalled && process.getuid?.() === 0)(
       onTestFinished(() => program.close());
       const [, reached, namespace = ''] = await vi.waitUntil(() => {
         expect(program.hasEnded, program.output + program.log).toBe(false);
-        const log = at(`tmp/${readdirSync(at('tmp'))[0]}/lab/pg1.log`);
+        const log = at(`tmp/${temporaryFiles(at('tmp'))[0]}/lab/pg1.log`);
         return existsSync(log) && /reached: (.*) (pid:\S+)\n/.exec(readFileSync(log, 'utf8'));
       }, WAIT);
       expect(reached).toBe('shared');
@@ -122,7 +122,7 @@ describe.runIf(isInstalled && process.getuid?.() === 0)(
 
       expect(processesIn(namespace).length).toBeGreaterThan(5);
       program.kill('SIGKILL');
-      const rest = () => [...processesIn(namespace), ...left(dir), ...readdirSync(at('tmp'))];
+      const rest = () => [...processesIn(namespace), ...left(dir), ...temporaryFiles(at('tmp'))];
       await expect.poll(rest, WAIT).toEqual([]);
 
       const { stdout } = await promisify(execFile)('setpriv', [...AS_POSTGRES.slice(1), at('try')]);

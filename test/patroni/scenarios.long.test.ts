@@ -1,11 +1,10 @@
 // Each verdict of `lab patroni run` both ways, compared with what an independent client saw; and
 // runs that break off. Needs PostgreSQL and Patroni.
-import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import type { Result } from '../../src/lab/scenario/result.ts';
-import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
+import { isInstalled, LAB_MS_MAX, temporaryFiles } from '../support/patroni-lab.ts';
 import { ScenarioRun, shipped } from '../support/patroni-scenario.ts';
 import { Witness } from '../support/patroni-witness.ts';
 
@@ -17,7 +16,7 @@ const LAST_ROWS_MAX = 15;
 async function witnessed(scenario: string): Promise<Result> {
   const run = new ScenarioRun(['s.yml'], { 's.yml': scenario });
   await run.untilPrinted(/Started the other nodes/);
-  const witness = new Witness(join(run.tmp, ...readdirSync(run.tmp), 'lab/pg_service.conf'));
+  const witness = new Witness(join(run.tmp, ...temporaryFiles(run.tmp), 'lab/pg_service.conf'));
   onTestFinished(() => witness.stop());
   await run.untilPrinted(/ s +step /);
   const fromMs = performance.now();

@@ -1,10 +1,10 @@
 // A scenario can fail on the setting that it is about, and says what its verdict depends on.
-import { readdirSync, readFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { describe, expect, it, type TestContext } from 'vitest';
 import { isOlder } from '../../src/lab/config/features.ts';
-import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
+import { isInstalled, LAB_MS_MAX, temporaryFiles } from '../support/patroni-lab.ts';
 import { patroniFile, ScenarioRun } from '../support/patroni-scenario.ts';
 
 /** `scenario` is the name of a shipped one, or the content of a file. */
@@ -37,7 +37,7 @@ describe.runIf(isInstalled).concurrent('a scenario', { timeout: LAB_MS_MAX }, ()
     const limit = 'unavailable-at-most 8s';
     const run = start(test, { steps: ['wait 18s'], expect: [limit, `${limit} for reconnecting`] });
     await run.untilPrinted(/wait 18s/);
-    const file = join(run.tmp, ...readdirSync(run.tmp), 'lab/pg1/data/postmaster.pid');
+    const file = join(run.tmp, ...temporaryFiles(run.tmp), 'lab/pg1/data/postmaster.pid');
     const postmaster = Number.parseInt(readFileSync(file, 'utf8'), 10);
     process.kill(postmaster, 'SIGSTOP');
     await setTimeout(12_000);

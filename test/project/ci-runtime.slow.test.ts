@@ -10,7 +10,7 @@ it.runIf(process.env['CI_TAG'])(
     const server = await testServer();
     await server.start();
     const { version } = JSON.parse(readFileSync('packaging/node.json', 'utf8'));
-    expect(server.log).toContain(`"runtime":"v${version}"`);
+    expect(server.log).toContain(`"go-version":"v${version}"`);
     const variables = readFileSync(`/proc/${server.pid}/environ`, 'utf8').split('\0');
     const executable = readFileSync('packaging/executable/memory.ts', 'utf8');
     for (const [name, value] of Object.entries(SHIPPED_SETTINGS)) {

@@ -1,20 +1,12 @@
 // Runs `etcd-node lab patroni run` or `check` for tests, and checks that it leaves nothing behind.
 
-import {
-  chmodSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  writeFileSync,
-} from 'node:fs';
+import { chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, parse } from 'node:path';
 import { expect, onTestFinished, vi } from 'vitest';
 import type { Report } from '../../src/lab/check/report/report.ts';
 import type { Result } from '../../src/lab/scenario/result.ts';
-import { LAB_MS_MAX, left } from './patroni-lab.ts';
+import { LAB_MS_MAX, left, temporaryFiles } from './patroni-lab.ts';
 import { Program } from './program.ts';
 import { commandOf } from './shipped.ts';
 
@@ -76,7 +68,7 @@ export class ScenarioRun<Json = Result> {
 
   /** Processes and files. */
   get leftovers(): string[] {
-    return [...left(this.tmp), ...readdirSync(this.tmp)];
+    return [...left(this.tmp), ...temporaryFiles(this.tmp)];
   }
 
   /** Returns at once if the program has exited. */
@@ -96,7 +88,7 @@ export class ScenarioRun<Json = Result> {
     const { program } = this;
     const ending = await program.end(LAB_MS_MAX);
     expect(ending, program.output + program.log).toEqual({ code, signal: null });
-    expect(readdirSync(this.tmp)).toEqual([]);
+    expect(temporaryFiles(this.tmp)).toEqual([]);
     await this.untilNothingIsLeft();
   }
 }
