@@ -1,11 +1,22 @@
 import { once } from 'node:events';
 import { createServer, request } from 'node:https';
-import type { AddressInfo } from 'node:net';
+import { type AddressInfo, connect } from 'node:net';
+import { Worker } from 'node:worker_threads';
 import { expect, it, onTestFinished } from 'vitest';
 import { Authority, type Certificate } from '../../test/support/certificates.ts';
 import { silentLog } from '../log/log.ts';
 import { clientContext, verifyingAgent } from './dial.ts';
 import { thisNode } from './presented.ts';
+
+/** An HTTPS server for a thread, which sets `responded` once it has sent its ServerHello. */
+const PROMPT_SERVER = `
+  const { parentPort, workerData: { cert, key, responded } } = require('node:worker_threads');
+  const server = require('node:https').createServer({ cert, key }, (_, response) => response.end());
+  server.on('keylog', () => setImmediate(() => {
+    Atomics.store(responded, 0, 1);
+    Atomics.notify(responded, 0);
+  }));
+  server.listen(0, '127.0.0.1', () => parentPort.postMessage(server.address().port));`;
 
 /** The status or the error of a request, and the requests that the server got. */
 async function post({ cert, key }: Certificate, cacert: string): Promise<[unknown, number]> {
@@ -43,3 +54,26 @@ it.each([true, false])('sends nothing to a server that it refuses; recorded: %s'
     expect(await post(cert, ca.certFile)).toEqual([expect.stringMatching(error), 0]);
   }
 });
+
+it.each([true, false])(
+  'uses a tunnel whose server responds to the ClientHello at once; recorded: %s',
+  async (isRecorded) => {
+    thisNode.leaksChains = isRecorded;
+    const ca = new Authority();
+    const { cert, key } = ca.issue();
+    const responded = new Int32Array(new SharedArrayBuffer(4));
+    const server = new Worker(PROMPT_SERVER, { eval: true, workerData: { cert, key, responded } });
+    onTestFinished(async () => void (await server.terminate()));
+    const [port] = await once(server, 'message');
+    const socket = connect(port, '127.0.0.1');
+    await once(socket, 'connect');
+    const secureContext = clientContext({ cert: '', key: '', cacert: ca.certFile }, silentLog());
+    const options = { socket, secureContext, agent: verifyingAgent() };
+    const sent = request('https://localhost', options).end();
+    // The request takes the socket in the next tick.
+    expect(Atomics.wait(responded, 0, 0, 60_000)).not.toBe('timed-out');
+    const [response] = await once(sent, 'response');
+    expect(response.resume().statusCode).toBe(200);
+    await once(socket, 'close');
+  },
+);

@@ -2,6 +2,8 @@
 
 import type { X509Certificate } from 'node:crypto';
 import { Agent } from 'node:https';
+import type { Socket } from 'node:net';
+import type { Duplex } from 'node:stream';
 import { type ConnectionOptions, connect, type SecureContext, type TLSSocket } from 'node:tls';
 import { normalizePem, readPem } from '../config/pem.ts';
 import type { Log } from '../log/log.ts';
@@ -10,6 +12,7 @@ import { chainProblem } from './chain.ts';
 import { chainError, openSslVerifyError } from './go-errors.ts';
 import { Material, TlsError, trustOf } from './material.ts';
 import { connectTls, type Presented, takePresented } from './presented.ts';
+import { tapped } from './tapped-socket.ts';
 import { hasCertificate, NO_TLS, settingsProblem } from './tls-info.ts';
 import { certificatesIn, Trust } from './trust.ts';
 
@@ -72,8 +75,13 @@ export function connectVerified(given: ConnectionOptions, host: string): TLSSock
 
 /** An agent with Go's checks for `https.request`, which would accept a common name as host name. */
 export function verifyingAgent(): Agent {
-  const createConnection = (options: ConnectionOptions): TLSSocket =>
-    connectVerified(withSystemTrust(options), options.host ?? '');
+  const createConnection = (options: ConnectionOptions): TLSSocket => {
+    const secure = (socket?: Duplex): TLSSocket =>
+      connectVerified(withSystemTrust({ ...options, socket }), options.host ?? '');
+    // Node 26 fails a request whose socket has unread input, and in a proxy's tunnel the
+    // ServerHello can arrive that early. A tapped socket has no such input.
+    return options.socket ? tapped(options.socket as Socket, secure) : secure();
+  };
   return Object.assign(new Agent(), { createConnection });
 }
 
