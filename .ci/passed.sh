@@ -1,7 +1,10 @@
 # shellcheck shell=bash
-# Remembers which stages passed on which commit, for runner.sh. PASSED is the directory of this
-# commit's records, or empty if this run neither reads nor writes them.
-# Safety: a record means that the stage ran to its end on the commit's files and their build.
+# Remembers which stages passed on which files, for runner.sh. PASSED is the directory of the
+# records, or empty if this run neither reads nor writes them.
+# Safety: a record means that the stage ran to its end on the files that can affect it, and on their
+# build.
+# shellcheck source=.ci/subjects.sh
+. .ci/subjects.sh
 PASSED=
 
 is_clean() {
@@ -25,20 +28,27 @@ open_records() {
     echo "No results are reused or remembered: the environment sets $settings."
   else
     COMMIT=$(git rev-parse HEAD) || return
-    PASSED=$STATE/passed/$COMMIT-$(node --version)
+    PASSED=$STATE/passed
     mkdir -p "$PASSED"
   fi
 }
 
-record_of() { echo "$PASSED/${1//[:\/]/-}"; }
+# A record is named by its stage and a hash of the files of COMMIT that can affect the stage.
+record_of() {
+  local object file digest
+  digest=$(git ls-tree -rz "$COMMIT" | while IFS=$'\t' read -rd '' object file; do
+    if affects "$1" "$file"; then echo "$object $file"; fi
+  done | sha256sum)
+  echo "$PASSED/${1//[:\/]/-}-${digest%% *}"
+}
 
 # Git ignores these, so a clean tree can still have the build of another commit.
 build_digest() {
   find dist node_modules/.package-lock.json -type f -exec sha256sum {} + 2>&1 | LC_ALL=C sort | sha256sum
 }
 
-# These change the machine and check nothing, so every run repeats them.
-is_installer() { [[ $1 =~ ^(programs|references|tools)$ ]]; }
+# This stage changes the machine and checks nothing, so every run repeats it.
+is_installer() { [ "$1" = tools ]; }
 
 has_passed() {
   [ -n "$PASSED" ] && [ -s "$(record_of "$1")" ] || return
@@ -53,11 +63,7 @@ is_unchanged() {
   local file
   is_clean && [ "$(git rev-parse HEAD)" = "$COMMIT" ] || return
   while IFS= read -rd '' file; do [ ! "$file" -nt "$2" ] || return; done < <(git ls-files -z)
-  case $1 in
-    build) ;;
-    readme) has_passed build ;; # It builds again.
-    *) has_passed build && [ -z "$(find dist -type f -newer "$2")" ] ;;
-  esac
+  [ "$1" = build ] || { has_passed build && [ -z "$(find dist -type f -newer "$2")" ]; }
 }
 
 # remember STAGE MARKER

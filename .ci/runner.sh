@@ -7,7 +7,7 @@ STAGE_SECONDS_MAX=${STAGE_SECONDS_MAX:-3600}
 PHASES=()
 # Shared by all worktrees.
 STATE=$(git rev-parse --path-format=absolute --git-common-dir)/ci || exit 1
-# If a script sets this, it does not repeat a stage that passed on the same commit.
+# If a script sets this, it does not repeat a stage that passed on the same files.
 REMEMBER=
 . .ci/passed.sh
 

@@ -1,5 +1,5 @@
 # The tests that need only Node, lint and types, the comparison with etcd, and the release files of a tag.
-# The full checks are .ci/run and .ci/long, which need root on Debian.
+# The full checks are .ci/run and .ci/long, which need root on Debian. long.yml runs most of the latter.
 name: test
 
 on:
@@ -54,7 +54,6 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: npm ci
       - run: .ci/run programs references compat
-      - run: .ci/stage tagged compat
 
   release-files:
     if: github.ref_type == 'tag'

@@ -19,11 +19,11 @@ const NODES = ['20.19.0', '20.20.2', '22.24.0', '24.24.0', '26.15.1'];
 const root = await mkdtemp(join(tmpdir(), 'etcd-install-'));
 afterAll(() => rm(root, { recursive: true }));
 
-describe.each(['tarball', 'git'])('from %s', { timeout: TIMEOUT_MS }, (source) => {
-  const project = join(root, source);
+describe('from the tarball', { timeout: TIMEOUT_MS }, () => {
+  const project = join(root, 'tarball');
   let spec: string;
   beforeAll(async () => {
-    spec = source === 'git' ? `git+file://${process.cwd()}` : await pack('.', root);
+    spec = await pack('.', root);
     await install(spec, project);
   }, TIMEOUT_MS);
 
@@ -61,11 +61,26 @@ describe.each(['tarball', 'git'])('from %s', { timeout: TIMEOUT_MS }, (source) =
     await expectFirstUse([process.execPath], project, mount);
   });
 
-  it('a global install', async () => {
-    const prefix = join(root, `global-${source}`);
-    await run([...NPM_INSTALL, '--global', '--prefix', prefix, spec], root);
-    const server = [join(prefix, 'bin/etcd-node'), 'run', '--data-dir=data'];
-    const client = [join(prefix, 'bin/etcdctl'), 'put', 'a', 'b'];
-    expect(await run([...server, '--', ...client], project)).toBe('OK');
-  });
+  it('a global install', () => expectGlobalUse(spec));
 });
+
+// It installs the same files as the tarball, so one runtime is enough.
+describe('from git', { timeout: TIMEOUT_MS }, () => {
+  const spec = `git+file://${process.cwd()}`;
+
+  it('a project', async () => {
+    const project = join(root, 'git');
+    await install(spec, project);
+    await expectFirstUse([process.execPath], project);
+  });
+
+  it('a global install', () => expectGlobalUse(spec));
+});
+
+async function expectGlobalUse(spec: string): Promise<void> {
+  const prefix = await mkdtemp(join(root, 'global-'));
+  await run([...NPM_INSTALL, '--global', '--prefix', prefix, spec], root);
+  const server = [join(prefix, 'bin/etcd-node'), 'run', '--data-dir=data'];
+  const client = [join(prefix, 'bin/etcdctl'), 'put', 'a', 'b'];
+  expect(await run([...server, '--', ...client], prefix)).toBe('OK');
+}

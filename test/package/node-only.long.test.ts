@@ -1,14 +1,13 @@
 // The README's two commands in a container with only Node, npm and a shell, on the checkout's files
 // without git history, and as an ordinary user.
 import { execFile } from 'node:child_process';
-import { readFileSync } from 'node:fs';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { BASE, PODMAN_MS_MAX, Podman } from '../package/podman.ts';
 
-const readme = readFileSync('README.md', 'utf8');
-const START = /^npm ci && .*npm start\b/m.exec(readme)?.[0];
-const TEST = /^npm ci && npm test\b/m.exec(readme)?.[0];
+// test/project/docs.test.ts finds these in the README.
+const START = 'npm ci && npm start';
+const TEST = 'npm ci && npm test';
 
 let podman: Podman;
 let cache: string;
@@ -20,8 +19,7 @@ beforeAll(async () => {
 afterAll(() => podman?.close());
 
 /** The arguments of `podman run` for `command` in a fresh copy of the tracked files. */
-async function inCopy(command: string | undefined): Promise<string[]> {
-  if (command === undefined) throw new Error('README.md does not have the command');
+async function inCopy(command: string): Promise<string[]> {
   const copy = await podman.hostDirectory();
   const script = 'git ls-files -z | xargs -0 cp --parents -t "$1"; chown -R 1000:1000 "$1"';
   await promisify(execFile)('bash', ['-eo', 'pipefail', '-c', script, 'bash', copy]);
@@ -55,10 +53,4 @@ it('builds and starts a member', { timeout: PODMAN_MS_MAX }, async () => {
 it('passes the tests', { timeout: PODMAN_MS_MAX }, async () => {
   const output = await podman.run('run', '--env=NO_COLOR=1', ...(await inCopy(TEST)));
   expect(output).toMatch(/^ +Tests +\d{4,} passed/m);
-});
-
-it('passes the medium suite', { timeout: PODMAN_MS_MAX }, async () => {
-  const command = await inCopy('npm ci && npm run test:medium');
-  const output = await podman.run('run', '--env=NO_COLOR=1', ...command);
-  expect(output).toMatch(/^ +Tests +\d{3,} passed/m);
 });

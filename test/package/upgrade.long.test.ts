@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import manifest from '../../package.json' with { type: 'json' };
+import { IS_FULL } from '../support/full.ts';
 import { RELEASES } from '../support/releases.mjs';
 import { packagesOf } from './package-files.ts';
 import { Sandbox } from './sandbox.ts';
@@ -48,7 +49,10 @@ async function request(machine: Sandbox, method: string, body: object): Promise<
   }
 }
 
-describe.each(RELEASES)('from %s', (commit) => {
+/** These have the maintainer scripts, unit and configuration of eefdbee. */
+const REPEATS = IS_FULL ? [] : ['6dedf14', '475e55d', '91097d9b'];
+
+describe.each(RELEASES.filter((commit) => !REPEATS.includes(commit)))('from %s', (commit) => {
   it.each(Object.entries(MANAGERS))('the %s keeps data and settings', async (kind, manager) => {
     const machine = await Sandbox.open(await mkdtemp(join(folder, 'machine-')));
     onTestFinished(() => machine.close());

@@ -3,7 +3,8 @@
 . "$(dirname "$0")/env.sh"
 begin_lab
 . "$LAB_HOME/members.sh"
-: "${RUNS:=20}"
+# Six runs lose the host at each of the six offsets below.
+: "${RUNS:=6}"
 
 # Packets to and from the member's ports vanish, and its outgoing connections go silent.
 lose_host() {

@@ -1,9 +1,10 @@
-// `lab patroni check` agrees with the manuals on nine configurations. Each takes 5 to 9 minutes.
+// `lab patroni check` agrees with the manuals on nine configurations. FULL=1 runs all failures.
 // PATRONI is the program, RUNS the number of runs of each, and RESULTS a directory to keep them in.
 import { spawnSync } from 'node:child_process';
 import { cpSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, it } from 'vitest';
+import { IS_FULL } from '../support/full.ts';
 import { missingOutput } from '../support/page.ts';
 import { isInstalled } from '../support/patroni-lab.ts';
 import { CHECK_FIGURES, MATRIX } from '../support/patroni-matrix.ts';
@@ -24,13 +25,17 @@ describe.runIf(isInstalled)('check agrees with the manuals', { timeout: CHECK_MS
     const { dcs, local, flags = [], expected } = configuration;
     // The manuals do not say how much WAL a rejoin survives. patroni-matrix-application tests that.
     const all = [...flags, '--patroni', PATRONI, '--advice=false', '--parallel', '1', '--wal', '0'];
+    const only = IS_FULL ? undefined : configuration.own;
+    if (only) all.push('--only', only.join());
     const run = startCheck(patroniFile(dcs, local), all, onTestFinished);
     const { code } = await run.program.end(CHECK_MS_MAX);
     if (RESULTS)
       cpSync(join(run.dir, 'patroni-results'), join(RESULTS, title), { recursive: true });
     const { failures, error } = run.result;
     expect(error).toBe(null);
-    expect(failures.map(({ name }) => name).sort()).toEqual(Object.keys(expected).sort());
+    expect(failures.map(({ name }) => name).sort()).toEqual(
+      (only ?? Object.keys(expected)).toSorted(),
+    );
     const statusIf = (fails: unknown) =>
       fails === 'either' ? expect.stringMatching(/^(passed|failed)$/) : fails ? 'failed' : 'passed';
     for (const { name, checks, verdict, record, resumes, error, wasTooBusy } of failures) {
@@ -60,7 +65,7 @@ describe.runIf(isInstalled)('check agrees with the manuals', { timeout: CHECK_MS
       const [page, { output }] = [readFileSync('docs/patroni-check.md', 'utf8'), run.program];
       expect(missingOutput(page, output, CHECK_FIGURES), output).toEqual([]);
     }
-    // Each of them stops in a DCS outage or loses writes in a crash.
-    expect(code).toBe(1);
+    // With all failures, each of them stops in a DCS outage or loses writes in a crash.
+    expect(code).toBeOneOf(only ? [0, 1] : [1]);
   });
 });

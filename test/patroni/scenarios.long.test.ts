@@ -57,13 +57,8 @@ function compare(result: Result, saw: ReturnType<Witness['report']>): void {
 }
 
 describe.runIf(isInstalled)('an independent client agrees', { timeout: LAB_MS_MAX }, () => {
-  it.each([
-    'partition',
-    'partition-sync',
-    'frozen-patroni-sync',
-    'dcs-outage',
-    'dcs-outage-failsafe',
-  ])('on %s', async (name) => {
+  // scenarios.mjs runs all shipped scenarios. These lose rows, lose none, and stop writes.
+  it.each(['partition', 'frozen-patroni-sync', 'dcs-outage'])('on %s', async (name) => {
     await witnessed(shipped(name));
   });
 

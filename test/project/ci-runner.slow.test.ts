@@ -64,14 +64,38 @@ function start(args: readonly string[] = [], more = {}) {
 
 const run = (...args: Parameters<typeof start>) => start(...args).result;
 
-it('runs each stage once for each commit, and records its time', async () => {
+it('runs each stage once for the same files, and records its time', async () => {
   expect(await run(['a'])).toMatchObject({ code: 0, ran: ['build', 'a'], owed: 'b:1/2 c' });
   expect(await run(['--owed'])).toMatchObject({ code: 1, ran: [], owed: 'b:1/2 c' });
   expect(await run()).toMatchObject({ code: 0, ran: ['b', 'c'], owed: 'nothing' });
   expect(await run(['--owed'])).toMatchObject({ code: 0, ran: [] });
   expect(read('.git/ci/times.tsv')).toMatch(/^(\S+\t\w+\t\S+\tok\t\d+\t\d+\n){4}$/);
-  sh(COMMIT);
+  sh(`echo second >source && ${COMMIT}`);
   expect(await run()).toMatchObject({ code: 0, ran: ALL });
+});
+
+it.each([
+  ['README.md', []],
+  ['test/kit/a.long.test.ts', ['kit']],
+  ['docs/a.md', ['kit']],
+  ['test/kit/helper.ts', ['build', 'leaks', 'kit']],
+  ['src/a.ts', ['build', 'leaks', 'kit']],
+])('after a change of %s, repeats %j', async (path, ran) => {
+  sh(`sed -i '/phase c/d; s|a,b:1/2|leaks,kit|' .ci/long && ${COMMIT}`);
+  await run();
+  sh(`mkdir -p "$(dirname ${path})" && touch ${path} && ${COMMIT}`);
+  expect(await run()).toMatchObject({ code: 0, ran, owed: 'nothing' });
+});
+
+it.each([
+  ['step true; together true true', 0],
+  ['step fails_early; step true', 1],
+  ['together true fails_early true; together true', 1],
+  ["together 'A=1 fails_early'", 1],
+])('runs all steps of "%s", and exits with %i', async (steps, code) => {
+  const B = `set -e; . .ci/steps.sh; fails_early() { false; true; }
+    ${steps}; echo last >>out/ran; report_steps`;
+  expect(await run(['b'], { B })).toMatchObject({ code, ran: ['build', 'b', 'last'] });
 });
 
 it('owes a stage that failed, even if it had passed before', async () => {

@@ -72,6 +72,11 @@ it('the index lists every page, and none of them needs a clone to run a program'
   expect(pages.filter((page) => /^[ $]*node dist\//m.test(read(page)))).toEqual([]);
 });
 
+it('the README gives the two commands that CI runs', () => {
+  const commands = captures(read('README.md'), /^(npm ci && .*?) *(?:#.*)?$/gm);
+  expect(commands.slice(0, 2)).toEqual(['npm ci && npm start', 'npm ci && npm test']);
+});
+
 it('the README lists the packages that a user installs', () => {
   const listed = captures(read('README.md'), /^\| `(\S+)` \|.*\| yes \|$/gm).sort();
   expect(listed).toEqual(Object.keys(MANIFEST.dependencies));

@@ -6,7 +6,7 @@ import type { Reporter, TestCase, TestModule } from 'vitest/node';
 
 /** If a test has several, the first one counts. */
 export const CI_TAGS = [
-  { name: 'ci-long', description: 'Runs in .ci/long, with nothing beside it.' },
+  { name: 'ci-long', description: 'Runs in .ci/long.' },
   { name: 'ci-alone', description: 'Runs in .ci/run, with nothing beside it.' },
 ];
 

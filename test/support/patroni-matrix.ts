@@ -18,6 +18,8 @@ export interface Configuration {
   readonly flags?: readonly string[];
   /** The first major version of Patroni that has the feature. */
   readonly since?: number;
+  /** The failures in which its settings matter. The others repeat one of the first two entries. */
+  readonly own?: readonly string[];
   readonly expected: Readonly<Record<string, Expected>>;
 }
 
@@ -73,18 +75,26 @@ export const MATRIX: Readonly<Record<string, Configuration>> = {
   'local-commit': {
     dcs: SYNC,
     local: { postgresql: { parameters: { synchronous_commit: 'local' } } },
+    own: ['node-crash', 'patroni-hang', 'standby-then-primary'],
     expected: { ...ASYNCHRONOUS, 'standby-then-primary': { ...LOSES, resumes: false } },
   },
   // Writes block without a standby. Of three nodes, one may fail.
   strict: {
     dcs: { ...SYNC, synchronous_mode_strict: true },
+    own: ['standby-crash', 'standby-loss'],
     expected: { ...SYNCHRONOUS, 'standby-crash': SURVIVES, 'standby-loss': STOPS },
   },
-  quorum: { dcs: { synchronous_mode: 'quorum' }, since: 4, expected: SYNCHRONOUS },
+  quorum: {
+    dcs: { synchronous_mode: 'quorum' },
+    since: 4,
+    own: ['node-crash', 'partition', 'standby-loss', 'standby-then-primary'],
+    expected: SYNCHRONOUS,
+  },
   // The reset comes before the key expires. It is a crash, so lagging commits are still lost.
   watchdog: {
     dcs: {},
     local: { watchdog: { mode: 'required' } },
+    own: ['patroni-hang', 'postgres-hang'],
     expected: {
       ...ASYNCHRONOUS,
       'patroni-hang': LOSES,
@@ -92,11 +102,16 @@ export const MATRIX: Readonly<Record<string, Configuration>> = {
     },
   },
   // The leader stays while it reaches all other nodes.
-  failsafe: { dcs: { failsafe_mode: true }, expected: { ...ASYNCHRONOUS, 'dcs-outage': SURVIVES } },
+  failsafe: {
+    dcs: { failsafe_mode: true },
+    own: ['dcs-outage', 'standby-and-dcs', 'partition'],
+    expected: { ...ASYNCHRONOUS, 'dcs-outage': SURVIVES },
+  },
   // dc1 has the primary and two of three etcd members, so dc2 can never take over.
   'two-sites': {
     dcs: SYNC,
     flags: ['--sites', '2', '--nodes', '2'],
+    own: ['site-loss-dc1', 'site-loss-dc2', 'site-cut-dc1'],
     expected: {
       ...OF_TWO_NODES,
       'site-loss-dc1': STOPS,
@@ -108,6 +123,7 @@ export const MATRIX: Readonly<Record<string, Configuration>> = {
   'three-sites': {
     dcs: SYNC,
     flags: ['--sites', '3'],
+    own: ['site-loss-dc1', 'site-loss-dc2', 'site-cut-dc1'],
     expected: {
       ...SYNCHRONOUS,
       'site-loss-dc1': SURVIVES,

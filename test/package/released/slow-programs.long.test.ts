@@ -10,8 +10,9 @@
 // - guide.test.ts and e2e/projects.test.ts, whose examples and stories project.ts runs itself.
 // - cluster/client-faults.test.ts, which needs the network namespace of the cluster suite.
 import { expect, it } from 'vitest';
+import { IS_FULL } from '../../support/full.ts';
 import { referenceProgram } from '../../support/go-programs.mjs';
-import { RELEASES } from '../../support/releases.mjs';
+import { NEWEST_RELEASE, RELEASES } from '../../support/releases.mjs';
 import { breaks } from './exceptions.ts';
 import { movedIn6dedf14, movedIn91097d9b } from './moves.ts';
 import { compile, projectOf, runTests } from './project.ts';
@@ -29,7 +30,13 @@ const FOURTH_KIT = [...KIT.map(movedIn6dedf14), 'test/e2e/serve.test.ts'];
 /** What npm needs to install test runners and another Node, and where they are kept. */
 const FOR_NPM = /^(HOME|ETCD_TEST_CACHE|NODE_EXTRA_CA_CERTS|npm_config_.*|(https?|no)_proxy)$/i;
 
-it.for(RELEASES.slice(0, -1))('passes the tests of %s', { timeout: 1_200_000 }, (commit) =>
+/**
+ * Each test file has a successor in the newest release. Those of the first three run too, because
+ * they are quick, and differ most from their successors.
+ */
+const TESTED = RELEASES.slice(0, IS_FULL ? -1 : 3);
+
+it.for(TESTED)('passes the tests of %s', { timeout: 1_200_000 }, (commit) =>
   expectTestsToPass(commit, expect),
 );
 
@@ -39,7 +46,7 @@ it.for(RELEASES.slice(0, -1))(
   (commit) => expectProgramsToRun(commit, expect),
 );
 
-it.for([
+const SLOW_PARTS = [
   { commit: '50064bc', part: 'client', files: CLIENT, tests: 54 },
   { commit: 'eefdbee', part: 'client', files: CLIENT, tests: 84 },
   { commit: 'eefdbee', part: 'test kit', files: KIT, tests: 51 },
@@ -52,14 +59,30 @@ it.for([
   { commit: '91097d9b', part: 'test kit', files: FOURTH_KIT.map(movedIn91097d9b), tests: 74 },
   { commit: 'd14580e0', part: 'client', files: CLIENT.map(movedIn91097d9b), tests: 98 },
   { commit: 'd14580e0', part: 'test kit', files: FOURTH_KIT.map(movedIn91097d9b), tests: 76 },
-])('keeps the $part of $commit', { timeout: 1_200_000 }, async ({ commit, files, tests }) => {
+];
+
+it.for(SLOW_PARTS)('compiles the tests of the $part of $commit', async ({ commit, files }) => {
   await using project = await projectOf(commit);
-  const env = {
-    ...Object.fromEntries(Object.entries(process.env).filter(([name]) => FOR_NPM.test(name))),
-    ETCD_GO_CMD: await referenceProgram('etcd'),
-  };
-  const compiled = await compile(project, files);
-  const results = await runTests({ ...project, examples: new Map() }, files, env);
-  expect(breaks([...compiled, ...results], [])).toEqual([]);
-  expect(results).toHaveLength(tests);
+  expect(breaks(await compile(project, files), [])).toEqual([]);
 });
+
+const RUN_PARTS = SLOW_PARTS.filter(({ commit }) => IS_FULL || commit === NEWEST_RELEASE);
+
+it('runs the slow tests of the newest release', () => {
+  expect(RUN_PARTS.map(({ commit }) => commit)).toContain(NEWEST_RELEASE);
+});
+
+it.for(RUN_PARTS)(
+  'keeps the $part of $commit',
+  { timeout: 1_200_000 },
+  async ({ commit, files, tests }) => {
+    await using project = await projectOf(commit);
+    const env = {
+      ...Object.fromEntries(Object.entries(process.env).filter(([name]) => FOR_NPM.test(name))),
+      ETCD_GO_CMD: await referenceProgram('etcd'),
+    };
+    const results = await runTests({ ...project, examples: new Map() }, files, env);
+    expect(breaks(results, [])).toEqual([]);
+    expect(results).toHaveLength(tests);
+  },
+);

@@ -1,0 +1,43 @@
+# shellcheck shell=bash
+# Says which stage of .ci/long runs a test file, and which files can affect a stage.
+
+# subject_of FILE: sets SUBJECT to the stage that runs the long tests of that file.
+subject_of() {
+  case $1 in
+    *.scale.test.ts | test/server/logins.* | test/ui/*) SUBJECT=scale ;;
+    test/cluster/outage.*) SUBJECT=speed ;;
+    test/cluster/sim/* | test/cluster/raft/* | src/client/*) SUBJECT=simulation ;;
+    *.cluster.test.ts | test/cluster/*) SUBJECT=cluster ;;
+    test/storage/power-cuts/*) SUBJECT=power-cuts ;;
+    test/storage/*) SUBJECT=storage ;;
+    test/server/leaks/*) SUBJECT=leaks ;;
+    test/server/*) SUBJECT=clients ;;
+    test/compat/* | test/cli/*) SUBJECT=beside-etcd ;;
+    test/kit/*) SUBJECT=kit ;;
+    test/patroni/slow-disks.* | test/patroni/absent-member.*) SUBJECT=dcs ;;
+    test/patroni/check* | test/patroni/matrix* | test/patroni/settings.*) SUBJECT=lab-check ;;
+    test/patroni/*) SUBJECT=lab ;;
+    test/package/released/*) SUBJECT=releases ;;
+    *.package.test.ts | test/package/image.* | test/package/upgrade.*) SUBJECT=package ;;
+    test/package/node-only.*) SUBJECT=project ;;
+    test/package/*) SUBJECT=install ;;
+    *) SUBJECT=project ;;
+  esac
+}
+
+# affects STAGE FILE
+# Safety: a file affects every stage unless it is listed here. test/project/ci-subjects.slow.test.ts
+# compares the list with what the tests import and read.
+affects() {
+  case $2 in
+    # Only the tests of .ci/run judge these.
+    README.md | CHANGELOG.md | CONTRIBUTING.md | ARCHITECTURE.md | *.medium.test.ts) false ;;
+    .github/* | bench/README.md | bench/results/*) [ "$1" = project ] ;;
+    test/compat/README.md) [ "$1" = etcd-e2e ] ;;
+    docs/*.md) [[ $1 =~ ^(cluster|simulation|kit|lab-check|package|install|project)$ ]] ;;
+    *.md) [ "$1" = project ] ;;
+    bench/*) [[ $1 =~ ^(clients|speed|project)$ ]] ;;
+    *.*.test.ts) subject_of "$2" && [ "$1" = "$SUBJECT" ] ;;
+    *.test.ts) [ "$1" = project ] ;;
+  esac
+}

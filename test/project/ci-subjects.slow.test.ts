@@ -1,0 +1,81 @@
+// .ci/long runs every long test, and repeats a stage after a change of any file that its tests use.
+import { execFileSync } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import { basename, dirname, join } from 'node:path';
+import { expect, it } from 'vitest';
+
+const read = (path: string): string => readFileSync(path, 'utf8');
+
+function bash(script: string, ...args: string[]): string[] {
+  const words = ['-ec', `. .ci/long-stages.sh; ${script}`, 'bash', ...args];
+  return execFileSync('bash', words, { encoding: 'utf8' }).split('\n').slice(0, -1);
+}
+
+const STAGES = bash('compgen -A function stage_').map((name) => name.replace('stage_', ''));
+const FILES = bash('git ls-files -co --exclude-standard');
+const TESTS = FILES.filter(
+  (path) =>
+    /\.(long|cluster|scale|package|bench)\.test\.ts$/.test(path) ||
+    (path.endsWith('.test.ts') && /['" ]ci-(long)\b/.test(read(path))),
+);
+
+/** The test files that a stage gives to Vitest, which is replaced here, as are all other programs. */
+function testsOf(stage: string): string[] {
+  const script = `STAGE=$1
+    suite() { if [ $# = 1 ]; then git ls-files "*.$1.test.ts"; else printf '%s\\n' "$@"; fi; }
+    cluster_suite() { suite cluster; }
+    step() { [[ ! $* =~ own_tests|suite ]] || "$@"; }
+    together() { for line; do step eval "$line"; done; }
+    only() { "\${@:2}"; }
+    offline() { "$@"; }; on_current_patroni() { "$@"; }
+    use_archive() { :; }; use_shipped_settings() { :; }
+    "stage_$STAGE"`;
+  return bash(script, stage).filter((word) => word.endsWith('.test.ts'));
+}
+
+/** These files, what they import from outside `src`, and the pages of the manual that they name. */
+function usedBy(tests: readonly string[]): string[] {
+  const used = new Set(tests);
+  for (const path of used) {
+    if (path.endsWith('.md')) continue;
+    const code = read(path);
+    for (const [, target = ''] of code.matchAll(/(?:from |import\()'(\.[^']+)'/g)) {
+      const file = join(dirname(path), target);
+      if (FILES.includes(file) && !file.startsWith('src/')) used.add(file);
+    }
+    // The tests of earlier releases read the pages of those releases.
+    if (path.startsWith('test/package/released/')) continue;
+    for (const [name] of code.matchAll(/[a-z-]+\.md(?=')/g)) {
+      for (const page of FILES.filter((file) => basename(file) === name)) used.add(page);
+    }
+  }
+  return [...used];
+}
+
+function ignoredBy(stage: string, files: readonly string[]): string[] {
+  return bash(`for file; do affects ${stage} "$file" || echo "$file"; done`, ...files);
+}
+
+const SUBJECTS = STAGES.filter((stage) => stage !== 'tools' && stage !== 'build');
+
+it('has at most 20 stages, all of which the script, the workflow and the guide name', () => {
+  expect(STAGES.length).toBeLessThanOrEqual(20);
+  const phases = read('.ci/long').replace(/^#.*/gm, '');
+  for (const text of [phases, read('.github/workflows/long.yml'), read('CONTRIBUTING.md')]) {
+    expect(text.match(/[\w-]+/g)).toEqual(expect.arrayContaining(STAGES));
+  }
+});
+
+it('runs every long test in some stage', () => {
+  const run = SUBJECTS.flatMap(testsOf);
+  expect(TESTS).toContain('test/storage/power-loss.slow.test.ts');
+  expect(TESTS.filter((test) => !run.includes(test))).toEqual([]);
+});
+
+it.each(SUBJECTS)('repeats %s after a change of a file that its tests use', (stage) => {
+  expect(ignoredBy(stage, usedBy(testsOf(stage)))).toEqual([]);
+});
+
+it('would notice a stage that ignores a page which its tests read', () => {
+  expect(ignoredBy('leaks', usedBy(testsOf('simulation')))).toContain('docs/simulation.md');
+});
