@@ -5,6 +5,7 @@
  * returns the token to a client, and it is never persisted.
  */
 
+import type { Cancellable } from '../base/ports.ts';
 import type { Index } from '../base/types.ts';
 
 /** A token's user, and the auth revision that its requests are checked against. */
@@ -42,17 +43,18 @@ export interface TokenProvider {
   tick(nowMs: number): void;
 }
 
+/** An operation fails with `contextCanceled` if its `caller` has left before it begins. */
 export interface Passwords {
   /**
    * Returns a bcrypt hash in Go's format (`$2a$` and the cost). Throws an `EtcdError` if the
    * password exceeds 72 bytes or the queue is full.
    */
-  hash(password: string): Promise<string>;
+  hash(password: string, caller?: Cancellable): Promise<string>;
   /**
    * Returns false for a malformed hash. A `null` hash gives false after the usual time, so timing
    * does not reveal which users exist. Throws an `EtcdError` if the queue is full.
    */
-  matches(password: string, hash: string | null): Promise<boolean>;
+  matches(password: string, hash: string | null, caller?: Cancellable): Promise<boolean>;
   /** Synchronous `hash`, for entries with a plaintext password. Returns null if it is too long. */
   hashNow(password: string): string | null;
   /** Fails queued and later hashing with the `stopped` error. Running hashes still finish. */

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { errors } from '../base/errors.ts';
 import { type LogFields, silentLog } from '../log/log.ts';
-import { BcryptPasswords } from './passwords.ts';
+import { BcryptPasswords, hashThreads } from './passwords.ts';
 
 const quick = (options: object = {}): BcryptPasswords =>
   new BcryptPasswords({ cost: 4, log: silentLog(), ...options });
@@ -85,6 +85,38 @@ describe('the queue', () => {
     await Promise.all(['a', 'b', 'c', 'd'].map(work));
     expect(done).toEqual(['d refused', 'true', 'a', 'b', 'c']);
     expect(await passwords.matches('p', await passwords.hash('p'))).toBe(true);
+  });
+
+  it('gives the places of callers that have left to new ones, and serves the newest', async () => {
+    const passwords = quick({ concurrency: 1, queuedMax: 2 });
+    const caller = { cancelled: false };
+    const done: string[] = [];
+    const work = (name: string): Promise<unknown> =>
+      passwords.hash(name).then(() => done.push(name));
+    const earlier = [work('running'), work('old')];
+    const abandoned = passwords.matches('p', null, caller);
+    caller.cancelled = true;
+    const later = work('new');
+    await expect(abandoned).rejects.toBe(errors.contextCanceled);
+    await Promise.all([...earlier, later]);
+    expect(done).toEqual(['running', 'new', 'old']);
+  });
+
+  it('begins nothing for a caller that has left, unless its writes are kept', async () => {
+    await expect(quick().hash('p', { cancelled: true })).rejects.toBe(errors.contextCanceled);
+    expect(await quick().hash('p', { cancelled: true, keepsWrites: true })).toMatch(/^\$2a/);
+  });
+
+  it.each([
+    [1, undefined, 1],
+    [2, '16', 1],
+    [64, undefined, 2],
+    [4, '16', 3],
+    [64, '16', 8],
+    [64, '2', 1],
+    [64, 'many', 1],
+  ])('with %d cores and a thread pool of %s, runs %d hashes at once', (cores, size, hashes) => {
+    expect(hashThreads(cores, { UV_THREADPOOL_SIZE: size })).toBe(hashes);
   });
 
   it('rejects queued work on close', async () => {

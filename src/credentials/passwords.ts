@@ -1,7 +1,7 @@
 /**
  * bcrypt, compatible with golang.org/x/crypto. It runs in Node's thread pool, except in `hashNow`.
  *
- * WAL syncs use the same pool, so only one or two hashes run at once and the rest wait in a bounded
+ * WAL syncs use the same pool, so hashes take at most half of it and the rest wait in a bounded
  * queue. An administrator can store a hash with a huge cost, but that delays only other password
  * operations.
  */
@@ -12,7 +12,9 @@ import { availableParallelism } from 'node:os';
 import type * as Bcrypt from 'bcrypt';
 import type { Passwords } from '../auth/token-provider.ts';
 import { errors } from '../base/errors.ts';
+import { OverloadQueue, type QueuedClient } from '../base/flow/overload-queue.ts';
 import { limits } from '../base/limits.ts';
+import type { Cancellable } from '../base/ports.ts';
 import type { Log } from '../log/log.ts';
 
 const COST_MIN = 4;
@@ -38,7 +40,7 @@ interface BcryptOptions {
   readonly queuedMax?: number;
 }
 
-interface Waiting {
+interface Waiting extends QueuedClient {
   readonly start: () => void;
   readonly stop: () => void;
 }
@@ -47,11 +49,11 @@ export class BcryptPasswords implements Passwords {
   readonly #cost: number;
   readonly #concurrency: number;
   readonly #queuedMax: number;
-  readonly #queue: Waiting[] = [];
+  readonly #queue = new OverloadQueue<Waiting>('oldest first');
   #running = 0;
   #closed = false;
 
-  constructor({ cost, log, concurrency = threads(), queuedMax }: BcryptOptions) {
+  constructor({ cost, log, concurrency = hashThreads(), queuedMax }: BcryptOptions) {
     this.#cost = cost >= COST_MIN && cost <= COST_MAX ? cost : COST_DEFAULT;
     if (this.#cost !== cost) {
       log.warn('use default bcrypt cost instead of the invalid given cost', {
@@ -65,10 +67,10 @@ export class BcryptPasswords implements Passwords {
     this.#queuedMax = queuedMax ?? limits.passwordsQueuedMax;
   }
 
-  async hash(password: string): Promise<string> {
+  async hash(password: string, caller?: Cancellable): Promise<string> {
     const bytes = Buffer.from(password);
     if (bytes.length > PASSWORD_BYTES_MAX) throw errors.passwordTooLong;
-    return await this.#withSlot(() => bcrypt().hash(bytes, this.#newSalt()));
+    return await this.#withSlot(caller, () => bcrypt().hash(bytes, this.#newSalt()));
   }
 
   hashNow(password: string): string | null {
@@ -76,7 +78,7 @@ export class BcryptPasswords implements Passwords {
     return bytes.length > PASSWORD_BYTES_MAX ? null : bcrypt().hashSync(bytes, this.#newSalt());
   }
 
-  async matches(password: string, hash: string | null): Promise<boolean> {
+  async matches(password: string, hash: string | null, caller?: Cancellable): Promise<boolean> {
     const parts = hash === null ? null : HASH.exec(hash);
     if (hash !== null && parts === null) return false;
     const [, digits = String(this.#cost), salt = NO_SALT, digest = NO_DIGEST] = parts ?? [];
@@ -84,23 +86,31 @@ export class BcryptPasswords implements Passwords {
     if (cost < COST_MIN || cost > COST_MAX) return false;
     // Truncate as Go does. This library would wrap a long password's length at 256.
     const bytes = Buffer.from(password).subarray(0, PASSWORD_BYTES_MAX);
-    const made = await this.#withSlot(() => bcrypt().hash(bytes, saltText(cost, salt)));
+    const made = await this.#withSlot(caller, () => bcrypt().hash(bytes, saltText(cost, salt)));
     return timingSafeEqual(Buffer.from(made.slice(-NO_DIGEST.length)), Buffer.from(digest));
   }
 
   close(): Promise<void> {
     this.#closed = true;
-    for (const waiting of this.#queue.splice(0)) waiting.stop();
+    for (const waiting of this.#queue.takeAll()) waiting.stop();
     return Promise.resolve();
   }
 
-  async #withSlot(work: () => Promise<string>): Promise<string> {
+  async #withSlot(caller: Cancellable | undefined, work: () => Promise<string>): Promise<string> {
     if (this.#closed) throw errors.stopped;
+    const hasLeft = (): boolean => caller?.cancelled === true && caller.keepsWrites !== true;
+    if (hasLeft()) throw errors.contextCanceled;
     if (this.#running >= this.#concurrency) {
+      if (this.#queue.length >= this.#queuedMax) this.#queue.dropAbandoned();
       if (this.#queue.length >= this.#queuedMax) throw errors.tooManyRequests;
       // The operation that finishes hands over its slot, so `#running` stays the same.
       await new Promise<void>((start, reject) => {
-        this.#queue.push({ start, stop: () => reject(errors.stopped) });
+        this.#queue.add({
+          start,
+          stop: () => reject(errors.stopped),
+          hasLeft,
+          onDropped: () => reject(errors.contextCanceled),
+        });
       });
     } else {
       this.#running++;
@@ -108,7 +118,7 @@ export class BcryptPasswords implements Passwords {
     try {
       return await work();
     } finally {
-      const next = this.#queue.shift();
+      const next = this.#queue.take();
       if (next === undefined) this.#running--;
       else next.start();
     }
@@ -119,9 +129,13 @@ export class BcryptPasswords implements Passwords {
   }
 }
 
-/** The number of concurrent hashes. It leaves a core for the event loop where possible. */
-function threads(): number {
-  return availableParallelism() > 2 ? limits.passwordConcurrency : 1;
+/**
+ * Returns the number of concurrent hashes. Where possible, it leaves a core for the event loop, and
+ * half of the thread pool for the WAL and the backend. The pool has four threads by default.
+ */
+export function hashThreads(cores = availableParallelism(), env = process.env): number {
+  const poolSize = Number.parseInt(env['UV_THREADPOOL_SIZE'] ?? '4', 10) || 1;
+  return Math.max(1, Math.min(cores - 1, Math.floor(poolSize / 2)));
 }
 
 function saltText(cost: number, salt: string): string {

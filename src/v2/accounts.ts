@@ -4,6 +4,7 @@
  */
 
 import type { Passwords } from '../auth/token-provider.ts';
+import type { Cancellable } from '../base/ports.ts';
 import { EMPTY_V2_REQUEST, type V2Request } from '../codec/v2-request.ts';
 import { HttpError, toJson } from './http/call.ts';
 import { v2Limits } from './limits.ts';
@@ -78,24 +79,30 @@ export class Accounts {
     return this.findRole(name) ?? refuse(404, `Role ${name} does not exist.`);
   }
 
-  async authenticate(name: string, password: string): Promise<User | null> {
+  async authenticate(name: string, password: string, caller: Cancellable): Promise<User | null> {
     const hash = this.findUser(name)?.password ?? null;
-    if (!(await this.#passwords.matches(password, hash))) return null;
+    if (!(await this.#passwords.matches(password, hash, caller))) return null;
     const user = this.findUser(name);
     return user?.password === hash ? user : null;
   }
 
-  async createUser(given: User): Promise<User> {
+  async createUser(given: User, caller: Cancellable): Promise<User> {
     const name = given.user;
     if (given.password === '') refuse(400, `Cannot create user ${name} with an empty password`);
-    const user = withRootRole({ ...given, password: await this.#passwords.hash(given.password) });
+    const password = await this.#passwords.hash(given.password, caller);
+    const user = withRootRole({ ...given, password });
     if (!(await this.#create(`${USERS}/${name}`, user)))
       refuse(409, `User ${name} already exists.`);
     return user;
   }
 
-  async updateUser({ user: name, password }: User, grant: Names, revoke: Names): Promise<User> {
-    const hash = password === '' ? null : await this.#passwords.hash(password);
+  async updateUser(
+    { user: name, password }: User,
+    grant: Names,
+    revoke: Names,
+    caller: Cancellable,
+  ): Promise<User> {
+    const hash = password === '' ? null : await this.#passwords.hash(password, caller);
     const old = this.user(name);
     const roles = new Set(old.roles);
     for (const role of grant ?? []) {

@@ -21,6 +21,8 @@ export type AuthService = Service<typeof Auth>;
 
 function logAuthFailure(log: Log, user: string, error: unknown): void {
   if (!(error instanceof EtcdError) || error === errors.authNotEnabled) return;
+  // The password of a caller that has left was not checked.
+  if (error === errors.contextCanceled) return;
   log.warn('invalid authentication was requested', { user, error: appliedErrorText(error) });
 }
 
@@ -49,12 +51,12 @@ export function createAuth(
     };
   }
 
-  async function hashed(password: string): Promise<string> {
-    return Buffer.from(await passwords.hash(password)).toString('base64');
+  async function hashed(password: string, caller?: Caller): Promise<string> {
+    return Buffer.from(await passwords.hash(password, caller)).toString('base64');
   }
 
   /** Verifies the password, and returns the auth revision at which it was checked. */
-  async function checkPassword(name: string, password: string): Promise<number> {
+  async function checkPassword(name: string, password: string, caller?: Caller): Promise<number> {
     const { auth } = access;
     if (!auth.enabled) throw errors.authNotEnabled;
     const user = auth.user(name);
@@ -62,7 +64,7 @@ export function createAuth(
     const { revision } = auth;
     const stored = user === null ? '' : Buffer.from(user.password).toString('latin1');
     // An empty stored hash matches no password.
-    if (!(await passwords.matches(password, stored === '' ? null : stored))) {
+    if (!(await passwords.matches(password, stored === '' ? null : stored, caller))) {
       if (user !== null) log.info('invalid password', { 'user-name': name });
       throw errors.authFailed;
     }
@@ -81,7 +83,7 @@ export function createAuth(
     async authenticate({ name, password }, caller) {
       await replica.readBarrier(caller);
       for (;;) {
-        const revision = await checkPassword(name, password).catch((error: unknown) => {
+        const revision = await checkPassword(name, password, caller).catch((error: unknown) => {
           logAuthFailure(log, name, error);
           throw error;
         });
@@ -98,7 +100,7 @@ export function createAuth(
       const hashedPassword =
         request.options?.noPassword === true
           ? request.hashedPassword
-          : await hashed(request.password);
+          : await hashed(request.password, caller);
       await propose('authUserAdd', { ...request, password: '', hashedPassword }, caller);
       return { header: header() };
     },
@@ -117,7 +119,7 @@ export function createAuth(
 
     // As in etcd, the client's own `hashedPassword` is used if `password` is empty.
     async userChangePassword({ name, password, hashedPassword: given }, caller) {
-      const hashedPassword = password === '' ? given : await hashed(password);
+      const hashedPassword = password === '' ? given : await hashed(password, caller);
       const command = { name, password: '', hashedPassword };
       await propose('authUserChangePassword', command, caller);
       return { header: header() };

@@ -28,7 +28,7 @@ import type { Context } from './context.ts';
 async function userOf(accounts: Accounts, call: Call): Promise<User | null> {
   if (!call.request.headers.authorization) return accounts.findUser(call.client.commonName);
   const given = basicCredentials(call);
-  return given && accounts.authenticate(given.name, given.password);
+  return given && accounts.authenticate(given.name, given.password, call);
 }
 
 export async function mayAccessKey(
@@ -124,8 +124,8 @@ export class AuthEndpoints {
       throw new HttpError(400, 'User JSON contains both roles and grant/revoke');
     const creates = hasRoles || (!changesRoles && accounts.findUser(name) === null);
     const { roles } = await (creates
-      ? accounts.createUser(given)
-      : accounts.updateUser(given, grant, revoke));
+      ? accounts.createUser(given, call)
+      : accounts.updateUser(given, grant, revoke, call));
     // etcd: a user that is created with roles gets 200.
     respondJson(call, creates && !hasRoles ? 201 : 200, { user: name, roles });
   }

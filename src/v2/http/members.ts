@@ -164,6 +164,7 @@ async function userOf({ replica, passwords }: Context, call: Call): Promise<stri
   const storedHash = (): string =>
     Buffer.from(replica.view().auth.user(given.name)?.password ?? '').toString();
   const hash = storedHash();
-  const isValid = (await passwords.matches(given.password, hash || null)) && hash === storedHash();
+  const isValid =
+    (await passwords.matches(given.password, hash || null, call)) && hash === storedHash();
   return isValid ? given.name : '';
 }
