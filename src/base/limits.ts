@@ -25,6 +25,8 @@ export const limits = {
   turnMsMax: 3,
   /** Time budget per event loop iteration for all connections that share a `FairQueue`. */
   receiveMsPerTurn: 5,
+  /** Once that budget is spent, accepting connections may delay the next one for this long. */
+  acceptMsMax: 5,
   /** Time budget per event loop iteration, shared by all long reads, scans and hashes. */
   longWorkMsPerTurn: 5,
   /** Bytes of entries in one append message (etcd: maxSizePerMsg). */
@@ -208,8 +210,6 @@ export const limits = {
   simpleTokensMax: 250_000,
   /** Size of the cache of verified JWTs, in entries of about 1 KiB. */
   jwtCacheEntriesMax: 10_000,
-  /** Most bcrypt operations that run at once. They share the thread pool with the WAL's fsyncs. */
-  passwordConcurrency: 2,
   /** Queued bcrypt operations. Each takes about 50 ms at the default cost. */
   passwordsQueuedMax: 1000,
   /** Maximum length of a request's JSON in the audit log. For a longer one, the size is logged. */
@@ -271,6 +271,8 @@ export const limits = {
    * A handshake that exceeds the limit aborts the oldest one.
    */
   tlsHandshakesMax: 2000,
+  /** The kernel queues this many connections for a listener, or `net.core.somaxconn` if less. */
+  listenBacklog: 4096,
   /** How long a shutdown waits for calls, unless a response is still being read. */
   closeGraceMs: 1000,
   /** etcd: milliseconds that a client may take to send the head of an HTTP request. */

@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process';
 import { X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -16,7 +17,9 @@ import { quietBoundary, takeUnexpected } from '../../test/support/unexpected.ts'
 import { FairQueue } from '../base/flow/fair-queue.ts';
 import { limits } from '../base/limits.ts';
 import { createLog } from '../log/lines.ts';
+import { silentLog } from '../log/log.ts';
 import { sourceProblem } from './certificate.ts';
+import { Material } from './material.ts';
 import { thisNode } from './presented.ts';
 import { type Protocols, ServerTls, type ServerTlsOptions } from './server-tls.ts';
 import { NO_TLS, type TlsInfo } from './tls-info.ts';
@@ -489,11 +492,18 @@ describe('an invalid or incomplete handshake', () => {
   });
 });
 
-it('schedules complete ClientHellos through the fair queue, newest first', async () => {
+/** Starts a server, and returns the time slices that it asks for, which the test must run. */
+async function serveByHand(): Promise<(() => void)[]> {
   const turns: (() => void)[] = [];
   const fairQueue = new FairQueue({ monotonic: () => 0, defer: setImmediate });
-  const take = (_hearing: unknown, work: () => void): boolean => turns.push(work) < 0;
-  await serve({ fairQueue: { createFlow: () => fairQueue.createFlow(), take, wait: take } });
+  const take = (_flow: unknown, work: () => void): boolean => turns.push(work) < 0;
+  const createFlow = () => fairQueue.createFlow();
+  await serve({ fairQueue: { createFlow, take, wait: take, afterPoll: (fn) => fn() } });
+  return turns;
+}
+
+it('schedules complete ClientHellos through the fair queue, newest first', async () => {
+  const turns = await serveByHand();
   const hello = await helloOf();
   const early = plain(hello);
   await expect.poll(() => turns.length).toBe(1);
@@ -532,6 +542,7 @@ it('does not make an open connection wait for all pending ClientHellos', async (
       createFlow: () => fairQueue.createFlow(),
       take: (flow, work) => fairQueue.take(flow, timed(work)),
       wait: (flow, work) => fairQueue.wait(flow, timed(work)),
+      afterPoll: (fn) => fn(),
     },
   });
   // The open connection uses up this iteration's time, so everything that follows is queued.
@@ -557,6 +568,48 @@ it('does not make an open connection wait for all pending ClientHellos', async (
   await responses;
   for (const socket of sockets) socket.destroy();
   await expect.poll(() => lines.length).toBe(50);
+});
+
+it('signs nothing for clients that left before they were accepted', async () => {
+  await serve({ log: silentLog() });
+  const hello = await helloOf();
+  const handshakes = vi.spyOn(Material.prototype, 'context');
+  onTestFinished(() => handshakes.mockRestore());
+  // This process accepts nothing until the clients have exited.
+  const script = `const hello = fs.readFileSync(0);
+    for (let i = 0; i < 100; i++) {
+      const socket = net.connect(${port()}, '127.0.0.1').end(hello, () => socket.destroy());
+    }`;
+  execFileSync(process.execPath, ['-e', script], { input: hello, timeout: 60_000 });
+  expect(await answer(authority.issue())).toBe('hello ');
+  // Both ends of the last connection are in `clients`.
+  await expect.poll(() => clients.filter((one) => one.closed).length).toBe(102);
+  expect(handshakes).toHaveBeenCalledTimes(1);
+});
+
+describe('a ClientHello that waits for its turn', () => {
+  async function waiting() {
+    const turns = await serveByHand();
+    const connected = once(server, 'connection');
+    const client = plain(await helloOf());
+    const [raw] = (await connected) as [Socket];
+    await expect.poll(() => turns.length).toBe(1);
+    return { client, raw };
+  }
+
+  it('frees its connection as soon as the client leaves', async () => {
+    const { client, raw } = await waiting();
+    client.destroy();
+    await expect.poll(() => raw.closed).toBe(true);
+  });
+
+  it('buffers only a limited amount of further input', async () => {
+    const { client, raw } = await waiting();
+    client.write(Buffer.alloc(2 ** 20));
+    await expect.poll(() => raw.isPaused()).toBe(true);
+    expect(raw.bytesRead).toBeLessThan(2 ** 19);
+    await closed(raw.destroy());
+  });
 });
 
 /** Captures a real ClientHello. */

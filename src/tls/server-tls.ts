@@ -15,6 +15,7 @@ import type { TLSSocket } from 'node:tls';
 import { must } from '../base/assert.ts';
 import type { Boundary } from '../base/boundary.ts';
 import type { FairQueue } from '../base/flow/fair-queue.ts';
+import { OverloadQueue, type QueuedClient } from '../base/flow/overload-queue.ts';
 import { limits } from '../base/limits.ts';
 import { peerName } from '../h2/peer-name.ts';
 import type { Log, LogFields } from '../log/log.ts';
@@ -35,7 +36,7 @@ export interface ServerTlsOptions {
   readonly checksSource: boolean;
   readonly log: Log;
   readonly boundary: Boundary;
-  readonly fairQueue: Pick<FairQueue, 'createFlow' | 'take' | 'wait'>;
+  readonly fairQueue: Pick<FairQueue, 'createFlow' | 'take' | 'wait' | 'afterPoll'>;
   /** Milliseconds since the epoch. */
   readonly now: () => number;
   /** For `checksSource`. Without it, only the IP addresses in a certificate can match. */
@@ -49,6 +50,10 @@ export type Protocols = readonly ('http/1.1' | 'h2')[];
 
 /** `commonName` is the client certificate's if client cert auth is enabled, and otherwise ''. */
 type OnSecure = (socket: TLSSocket, commonName: string) => void;
+
+interface PendingHello extends QueuedClient {
+  respond(): void;
+}
 
 const NO_RESOLVER: Resolver = { names: async () => [], addresses: async () => [] };
 
@@ -67,7 +72,7 @@ export class ServerTls {
    * serves a new flow before the open connections, so with a slice for each ClientHello, they would
    * have to wait for all of them.
    */
-  readonly #hellos: (() => void)[] = [];
+  readonly #hellos = new OverloadQueue<PendingHello>('newest first');
 
   /** Throws a `TlsError` if the settings or their files are invalid. */
   constructor(options: ServerTlsOptions) {
@@ -97,27 +102,28 @@ export class ServerTls {
     const [oldest] = this.#inFlight;
     const atOnceMax = this.#options.handshakesMax ?? limits.tlsHandshakesMax;
     if (this.#inFlight.size > atOnceMax) oldest?.refuse('too many handshakes');
-    const { fairQueue, handshakeMsMax = limits.tlsHandshakeMsMax } = this.#options;
-    handshake.awaitHello(handshakeMsMax, () => {
-      const begin = (): void => this.#begin(handshake, protocols, onSecure);
-      const { boundary } = this.#options;
-      this.#hellos.push(() =>
-        boundary.call('tls', begin, ({ message }) => handshake.refuse(message)),
-      );
+    const { boundary, fairQueue, handshakeMsMax = limits.tlsHandshakeMsMax } = this.#options;
+    const begin = (): void => this.#begin(handshake, protocols, onSecure);
+    const enqueue = (): void => {
+      this.#hellos.add({
+        hasLeft: () => handshake.isFinished || !raw.readable,
+        respond: () => boundary.call('tls', begin, ({ message }) => handshake.refuse(message)),
+      });
       if (this.#hellos.length === 1) fairQueue.take(fairQueue.createFlow(), this.#serveHello);
-    });
+    };
+    // If the client has already left, the end of its connection is read in the next poll.
+    handshake.awaitHello(handshakeMsMax, () => fairQueue.afterPoll(enqueue));
   }
 
-  /** Responds to the newest ClientHello, and queues a time slice for the next one. */
+  /** Responds to one ClientHello, and queues a time slice for the next one. */
   readonly #serveHello = (): void => {
     const { fairQueue } = this.#options;
-    const begin = must(this.#hellos.pop(), 'a time slice is queued only for a pending ClientHello');
+    const hello = this.#hellos.take();
     if (this.#hellos.length > 0) fairQueue.wait(fairQueue.createFlow(), this.#serveHello);
-    begin();
+    hello?.respond();
   };
 
   #begin(handshake: Handshake, protocols: Protocols, onSecure: OnSecure): void {
-    if (handshake.isFinished) return;
     let trust: Trust;
     try {
       const secureContext = this.#material.context();
@@ -214,6 +220,8 @@ class Handshake {
   #socket: TLSSocket | null = null;
   #endsMs = Number.POSITIVE_INFINITY;
   #isFinished = false;
+  /** Stops reading, and pushes what was read back onto the socket for OpenSSL. */
+  #unread: (() => void) | null = null;
 
   constructor(raw: Socket, remoteName: string, options: HandshakeOptions) {
     this.#raw = raw;
@@ -225,25 +233,31 @@ class Handshake {
     return this.#isFinished;
   }
 
-  /** Waits for a complete ClientHello, pushes it back onto the socket, and calls `onHello`. */
+  /** Calls `onHello` after a complete ClientHello, and reads on to notice if the client leaves. */
   awaitHello(msMax: number, onHello: () => void): void {
     const raw = this.#raw;
     const hello = new ClientHello();
     const chunks: Buffer[] = [];
     let bytes = 0;
+    let isComplete = false;
     this.#endsMs = performance.now() + msMax;
     const local = `${raw.localAddress}:${raw.localPort}`.replace(/^::ffff:/, '');
     const late = (): void => this.refuse(`read tcp ${local}->${this.#remoteName}: i/o timeout`);
     const onData = (chunk: Buffer): void => {
       chunks.push(chunk);
       bytes += chunk.length;
-      const isComplete = hello.add(chunk);
-      if (!isComplete && bytes > HELLO_BYTES_MAX) return this.refuse(tooLong(bytes));
-      if (!isComplete) return;
+      if (isComplete) {
+        if (bytes > HELLO_BYTES_MAX) raw.pause();
+        return;
+      }
+      isComplete = hello.add(chunk);
+      if (isComplete) onHello();
+      else if (bytes > HELLO_BYTES_MAX) this.refuse(tooLong(bytes));
+    };
+    this.#unread = () => {
       raw.off('data', onData);
       raw.pause();
       raw.unshift(Buffer.concat(chunks.splice(0)));
-      onHello();
     };
     raw.setTimeout(msMax);
     raw.on('timeout', late);
@@ -259,6 +273,7 @@ class Handshake {
   };
 
   begin({ secureContext, requiresCertificate, protocols }: HandshakeSettings): void {
+    this.#unread?.();
     const socket = acceptTls(this.#raw, {
       secureContext,
       requestCert: requiresCertificate,

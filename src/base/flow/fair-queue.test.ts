@@ -95,3 +95,38 @@ it('does not penalize time used while the queue was empty', async () => {
   for (let i = 0; i < 10; i++) talker(1);
   expect(await heard(busy)).toBeLessThan(25);
 });
+
+it.each([
+  { arriving: 0, waitMs: 0 },
+  { arriving: 3, waitMs: 3 },
+  { arriving: 1000, waitMs: limits.acceptMsMax },
+])('lets queued work wait $waitMs ms for $arriving new connections', ({ arriving, waitMs }) => {
+  let nowMs = 0;
+  const deferred: (() => void)[] = [];
+  const queue = new FairQueue({ monotonic: () => nowMs, defer: (fn) => deferred.push(fn) });
+  // The second round shows that the allowance is renewed.
+  for (let round = 0; round < 2; round++) {
+    let ranMs: number | undefined;
+    queue.wait(queue.createFlow(), () => {
+      ranMs = nowMs;
+    });
+    nowMs += limits.receiveMsPerTurn;
+    const spentMs = nowMs;
+    for (; ranMs === undefined && deferred.length > 0; nowMs++) {
+      if (nowMs - spentMs < arriving) queue.noteAccepted();
+      deferred.shift()?.();
+    }
+    expect(ranMs).toBe(spentMs + waitMs);
+  }
+});
+
+it('delays nothing for a new connection while the budget lasts', () => {
+  const deferred: (() => void)[] = [];
+  const queue = new FairQueue({ monotonic: () => 0, defer: (fn) => deferred.push(fn) });
+  let runs = 0;
+  queue.noteAccepted();
+  queue.take(queue.createFlow(), () => runs++);
+  queue.wait(queue.createFlow(), () => runs++);
+  deferred.shift()?.();
+  expect(runs).toBe(2);
+});

@@ -39,6 +39,9 @@ export class FairQueue {
   #virtualMs = 0;
   /** When this event loop iteration started to use its time budget, or `null` if it has not. */
   #sinceMs: number | null = null;
+  /** When an iteration first ended with that budget spent, or `null` if none has. */
+  #spentMs: number | null = null;
+  #hasAccepted = false;
 
   constructor(clock: Pick<Clock, 'monotonic' | 'defer'>) {
     this.#clock = clock;
@@ -67,6 +70,20 @@ export class FairQueue {
   wait(flow: Flow, work: () => void): void {
     if (flow.asked === null) this.#enqueue(flow, work);
     else flow.asked.push(work);
+  }
+
+  /** Calls `fn` once the sockets have been polled again, which a single deferral may precede. */
+  afterPoll(fn: () => void): void {
+    this.#clock.defer(() => this.#clock.defer(fn));
+  }
+
+  /**
+   * Notes a new connection, behind which the kernel may hold more. Node may accept only one in each
+   * iteration, so with a whole budget after each, they would wait there until their clients give up.
+   * The budget is therefore not renewed while connections arrive, for up to `limits.acceptMsMax`.
+   */
+  noteAccepted(): void {
+    this.#hasAccepted = true;
   }
 
   #enqueue(flow: Flow, work: () => void): void {
@@ -110,11 +127,26 @@ export class FairQueue {
     const nowMs = this.#clock.monotonic();
     if (this.#sinceMs !== null) return nowMs - this.#sinceMs < limits.receiveMsPerTurn;
     this.#sinceMs = nowMs;
-    this.#clock.defer(() => {
-      this.#sinceMs = null;
-      this.#next();
-    });
+    this.#clock.defer(this.#endIteration);
     return true;
+  }
+
+  readonly #endIteration = (): void => {
+    if (this.#hasAccepted && this.#mayKeepAccepting()) {
+      this.#clock.defer(this.#endIteration);
+    } else {
+      this.#sinceMs = null;
+      this.#spentMs = null;
+    }
+    this.#hasAccepted = false;
+    this.#next();
+  };
+
+  #mayKeepAccepting(): boolean {
+    if (this.#hasTime()) return true;
+    const nowMs = this.#clock.monotonic();
+    this.#spentMs ??= nowMs;
+    return nowMs - this.#spentMs < limits.acceptMsMax;
   }
 
   #next(): void {

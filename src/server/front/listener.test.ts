@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { createServer as createHttpServer, type Server } from 'node:http';
@@ -5,9 +6,10 @@ import { connect, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { TLSSocket } from 'node:tls';
-import { afterEach, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { IS_POSIX } from '../../../test/support/posix.ts';
 import { limits } from '../../base/limits.ts';
+import { fairQueue } from '../../platform/clock.ts';
 import { ConnectionLimit, clientConnectionsMax } from './connection-limit.ts';
 import {
   type Listener,
@@ -313,4 +315,26 @@ describe('a client that has closed its side of the connection', () => {
     await once(await halfClosed(), 'readable');
     await expect.poll(() => listener.connectionCount()).toBe(0);
   });
+});
+
+it.runIf(process.platform === 'linux')(
+  "has the kernel queue more connections than Node's default of 511",
+  () => {
+    const count = Math.min(600, Number(readFileSync('/proc/sys/net/core/somaxconn', 'latin1')));
+    // This process accepts nothing until all clients have connected and exited.
+    const script = `let connected = 0;
+    for (let i = 0; i < ${count}; i++) {
+      net.connect(${new URL(listener.url).port}, '127.0.0.1', () => connected++).unref();
+    }
+    process.on('exit', () => fs.writeSync(1, String(connected)));`;
+    expect(Number(execFileSync(process.execPath, ['-e', script], { timeout: 30_000 }))).toBe(count);
+  },
+);
+
+it('has the fair queue leave time for the connections behind a new one', async () => {
+  const noted = vi.spyOn(fairQueue, 'noteAccepted');
+  onTestFinished(() => noted.mockRestore());
+  await client();
+  await expect.poll(() => listener.connectionCount()).toBe(1);
+  expect(noted).toHaveBeenCalledTimes(1);
 });

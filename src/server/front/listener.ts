@@ -11,6 +11,7 @@ import type { Server as HttpServer } from 'node:http';
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
 import { limits } from '../../base/limits.ts';
 import { joinHostPort, splitUrl } from '../../config/url.ts';
+import { fairQueue } from '../../platform/clock.ts';
 import { resolveHost } from '../../platform/hosts.ts';
 import type { UnsentLimit } from '../../platform/unsent-limit.ts';
 import type { Protocols, ServerTls } from '../../tls/server-tls.ts';
@@ -114,6 +115,7 @@ export async function listen(
     keepAliveInitialDelay: limits.tcpKeepaliveMs,
   };
   const server = createServer(options, (socket) => {
+    fairQueue.noteAccepted();
     socket.unref();
     sockets.add(socket);
     undispatched.add(socket);
@@ -248,11 +250,12 @@ function detectProtocol(
 async function bind(server: Server, url: string, unsent: UnsentLimit | null): Promise<string> {
   const listening = (address: string): Promise<unknown> =>
     once(server, 'listening').catch((error) => Promise.reject(bindError(error, address)));
+  const backlog = limits.listenBacklog;
   if (/^unixs?:/.test(url)) {
     const { address: path } = splitUrl(url);
     // As in etcd, remove a socket file left by an earlier run.
     if (statSync(path, { throwIfNoEntry: false })?.isSocket() === true) await rm(path);
-    server.listen({ path });
+    server.listen({ path, backlog });
     await listening(`unix ${path}`);
     return url;
   }
@@ -263,7 +266,9 @@ async function bind(server: Server, url: string, unsent: UnsentLimit | null): Pr
   });
   // Go listens on both IPv4 and IPv6 for either wildcard. Omitting the host makes Node do so too.
   const address = host === '0.0.0.0' || host === '::' ? { port } : { host, port };
-  server.listen(unsent?.bind(address) ?? address);
+  const bound = unsent?.bind(address) ?? address;
+  if (bound === address) server.listen({ ...address, backlog });
+  else server.listen(bound, backlog);
   await listening(`tcp ${joinHostPort(host, port)}`);
   return `${protocol}//${hostname}:${(server.address() as AddressInfo).port}`;
 }
