@@ -52,7 +52,8 @@ export function createMetrics(options: MetricsOptions) {
   // Registered only for compatibility with etcd. These metrics stay at 0.
   v2StoreMetrics(families);
   grpcProxyMetrics(families);
-  addProcessFamilies(families);
+  let descriptors: number | null = null;
+  addProcessFamilies(families, () => descriptors);
   const stopRuntime = addRuntimeFamilies(families);
   const scrapes = scrapeMetrics(families);
   server.version.with({ server_version: options.serverVersion }).set(1);
@@ -63,7 +64,8 @@ export function createMetrics(options: MetricsOptions) {
   const beforeScrape = new Set<() => void>();
   const refresh = () => {
     os.fdLimit.set(openFilesLimit() ?? 0);
-    os.fdUsed.set(openFiles() ?? 0);
+    descriptors = openFiles();
+    os.fdUsed.set(descriptors ?? 0);
     for (const fn of beforeScrape) fn();
   };
   return {

@@ -4,7 +4,7 @@
  * active resources for goroutines. Memory statistics without an equivalent are 0.
  */
 
-import { readdirSync, readFileSync } from 'node:fs';
+import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { PerformanceObserver } from 'node:perf_hooks';
 import { getHeapStatistics, type HeapInfo } from 'node:v8';
@@ -36,7 +36,8 @@ function addReading(
 
 // ---- process_* ------------------------------------------------------------------------------
 
-export function addProcessFamilies(families: Families): void {
+/** `descriptors` returns the scrape's count of open files, which can be costly to take twice. */
+export function addProcessFamilies(families: Families, descriptors: Reading): void {
   const add = (type: MetricType, name: string, help: string, read: Reading) =>
     addReading(families, type, `process_${name}`, help, read);
   add('counter', 'cpu_seconds_total', 'Total user and system CPU time spent in seconds.', () => {
@@ -56,7 +57,7 @@ export function addProcessFamilies(families: Families): void {
     'Number of bytes sent by the process over the network.',
     () => networkBytes('OutOctets'),
   );
-  add('gauge', 'open_fds', 'Number of open file descriptors.', openFiles);
+  add('gauge', 'open_fds', 'Number of open file descriptors.', descriptors);
   add('gauge', 'resident_memory_bytes', 'Resident memory size in bytes.', () =>
     process.memoryUsage.rss(),
   );
@@ -77,7 +78,8 @@ export function addProcessFamilies(families: Families): void {
 
 export function openFiles(): number | null {
   try {
-    return readdirSync('/proc/self/fd').length;
+    // Since Linux 6.2, the directory's size is the count. Before, it is 0.
+    return statSync('/proc/self/fd').size || readdirSync('/proc/self/fd').length;
   } catch {
     // Not Linux: the metric is left out.
     return null;
