@@ -9,8 +9,9 @@ import { build } from 'rolldown';
 const HERE = import.meta.dirname;
 const dir = mkdtempSync(join(tmpdir(), 'etcd-bench-code-'));
 process.once('exit', () => rmSync(dir, { recursive: true }));
+const runner = process.argv[2] === 'reconnect' ? 'reconnect' : 'run';
 await build({
-  input: ['run', 'profile-hook', 'in-process', 'rewind-process', 'fault-process'].map((name) =>
+  input: [runner, 'profile-hook', 'in-process', 'rewind-process', 'fault-process'].map((name) =>
     join(HERE, `${name}.ts`),
   ),
   platform: 'node',
@@ -31,4 +32,4 @@ await build({
   ],
   output: { dir, entryFileNames: '[name].mjs', chunkFileNames: '[name]-[hash].mjs' },
 });
-await import(pathToFileURL(join(dir, 'run.mjs')).href);
+await import(pathToFileURL(join(dir, `${runner}.mjs`)).href);

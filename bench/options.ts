@@ -10,6 +10,7 @@ import { ROWS, rowsNamed } from './rows.ts';
 const namesIn = (group: string): string[] => rowsNamed([group]).map(({ name }) => name);
 
 export const HELP = `Usage: npm run bench -- [options]
+       npm run bench -- reconnect --help
 
   --rows A,B      rows, groups or the first words of rows to measure (default: all)
   --rounds N      rounds of each row (default: 5)

@@ -1,6 +1,7 @@
 /** Starts processes that do not outlive the benchmark, and reads their CPU time and memory. */
 
-import { readFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Program } from '../test/support/program.ts';
 
@@ -28,6 +29,17 @@ export function launch(command: readonly string[], env: NodeJS.ProcessEnv = {}):
 
 export function killAll(): void {
   for (const program of running) program.kill('SIGKILL');
+}
+
+/** Makes a directory for the members' data. At exit, kills all programs and removes it. */
+export function runDirectory(parent: string): string {
+  const directory = mkdtempSync(join(parent, 'etcd-bench-'));
+  process.once('exit', () => {
+    killAll();
+    rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
+  });
+  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.once(signal, () => process.exit(1));
+  return directory;
 }
 
 /** Rejects unless the program exits with 0. */

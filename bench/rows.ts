@@ -2,6 +2,7 @@
 
 import { join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
+import { BUSY_TLS } from './busy-tls.ts';
 import { DCS } from './dcs.ts';
 import { DISCOVERY } from './discovery.ts';
 import { MATRIX } from './faults/rows.ts';
@@ -89,6 +90,7 @@ export const ROWS: readonly Row[] = [
   NEIGHBOUR,
   ...MATRIX,
   ...DCS,
+  BUSY_TLS,
   PROGRESS,
   FLEET,
   ...DISCOVERY,

@@ -1,7 +1,7 @@
 /** The runner: measures each row on each side in alternating rounds, and prints the report. */
 
-import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
-import { join, resolve } from 'node:path';
+import { mkdirSync } from 'node:fs';
+import { resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { benchmarkTool } from '../test/support/go-programs.mjs';
 import { Barrier } from './barrier.ts';
@@ -10,7 +10,7 @@ import { verdictOf } from './faults/verdict.ts';
 import { guard } from './guard.ts';
 import { Lanes } from './lanes.ts';
 import { HELP, type Options, OWN_DIST, parseOptions } from './options.ts';
-import { killAll, run } from './processes.ts';
+import { run, runDirectory } from './processes.ts';
 import { goalsOf, publish, report } from './report.ts';
 import {
   machine,
@@ -141,12 +141,7 @@ async function measureRows(setup: Setup): Promise<Results> {
 }
 
 async function measure(options: Options): Promise<boolean> {
-  const parent = mkdtempSync(join(options.dir, 'etcd-bench-'));
-  process.once('exit', () => {
-    killAll();
-    rmSync(parent, { recursive: true, force: true, maxRetries: 5 });
-  });
-  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.once(signal, () => process.exit(1));
+  const parent = runDirectory(options.dir);
   for (const path of [options.profile, options.logs]) {
     if (path !== undefined) mkdirSync(path, { recursive: true });
   }

@@ -1,0 +1,112 @@
+/** Chooses the fleet sizes of a series of trials, and turns their results into tables. */
+
+import { grouped } from '../row.ts';
+import { CONNECT_MS } from './client.ts';
+import type { Outcome } from './trial.ts';
+
+export interface TrialResult extends Outcome {
+  readonly side: string;
+  readonly event: string;
+  readonly nodes: number;
+  /** The commit, date, runtime and machine. */
+  readonly about: string;
+}
+
+export interface Sizes {
+  readonly first: number;
+  readonly min: number;
+  readonly max: number;
+}
+
+/** Doubles the fleet until it fails. If the first size fails, halves it until it recovers. */
+export async function runSeries(
+  { first, min, max }: Sizes,
+  recovers: (nodes: number) => Promise<boolean>,
+): Promise<void> {
+  const grows = await recovers(first);
+  const next = (nodes: number): number => (grows ? nodes * 2 : Math.floor(nodes / 2));
+  for (let nodes = next(first); grows ? nodes <= max : nodes >= min; nodes = next(nodes)) {
+    if ((await recovers(nodes)) !== grows) return;
+  }
+}
+
+const rowOf = (cells: readonly unknown[]): string => `| ${cells.join(' | ')} |`;
+const headOf = (cells: readonly string[]): string =>
+  `${rowOf(cells)}\n${rowOf(cells.map(() => '---'))}`;
+
+export const TRIALS_HEAD = headOf([
+  'event',
+  'server',
+  'nodes',
+  'result',
+  'after, s',
+  'nodes cut off',
+  'leases lost',
+  'primaries demoted',
+  'logins',
+  'generator: % of a core',
+  'its longest lag, ms',
+]);
+
+/** A generator that is this busy or late may itself cause timeouts, or hold load back. */
+function isGeneratorLimit({ generatorCpu, generatorLagMs }: Outcome): boolean {
+  return generatorCpu >= 80 || generatorLagMs >= CONNECT_MS / 2;
+}
+
+export function trialRow(result: TrialResult): string {
+  return rowOf([
+    `\`${result.event}\``,
+    result.side,
+    grouped(result.nodes),
+    result.verdict + (isGeneratorLimit(result) ? '; generator at its limit' : ''),
+    result.seconds,
+    result.cutOff,
+    result.leasesLost,
+    result.demoted,
+    result.logins,
+    result.generatorCpu,
+    result.generatorLagMs,
+  ]);
+}
+
+/** Names the largest size that passed and is below every size that failed. */
+function largest(series: readonly TrialResult[], passes: (result: Outcome) => boolean): string {
+  const failed = Math.min(...series.filter((one) => !passes(one)).map(({ nodes }) => nodes));
+  const passed = series.map(({ nodes }) => nodes).filter((nodes) => nodes < failed);
+  if (passed.length === 0) return `under ${grouped(failed)}`;
+  return grouped(Math.max(...passed)) + (Number.isFinite(failed) ? '' : ' or more');
+}
+
+function distinct(results: readonly TrialResult[], key: 'side' | 'event' | 'about'): string[] {
+  return [...new Set(results.map((result) => result[key]))];
+}
+
+export function summaryTable(results: readonly TrialResult[]): string {
+  const sides = distinct(results, 'side');
+  const recovered = ({ verdict }: Outcome): boolean => verdict === 'recovered';
+  const unharmed = (one: Outcome): boolean => recovered(one) && one.leasesLost + one.demoted === 0;
+  const rows = distinct(results, 'event').map((event) => {
+    const cells = sides.map((side) => {
+      const series = results.filter((one) => one.side === side && one.event === event);
+      if (series.length === 0) return 'not measured';
+      return `${largest(series, recovered)} (${largest(series, unharmed)})`;
+    });
+    return rowOf([`\`${event}\``, ...cells]);
+  });
+  const head = headOf(['nodes that recover (with no lost lease or demotion)', ...sides]);
+  return [...distinct(results, 'about'), '', head, ...rows].join('\n');
+}
+
+export function trialsTable(results: readonly TrialResult[]): string {
+  const sorted = results.toSorted(
+    (a, b) => a.event.localeCompare(b.event) || b.side.localeCompare(a.side) || a.nodes - b.nodes,
+  );
+  return [TRIALS_HEAD, ...sorted.map(trialRow)].join('\n');
+}
+
+/** Replaces the text between `<!-- reconnect -->` and `<!-- /reconnect -->`. */
+export function withTables(page: string, tables: string): string {
+  const marked = /(?<=<!-- reconnect -->\n)[\s\S]*?(?=<!-- \/reconnect -->)/;
+  if (!marked.test(page)) throw new Error('the page has no place for the results');
+  return page.replace(marked, () => `${tables}\n`);
+}
