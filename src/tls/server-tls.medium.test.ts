@@ -495,10 +495,9 @@ describe('an invalid or incomplete handshake', () => {
 /** Starts a server, and returns the time slices that it asks for, which the test must run. */
 async function serveByHand(): Promise<(() => void)[]> {
   const turns: (() => void)[] = [];
-  const fairQueue = new FairQueue({ monotonic: () => 0, defer: setImmediate });
-  const take = (_flow: unknown, work: () => void): boolean => turns.push(work) < 0;
-  const createFlow = () => fairQueue.createFlow();
-  await serve({ fairQueue: { createFlow, take, wait: take, afterPoll: (fn) => fn() } });
+  await serve({
+    fairQueue: { waitForHandshake: (work) => turns.push(work), afterPoll: (fn) => fn() },
+  });
   return turns;
 }
 
@@ -539,9 +538,7 @@ it('does not make an open connection wait for all pending ClientHellos', async (
   };
   await serve({
     fairQueue: {
-      createFlow: () => fairQueue.createFlow(),
-      take: (flow, work) => fairQueue.take(flow, timed(work)),
-      wait: (flow, work) => fairQueue.wait(flow, timed(work)),
+      waitForHandshake: (work) => fairQueue.waitForHandshake(timed(work)),
       afterPoll: (fn) => fn(),
     },
   });

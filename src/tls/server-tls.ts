@@ -36,7 +36,7 @@ export interface ServerTlsOptions {
   readonly checksSource: boolean;
   readonly log: Log;
   readonly boundary: Boundary;
-  readonly fairQueue: Pick<FairQueue, 'createFlow' | 'take' | 'wait' | 'afterPoll'>;
+  readonly fairQueue: Pick<FairQueue, 'waitForHandshake' | 'afterPoll'>;
   /** Milliseconds since the epoch. */
   readonly now: () => number;
   /** For `checksSource`. Without it, only the IP addresses in a certificate can match. */
@@ -68,9 +68,7 @@ export class ServerTls {
    * Pending ClientHellos, served newest first. Under overload the newest client is the least likely
    * to have timed out, whereas in FIFO order they all would.
    *
-   * Invariant: the fair queue holds one time slice for this list while it is not empty. The queue
-   * serves a new flow before the open connections, so with a slice for each ClientHello, they would
-   * have to wait for all of them.
+   * Invariant: the fair queue holds one time slice for this list while it is not empty.
    */
   readonly #hellos = new OverloadQueue<PendingHello>('newest first');
 
@@ -109,7 +107,7 @@ export class ServerTls {
         hasLeft: () => handshake.isFinished || !raw.readable,
         respond: () => boundary.call('tls', begin, ({ message }) => handshake.refuse(message)),
       });
-      if (this.#hellos.length === 1) fairQueue.take(fairQueue.createFlow(), this.#serveHello);
+      if (this.#hellos.length === 1) fairQueue.waitForHandshake(this.#serveHello);
     };
     // If the client has already left, the end of its connection is read in the next poll.
     handshake.awaitHello(handshakeMsMax, () => fairQueue.afterPoll(enqueue));
@@ -119,7 +117,7 @@ export class ServerTls {
   readonly #serveHello = (): void => {
     const { fairQueue } = this.#options;
     const hello = this.#hellos.take();
-    if (this.#hellos.length > 0) fairQueue.wait(fairQueue.createFlow(), this.#serveHello);
+    if (this.#hellos.length > 0) fairQueue.waitForHandshake(this.#serveHello);
     hello?.respond();
   };
 

@@ -1,4 +1,5 @@
 import { afterEach, beforeEach, expect, it } from 'vitest';
+import { eventually } from '../../../test/support/until.ts';
 import { limits } from '../limits.ts';
 import { FairQueue, type Flow } from './fair-queue.ts';
 
@@ -130,3 +131,36 @@ it('delays nothing for a new connection while the budget lasts', () => {
   deferred.shift()?.();
   expect(runs).toBe(2);
 });
+
+it.each([
+  { connections: 0, handshakeMs: 8, share: 1 },
+  { connections: 1, handshakeMs: 8, share: 0.5 },
+  { connections: 200, handshakeMs: 8, share: 0.5 },
+  { connections: 200, handshakeMs: 0.1, share: 0.5 },
+])(
+  'gives handshakes of $handshakeMs ms $share of the time beside $connections busy connections',
+  async ({ connections, handshakeMs, share }) => {
+    const endMs = 400;
+    let nowMs = 0;
+    let handshakes = 0;
+    const queue = new FairQueue({ monotonic: () => nowMs, defer: setImmediate });
+    const shake = (): void => {
+      if (nowMs >= endMs) return;
+      nowMs += handshakeMs;
+      handshakes++;
+      queue.waitForHandshake(shake);
+    };
+    queue.waitForHandshake(shake);
+    for (let i = 0; i < connections; i++) {
+      const flow = queue.createFlow();
+      const parse = (): void => {
+        if (nowMs >= endMs) return;
+        nowMs += 0.5;
+        queue.wait(flow, parse);
+      };
+      queue.wait(flow, parse);
+    }
+    await eventually(() => nowMs >= endMs);
+    expect((handshakes * handshakeMs) / endMs).toBeCloseTo(share, 1);
+  },
+);

@@ -7,6 +7,9 @@
  * each waiting connection is entitled to, and connections run in order of virtual finish time. A
  * cheap connection runs soon, and an expensive one waits until the others have had their share. The
  * cost of a connection's next time slice is estimated from its previous one.
+ *
+ * TLS handshakes have a lane of their own, because one takes as long as dozens of requests. While
+ * both kinds of work wait, each gets half of the time.
  */
 
 import { afterPromises } from '../host.ts';
@@ -31,11 +34,16 @@ interface QueuedWork {
 
 /** The most that a slice is charged, so that a connection does not pay for a process pause. */
 const CHARGED_MS_MAX = 0.25;
+/** The same limit for a handshake. */
+const HANDSHAKE_CHARGED_MS_MAX = 50;
 
 export class FairQueue {
   readonly #clock: Pick<Clock, 'monotonic' | 'defer'>;
   /** Sorted by virtual finish time, with ties in arrival order. */
   readonly #entries: QueuedWork[] = [];
+  readonly #handshakes: (() => void)[] = [];
+  /** The time that waiting connections get before the next handshake. Negative if they had more. */
+  #owedMs = 0;
   #virtualMs = 0;
   /** When this event loop iteration started to use its time budget, or `null` if it has not. */
   #sinceMs: number | null = null;
@@ -48,7 +56,7 @@ export class FairQueue {
   }
 
   get waiting(): number {
-    return this.#entries.length;
+    return this.#entries.length + this.#handshakes.length;
   }
 
   createFlow(): Flow {
@@ -70,6 +78,12 @@ export class FairQueue {
   wait(flow: Flow, work: () => void): void {
     if (flow.asked === null) this.#enqueue(flow, work);
     else flow.asked.push(work);
+  }
+
+  /** Queues a step of a handshake. Never runs it synchronously. */
+  waitForHandshake(work: () => void): void {
+    this.#handshakes.push(work);
+    this.#hasTime();
   }
 
   /** Calls `fn` once the sockets have been polled again, which a single deferral may precede. */
@@ -103,7 +117,7 @@ export class FairQueue {
     const beganMs = this.#clock.monotonic();
     flow.asked = [];
     // Charge the ticks and promise callbacks that `work` triggers to this time slice too, because
-    // streams, calls and TLS handshakes continue in them.
+    // streams and calls continue in them.
     afterPromises(() => this.#endSlice(flow, beganMs));
     work();
   }
@@ -112,10 +126,22 @@ export class FairQueue {
     const { asked } = flow;
     flow.asked = null;
     flow.lastSliceMs = this.#clock.monotonic() - beganMs;
+    this.#owedMs = Math.max(this.#owedMs - flow.lastSliceMs, -limits.receiveMsPerTurn);
     flow.virtualFinishMs = this.#nextFinishMs(flow);
     this.#virtualMs += Math.min(flow.lastSliceMs, CHARGED_MS_MAX) / (this.#entries.length + 1);
     for (const work of asked ?? []) this.#enqueue(flow, work);
     this.#next();
+  }
+
+  #runHandshake(work: () => void): void {
+    const beganMs = this.#clock.monotonic();
+    afterPromises(() => {
+      const chargedMs = Math.min(this.#clock.monotonic() - beganMs, HANDSHAKE_CHARGED_MS_MAX);
+      // Time that was still owed has lapsed, because no connection wanted it.
+      this.#owedMs = Math.min(this.#owedMs, 0) + chargedMs;
+      this.#next();
+    });
+    work();
   }
 
   /** The virtual finish time of a slice that takes as long as the connection's last one. */
@@ -150,7 +176,11 @@ export class FairQueue {
   }
 
   #next(): void {
-    if (this.#entries.length === 0 || !this.#hasTime()) return;
+    if (this.waiting === 0 || !this.#hasTime()) return;
+    if (this.#entries.length === 0 || this.#owedMs <= 0) {
+      const handshake = this.#handshakes.shift();
+      if (handshake !== undefined) return this.#runHandshake(handshake);
+    }
     const next = this.#entries.shift();
     if (next !== undefined) this.#runSlice(next.flow, next.work);
   }
