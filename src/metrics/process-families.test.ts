@@ -1,8 +1,7 @@
-import { readdirSync, type Stats, statSync } from 'node:fs';
+import fs from 'node:fs';
+import { syncBuiltinESMExports } from 'node:module';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { createMetrics } from './metrics.ts';
-
-vi.mock('node:fs', { spy: true });
 
 it.each([
   { kernel: 'counts them', size: 3, listings: 0 },
@@ -18,13 +17,17 @@ it.each([
     });
     onTestFinished(() => {
       metrics.close();
-      vi.resetAllMocks();
+      vi.restoreAllMocks();
+      syncBuiltinESMExports();
     });
-    vi.mocked(statSync).mockReturnValue({ size } as Stats);
-    vi.mocked(readdirSync as (path: string) => string[]).mockReturnValue(['0', '1', '2']);
+    // The first scrape loads modules, which needs the real file system.
+    await metrics.render();
+    vi.spyOn(fs, 'statSync').mockReturnValue({ size } as fs.Stats);
+    const list = vi.spyOn(fs, 'readdirSync').mockReturnValue(Array(3));
+    syncBuiltinESMExports();
     const text = await metrics.render();
     expect(text).toContain('\nprocess_open_fds 3\n');
     expect(text).toContain('\nos_fd_used 3\n');
-    expect(readdirSync).toHaveBeenCalledTimes(listings);
+    expect(list).toHaveBeenCalledTimes(listings);
   },
 );
