@@ -1,23 +1,12 @@
-// The command line of `npm run mutants`, and what it mutates and runs.
+// The command line of `npm run mutants`.
 
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { SEEDS } from './judge.ts';
 import { measure } from './measure.ts';
 import { type Mutant, sample } from './population.ts';
+import { SETS } from './sets.ts';
 
-const MUTATED = /^src\/(raft|replica|wal|lease)\//;
-/** The unit and medium tests that run the core in their own process. */
-const JUDGES = [
-  MUTATED,
-  /^src\/(cluster|member|repair|background|v2|server\/services)\//,
-  /^test\/cluster\/raft\//,
-  /^test\/server\/(maintenance|v2|v2-backups)\./,
-  /^test\/cli\/etcdutl\/(forced|salvage)\./,
-  /^test\/storage\/(donors|exchange|take-over)\./,
-  /^test\/cluster\/sim\/(cancelled-calls|failover|slow-disks|stalled-leases|stuck-joint-change)\./,
-];
 const SETUP = ['project/mutants/probe.ts', 'support/fresh-modules.ts', 'support/unexpected.ts'];
 
 export async function main(root: string, args: string[]): Promise<number> {
@@ -25,6 +14,7 @@ export async function main(root: string, args: string[]): Promise<number> {
     args,
     allowPositionals: true,
     options: {
+      set: { type: 'string', default: 'core' },
       seed: { type: 'string', default: '1' },
       size: { type: 'string', default: '100' },
       budget: { type: 'string', default: '8' },
@@ -36,19 +26,18 @@ export async function main(root: string, args: string[]): Promise<number> {
     return Number(values[name]);
   };
   const [seed, size] = [number('seed'), number('size')];
+  const set = SETS.get(values.set);
+  if (set === undefined) throw new Error(`--set needs ${[...SETS.keys()].join(' or ')}`);
   const files = ['src', 'test']
     .flatMap((top) => readdirSync(join(root, top), { recursive: true }).map((f) => `${top}/${f}`))
     .filter((file) => /\.(ts|mjs|txt)$/.test(file) && !file.startsWith('test/project/mutants/'))
     .sort();
   const code = files.filter((file) => !file.endsWith('.test.ts'));
-  const tests = files.filter(
-    (file) => /(?<!\.slow|\.long)\.test\.ts$/.test(file) && JUDGES.some((j) => j.test(file)),
-  );
   return measure({
     root,
-    sources: code.filter((file) => MUTATED.test(file)),
-    others: code.filter((file) => !MUTATED.test(file)),
-    tests: [...tests, SEEDS],
+    sources: code.filter((file) => set.mutated.test(file)),
+    others: code.filter((file) => !set.mutated.test(file)),
+    tests: set.judges(files),
     setupFiles: SETUP.map((file) => join(root, 'test', file)),
     equivalents: equivalentsIn(
       readFileSync(join(root, 'test/project/mutants/equivalents.txt'), 'utf8'),

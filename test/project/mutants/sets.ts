@@ -1,0 +1,46 @@
+// What `npm run mutants` can mutate, and the tests that judge each set.
+
+import { SEEDS } from './judge.ts';
+
+export interface MutantSet {
+  readonly mutated: RegExp;
+  /** Chooses, among all test files, those that run the mutated code in their own process. */
+  judges(tests: readonly string[]): string[];
+}
+
+const CORE = /^src\/(raft|replica|wal|lease)\//;
+const CORE_JUDGES = [
+  CORE,
+  /^src\/(cluster|member|repair|background|v2|server\/services)\//,
+  /^test\/cluster\/raft\//,
+  /^test\/server\/(maintenance|v2|v2-backups)\./,
+  /^test\/cli\/etcdutl\/(forced|salvage)\./,
+  /^test\/storage\/(donors|exchange|take-over)\./,
+  /^test\/cluster\/sim\/(cancelled-calls|failover|slow-disks|stalled-leases|stuck-joint-change)\./,
+];
+
+const API = /^src\/(server\/services|server\/calls|auth|credentials|mvcc|client|v2\/store)\//;
+const API_JUDGES = [
+  API,
+  /^src\/(server\/http|replica\/apply|repair)\//,
+  /^src\/replica\/snapshot\/snapshot-file\./,
+  /^test\/kit\//,
+  /^test\/server\/(faults|maintenance|reads|retention|v2)/,
+  /^test\/storage\/(donors|exchange)\./,
+  /^test\/cluster\/sim\/(cancelled-calls|paused-clients|stalled-leases)\./,
+];
+
+const UNIT = /(?<!\.(medium|slow|long|bench|cluster|compat|package|scale|ui))\.test\.ts$/;
+const UNIT_OR_MEDIUM = /(?<!\.slow|\.long)\.test\.ts$/;
+
+function matching(tests: readonly string[], suites: RegExp, paths: readonly RegExp[]): string[] {
+  return tests.filter((file) => suites.test(file) && paths.some((path) => path.test(file)));
+}
+
+export const SETS: ReadonlyMap<string, MutantSet> = new Map([
+  [
+    'core',
+    { mutated: CORE, judges: (all) => [...matching(all, UNIT_OR_MEDIUM, CORE_JUDGES), SEEDS] },
+  ],
+  ['api', { mutated: API, judges: (all) => matching(all, UNIT, API_JUDGES) }],
+]);
