@@ -93,12 +93,13 @@ class GrpcChannel implements Channel {
     const channel = this.#channel;
     const { READY, SHUTDOWN, TRANSIENT_FAILURE } = grpc.connectivityState;
     for (;;) {
+      // This check comes first, because grpc-js would dial again for a channel that is closed.
+      if (channel.getConnectivityState(false) === SHUTDOWN) {
+        throw new ClientError({ code: 'UNAVAILABLE', text: 'connection closed', isUnsent: true });
+      }
       channel.getConnectivityState(true);
       const state = channel.getConnectivityState(false);
       if (state === READY) return;
-      if (state === SHUTDOWN) {
-        throw new ClientError({ code: 'UNAVAILABLE', text: 'connection closed', isUnsent: true });
-      }
       if (state === TRANSIENT_FAILURE) break;
       await new Promise((resolve) => {
         channel.watchConnectivityState(state, Number.POSITIVE_INFINITY, resolve);
