@@ -18,3 +18,10 @@ it('a candidate waits for a leader that has proclaimed since it queued', async (
   await using successor = await candidate;
   expect(await etcd.client.leader('e')).toMatchObject({ key: successor.key, value: 'second' });
 });
+
+it('a lock with `lease: null` revokes the lease that it has granted', async () => {
+  await using etcd = await startEtcd({ time: 'manual' });
+  const lock = await etcd.client.lock('l', { lease: null as never });
+  await lock.release();
+  expect((await etcd.client.rpc.leaseLeases()).leases).toEqual([]);
+});

@@ -117,7 +117,7 @@ export class Hold implements AsyncDisposable {
     const lease =
       options.lease ??
       (await Lease.grant(requester, ttl, { signal, timeoutMs: options.timeoutMs }));
-    const hold = new Hold(requester, prefix, lease, options.lease === undefined);
+    const hold = new Hold(requester, prefix, lease, lease !== options.lease);
     const stopTimer = waits.after(deadline - waits.now(), () => hold.#end(deadlineError()));
     try {
       const revision = await waits.join({ signal }, hold.#acquire(prefix, value, mayWait));
