@@ -23,3 +23,21 @@ it.each([
   expect(await writeIf(updated)).toMatchObject({ action: row.action, prevNode: updated });
   expect(await writeIf(updated)).toHaveProperty('errorCode');
 });
+
+it('refuses a malformed condition or TTL instead of writing without it', async () => {
+  await using etcd = await startEtcd({ enableV2: true, time: 'manual' });
+  const send = (line: string) => v2(etcd.clientUrls[0] ?? '', line);
+  for (const [query, errorCode, message] of [
+    ['prevValue=', 201, 'PrevValue is Required in POST form'],
+    ['ttl=x', 202, 'The given TTL in POST form is not a number'],
+    ['prevIndex=x', 203, 'The given index in POST form is not a number'],
+    ['prevExist=x', 209, 'Invalid field'],
+    ['prevValue=%zz', 210, 'Invalid POST form'],
+    ['refresh=true&ttl=1&value=v', 211, 'Value provided on refresh'],
+    ['refresh=true', 212, 'A TTL must be provided on refresh'],
+  ]) {
+    const { status, text } = await send(`PUT /keys/k?${query}`);
+    expect([status, JSON.parse(text)]).toMatchObject([400, { errorCode, message }]);
+  }
+  expect((await send('GET /keys/k')).status).toBe(404);
+});
