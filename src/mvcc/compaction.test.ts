@@ -1,7 +1,9 @@
+import { getEventListeners } from 'node:events';
 import { beforeEach, describe, expect, it } from 'vitest';
 import { MemoryRows } from '../../test/support/memory-rows.ts';
 import { bucketRange, buckets, metaRows } from '../base/buckets.ts';
 import { errors } from '../base/errors.ts';
+import { limits } from '../base/limits.ts';
 import { keyFromText, NO_LEASE } from '../base/types.ts';
 import { decodeCompactRevision, parseRecordKey } from './record.ts';
 import { KvStore } from './store.ts';
@@ -320,4 +322,48 @@ it('a store with a compact revision above all rows opens at that revision', asyn
   const opened = await KvStore.open(bumped);
   expect(opened.revision).toBe(2);
   expect(opened.compactRevision).toBe(2);
+});
+
+it('reports each phase, answers each waiter after its own compaction, and leaves no listener', async () => {
+  store = await KvStore.open(rows, { compactionBatchLimit: 2 });
+  for (let i = 0; i < 4; i++) put('a');
+  const { signal } = new AbortController();
+  const finishedAt = [4, 5].map((revision) => {
+    store.compact(revision);
+    return store.whenCompacted(signal).then(() => mark('finishedCompactRev'));
+  });
+  expect(store.copyIndex()).toBeNull();
+  const phases: unknown[] = [];
+  await store.runCompaction(noPause, signal, {
+    began: (revision) => phases.push(revision),
+    indexTrimmed: () => phases.push('index'),
+    batchCompacted: () => phases.push('batch'),
+    finished: (job) => phases.push(job),
+  });
+  expect(phases).toEqual([
+    4,
+    'index',
+    'batch',
+    'batch',
+    { revision: 4, rowsDeleted: 2, hash: expect.any(Number), hashKept: true },
+    5,
+    'index',
+    'batch',
+    { revision: 5, rowsDeleted: 1, hash: null, hashKept: false },
+  ]);
+  expect([await Promise.all(finishedAt), getEventListeners(signal, 'abort')]).toEqual([[4, 5], []]);
+});
+
+it('trims the index in steps, and stops between two of them', async () => {
+  const stop = new AbortController();
+  store = await KvStore.open(rows, { yieldToLoop: async () => stop.abort() });
+  for (let i = 0; i < limits.stepKeysMax + 2; i++) {
+    put(`k${i}`);
+    remove(`k${i}`);
+  }
+  store.compact(store.revision);
+  await store.runCompaction(noPause, stop.signal);
+  expect([store.indexed.keys, mark('finishedCompactRev')]).toEqual([3, null]);
+  await store.runCompaction(noPause, never);
+  expect([store.indexed.keys, await entries()]).toEqual([1, [`${store.revision}t`]]);
 });

@@ -4,6 +4,7 @@ import { bucketRange, buckets } from '../base/buckets.ts';
 import { EtcdError, errors } from '../base/errors.ts';
 import { finish } from '../base/steps.ts';
 import { keyFromText, NO_LEASE } from '../base/types.ts';
+import { compareHash, groupByHash } from './hash.ts';
 import { FROM_KEY } from './key-range.ts';
 import { parseRecordKey } from './record.ts';
 import { KvStore } from './store.ts';
@@ -254,4 +255,23 @@ describe('HashKV edge cases recorded from etcd 3.7.1', () => {
     expect(await asked(store, 3)).toBe('1084519789/3');
     expect(await asked(store, 0)).toBe('3337853667/3');
   });
+});
+
+it('members agree or differ only by hashes of the same revisions', () => {
+  const own = { hash: 1, compactRevision: 2, hashRevision: 3 };
+  const differing = { ...own, hash: 9 };
+  const compacted = { ...own, compactRevision: 3 };
+  const later = { ...own, hashRevision: 4 };
+  expect([own, differing, compacted].map((other) => compareHash(own, other))).toEqual([
+    'same',
+    'different',
+    'unknown',
+  ]);
+  expect(compareHash({ ...own, countsCompacted: true }, differing)).toBe('unknown');
+  expect(groupByHash([own, differing, { ...own }, compacted, later])).toEqual([
+    [own, own],
+    [differing],
+    [compacted],
+    [later],
+  ]);
 });

@@ -237,3 +237,59 @@ it('a small store writes no checkpoint', async () => {
   expect(store.isCheckpointDue).toBe(false);
   expect(store.checkpointRows()).toEqual([]);
 });
+
+describe('with one leaf in each chunk', () => {
+  async function started() {
+    const rows = new MemoryRows();
+    const store = await KvStore.open(rows, { checkpointSizes: SIZES });
+    const put = (from: number, count: number) => {
+      const txn = store.write();
+      for (let i = from; i < from + count; i++)
+        txn.put(`${1000 + i}` as Key, Buffer.of(), NO_LEASE);
+      txn.end();
+    };
+    /** Returns the number of chunks that it has written. */
+    const flush = () => {
+      const batch = store.checkpointRows();
+      keep(rows, batch);
+      return batch.filter(({ key, value }) => key !== '!copy' && value !== null).length;
+    };
+    put(0, SIZES.rowsMin);
+    expect([store.isCheckpointDue, store.checkpointRows()]).toEqual([false, []]);
+    put(0, 640);
+    expect(flush()).toBe(1);
+    return { rows, store, put, flush };
+  }
+
+  it('a flush writes one to four chunks, in proportion to the writes since the last', async () => {
+    const { store, put, flush } = await started();
+    const counts = [0, 16, 200, 200].map((writes) => {
+      put(0, writes);
+      return flush();
+    });
+    expect([counts, store.isCheckpointDue]).toEqual([[1, 2, 4, 2], true]);
+  });
+
+  it('a checkpoint starts over if a compaction passes it', async () => {
+    const { rows, store, put, flush } = await started();
+    put(0, 1);
+    store.compact(store.revision);
+    await store.runCompaction(noPause, never);
+    for (let i = 0; i < 10; i++) flush();
+    expect([store.isCheckpointDue, await isUsed(rows)]).toEqual([false, true]);
+  });
+
+  it('a checkpoint has each key once if its next leaf is merged into one that it has written', async () => {
+    const { rows, store, put, flush } = await started();
+    while (store.isCheckpointDue) flush();
+    const txn = store.write();
+    finish(txn.deleteRange('1010' as Key, '1120' as Key, () => {}));
+    txn.end();
+    put(0, 1);
+    store.compact(store.revision);
+    flush();
+    await store.runCompaction(noPause, never);
+    while (store.isCheckpointDue) flush();
+    expect(await isUsed(rows)).toBe(true);
+  });
+});

@@ -1,7 +1,8 @@
-import { beforeEach, describe, expect, it } from 'vitest';
+import { beforeEach, describe, expect, it, vi } from 'vitest';
 import { MemoryRows } from '../../test/support/memory-rows.ts';
 import { must } from '../base/assert.ts';
 import { EtcdError, errors } from '../base/errors.ts';
+import { limits } from '../base/limits.ts';
 import { finish } from '../base/steps.ts';
 import { type Key, keyFromText, type LeaseId, NO_LEASE } from '../base/types.ts';
 import { SortOrder, SortTarget } from '../codec/gen/etcdserverpb.ts';
@@ -10,7 +11,7 @@ import type { Event } from './event.ts';
 import type { KeyState } from './key-index.ts';
 import { FROM_KEY } from './key-range.ts';
 import { type RangeResult, type ReadOptions, readOptions } from './range.ts';
-import { recordRowKey } from './record.ts';
+import { parseRecordKey, recordRowKey, tombstoneRowKey } from './record.ts';
 import { KvStore } from './store.ts';
 import type { DeletedKey } from './write-txn.ts';
 
@@ -505,4 +506,139 @@ it('visitRange visits live keys until the visitor returns false', () => {
   const once: Key[] = [];
   finish(store.visitRange(k('a'), FROM_KEY, (state) => once.push(state.key) < 1));
   expect(once).toEqual(['a']);
+});
+
+describe('the sizes of keys', () => {
+  /** Returns each step as `key live+history`. */
+  function sizes(revision = 0): string[][] {
+    const steps = [];
+    let next: Parameters<KvStore['keySizes']>[0] | null = {
+      key: k('a'),
+      rangeEnd: FROM_KEY,
+      revision,
+      keyRevision: 0,
+    };
+    while (next !== null) {
+      const step = store.keySizes(next);
+      if (step instanceof EtcdError) throw step;
+      steps.push(step.sizes.map((size) => `${size.key} ${size.liveBytes}+${size.historyBytes}`));
+      next = step.next;
+    }
+    return steps;
+  }
+
+  it('tell the live revision from history, and leave out what is compacted', () => {
+    put('a', '1');
+    put('a', '22');
+    put('b', '333');
+    remove('b');
+    put('a', '4444');
+    expect([sizes(), sizes(3)]).toEqual([[['a 5+5', 'b 0+5']], [['a 3+2']]]);
+    store.compact(5);
+    expect(sizes()).toEqual([['a 5+3', 'b 0+1']]);
+    store.compact(6);
+    expect(sizes()).toEqual([['a 5+0']]);
+    expect(() => sizes(5)).toThrow(errors.compacted);
+  });
+
+  it('come in steps, within a long history and past keys that have no size', () => {
+    for (let i = 0; i < limits.stepKeysMax + 2; i++) put('a', '');
+    put('b', '');
+    expect(sizes()).toEqual([[`a 1+${limits.stepKeysMax - 1}`], ['a 0+2', 'b 1+0']]);
+    for (let i = 0; i < limits.stepKeysMax; i++) put(`c${i}`);
+    expect(sizes(1)).toEqual([[], []]);
+  });
+});
+
+describe('the steps of a read', () => {
+  const all = readOptions(k('a'), FROM_KEY);
+
+  it.each<[Partial<ReadOptions>, number]>([
+    [{}, 2],
+    [{ limit: 2 }, 0],
+    [{ limit: 2, revision: 6 }, 2],
+    [{ countOnly: true }, 0],
+    [{ sortOrder: SortOrder.DESCEND }, 5],
+    [{ sortOrder: SortOrder.DESCEND, limit: 1 }, 2],
+  ])('with %o are limited in keys and need %i pauses', (more, pauses) => {
+    for (const key of 'abcdef') put(key);
+    expect([...store.rangeSteps({ ...all, ...more }, undefined, undefined, 2)]).toHaveLength(
+      pauses,
+    );
+  });
+
+  it.each([
+    {},
+    { sortOrder: SortOrder.DESCEND },
+    { sortTarget: SortTarget.VALUE, minModRevision: 9 },
+  ])('with %o are limited in bytes', (more) => {
+    for (const key of 'abcde') put(key, 'x'.repeat(limits.stepBytesMax / 2));
+    expect([...store.rangeSteps({ ...all, ...more })]).toHaveLength(2);
+  });
+
+  it.each([{}, { limit: 5 }, { sortTarget: SortTarget.VALUE }])(
+    'with %o forecast and count the size of the result',
+    (more) => {
+      for (const key of 'abcdef') put(key);
+      const size = { bytes: 7, forecast: 0 };
+      const { kvs } = finish(
+        store.rangeSteps({ ...all, ...more }, undefined, size, 2),
+      ) as RangeResult;
+      const bytes = kvs.reduce((sum, { length }) => sum + length + 100, 0);
+      expect(size).toEqual({ bytes: 7 + bytes, forecast: bytes });
+    },
+  );
+});
+
+it.each(['put', 'range'])(
+  'a transaction goes on past a damaged row in a %s, but past no other error',
+  (kind) => {
+    put('a');
+    const txn = store.write();
+    const read = (error: Error) => {
+      vi.spyOn(rows, 'get').mockImplementationOnce(() => {
+        throw error;
+      });
+      return kind === 'put'
+        ? txn.put(k('a'), Buffer.of(), NO_LEASE)
+        : finish(txn.range(readOptions(k('a'))));
+    };
+    expect(txn.lacksPair).toBe(false);
+    expect(read(Object.assign(new Error(), { kind: 'corrupt' }))).toMatchObject(
+      kind === 'put' ? { prev: null } : { kvs: [], more: false },
+    );
+    expect(txn.lacksPair).toBe(true);
+    expect(() => read(new Error('bug'))).toThrow('bug');
+  },
+);
+
+it('tells the rows that its index needs from others', () => {
+  for (const key of 'aab') put(key);
+  const value = must(store.latest(k('a')), 'a pair');
+  const keys = [recordRowKey(2, 0), recordRowKey(3, 0), recordRowKey(3, 1), recordRowKey(4, 0)];
+  expect(keys.map((key) => store.isIndexed({ key, value }))).toEqual([true, true, false, false]);
+});
+
+it('names rows by revisions beyond 32 bits', () => {
+  const revision = { main: 0x12_3456_789a_bcde, sub: 0x1234_5678 };
+  const parsed = [recordRowKey, tombstoneRowKey].map((name) =>
+    parseRecordKey(name(revision.main, revision.sub)),
+  );
+  expect(parsed).toEqual([false, true].map((tombstone) => ({ ...revision, tombstone })));
+});
+
+it('keeps a long list and the sizes of keys out of the cache of rows', () => {
+  const getExisting = vi.fn(rows.get.bind(rows));
+  Object.assign(rows, { getExisting });
+  for (let i = 0; i <= limits.rowsCachedPerReadMax; i++) put(`k${i}`);
+  const all = { ...readOptions(k('k'), FROM_KEY), keyRevision: 0 };
+  for (const [read, isBulk] of [
+    [() => store.range({ ...all, limit: limits.rowsCachedPerReadMax }), false],
+    [() => store.range(all), true],
+    [() => store.chunk(all, 1), false],
+    [() => store.keySizes(all), true],
+  ] as const) {
+    read();
+    expect(getExisting).toHaveBeenLastCalledWith(expect.any(String), isBulk);
+  }
 });
