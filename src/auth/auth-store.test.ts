@@ -373,3 +373,104 @@ describe('an auth store loaded from a snapshot', () => {
     expect(valid()).toEqual([false, false, false, false]);
   });
 });
+
+it("logs each change once, with etcd's message and fields", () => {
+  const store = new Store().withUsers();
+  const { auth } = store;
+  const user = { 'user-name': 'u' };
+  const range = { key: 'é', 'range-end': 'ü' };
+  const granted = 'granted/updated a permission to a user';
+  const changes: [() => unknown, string, string, object?][] = [
+    [() => store.addUser('u'), 'info', 'added a user', user],
+    [() => auth.addRole('s'), 'info', 'created a role', { 'role-name': 's' }],
+    [
+      () => auth.grantRole('u', 's'),
+      'info',
+      'granted a role to a user',
+      { ...user, 'user-roles': ['s'], 'added-role-name': 's' },
+    ],
+    [
+      () => auth.grantRole('u', 's'),
+      'warn',
+      'ignored grant role request to a user',
+      { ...user, 'user-roles': ['s'], 'duplicate-role-name': 's' },
+    ],
+    [
+      () => auth.revokeRole('u', 's'),
+      'info',
+      'revoked a role from a user',
+      { ...user, 'old-user-roles': ['s'], 'new-user-roles': [], 'revoked-role-name': 's' },
+    ],
+    ...Object.entries(Type).map(([name, type]): (typeof changes)[number] => [
+      () => store.grant('s', type, 'é', 'ü'),
+      'info',
+      granted,
+      { 'user-name': 's', 'permission-name': name, ...range },
+    ]),
+    [
+      () => auth.revokePermission({ role: 's', key: k('é'), rangeEnd: k('ü') }),
+      'info',
+      'revoked a permission on range',
+      { 'role-name': 's', ...range },
+    ],
+    [
+      () => auth.changePassword({ name: 'u', password: '', hashedPassword: HASHED }),
+      'info',
+      'changed a password of a user',
+      { ...user, 'user-roles': [] },
+    ],
+    [() => auth.deleteUser('u'), 'info', 'deleted a user', { ...user, 'user-roles': [] }],
+    [() => auth.deleteRole('s'), 'info', 'deleted a role', { 'role-name': 's' }],
+    [() => auth.deleteUser('root'), 'error', "cannot delete 'root' user", { 'user-name': 'root' }],
+    [() => auth.deleteRole('root'), 'error', "cannot delete 'root' role", { 'role-name': 'root' }],
+    [
+      () => auth.revokeRole('root', 'root'),
+      'error',
+      "'root' user cannot revoke 'root' role",
+      { 'user-name': 'root', 'role-name': 'root' },
+    ],
+    [() => auth.enable(), 'info', 'authentication is already enabled; ignored auth enable request'],
+    [() => auth.disable(), 'info', 'disabled authentication'],
+    [() => auth.enable(), 'info', 'enabled authentication'],
+  ];
+  for (const [change, level, msg, fields = {}] of changes) {
+    change();
+    expect([auth.takeLogEntries(), auth.takeLogEntries()]).toEqual([[{ level, msg, fields }], []]);
+  }
+});
+
+it('revokes exactly the role or permission that is named', () => {
+  const store = new Store().withUsers('u');
+  const { auth } = store;
+  for (const key of ['c', 'a', 'b']) store.grant('r', Type.READ, key, 'z');
+  store.grant('r', Type.WRITE, 'b');
+  auth.revokePermission({ role: 'r', key: k('b'), rangeEnd: k('z') });
+  expect(store.permissions('r')).toEqual(['a-z:0', 'b-:1', 'c-z:0']);
+  auth.grantRole('u', 'root');
+  auth.grantRole('root', 'r');
+  expect([auth.revokeRole('u', 'root'), auth.revokeRole('root', 'r')]).toEqual([null, null]);
+  expect(['u', 'root'].map((name) => auth.user(name)?.roles)).toEqual([['r'], ['root']]);
+  expect(['u', 'root', 'nobody'].map((name) => auth.hasRole(name, 'r'))).toEqual([
+    true,
+    false,
+    false,
+  ]);
+});
+
+it('refuses to change a user or role that does not exist', () => {
+  const store = new Store().withUsers();
+  const { auth } = store;
+  const password = { name: 'x', password: '', hashedPassword: HASHED };
+  const permission = { role: 'x', key: k('a'), rangeEnd: EMPTY_KEY };
+  expect([
+    auth.deleteUser('x'),
+    auth.changePassword(password),
+    auth.grantRole('x', 'r'),
+    auth.revokeRole('x', 'r'),
+  ]).toEqual(Array(4).fill(errors.userNotFound));
+  expect([
+    auth.deleteRole('x'),
+    store.grant('x', Type.READ, 'a'),
+    auth.revokePermission(permission),
+  ]).toEqual(Array(3).fill(errors.roleNotFound));
+});

@@ -1,4 +1,4 @@
-import { createHmac, generateKeyPairSync, type KeyObject } from 'node:crypto';
+import { constants, createHmac, generateKeyPairSync, type KeyObject, verify } from 'node:crypto';
 import { describe, expect, it } from 'vitest';
 import { Code, EtcdError, errors } from '../base/errors.ts';
 import { silentLog } from '../log/log.ts';
@@ -227,4 +227,55 @@ it('rejects invalid claims, algorithms and encodings with the messages of Go', (
     ],
   ];
   for (const [token, text] of cases) expect(faultOf(token)).toBe(text);
+});
+
+describe('a signing key', () => {
+  it.each([256, 384, 512])(
+    'uses the hash and padding that RFC 7518 gives RSA methods of %i bits',
+    (bits) => {
+      for (const [name, padding] of [
+        ['RS', constants.RSA_PKCS1_PADDING],
+        ['PS', constants.RSA_PKCS1_PSS_PADDING],
+      ] as const) {
+        const signature = openSigningKey(name + bits, NONE, privatePem(rsa)).sign?.('text') ?? NONE;
+        const key = { key: rsa.publicKey, padding, saltLength: bits / 8 };
+        expect(verify(`sha${bits}`, Buffer.from('text'), key, signature)).toBe(true);
+      }
+    },
+  );
+
+  it.each([
+    ['RS256', 'RSA', rsa, ed, 'crypto/rsa'],
+    ['ES256', 'ECDSA', p256, curve('secp256k1'), 'crypto/ecdsa'],
+    ['EdDSA', 'Ed25519', ed, p256, 'ed25519'],
+  ])('for %s must be an %s key that Go accepts', (method, name, good, bad, module) => {
+    expect(() => openSigningKey(method, publicPem(bad), NONE)).toThrow(
+      `key is not a valid ${name} public key`,
+    );
+    expect(() => openSigningKey(method, NONE, privatePem(bad))).toThrow(
+      `key is not a valid ${name} private key`,
+    );
+    expect(openSigningKey(method, publicPem(good), NONE).verify('text', NONE)).toBe(
+      `${module}: verification error`,
+    );
+  });
+
+  it.each([
+    ['RS256', rsa, 'pkcs1', 'pkcs1'],
+    ['ES256', p256, 'spki', 'sec1'],
+  ] as const)(
+    'for %s may be in the older format of its kind',
+    (method, pair, publicType, privateType) => {
+      const publicKey = Buffer.from(pair.publicKey.export({ format: 'pem', type: publicType }));
+      const privateKey = Buffer.from(pair.privateKey.export({ format: 'pem', type: privateType }));
+      const { signed } = tokens(openSigningKey(method, publicKey, privateKey));
+      expect(signed.info(signed.assign('u', 0))).toEqual({ user: 'u', revision: 0 });
+    },
+  );
+
+  it.each(['public', 'private'])('is refused if its %s part is damaged', (part) => {
+    const damaged = Buffer.from('-----BEGIN KEY-----\nAAAA\n-----END KEY-----\n');
+    const open = () => openSigningKey('RS256', damaged, part === 'private' ? damaged : NONE);
+    expect(open).toThrow(new RegExp(`^x509: failed to parse ${part} key$`));
+  });
 });

@@ -3,9 +3,10 @@
 import { must } from '../../src/base/assert.ts';
 import { Boundary } from '../../src/base/boundary.ts';
 import { contiguous, type Message } from '../../src/base/message.ts';
+import type { OrderPolicy } from '../../src/base/order-policy.ts';
 import type { Stop } from '../../src/base/ports.ts';
 import { decode, encode, type Reader, type Writer } from '../../src/codec/wire.ts';
-import { silentLog } from '../../src/log/log.ts';
+import { type Log, silentLog } from '../../src/log/log.ts';
 import { Observation } from '../../src/member/observation.ts';
 import { createServices, type PeerCalls } from '../../src/member/services.ts';
 import type { Caller } from '../../src/server/calls/access.ts';
@@ -85,6 +86,9 @@ export class FakeOutput<Res> implements Output<Message> {
 export interface ServiceOptions extends LoneOptions {
   /** Stubs for calls to other members. By default, none is reachable. */
   readonly peerCalls?: Partial<PeerCalls>;
+  readonly log?: Log;
+  readonly orderPolicy?: OrderPolicy;
+  readonly isDamaged?: () => boolean;
 }
 
 export interface OpenStream<Req, Res> {
@@ -103,16 +107,22 @@ const NOBODY: PeerCalls = {
 
 /** Creates the services on the `given` replica, or on a new one. */
 export async function startServices(
-  { peerCalls, ...options }: ServiceOptions = {},
+  {
+    peerCalls,
+    orderPolicy,
+    log = silentLog(),
+    isDamaged = () => false,
+    ...options
+  }: ServiceOptions = {},
   given: LoneReplica | null = null,
 ) {
   const auth = authOptions();
   const member = given ?? (await LoneReplica.start({ ...options, auth }));
   const { storage, clock } = member;
   const { config } = member.options;
-  const log = silentLog();
+  const observation = new Observation(config, log, new Boundary(log));
   const yields = { count: 0, between: () => {} };
-  const { services, methods, backgroundTasks } = createServices({
+  const served = createServices({
     config,
     clock,
     random: { below: () => 0, u64: () => 0n },
@@ -127,16 +137,31 @@ export async function startServices(
     log,
     storage,
     auth,
-    observation: new Observation(config, log, new Boundary(log)),
+    observation,
+    isDamaged,
+    orderPolicy,
     pacesWatches: true,
     peers: { ...NOBODY, ...peerCalls },
   });
+  const { services, methods, backgroundTasks } = served;
   clock.every(TICK_MS, () => backgroundTasks['leases']?.(clock.monotonic()));
   const { replica, size, space } = storage;
   const { store, hub } = member.state;
   const run = <T>(promise: T | Promise<T>): Promise<T> =>
     member.whileRunning(Promise.resolve(promise));
-  const parts = { member, replica, store, hub, clock, size, space, yields, run };
+  const parts = {
+    member,
+    replica,
+    store,
+    hub,
+    clock,
+    size,
+    space,
+    yields,
+    run,
+    served,
+    observation,
+  };
   return { ...parts, ...services, passwords: auth.passwords, ...callsOf(methods) };
 }
 

@@ -3,8 +3,13 @@ import { recordedLog } from '../../../test/support/fake-cluster.ts';
 import { LoneReplica } from '../../../test/support/lone-replica.ts';
 import { errors } from '../../base/errors.ts';
 import { keyFromText, type LeaseId } from '../../base/types.ts';
+import { op } from '../../client/kv/txn.ts';
+import { methodOf } from '../../client/rpc.ts';
+import { KV } from '../../codec/gen/methods.ts';
 import { readOptions } from '../../mvcc/range.ts';
-import { SlowRequests } from './slow-requests.ts';
+import { LOCAL_CALLER } from './access.ts';
+import type { UnaryMethod } from './rpc.ts';
+import { appliedErrorText, RequestStats, SlowRequests } from './slow-requests.ts';
 
 let lone: LoneReplica;
 let lines: Record<string, unknown>[];
@@ -93,3 +98,99 @@ it('logs slow reads', async () => {
     ],
   ]);
 });
+
+it.each<[string, unknown, string]>([
+  ['deleteRange', { revision: 2, deleted: 1, prevKvs: [] }, 'size:6'],
+  ['txn', { revision: 2, succeeded: true, responses: [] }, 'size:6'],
+  ['compaction', { revision: 2 }, 'size:4'],
+  ['leaseGrant', { id: 1n, ttlSeconds: 5 }, 'size:6'],
+  ['leaseGrant', errors.leaseExist, 'size:0'],
+  ['leaseGrant', errors.noSpace, ''],
+  ['leaseRevoke', { revision: 2 }, 'size:2'],
+  ['leaseRevoke', errors.leaseNotFound, 'size:2'],
+  ['leaseRevoke', errors.corrupt, ''],
+  ['alarm', { alarms: [{ memberId: 1n, alarm: 1 }] }, 'size:6'],
+  ['authStatus', { enabled: true, revision: 3 }, 'size:6'],
+  ['authenticate', { token: 'secret' }, 'size:10'],
+  ['authUserGet', { roles: ['r'] }, 'size:5'],
+  ['authUserList', { names: ['u'] }, 'size:5'],
+  ['authRoleList', { names: ['r'] }, 'size:5'],
+  ['authRoleGet', { permissions: [] }, 'size:2'],
+  ['clusterVersionSet', null, ''],
+  ['clusterMemberAttrSet', null, ''],
+  ['downgradeInfoSet', null, ''],
+  ['v2', null, ''],
+])('logs only the size of the response to a slow %s', (kind, result, response) => {
+  slow.applied({ kind, result } as never, { data: new Uint8Array(0) } as never, 1);
+  expect(lines[0]).toMatchObject({ took: '1s', response });
+});
+
+it("logs auth errors under the name of etcd's auth package", () => {
+  const names =
+    /^(root|user|role|permission|auth(Failed|NotEnabled|OldRevision)|invalidAuth(Token|Mgmt))/;
+  const texts = Object.entries(errors)
+    .filter(([name]) => names.test(name))
+    .map(([, error]) => appliedErrorText(error));
+  expect(texts).toEqual(Array(17).fill(expect.stringMatching(/^auth: \w/)));
+  expect(appliedErrorText(errors.keyNotFound)).toBe(errors.keyNotFound.message);
+});
+
+it('logs the counts or the error of a slow read-only transaction', () => {
+  const request = { compare: [], success: [], failure: [] };
+  const value = { header: null, kvs: [], more: false, count: 0 };
+  const range = { response: { case: 'responseRange', value } } as const;
+  slow.txnRead(request, errors.compacted, 100);
+  slow.txnRead(request, errors.compacted, 101);
+  slow.txnRead(request, { revision: 2, succeeded: true, responses: [range, range] }, 101);
+  expect(lines).toMatchObject([
+    { response: '', error: 'mvcc: required revision has been compacted' },
+    { response: 'responses:<range_response_count:0 range_response_count:0> size:14' },
+  ]);
+});
+
+const TXN = {
+  success: [op.put('a', 'secret').request],
+  failure: [...'ab'].map((key) => op.get(key).request),
+};
+
+// Each response is in hexadecimal, and begins with an empty header.
+it.each([
+  ['Range', { key: 'a' }, '0a002007', [0, 3, 7, 4], /^key:"a"/],
+  ['Range', { key: 'a' }, null, [0, 3, 0, 0], /^key:"a"/],
+  ['Put', { key: 'a', value: Buffer.from('secret') }, '0a00', [1, 11, 0, 2], /value_size:6/],
+  ['DeleteRange', { key: 'a' }, '0a001005', [0, 3, 5, 4], /^key:"a"/],
+  ['Txn', TXN, '0a001001', [1, 13, 0, 4], /value_size:6/],
+  ['Txn', TXN, '0a00', [2, 10, 0, 2], /value_size:6/],
+  ['Txn', TXN, null, [0, 0, 0, 0], /^$/],
+  ['Compact', {}, '0a00', [-1, -1, -1, -1], /^$/],
+] as const)(
+  'logs the statistics of a %s if it is slow, or at the debug level',
+  (name, fields, hex, numbers, content) => {
+    const recorded = recordedLog();
+    const call = {
+      method: KV[name] as unknown as UnaryMethod,
+      request: methodOf(KV[name]).encode(fields as never),
+      response: hex === null ? null : Buffer.from(hex, 'hex'),
+    };
+    const warning = { warn: recorded.log.warn.bind(recorded.log), enabled: () => false };
+    const stats = new RequestStats(warning as never, 300, () => 5000);
+    for (const ms of [300, 2000])
+      stats.answered({ ...call, ms, caller: { ...LOCAL_CALLER, address: 'host:1' } });
+    new RequestStats(recorded.log, 300, () => 0).answered({ ...call, ms: 0, caller: LOCAL_CALLER });
+    expect(recorded.lines).toMatchObject([
+      {
+        level: 'warn',
+        msg: 'request stats',
+        remote: 'host:1',
+        'start time': expect.stringContaining(':03.000'),
+        'time spent': '2s',
+        'request count': numbers[0],
+        'request size': numbers[1],
+        'response count': numbers[2],
+        'response size': numbers[3],
+        'request content': expect.stringMatching(content),
+      },
+      { level: 'debug', remote: '' },
+    ]);
+  },
+);

@@ -3,7 +3,7 @@ import type { AddressInfo } from 'node:net';
 import protobuf from 'protobufjs';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { post } from '../../../test/support/post.ts';
-import { type Etcd, startEtcd } from '../../index.ts';
+import { type Etcd, op, startEtcd } from '../../index.ts';
 
 /** The part of OpenTelemetry's schema that is looked at. */
 const { root } = protobuf.parse(`
@@ -142,7 +142,7 @@ const named = (name: string): SeenSpan => {
   return span;
 };
 
-const PARENT = '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331';
+const PARENT = '00-0af7651916cd43dd8448eb211c803190-07ad6b7169203330';
 
 // What is expected here is what etcd 3.7.1 exported for the same requests.
 describe('a member with tracing', () => {
@@ -186,8 +186,8 @@ describe('a member with tracing', () => {
     });
     await etcd.close();
     expect(named('etcdserverpb.KV/Range')).toMatchObject({
-      traceId: '0af7651916cd43dd8448eb211c80319c',
-      parentSpanId: 'b7ad6b7169203331',
+      traceId: '0af7651916cd43dd8448eb211c803190',
+      parentSpanId: '07ad6b7169203330',
     });
     expect(named('range').attributes).toEqual({
       range_begin: 'a',
@@ -254,5 +254,83 @@ describe('a member with tracing', () => {
     const { status } = await post(etcd, 'kv/put', '{"key":"YQ==","value":"Yg=="}');
     expect(status).toBe(200);
     await etcd.close();
+  });
+});
+
+describe('a span', () => {
+  it('describes its request, and has Raft events only for a write', async () => {
+    const { client } = etcd;
+    const range = { key: Buffer.from('é'), rangeEnd: '\0' };
+    const nested = { request: { case: 'requestTxn', value: {} } } as const;
+    const beginMs = Date.now();
+    await client.rpc.deleteRange(range);
+    await client.rpc.range(range);
+    for await (const _ of client.rpc.rangeStream([range]));
+    await client.rpc.txn();
+    await client.txn().do(op.get('a')).commit();
+    await client.txn().do(op.delete('a')).commit();
+    await client.rpc.txn({ success: [nested, op.get('b').request] });
+    await client.rpc.leaseGrant({ id: 7n, ttl: 60 });
+    await client.rpc.leaseKeepAlive({ id: 7n });
+    await client.rpc.leaseRevoke({ id: 7n });
+    await client.compact(1);
+    await client.rpc.status();
+    await client.watch({ prefix: 'a' }, { from: 3 }).ready();
+    await etcd.close();
+    const span = (name: string, isWrite: boolean, attributes = {}) => ({
+      name,
+      attributes,
+      events: isWrite ? ['Send raft proposal', 'Receive raft result'] : [],
+    });
+    const first = (key: string, type: string) => ({
+      success_first_key: key,
+      success_first_type: type,
+      success_first_lease: '-1',
+      compare_first_key: '',
+    });
+    expect(spans.filter(({ kind }) => kind === 1)).toMatchObject([
+      span('delete_range', true, { range_begin: 'é', range_end: '\0' }),
+      span('range', false),
+      span('range_streaming', false, { range_begin: 'é' }),
+      span('txn', false, first('', '')),
+      span('txn', false, { ...first('a', 'range'), read_only: true }),
+      span('txn', true, first('a', 'delete_range')),
+      span('txn', true, first('b', 'txn')),
+      span('lease_grant', true),
+      span('lease_renew', false),
+      span('lease_revoke', true, { id: '7' }),
+      span('compact', true),
+      span('watch', false, {
+        key: 'a',
+        range_end: 'b',
+        start_rev: '3',
+        progress_notify: true,
+        prev_kv: false,
+        fragment: false,
+      }),
+    ]);
+    expect(named('etcdserverpb.KV/RangeStream')).toMatchObject({
+      events: [],
+      attributes: { 'rpc.response.status_code': 'OK' },
+    });
+    expect(Math.abs(Number(named('range').start) / 1e6 - beginMs)).toBeLessThan(600_000);
+  });
+
+  it("has the text of a server's error, and a new trace if its parent is invalid", async () => {
+    const [, trace, parent] = PARENT.split('-');
+    for (const invalid of [
+      `00-${'0'.repeat(32)}-${parent}`,
+      `00-${trace}-${'0'.repeat(16)}`,
+      `x${PARENT}`,
+    ]) {
+      await post(etcd, 'election/leader', '{}', {
+        headers: { 'Grpc-Metadata-traceparent': `${invalid}-01` },
+      });
+    }
+    await etcd.close();
+    const status = { code: 2, message: 'election: no leader' };
+    expect(spans).toMatchObject(
+      Array(3).fill({ status, parentSpanId: '', traceId: expect.stringMatching(/^\w{32}$/) }),
+    );
   });
 });

@@ -1,4 +1,4 @@
-import { beforeEach, describe, expect, it } from 'vitest';
+import { beforeEach, describe, expect, it, vi } from 'vitest';
 import { putRequest } from '../../../test/support/put-request.ts';
 import { type OpenStream, type Services, startServices } from '../../../test/support/services.ts';
 import { errors } from '../../base/errors.ts';
@@ -379,5 +379,33 @@ describe('deleting a key', () => {
     await services.run(remove);
     const told = await services.run(services.lease.leaseTimeToLive({ id: id(7n), keys: true }));
     expect(told).toMatchObject({ ttl: 10, keys: [] });
+  });
+});
+
+describe('a renewal does not skip', () => {
+  it('a grant that is committed but not yet applied', async () => {
+    const commit = services.replica.commit + 1;
+    Object.defineProperty(services.replica, 'commit', { value: commit });
+    ask(7n);
+    await services.clock.settle();
+    expect(answers()).toEqual([]);
+    await grant(id(7n));
+    await services.clock.settle();
+    expect(answers()).toEqual([[7n, 10]]);
+  });
+
+  it('the confirmation after a stall if the last one was of another leader', async () => {
+    await grant(id(7n));
+    const { replica, clock, lease } = services;
+    const lead = vi.spyOn(replica, 'lead', 'get');
+    const barrier = vi.spyOn(replica, 'readBarrier').mockImplementationOnce(async () => {
+      lead.mockReturnValue(2n as MemberId);
+    });
+    lease.tick(clock.monotonic() + 300);
+    ask(7n);
+    await clock.settle();
+    lead.mockRestore();
+    await services.run(lease.renew({ id: id(7n) }));
+    expect(barrier).toHaveBeenCalledTimes(2);
   });
 });

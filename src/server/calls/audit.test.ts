@@ -48,7 +48,7 @@ const base64 = (text: string): string => Buffer.from(text).toString('base64');
 
 describe('the audit log', () => {
   it('records the user, keys and outcome, but no secrets', async () => {
-    etcd = await startEtcd({ memory: true, extAuditLogPath: path });
+    etcd = await startEtcd({ memory: true, extAuditLogPath: path, bcryptCost: 4 });
     await postJson(member(), 'auth/user/add', { name: 'root', password: 'hidden-password' });
     await postJson(member(), 'auth/user/grant', { user: 'root', role: 'root' });
     await postJson(member(), 'auth/enable', {});

@@ -1,0 +1,356 @@
+// Calls that stay open or wait for memory: they lose nothing, and outlive no permission.
+import { beforeEach, describe, expect, it, vi } from 'vitest';
+import {
+  PERMITTED,
+  type User,
+  userOf,
+  watchRequest,
+  withUsers,
+} from '../../../test/support/service-users.ts';
+import { type Services, startServices } from '../../../test/support/services.ts';
+import { errors } from '../../base/errors.ts';
+import { limits } from '../../base/limits.ts';
+import { op } from '../../client/kv/txn.ts';
+import type { Rpc } from '../../client/raw.ts';
+import { streamMethods } from '../../client/rpc.ts';
+import { eventOf, eventRevision } from '../../client/watch/events.ts';
+import { Type } from '../../codec/gen/authpb.ts';
+import { SortOrder, SortTarget } from '../../codec/gen/etcdserverpb.ts';
+import { keyOf } from '../../codec/key-value.ts';
+
+const VALUE = 'x'.repeat(2000);
+const DENIED = {
+  canceled: true,
+  cancelReason: 'rpc error: code = PermissionDenied desc = etcdserver: permission denied',
+};
+const GET = op.get('k').request;
+const DELETE = op.delete('kk').request;
+
+let services: Services;
+let root: Rpc;
+let user: User;
+
+beforeEach(async () => {
+  services = await startServices();
+  ({ root, user } = await withUsers(services));
+  await root.put({ key: 'k', value: VALUE });
+});
+
+const revoke = () => root.roleRevokePermission({ role: 'r', ...PERMITTED });
+const revisionsOf = (sent: { events: readonly Uint8Array[] }[]) =>
+  sent.flatMap(({ events }) => events.map(eventRevision));
+
+async function tick(): Promise<void> {
+  for (const name of ['watch', 'election']) services.served.backgroundTasks[name]?.(0);
+  await services.clock.settle();
+}
+
+/** Starts a call that must wait for memory, and frees the memory after `meanwhile`. */
+async function afterWait(call: (rpc: Rpc) => Promise<unknown>, meanwhile: () => unknown) {
+  const free = user.fillMemory();
+  const settled = vi.fn((outcome: unknown) => outcome);
+  const outcome = call(user.rpc).then(settled, settled);
+  await services.clock.settle();
+  expect([settled.mock.calls, services.store.revision]).toEqual([[], 2]);
+  await meanwhile();
+  await free();
+  return outcome;
+}
+
+describe.each<[string, (rpc: Rpc) => Promise<unknown>]>([
+  ['a read of one key', (rpc) => rpc.range({ key: 'k' })],
+  ['a list', (rpc) => rpc.range(PERMITTED)],
+  ['a read-only transaction', (rpc) => rpc.txn({ success: [GET] })],
+  ['a put with prev_kv', (rpc) => rpc.put({ key: 'k', prevKv: true })],
+  ['a deletion with prev_kv', (rpc) => rpc.deleteRange({ ...PERMITTED, prevKv: true })],
+])('%s that waits for memory', (_, call) => {
+  it('succeeds in spite of an unrelated change of roles', async () => {
+    expect(await afterWait(call, () => root.roleAdd({ name: 'other' }))).toHaveProperty('header');
+  });
+
+  it('fails if its permission is revoked', async () => {
+    expect(await afterWait(call, revoke)).toBe(errors.permissionDenied);
+  });
+
+  it('has no effect if it is cancelled', async () => {
+    const cancel = () => {
+      user.caller.cancel();
+      expect(user.caller.account.connection.calls.size).toBe(0);
+    };
+    expect([await afterWait(call, cancel), services.store.revision]).toEqual([
+      errors.contextCanceled,
+      2,
+    ]);
+  });
+});
+
+describe('while memory is used up', () => {
+  it('a read fails if its token is revoked', async () => {
+    const change = () => root.userChangePassword({ name: 'u', password: 'new' });
+    expect(await afterWait((rpc) => rpc.range(PERMITTED), change)).toBe(errors.invalidAuthToken);
+  });
+
+  it('an anonymous read fails if authentication is enabled', async () => {
+    await root.authDisable();
+    user = userOf(services);
+    expect(await afterWait((rpc) => rpc.range(PERMITTED), root.authEnable)).toBe(errors.userEmpty);
+  });
+
+  it.each([
+    { case: 'requestRange', value: { ...PERMITTED, sortTarget: SortTarget.VALUE } },
+    { case: 'requestRange', value: { ...PERMITTED, sortTarget: SortTarget.VALUE, limit: 1 } },
+    { case: 'requestRange', value: { ...PERMITTED, sortOrder: SortOrder.DESCEND } },
+    { case: 'requestPut', value: { key: 'k', prevKv: true } },
+    { case: 'requestDeleteRange', value: { key: 'k', prevKv: true } },
+    { case: 'requestTxn', value: { success: [GET] } },
+    { case: 'requestTxn', value: { failure: [GET] } },
+  ] as const)('a transaction waits if it may return pairs from $case', async (request) => {
+    const call = (rpc: Rpc) => rpc.txn({ success: [DELETE], failure: [{ request }] });
+    expect(await afterWait(call, () => undefined)).toMatchObject({ succeeded: true });
+    expect(user.caller.account.kind).toBe('write');
+  });
+
+  it('a write does not wait for pairs that it does not or may not return', async () => {
+    await root.put({ key: 'secret', value: VALUE });
+    user.fillMemory();
+    const count = {
+      request: { case: 'requestRange', value: { ...PERMITTED, countOnly: true } },
+    } as const;
+    await user.rpc.put({ key: 'k', value: VALUE });
+    await user.rpc.txn({
+      success: [count, op.put('k', VALUE).request],
+      failure: [op.delete('k').request],
+    });
+    await user.rpc.deleteRange(PERMITTED);
+    expect(user.caller.account.kind).toBe('read');
+    await expect(user.rpc.put({ key: 'secret', prevKv: true })).rejects.toBe(
+      errors.permissionDenied,
+    );
+    expect(user.caller.account.hasWaited).toBe(false);
+  });
+
+  it.each([false, true])(
+    'a range stream shrinks its chunks, and then waits (cancelled: %s)',
+    async (isCancelled) => {
+      for (const key of ['k1', 'k2', 'k3', 'k4'])
+        await root.put({ key, value: key === 'k3' ? VALUE : '' });
+      const free = user.fillMemory();
+      const stream = await user.open(streamMethods.rangeStream, { key: 'k1', rangeEnd: 'l' });
+      const keys = () =>
+        stream.take().flatMap(({ rangeResponse }) => rangeResponse?.kvs.map(keyOf));
+      expect(keys()).toEqual(['k1', 'k2']);
+      if (isCancelled) user.caller.cancel();
+      await free();
+      expect([keys(), stream.ended]).toEqual(
+        isCancelled ? [[], errors.contextCanceled] : [['k3', 'k4'], null],
+      );
+      expect(user.caller.account.connection.calls.size).toBe(0);
+    },
+  );
+
+  it.each([
+    [0, [3, 4, 5]],
+    [2, [2, 3, 4, 5]],
+  ])(
+    'a watch from revision %i gets nothing, and later each event once',
+    async (startRevision, expected) => {
+      const free = user.fillMemory();
+      const stream = await user.watch({ key: 'k', startRevision });
+      for (let i = 0; i < 3; i++) await root.put({ key: 'k', value: VALUE });
+      stream.request(watchRequest('progressRequest'));
+      expect(stream.take()).toMatchObject([{ created: true }]);
+      await free();
+      expect([revisionsOf(stream.sent), user.caller.account.connection.calls.size]).toEqual([
+        expected,
+        0,
+      ]);
+    },
+  );
+
+  it('a watch catches up in small responses if only those have room', async () => {
+    const value = 'x'.repeat(limits.smallResponseBytesMax / 3);
+    for (let i = 0; i < 6; i++) await root.put({ key: 'k', value });
+    user.fillMemory(limits.smallResponseBytesMax + 1);
+    const stream = await user.watch({ key: 'k', startRevision: 3, prevKv: true });
+    expect(revisionsOf(stream.sent)).toEqual([3, 4, 5, 6, 7, 8]);
+    expect(Math.max(...stream.bytes)).toBeLessThan(limits.smallResponseBytesMax);
+  });
+});
+
+it('writes reserve no memory until those in flight could return too much', async () => {
+  const reserve = vi.spyOn(user.caller.account, 'reserve');
+  const fitting = Math.floor(
+    limits.unreservedWriteBytesMax / services.member.options.config.maxRequestBytes,
+  );
+  const list = (limit: number) =>
+    user.rpc.txn({ success: [DELETE, op.range({ prefix: 'k' }, limit).request] });
+  const put = () => user.rpc.put({ key: 'k', prevKv: true });
+  for (let i = 0; i < 2; i++) await Promise.all([list(fitting - 1), put()]);
+  expect(reserve).not.toHaveBeenCalled();
+  await Promise.all([list(fitting), put()]);
+  expect(reserve).toHaveBeenCalledTimes(1);
+  await list(0);
+  expect(reserve).toHaveBeenCalledTimes(2);
+});
+
+describe('a watch', () => {
+  it.each<[string, () => Promise<unknown>]>([
+    ['its user is deleted', () => root.userDelete({ name: 'u' })],
+    ['its role is deleted', () => root.roleDelete({ role: 'r' })],
+    [
+      'it may only write',
+      () => root.roleGrantPermission({ name: 'r', perm: { ...PERMITTED, permType: Type.WRITE } }),
+    ],
+    [
+      'it may only read its first key',
+      () => revoke().then(() => root.roleGrantPermission({ name: 'r', perm: { key: 'k' } })),
+    ],
+  ])('gets no event and no progress once %s', async (_, change) => {
+    const stream = await user.watch(PERMITTED);
+    await root.roleAdd({ name: 'other' });
+    await tick();
+    await root.put({ key: 'k' });
+    expect(revisionsOf(stream.take())).toEqual([3]);
+    await change();
+    for (const key of ['k1', 'k2']) await root.put({ key });
+    stream.request(watchRequest('progressRequest'));
+    await tick();
+    await tick();
+    expect([stream.sent, services.hub.watcherCount]).toMatchObject([[DENIED], 0]);
+  });
+
+  it('that is idle and anonymous ends when authentication is enabled', async () => {
+    await root.authDisable();
+    const stream = await userOf(services).watch(PERMITTED);
+    await tick();
+    await root.authEnable();
+    await tick();
+    expect(stream.sent).toMatchObject([{ created: true }, DENIED]);
+  });
+
+  it('is not cancelled for a denied one that had its ID', async () => {
+    await root.roleGrantPermission({ name: 'r', perm: { key: 'z' } });
+    const stream = await user.watch({ key: 'k', watchId: 1 });
+    await revoke();
+    await root.put({ key: 'k' });
+    stream.request(watchRequest('cancelRequest', { watchId: 1 }));
+    stream.take();
+    for (const watchId of [1, 0, 0])
+      stream.request(watchRequest('createRequest', { key: 'z', watchId }));
+    stream.request({});
+    await tick();
+    expect(stream.sent).toMatchObject([1, 0, 2].map((watchId) => ({ watchId, canceled: false })));
+  });
+
+  it.each([
+    [undefined, 'InvalidArgument desc = etcdserver: user name is empty'],
+    ['bad.1', 'Unauthenticated desc = etcdserver: invalid auth token'],
+    ['bad.99', 'Unauthenticated desc = etcdserver: invalid auth token'],
+  ])('with the token %s is refused in a way that makes clients log in', async (token, text) => {
+    const stream = await userOf(services, token).watch(PERMITTED);
+    if (token === 'bad.99') await services.clock.advance(8000);
+    expect(stream.sent).toMatchObject([
+      { canceled: true, cancelReason: `rpc error: code = ${text}` },
+    ]);
+  });
+
+  it('holds a limited number of requests while its token is unknown', async () => {
+    const stream = await userOf(services, 'bad.99').watch(PERMITTED);
+    for (let i = 0; i < limits.watchRequestsHeldMax; i++) stream.request({});
+    expect(stream.ended).toBeUndefined();
+    stream.request({});
+    expect(stream.ended).toBe(errors.tooManyRequests);
+  });
+
+  it.each(['history', 'previous pair', 'response'])(
+    'fails its stream instead of skipping an event if its %s fails',
+    async (what) => {
+      const error = new Error('broken');
+      const fail = () => {
+        throw error;
+      };
+      if (what === 'history') vi.spyOn(services.store, 'eventsBetween').mockImplementation(fail);
+      const stream = await user.watch({ key: 'k', startRevision: 2, prevKv: true });
+      if (what === 'previous pair') vi.spyOn(services.store, 'at').mockImplementation(fail);
+      if (what === 'response') vi.spyOn(stream, 'send').mockImplementation(fail);
+      await root.put({ key: 'k' });
+      expect(stream.ended).toBe(error);
+    },
+  );
+});
+
+it.each([
+  ['tick', true],
+  ['value', true],
+  ['tick', false],
+  ['value', false],
+])(
+  'an observer that has lost its permission ends at the next %s (with a leader: %s)',
+  async (next, hasLeader) => {
+    if (hasLeader) await root.put({ key: 'k/1' });
+    const stream = await user.open(streamMethods.observe, { name: 'k' });
+    await tick();
+    expect([stream.take().length, stream.ended]).toEqual([Number(hasLeader), undefined]);
+    await revoke();
+    await (next === 'tick' ? tick() : root.put({ key: 'k/1' }));
+    expect([stream.sent, stream.ended]).toMatchObject([
+      [],
+      { message: errors.permissionDenied.message },
+    ]);
+    expect([services.hub.watcherCount, user.caller.listenerCount]).toEqual([0, 0]);
+  },
+);
+
+describe.each(['lock', 'campaign'] as const)('a waiter for a %s', (method) => {
+  it('waits for every earlier key, however often that is written, and for no later one', async () => {
+    for (const key of ['k/z', 'k/a']) await root.put({ key });
+    const won = vi.fn();
+    void user.rpc[method]({ name: 'k' }).then(won);
+    await services.clock.settle();
+    for (const key of ['k/0', 'k/z', 'k/a']) await root.put({ key });
+    await root.deleteRange({ key: 'k/a' });
+    expect(won).not.toHaveBeenCalled();
+    expect(keyOf((await user.rpc.leader({ name: 'k' })).kv ?? Buffer.of())).toBe('k/z');
+    await root.deleteRange({ key: 'k/z' });
+    expect(won).toHaveBeenCalledOnce();
+  });
+
+  it('fails and leaves the queue if its watch fails', async () => {
+    await root.put({ key: 'k/z' });
+    vi.spyOn(services.store, 'eventsBetween').mockRejectedValue(new Error('broken'));
+    await expect(user.rpc[method]({ name: 'k' })).rejects.toThrow('broken');
+    expect((await root.range({ key: 'k/', rangeEnd: 'k0' })).count).toBe(1);
+  });
+});
+
+it('a lease is renewed by a user who may write its keys, and listed to one who may read them', async () => {
+  const { id } = await root.leaseGrant({ ttl: 60 });
+  await root.put({ key: 'z', lease: id });
+  const outcomes = async (permType: number) => {
+    await root.roleGrantPermission({ name: 'r', perm: { key: 'z', permType } });
+    const reads = await Promise.allSettled([
+      user.rpc.leaseLeases(),
+      user.rpc.leaseTimeToLive({ id, keys: true }),
+      user.rpc.leaseTimeToLive({ id }),
+    ]);
+    const renewal = await user.open(streamMethods.leaseKeepAlives, { id });
+    return [...reads.map(({ status }) => status === 'fulfilled'), renewal.sent.length > 0];
+  };
+  expect(await outcomes(Type.READ)).toEqual([true, true, true, false]);
+  expect(await outcomes(Type.WRITE)).toEqual([false, false, true, true]);
+  // A follower must refuse before it forwards, because the leader does not learn of the user.
+  await root.roleRevokePermission({ role: 'r', key: 'z' });
+  Object.defineProperty(services.replica, 'lead', { value: 2n });
+  expect((await user.open(streamMethods.leaseKeepAlives, { id })).ended).toBe(
+    errors.permissionDenied,
+  );
+});
+
+it('a watch gets no previous pair for a key that one transaction deletes and creates again', async () => {
+  const stream = await user.watch({ key: 'k', prevKv: true });
+  await root.txn({ success: [op.delete({ from: 'k' }).request, op.put('k', '').request] });
+  expect(stream.sent[1]?.events.map(eventOf)).toMatchObject([
+    { type: 'delete', previous: { value: VALUE } },
+    { type: 'put', previous: null },
+  ]);
+});
