@@ -474,3 +474,13 @@ it('refuses to change a user or role that does not exist', () => {
     auth.revokePermission(permission),
   ]).toEqual(Array(3).fill(errors.roleNotFound));
 });
+
+it('fails a login whose token cannot be signed, without stopping the member', () => {
+  const { tokens } = authOptions();
+  tokens.assign = () => {
+    throw errors.tokenVerifyOnly;
+  };
+  const { auth } = new Store({ tokens }).withUsers();
+  const logIn = (name: string) => auth.authenticate({ name, password: '', simpleToken: '' }, 1);
+  expect(['root', 'nobody'].map(logIn)).toEqual([errors.tokenVerifyOnly, errors.authFailed]);
+});

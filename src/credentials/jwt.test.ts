@@ -1,6 +1,7 @@
 import { constants, createHmac, generateKeyPairSync, type KeyObject, verify } from 'node:crypto';
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { Code, EtcdError, errors } from '../base/errors.ts';
+import { limits } from '../base/limits.ts';
 import { silentLog } from '../log/log.ts';
 import { JwtTokens, openSigningKey, type SigningKey } from './jwt.ts';
 
@@ -278,4 +279,17 @@ describe('a signing key', () => {
     const open = () => openSigningKey('RS256', damaged, part === 'private' ? damaged : NONE);
     expect(open).toThrow(new RegExp(`^x509: failed to parse ${part} key$`));
   });
+});
+
+it('verifies a token once, until enough others have displaced it from the cache', () => {
+  const verifySignature = vi.fn(() => null);
+  const { signed } = tokens({ ...secret, verify: verifySignature });
+  const unsigned = forge(HEADER, CLAIMS).replace(/[^.]*$/, '');
+  const check = (i: number) => signed.info(unsigned + String(i).padStart(8, '0'));
+  for (let i = 0; i <= limits.jwtCacheEntriesMax; i++) check(i);
+  verifySignature.mockClear();
+  check(1);
+  expect(verifySignature).not.toHaveBeenCalled();
+  check(0);
+  expect(verifySignature).toHaveBeenCalledOnce();
 });

@@ -505,3 +505,17 @@ describe('watchers that take few events at a time, from different revisions', ()
     expect(read).toBeLessThanOrEqual(factor * sinks.flatMap(({ seen }) => seen).length);
   });
 });
+
+it('reads only a little ahead for a watcher whose history has left the cache', async () => {
+  for (let i = 0; i < 20; i++) write('+a');
+  sink.isFull = true;
+  const watcher = hub.watch(k('a'), NONE, 10, sink);
+  await breath.openUntilQuiet();
+  hub.follow(store);
+  const read = vi.spyOn(store, 'eventsBetween');
+  sink.isFull = false;
+  hub.resume(watcher);
+  await breath.openUntilQuiet();
+  expect(sink.seen).toHaveLength(12);
+  expect(read.mock.calls.map(([, , count]) => count)).toEqual([2, 4, 8]);
+});

@@ -131,3 +131,11 @@ it('delivers nothing to a stream that is paused, however often it was resumed be
   }
   stream.cancel();
 });
+
+it('resolves a host name', async () => {
+  const { endpoint } = await scriptedServer([]);
+  const channel = await openGrpcChannel(endpoint.replace('127.0.0.1', 'localhost'), OPTIONS);
+  onTestFinished(() => channel.close());
+  await channel.connect();
+  expect(channel.isConnected).toBe(true);
+});

@@ -170,3 +170,13 @@ describe('new endpoints', () => {
     expect(client.endpoints).toEqual(['c:1']);
   });
 });
+
+it('a slow dial does not replace the connection of a faster one', async () => {
+  const { client, connection, dials, next, wait, openUrls } = scriptedClient();
+  dials.set('a:1', () => connection.pause(5000));
+  outcomeOf(client.get('k'));
+  await wait(1);
+  dials.clear();
+  expect(await next('Range', 6000)).toMatchObject({ atMs: 2025, isCancelled: false });
+  expect(openUrls()).toEqual(['a:1']);
+});

@@ -113,3 +113,20 @@ it.each(['reads on', 'leaves later', 'has left'])(
     expect(callbackErrors).toEqual(how === 'reads on' ? [] : [error]);
   },
 );
+
+it('takes no more requests once it has ended', async () => {
+  const { client, connection, next, wait } = scriptedClient();
+  let isReleased = false;
+  async function* requests() {
+    try {
+      for (;;) yield await connection.pause(10).then(() => ({}));
+    } finally {
+      isReleased = true;
+    }
+  }
+  void client.rpc.leaseKeepAlives(requests()).next();
+  const call = await next('LeaseKeepAlive', 10);
+  await call.end();
+  await wait(20);
+  expect([call.requests.length, isReleased]).toEqual([1, true]);
+});

@@ -354,3 +354,33 @@ it('a watch gets no previous pair for a key that one transaction deletes and cre
     { type: 'put', previous: null },
   ]);
 });
+
+it('a watch gets fewer revisions at once if their previous pairs have no room together', async () => {
+  const value = 'x'.repeat(limits.smallResponseBytesMax / 3);
+  const keys = [...'123456'].map((digit) => `k${digit}`);
+  await root.txn({ success: keys.map((key) => op.put(key, value).request) });
+  for (const key of keys) await root.deleteRange({ key });
+  user.fillMemory(limits.smallResponseBytesMax + 1);
+  const stream = await user.watch({ ...PERMITTED, startRevision: 4, prevKv: true });
+  expect(revisionsOf(stream.sent)).toEqual([4, 5, 6, 7, 8, 9]);
+});
+
+it('a watch stream ends if its client keeps sending requests without reading', async () => {
+  const stream = await user.watch(PERMITTED);
+  const empty = Buffer.of();
+  stream.bufferedBytes = limits.streamBufferedBytesMax + 1;
+  stream.request(watchRequest('progressRequest'));
+  for (let i = 1; i < 2 * limits.watchesPerStreamMax; i++) stream.input.message(empty);
+  expect([stream.sent.length, stream.ended]).toEqual([1, undefined]);
+  stream.input.message(empty);
+  expect(stream.ended).toBe(errors.tooManyRequests);
+});
+
+it('limits and the audit log name a caller by a valid token, or else by its certificate', async () => {
+  const callers = [user, userOf(services, 'bad.1'), userOf(services)].map(({ caller }) =>
+    Object.assign(caller, { commonName: 'cn' }),
+  );
+  expect(callers.map(services.served.nameOf)).toEqual(['u', '', 'cn']);
+  await root.authDisable();
+  expect(callers.map(services.served.nameOf)).toEqual(['', '', '']);
+});
