@@ -4,7 +4,7 @@ import { bucketRange, buckets } from '../base/buckets.ts';
 import { EtcdError, errors } from '../base/errors.ts';
 import { finish } from '../base/steps.ts';
 import { keyFromText, NO_LEASE } from '../base/types.ts';
-import { compareHash, groupByHash } from './hash.ts';
+import { compareHash, groupByHash, type HashResult } from './hash.ts';
 import { FROM_KEY } from './key-range.ts';
 import { parseRecordKey } from './record.ts';
 import { KvStore } from './store.ts';
@@ -274,4 +274,19 @@ it('members agree or differ only by hashes of the same revisions', () => {
     [compacted],
     [later],
   ]);
+});
+
+it('different values are told apart before and after a compaction, while any key is left', async () => {
+  const hashesWith = async (value: string) => {
+    const store = await KvStore.open(new MemoryRows());
+    put(store, 'a', value);
+    const before = await store.hashKv(0);
+    await compact(store, 2);
+    const after = await store.hashKv(0);
+    remove(store, 'a');
+    return [before, after, await store.hashKv(0)] as HashResult[];
+  };
+  const others = await hashesWith('2');
+  const verdicts = (await hashesWith('1')).map((own, i) => compareHash(own, others[i] ?? own));
+  expect(verdicts).toEqual(['different', 'different', 'unknown']);
 });

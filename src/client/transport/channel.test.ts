@@ -1,5 +1,7 @@
 // Where a channel connects, and how it reports that a connection or a stream has failed.
-import { constants } from 'node:http2';
+import { once } from 'node:events';
+import { constants, createServer } from 'node:http2';
+import type { AddressInfo } from 'node:net';
 import { setImmediate } from 'node:timers/promises';
 import { expect, it, onTestFinished } from 'vitest';
 import { data, frame, grpcMessage, word } from '../../../test/support/http2-peer.ts';
@@ -132,10 +134,16 @@ it('delivers nothing to a stream that is paused, however often it was resumed be
   stream.cancel();
 });
 
-it('resolves a host name', async () => {
-  const { endpoint } = await scriptedServer([]);
-  const channel = await openGrpcChannel(endpoint.replace('127.0.0.1', 'localhost'), OPTIONS);
+it('resolves a host name, and names it and the scheme in its requests', async () => {
+  const server = createServer();
+  onTestFinished(() => void server.close());
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const authority = `localhost:${(server.address() as AddressInfo).port}`;
+  const channel = await openGrpcChannel(authority, OPTIONS);
   onTestFinished(() => channel.close());
   await channel.connect();
-  expect(channel.isConnected).toBe(true);
+  channel.unary('a/b', Buffer.of(), {}, String, String);
+  const [stream, headers] = await once(server, 'stream');
+  stream.on('error', String);
+  expect(headers).toMatchObject({ ':scheme': 'http', ':authority': authority });
 });

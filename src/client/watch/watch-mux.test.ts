@@ -346,3 +346,16 @@ describe('a progress response', () => {
     expect([messages, other.messages]).toMatchObject([[], [CREATED, PROGRESS]]);
   });
 });
+
+it('a watch fails, instead of resuming past an event, if its delivery throws', async () => {
+  const { connection, calls, next, wait } = setUp();
+  const error = new Error('bug');
+  const failures: unknown[] = [];
+  const message = ({ created }: WatchMessage) => {
+    if (!created) throw error;
+  };
+  connection.watch({}, { message, fail: (one) => failures.push(one) });
+  await (await next('Watch')).send(CREATED, change('k', 6));
+  await wait(1000);
+  expect([failures, calls]).toEqual([[error], []]);
+});

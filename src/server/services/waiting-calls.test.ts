@@ -384,3 +384,10 @@ it('limits and the audit log name a caller by a valid token, or else by its cert
   await root.authDisable();
   expect(callers.map(services.served.nameOf)).toEqual(['', '', '']);
 });
+
+it('a lock is not reported as spared unless the leader has changed', async () => {
+  const { id } = await root.leaseGrant({ ttl: 60 });
+  const { onDeviation } = Object.assign(user.caller, { onDeviation: vi.fn() });
+  await user.rpc.lock({ name: 'k', lease: id });
+  expect(onDeviation).not.toHaveBeenCalled();
+});
