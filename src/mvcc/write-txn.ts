@@ -148,13 +148,12 @@ export class WriteTxn {
     }
   }
 
-  /** Deletes one key. Returns false if it does not exist. */
-  delete(key: Key): boolean {
+  /** Deletes one key, if it exists. */
+  delete(key: Key): void {
     const entry = this.#source.tree.get(key);
-    if (entry === null || !isLive(entry)) return false;
+    if (entry === null || !isLive(entry)) return;
     this.#delete(entry);
     this.#source.tree.reweigh(key, -1);
-    return true;
   }
 
   end(): WriteResult {
