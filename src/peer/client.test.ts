@@ -2,8 +2,9 @@
 // bodies. Status codes and messages match etcd's.
 import { createServer, request as httpRequest, type IncomingHttpHeaders } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { HandClock } from '../../test/support/hand-clock.ts';
+import { startRelay } from '../../test/support/relay.ts';
 import { CLUSTER, silentApi, TransportNode } from '../../test/support/transports.ts';
 import { type EtcdError, errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
@@ -267,6 +268,29 @@ describe('lease forwarding', () => {
     expect(failure).toEqual(new Error('request timed out'));
     expect(await patient.leaseKeepAlive(node.url, LEASE, never)).toBe(60);
     patient.close();
+  });
+
+  it.each([
+    ['a renewal', (at: PeerClient, url: string) => at.leaseKeepAlive(url, LEASE, never)],
+    ['a TTL', (at: PeerClient, url: string) => at.leaseTimeToLive(url, LEASE, false, never)],
+  ])('gets %s on a new connection after all pooled ones have gone silent', async (_, ask) => {
+    const clock = new HandClock();
+    const pooling = new PeerClient({ clock });
+    onTestFinished(() => pooling.close());
+    using relay = await startRelay(node.url);
+    answering({
+      version: () => '{"etcdserver":"3.7.0","etcdcluster":"3.7.0"}',
+      leaseKeepAlive: async () => 60,
+      leaseTimeToLive: async () => ({ ttl: 12, grantedTtl: 60, keys: [] }),
+    });
+    await Promise.all([1, 2, 3].map(() => pooling.version(relay.url, 1000)));
+    await clock.settle();
+    relay.freeze('/version');
+    const first = ask(pooling, relay.url).catch(String);
+    await clock.settle();
+    await clock.advance(4000);
+    expect(await first).toContain('request timed out');
+    expect(await ask(pooling, relay.url)).toEqual(await ask(client, node.url));
   });
 
   it('returns the TTL, with or without keys', async () => {

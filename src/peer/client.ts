@@ -73,7 +73,7 @@ export type PeerRequests = Pick<PeerClient, 'members' | 'version' | 'downgradeEn
 const TIMEOUT_MS_MAX = 60_000;
 /**
  * A pooled connection may have died silently. Giving up before the request timeout lets the caller
- * renew the lease on another one. By then the pool has closed those that were idle.
+ * renew the lease, or ask for its TTL, on a new one.
  */
 const RENEWAL_TIMEOUT_MS = 4000;
 
@@ -191,7 +191,10 @@ export class PeerClient {
     signal: AbortSignal,
   ): Promise<LeaseTimes> {
     const request = encode(encodeLeaseInternalRequest, { leaseTimeToLiveRequest: { id, keys } });
-    const body = await this.#requestLease(url, '/leases/internal', { body: request, signal });
+    // A long list of keys may need all of the caller's time.
+    const timeoutMs = keys ? TIMEOUT_MS_MAX : this.#renewalTimeoutMs;
+    const options = { body: request, signal, timeoutMs };
+    const body = await this.#requestLease(url, '/leases/internal', options);
     const response = decode(decodeLeaseInternalResponse, body).leaseTimeToLiveResponse;
     if (response?.id !== id) throw new Error('lease: TTL id mismatch');
     return { ttl: response.ttl, grantedTtl: response.grantedTtl, keys: response.keys };

@@ -92,6 +92,13 @@ export class Dialer {
     return opened;
   }
 
+  /** Destroys the pooled connections that no request uses, so that the next request dials anew. */
+  closeIdle(): void {
+    for (const { freeSockets } of [this.#agent, this.#tlsAgent]) {
+      for (const socket of Object.values(freeSockets).flat()) socket?.destroy();
+    }
+  }
+
   /** Destroys pooled connections, and the TCP sockets of unfinished TLS connections. */
   close(): void {
     for (const socket of this.#opening) socket.destroy(new Error('dial was cancelled'));

@@ -4,10 +4,12 @@ import { createServer as createSecureServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { expect, it, onTestFinished } from 'vitest';
 import { Authority } from '../../test/support/certificates.ts';
+import { HandClock } from '../../test/support/hand-clock.ts';
 import { silentLog } from '../log/log.ts';
 import { ClientTls } from '../tls/client-tls.ts';
 import { NO_TLS, type TlsInfo } from '../tls/tls-info.ts';
 import { Dialer } from './dialer.ts';
+import { exchange } from './exchange.ts';
 
 const authority = new Authority();
 const { cert, key, certFile, keyFile } = authority.issue({ commonName: 'member' });
@@ -54,6 +56,40 @@ it('keeps a TLS connection whose response takes longer than the idle timeout', a
   await once(request.setTimeout(1), 'timeout');
   response.end();
   expect((await responded)[0].statusCode).toBe(200);
+});
+
+it.each(['http', 'https'])('retries on a new %s connection after a reboot', async (scheme) => {
+  const server = scheme === 'http' ? createServer() : createSecureServer({ cert, key });
+  const known = new Set<unknown>();
+  let hasRebooted = false;
+  server.on('request', ({ socket }, response) => {
+    if (hasRebooted && known.has(socket)) return void socket.destroy();
+    known.add(socket);
+    response.end();
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const ports = { dialer: new Dialer({ tls: toMembers() }), clock: new HandClock() };
+  onTestFinished(() => {
+    ports.dialer.close();
+    server.close();
+  });
+  const ask = () =>
+    exchange(ports, {
+      url: `${scheme}://127.0.0.1:${(server.address() as AddressInfo).port}`,
+      method: 'GET',
+      path: '/',
+      headers: {},
+      connection: 'kept',
+      body: new Uint8Array(),
+      timeoutMs: 1000,
+      responseBytesMax: 100,
+      signal: null,
+    });
+  await Promise.all([ask(), ask(), ask()]);
+  await ask();
+  expect(known.size).toBe(3);
+  hasRebooted = true;
+  expect((await ask()).status).toBe(200);
 });
 
 function toMembers(): ClientTls {

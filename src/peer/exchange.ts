@@ -36,6 +36,9 @@ export function exchange(ports: ExchangePorts, options: ExchangeOptions): Promis
 /**
  * Sends the request. The peer may close a pooled connection just as a request is sent on it. That
  * reset says nothing about the peer's health, so the request is retried unless `isLast` is set.
+ *
+ * Pooled connections die together, as when a firewall loses its state or the peer's host reboots.
+ * So if one times out or fails, the idle ones are closed, and no retry takes another dead one.
  */
 function attempt(
   ports: ExchangePorts,
@@ -48,7 +51,10 @@ function attempt(
     method === 'GET' && body.length === 0 ? {} : { 'Content-Length': String(body.length) };
   return new Promise((resolve, reject) => {
     const request = ports.dialer.open({ ...options, headers: { ...headers, ...length } });
-    const stopTimer = ports.clock.every(timeoutMs, () => fail(new Error(TIMEOUT)));
+    const stopTimer = ports.clock.every(timeoutMs, () => {
+      if (request.reusedSocket) ports.dialer.closeIdle();
+      fail(new Error(TIMEOUT));
+    });
     const abort = (): void => fail(new Error(ABORTED));
     let isSettled = false;
     /** Cleans up and returns true, but only once: a destroyed request emits a further error. */
@@ -66,6 +72,7 @@ function attempt(
     };
     signal?.addEventListener('abort', abort);
     request.on('error', (error: NodeJS.ErrnoException) => {
+      if (request.reusedSocket && !isSettled) ports.dialer.closeIdle();
       if (!request.reusedSocket || isLast || error.code !== 'ECONNRESET') return fail(error);
       if (settle()) attempt(ports, options, true).then(resolve, reject);
     });
