@@ -62,6 +62,7 @@ beforeEach(async () => {
   config = { extOpenMemberList: false };
   const basis = {
     config,
+    clock,
     log,
     replica,
     access: new Access(users, options.tokens, log),
@@ -163,12 +164,36 @@ describe('MemberList', () => {
     await expect(ask(new FakeCaller())).rejects.toBe(errors.userEmpty);
     expect(told()).toHaveLength(0);
     await expect(ask(gateway)).rejects.toBe(errors.userEmpty);
+    expect(told()).toHaveLength(0);
+    await clock.advance(10_000);
     gateway.headers.set('authorization', 'none.1');
     await expect(ask(gateway)).rejects.toBe(errors.invalidAuthToken);
     expect(told()).toHaveLength(1);
     config.extOpenMemberList = true;
     expect((await ask(gateway)).members).toHaveLength(4);
     await expect(ask(new FakeCaller())).rejects.toBe(errors.userEmpty);
+  });
+
+  it.each([
+    ['logs in after each refusal', 5000, '10.0.0.1:2', 0],
+    ['moves to another member after each refusal', 300_000, null, 0],
+    ['keeps being refused', 5000, null, 1],
+    ['keeps being refused while another host logs in', 5000, '10.0.0.2:2', 1],
+  ])('suggests the flag only where needed, if a client %s', async (_, ms, loggedIn, count) => {
+    auth.addUser({ name: 'root', password: '', options: null, hashedPassword: 'c2VjcmV0' });
+    auth.grantRole('root', 'root');
+    auth.enable();
+    const ask = (address: string, commonName: string) =>
+      service.memberList(
+        { linearizable: false },
+        Object.assign(new FakeCaller(), { overGateway: true, address, commonName }),
+      );
+    for (let port = 10; port < 15; port++) {
+      await expect(ask(`10.0.0.1:${port}`, '')).rejects.toBe(errors.userEmpty);
+      if (loggedIn !== null) await ask(loggedIn, 'root');
+      await clock.advance(ms);
+    }
+    expect(lines.filter(({ msg }) => /--ext-open-member-list/.test(`${msg}`))).toHaveLength(count);
   });
 });
 

@@ -10,6 +10,7 @@ import type { Member } from '../../replica/apply/members.ts';
 import { type Caller, tokenOf } from '../calls/access.ts';
 import type { Service } from '../calls/rpc.ts';
 import { headerAt, type ServiceContext } from './context.ts';
+import { MemberListHint } from './member-list-hint.ts';
 
 /** Forwards a promotion to the leader, since only the leader knows a learner's progress. */
 export interface PromotePeers {
@@ -33,8 +34,8 @@ export function createCluster(
   callLeader: CallLeader,
   peers: PromotePeers,
 ): ClusterService {
-  const { config, log, replica, access, observation } = context;
-  let hasWarned = false;
+  const { config, clock, log, replica, access, observation } = context;
+  const hint = new MemberListHint(log);
   const list = (): readonly Member[] => replica.view().members.list();
   const responseOf = (members: readonly ClusterMember[] = list()) => ({
     // As in etcd, the response headers of this service carry no revision.
@@ -51,23 +52,14 @@ export function createCluster(
     observation.promoted(null);
     return list();
   };
-  /**
-   * Requires a user. Patroni before 4.0.10 lists members with no token or a stale one, as older
-   * etcd versions allowed. The warning is logged once, because Patroni retries every few seconds.
-   */
   const requireGatewayUser = async (caller: Caller): Promise<void> => {
     try {
       await access.requireUser(caller);
     } catch (error) {
-      if (error instanceof EtcdError && !hasWarned) {
-        hasWarned = true;
-        log.warn(
-          'refused to list the members to a caller of the JSON API without a valid token; ' +
-            'Patroni before 4.0.10 needs --ext-open-member-list',
-        );
-      }
+      if (error instanceof EtcdError) hint.refused(caller, clock.monotonic());
       throw error;
     }
+    hint.listed(caller);
   };
   return {
     async memberAdd({ peerUrls, isLearner }, caller) {
