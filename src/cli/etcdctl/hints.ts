@@ -20,6 +20,13 @@ const NO_LOGIN =
   'The login timed out. It needs a quorum, so the member may still be running. Request /health ' +
   'from each member, which needs no login, and start those that are down.';
 
+const REFUSED =
+  'Check that the member is running, and that --endpoints and the TLS flags match it.';
+
+const SILENT =
+  'After its start, a member responds to no client until it has a quorum, so read its log, and ' +
+  'start the members that are down. Otherwise check its host, --endpoints and the firewall.';
+
 const BY_ERROR: readonly (readonly [Error, string])[] = [
   [errors.noLeader, `The member cannot reach a quorum, or is electing a leader. ${CHECK_QUORUM}`],
   [errors.timeout, `The cluster may have no quorum, or a slow disk. ${CHECK_QUORUM}`],
@@ -41,10 +48,8 @@ export function hintFor(error: ClientError): string | undefined {
   if (known !== undefined) return known[1];
   if (isUnsent && (code === 'UNAVAILABLE' || code === 'DEADLINE_EXCEEDED')) {
     const cause = /desc = "(?:transport: )?(.*)"$/.exec(text)?.[1] ?? text;
-    return (
-      `Could not connect (${cause}). ` +
-      'Check that the member is running, and that --endpoints and the TLS flags match it.'
-    );
+    const isSilent = /i\/o timeout|deadline exceeded/.test(cause);
+    return `Could not connect (${cause}). ${isSilent ? SILENT : REFUSED}`;
   }
   return code === 'DEADLINE_EXCEEDED' ? NO_RESPONSE : undefined;
 }
