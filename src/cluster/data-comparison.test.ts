@@ -133,3 +133,14 @@ it('lets a sole voter outvote only a learner that it knows', async () => {
   expect((await compare([learner, { writes: '' }])).quorum).toEqual([1n]);
   expect((await compare([learner, { writes: '', members: [] }])).quorum).toBeNull();
 });
+
+it('does not count a peer twice if the address of another leads to it', async () => {
+  const odd = { writes: 'b', memberId: 1n };
+  const results = ['different', 'unreachable'];
+  expect(await compare([{ writes: 'a' }, odd, odd])).toEqual({ results, quorum: null });
+});
+
+it('counts a peer that was replaced under an ID which this member does not know', async () => {
+  const stores = [{ writes: 'a' }, { writes: 'b', memberId: 1n }, { writes: 'b', memberId: 9n }];
+  expect((await compare(stores)).quorum).toEqual([1n, 2n]);
+});

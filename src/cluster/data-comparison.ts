@@ -106,7 +106,14 @@ export class Comparison {
         continue;
       }
       const [list, { server, jointChanges }] = responses;
+      const responder = replica
+        .view()
+        .members.list()
+        .find((one) => one.id === list.memberId);
       if (list.memberId === replica.memberId) detail = `${url} leads to this member`;
+      // Safety: one peer that responds at two addresses must not count twice towards a quorum.
+      else if (responder !== undefined && responder.id !== id)
+        detail = `${url} leads to another member`;
       // Check the cluster ID here, because older versions of etcd respond to a hash request even if
       // it comes from a member of another cluster.
       else if (list.clusterId === replica.clusterId) {
