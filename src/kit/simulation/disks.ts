@@ -101,6 +101,21 @@ export class MachineDisk {
     this.heal();
   }
 
+  /**
+   * Leaves the contents to a paused process, and continues on a copy of them. The returned function
+   * discards the copy, and puts the original back.
+   */
+  fork(): () => void {
+    const original = this.contents;
+    const flushes = [...this.#flushesInFlight];
+    this.replace(original);
+    return () => {
+      this.#files = original.files;
+      this.backends = original.backends;
+      for (const flush of flushes) this.#flushesInFlight.add(flush);
+    };
+  }
+
   /** Lists a directory from outside any process, without taking simulated time. */
   list(path: string): Promise<readonly string[]> {
     return this.#files.list(path);

@@ -37,6 +37,8 @@ export interface Monitor {
   ended(id: MemberId): void;
   /** Called for each line that a member logs at error level. */
   logged(machine: Machine, text: string): void;
+  /** Called for each warning, with its advice. */
+  warned?(machine: Machine, text: string): void;
 }
 
 export interface Environment extends Wiring {
@@ -178,6 +180,43 @@ export class Machine {
     this.disk.interruptAfter(operations, interrupt, tears);
   }
 
+  /**
+   * Takes a snapshot of a serving machine with its memory, and returns a function that reverts to it
+   * once. A process cannot be copied, so the snapshot keeps this one paused, and the machine
+   * continues with a new process on a copy of the disk.
+   */
+  saveWithMemory(): () => void {
+    const { network, frontends, peerPorts } = this.#env;
+    const running = must(this.running, 'the member runs');
+    const { proc, replica } = running;
+    const member = this.#member;
+    const transport = must(network.listener(replica.memberId), 'the member has a transport');
+    const frontend = must(frontends.get(this.clientUrl), 'the member serves clients');
+    const peerPort = must(peerPorts.get(this.peerUrl), 'the member serves peers');
+    this.note('is saved with its memory');
+    proc.pause();
+    frontends.delete(this.clientUrl);
+    peerPorts.delete(this.peerUrl);
+    const revertDisk = this.disk.fork();
+    this.#proc = null;
+    this.#running = null;
+    this.boot();
+    return () => {
+      this.kill();
+      this.note('is reverted with its memory');
+      revertDisk();
+      this.#proc = proc;
+      this.#running = running;
+      this.#member = member;
+      this.#isStopping = false;
+      this.memberId = replica.memberId;
+      network.join(transport);
+      frontends.set(this.clientUrl, frontend);
+      peerPorts.set(this.peerUrl, peerPort);
+      proc.resume();
+    };
+  }
+
   /** Shuts the member down gracefully, like SIGTERM. */
   stop(): void {
     const [running, member] = [this.running, this.#member];
@@ -263,6 +302,7 @@ export class Machine {
       log: {
         ...log,
         warn: (message, fields) => {
+          monitor?.warned?.(this, `${message}: ${fields?.['advice'] ?? ''}`);
           if (message.startsWith('rebuilt'))
             trace.count(`backends rebuilt from ${fields?.['source']}`);
           if (/[1-9]\d* rows from peers/.test(`${fields?.['evidence']}`))

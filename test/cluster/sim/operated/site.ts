@@ -22,7 +22,7 @@ const CALL_MS = 8000;
 const EVENTS_MAX = 500_000;
 export const PATIENCE_MS = 60_000;
 
-/** An error that a member has logged, or with which it has exited. */
+/** A line that a member has logged, or the error with which it has exited. */
 interface Complaint {
   readonly machine: Machine;
   readonly proc: SimProcess | null;
@@ -36,6 +36,7 @@ export class Site extends SimulatedCluster {
   /** The keys that the cluster must have, each with the member that acknowledged it. */
   acknowledged = new Map<string, Machine>();
   readonly complaints: Complaint[] = [];
+  readonly warnings: Complaint[] = [];
   /** Whether a client writes and compacts in the background. */
   isBusy = false;
   /** Whether every configuration has `--ext-join` and `--ext-join-may-found`. */
@@ -66,6 +67,7 @@ export class Site extends SimulatedCluster {
     this.monitor = {
       removed: new Set(),
       logged,
+      warned: (machine, text) => this.warnings.push({ machine, proc: machine.proc, text }),
       check: (started) => {
         if (!started.raft.abstains || recovering.has(started)) return;
         recovering.add(started);
@@ -99,6 +101,12 @@ export class Site extends SimulatedCluster {
     if (isFlooded()) throw new Error('members exchange messages without end');
     if (this.failure !== null) throw this.failure;
     return isReached();
+  }
+
+  /** The members that have logged a warning with this text in its message or advice. */
+  warnedOf(text: string): Machine[] {
+    const found = this.warnings.filter((one) => one.text.includes(text));
+    return this.members.filter((member) => found.some(({ machine }) => machine === member));
   }
 
   accepts({ clientUrl, running }: Machine): boolean {
