@@ -14,6 +14,15 @@ import type { ReplicaDiagnostics, ReplicaPeers } from '../replica/roles.ts';
  */
 const INTERVAL_ELECTIONS = 5;
 
+const NO_LEADER_ADVICE =
+  'start or reconnect the members that are down. Only if half of the voters or more are gone for ' +
+  'good or have lost their WAL, recover from lost quorum: stop all members, start the one with the ' +
+  'latest data with --force-new-cluster, and add the others again with empty data directories';
+
+const CONTRADICTED_ADVICE =
+  "a leader has contradicted this member's log. If this lasts while the others serve, keep a copy " +
+  'of its data and replace it (etcdctl member remove, member add, start with an empty data directory)';
+
 export class AvailabilityLog {
   /**
    * Whether the member has published its name and client URLs through Raft. The code that starts
@@ -68,7 +77,13 @@ export class AvailabilityLog {
       'unreachable-peers': this.#unreachable(),
       'applied-index': applied,
       'commit-index': commit,
+      advice: this.#advice(),
     });
+  }
+
+  #advice(): string | undefined {
+    if (this.#replica.lead === null) return NO_LEADER_ADVICE;
+    return this.#replica.walGuard.isContradicted ? CONTRADICTED_ADVICE : undefined;
   }
 
   #waitingFor(nowMs: number): string | null {

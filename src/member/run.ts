@@ -35,7 +35,7 @@ import { AvailabilityLog } from './availability-log.ts';
 import { debugVars } from './observation.ts';
 import { orderPolicyOf } from './order-policy.ts';
 import type { MemberPorts, PeerRequester, PeerTransport, SelfJoin } from './ports.ts';
-import { checkPeerUrls, publish, whenPeersKnown } from './publish.ts';
+import { checkInitialCluster, checkPeerUrls, publish, whenPeersKnown } from './publish.ts';
 import { createServices, type Served } from './services.ts';
 import { type AuthParts, openStorage, type Storage } from './storage.ts';
 import type { Run, RunHooks, StopMode } from './supervisor.ts';
@@ -182,6 +182,7 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
     if (stopped !== null) throw errors.stopped;
     availability.isPublished = true;
     logPublished(options, replica);
+    checkInitialCluster(replica, config, log);
     if (dataCheck !== null) {
       await dataCheck.caughtUp();
       if (stopped !== null || replica.stopping.aborted) throw errors.stopped;

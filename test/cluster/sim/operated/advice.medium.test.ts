@@ -1,0 +1,88 @@
+/** What members advise when the operator has to act, and that the advice works. */
+
+import { describe, expect, it } from 'vitest';
+import { checkServing } from './checks.ts';
+import { running } from './compared.ts';
+import { add, bootstrapTogether, grow, PROCEDURES, remove } from './procedures.ts';
+import { Site } from './site.ts';
+
+const FORCE = '--force-new-cluster';
+const ALONE = 'is a cluster of its own';
+
+describe('the recovery from lost quorum', () => {
+  it.each(['the state existing', '--ext-join', '--ext-join-may-found'])(
+    'is advised by all members, if two of three start empty with %s',
+    async (way) => {
+      const { site, a, b, c } = await running();
+      await site.empty(b, c);
+      await site.until(5000);
+      site.mayBootstrap = way === '--ext-join-may-found';
+      for (const machine of [b, c]) {
+        site.configure(machine, site.mayBootstrap ? 'new' : 'existing');
+        if (way === '--ext-join') site.addExtJoin(machine);
+        site.start(machine);
+      }
+      await site.until(20_000);
+      expect(site.warnedOf(FORCE)).toHaveLength(3);
+      await PROCEDURES['recover from lost quorum'](site, a);
+      expect(site.acknowledged.size).toBe(20);
+      await checkServing(site, [a, b, c]);
+    },
+  );
+
+  it('is not advised during an election, or by a member that has a leader', async () => {
+    const { site, a, b, c } = await running();
+    await PROCEDURES['move the leader'](site, a);
+    site.warnings.length = 0;
+    await site.stop(a);
+    await checkServing(site, [b, c]);
+    site.network.isIgnored = ({ to, type }) => to === a.memberId && type === 'app';
+    site.start(a);
+    await site.until(10_000);
+    expect(site.warnedOf('member cannot serve requests')).toHaveLength(1);
+    expect(site.warnedOf(FORCE)).toHaveLength(0);
+  });
+});
+
+describe('the warning that a member is a cluster of its own', () => {
+  async function restartAll(site: Site): Promise<void> {
+    await PROCEDURES['restart all'](site);
+    await checkServing(site, site.members);
+  }
+
+  it('comes from members that ran alone and then got a list of three, until they join', async () => {
+    const site = new Site(1);
+    const three = site.machines.slice(0, 3);
+    for (const machine of three) {
+      site.members = [machine];
+      site.configure(machine, 'new');
+      await restartAll(site);
+    }
+    site.members = three;
+    expect(site.warnedOf(ALONE)).toHaveLength(0);
+    for (const machine of three) site.configure(machine, 'new');
+    await restartAll(site);
+    expect(site.warnedOf(ALONE)).toHaveLength(3);
+
+    site.warnings.length = 0;
+    site.members = three.slice(0, 1);
+    for (const machine of three.slice(1)) await add(site, machine);
+    await restartAll(site);
+    expect(site.warnedOf(ALONE)).toHaveLength(0);
+  });
+
+  it.each([bootstrapTogether, grow])('is absent as a cluster grows and shrinks', async (start) => {
+    const { site, a, b, c } = await running(start);
+    await remove(site, a);
+    await remove(site, b);
+    await restartAll(site);
+    expect(c.running?.replica.view().members.list()).toHaveLength(1);
+    expect(site.warnings.filter(({ text }) => text.includes(ALONE))).toHaveLength(0);
+  });
+
+  it('is absent after a forced start', async () => {
+    const { site, a } = await running();
+    await PROCEDURES['recover from lost quorum'](site, a);
+    expect(site.warnedOf(ALONE)).toHaveLength(0);
+  });
+});
