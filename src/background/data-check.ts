@@ -1,6 +1,7 @@
 /**
  * Decides when a member compares its data with its peers', and acts on the result. After a start,
  * one loop runs rounds until each peer has been found to have the same data, or has been skipped.
+ * It begins again if a leader contradicts the member's log.
  *
  * Go's etcd applies no entry while it hashes its keys, which takes seconds for a large store. Such
  * a peer is skipped unless the member has a reason to doubt its own data. With a reason, those peers
@@ -93,7 +94,7 @@ export class DataCheck {
     this.#caughtUpAt = replica.view().store.revision;
     this.#pausedAtMs = clock.monotonic();
     this.#rounds = 0;
-    for (const { id } of this.#peers()) if (!this.#differs(id)) this.#findings.set(id, null);
+    this.#forgetFindings();
     this.#update();
     if (this.#isConfirmed || !replica.walGuard.isUncompared || replica.stopping.aborted) return;
     await new Promise<void>((resolve) => {
@@ -111,7 +112,19 @@ export class DataCheck {
 
   /** Runs the rounds that are due. */
   tick(): Promise<void> | undefined {
-    return this.#isLooping || this.#isFinished ? undefined : this.#runDueRounds();
+    if (this.#isLooping) return undefined;
+    // The histories can part after a comparison, if most members are reverted to snapshots.
+    if (this.#isConfirmed && this.#deps.replica.walGuard.isContradicted) {
+      this.#isConfirmed = false;
+      this.#deps.metrics.uncompared.set(1);
+      this.#forgetFindings();
+    }
+    return this.#isFinished ? undefined : this.#runDueRounds();
+  }
+
+  /** Makes every peer due for a comparison. Known differences are kept. */
+  #forgetFindings(): void {
+    for (const { id } of this.#peers()) if (!this.#differs(id)) this.#findings.set(id, null);
   }
 
   async #runDueRounds(): Promise<void> {

@@ -114,7 +114,7 @@ export const verdictOn = {
    */
   shortLog(config: Settings, lastIndex: Index, list: readonly Member[] | null): StopVerdict {
     const evidence = `it ends at entry ${lastIndex}, but more was acknowledged`;
-    const error = lostWalError(effective(config).walDir, evidence);
+    const error = lostWalError(effective(config).walDir, evidence, SHORT_LOG_REMEDY);
     if (list !== null && !needsRecovery(list)) return { action: 'stop', error };
     return { action: 'stop', error, marker: 'wal-lost' };
   },
@@ -240,10 +240,15 @@ export const LOST_WAL_REMEDY: string =
   `Nothing was deleted. Replace the member ${BY_HAND}; if it is the only one, run etcdutl ` +
   'snapshot restore on a backup or on member/snap/db';
 
+const SHORT_LOG_REMEDY =
+  'Nothing was deleted. This leader will not send those entries again, so choose another with ' +
+  `etcdctl move-leader and start the member again, or replace it ${BY_HAND}`;
+
 /** Returns the error that stops a member whose WAL is known to lack entries. */
-export function lostWalError(walDir: string, evidence: string): LostDataError {
-  return new LostDataError(
-    `the WAL in ${walDir} is truncated or lost: ${evidence}`,
-    `. ${LOST_WAL_REMEDY}`,
-  );
+export function lostWalError(
+  walDir: string,
+  evidence: string,
+  remedy: string = LOST_WAL_REMEDY,
+): LostDataError {
+  return new LostDataError(`the WAL in ${walDir} is truncated or lost: ${evidence}`, `. ${remedy}`);
 }

@@ -7,6 +7,8 @@ import { openStorage } from '../../member/storage.ts';
 import type { Message } from '../../raft/messages.ts';
 import { bootstrapMembers } from '../bootstrap/new-cluster.ts';
 import { hasMarker } from './markers.ts';
+import { verdictOn } from './policy.ts';
+import type { WalGuard } from './wal-guard.ts';
 
 const start = {
   kind: 'new',
@@ -122,6 +124,21 @@ describe('an emptied member hears from a leader that has no record of it, and', 
     await walWrite.open();
     expect(raft.abstains).toBe(true);
     expect(await afterPowerLoss(lone)).toEqual({ lastIndex: 3, recovers: true });
+  });
+
+  it('keeps the marker if its recovery ends just as a leader reveals another loss', async () => {
+    const { lone, list, walWrite, receive } = await asking();
+    await receive(append);
+    await list.open();
+    await walWrite.open();
+    const { config } = lone.options;
+    const guard = lone.replica.walGuard as WalGuard;
+    const stopped = guard.stop(verdictOn.shortLog(config, 4, null));
+    guard.ownProposalApplied();
+    guard.persisted({ term: 2, vote: from, commit: 4 });
+    await stopped;
+    await guard.close();
+    expect(await hasMarker({ disk: lone.disk, config }, 'wal-lost')).toBe(true);
   });
 
   // The next two are the limit that docs/raft.md states under "What remains undetectable".

@@ -46,6 +46,9 @@ import { type StopVerdict, verdictOn } from './policy.ts';
  */
 const HELD_MAX = 8;
 
+/** A member doubts its data if a leader repeats an append below its commit index this often. */
+const REPEATS_MAX = 20;
+
 interface GuardedReplica {
   readonly view: () => View;
   /**
@@ -88,6 +91,9 @@ export class WalGuard {
   #isContradicted = false;
   /** Whether the leader's latest append had a lower commit index than this member's. */
   #isAheadOfLeader = false;
+  /** The previous index of the latest append, and how often a leader that is behind has repeated it. */
+  #appendIndex = 0;
+  #repeats = 0;
   /**
    * Set once it is certain that the member will be stopped. Raft sees no more messages after that.
    */
@@ -198,7 +204,7 @@ export class WalGuard {
    */
   admits(message: Message): boolean {
     if (this.#isStopping) return false;
-    if (message.type === 'app') this.#isAheadOfLeader = message.commit < this.#raft.commit;
+    if (message.type === 'app') this.#noteAppend(message);
     if (this.noticeRival(message) || this.#contradictsLog(message)) {
       this.#isContradicted = true;
       return false;
@@ -241,6 +247,20 @@ export class WalGuard {
     if (isUnaware) this.#unawareIn.set(from, term);
     else if (!this.#held.has(from)) this.#ask({ id: from, peerUrls }, term);
     return isUnaware || this.#hold(message);
+  }
+
+  /**
+   * Raft responds to an append below its commit index by acknowledging that index. A leader that
+   * keeps repeating the append, and has committed less, probably lacks those entries, as when a
+   * majority that was reverted to snapshots has elected it. Delayed messages can look the same, so
+   * this only causes a comparison of the keys.
+   */
+  #noteAppend({ index, commit }: Extract<Message, { type: 'app' }>): void {
+    this.#isAheadOfLeader = commit < this.#raft.commit;
+    const isStale = this.#isAheadOfLeader && index < this.#raft.commit;
+    this.#repeats = isStale && index === this.#appendIndex ? this.#repeats + 1 : 0;
+    this.#appendIndex = index;
+    if (this.#repeats >= REPEATS_MAX) this.#isContradicted = true;
   }
 
   /**
@@ -348,10 +368,13 @@ export class WalGuard {
     return isListed ? lists.some(showsLoss) : null;
   }
 
-  async #listOf(peer: MemberId): Promise<readonly Member[] | null> {
-    const { membersAt, config } = this.#options;
+  async #listOf(
+    peer: MemberId,
+    timeoutMs = effective(this.#options.config).requestTimeoutMs,
+  ): Promise<readonly Member[] | null> {
+    const { membersAt } = this.#options;
     for (const url of this.#addresses().get(peer) ?? []) {
-      const list = await membersAt?.(url, effective(config).requestTimeoutMs).catch(() => null);
+      const list = await membersAt?.(url, timeoutMs).catch(() => null);
       if (list?.clusterId === this.#started.clusterId) return list.members;
     }
     return null;
@@ -376,15 +399,17 @@ export class WalGuard {
 
   /**
    * Called when a leader's heartbeat commits entries beyond the end of this member's log, so the
-   * member has acknowledged entries that it no longer has. Stops the member, unless its log is
-   * known to have been complete since this start.
+   * member has acknowledged entries that it no longer has. Stops the member. This can happen at
+   * any time, because a virtual machine can be reverted to a snapshot that includes its memory.
    */
   logFellShort(leader: MemberId): void {
-    if (this.#isLogComplete) return;
     this.#isStopping = true;
     const { lastIndex } = this.#raft;
-    this.#listOf(leader)
-      .then((list) => this.stop(verdictOn.shortLog(this.#options.config, lastIndex, list)))
+    const { config } = this.#options;
+    const { electionTimeoutMs, requestTimeoutMs } = effective(config);
+    // A member that has caught up before is serving old keys, so it waits only briefly for the list.
+    this.#listOf(leader, this.#isLogComplete ? electionTimeoutMs : requestTimeoutMs)
+      .then((list) => this.stop(verdictOn.shortLog(config, lastIndex, list)))
       .catch(this.#replica.fail);
   }
 
@@ -439,7 +464,8 @@ export class WalGuard {
   }
 
   #clearLostWal(): void {
-    if (!this.#hasMarker) return;
+    // Safety: a write that completes while the member stops must not remove the verdict's marker.
+    if (!this.#hasMarker || this.#isStopping) return;
     this.#hasMarker = false;
     this.#write(() => clearMarker(this.#options, 'wal-lost'));
   }

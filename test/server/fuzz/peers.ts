@@ -4,10 +4,13 @@
  *
  * What a member may say, the attacker may say: terms rise and leaders change. So these attacks
  * disturb the service, and must not end it. Not said is what ends a member by right: that it was
- * removed (status 410, or the entry that removes it).
+ * removed (status 410, or the entry that removes it), or that it has lost entries (a heartbeat that
+ * commits more than its log has).
  */
 
 import { createServer, type ServerResponse } from 'node:http';
+import { decodeMessage } from '../../../src/codec/raftpb.ts';
+import { DecodeError } from '../../../src/codec/wire.ts';
 import type { Prng } from '../../compat/random.ts';
 import { postJson } from '../../support/post.ts';
 import { varint } from '../../support/varint.ts';
@@ -98,7 +101,19 @@ function raftMessage(context: AttackContext, at: Position, type: number): Buffer
   if (random.chance(30))
     parts.push(nested(12, random.chance(50) ? Buffer.from('CampaignTransfer') : noise(random, 8)));
   const message = Buffer.concat(parts);
-  return random.chance(15) ? mutate(random, message) : message;
+  return survivable(random.chance(15) ? mutate(random, message) : message);
+}
+
+/** Lowers a heartbeat's commit index to one that every log has. The last value of a field counts. */
+function survivable(bytes: Buffer): Buffer {
+  try {
+    const message = decodeMessage(bytes);
+    if (message?.type === 'heartbeat' && message.commit > 1)
+      return Buffer.concat([bytes, int(8, 1)]);
+  } catch (error) {
+    if (!(error instanceof DecodeError)) throw error;
+  }
+  return bytes;
 }
 
 function snapshot({ random, peer }: AttackContext, at: Position): Buffer {
@@ -118,7 +133,7 @@ function snapshot({ random, peer }: AttackContext, at: Position): Buffer {
 function anyMessage(context: AttackContext, at: Position): Buffer {
   const { random, corpus } = context;
   const known = corpus.get('raft') ?? [];
-  if (known.length > 0 && random.chance(5)) return mutate(random, random.pick(known));
+  if (known.length > 0 && random.chance(5)) return survivable(mutate(random, random.pick(known)));
   return raftMessage(
     context,
     at,
