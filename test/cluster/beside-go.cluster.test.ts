@@ -112,6 +112,10 @@ describe('with authentication', () => {
       await enableAuth(cluster, old);
       await expect.poll(() => metric(ours, 'etcd_ext_auth_older_peers'), WAIT).toBe(2);
       expect(ours.log.split(OLDER_RULES)).toHaveLength(3);
+      // Other rules alone do not stop a member whose keys are the same.
+      await ours.stop();
+      await cluster.restart(ours);
+      await expect.poll(() => ours.log, WAIT).toContain('same keys as a quorum');
 
       // The older release accepts this grant, and then refuses what comes through our member.
       const perm = { key: btoa('/b'), range_end: btoa('/a') };

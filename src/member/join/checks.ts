@@ -99,13 +99,16 @@ export async function keepCheckingEndpoints(
  * sees no sign of the existing cluster.
  *
  * When the members of that earlier cluster come back, they dial this member's peer URL and ask for
- * a Raft stream to the member that had this member's name in their cluster. If the members that do
- * so are a quorum of their cluster, this member stops. Fewer members only cause a warning, because
- * they may be leftovers of a cluster that the operator has given up on purpose.
+ * a Raft stream to the member that had this member's name and peer URL in their cluster. If the
+ * members that do so are a quorum of their cluster, this member stops. Fewer members only cause a
+ * warning, because they may be leftovers of a cluster that the operator has given up on purpose.
+ *
+ * Safety: the name alone proves nothing, because clusters from one manifest share their names, and
+ * a stale DNS record can lead one to the other. For that reason, URLs are compared unresolved.
  */
 export async function stopBesideEarlierCluster(
   deps: RoundDeps & { readonly callers: Callers; readonly peers: PeerRequests },
-  replica: Pick<ReplicaPeers, 'clusterId' | 'walGuard'>,
+  replica: Pick<ReplicaPeers, 'clusterId' | 'memberId' | 'view' | 'walGuard'>,
 ): Promise<void> {
   const { config, clock, log, signal, callers, peers } = deps;
   for (let hasWarned = false; !signal.aborted; await pause(clock, CALLERS_CHECK_MS, signal)) {
@@ -115,15 +118,22 @@ export async function stopBesideEarlierCluster(
     );
     const former = list?.members.find(({ name }) => name === config.name);
     const callsOfList = calls.filter(({ to }) => to === former?.id);
-    if (list === null || callsOfList.length === 0) continue;
+    if (list === null || former === undefined || callsOfList.length === 0) continue;
     const calling = list.members.filter(({ id }) => callsOfList.some(({ from }) => from === id));
-    if (isQuorum(calling, list.members))
+    // The member list has the URLs of `--initial-cluster`, which may be spelled differently.
+    const listed = replica.view().members.get(replica.memberId)?.peerUrls ?? [];
+    const isMeant =
+      sharesUrl(config, former) || listed.some((url) => former.peerUrls.includes(url));
+    if (isMeant && isQuorum(calling, list.members))
       return replica.walGuard.stop(verdictOn.anotherCluster(list.clusterId));
     if (hasWarned) continue;
     hasWarned = true;
     log.warn('members of another cluster expect one of their members at this peer URL', {
       members: calling.map(describe),
-      advice: 'if this member has lost its disk, it now serves a second cluster. If not, stop them',
+      'expected-peer-urls': former.peerUrls,
+      advice:
+        'if this member has lost its disk, it now serves a second cluster. If not, check ' +
+        'why those URLs lead here, or stop those members if their cluster was given up',
     });
   }
 }
