@@ -461,12 +461,9 @@ function prefixOf(name: Key): Key {
   return `${name}/` as Key;
 }
 
+/** A prefix from `prefixOf` ends with `/`, which precedes `0`. */
 function prefixEnd(prefix: Key): Key {
-  for (let i = prefix.length - 1; i >= 0; i--) {
-    const code = prefix.charCodeAt(i);
-    if (code < 0xff) return (prefix.slice(0, i) + String.fromCharCode(code + 1)) as Key;
-  }
-  return '\x00' as Key;
+  return `${prefix.slice(0, -1)}0` as Key;
 }
 
 function rangeRequest(key: Key, options: Partial<RangeRequest> = {}): RangeRequest {
