@@ -1,9 +1,11 @@
 // Stages the files of the system packages in a directory, and imitates the socket on which systemd
 // receives a service's notifications.
 import { execFile } from 'node:child_process';
+import { copyFile, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
+import { must } from '../../src/base/assert.ts';
 import { Program } from '../support/program.ts';
 
 const run = promisify(execFile);
@@ -28,11 +30,28 @@ export async function stage(folder: string): Promise<string> {
   return join(folder, 'usr/bin/etcd');
 }
 
-/** Builds the packages of `kinds`, or all, into `folder`. Expects a fresh build. */
+/**
+ * Builds the packages of `kinds`, or all, into `folder`. Expects a fresh build. If TEST_PACKAGES
+ * names a directory with all packages, it copies them instead, and a kind is a file's extension.
+ */
 export async function buildPackages(folder: string, ...kinds: string[]): Promise<string[]> {
+  const built = process.env['TEST_PACKAGES'];
+  if (built) return copyPackages(built, folder, kinds);
   const args = ['scripts/package.mjs', '--out', folder, ...kinds.map((kind) => `--only=${kind}`)];
   const { stdout } = await run(process.execPath, args, { timeout: STAGE_MS_MAX });
   return stdout.trim().split('\n');
+}
+
+async function copyPackages(from: string, to: string, kinds: readonly string[]): Promise<string[]> {
+  const all = await readdir(from);
+  const nameOf = (kind: string) =>
+    must(
+      all.find((name) => name.endsWith(`.${kind}`)),
+      `${from} has a ${kind}`,
+    );
+  const names = kinds.length === 0 ? all : kinds.map(nameOf);
+  for (const name of names) await copyFile(join(from, name), join(to, name));
+  return names.map((name) => join(to, name));
 }
 
 export class NotifyReceiver {
