@@ -54,6 +54,11 @@ export interface Cancellable {
   onDeviation?: ((outcome: string) => void) | undefined;
 }
 
+/** Returns whether the client has left, and its call's remaining work may be dropped. */
+export function isAbandoned(caller: Cancellable | undefined): boolean {
+  return caller?.cancelled === true && caller.keepsWrites !== true;
+}
+
 export interface Random {
   /** A uniformly chosen integer in [0, n). */
   below(n: number): number;

@@ -14,7 +14,7 @@ import type { Passwords } from '../auth/token-provider.ts';
 import { errors } from '../base/errors.ts';
 import { OverloadQueue, type QueuedClient } from '../base/flow/overload-queue.ts';
 import { limits } from '../base/limits.ts';
-import type { Cancellable } from '../base/ports.ts';
+import { type Cancellable, isAbandoned } from '../base/ports.ts';
 import type { Log } from '../log/log.ts';
 
 const COST_MIN = 4;
@@ -98,7 +98,7 @@ export class BcryptPasswords implements Passwords {
 
   async #withSlot(caller: Cancellable | undefined, work: () => Promise<string>): Promise<string> {
     if (this.#closed) throw errors.stopped;
-    const hasLeft = (): boolean => caller?.cancelled === true && caller.keepsWrites !== true;
+    const hasLeft = (): boolean => isAbandoned(caller);
     if (hasLeft()) throw errors.contextCanceled;
     if (this.#running >= this.#concurrency) {
       if (this.#queue.length >= this.#queuedMax) this.#queue.dropAbandoned();

@@ -21,7 +21,7 @@
  */
 
 import { type EtcdError, errors } from '../base/errors.ts';
-import type { Cancellable } from '../base/ports.ts';
+import { type Cancellable, isAbandoned } from '../base/ports.ts';
 import type { MemberId, Term } from '../base/types.ts';
 import { ETCD_OUTCOMES } from '../config/behavior.ts';
 import type { Raft } from '../raft/raft.ts';
@@ -125,7 +125,7 @@ export class Proposals {
     if (this.#inFlight.size > 0 && (this.#boundTerm ?? term) < term) return;
     for (const [id, offer] of this.#unaccepted) {
       const { kind, data, onlyInTerm, caller } = offer;
-      if (isAbandoned(offer)) {
+      if (isAbandoned(offer.caller)) {
         // The caller has cancelled. Move the proposal's deadline into the past, so that the
         // proposal is removed and rejected when the replica's loop next checks the deadlines.
         this.outcomes.shorten(id, Number.NEGATIVE_INFINITY);
@@ -214,7 +214,7 @@ export class Proposals {
     // proposal is waiting for a leader.
     if (offer !== undefined) {
       this.#unaccepted.delete(id);
-      if (isAbandoned(offer)) return errors.contextCanceled;
+      if (isAbandoned(offer.caller)) return errors.contextCanceled;
       // If the proposal was kept back from an unreachable leader, etcd would have forwarded it and
       // lost it. Return `null`, so that the client gets etcd's "request timed out" error, as for a
       // lost proposal, and not `deadlineExceeded`.
@@ -224,10 +224,6 @@ export class Proposals {
     this.#inFlight.delete(id);
     return term < this.#appliedTerm && this.#rescuesWrites ? errors.timeoutDueToLeaderFail : null;
   }
-}
-
-function isAbandoned({ caller }: Conditions): boolean {
-  return caller?.cancelled === true && caller.keepsWrites !== true;
 }
 
 export interface LostProposal {

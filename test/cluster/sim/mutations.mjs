@@ -76,7 +76,11 @@ export const mutations = {
     },
   ],
   'a cancelled write is proposed once there is a leader': [
-    { file: 'src/replica/proposals.ts', from: 'if (isAbandoned(offer)) {', to: 'if (false) {' },
+    {
+      file: 'src/replica/proposals.ts',
+      from: 'if (isAbandoned(offer.caller)) {',
+      to: 'if (false) {',
+    },
   ],
   'a joint change cuts off the voters that it removes': [
     {
