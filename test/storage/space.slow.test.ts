@@ -4,15 +4,14 @@ import { randomBytes } from 'node:crypto';
 import { mkdtemp, readdir, rm, stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterEach, describe, expect, it } from 'vitest';
+import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { type Etcd, startEtcd } from '../../src/index.ts';
+import { Level } from '../../src/storage/level.ts';
 import { until } from '../support/until.ts';
 
 const KIB = 1024;
 const VALUE = 16 * KIB;
 const KEYS = 100;
-/** Round trips that must fit into a defragmentation: a world that stops would allow one. */
-const STEPS_MIN = 20;
 
 let ends: (() => Promise<unknown>)[] = [];
 
@@ -29,6 +28,13 @@ async function start(options: Parameters<typeof startEtcd>[0]): Promise<Etcd> {
 
 function put(etcd: Etcd, key: string, value: Uint8Array) {
   return etcd.client.put(key, value);
+}
+
+async function putAndRead({ client }: Etcd): Promise<void> {
+  for (let step = 1; step <= 20; step++) {
+    await client.put('meanwhile', String(step));
+    expect(await client.get('meanwhile')).toBe(String(step));
+  }
 }
 
 const statusOf = ({ client }: Etcd) => client.rpc.status();
@@ -63,17 +69,15 @@ describe('a defragmentation', () => {
     expect(sizes.dbSize).toBeGreaterThan(10 * KEYS * VALUE);
     expect(sizes.dbSizeInUse).toBeLessThan(2 * KEYS * VALUE);
 
-    let isOver = false;
-    const defragmented = etcd.client.rpc.defragment().then(() => {
-      isOver = true;
+    // The compaction ends only after the calls, so calls that waited for it would time out.
+    const { compact } = Level.prototype;
+    const spy = vi.spyOn(Level.prototype, 'compact');
+    onTestFinished(() => spy.mockRestore());
+    spy.mockImplementationOnce(async function (this: Level) {
+      await Promise.all([compact.call(this), putAndRead(etcd)]);
     });
-    let steps = 0;
-    for (; !isOver; steps++) {
-      await put(etcd, 'meanwhile', Buffer.from(String(steps)));
-      expect(await etcd.client.get('meanwhile')).toBe(String(steps));
-    }
-    await defragmented;
-    expect(steps).toBeGreaterThan(STEPS_MIN);
+    await etcd.client.rpc.defragment({}, { timeoutMs: 60_000 });
+    expect(await etcd.client.get('meanwhile')).toBe('20');
     expect(await bytesIn(database)).toBeLessThan(3 * KEYS * VALUE);
     const after = await statusOf(etcd);
     expect(after.dbSize).toBeLessThan(2 * KEYS * VALUE);
