@@ -19,6 +19,8 @@ export interface ClientRuntime {
    * and lock with the non-transient `error`, and drops token and channels. The client stays usable.
    */
   readonly onReset?: ((reset: (error: ClientError) => void) => Stop) | undefined;
+  /** Registers `avoid`, to be called with the endpoints that are known to be cut off. */
+  readonly onCutOff?: ((avoid: (urls: readonly string[]) => void) => Stop) | undefined;
   /** Runs before each call, stream and watch. It throws if simulated code uses a real client. */
   readonly checkCaller?: (() => void) | undefined;
   /** Receives errors from user callbacks that may reach no caller. They fail a simulation. */

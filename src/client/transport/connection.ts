@@ -60,6 +60,7 @@ export class Connection implements Streamer {
   readonly openTimeoutMs: number;
   readonly #options: ConnectOptions;
   readonly #stopResets: Stop | undefined;
+  readonly #stopAvoiding: Stop | undefined;
   readonly #watches: WatchMux = new WatchMux(this);
   readonly #late = new LateRequests();
   #isLoaded = false;
@@ -89,6 +90,7 @@ export class Connection implements Streamer {
       this.login.discard(this.login.metadata);
       this.endpoints.close();
     });
+    this.#stopAvoiding = this.runtime.onCutOff?.((cutOff) => this.endpoints.avoid(cutOff));
   }
 
   async call<Req, Res>(
@@ -185,6 +187,7 @@ export class Connection implements Streamer {
 
   close(): void {
     this.#stopResets?.();
+    this.#stopAvoiding?.();
     this.waits.close();
     this.endpoints.close();
   }

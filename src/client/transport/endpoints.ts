@@ -101,6 +101,14 @@ export class Endpoints {
     if (url === this.#preferred) this.#urls = [...this.#urls.slice(1), url];
   }
 
+  /** Moves calls and streams away from `urls`, if there is another endpoint. */
+  avoid(urls: readonly string[]): void {
+    const others = this.#urls.filter((url) => !urls.includes(url));
+    if (others.length === 0) return;
+    this.#urls = [...new Set([...others, ...this.#urls])];
+    for (const url of urls) this.#links.get(url)?.retire();
+  }
+
   /** Retires `link` if its probe fails or exceeds `graceMs`, and another endpoint's succeeds. */
   async check(link: Link, graceMs: number, metadata: Metadata): Promise<void> {
     const now = this.#waits.now();

@@ -1,6 +1,7 @@
 /**
  * The clients that the test kit creates. They use the network like any other, but are also notified
- * directly of a reset, of the end of a fault, and of a lease that the test made expire.
+ * directly of a reset, of the end of a fault, of members that are cut off, and of a lease that the
+ * test made expire.
  */
 
 import type { Stop } from '../../base/ports.ts';
@@ -40,6 +41,7 @@ export async function disconnectsNoticed(): Promise<void> {
 export class Clients {
   readonly #leases = new Set<{ readonly id: bigint; readonly expire: () => void }>();
   readonly #resets = new Set<(error: ClientError) => void>();
+  readonly #avoiders = new Set<(urls: readonly string[]) => void>();
   /** While this is pending, a channel that seems to be connected may not be. */
   #doubt: Promise<void> | null = null;
 
@@ -54,12 +56,22 @@ export class Clients {
     const direct: OpenChannel = async (url, given) =>
       doubting(await systemRuntime.openChannel(url, given), () => this.#doubt);
     const open = shared === null ? direct : reportingTo(shared.activity, direct);
+    const route = (url: string): string => detour?.route(url) ?? url;
     return connectWith(urls, options, {
       clock: pause.clock(shared?.clientClock ?? systemClock),
-      openChannel: (url, given) => open(detour?.route(url) ?? url, given),
+      openChannel: (url, given) => open(route(url), given),
       trackLease: (id, expire) => register(this.#leases, { id, expire: () => pause.run(expire) }),
       onReset: (reset) => register(this.#resets, reset),
+      onCutOff: (avoid) =>
+        register(this.#avoiders, (cutOff) =>
+          pause.run(() => avoid([...cutOff, ...cutOff.map(route)])),
+        ),
     });
+  }
+
+  /** Makes the clients leave the members with these URLs, as they would after a call had stalled. */
+  avoid(urls: readonly string[]): void {
+    if (urls.length > 0) for (const avoid of [...this.#avoiders]) avoid(urls);
   }
 
   /** Makes new calls wait for `disconnectsNoticed`, where a synchronous method cannot wait itself. */

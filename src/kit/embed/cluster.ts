@@ -78,7 +78,8 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
   advance(duration: string | number): Promise<void>;
   /**
    * Waits for a leader that a majority follows, and returns it. Members that a fault no longer cuts
-   * off have rejoined by then, so calls to them work too.
+   * off have rejoined by then, so calls to them work too. `client` and the clients of links have
+   * left the members that are still cut off or paused.
    *
    * @throws `Error` if there is none after ten election timeouts.
    */
@@ -300,7 +301,10 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
       await group.poll(haveRejoined, 1);
       return this.#leader();
     };
-    return this.#handle(await group.time.during(followed()));
+    const leader = await group.time.during(followed());
+    const cutOff = group.hosts.filter((host) => host.running !== null && !hasQuorum(group, host));
+    group.clients.avoid(cutOff.flatMap(({ clientUrls }) => clientUrls));
+    return this.#handle(leader);
   }
 
   async stop(name: string): Promise<void> {
