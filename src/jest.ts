@@ -1,31 +1,9 @@
 /** `import { test } from 'etcd-node/jest'`: Jest's `test`, with a new etcd for each test. */
 
-import { ValueError } from './config/go-text.ts';
-import {
-  type ClusterFixture,
-  type ClusterFixtureOptions,
-  clusterTestWith,
-  type EtcdTest,
-  type Register,
-  testWith,
-} from './kit/embed/fixture.ts';
-
-type JestTest = (name: string, run: () => Promise<void>, timeout?: number) => void;
-
-interface JestGlobals {
-  readonly test?: JestTest & { readonly skip: JestTest; readonly only: JestTest };
-  readonly afterAll?: (fn: () => Promise<void>) => void;
-}
-
-const register: Register = (name, run, { skip, only, timeout }, cleanUp) => {
-  const { test: base, afterAll } = globalThis as JestGlobals;
-  if (base === undefined) {
-    throw new ValueError("etcd-node/jest needs Jest's globals: run this file with Jest");
-  }
-  if (skip) return base.skip(name, run);
-  (only ? base.only : base)(name, run, timeout);
-  afterAll?.(cleanUp);
-};
+import type { ClusterFixture, ClusterFixtureOptions } from './kit/embed/fixture.ts';
+import { jestTest } from './kit/embed/runners/jest.ts';
+import { clusterFixtures, memberFixtures } from './kit/embed/runners/test-run.ts';
+import type { JestTest } from './kit/embed/runners/types.ts';
 
 /**
  * Jest's `test`, with a new member for each test.
@@ -40,7 +18,7 @@ const register: Register = (name, run, { skip, only, timeout }, cleanUp) => {
  * });
  * ```
  */
-export const test: EtcdTest = testWith(register);
+export const test: JestTest = jestTest(memberFixtures);
 
 /**
  * Like `test`, with a new cluster for each test. It has three members unless the option `size` is set.
@@ -50,12 +28,13 @@ export const test: EtcdTest = testWith(register);
  * ```ts
  * import { clusterTest } from 'etcd-node/jest';
  *
- * clusterTest('elects another leader', { behaveAs: '3.7' }, async ({ cluster, client }) => {
+ * const options = { behaveAs: '3.7', time: 'manual' } as const;
+ * clusterTest('elects another leader', options, async ({ cluster, client }) => {
  *   await cluster.crash((await cluster.leader()).name);
  *   await cluster.leader();
  *   await client.put('a', '1');
  * });
  * ```
  */
-export const clusterTest: EtcdTest<ClusterFixture, ClusterFixtureOptions> =
-  clusterTestWith(register);
+export const clusterTest: JestTest<ClusterFixture, ClusterFixtureOptions> =
+  jestTest(clusterFixtures);

@@ -1,21 +1,9 @@
 /** `import { test } from 'etcd-node/node-test'`: `node:test`, with a new etcd for each test. */
 
-import { test as base } from 'node:test';
-import {
-  type ClusterFixture,
-  type ClusterFixtureOptions,
-  clusterTestWith,
-  type EtcdTest,
-  type Register,
-  testWith,
-} from './kit/embed/fixture.ts';
-
-const register: Register = (name, run, options, cleanUp) => {
-  void base(name, options, (context) => {
-    context.after(cleanUp);
-    return run();
-  });
-};
+import type { ClusterFixture, ClusterFixtureOptions } from './kit/embed/fixture.ts';
+import { nodeTest } from './kit/embed/runners/node-test.ts';
+import { clusterFixtures, memberFixtures } from './kit/embed/runners/test-run.ts';
+import type { NodeTest } from './kit/embed/runners/types.ts';
 
 /**
  * The `test` of `node:test`, with a new member for each test.
@@ -30,7 +18,7 @@ const register: Register = (name, run, options, cleanUp) => {
  * });
  * ```
  */
-export const test: EtcdTest = testWith(register);
+export const test: NodeTest = nodeTest(memberFixtures);
 
 /**
  * Like `test`, with a new cluster for each test. It has three members unless the option `size` is set.
@@ -39,12 +27,13 @@ export const test: EtcdTest = testWith(register);
  * ```ts
  * import { clusterTest } from 'etcd-node/node-test';
  *
- * clusterTest('elects another leader', { behaveAs: '3.7' }, async ({ cluster, client }) => {
+ * const options = { behaveAs: '3.7', time: 'manual' } as const;
+ * clusterTest('elects another leader', options, async ({ cluster, client }) => {
  *   await cluster.crash((await cluster.leader()).name);
  *   await cluster.leader();
  *   await client.put('a', '1');
  * });
  * ```
  */
-export const clusterTest: EtcdTest<ClusterFixture, ClusterFixtureOptions> =
-  clusterTestWith(register);
+export const clusterTest: NodeTest<ClusterFixture, ClusterFixtureOptions> =
+  nodeTest(clusterFixtures);

@@ -1,32 +1,58 @@
-// Each test gets its own etcd, in this process and in memory.
+// registry.test.js
 import assert from 'node:assert/strict';
-import { clusterTest, test } from 'etcd-node/node-test';
-import { lookUp, register } from './registry.js';
+import { clusterTest as test } from 'etcd-node/node-test'; // or etcd-node/jest, or etcd-node/vitest
+import { startInstance } from './registry.js';
 
-// Clients meet the same errors as on etcd 3.7.
 const options = { behaveAs: '3.7', time: 'manual' };
+const instances = [];
+let api;
 
-test('a silent instance expires', options, async ({ etcd, client }) => {
-  await register(client, 'api', '10.0.0.1');
-  await etcd.advance('59s');
-  assert.equal(await lookUp(client, 'api'), '10.0.0.1');
-  await etcd.advance('3s');
-  assert.equal(await lookUp(client, 'api'), null);
+async function start(hosts, name) {
+  const instance = await startInstance(hosts, name);
+  instances.push(instance);
+  return instance;
+}
+
+test.beforeEach(async ({ cluster }) => {
+  api = await start((await cluster.leader()).clientUrls, 'api');
 });
 
-test('registration survives a lost response', { behaveAs: '3.7' }, async ({ etcd, client }) => {
-  const lost = etcd.fail({ method: 'put', isCarriedOut: true });
-  await register(client, 'api', '10.0.0.1');
-  assert.equal(lost.hits, 1);
-  const outcomes = etcd.calls({ method: 'put', prefix: 'services/' }).map((call) => call.outcome);
-  assert.deepEqual(outcomes, ['UNAVAILABLE', 'OK']);
-  assert.equal(await lookUp(client, 'api'), '10.0.0.1');
+test.afterEach(async ({ cluster }) => {
+  cluster.heal(); // An instance needs etcd to revoke its lease.
+  await cluster.leader();
+  await Promise.all(instances.splice(0).map((instance) => instance.stop()));
 });
 
-clusterTest('an instance stays listed when the leader crashes', options, async ({ cluster }) => {
-  const first = await cluster.leader();
-  await register(first.client, 'api', '10.0.0.1');
-  await cluster.crash(first.name);
-  const second = await cluster.leader();
-  assert.equal(await lookUp(second.client, 'api'), '10.0.0.1');
+test('drops an instance that has lost its network', options, async ({ cluster }) => {
+  const link = await cluster.link();
+  await start(link.clientUrls, 'worker');
+  await api.waitFor((names) => names.has('worker'));
+
+  link.blackHole();
+  await link.expireLeases();
+  assert.deepEqual(await api.waitFor((names) => !names.has('worker')), ['api']);
+});
+
+test('catches up after a partition', options, async ({ cluster }) => {
+  const partition = cluster.isolate((await cluster.leader()).name);
+  const newLeader = await cluster.leader();
+  await start(newLeader.clientUrls, 'worker');
+
+  partition.clear();
+  await cluster.advance('1s'); // The old leader rejoins and catches up.
+  assert.deepEqual(await api.waitFor((names) => names.has('worker')), ['api', 'worker']);
+});
+
+test('misses no instance while it starts', options, async ({ cluster }) => {
+  const { client, clientUrls } = await cluster.leader();
+  const listing = cluster.hold({ method: 'range', isCarriedOut: true });
+  const starting = start(clientUrls, 'worker');
+  await listing.reached();
+  await client.put('services/early', 'up');
+  listing.release();
+
+  const worker = await starting;
+  await client.put('services/late', 'up');
+  const listed = await worker.waitFor((names) => names.has('late'));
+  assert.deepEqual(listed, ['api', 'early', 'late', 'worker']);
 });

@@ -260,9 +260,9 @@ describe('clusterTest', () => {
     const options = { cwd: folder, env, timeout: 100_000 };
     const { stdout, stderr } = await run('node', [...args, path], options).catch((error) => error);
     expect(stdout.match(/^(not )?ok/gm), stdout + stderr).toEqual(['ok', 'ok', 'not ok']);
-    expect(stderr).toMatch(/^.*ETCD_NODE_ORDER_SEED=7\nThe fault .* was never hit/);
+    expect(stderr).toMatch(/ETCD_NODE_ORDER_SEED=7\nThe fault .* was never hit/);
     expect(stderr).toMatch(
-      /call log:.*put "failing": OK.*m3 crashed.*etcd's log:.*m3 info closed/s,
+      /etcd's log:.*m3 info closed.*call log:.*put "failing": OK.*m3 crashed/s,
     );
     expect(stderr).not.toMatch(/passing|simple token is not/);
   });

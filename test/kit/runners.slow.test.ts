@@ -2,33 +2,20 @@
 
 /** @module-tag ci-long */
 import { execFile } from 'node:child_process';
-import { mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
+import { mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { afterEach, beforeAll, beforeEach, expect, it, onTestFinished, vi } from 'vitest';
-import manifest from '../../package.json' with { type: 'json' };
-import { cached } from '../support/cache.mjs';
+import { installed, JEST, VITEST } from '../support/runners.ts';
 
 const run = promisify(execFile);
-const PACKAGES = [
-  'jest@30.5.2',
-  'jest-environment-jsdom@30.5.2',
-  'happy-dom@21.0.4',
-  `vitest@${manifest.devDependencies.vitest}`,
-];
 
 let modules = '';
 let project = '';
 
 beforeAll(async () => {
-  const installed = await cached(`etcd-runners-${PACKAGES.join('-')}`, async (cwd) => {
-    await mkdir(cwd);
-    await writeFile(join(cwd, 'package.json'), '{}');
-    const flags = ['--ignore-scripts', '--no-audit', '--prefer-offline', '--legacy-peer-deps'];
-    await run('npm', ['install', ...flags, ...PACKAGES], { cwd });
-  });
-  modules = join(installed, 'node_modules');
+  modules = await installed(JEST, 'jest-environment-jsdom@30.5.2', 'happy-dom@21.0.4', VITEST);
 }, 300_000);
 
 beforeEach(async () => {

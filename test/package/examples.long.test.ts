@@ -7,11 +7,11 @@ import { freePort } from '../support/ports.ts';
 import { installedExample } from './examples.ts';
 import { run, TIMEOUT_MS } from './installation.ts';
 
-it('embedded passes, and fails once the registry does not retry', async () => {
+it('embedded passes, and fails once the registry watches from the present', async () => {
   const project = await installedExample('embedded');
   expect(await run(['npm', 'test'], project)).toMatch(/ pass 3\b/);
   const code = join(project, 'registry.js');
-  await writeFile(code, (await readFile(code, 'utf8')).replace(', repeatable: true', ''));
+  await writeFile(code, (await readFile(code, 'utf8')).replace('.startRevision(next)', ''));
   const failure = { code: 1, stdout: expect.stringMatching(/ fail 1\b/) };
   await expect(run(['npm', 'test'], project)).rejects.toMatchObject(failure);
 });

@@ -2,19 +2,21 @@
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { describe, expect, it } from 'vitest';
+import { Etcd3 } from 'etcd3';
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import * as face from '../../src/index.ts';
-import { clusterTestWith, testWith } from '../../src/kit/embed/fixture.ts';
-import { test } from '../../src/vitest.ts';
+import { clusterTest, test } from '../../src/vitest.ts';
 import { blocksOf } from '../support/markdown.ts';
 
 const MODULES: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   'etcd-node': face,
-  'etcd-node/jest': { test: testWith((name, run) => it(name, run)) },
-  'etcd-node/node-test': { clusterTest: clusterTestWith((name, run) => it(name, run)) },
-  '@jest/globals': { expect },
+  'etcd-node/jest': { test },
+  'etcd-node/node-test': { clusterTest, test },
   'etcd-node/vitest': { test },
+  '@jest/globals': { expect },
+  etcd3: { Etcd3 },
+  'node:test': { after: afterAll, afterEach, before: beforeAll, beforeEach, test: it },
   'node:assert/strict': { default: assert },
   vitest: { expect },
 };

@@ -7,10 +7,12 @@ import { warn } from './warnings.ts';
 /** Flags that select between behaviours of which only one is left. */
 const OBSOLETE = ['discovery-fallback', 'v2-deprecation', 'logger'] as const;
 
+const CHOSEN_BY_CLUSTER = ['name', 'initialCluster', 'initialClusterState'] as const;
+
 /** Each warning appears once in a process, however many stores its tests start. */
 const warned = new Set<string>();
 
-type Given = Pick<Plan, 'kit' | 'settings'>;
+type Given = Pick<Plan, 'kit' | 'settings'> & { readonly isCluster?: boolean };
 
 export function warnOfIgnoredOptions(given: Given): void {
   warnOnce(given, (name, reason) => `option ${name} has no effect ${reason}`);
@@ -34,11 +36,14 @@ function warnOnce(given: Given, textOf: (name: string, reason: string) => string
   }
 }
 
-function* ignoredOptions({ kit, settings }: Given): Iterable<readonly [string, string]> {
+function* ignoredOptions({ kit, settings, isCluster }: Given): Iterable<readonly [string, string]> {
   for (const flag of [...inertFlags, ...OBSOLETE]) {
     const value: unknown = Reflect.get(settings, settingName(flag));
     if (value === undefined || value === specOf(flag).default) continue;
     yield [settingName(flag), 'in etcd-node'];
+  }
+  for (const name of isCluster ? CHOSEN_BY_CLUSTER : []) {
+    if (settings[name] !== undefined) yield [name, 'in a cluster'];
   }
   for (const name of kit.logger === undefined ? [] : LOG_SETTINGS) {
     if (settings[name] !== undefined) yield [name, 'together with logger'];

@@ -124,7 +124,7 @@ export class Group {
   /** Resolves when every member accepts writes. Leaves nothing open if it fails. */
   async start(): Promise<void> {
     const { seed, connectOptions } = this.plan.kit;
-    warnOfIgnoredOptions(this.plan);
+    warnOfIgnoredOptions({ ...this.plan, isCluster: this.isCluster });
     try {
       // Clients are created on first use, but bad options should fail the start.
       if (connectOptions !== undefined) await this.connect(['localhost']).close();

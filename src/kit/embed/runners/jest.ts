@@ -1,0 +1,113 @@
+/**
+ * Adds fixtures to Jest's `test`. Jest has no hook that follows all `afterEach` hooks, so a test's
+ * etcd is closed before the next test, or at the end of its suite.
+ */
+
+import { ValueError } from '../../../config/go-text.ts';
+import { type Callback, checkSetUp, type Declaration, readDeclaration } from './declaration.ts';
+import { keepOpen, type Start, TestRun } from './test-run.ts';
+import type { JestTest } from './types.ts';
+
+/** Jest chains its modifiers in this order. */
+const MODIFIERS = ['concurrent', 'only', 'skip', 'failing'] as const;
+const OPTIONS = ['timeout', 'skip', 'only'];
+
+type Modifier = (typeof MODIFIERS)[number];
+type Modifiers = Partial<Record<Modifier, unknown>>;
+type Register = (name: string, run: Callback, timeout?: number) => void;
+type Hook = (run: () => unknown, timeout?: number) => void;
+
+interface NativeTest extends Register, Record<Modifier, NativeTest> {
+  each(...table: unknown[]): Register;
+  todo(...args: unknown[]): void;
+}
+
+interface Globals extends Partial<Record<'beforeEach' | 'afterEach' | 'afterAll', Hook>> {
+  readonly test: NativeTest;
+}
+
+/** The latest test that is not concurrent, until its etcd is closed. */
+let current: TestRun | undefined;
+/** The `beforeEach` hooks that wait for the etcd of the test that is beginning. */
+const setUps: Callback[] = [];
+
+export function jestTest<Fixtures, Settings>(start: Start<Fixtures>): JestTest<Fixtures, Settings> {
+  const todo: Callback = (...args) => globals().test.todo(...args);
+  return Object.assign(chain(start, {}), { todo, beforeEach, afterEach }) as JestTest<
+    Fixtures,
+    Settings
+  >;
+}
+
+function globals(): Globals {
+  if ('test' in globalThis) return globalThis as unknown as Globals;
+  throw new ValueError("etcd-node/jest needs Jest's globals: run this file with Jest");
+}
+
+function chain(start: Start, modifiers: Modifiers): object {
+  const declare =
+    (table?: unknown[]) =>
+    (name: string, ...args: unknown[]): void => {
+      const test = readDeclaration(name, args, OPTIONS);
+      const native = nativeTest({ ...test.runnerOptions, ...modifiers });
+      const run = modifiers.concurrent ? concurrently(start, test) : inSequence(start, test);
+      const register = table === undefined ? native : native.each(...table);
+      register(name, run, test.runnerOptions.timeout);
+    };
+  const result = Object.assign(declare(), { each: (...table: unknown[]) => declare(table) });
+  for (const name of MODIFIERS) {
+    if (!modifiers[name])
+      Object.assign(result, { [name]: chain(start, { ...modifiers, [name]: true }) });
+  }
+  return result;
+}
+
+function nativeTest(modifiers: Modifiers): NativeTest {
+  const { test } = globals();
+  if (modifiers.skip) return test.skip;
+  return MODIFIERS.reduce((native, name) => (modifiers[name] ? native[name] : native), test);
+}
+
+function inSequence(start: Start, test: Declaration): Callback {
+  globals().beforeEach?.(closeCurrent);
+  globals().afterAll?.(closeCurrent);
+  return async (...row) => {
+    await closeCurrent();
+    current = new TestRun(start, test);
+    await current.execute(setUps.splice(0), row);
+  };
+}
+
+function closeCurrent(): Promise<void> | undefined {
+  const closed = current?.close();
+  current = undefined;
+  return closed;
+}
+
+/** Jest runs no `beforeEach` or `afterEach` for a concurrent test. */
+function concurrently(start: Start, test: Declaration): Callback {
+  const unfinished = new Set<TestRun>();
+  globals().afterAll?.(() => Promise.all([...unfinished].map((run) => run.close())));
+  return async (...row) => {
+    const run = new TestRun(start, test);
+    unfinished.add(run);
+    try {
+      await run.execute([], row);
+    } finally {
+      unfinished.delete(run);
+      await run.close();
+    }
+  };
+}
+
+function beforeEach(hook: Callback, timeout?: unknown): void {
+  checkSetUp(hook, timeout);
+  globals().beforeEach?.(() => void setUps.push(hook));
+  // A test without fixtures leaves the hooks unused.
+  globals().afterEach?.(() => void setUps.splice(0));
+}
+
+function afterEach(hook: Callback, timeout?: number): void {
+  beforeEach(keepOpen);
+  globals().afterEach?.(() => current?.tearDown(hook), timeout);
+}

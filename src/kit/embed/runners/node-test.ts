@@ -1,0 +1,98 @@
+/** Adds fixtures to the `test` of `node:test`. */
+
+import * as native from 'node:test';
+import { compileFunction } from 'node:vm';
+import { type Callback, checkSetUp, type Declaration, readDeclaration } from './declaration.ts';
+import { keepOpen, type Start, TestRun } from './test-run.ts';
+import type { NodeTest } from './types.ts';
+
+const OPTIONS = [
+  'concurrency',
+  'expectFailure',
+  'only',
+  'plan',
+  'signal',
+  'skip',
+  'tags',
+  'timeout',
+  'todo',
+];
+
+/** These maps have an entry for the context of each test, which its hooks receive too. */
+const runs = new WeakMap<object, TestRun>();
+const setUps = new WeakMap<object, readonly Callback[]>();
+
+export function nodeTest<Fixtures, Settings>(start: Start<Fixtures>): NodeTest<Fixtures, Settings> {
+  const withPreset = (preset: native.TestOptions) =>
+    function declare(name: string, ...args: unknown[]): unknown {
+      const register = registerAt(callerOf(declare));
+      if (args.length === 0 && (preset.todo || preset.skip)) return register(name, preset);
+      const test = readDeclaration(name, args, OPTIONS);
+      return register(name, { ...test.runnerOptions, ...preset }, (context) =>
+        execute(start, test, context),
+      );
+    };
+  return Object.assign(withPreset({}), {
+    skip: withPreset({ skip: true }),
+    only: withPreset({ only: true }),
+    todo: withPreset({ todo: true }),
+    beforeEach,
+    afterEach,
+  }) as NodeTest<Fixtures, Settings>;
+}
+
+async function execute(
+  start: Start,
+  test: Declaration,
+  context: native.TestContext,
+): Promise<void> {
+  const run = new TestRun(start, test, context);
+  runs.set(context, run);
+  const close = (): Promise<void> => run.close(Reflect.get(context, 'error'));
+  // Hooks run in order, so the one that closes is added last: when the test ends or times out.
+  const closeLast = (): void => context.after(close);
+  context.signal.addEventListener('abort', closeLast);
+  try {
+    await run.execute(setUps.get(context) ?? []);
+  } finally {
+    closeLast();
+    // Node skips the remaining hooks when one throws, but still aborts the signal.
+    context.signal.addEventListener('abort', close);
+  }
+}
+
+function beforeEach(hook: Callback, timeout?: unknown): void {
+  checkSetUp(hook, timeout);
+  native.beforeEach((context) => void setUps.set(context, [...(setUps.get(context) ?? []), hook]));
+}
+
+function afterEach(hook: Callback, timeout?: number): void {
+  beforeEach(keepOpen);
+  native.afterEach((context) => runs.get(context)?.tearDown(hook), { timeout });
+}
+
+/** Node locates a test at the caller of `test`, so this compiles a caller at the user's position. */
+function registerAt(site: NodeJS.CallSite | undefined): typeof native.test {
+  const filename = site?.getFileName();
+  if (!site || !filename) return native.test;
+  const prefix = 'return (...args) => ';
+  return compileFunction(`${prefix}test(...args)`, ['test'], {
+    filename,
+    lineOffset: (site.getLineNumber() ?? 1) - 1,
+    columnOffset: (site.getColumnNumber() ?? 1) - 1 - prefix.length,
+  })(native.test);
+}
+
+function callerOf(callee: (name: string) => unknown): NodeJS.CallSite | undefined {
+  const { prepareStackTrace } = Error;
+  // The property is read-only under --frozen-intrinsics.
+  if (!Reflect.set(Error, 'prepareStackTrace', (_: Error, sites: unknown) => sites))
+    return undefined;
+  try {
+    const trace: { stack?: NodeJS.CallSite[] } = {};
+    Error.captureStackTrace(trace, callee);
+    return trace.stack?.[0];
+  } finally {
+    Error.prepareStackTrace = prepareStackTrace;
+  }
+}

@@ -1,0 +1,106 @@
+/** One attempt at a test under Jest or `node:test`, which have no fixtures of their own. */
+
+import { ValueError } from '../../../config/go-text.ts';
+import type { EtcdCluster } from '../cluster.ts';
+import {
+  type ClusterFixture,
+  type Fixture,
+  printFailure,
+  type Started,
+  startLogged,
+  startLoggedCluster,
+} from '../fixture.ts';
+import type { Etcd } from '../member.ts';
+import { planOf } from '../options.ts';
+import { attributedTo, type Callback, type Declaration } from './declaration.ts';
+
+interface Running<Fixtures> extends Started<Etcd | EtcdCluster> {
+  readonly fixtures: Fixtures;
+}
+
+export type Start<Fixtures = unknown> = (options: object) => Promise<Running<Fixtures>>;
+
+export async function memberFixtures(options: object): Promise<Running<Fixture>> {
+  const started = await startLogged(options);
+  return { ...started, fixtures: { etcd: started.etcd, client: started.etcd.client } };
+}
+
+export async function clusterFixtures(options: object): Promise<Running<ClusterFixture>> {
+  const started = await startLoggedCluster(options);
+  return { ...started, fixtures: { cluster: started.etcd, client: started.etcd.client } };
+}
+
+/** A set-up that only says that a hook needs the fixtures after the test. */
+export function keepOpen(): void {}
+
+export class TestRun {
+  readonly #test: Declaration;
+  readonly #starting: Promise<Running<unknown>>;
+  /** The arguments that follow the fixtures. */
+  readonly #context: readonly unknown[];
+  #state: 'running' | 'passed' | 'failed' = 'running';
+
+  constructor(start: Start, test: Declaration, ...context: unknown[]) {
+    this.#test = test;
+    this.#starting = attributedTo(test.origin, () => start(test.etcdOptions));
+    this.#context = context;
+  }
+
+  /** Runs the `beforeEach` hooks and the test. etcd stays open for the hooks that follow. */
+  async execute(setUps: readonly Callback[], row: readonly unknown[] = []): Promise<void> {
+    const { name, body, etcdOptions, origin } = this.#test;
+    const running = await this.#starting;
+    try {
+      for (const hook of setUps) await this.#call(hook, running.fixtures);
+      await this.#call(body, ...row, running.fixtures);
+      // A test that has timed out is already reported.
+      if (this.#state === 'failed') return;
+      await attributedTo(origin, () => running.checkFaults(name));
+      this.#state = 'passed';
+    } catch (error) {
+      this.#report(running, error);
+      throw error;
+    } finally {
+      // The runner's hooks may delete or read a data directory, which must then be closed.
+      if (!planOf(etcdOptions).isInMemory && setUps.length === 0) await running.etcd.close();
+    }
+  }
+
+  /** Runs an `afterEach` hook, unless etcd could not start. */
+  async tearDown(hook: Callback): Promise<void> {
+    const running = await this.#end();
+    if (running === null) return;
+    try {
+      await this.#call(hook, running.fixtures);
+    } catch (error) {
+      this.#report(running, error);
+      throw error;
+    }
+  }
+
+  /** `failure` is what the runner has recorded for the test, if it says so. */
+  async close(failure?: unknown): Promise<void> {
+    await (await this.#end(failure))?.etcd.close();
+  }
+
+  async #end(failure?: unknown): Promise<Running<unknown> | null> {
+    const running = await this.#starting.catch(() => null);
+    if (running !== null && (failure || this.#state === 'running')) {
+      this.#report(running, failure ?? 'it did not finish');
+    }
+    return running;
+  }
+
+  #call(callback: Callback, ...first: unknown[]): unknown {
+    const args = [...first, ...this.#context];
+    if (callback.length <= args.length) return callback(...args);
+    throw new ValueError(
+      'a function that takes the fixtures gets no done callback: return a promise',
+    );
+  }
+
+  #report({ logs }: Running<unknown>, error: unknown): void {
+    if (this.#state !== 'failed') printFailure(logs(), this.#test.name, error);
+    this.#state = 'failed';
+  }
+}

@@ -1,0 +1,162 @@
+/** Gives Vitest's `test` the forms of the other runners: options after the name, and fixtures in `each`. */
+
+import {
+  test as base,
+  type TestAPI,
+  type TestContext,
+  type TestFunction,
+  type TestOptions,
+} from 'vitest';
+import type { WithDurations } from '../../../config/duration-options.ts';
+import { ValueError } from '../../../config/go-text.ts';
+import type { EtcdCluster } from '../cluster.ts';
+import { printFailure, type Started } from '../fixture.ts';
+import type { Etcd } from '../member.ts';
+import { attributedTo, type Callback, type Declaration, splitOptions } from './declaration.ts';
+
+const OPTIONS = [
+  'concurrent',
+  'fails',
+  'meta',
+  'only',
+  'repeats',
+  'retry',
+  'sequential',
+  'shuffle',
+  'skip',
+  'tags',
+  'timeout',
+  'todo',
+];
+/** These properties of a `test` function are `test` functions too. */
+const MODIFIERS = ['concurrent', 'fails', 'only', 'sequential', 'skip', 'todo'];
+/** These methods return a function that declares tests. */
+const FACTORIES = ['each', 'extend', 'for', 'override', 'runIf', 'scoped', 'skipIf'];
+
+/** A test's metadata must be serializable, so it holds only an index of this list. */
+const declared: Pick<Declaration, 'etcdOptions' | 'origin'>[] = [];
+
+/** Vitest finds a function's fixtures in its source, so each `test` has to name its own. */
+type NameFixtures<Context> = (body: Callback) => (row: unknown, context: Context) => unknown;
+
+/** Vitest 4.1 added `override` and the option `meta`. */
+const IS_BEFORE_4_1 = !('override' in base);
+
+type Definitions<Context> = {
+  readonly [Name in keyof Context]:
+    | Context[Name]
+    | ((context: Context & TestContext, use: (value: Context[Name]) => Promise<void>) => unknown);
+};
+
+export function vitestTest<Context, Settings>(
+  definitions: Definitions<Context>,
+  nameFixtures: NameFixtures<Context>,
+): VitestTest<Context, Settings> {
+  const wrap = (native: object, fixtures: object): object =>
+    new Proxy(native, {
+      apply: (target: Callback, self, args) => target.apply(self, args.map(moveToMeta)),
+      get(target, key) {
+        const value = Reflect.get(target, key);
+        if (typeof value !== 'function' || typeof key !== 'string') return value;
+        if (MODIFIERS.includes(key)) return wrap(value, fixtures);
+        if (!FACTORIES.includes(key)) return value;
+        return (...args: unknown[]) => {
+          if (key === 'each') return wrap(each(target as Tables, args, nameFixtures), fixtures);
+          const added = key === 'extend' && IS_BEFORE_4_1 ? Object(args[0]) : {};
+          const all = { ...fixtures, ...added };
+          // Vitest 3 binds a fixture to its first dependencies, and would ignore the new options.
+          const result = 'etcdOptions' in added ? base.extend(all) : value.apply(target, args);
+          return result && wrap(result, all);
+        };
+      },
+    });
+  return wrap(base.extend(definitions as object), definitions) as VitestTest<Context, Settings>;
+}
+
+function moveToMeta(argument: unknown): unknown {
+  if (typeof argument !== 'object' || argument === null) return argument;
+  const { runnerOptions, etcdOptions } = splitOptions(argument, OPTIONS);
+  const names = Object.keys(etcdOptions).join(', ');
+  if (names === '') return argument;
+  if (IS_BEFORE_4_1) {
+    throw new ValueError(`before Vitest 4.1, pass ${names} in test.extend({ etcdOptions })`);
+  }
+  const index = declared.push({ etcdOptions, origin: new Error() }) - 1;
+  return { ...runnerOptions, meta: { ...Object(runnerOptions['meta']), etcdOptions: index } };
+}
+
+type Tables = Record<'each' | 'for', (...table: unknown[]) => Callback>;
+
+/** Vitest's `each` has no fixtures, so a function that takes more than a row goes to `for`. */
+function each<Context>(
+  test: Tables,
+  table: unknown[],
+  nameFixtures: NameFixtures<Context>,
+): Callback {
+  const rows = table[0] as unknown[];
+  const isSpread = rows.every(Array.isArray);
+  const valuesOf = (row: unknown): unknown[] => (isSpread ? (row as unknown[]) : [row]);
+  return (name, ...args) => {
+    const body = args.find((arg) => typeof arg === 'function');
+    if (body === undefined || rows.some((row) => valuesOf(row).length >= body.length)) {
+      return test.each(...table)(name, ...args);
+    }
+    const run = nameFixtures((row, fixtures) => body(...valuesOf(row), fixtures));
+    return test.for(...table)(name, ...args.map((arg) => (arg === body ? run : arg)));
+  };
+}
+
+/** Runs one test with its member or cluster, reports on it, and closes it. */
+export async function provide<Server extends Etcd | EtcdCluster>(
+  start: (options: object) => Promise<Started<Server>>,
+  defaults: object,
+  { onTestFailed, task }: Pick<TestContext, 'onTestFailed' | 'task'>,
+  use: (server: Server) => Promise<void>,
+): Promise<void> {
+  const own = declared[Reflect.get(task.meta, 'etcdOptions')];
+  const options = { ...defaults, ...own?.etcdOptions };
+  const { etcd, logs, checkFaults } = await attributedTo(own?.origin, () => start(options));
+  // Vitest reports a failure after the teardown, which would fill the end of the logs.
+  let atEnd: string | undefined;
+  onTestFailed(() => printFailure(atEnd ?? logs(), task.name, task.result?.errors?.[0]));
+  await use(etcd);
+  atEnd = logs();
+  try {
+    if (task.result?.state === 'pass')
+      await attributedTo(own?.origin, () => checkFaults(task.name));
+  } finally {
+    await etcd.close();
+  }
+}
+
+/** Vitest's `test`, which also takes options for etcd after a test's name. */
+export type VitestTest<Context, Settings> = VitestForms<Context, Settings> &
+  TestAPI<{ -readonly [Name in keyof Context]: Context[Name] }>;
+
+/** Declares a test whose options may be for etcd or for Vitest. */
+type VitestDeclare<Args extends readonly unknown[], Settings> = (
+  name: Parameters<TestAPI>[0],
+  options: WithDurations<Settings> & TestOptions,
+  body: (...args: Args) => ReturnType<TestFunction>,
+) => void;
+
+/** The forms of Vitest's `test` whose types have the options for etcd. */
+interface VitestForms<Context, Settings>
+  extends VitestDeclare<[context: Context & TestContext], Settings> {
+  /** Declares a test that is skipped. */
+  readonly skip: VitestForms<Context, Settings>;
+  /** Declares a test with Vitest's `only`. */
+  readonly only: VitestForms<Context, Settings>;
+  /** Declares a test that runs beside others. */
+  readonly concurrent: VitestForms<Context, Settings>;
+  /** Declares a test that must fail. */
+  readonly fails: VitestForms<Context, Settings>;
+  /** Declares a test for each row of a table. */
+  for<Row>(
+    rows: readonly Row[],
+  ): VitestDeclare<[row: Row, context: Context & TestContext], Settings> &
+    ((
+      name: Parameters<TestAPI>[0],
+      body: (row: Row, context: Context & TestContext) => ReturnType<TestFunction>,
+    ) => void);
+}

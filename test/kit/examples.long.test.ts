@@ -1,0 +1,69 @@
+// Every documented example of a cluster passes with each member as its first leader.
+import { readdirSync, readFileSync } from 'node:fs';
+import { describe, expect, it } from 'vitest';
+import { makeLeader } from '../support/first-leader.ts';
+import { blocksOf } from '../support/markdown.ts';
+import { JEST, RUNNERS, runnerProject, VITEST } from '../support/runners.ts';
+
+const read = (path: string): string => readFileSync(path, 'utf8');
+const registry = read('examples/embedded/registry.js');
+const pages = [
+  'README.md',
+  ...readdirSync('docs', { recursive: true }).map((path) => `docs/${path}`),
+];
+const examples = pages
+  .filter((page) => page.endsWith('.md'))
+  .flatMap((page) =>
+    blocksOf(read(page)).flatMap(({ text }, i, blocks) => {
+      const printed = blocks[i + 1]?.kind === 'text' ? blocks[i + 1]?.text : '';
+      return /^import .*(startCluster|clusterTest)/m.test(text) ? [{ page, text, printed }] : [];
+    }),
+  );
+
+function ledBy(name: string, example: string): string {
+  const hook = `beforeEach(async ({ cluster }) => void (await makeLeader(cluster, '${name}')));`;
+  const source = example
+    .replaceAll(' as const', '')
+    .replace(/^import \{ (?:clusterTest as )?(clusterTest|test) .*etcd-node.*/m, `$&\n$1.${hook}`)
+    .replace(/await startCluster\(.*\)(?=;)/, `await makeLeader($&, '${name}')`);
+  expect(source).toContain('makeLeader');
+  return `${source}\n${makeLeader}`;
+}
+
+it('finds the examples, among them the tests of examples/embedded', () => {
+  expect(examples.length).toBeGreaterThan(8);
+  expect(examples.map(({ text }) => text)).toContain(read('examples/embedded/registry.test.js'));
+});
+
+describe.each(examples)('example %# in $page', ({ text, printed }) => {
+  const isTest = /^(test|clusterTest)\(/m.test(text);
+  // Each leader is tried under another runner.
+  it.each(RUNNERS.map((runner, i) => [`m${i + 1}`, isTest ? runner : 'node-test']))(
+    'passes with %s under %s',
+    async (name, runner) => {
+      const files = { 'a.test.js': ledBy(name, text), 'registry.js': registry };
+      await using project = await runnerProject(runner, files);
+      const { code, output, passed } = await project.run();
+      expect([code, passed.length > 0], output).toEqual([0, isTest]);
+      expect(output).toContain(printed);
+    },
+  );
+});
+
+it.each([
+  [JEST, 'jest'],
+  [VITEST, 'vi'],
+])("runs etcd3 with the tutorial's fake timers under %s", async (runner, object) => {
+  const cure = read('docs/tutorials/test-a-service.md').match(
+    `${object}.useFakeTimers\\(\\{.*?\\}\\)`,
+  );
+  expect(cure).not.toBeNull();
+  const head = runner === VITEST ? "import { vi } from 'vitest';" : '';
+  const source = `${head}${read('examples/embedded/registry.test.js')}${cure}`;
+  await using project = await runnerProject(runner, {
+    'a.test.js': source,
+    'registry.js': registry,
+  });
+  const { passed, output } = await project.run();
+  expect(passed, output).toHaveLength(3);
+});
