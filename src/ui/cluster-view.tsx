@@ -23,12 +23,20 @@ export const SAMPLES_MAX = 120;
 interface ClusterViewProps {
   readonly gateway: Gateway;
   readonly samples: readonly Sample[];
+  /** Whether the member that serves the page answers. If not, the rest is out of date. */
+  readonly isReachable: boolean;
   readonly members: readonly ReachedMember[] | null;
   /** Why `members` is missing or out of date. */
   readonly errorText: string | null;
 }
 
-export function ClusterView({ gateway, samples, members, errorText }: ClusterViewProps) {
+export function ClusterView({
+  gateway,
+  samples,
+  isReachable,
+  members,
+  errorText,
+}: ClusterViewProps) {
   const status = samples.at(-1)?.status;
   if (status === undefined) return null;
   return (
@@ -56,7 +64,11 @@ export function ClusterView({ gateway, samples, members, errorText }: ClusterVie
                 <code>{hexOf(member.id)}</code>
               </td>
               <td>
-                <Role member={member} leader={status.leader} />
+                {isReachable ? (
+                  <Role member={member} leader={status.leader} />
+                ) : (
+                  <LostRole isOwn={member.id === status.memberId} />
+                )}
               </td>
               <td data-name="Clients">{member.clientUrls.join(' ')}</td>
               <td data-name="Peers">{member.peerUrls.join(' ')}</td>
@@ -64,11 +76,23 @@ export function ClusterView({ gateway, samples, members, errorText }: ClusterVie
           ))}
         </tbody>
       </table>
-      {members !== null && errorText === null && (
-        <p class={members.every(({ isReachable }) => isReachable) ? 'dim' : 'bad'}>
+      {isReachable && members !== null && errorText === null && (
+        <p class={members.every((member) => member.isReachable) ? 'dim' : 'bad'}>
           {toleranceText(members)}
         </p>
       )}
+      {isReachable && <Figures gateway={gateway} samples={samples} status={status} />}
+    </section>
+  );
+}
+
+interface FiguresProps extends Pick<ClusterViewProps, 'gateway' | 'samples'> {
+  readonly status: Status;
+}
+
+function Figures({ gateway, samples, status }: FiguresProps) {
+  return (
+    <>
       <h2>Writes</h2>
       <Chart samples={samples} />
       <Requests gateway={gateway} />
@@ -81,7 +105,7 @@ export function ClusterView({ gateway, samples, members, errorText }: ClusterVie
         <Fact name="raft index">{status.raftIndex.toLocaleString()}</Fact>
         <Fact name="applied">{status.applied.toLocaleString()}</Fact>
       </dl>
-    </section>
+    </>
   );
 }
 
@@ -89,6 +113,11 @@ function Role({ member, leader }: { member: ReachedMember; leader: string }) {
   if (!member.isReachable) return <b class="bad">unreachable{member.isLearner && ' learner'}</b>;
   if (member.id === leader) return <b class="good">leader</b>;
   return <>{member.isLearner ? 'learner' : 'follower'}</>;
+}
+
+/** The page learns about the other members only through its own. */
+function LostRole({ isOwn }: { isOwn: boolean }) {
+  return isOwn ? <b class="bad">unreachable</b> : <span class="dim">unknown</span>;
 }
 
 /** Shows the request rate per method since the last poll, including the web UI's own requests. */

@@ -158,6 +158,11 @@ export class Gateway {
     return new Set(Array.from(lines, ([, hex]) => String(BigInt(`0x${hex}`))));
   }
 
+  /** Whether the member knows no leader. Unlike the status, the metrics need no login. */
+  async isLeaderless(): Promise<boolean> {
+    return /^etcd_server_has_leader 0$/m.test(await this.#metrics());
+  }
+
   async #metrics(): Promise<string> {
     const response = await fetch(new URL('../metrics', document.baseURI), this.#timeoutOptions());
     if (!response.ok) throw new Error(`Cannot read /metrics: HTTP status ${response.status}`);
@@ -304,20 +309,26 @@ export class Gateway {
   }
 
   async #call<M extends keyof Responses>(method: M, request: object = {}): Promise<Responses[M]> {
+    const token = this.#token;
     const response = await fetch(new URL(`../v3/${method}`, document.baseURI), {
       method: 'POST',
       body: JSON.stringify(request),
-      headers: this.#token === null ? {} : { authorization: this.#token },
+      headers: token === null ? {} : { authorization: token },
       ...this.#timeoutOptions(),
     });
     const user = response.headers.get('Etcd-Certificate-User');
     this.#certificateUser = user === null ? null : decodeURIComponent(user);
-    const answer = await response.json();
-    if (response.ok) return answer;
+    if (response.ok) return response.json();
+    // A proxy in front of a dead member does not answer in JSON.
+    const answer = await response
+      .json()
+      .catch(() => ({ message: `HTTP status ${response.status}` }));
     const gatewayError = new GatewayError(answer.message ?? response.statusText, answer.code ?? 0);
     // A request without a token gets "user name is empty" once authentication is enabled.
-    if (gatewayError.code === UNAUTHENTICATED || gatewayError.message === 'user name is empty')
-      this.logout();
+    const isRefused =
+      gatewayError.code === UNAUTHENTICATED || gatewayError.message === 'user name is empty';
+    // The late refusal of a request from before the login must not end it.
+    if (isRefused && token === this.#token) this.logout();
     throw gatewayError;
   }
 

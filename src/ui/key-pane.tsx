@@ -5,6 +5,7 @@ import { type Bytes, bytesOf, only, shown, textOf } from './bytes.ts';
 import type { Change, Gateway, KeyValue, Lookup } from './gateway.ts';
 import { indented } from './json.ts';
 import {
+  Alert,
   ConfirmButton,
   ErrorMessage,
   Fact,
@@ -39,6 +40,7 @@ type Current = KeyValue | 'reading' | 'gone';
 export function KeyPane({ gateway, path, onChange, onClose }: KeyPaneProps) {
   const [current, setCurrent] = useState<Current>('reading');
   const [trouble, setErrorText] = useState<string | null>(null);
+  const [deleteErrorText, setDeleteErrorText] = useState<string | null>(null);
   const [view, setView] = useState<View>('value');
   /** Keeps the editor mounted, so that a draft survives a switch to the value or history tab. */
   const [isEdited, setEdited] = useState(false);
@@ -79,10 +81,10 @@ export function KeyPane({ gateway, path, onChange, onClose }: KeyPaneProps) {
     if (typeof current === 'string') return;
     try {
       const isDone = await gateway.remove(path, current.revision);
-      setErrorText(isDone ? null : 'not deleted: the key was just modified');
+      setDeleteErrorText(isDone ? null : 'not deleted: the key was just modified');
       if (isDone) onChange();
     } catch (error) {
-      setErrorText(textOfError(error));
+      setDeleteErrorText(textOfError(error));
     }
   };
   const isThere = typeof current !== 'string';
@@ -114,6 +116,7 @@ export function KeyPane({ gateway, path, onChange, onClose }: KeyPaneProps) {
         )}
       </nav>
       <ErrorMessage text={trouble} />
+      <Alert text={deleteErrorText} />
       {isThere && <Facts gateway={gateway} at={current} />}
       {current === 'gone' && <p class="dim">This key does not exist.</p>}
       {view === 'value' && isThere && <Forms value={current.value} />}
@@ -315,7 +318,7 @@ export function Editor({ gateway, path, current, onDone }: EditorProps) {
           seconds (0 = never)
         </label>
       )}
-      <ErrorMessage text={trouble} />
+      <Alert text={trouble} />
       {hasConflict && (
         <p class="trouble">
           The key was modified while you were editing.{' '}

@@ -2,10 +2,15 @@
 
 import { useState } from 'preact/hooks';
 import type { Gateway } from './gateway.ts';
-import { ErrorMessage, focused, textOfError } from './parts.tsx';
+import { Alert, focused, textOfError, useQuery } from './parts.tsx';
+
+const EVERY_MS = 2000;
+const NO_LEADER = 'This member has no leader. Logging in needs a quorum.';
 
 export function Login({ gateway, onDone }: { gateway: Gateway; onDone: () => void }) {
   const [errorText, setErrorText] = useState<string | null>(null);
+  const leaderless = useQuery(() => gateway.isLeaderless(), gateway, EVERY_MS);
+  const isLeaderless = leaderless.data === true && leaderless.errorText === null;
   const login = async (form: HTMLFormElement): Promise<void> => {
     const given = new FormData(form);
     try {
@@ -32,7 +37,7 @@ export function Login({ gateway, onDone }: { gateway: Gateway; onDone: () => voi
         Password
         <input name="password" type="password" autocomplete="current-password" required />
       </label>
-      <ErrorMessage text={errorText} />
+      <Alert text={isLeaderless ? NO_LEADER : errorText} />
       <button type="submit" class="main">
         Log in
       </button>

@@ -7,12 +7,12 @@ import { render } from 'preact';
 import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
 import type { Bytes } from './bytes.ts';
 import { ClusterView, ratesOf, SAMPLES_MAX, type Sample } from './cluster-view.tsx';
-import { type Alarm, Gateway } from './gateway.ts';
+import { type Alarm, Gateway, type Status } from './gateway.ts';
 import { KeysView } from './keys-view.tsx';
 import { LeasesView } from './leases-view.tsx';
 import { Login } from './login.tsx';
-import { ErrorMessage, useQuery } from './parts.tsx';
-import { failuresTolerated, type ReachedMember } from './reach.ts';
+import { Alert, IsOutageShown, useQuery } from './parts.tsx';
+import { failuresTolerated, outageText, type ReachedMember } from './reach.ts';
 import { sizeOf } from './value.tsx';
 import { WatchView } from './watch-view.tsx';
 
@@ -58,27 +58,38 @@ function App({ gateway }: { gateway: Gateway }) {
   useEffect(() => {
     gateway.onLoggedOut = () => setLoggedOut(true);
   }, [gateway]);
-  if (needsLogin === null) return <ErrorMessage text={errorText} />;
   if (isLoggedOut ?? needsLogin) {
     return <Login gateway={gateway} onDone={() => setLoggedOut(false)} />;
   }
-  return <Cluster gateway={gateway} />;
+  // Only a quorum can say whether authentication is on, so the page opens before the answer.
+  return <Cluster gateway={gateway} isUserKnown={needsLogin !== null} userErrorText={errorText} />;
 }
 
-function Cluster({ gateway }: { gateway: Gateway }) {
+interface ClusterProps {
+  readonly gateway: Gateway;
+  /** The views of keys wait for this, because the user determines which ranges they read. */
+  readonly isUserKnown: boolean;
+  readonly userErrorText: string | null;
+}
+
+function Cluster({ gateway, isUserKnown, userErrorText }: ClusterProps) {
   const route = useRoute();
   const [samples, setSamples] = useState<readonly Sample[]>([]);
-  const ask = async (): Promise<readonly Alarm[]> => {
+  const sample = async (): Promise<Status> => {
     const status = await gateway.status();
     setSamples((last) => [...last, { atMs: performance.now(), status }].slice(-SAMPLES_MAX));
-    return gateway.alarms();
+    return status;
   };
-  const { data: alarms, errorText } = useQuery(ask, gateway, EVERY_MS);
-  const status = samples.at(-1)?.status;
-  // A query of its own, because the request for alarms hangs while there is no quorum.
+  // The queries are separate, because the request for alarms hangs while there is no quorum.
+  const { data: status, errorText } = useQuery(sample, gateway, EVERY_MS);
+  const alarms = useQuery(() => gateway.alarms(), gateway, EVERY_MS);
   const members = useQuery(() => reachedMembers(gateway), gateway, MEMBERS_EVERY_MS);
   const current = members.errorText === null ? members.data : null;
-  const problem = problemOf(status?.leader !== '0', errorText === null, alarms ?? [], current);
+  const isReachable = errorText === null;
+  const hasLeader = status?.leader !== '0';
+  const problem = problemOf(hasLeader, isReachable, alarms.data ?? [], current);
+  const isKnown = current !== null && alarms.data !== null && alarms.errorText === null;
+  const outage = errorText ?? outageText(hasLeader, current);
   const open = (key: Bytes): void => goTo('keys', key);
   return (
     <>
@@ -91,14 +102,18 @@ function Cluster({ gateway }: { gateway: Gateway }) {
             </a>
           ))}
         </nav>
-        {status !== undefined && (
+        {status !== null && (
           <p class="state">
             {problem !== null && <b class="bad">{problem}</b>}
             {problem === null &&
-              (current === null ? <b class="dim">unknown</b> : <b class="good">healthy</b>)}
-            <span title="Revision">rev {status.revision.toLocaleString()}</span>
-            <span>{Math.round(ratesOf(samples).at(-1) ?? 0).toLocaleString()} writes/s</span>
-            <span title="Database size">{sizeOf(status.bytes)}</span>
+              (isKnown ? <b class="good">healthy</b> : <b class="dim">unknown</b>)}
+            {isReachable && (
+              <>
+                <span title="Revision">rev {status.revision.toLocaleString()}</span>
+                <span>{Math.round(ratesOf(samples).at(-1) ?? 0).toLocaleString()} writes/s</span>
+                <span title="Database size">{sizeOf(status.bytes)}</span>
+              </>
+            )}
           </p>
         )}
         {gateway.user !== null && (
@@ -107,32 +122,35 @@ function Cluster({ gateway }: { gateway: Gateway }) {
           </button>
         )}
       </header>
-      {alarms?.map(({ kind, memberId }) => (
+      {alarms.data?.map(({ kind, memberId }) => (
         <p class="alarm" role="alert">
           Alarm {kind} on member {BigInt(memberId).toString(16)}
         </p>
       ))}
-      <ErrorMessage text={errorText} />
-      <main>
-        {route.view === 'keys' && (
-          <KeysView
-            gateway={gateway}
-            revision={status?.revision ?? 0}
-            selected={route.key}
-            onSelect={(key) => goTo('keys', key)}
-          />
-        )}
-        {route.view === 'watch' && <WatchView gateway={gateway} onSelect={open} />}
-        {route.view === 'leases' && <LeasesView gateway={gateway} onSelect={open} />}
-        {route.view === 'cluster' && (
-          <ClusterView
-            gateway={gateway}
-            samples={samples}
-            members={members.data}
-            errorText={members.errorText}
-          />
-        )}
-      </main>
+      <Alert text={outage ?? userErrorText ?? alarms.errorText} />
+      <IsOutageShown.Provider value={outage !== null}>
+        <main>
+          {route.view === 'keys' && isUserKnown && (
+            <KeysView
+              gateway={gateway}
+              revision={status?.revision ?? 0}
+              selected={route.key}
+              onSelect={(key) => goTo('keys', key)}
+            />
+          )}
+          {route.view === 'watch' && isUserKnown && <WatchView gateway={gateway} onSelect={open} />}
+          {route.view === 'leases' && <LeasesView gateway={gateway} onSelect={open} />}
+          {route.view === 'cluster' && (
+            <ClusterView
+              gateway={gateway}
+              samples={samples}
+              isReachable={isReachable}
+              members={members.data}
+              errorText={members.errorText}
+            />
+          )}
+        </main>
+      </IsOutageShown.Provider>
     </>
   );
 }
@@ -154,9 +172,9 @@ function problemOf(
   alarms: readonly Alarm[],
   members: readonly ReachedMember[] | null,
 ): string | null {
+  if (!isReachable) return 'unreachable';
   if (!hasLeader) return 'no leader';
   if (members !== null && failuresTolerated(members) < 0) return 'no quorum';
-  if (!isReachable) return 'unreachable';
   if (alarms.length > 0) return 'alarm';
   return members?.some((member) => !member.isReachable) ? 'degraded' : null;
 }

@@ -1,7 +1,7 @@
 /** Hooks and small components that the views share: data fetching, shortcuts and error display. */
 
-import type { ComponentChildren } from 'preact';
-import { useCallback, useEffect, useLayoutEffect, useState } from 'preact/hooks';
+import { type ComponentChildren, createContext } from 'preact';
+import { useCallback, useContext, useEffect, useLayoutEffect, useState } from 'preact/hooks';
 
 interface QueryResult<T> {
   readonly data: T | null;
@@ -79,7 +79,16 @@ export function textOfError(error: unknown): string {
   return error.name === 'TypeError' ? 'cannot reach the member' : error.message;
 }
 
+/** Whether the top of the page already says that the member is down or has no quorum. */
+export const IsOutageShown = createContext(false);
+
+/** The error of a read. It is hidden during an outage, in which every read fails. */
 export function ErrorMessage({ text }: { text: string | null }) {
+  return useContext(IsOutageShown) ? null : <Alert text={text} />;
+}
+
+/** An error that is always shown, such as the failure of the user's own action. */
+export function Alert({ text }: { text: string | null }) {
   return text === null ? null : (
     <p class="trouble" role="alert">
       {text}

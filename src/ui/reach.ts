@@ -20,3 +20,16 @@ export function toleranceText(members: readonly ReachedMember[]): string {
   if (count === 0) return `No ${further}failure is tolerated.`;
   return `${count} ${further}${count === 1 ? 'failure is' : 'failures are'} tolerated.`;
 }
+
+/** Says why this member cannot serve requests. Returns null if no reason is known. */
+export function outageText(
+  hasLeader: boolean,
+  members: readonly ReachedMember[] | null,
+): string | null {
+  if (members === null || failuresTolerated(members) >= 0) {
+    return hasLeader ? null : 'This member has no leader.';
+  }
+  const missing = members.filter(({ isReachable }) => !isReachable);
+  const names = missing.map(({ name, id }) => name || BigInt(id).toString(16));
+  return `This member has no quorum. It cannot reach ${names.sort().join(', ')}.`;
+}

@@ -66,3 +66,69 @@ it('does not count a learner, and claims nothing without the metrics', async () 
   await page.getByText('Cannot read /metrics: HTTP status 403').waitFor();
   expect(await page.locator('.state b').textContent()).toBe('unknown');
 });
+
+async function expectAlerts(page: Page, texts: readonly string[]): Promise<void> {
+  const alerts = () => page.getByRole('alert').allTextContents();
+  await expect.poll(alerts, { timeout: 30_000 }).toEqual(texts);
+}
+
+const NO_QUORUM = 'This member has no quorum. It cannot reach m2, m3.';
+
+it('opens without a quorum, names the missing members, and shows the keys once they return', async () => {
+  await using cluster = await built.startCluster(3, { extUi: true, seed: { kept: '1' } });
+  await cluster.crash('m2');
+  await cluster.crash('m3');
+  const page = await open(cluster.member('m1').clientUrls[0]);
+  await expectShown(page, /no (quorum|leader)/, 'This member cannot reach a quorum.', ['m2', 'm3']);
+  await page.getByRole('link', { name: 'keys' }).click();
+  await expectAlerts(page, [NO_QUORUM]);
+  await cluster.restart('m2');
+  await page.getByRole('treeitem', { name: 'kept' }).waitFor();
+  await expectAlerts(page, []);
+});
+
+it('keeps a login without a quorum, and says why a new one must wait', async () => {
+  await using cluster = await built.startCluster(3, { extUi: true, auth: true });
+  await cluster.client.auth.addUser('app', 'secret');
+  const page = await open(cluster.member('m1').clientUrls[0]);
+  await page.getByLabel('User').fill('app');
+  await page.getByLabel('Password').fill('secret');
+  await expectAlerts(page, []);
+  await page.getByLabel('Password').press('Enter');
+  await page.getByText('healthy').waitFor();
+  await cluster.crash('m2');
+  await cluster.crash('m3');
+  await page.reload();
+  await expectAlerts(page, [NO_QUORUM]);
+  await page.getByRole('button', { name: 'Log out app' }).click();
+  await page.reload();
+  await expectAlerts(page, ['This member has no leader. Logging in needs a quorum.']);
+});
+
+it('shows one error and no leader while its own member is down', async () => {
+  await using cluster = await built.startCluster(3, { extUi: true });
+  const { name, clientUrls } = await cluster.leader();
+  const page = await open(clientUrls[0]);
+  await expectShown(page, /healthy/, '1 failure is tolerated.', []);
+  await cluster.crash(name);
+  const roles = async () => (await page.locator('td:nth-child(3)').allTextContents()).sort();
+  await expect.poll(roles, { timeout: 30_000 }).toEqual(['unknown', 'unknown', 'unreachable']);
+  expect(await page.locator('.state').textContent()).toBe('unreachable');
+  await page.getByRole('link', { name: 'keys' }).click();
+  await page.getByRole('button', { name: 'Try again' }).waitFor();
+  await expectAlerts(page, ['cannot reach the member']);
+
+  // A failed save still has its own message.
+  await page.getByRole('button', { name: 'New' }).click();
+  await page.getByLabel('Key', { exact: true }).fill('a');
+  await page.getByLabel(/^Value/).press('Control+Enter');
+  await page.getByLabel('New key').getByRole('alert').waitFor();
+
+  await page.getByRole('link', { name: 'cluster' }).click();
+  await page.route('**/maintenance/status', (route) => route.fulfill({ status: 502, body: '<p>' }));
+  await expectAlerts(page, ['HTTP status 502']);
+  await page.unrouteAll();
+  await cluster.restart(name);
+  await expectShown(page, /healthy/, '1 failure is tolerated.', []);
+  await expectAlerts(page, []);
+});

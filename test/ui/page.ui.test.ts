@@ -259,6 +259,21 @@ describe('with users', () => {
     expect(told.join()).not.toContain(btoa('others/secret'));
   });
 
+  it('stays logged in when a request from before the login is refused late', async () => {
+    const page = await guarded.open();
+    await page.getByLabel('Password').waitFor();
+    const held: Route[] = [];
+    await page.route('**/maintenance/alarm', (route) => void held.push(route));
+    await page.reload();
+    await login(page, 'root');
+    await page.getByRole('button', { name: 'Log out root' }).waitFor();
+    const refusal = page.waitForResponse('**/maintenance/alarm');
+    await held[0]?.continue();
+    expect(await (await refusal).text()).toContain('user name is empty');
+    await page.getByRole('link', { name: 'watch' }).click();
+    await page.getByText('Waiting for a change.').waitFor();
+  });
+
   it('shows no keys without read permission, and clears the session on logout', async () => {
     const page = await guarded.open();
     await login(page, 'nobody');
