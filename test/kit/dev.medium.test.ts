@@ -4,6 +4,7 @@ import { request } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterEach, beforeEach, expect, it } from 'vitest';
+import { PACKAGE_VERSION } from '../../src/base/version.ts';
 import { connect } from '../../src/client/client.ts';
 import { IS_POSIX } from '../support/posix.ts';
 import { Program } from '../support/program.ts';
@@ -47,6 +48,11 @@ it('starts in memory, seeded from a file, and prints changes', async ({ skip }) 
   await client.close();
   expect(await program.stop('SIGINT')).toEqual({ code: 0, signal: null });
   expect([program.log, await readdir(folder)]).toEqual(['', ['keys.json']]);
+});
+
+it('greets with the name and version of this package', async () => {
+  const { program } = await ready('--port=0');
+  expect(program.output).toContain(`  etcd-node ${PACKAGE_VERSION}, data in memory.`);
 });
 
 it('accepts --seed and server flags', async () => {

@@ -2,7 +2,7 @@
 
 import { styleText } from 'node:util';
 import type { Stop } from '../../base/ports.ts';
-import { SERVER_VERSION } from '../../base/version.ts';
+import { PACKAGE_NAME, PACKAGE_VERSION } from '../../base/version.ts';
 import type { WatchEvent, Watcher } from '../../client/watch/watch.ts';
 import { standardLog } from '../../log/outputs.ts';
 import { STDOUT } from '../../log/streams.ts';
@@ -91,9 +91,10 @@ async function start({ own, options, positionals }: Arguments<Own>): Promise<Etc
 
 function greet({ clientUrls: [url = ''] }: Etcd, { options }: Arguments<Own>): void {
   const line = (name: string, text: string): string => `  ${styled('dim', name)}  ${text}\n`;
+  const product = `${styled('bold', PACKAGE_NAME)} ${PACKAGE_VERSION}`;
   const storage = options.dataDir || 'memory';
   print(
-    `\n  ${styled('bold', 'etcd')} ${SERVER_VERSION}, data in ${storage}. Ctrl+C stops it.\n\n` +
+    `\n  ${product}, data in ${storage}. Ctrl+C stops it.\n\n` +
       line('clients', `export ETCDCTL_ENDPOINTS=${url}`) +
       (options.extUi === false ? '\n' : line('web UI ', `${url}/ui/\n`)),
   );
