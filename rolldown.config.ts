@@ -3,6 +3,7 @@
 import { resolve } from 'node:path';
 import { defineConfig, type RolldownOptions } from 'rolldown';
 import manifest from './package.json' with { type: 'json' };
+import { bundlerInterop } from './scripts/bundler-interop.ts';
 import { declarations } from './scripts/declarations.ts';
 import { esmEntries, LOCATION } from './scripts/esm-entries.ts';
 import { webUiAssets } from './scripts/web-ui-assets.ts';
@@ -55,7 +56,14 @@ function program(name: string): RolldownOptions {
   return { ...options, output: { ...options.output, codeSplitting } };
 }
 
-/** The only copy of the library. As in a program, the code that always loads is one chunk. */
+/** As in a program, the library's code that always loads is one chunk. */
+function coreGroup({ input }: { input: Record<string, string> }) {
+  const entryPoints = Object.values(input).map((path) => resolve(path));
+  const test = (id: string): boolean => !entryPoints.includes(id);
+  return { name: 'core', tags: ['$initial' as const], test };
+}
+
+/** The library as Node loads it. */
 function library(): RolldownOptions {
   const published = { 'index.js': 'index', 'node-test.cjs': 'node-test', 'jest.cjs': 'jest' };
   const options = forNode('index', 'cjs', {
@@ -63,9 +71,7 @@ function library(): RolldownOptions {
     'thread.cjs': 'thread',
     'index-fixture.cjs': 'kit/embed/fixture',
   });
-  const entryPoints = Object.values<string>(options.input).map((path) => resolve(path));
-  const test = (id: string): boolean => !entryPoints.includes(id);
-  const codeSplitting = { groups: [{ name: 'core', tags: ['$initial' as const], test }] };
+  const codeSplitting = { groups: [coreGroup(options)] };
   const define = { 'import.meta.url': `require('${LOCATION}').url` };
   return {
     ...options,
@@ -85,9 +91,38 @@ function vitestEntry(): RolldownOptions {
   };
 }
 
+/**
+ * The library for the `module` export condition, which bundlers apply to both `import` and
+ * `require`. They can drop unused code only from ES modules. Some versions of Vitest apply the
+ * condition too, so every entry point is here, and the files lie beside those that they open.
+ */
+function libraryForBundlers(): RolldownOptions {
+  const entries = ['index', 'node-test', 'jest', 'vitest'].map((name) => [
+    `${name}-module.mjs`,
+    name,
+  ]);
+  const options = forNode('index-module', 'esm', Object.fromEntries(entries));
+  // An application's CommonJS bundle has no `import.meta.url`.
+  const define = { 'import.meta.url': '(import.meta.url ?? fileUrlOf(__filename).href)' };
+  const fileUrlOf: [string, string] = ['node:url', 'pathToFileURL'];
+  // A bundler skips the whole core chunk if the application imports nothing from it. So
+  // the client's chunk includes the modules that the client imports lazily.
+  const groups = [
+    { name: 'client', test: /src[\\/](client[\\/]|tls[\\/]dial\.ts)/ },
+    coreGroup(options),
+  ];
+  return {
+    ...options,
+    transform: { ...options.transform, define, inject: { ...inject, fileUrlOf } },
+    plugins: [bundlerInterop()],
+    output: { ...options.output, codeSplitting: { groups } },
+  };
+}
+
 export default defineConfig([
   library(),
   vitestEntry(),
+  libraryForBundlers(),
   forNode('backup', 'cjs', { 'backup-process.cjs': 'backup-process' }),
   forNode('relay', 'cjs', { 'relay-process.cjs': 'relay-process' }),
   ...['etcd', 'etcdctl', 'etcdutl'].map(program),

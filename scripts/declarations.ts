@@ -11,6 +11,8 @@ import { reachableDeclarations } from './reachable-declarations.ts';
 
 const TSC_OUTPUT = 'node_modules/.cache/declarations';
 const ENTRY_POINTS = ['index', 'node-test', 'jest', 'vitest'];
+/** A bundler may skip any other file of dist/ if none of its exports is used. */
+const SIDE_EFFECTS = ['*.js', '*.cjs', ...ENTRY_POINTS.map((name) => `${name}.mjs`)];
 
 export function declarations(): Plugin {
   return {
@@ -20,7 +22,7 @@ export function declarations(): Plugin {
         mkdirSync(posix.join(dir, posix.dirname(name)), { recursive: true });
         writeFileSync(posix.join(dir, name), text);
       };
-      emit('package.json', '{"type":"commonjs"}\n');
+      emit('package.json', `${JSON.stringify({ type: 'commonjs', sideEffects: SIDE_EFFECTS })}\n`);
       emit('esm/package.json', '{"type":"module"}\n');
       for (const [module, text] of publicDeclarations()) {
         emit(`esm/${module}.d.ts`, text);

@@ -1,5 +1,5 @@
 /**
- * Build plugin that gives the library its entry points for `import`. The library is built only as
+ * Build plugin that gives the library its entry points for `import`. Node loads the library as
  * CommonJS, which Jest needs, and each ES module merely re-exports it. So a program that both
  * imports and requires the package gets one copy of every class.
  */
@@ -17,11 +17,20 @@ const LOCATION_SOURCE = `if (typeof __filename === 'string') {
 }
 `;
 
+/**
+ * An ES module bundle from esbuild has no `require` for Node's modules either. It gets these files
+ * if the application sets its own export conditions, which turns off `module`.
+ */
+const REQUIRE_BUILTIN = /\brequire\(("node:[\w/]+")\)/g;
+const LOAD_BUILTIN = '(typeof __filename === "string" ? $& : process.getBuiltinModule($1))';
+
 /** `entries` are CommonJS files of the bundle. Each gets an `.mjs` file beside it. */
 export function esmEntries(entries: readonly string[]): Plugin {
   return {
     name: 'esm-entries',
     resolveId: (id) => (id === LOCATION ? { id, external: true } : null),
+    // No line moves, so the source map is kept.
+    renderChunk: (code) => ({ code: code.replace(REQUIRE_BUILTIN, LOAD_BUILTIN), map: null }),
     generateBundle(_, bundle) {
       this.emitFile({ type: 'asset', fileName: LOCATION.slice(2), source: LOCATION_SOURCE });
       for (const entry of entries) {
