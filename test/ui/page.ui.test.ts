@@ -261,10 +261,10 @@ describe('with users', () => {
 
   it('stays logged in when a request from before the login is refused late', async () => {
     const page = await guarded.open();
-    await page.getByLabel('Password').waitFor();
+    await page.goto('about:blank');
     const held: Route[] = [];
     await page.route('**/maintenance/alarm', (route) => void held.push(route));
-    await page.reload();
+    await page.goto(`${guarded.url}/ui/`);
     await login(page, 'root');
     await page.getByRole('button', { name: 'Log out root' }).waitFor();
     const refusal = page.waitForResponse('**/maintenance/alarm');
