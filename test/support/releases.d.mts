@@ -7,6 +7,7 @@ export const RELEASES: readonly [
   '475e55d',
   '91097d9b',
   'd14580e0',
+  'b4a94408',
 ];
 export const NEWEST_RELEASE: (typeof RELEASES)[number];
 /**

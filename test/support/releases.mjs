@@ -16,6 +16,7 @@ export const RELEASES = [
   '475e55d',
   '91097d9b',
   'd14580e0',
+  'b4a94408',
 ];
 export const NEWEST_RELEASE = RELEASES.at(-1);
 

@@ -24,6 +24,15 @@ export const EXCEPTIONS: readonly Exception[] = [
     reason: 'A backup lost all v2 keys without a warning. `--skip-v2` still restores without them.',
     tests: { 'leaves them out of a snapshot file': 'expected undefined to be 100' },
   },
+  {
+    commit: 'b4a94408',
+    reason: "The server's log stood between the calls and the assertion. It now comes first.",
+    tests: {
+      'clusterTest > works in node-test': 'ETCD_NODE_ORDER_SEED=7',
+      'clusterTest > works in jest': 'ETCD_NODE_ORDER_SEED=7',
+      'clusterTest > works in vitest': 'ETCD_NODE_ORDER_SEED=7',
+    },
+  },
 ];
 
 /** The failures that no exception allows, and the exceptions that match no failure. */

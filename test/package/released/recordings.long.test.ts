@@ -50,6 +50,7 @@ const COMMANDS = {
   '475e55d': [FOURTH, 450],
   '91097d9b': [FOURTH, 450],
   d14580e0: [FOURTH, 450],
+  b4a94408: [FOURTH, 450],
 } as const;
 
 const union = (a: readonly string[] | undefined, b: readonly string[]) => [

@@ -59,6 +59,8 @@ const SLOW_PARTS = [
   { commit: '91097d9b', part: 'test kit', files: FOURTH_KIT.map(movedIn91097d9b), tests: 74 },
   { commit: 'd14580e0', part: 'client', files: CLIENT.map(movedIn91097d9b), tests: 98 },
   { commit: 'd14580e0', part: 'test kit', files: FOURTH_KIT.map(movedIn91097d9b), tests: 76 },
+  { commit: 'b4a94408', part: 'client', files: CLIENT.map(movedIn91097d9b), tests: 98 },
+  { commit: 'b4a94408', part: 'test kit', files: FOURTH_KIT.map(movedIn91097d9b), tests: 76 },
 ];
 
 it.for(SLOW_PARTS)('compiles the tests of the $part of $commit', async ({ commit, files }) => {
