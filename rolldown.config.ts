@@ -56,10 +56,10 @@ function program(name: string): RolldownOptions {
   return { ...options, output: { ...options.output, codeSplitting } };
 }
 
-/** As in a program, the library's code that always loads is one chunk. */
+/** As in a program, the library's code that always loads is one chunk, without `node:test`. */
 function coreGroup({ input }: { input: Record<string, string> }) {
   const entryPoints = Object.values(input).map((path) => resolve(path));
-  const test = (id: string): boolean => !entryPoints.includes(id);
+  const test = (id: string): boolean => !entryPoints.includes(id) && !id.endsWith('node-test.ts');
   return { name: 'core', tags: ['$initial' as const], test };
 }
 
@@ -69,7 +69,7 @@ function library(): RolldownOptions {
   const options = forNode('index', 'cjs', {
     ...published,
     'thread.cjs': 'thread',
-    'index-fixture.cjs': 'kit/embed/fixture',
+    'index-fixture.cjs': 'kit/embed/runners/vitest',
   });
   const codeSplitting = { groups: [coreGroup(options)] };
   const define = { 'import.meta.url': `require('${LOCATION}').url` };
@@ -84,7 +84,7 @@ function library(): RolldownOptions {
 /** Vitest cannot be required, so its entry point is an ES module that imports the library. */
 function vitestEntry(): RolldownOptions {
   const resolveId = (id: string) =>
-    id === './kit/embed/fixture.ts' ? { id: './index-fixture.cjs', external: true } : null;
+    id === './kit/embed/runners/vitest.ts' ? { id: './index-fixture.cjs', external: true } : null;
   return {
     ...forNode('vitest', 'esm', { 'vitest.mjs': 'vitest' }),
     plugins: [{ name: 'built-fixture', resolveId }],

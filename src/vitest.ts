@@ -1,14 +1,18 @@
 /** `import { test } from 'etcd-node/vitest'`: an etcd for each test that asks for one. */
 
+import { test as base } from 'vitest';
+import type {
+  ClusterFixture,
+  ClusterFixtureOptions,
+  Fixture,
+  FixtureOptions,
+} from './kit/embed/fixture.ts';
 import {
-  type ClusterFixture,
-  type ClusterFixtureOptions,
-  type Fixture,
-  type FixtureOptions,
+  provide,
   startLogged,
   startLoggedCluster,
-} from './kit/embed/fixture.ts';
-import { provide, vitestTest } from './kit/embed/runners/vitest.ts';
+  vitestTest,
+} from './kit/embed/runners/vitest.ts';
 
 /** The fixtures of Vitest's `test`. */
 interface VitestFixture extends Fixture {
@@ -40,6 +44,7 @@ interface VitestClusterFixture extends ClusterFixture {
  * ```
  */
 export const test = vitestTest<VitestFixture, FixtureOptions>(
+  base,
   {
     etcdOptions: {},
     etcd: ({ etcdOptions, onTestFailed, task }, use) =>
@@ -70,6 +75,7 @@ export const test = vitestTest<VitestFixture, FixtureOptions>(
  * ```
  */
 export const clusterTest = vitestTest<VitestClusterFixture, ClusterFixtureOptions>(
+  base,
   {
     etcdOptions: {},
     cluster: ({ etcdOptions, onTestFailed, task }, use) =>

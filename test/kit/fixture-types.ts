@@ -25,6 +25,6 @@ vitest.test('a', ({ client, task }) => client.get(task.name), 1000);
 vitest.test.for(['a'])('a', { tls: true }, (key, { client }) => client.get(key));
 vitest.test.for(['a'])('a', (key, { client }) => client.get(key));
 vitest.test.beforeEach(({ etcd }) => etcd.dump());
-vitest.test.extend({ etcdOptions: { tls: true } }) satisfies typeof vitest.test;
+vitest.test.extend({ own: 1 }) satisfies typeof vitest.test;
 // @ts-expect-error The option is misspelt.
 vitest.test('a', { behavesAs: '3.7' }, () => undefined);

@@ -49,6 +49,7 @@ test('bad: unhit', { unhitFaults: 'fail' }, ({ etcd }) => void etcd.fail());
 clusterTest('bad: asserts', manual, async ({ cluster, client }) => {
   await cluster.crash((await cluster.leader()).name);
   await cluster.leader();
+  await cluster.advance('5s');
   assert.equal(await client.get('missing'), 'there', 'the key is missing');
 });
 test('bad: hangs', { timeout: 500 }, ({ etcd }) => new Promise(() => setTimeout(() => {}, 2000)));
@@ -143,6 +144,10 @@ for (const { runner, own, tags } of CASES) {
       const line = source.split('\n').findIndex((text) => text.includes(`bad: ${name}`)) + 1;
       expect(result.output).toContain(`a.test.js:${line}:`);
       expect(result.output).not.toContain('test at node_modules');
+    });
+
+    it('blames no slow disk for an advance', () => {
+      expect(result.output).not.toContain('slow disk');
     });
 
     it('prints an assertion right after its calls', () => {

@@ -95,7 +95,8 @@ async function withReports<Server extends Etcd | EtcdCluster>(
   return {
     etcd,
     logs(): string {
-      const server = atStart === null ? '' : logSince(atStart, etcd.serverLog());
+      const server =
+        atStart === null ? '' : logSince(atStart, etcd.serverLog(), options.time === 'manual');
       const calls = options.callLogSize === 0 ? null : etcd.callLog({ last: CALLS_MAX }).text;
       const callLog = calls === null ? '' : `The end of etcd's call log:\n${calls}`;
       return server + orderSeedLine(etcd.orderSeed) + unhitText() + callLog;
@@ -118,11 +119,15 @@ export function printFailure(logs: string, testName: string, error: unknown): vo
 }
 
 /** The end of the server's log. Of the start, it has only the line that says that all is ready. */
-function logSince(atStart: ServerLog, now: ServerLog): string {
+function logSince(atStart: ServerLog, now: ServerLog, isManual: boolean): string {
   const startLines = Math.max(0, atStart.dropped + atStart.lines.length - now.dropped);
   const ready = now.lines
     .slice(0, startLines)
     .filter((line) => line.includes('ready to serve client requests'));
-  const lines = [...ready.slice(-1), ...now.lines.slice(startLines)].slice(-LINES_MAX);
+  // Manual time advances in leaps, which a leader mistakes for a slow disk.
+  const later = now.lines
+    .slice(startLines)
+    .filter((line) => !(isManual && line.includes('failed to send out heartbeat on time')));
+  const lines = [...ready.slice(-1), ...later].slice(-LINES_MAX);
   return `The last lines of etcd's log:\n${lines.join('\n')}\n`;
 }

@@ -103,7 +103,8 @@ export class Stalls {
     return (
       `${requestText(call.toCall())} has had no response` +
       (isCutOff ? `, and ${host.name} has no quorum` : '') +
-      ': time is manual, so elections, timeouts and lease expiry wait for advance()'
+      ': time is manual, so elections, timeouts and lease expiry wait for advance()' +
+      (isCutOff ? '. If a fault cuts it off, call heal() and await leader()' : '')
     );
   }
 

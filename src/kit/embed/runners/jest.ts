@@ -51,8 +51,9 @@ function chain(start: Start, modifiers: Modifiers): object {
       const test = readDeclaration(name, args, OPTIONS);
       const native = nativeTest({ ...test.runnerOptions, ...modifiers });
       const run = modifiers.concurrent ? concurrently(start, test) : inSequence(start, test);
-      const register = table === undefined ? native : native.each(...table);
-      register(name, run, test.runnerOptions.timeout);
+      const { timeout } = test.runnerOptions;
+      if (table === undefined) native(name, () => run(), timeout);
+      else native.each(...table)(name, run, timeout);
     };
   const result = Object.assign(declare(), { each: (...table: unknown[]) => declare(table) });
   for (const name of MODIFIERS) {

@@ -1,18 +1,15 @@
 /** Gives Vitest's `test` the forms of the other runners: options after the name, and fixtures in `each`. */
 
-import {
-  test as base,
-  type TestAPI,
-  type TestContext,
-  type TestFunction,
-  type TestOptions,
-} from 'vitest';
+import type { TestAPI, TestContext, TestFunction, TestOptions } from 'vitest';
 import type { WithDurations } from '../../../config/duration-options.ts';
 import { ValueError } from '../../../config/go-text.ts';
 import type { EtcdCluster } from '../cluster.ts';
 import { printFailure, type Started } from '../fixture.ts';
 import type { Etcd } from '../member.ts';
 import { attributedTo, type Callback, type Declaration, splitOptions } from './declaration.ts';
+
+// The entry point for Vitest is built separately, and imports only this module.
+export { startLogged, startLoggedCluster } from '../fixture.ts';
 
 const OPTIONS = [
   'concurrent',
@@ -39,9 +36,6 @@ const declared: Pick<Declaration, 'etcdOptions' | 'origin'>[] = [];
 /** Vitest finds a function's fixtures in its source, so each `test` has to name its own. */
 type NameFixtures<Context> = (body: Callback) => (row: unknown, context: Context) => unknown;
 
-/** Vitest 4.1 added `override` and the option `meta`. */
-const IS_BEFORE_4_1 = !('override' in base);
-
 type Definitions<Context> = {
   readonly [Name in keyof Context]:
     | Context[Name]
@@ -49,12 +43,19 @@ type Definitions<Context> = {
 };
 
 export function vitestTest<Context, Settings>(
+  base: TestAPI,
   definitions: Definitions<Context>,
   nameFixtures: NameFixtures<Context>,
 ): VitestTest<Context, Settings> {
+  // Vitest 4.1 added both `override` and the option `meta`.
+  const hasMeta = Reflect.has(base, 'override');
   const wrap = (native: object, fixtures: object): object =>
     new Proxy(native, {
-      apply: (target: Callback, self, args) => target.apply(self, args.map(moveToMeta)),
+      apply: (target: Callback, self, args) =>
+        target.apply(
+          self,
+          args.map((arg) => moveToMeta(arg, hasMeta)),
+        ),
       get(target, key) {
         const value = Reflect.get(target, key);
         if (typeof value !== 'function' || typeof key !== 'string') return value;
@@ -62,7 +63,7 @@ export function vitestTest<Context, Settings>(
         if (!FACTORIES.includes(key)) return value;
         return (...args: unknown[]) => {
           if (key === 'each') return wrap(each(target as Tables, args, nameFixtures), fixtures);
-          const added = key === 'extend' && IS_BEFORE_4_1 ? Object(args[0]) : {};
+          const added = key === 'extend' && !hasMeta ? Object(args[0]) : {};
           const all = { ...fixtures, ...added };
           // Vitest 3 binds a fixture to its first dependencies, and would ignore the new options.
           const result = 'etcdOptions' in added ? base.extend(all) : value.apply(target, args);
@@ -73,12 +74,12 @@ export function vitestTest<Context, Settings>(
   return wrap(base.extend(definitions as object), definitions) as VitestTest<Context, Settings>;
 }
 
-function moveToMeta(argument: unknown): unknown {
+function moveToMeta(argument: unknown, hasMeta: boolean): unknown {
   if (typeof argument !== 'object' || argument === null) return argument;
   const { runnerOptions, etcdOptions } = splitOptions(argument, OPTIONS);
   const names = Object.keys(etcdOptions).join(', ');
   if (names === '') return argument;
-  if (IS_BEFORE_4_1) {
+  if (!hasMeta) {
     throw new ValueError(`before Vitest 4.1, pass ${names} in test.extend({ etcdOptions })`);
   }
   const index = declared.push({ etcdOptions, origin: new Error() }) - 1;
