@@ -98,13 +98,20 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     expect(output).toMatch(/etcd loses its quorum.*^FAIL +node-crash .*until repaired !/ms);
   });
 
-  it('three nodes with etcd on each may stop when two have died', async (test) => {
-    const values = { ...SYNC, 'etcd3.hosts': `${A},${B},10.0.0.3` };
-    const file = JSON.stringify(filesWith({ both: values })[0]);
-    const run = startCheck(file, ['--sandbox', '--only=standby-loss'], test.onTestFinished);
-    await run.expectExit(0);
-    expect(run.result.failures).toMatchObject([{ resumes: false }]);
-    expect(run.program.output).toContain('with most machines dead');
+  it('standbys fall behind with etcd on each of three nodes', async (test) => {
+    const both = {
+      'etcd3.hosts': `${A},${B},10.0.0.3`,
+      [PG]: { use_slots: false, parameters: { wal_keep_size: '32MB' } },
+    };
+    const flags = ['--sandbox', '--only=standby-loss', '--wal=80MB'];
+    const run = startCheck(JSON.stringify(filesWith({ both })[0]), flags, test.onTestFinished);
+    await run.expectExit(1);
+    const { output } = run.program;
+    expect(output).toMatch(/pg2 and pg3 did not rejoin.*has already been removed/);
+    expect(run.result, output).toMatchObject({
+      failures: [{ resumes: true }],
+      advice: [{ recommendedFor: ['standby-loss'], reruns: [{ walBytes: 80 * 2 ** 20 }] }],
+    });
   });
 
   it("a watchdog resets a machine's member too", async (test) => {

@@ -3,11 +3,16 @@
 import type { Names } from '../../config/sites.ts';
 import { isQuorum } from '../../config/sites.ts';
 
+type KeepsQuorum = (without: readonly string[]) => boolean;
+
 export interface Failure {
   readonly name: string;
   readonly description: string;
-  /** Gets the nodes that are not the primary, with the synchronous standbys first. */
-  readonly steps: (standbys: readonly string[]) => readonly string[];
+  /**
+   * Gets the nodes that are not the primary, with the synchronous standbys first, and a function
+   * that tells whether etcd has a quorum without the machines of some nodes.
+   */
+  readonly steps: (standbys: readonly string[], keepsQuorum: KeepsQuorum) => readonly string[];
   /**
    * What ends the observation early: any successful writes (`brief`), those on a new primary
    * (`failover`), or those after the leader key could have expired (`lasting`).
@@ -28,6 +33,16 @@ export interface Failure {
 /** Several writes long, and too short to count as downtime or to have a commit cancelled. */
 const LAG = 'delay-wal 700ms leader';
 
+/**
+ * Standbys fall behind only while the primary writes, which needs etcd's quorum. One machine always
+ * dies. A further one that the quorum needs loses only its Patroni and PostgreSQL.
+ */
+function loseStandbys(standbys: readonly string[], keepsQuorum: KeepsQuorum): string[] {
+  return standbys.map((node, i) =>
+    i === 0 || keepsQuorum(standbys.slice(0, i + 1)) ? `crash ${node}` : `kill ${node}`,
+  );
+}
+
 const COMMON: readonly Failure[] = [
   {
     name: 'switchover',
@@ -43,8 +58,8 @@ const COMMON: readonly Failure[] = [
   },
   {
     name: 'standby-loss',
-    description: 'The machines of all standbys die.',
-    steps: (standbys) => standbys.map((node) => `crash ${node}`),
+    description: 'All standbys die.',
+    steps: loseStandbys,
     course: 'lasting',
     writesWal: true,
   },
@@ -147,7 +162,6 @@ export function withQuorumLoss(failure: Failure, gone: readonly string[], names:
     return { ...failure, description, course: 'lasting' };
   }
   const description = `${failure.description} etcd loses its quorum, since it has members there.`;
-  const isMultiple = names.nodes.filter((node) => gone.includes(node)).length > 1;
   const mayStop = 'That is as intended: with most machines dead, no node may be the primary';
-  return { ...failure, description, losesDcs: true, ...(isMultiple && { mayStop }) };
+  return { ...failure, description, losesDcs: true, ...(failure.mayStop && { mayStop }) };
 }

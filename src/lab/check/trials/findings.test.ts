@@ -47,6 +47,31 @@ it('fails strict mode if a commit is acknowledged without a standby', () => {
   expect(checks[2]).toMatchObject({ text: 'writes-stop', status: 'failed' });
 });
 
+it.each([
+  [true, 'PASS'],
+  [false, 'ERROR'],
+])('credits strict mode with stopping writes only on a primary (%s)', (hasPrimary, label) => {
+  const settings = { ...SETTINGS, synchronous_mode_strict: true };
+  const given = { settings, hasPrimary, resumes: false, repairedMs: 19_000 };
+  expect(labelOf(trialOf('standby-loss', FAILOVER, given))).toBe(label);
+});
+
+it.each([
+  [false, []],
+  [true, ['no-wal']],
+])('makes a rejoin conditional if its WAL was not written (%s)', (skippedWal, ids) => {
+  expect(trialOf('standby-loss', STEADY, { skippedWal }).checks[3]?.conditionIds).toEqual(ids);
+});
+
+it.each([
+  [0, 'crash pg2,kill pg3'],
+  [1, 'crash pg2,kill pg3'],
+  [2, 'crash pg2,crash pg3'],
+])('loses the standbys of an etcd that can spare %i machines by %s', (spare, steps) => {
+  const failure = failuresOf(namesOf({}), false).find(({ name }) => name === 'standby-loss');
+  expect(failure?.steps(['pg2', 'pg3'], ({ length }) => length <= spare).join()).toBe(steps);
+});
+
 it('notices many short delays of its timer, and a slow query', async () => {
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] });
   let nowMs = 0;
@@ -240,7 +265,8 @@ it('gives one count of lost rows, and three kinds of caveat', () => {
 });
 
 it.each([
-  ['standby-loss', 'pg2 etcd2 pg3 etcd3', { losesDcs: true, mayStop: expect.any(String) }],
+  ['standby-loss', 'pg2 etcd2 etcd3 pg3', { losesDcs: true }],
+  ['standby-then-primary', 'pg2 etcd2 pg1 etcd1', { losesDcs: true, mayStop: expect.any(String) }],
   ['standby-loss', 'pg2 etcd2 pg3', {}],
   ['node-crash', 'pg1 etcd1 etcd2', { losesDcs: true }],
   ['partition', 'pg1 etcd1 etcd2', { course: 'lasting' }],

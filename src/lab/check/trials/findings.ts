@@ -47,6 +47,10 @@ export interface Observation {
   readonly repairedMs: number;
   /** Whether writes succeeded at the time of the repair. */
   readonly resumes: boolean;
+  /** Whether there was a primary at that time, even one whose commits waited. */
+  readonly hasPrimary?: boolean;
+  /** The WAL that the absent nodes should have missed was not written, for lack of a primary. */
+  readonly skippedWal?: boolean;
   /** Why the machine was too busy, if it was. */
   readonly strain: string | null;
   /** A node's error about WAL that no longer exists. */
@@ -201,6 +205,11 @@ function explainRejoin(finding: Finding, observation: Observation): Conditional 
       conditionIds: ['rebuild'],
     };
   }
+  if (finding.status === 'passed' && observation.skippedWal) {
+    const condition =
+      'a node also rejoins after it has missed WAL: there was no primary to write it';
+    return { ...finding, conditions: [condition], conditionIds: ['no-wal'] };
+  }
   if (finding.status !== 'failed') return finding;
   const nodes = [verdict.notRejoined].flat().join(' and ');
   const cause = missingWal
@@ -272,11 +281,14 @@ function withinBudget(observation: Observation): Conditional {
 }
 
 /** Strict mode promises that no commit is acknowledged while it is on one node only. */
-function writesStop({ record, struckMs, repairedMs }: Observation): Finding {
+function writesStop({ record, struckMs, repairedMs, hasPrimary }: Observation): Finding {
   const { length } = record.writes.filter(
     ({ outcome, startMs, endMs }) =>
       outcome === 'acknowledged' && startMs > struckMs && (endMs ?? Infinity) < repairedMs,
   );
+  if (length === 0 && hasPrimary === false) {
+    return { status: 'unknown', observed: 'there was no primary, so strict mode was not tested' };
+  }
   const observed = `${length} commits were acknowledged without a standby, in strict mode`;
   return { status: length === 0 ? 'passed' : 'failed', observed };
 }

@@ -1,7 +1,15 @@
 /** Runs one failure in a healthy lab: injects it, watches, repairs it and reads the outcome. */
 
 import { errorMessage } from '../../../base/errors.ts';
-import { type Lab, NotReached, poll, quiet, sleep, untilNodes } from '../../cluster/lab.ts';
+import {
+  type Lab,
+  machineOf,
+  NotReached,
+  poll,
+  quiet,
+  sleep,
+  untilNodes,
+} from '../../cluster/lab.ts';
 import { DIVERGED } from '../../cluster/logs.ts';
 import { hasQuorum } from '../../cluster/members.ts';
 import {
@@ -13,6 +21,7 @@ import {
 } from '../../cluster/nodes.ts';
 import { configOf, nameOf, valueAt } from '../../config/directory.ts';
 import { isOn } from '../../config/features.ts';
+import { isQuorum } from '../../config/sites.ts';
 import { parseStep } from '../../faults/actions.ts';
 import { readFinal, settle } from '../../observe/final.ts';
 import { excerptOf, type LabRecord, type Write } from '../../observe/record.ts';
@@ -133,7 +142,7 @@ export async function runTrial(
     const standbys = lab.nodes
       .filter((node) => node !== leader)
       .sort((a, b) => isSync(b) - isSync(a));
-    for (const text of failure.steps(standbys)) {
+    for (const text of failure.steps(standbys, (nodes) => keepsQuorumWithout(lab, nodes))) {
       // The machine that an earlier step crashed may have had the quorum.
       if (text !== 'lose-quorum' || hasQuorum(lab)) await perform(text);
     }
@@ -143,6 +152,7 @@ export async function runTrial(
     const resumes = await watch(session, failure, leader, settings);
     // A primary whose commits wait for a standby writes WAL all the same, as in a bulk load.
     const hasPrimary = resumes || lab.probes.roleOf(leader) === 'primary';
+    const skippedWal = walBytes > 0 && !hasPrimary;
     if (walBytes > 0 && hasPrimary) await writeWalDuring(lab, walBytes);
     else if (failure.course !== 'failover') demands.walBytes = 0;
     const repairedMs = now();
@@ -152,6 +162,10 @@ export async function runTrial(
       await poll(lab, quiet, 'writes', obstacle, failoverMsOf(lab) + MARGIN_MS);
     }
     await perform('heal');
+    // A killed node stays down after `heal`.
+    for (const { action, targets } of session.faults.active) {
+      if (action === 'kill') await perform(`start ${targets[0]}`);
+    }
     const lacksDcs =
       failure.losesDcs && !(await renewsLeaderKey(lab, failoverMsOf(lab) + REJOIN_MS_MAX));
     const deadEnd = () => missingWal() ?? readEvidence().rewindError;
@@ -170,6 +184,8 @@ export async function runTrial(
     const checks = checksOf({
       ...{ ...seen, failure, demands, settings, changes, struckMs, repairedMs, strain },
       ...{ consumed, evidence, lacksDcs, missingWal: missingWal() },
+      hasPrimary,
+      skippedWal,
     });
     return outcomeWith({
       ...{ ...seen, ...judged(checks), error: null, walBytes: demands.walBytes },
@@ -189,6 +205,12 @@ export async function runTrial(
         : { error: [error, excuse?.text ?? []].flat().join('; ') };
     return outcomeWith({ ...ending, record, wasTooBusy: strain !== null });
   }
+}
+
+function keepsQuorumWithout(lab: Lab, nodes: readonly string[]): boolean {
+  const gone = nodes.flatMap((node) => machineOf(lab, node));
+  const left = lab.members.filter((member) => !gone.includes(member));
+  return isQuorum(left, lab.members);
 }
 
 function whoIsDetached({ nodes, probes }: Lab): string | null {
