@@ -86,10 +86,12 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     expect(failures.map((trial) => failedInLab(trial, text))).toEqual([true]);
   });
 
-  it('a socket in the data directory stops pg_rewind', async (test) => {
+  it('a socket in the data directory stops pg_rewind, until it is moved', async (test) => {
     const both = { 'postgresql.parameters.unix_socket_directories': '.' };
-    const { output } = await check(test, { both }, 'node-crash', 1);
-    expect(output).toMatch(/pg1 did not rejoin: pg_rewind: .*\.s\.PGSQL/);
+    const { output, advice } = await check(test, { both }, 'node-crash', 1, '--advice=true');
+    expect(output).toMatch(/pg1 did not rejoin: pg_rewind: .*\.s\.PGSQL.*unix_socket_directories/);
+    const parts = [{ change: 'unix_socket_directories: /var/run/postgresql' }];
+    expect(advice, output).toMatchObject([{ recommendedFor: ['node-crash'], parts }]);
   });
 
   it("a machine takes etcd's quorum along", async (test) => {

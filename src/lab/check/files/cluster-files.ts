@@ -4,7 +4,7 @@
  */
 
 import { readdirSync, statSync } from 'node:fs';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { yaml } from '../../../config/yaml.ts';
 import { labError, mappingAt, valueAt } from '../../config/directory.ts';
@@ -12,6 +12,8 @@ import { isOn } from '../../config/features.ts';
 import type { LabOptions, Settings } from '../../config/options.ts';
 import { KNOWN_PATHS } from '../../config/settings-table.ts';
 import { isMapping, nested, patched, readYaml, withValue, YAML } from '../../config/user-config.ts';
+import { isWithin } from '../../sandbox/host.ts';
+import { dataDirIn } from '../../sandbox/node-files.ts';
 import { NO_SUPPLEMENTS, type Supplements, supplemented } from './supplements.ts';
 
 export interface Source {
@@ -276,7 +278,7 @@ export function postgresqlOf({ settings }: Pick<NodeFile, 'settings'>, key: stri
 }
 
 /** A parameter of PostgreSQL or of its recovery, as Patroni sets it on this node. */
-export function parameterOf({ settings }: NodeFile, name: string): unknown {
+export function parameterOf({ settings }: Pick<NodeFile, 'settings'>, name: string): unknown {
   const places = [...(DYNAMIC_ONLY.test(name) ? [] : ['postgresql']), `${DCS}.postgresql`];
   return places
     .flatMap((place) => [`${place}.parameters`, `${place}.recovery_conf`])
@@ -305,4 +307,17 @@ export function hbaOf(file: NodeFile): readonly unknown[] | undefined {
 export function rewindRoleOf(file: Pick<NodeFile, 'settings'>): string | undefined {
   if (!isOn(postgresqlOf(file, 'use_pg_rewind'))) return undefined;
   return postgresqlOf(file, 'authentication.rewind.username') ? 'rewind' : 'superuser';
+}
+
+/** The entries of unix_socket_directories, inside and outside the data directory. */
+export function socketDirsOf(file: Pick<NodeFile, 'settings'>) {
+  const dataDir = dataDirIn(file.settings);
+  const all = String(parameterOf(file, 'unix_socket_directories') ?? '')
+    .split(',')
+    .flatMap((entry) => entry.trim() || []);
+  // An entry that begins with @ is in the abstract namespace, and has no file.
+  const inside = all.filter(
+    (entry) => entry[0] !== '@' && isWithin(resolve(dataDir, entry), dataDir),
+  );
+  return { inside, outside: all.filter((entry) => !inside.includes(entry)) };
 }

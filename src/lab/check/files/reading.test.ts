@@ -135,3 +135,11 @@ it('fails a result that the lab passed', () => {
   });
   expect([status, checks[0]]).toMatchObject(['failed', { status: 'failed', labStatus: 'passed' }]);
 });
+
+it.each([
+  ['/tmp, .', ['socket']],
+  ['/tmp, .., @name', []],
+])('has a condition for a socket in the data directory, with %s', (directories, ids) => {
+  const both = { 'postgresql.parameters.unix_socket_directories': directories };
+  expect(readingsOf(clusterOf(...filesWith({ both }))).map(({ id }) => id)).toEqual(ids);
+});

@@ -27,6 +27,7 @@ import {
   parameterOf,
   postgresqlOf,
   rewindRoleOf,
+  socketDirsOf,
 } from './cluster-files.ts';
 import { isPlaceholder } from './supplements.ts';
 
@@ -432,6 +433,11 @@ function* onNode(file: NodeFile, { isPerNode, names }: ClusterFiles): Generator<
   if (isOff(parameterOf(file, 'wal_log_hints')) && !isOwnDatabase) {
     const text = 'the database has data checksums, which pg_rewind needs with wal_log_hints off';
     yield onlyIf('checksums', REWIND, text);
+  }
+  if (rewindRoleOf(file) && socketDirsOf(file).inside.length > 0) {
+    const text =
+      'your pg_rewind can skip the socket that unix_socket_directories puts into the data directory';
+    yield onlyIf('socket', REWIND, text);
   }
   const mode = 'watchdog' in settings ? watchdogModeOf(valueAt(settings, 'watchdog.mode')) : 'off';
   if (mode !== 'off') {

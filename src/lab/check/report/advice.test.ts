@@ -14,6 +14,7 @@ import { must } from '../../../base/assert.ts';
 import type { Settings } from '../../config/options.ts';
 import { verdictOf } from '../../observe/verdict.ts';
 import type { Options } from '../../scenario/scenario.ts';
+import type { Observation } from '../trials/findings.ts';
 import type { Trial } from '../trials/trial.ts';
 import { curedBy, planAdvice } from './advice.ts';
 
@@ -89,20 +90,41 @@ it.each([
   expect(plan([trial], {}, options).advice.diff).toMatch(line);
 });
 
-it.each([
-  ['128', 'wal_keep_size: 2048MB'],
-  ['4096', 'remove_data_directory_on_rewind_failure: true'],
-])('helps a node to rejoin after much WAL, with wal_keep_size %s', (size, line) => {
+/** A partition after which the old primary stays out. */
+function withoutRejoin(given: Partial<Observation>): Trial {
   const record = recordOf(FAILOVER);
-  const verdict = verdictOf(record, [0, 40_000], {
-    ...finalOf(record, 'pg2'),
-    notRejoined: ['pg1'],
-  });
-  const trial = trialOf('partition', FAILOVER, {
-    ...{ verdict, settings: { ...SETTINGS, wal_keep_size: size } },
-    demands: { ...DEMANDS, walBytes: 2 ** 28 },
-  });
-  expect(plan([trial]).advice.parts.map(({ change }) => change)).toEqual([line]);
+  const final = { ...finalOf(record, 'pg2'), notRejoined: ['pg1'] };
+  const verdict = verdictOf(record, [0, 40_000], final);
+  return trialOf('partition', FAILOVER, { ...given, verdict });
+}
+
+const SOCKET = 'pg_rewind: error: could not open file "./.s.PGSQL.5432" for reading';
+const NO_EVIDENCE = { rebuilt: [], notStarted: [] };
+
+it('keeps more WAL for a node that cannot rejoin after much of it', () => {
+  const trial = withoutRejoin({ demands: { ...DEMANDS, walBytes: 2 ** 28 } });
+  expect(plan([trial]).advice.parts).toMatchObject([{ change: 'wal_keep_size: 2048MB' }]);
+});
+
+it('does not propose to delete the data of a node that cannot be rewound', () => {
+  const evidence = { ...NO_EVIDENCE, rewindError: 'pg_rewind: error: permission denied' };
+  expect(planAdvice([withoutRejoin({ evidence })], subjectOf({}, {}))).toBe(null);
+});
+
+it.each([
+  ['.', '/var/run/postgresql'],
+  ['/pg/data, /pg/data-sockets', '/pg/data-sockets'],
+])('moves a socket that stops pg_rewind from %s to %s', (from, to) => {
+  const postgresql = { data_dir: '/pg/data', parameters: { unix_socket_directories: from } };
+  const rebuilt = [{ node: 'pg1', cause: SOCKET }];
+  for (const trial of [
+    withoutRejoin({ evidence: { ...NO_EVIDENCE, rewindError: SOCKET } }),
+    trialOf('partition', FAILOVER, { evidence: { ...NO_EVIDENCE, rebuilt } }),
+  ]) {
+    expect(trial.checks[3]?.observed).toContain('because unix_socket_directories');
+    const { parts } = plan([trial], { postgresql }).advice;
+    expect(parts).toMatchObject([{ change: `unix_socket_directories: ${to}` }]);
+  }
 });
 
 it('proposes nothing for a pass', () => {

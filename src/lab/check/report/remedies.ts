@@ -6,7 +6,8 @@ import type { Settings } from '../../config/options.ts';
 import { formatSites, isQuorum, type Names } from '../../config/sites.ts';
 import type { Effective } from '../../observe/settings.ts';
 import { waitsForStandby } from '../../scenario/notes.ts';
-import { DCS } from '../files/cluster-files.ts';
+import { DCS, socketDirsOf } from '../files/cluster-files.ts';
+import { SOCKET_ERROR } from '../trials/evidence.ts';
 import { failedInLab, wasReplaced } from '../trials/findings.ts';
 import type { Trial } from '../trials/trial.ts';
 import { MB } from '../trials/wal.ts';
@@ -78,11 +79,11 @@ const TERMS = {
       'Run "show wal_log_hints", and connect with psql as that user from each node to the others.',
     otherwise: 'The old primary stays out until you run "patronictl reinit".',
   },
-  rebuild: {
-    price: 'A node that cannot be rewound deletes its data and copies the whole database.',
-    precondition: 'You have backups, and a copy of the database is quick enough.',
-    verify: 'Time "patronictl reinit" on a standby.',
-    otherwise: 'The cluster lacks that node for as long as the copy takes.',
+  socket: {
+    price: 'Every node needs a restart, and local clients must use the new directory.',
+    precondition: 'That directory exists on every node, and the user of Patroni can write to it.',
+    verify: 'On every node, run "test -w" on it as that user, also after a reboot.',
+    otherwise: 'PostgreSQL does not start.',
   },
   wal: {
     price: 'Every node keeps that much WAL on disk.',
@@ -199,6 +200,7 @@ function* forFencing({ name, settings, file, failed, isStuck }: Case): Generator
   if (isUnsafe && settings.ttl < ttl) yield { set: { [`${DCS}.ttl`]: ttl }, ...TERMS.ttl };
 }
 
+/** Safety: no remedy lets Patroni delete a data directory, which would only hide the cause. */
 function* forRejoin({ trial, settings, file, failed, gainsFailover }: Case): Generator<Remedy> {
   const staysOut = failed('replicas-rejoin') || (gainsFailover && !settings.use_pg_rewind);
   const wasRebuilt = trial.checks.some(({ conditionIds }) => conditionIds?.includes('rebuild'));
@@ -213,9 +215,10 @@ function* forRejoin({ trial, settings, file, failed, gainsFailover }: Case): Gen
   if (trial.name === 'standby-loss') return;
   if (!settings.use_pg_rewind) {
     yield { set: { [placeIn(file, 'postgresql.use_pg_rewind')]: true }, ...TERMS.rewind };
-  } else if (staysOut && !keepsTooLittle) {
-    const path = placeIn(file, 'postgresql.remove_data_directory_on_rewind_failure');
-    yield { set: { [path]: true }, ...TERMS.rebuild };
+  } else if (trial.checks.some(({ observed }) => SOCKET_ERROR.test(observed))) {
+    const path = placeIn(file, 'postgresql.parameters.unix_socket_directories');
+    const directories = socketDirsOf({ settings: file }).outside.join() || '/var/run/postgresql';
+    yield { set: { [path]: directories }, ...TERMS.socket };
   }
 }
 

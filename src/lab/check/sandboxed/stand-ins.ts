@@ -10,7 +10,7 @@ import { CATCH_UP, type Reading, readingsOf } from '../files/reading.ts';
 
 /** The IDs of the findings by reading on settings that the sandbox runs, so that the run decides. */
 const RUN =
-  /^(scope|postgresql-address|pg_hba-.*|(no-)?password|restapi-.*|login-tls|etcd-.*|rewind-role)$/;
+  /^(scope|postgresql-address|pg_hba-.*|(no-)?password|restapi-.*|login-tls|etcd-.*|rewind-role|socket)$/;
 
 /**
  * How a stand-in can itself cause a failure, by the ID of its condition or by its path: what the

@@ -24,6 +24,9 @@ export interface Evidence {
 
 const MARGIN_MS = 1000;
 
+/** The error of a pg_rewind that has met the other server's Unix socket among its files. */
+export const SOCKET_ERROR = /pg_rewind: .*\.s\.PGSQL\.\d+"/;
+
 /** The stand-ins of the sandbox whose symptoms are in these lines of a log. */
 export function excusesFor({ sandbox }: Pick<Lab, 'sandbox'>, lines: readonly string[]): Excuse[] {
   return (sandbox?.excuses ?? []).filter(({ symptom }) => lines.some((line) => symptom.test(line)));

@@ -16,7 +16,7 @@ import { EXPECTATIONS, type Finding } from '../../scenario/expectations.ts';
 import { notesOn } from '../../scenario/notes.ts';
 import type { Check } from '../../scenario/result.ts';
 import { bearsOn, type Reading } from '../files/reading.ts';
-import type { Evidence } from './evidence.ts';
+import { type Evidence, SOCKET_ERROR } from './evidence.ts';
 import type { Failure } from './failures.ts';
 import { MB } from './wal.ts';
 
@@ -190,6 +190,12 @@ function withAllClients(finding: Finding, verdict: Verdict): Finding {
   return { ...finding, observed: finding.observed.replace(/^\d+ of \d+/, counts) };
 }
 
+/** Adds the setting behind an error of pg_rewind, which names only a file. */
+const withSetting = (error: string): string =>
+  SOCKET_ERROR.test(error)
+    ? `${error}, because unix_socket_directories puts a socket into the data directory`
+    : error;
+
 function explainRejoin(finding: Finding, observation: Observation): Conditional {
   const { missingWal, demands, verdict, evidence } = observation;
   if (finding.status === 'passed' && evidence?.rebuilt.length) {
@@ -200,7 +206,7 @@ function explainRejoin(finding: Finding, observation: Observation): Conditional 
     const condition = 'you can afford that a node deletes its data and copies the whole database';
     return {
       ...finding,
-      observed: parts.join('. '),
+      observed: parts.map(withSetting).join('. '),
       conditions: [condition],
       conditionIds: ['rebuild'],
     };
@@ -215,7 +221,10 @@ function explainRejoin(finding: Finding, observation: Observation): Conditional 
   const cause = missingWal
     ? `: after ${demands.walBytes / MB} MB of WAL, what it needed had been removed ("${missingWal}")`
     : (evidence?.rewindError?.replace(/^/, ': ') ?? '');
-  return { ...finding, observed: `${nodes} did not rejoin${cause}; ${finding.observed}` };
+  return {
+    ...finding,
+    observed: `${nodes} did not rejoin${withSetting(cause)}; ${finding.observed}`,
+  };
 }
 
 function worstOf(findings: readonly Finding[]): Finding {
