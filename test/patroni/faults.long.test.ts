@@ -79,10 +79,10 @@ describe.runIf(isInstalled)('the Patroni lab', { timeout: LAB_MS_MAX }, () => {
     await ask('backup-dcs');
     await ask('set', 'maximum_lag_on_failover=7654321');
     expect(await patronictl('show-config')).toContain('7654321');
-    expect(await ask('restore-dcs')).toContain('All replicas follow');
+    expect(await ask('restore-dcs')).toMatch(/with a new cluster token.*All replicas follow/s);
     expect(await patronictl('show-config')).not.toContain('7654321');
     await etcdctl('put', 'later', 'value');
-    expect(await ask('wipe-dcs')).toContain('All replicas follow');
+    expect(await ask('wipe-dcs')).toMatch(/with a new cluster token.*All replicas follow/s);
     expect(await etcdctl('get', 'later')).toBe('');
   });
 

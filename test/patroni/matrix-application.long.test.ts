@@ -63,6 +63,20 @@ describe.runIf(isCurrent).concurrent('check', { timeout: LAB_MS_MAX }, () => {
     expect(writes.findLast(({ endMs }) => endMs !== null)?.outcome).toBe('acknowledged');
   });
 
+  it('shows the outage after a wipe that keeps the token', async ({ expect, onTestFinished }) => {
+    const scenario = {
+      lab: { nodes: 2, config: { bootstrap: { dcs: QUICK } } },
+      steps: ['wipe-dcs same-token', 'wait 1s'],
+      settle: '15s',
+      expect: ['unavailable-at-most 15s'],
+    };
+    const files = { 'wipe.yml': JSON.stringify(scenario) };
+    const run = new ScenarioRun(['wipe.yml', '--patroni', PATRONI], files, onTestFinished);
+    await run.expectExit(1);
+    expect(run.program.output).toMatch(/with the same cluster token.*demot/s);
+    expect(run.file('pg1.log')).toContain('Old known term');
+  });
+
   it('fails a hung Patroni, and a rejoin after much WAL', async ({ expect, onTestFinished }) => {
     const run = startCheck(patroniFile(SYNC), only('patroni-hang,partition'), onTestFinished);
     await run.expectExit(1);

@@ -54,6 +54,7 @@ interface MemberConfig {
   readonly 'listen-peer-urls': string;
   readonly 'initial-advertise-peer-urls': string;
   readonly 'initial-cluster': string;
+  readonly 'initial-cluster-token'?: string;
   readonly 'quota-backend-bytes'?: number;
 }
 

@@ -8,6 +8,7 @@ it.each([
   ['cut', { action: 'cut', args: [] }],
   [' black-hole  all for 1m30s', { action: 'black-hole', args: ['all'], forMs: 90_000 }],
   ['latency 3s sync for 2s', { action: 'latency', args: ['3s', 'sync'], forMs: 2000 }],
+  ['restore-dcs same-token', { action: 'restore-dcs', args: ['same-token'] }],
   ['cut-member etcd3 leader', { action: 'cut-member', args: ['etcd3', 'leader'] }],
 ])('reads %j', (line, step) => {
   expect(parseStep(line, names)).toEqual(step);
@@ -23,6 +24,7 @@ it.each([
   ['cut for 10', 'expected a duration'],
   ['cut for 1s 2s', 'usage: cut [node] [for <time>]'],
   ['wipe-dcs for 1s', 'usage: wipe-dcs'],
+  ['wipe-dcs same', 'expected one of same-token'],
   ['latency 2m', 'expected a duration of up to 1m'],
   ['throttle-wal 5', 'expected a size'],
   ['load 0 1kB', 'expected from 1 to 100000 writes'],

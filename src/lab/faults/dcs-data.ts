@@ -12,7 +12,7 @@ import {
 import { rm, writeFile } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
 import { yaml } from '../../config/yaml.ts';
-import { type Lab, type Print, until, waitingFor } from '../cluster/lab.ts';
+import { type Lab, waitingFor } from '../cluster/lab.ts';
 import { openClient } from '../cluster/members.ts';
 import { asUser } from '../cluster/processes.ts';
 import { run, startIfDown, stopProgram } from '../cluster/programs.ts';
@@ -25,6 +25,7 @@ import {
   memberConfigOf,
 } from '../config/directory.ts';
 import type { Context, Injected } from './faults.ts';
+import { raiseTerm, termOnceServing } from './raft-term.ts';
 
 const RESTORE_MS_MAX = 120_000;
 
@@ -53,29 +54,35 @@ export function ownDataDirOf(lab: Directory, member: string): string | null {
   return resolve(lab.folder, dataDir) === own && !walDir ? own : null;
 }
 
-export function wipe(context: Context): Promise<Injected> {
-  return replaceData(context, 'all data of etcd is deleted', async () => undefined);
+export function wipe(context: Context, kind?: string): Promise<Injected> {
+  return replaceData(context, kind, 'all data of etcd is deleted', async () => undefined);
 }
 
-export function restore(context: Context): Promise<Injected> {
+export function restore(context: Context, kind?: string): Promise<Injected> {
   const { lab } = context;
   if (!existsSync(backupOf(lab))) throw labError('there is no backup: run "backup-dcs" first');
   const etcdutl = join(dirname(realpathSync(process.argv[1] ?? '')), 'etcdutl.js');
-  return replaceData(context, 'etcd is restored from its backup', (member, dataDir, token) => {
-    const config = memberConfigOf(lab, member);
-    const args = [
-      ...['snapshot', 'restore', backupOf(lab), '--name', member, '--data-dir', dataDir],
-      ...['--initial-cluster', config['initial-cluster'], '--initial-cluster-token', token],
-      ...['--initial-advertise-peer-urls', config['initial-advertise-peer-urls']],
-    ];
-    const options = { ...asUser(null), timeout: RESTORE_MS_MAX, signal: lab.end.signal };
-    return run(process.execPath, ['--no-warnings', etcdutl, ...args], options);
-  });
+  return replaceData(
+    context,
+    kind,
+    'etcd is restored from its backup',
+    (member, dataDir, token) => {
+      const config = memberConfigOf(lab, member);
+      const args = [
+        ...['snapshot', 'restore', backupOf(lab), '--name', member, '--data-dir', dataDir],
+        ...['--initial-cluster', config['initial-cluster'], '--initial-cluster-token', token],
+        ...['--initial-advertise-peer-urls', config['initial-advertise-peer-urls']],
+      ];
+      const options = { ...asUser(null), timeout: RESTORE_MS_MAX, signal: lab.end.signal };
+      return run(process.execPath, ['--no-warnings', etcdutl, ...args], options);
+    },
+  );
 }
 
 /** Prepares the new data first, so that a failure leaves the old data and the outage is short. */
 async function replaceData(
   { lab, print }: Context,
+  kind: string | undefined,
   text: string,
   prepare: (member: string, dataDir: string, token: string) => Promise<unknown>,
 ): Promise<Injected> {
@@ -83,7 +90,10 @@ async function replaceData(
   if (foreign !== undefined) {
     throw labError(`the lab deletes only its own data, and ${foreign}.yml names another directory`);
   }
-  const token = `lab-${randomBytes(4).toString('hex')}`;
+  const keepsToken = kind === 'same-token';
+  const { 'initial-cluster-token': oldToken = 'etcd-cluster' } = memberConfigOf(lab, 'etcd1');
+  const token = keepsToken ? oldToken : `lab-${randomBytes(4).toString('hex')}`;
+  const oldTerm = keepsToken ? await raiseTerm(lab, print) : Infinity;
   const prepared = mkdtempSync(join(lab.folder, 'restore-'));
   try {
     for (const member of lab.members) {
@@ -102,20 +112,19 @@ async function replaceData(
   }
   forgetQuota(lab);
   await startIfDown(lab, lab.members);
-  return { text, targets: lab.members, check: () => untilServing(lab, print) };
+  return {
+    text: `${text}, with ${keepsToken ? 'the same' : 'a new'} cluster token`,
+    targets: lab.members,
+    async check() {
+      if ((await termOnceServing(lab, print)) < oldTerm) return;
+      throw labError('the new etcd has reached the old Raft term, so a lower one was not tested');
+    },
+  };
 }
 
-/** It gives the new cluster another ID. Patroni 4 would reject its lower Raft term otherwise. */
+/** A new token gives the cluster another ID, at which Patroni forgets the Raft term it has seen. */
 function setToken(lab: Lab, member: string, token: string): void {
   const document = yaml().parseDocument(readFileSync(fileOf(lab, member), 'utf8'));
   document.set('initial-cluster-token', token);
   writeFileSync(fileOf(lab, member), document.toString({ lineWidth: 0 }));
-}
-
-async function untilServing(lab: Lab, print: Print): Promise<void> {
-  await using client = openClient(lab);
-  await until(lab, print, 'the new etcd cluster', async () => {
-    await client.count('/', { signal: lab.end.signal });
-    return null;
-  });
 }
