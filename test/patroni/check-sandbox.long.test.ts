@@ -123,7 +123,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     expect(reset?.targets).toEqual(['pg1', 'etcd1']);
   });
 
-  it("Debian's commands create the cluster", async (test) => {
+  it("Debian's commands create the cluster, whose ssl is a condition", async (test) => {
     const version = readdirSync('/usr/lib/postgresql').at(-1);
     const command = (name: string) => ({ command: `/usr/share/patroni/${name}_patroni` });
     const both = {
@@ -133,12 +133,13 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
         create_replica_methods: ['clone'],
         clone: command('pg_clonecluster'),
         config_dir: `/etc/postgresql/${version}/main`,
+        authentication: { replication: { sslmode: 'require' } },
         use_unix_socket: true,
         parameters: { unix_socket_directories: '/var/run/postgresql' },
       },
     };
     const { readings } = await check(test, { both }, 'switchover', 0, '--allow-commands');
-    expect(readings.map(({ id }) => id)).toEqual(['config_dir']);
+    expect(readings.map(({ id }) => id)).toEqual(['ssl', 'config_dir']);
   });
 
   it('a password that the lab invented fails nothing', async (test) => {

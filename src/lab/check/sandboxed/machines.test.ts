@@ -95,6 +95,19 @@ it.each<[Settings, string]>([
   expect(() => addressesOf(single(values))).toThrow(reason);
 });
 
+it.each<[Settings, unknown]>([
+  [{ config_dir: '/etc/postgresql' }, 'on'],
+  [{ custom_conf: '/etc/base.conf' }, 'on'],
+  [{ config_dir: '/etc/postgresql', parameters: { ssl: false } }, false],
+  [{}, undefined],
+])('assumes the ssl that a login requires only if %j can hide it', (postgresql, ssl) => {
+  const b = { 'postgresql.authentication.replication.sslmode': 'require' };
+  const cluster = clusterOf(...filesWith({ both: { postgresql }, b }));
+  const [first] = layoutOf(cluster, { nodes: 2 }).machines;
+  expect(valueAt(first?.settings, 'postgresql.parameters.ssl')).toBe(ssl);
+  expect(idsOf(cluster).includes('ssl')).toBe(ssl === 'on');
+});
+
 it('runs rules that it cannot follow if the nodes do not need them', () => {
   const rules = ['host app all all ldap', ...only('backup.example', '10.0.0.0/24')];
   expect(addressesOf(single({ [HBA]: rules }), 2)).toEqual([A, B]);

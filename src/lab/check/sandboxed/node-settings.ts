@@ -49,7 +49,15 @@ const CLIENTS = "access for the lab's clients";
 
 /** Returns the settings that the node's Patroni gets. */
 export function settingsFor(file: Placed, context: Context): Settings {
-  const steps = [withDefaults, withAllowlist, withHba, withoutUnrunnable, withPrograms, withFiles];
+  const steps = [
+    withDefaults,
+    withAllowlist,
+    withHba,
+    withSsl,
+    withoutUnrunnable,
+    withPrograms,
+    withFiles,
+  ];
   return steps.reduce((settings, step) => step({ ...file, settings }, context), file.settings);
 }
 
@@ -133,6 +141,25 @@ function withHba(file: Placed, { added, standIns }: Context): Settings {
   if (isInitial) return withValue(settings, initial, [own, valueAt(settings, initial)].flat());
   const open = ['local all,replication all trust', 'host all,replication all all md5'];
   return withValue(settings, 'postgresql.pg_hba', [...own, ...(rules ?? open)]);
+}
+
+/** Debian turns `ssl` on in a postgresql.conf that the lab does not get. */
+function withSsl(file: Placed, { cluster, standIns }: Context): Settings {
+  const hasOtherFile =
+    configDirIn(file.settings) !== undefined ||
+    standIns.found.some(({ id }) => id === 'included-file');
+  const isOpen = hasOtherFile && parameterOf(file, 'ssl') === undefined;
+  if (!isOpen || !cluster.nodes.some(requiresTls)) return file.settings;
+  const text = "PostgreSQL's own configuration files turn ssl on, which your logins require";
+  standIns.add('postgresql.parameters.ssl', MISSING, onlyIf('ssl', FOLLOWING, text));
+  return withValue(file.settings, 'postgresql.parameters.ssl', 'on');
+}
+
+function requiresTls({ settings, env }: NodeFile): boolean {
+  return Object.values(mappingAt(settings, 'postgresql.authentication'))
+    .flatMap((login) => [valueAt(login, 'sslmode'), valueAt(login, 'channel_binding')])
+    .concat(env['PGSSLMODE'])
+    .some((mode) => /^(require|verify)/.test(String(mode)));
 }
 
 /** Leaves out what the table of settings says, and what this machine cannot provide. */

@@ -32,7 +32,9 @@ const SYMPTOMS: Readonly<Record<string, readonly [RegExp, Reading['affects']?]>>
   'bootstrap.post_bootstrap': [/FATAL: +(role|database) \S+ does not exist/],
   'bootstrap.post_init': [/FATAL: +(role|database) \S+ does not exist/],
   'postgresql.bin_dir': [/unrecognized (option|configuration parameter)/],
-  config_dir: [/configuration already exists|No such file.*postgresql(\.base)?\.conf/],
+  config_dir: [
+    /configuration already exists|No such file.*postgresql(\.base)?\.conf|no match in usermap|if a root certificate store/,
+  ],
   'included-file': [/server does not support SSL/],
   machine: [/must be loaded via|initdb: error: .*(locale|encoding)/],
   'login-tls': [/certificate (authentication|validation|verify) failed/],
