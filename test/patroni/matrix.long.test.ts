@@ -38,6 +38,8 @@ describe.runIf(isInstalled)('check agrees with the manuals', { timeout: CHECK_MS
     );
     const statusIf = (fails: unknown) =>
       fails === 'either' ? expect.stringMatching(/^(passed|failed)$/) : fails ? 'failed' : 'passed';
+    // With all failures, each of them stops in a DCS outage or loses writes in a crash.
+    const isSurvived = only !== undefined && configuration.survivesOwn === true;
     for (const { name, checks, verdict, record, resumes, error, wasTooBusy } of failures) {
       const wanted = expected[name];
       // Against its manual, Patroni 3.0.2 can take the leader key back when it wakes. The rows of
@@ -65,7 +67,6 @@ describe.runIf(isInstalled)('check agrees with the manuals', { timeout: CHECK_MS
       const [page, { output }] = [readFileSync('docs/patroni-check.md', 'utf8'), run.program];
       expect(missingOutput(page, output, CHECK_FIGURES), output).toEqual([]);
     }
-    // With all failures, each of them stops in a DCS outage or loses writes in a crash.
-    expect(code).toBeOneOf(only ? [0, 1] : [1]);
+    expect(code).toBe(isSurvived ? 0 : 1);
   });
 });

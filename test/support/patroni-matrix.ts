@@ -20,6 +20,8 @@ export interface Configuration {
   readonly since?: number;
   /** The failures in which its settings matter. The others repeat one of the first two entries. */
   readonly own?: readonly string[];
+  /** It passes all of `own`, where writes stop only on purpose. */
+  readonly survivesOwn?: boolean;
   readonly expected: Readonly<Record<string, Expected>>;
 }
 
@@ -82,12 +84,14 @@ export const MATRIX: Readonly<Record<string, Configuration>> = {
   strict: {
     dcs: { ...SYNC, synchronous_mode_strict: true },
     own: ['standby-crash', 'standby-loss'],
+    survivesOwn: true,
     expected: { ...SYNCHRONOUS, 'standby-crash': SURVIVES, 'standby-loss': STOPS },
   },
   quorum: {
     dcs: { synchronous_mode: 'quorum' },
     since: 4,
     own: ['node-crash', 'partition', 'standby-loss', 'standby-then-primary'],
+    survivesOwn: true,
     expected: SYNCHRONOUS,
   },
   // The reset comes before the key expires. It is a crash, so lagging commits are still lost.
@@ -124,6 +128,7 @@ export const MATRIX: Readonly<Record<string, Configuration>> = {
     dcs: SYNC,
     flags: ['--sites', '3'],
     own: ['site-loss-dc1', 'site-loss-dc2', 'site-cut-dc1'],
+    survivesOwn: true,
     expected: {
       ...SYNCHRONOUS,
       'site-loss-dc1': SURVIVES,
