@@ -62,7 +62,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
       /db-b .*authentication failed/i,
     ],
   ])('no cluster forms with %s', async ([, change = {}, message], test) => {
-    const { failures, output } = await check(
+    const { failures, output, notTested } = await check(
       test,
       change,
       'switchover,node-crash',
@@ -74,6 +74,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     const checks = [{ text: 'cluster-forms', observed: expect.stringMatching(message) }];
     expect(failures).toMatchObject([{ checks }, { checks }]);
     expect(output.match(/did not form/g)).toHaveLength(1);
+    expect(notTested.join()).toContain('postgresql.pg_hba');
   });
 
   it.for([

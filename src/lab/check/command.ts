@@ -9,6 +9,7 @@ import type { Call, Command } from '../../cli/commands/command.ts';
 import { parseDuration } from '../../go-forms/duration.ts';
 import { describeCommands } from '../config/commands.ts';
 import { checkOptions, flag, LAB_FLAGS, namesOf, optionsOf } from '../config/options.ts';
+import { linesOn } from '../config/user-config.ts';
 import { taughtNameOf } from '../faults/names.ts';
 import { exitWith, OUT_FLAG, removeLogs, untilEnded } from '../scenario/reporting.ts';
 import { type Check, EXIT_CODES, junitOf } from '../scenario/result.ts';
@@ -192,6 +193,10 @@ async function check(call: Call, base: string, into: Progress, signal: AbortSign
   };
   const first = jobsFor(subject, chosen, () => into.failures);
   await runner.run(first, onRefusal);
+  // A run lists the lab's changes only if it gets to its end.
+  if (into.failures.every(({ lab }) => lab === null)) {
+    into.notTested.push(...linesOn(first[0]?.blueprint?.layout.changes ?? []));
+  }
   const logged = into.failures.flatMap(({ warnings }) => warnings);
   into.warnings.push(...logged.filter(({ id }) => !into.accepted.includes(id)));
   const isDefective = subject.host && into.readings.some(({ status }) => status === 'failed');
@@ -307,6 +312,9 @@ function* notTested(subject: Subject, skipped: readonly string[]): Generator<str
   yield 'What is not in the files: further variables (--env), ALTER SYSTEM, firewalls, DNS and the logins of applications.';
   if (cluster.nodes.some((file) => file.hba && hbaOf(file) !== file.hba)) {
     yield 'The file of --pg-hba, since Patroni overwrites it with postgresql.pg_hba.';
+  }
+  if (subject.host === undefined && cluster.adaptedPaths.length > 0) {
+    yield `Your values of ${cluster.adaptedPaths.join(', ')}.`;
   }
   yield 'The loss of unsynced pages in a power cut, and disks that are lost, full or slow.';
   yield 'A large database, whose recovery takes longer, and lag beyond maximum_lag_on_failover.';

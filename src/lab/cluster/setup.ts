@@ -17,6 +17,7 @@ import { createServer, type Server } from 'node:net';
 import { delimiter, dirname, join, resolve } from 'node:path';
 import type { Call, CommandError } from '../../cli/commands/command.ts';
 import { describeCommands } from '../config/commands.ts';
+import type { ConfigChange } from '../config/differences.ts';
 import {
   configOf,
   type Directory,
@@ -30,12 +31,7 @@ import { type Plan, portsOf, writeFiles } from '../config/files.ts';
 import { inspectMachine } from '../config/machine.ts';
 import { checkOptions, type LabOptions, namesOf } from '../config/options.ts';
 import { parseSites, type Sites } from '../config/sites.ts';
-import {
-  type ConfigChange,
-  describeChanges,
-  readConfig,
-  UserConfig,
-} from '../config/user-config.ts';
+import { describeChanges, readConfig, UserConfig } from '../config/user-config.ts';
 import { findHaproxy } from './haproxy.ts';
 import type { Lab, Print, Programs, Sandbox } from './lab.ts';
 import { asUser, type User } from './processes.ts';

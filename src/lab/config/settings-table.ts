@@ -174,7 +174,7 @@ export function fateInSandbox(
   allowCommands = false,
 ): Fate {
   const { inSandbox } = rowOf(path);
-  if (inSandbox === 'enter' && typeof value !== 'object') return 'keep';
+  if (inSandbox === 'enter' && (typeof value !== 'object' || value === null)) return 'keep';
   const isBuiltIn = /methods?$/.test(path.join()) && /^(initdb|basebackup)$/.test(String(value));
   return inSandbox === PROGRAM && (allowCommands || isBuiltIn) ? 'keep' : inSandbox;
 }

@@ -6,18 +6,12 @@
 import { readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { yaml } from '../../config/yaml.ts';
+import { type ConfigChange, shownKey, unnamedDifferences } from './differences.ts';
 import { labError, parseYaml, valueAt } from './directory.ts';
 import { watchdogModeOf } from './features.ts';
 import { type Machine, misfitOf } from './machine.ts';
 import type { LabOptions, Settings } from './options.ts';
 import { COMMAND, type Fate, fateOf, keysOf, UNKNOWN } from './settings-table.ts';
-
-export interface ConfigChange {
-  /** Keys with dots between them. Values are not reported, because they may be secrets. */
-  readonly path: string;
-  readonly kind: 'replaced' | 'left out' | 'default' | 'added' | 'ignored';
-  readonly reason: string;
-}
 
 const FILE_BYTES_MAX = 1024 * 1024;
 /** As Patroni reads it: `on` and `off` are booleans. */
@@ -25,6 +19,7 @@ export const YAML = { version: '1.1', merge: true, uniqueKeys: false, logLevel: 
 
 /** Patroni's defaults where the lab's file differs. A production file without them has these. */
 const DEFAULTS = { ttl: 30, loop_wait: 10, retry_timeout: 10, 'postgresql.use_pg_rewind': false };
+const BY_DEFAULT = "not in your file, so Patroni's default applies";
 
 /** The lab's file sets these, and not to Patroni's defaults. */
 const ADDED = {
@@ -58,9 +53,6 @@ export function patched(settings: Settings, patch: Settings): Settings {
 /** `path` has dots between its keys. */
 export const withValue = (settings: Settings, path: string, value: unknown): Settings =>
   patched(settings, nested(path.split('.'), value));
-
-/** Without the space after its colon, `password:secret` is read as a key. */
-export const shownKey = (key: string): string => key.replace(/([:= ]).+/s, '$1***');
 
 type FateOf = (path: readonly string[], value: unknown) => Fate;
 
@@ -122,6 +114,8 @@ export class Filter {
 export class UserConfig {
   readonly #options: Omit<LabOptions, 'dir'>;
   readonly #filter: Filter;
+  /** The settings for all nodes, as the user gave them. */
+  readonly #given: Settings;
   /** The settings that the lab keeps. Later layers win. */
   readonly #layers: readonly Settings[];
   readonly #nodeLayers: ReadonlyMap<string, Settings>;
@@ -132,6 +126,7 @@ export class UserConfig {
     this.#options = options;
     this.#filter = new Filter((path, value) => fateOf(path, value, options.allowCommands), machine);
     const given = [file, overrides].filter((settings) => settings !== undefined);
+    this.#given = given.reduce(patched, {});
     const layers = given.map((settings) => this.#filter.apply(settings));
     this.#nodeLayers = new Map(
       Object.entries(nodeOverrides).map(([node, settings]) => [node, this.#filter.apply(settings)]),
@@ -144,7 +139,7 @@ export class UserConfig {
       layers.unshift(nested(path.split('.'), value));
       const own = [...this.#nodeLayers.values()].filter((one) => valueAt(one, key) !== undefined);
       if (own.length === (options.nodes ?? 3)) continue;
-      this.#filter.note([path], 'default', "not in your file, so Patroni's default applies");
+      this.#filter.note([path], 'default', BY_DEFAULT);
     }
     this.#layers = layers;
     if (!this.isEmpty) this.#noteAdded();
@@ -191,7 +186,7 @@ export class UserConfig {
     return this.#filter.changes;
   }
 
-  /** Keeps the comments of the lab's file. */
+  /** Keeps the comments of the lab's file. `changes` is complete once each node is merged. */
   mergeOver(text: string, node: string): string {
     const document = yaml().parseDocument(text, YAML);
     const merge = (settings: Settings, path: readonly string[]): void => {
@@ -213,7 +208,19 @@ export class UserConfig {
       if (state === undefined || (state && document.getIn(path) === 'quorum')) continue;
       document.setIn(path, state);
     }
-    return document.toString({ lineWidth: 0, flowCollectionPadding: false });
+    const merged = document.toString({ lineWidth: 0, flowCollectionPadding: false });
+    if (!this.isEmpty) this.#noteRest(node, yaml().parse(merged, YAML));
+    return merged;
+  }
+
+  #noteRest(node: string, running: Settings): void {
+    const given = patched(this.#given, this.#options.nodeOverrides?.[node] ?? {});
+    for (const { path, kind } of unnamedDifferences(given, running, this.changes)) {
+      // Apart from those in `ADDED`, the lab's dynamic settings are the defaults of Patroni.
+      const isDefault = kind === 'added' && path.startsWith('bootstrap.dcs.');
+      if (isDefault) this.#filter.note([path], 'default', BY_DEFAULT);
+      else this.#filter.note([path], kind, "as in the lab's own file");
+    }
   }
 }
 

@@ -2,6 +2,7 @@
 
 import { type Lab, quiet, until } from '../cluster/lab.ts';
 import { dynamicConfigOf, leaderOf } from '../cluster/nodes.ts';
+import type { ConfigChange } from '../config/differences.ts';
 import { configOf, mappingAt, valueAt } from '../config/directory.ts';
 import {
   INTRODUCED,
@@ -11,7 +12,6 @@ import {
   synchronousModeOf,
   watchdogModeOf,
 } from '../config/features.ts';
-import type { ConfigChange } from '../config/user-config.ts';
 
 /** The settings that decide most verdicts, as the primary uses them. */
 export type Effective = Awaited<ReturnType<typeof readEffective>>;

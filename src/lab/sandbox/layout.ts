@@ -1,8 +1,8 @@
 /** What a sandbox is built from: the machines of a user's cluster, and where they find etcd. */
 
 import type { Excuse } from '../cluster/lab.ts';
+import type { ConfigChange } from '../config/differences.ts';
 import type { Settings } from '../config/options.ts';
-import type { ConfigChange } from '../config/user-config.ts';
 
 /** The lab's own addresses are in the range that RFC 2544 reserves for tests. */
 export const LAB_ADDRESS = '198.18.0.1';

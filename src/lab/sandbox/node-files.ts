@@ -64,6 +64,13 @@ export function writeNodeFiles(machine: NodeMachine, disk: Disk, sources: Source
   disk.append(CONFIG_FILE, yaml().stringify(settings, { ...YAML, lineWidth: 0 }));
 }
 
+/** The variables of a node's Patroni. The lab has its own programs, and reads English logs. */
+export function environmentOf(given: NodeMachine['env'], host?: Host): NodeMachine['env'] {
+  const own = { HOME, USER: 'postgres', LANG: 'C.UTF-8', SSL_CERT_FILE: CA_FILE };
+  const all = Object.entries({ ...given, ...host?.env, ...own });
+  return Object.fromEntries(all.filter(([name, value]) => value && !/^(LC_|LANGUAGE$)/.test(name)));
+}
+
 function writeSystem({ env }: NodeMachine, disk: Disk, { host, layout, ca }: Sources): void {
   for (const path of [HOME, '/tmp', '/var/tmp', '/var/log', '/run/postgresql'])
     disk.directory(path);
@@ -74,10 +81,9 @@ function writeSystem({ env }: NodeMachine, disk: Disk, { host, layout, ca }: Sou
   disk.append('/etc/passwd', `postgres:x:${UID}:${UID}::${HOME}:/bin/sh\n`);
   disk.append('/etc/group', `postgres:x:${UID}:\n`);
   disk.append(CA_FILE, ca.cert);
-  const own = { HOME, USER: 'postgres', LANG: 'C.UTF-8', SSL_CERT_FILE: CA_FILE };
-  const lines = Object.entries({ ...env, ...host.env, ...own })
-    .filter(([name, value]) => value !== '' && !/^(LC_|LANGUAGE$)/.test(name))
-    .map(([name, value]) => `export ${name}='${value.replaceAll("'", "'\\''")}'\n`);
+  const lines = Object.entries(environmentOf(env, host)).map(
+    ([name, value]) => `export ${name}='${value.replaceAll("'", "'\\''")}'\n`,
+  );
   disk.append(ENV_FILE, lines.join(''));
 }
 

@@ -1,7 +1,7 @@
 /** What a reader must know beside the result of an expectation, so that it does not mislead. */
 
+import type { ConfigChange } from '../config/differences.ts';
 import { keysOf, rowOf, type Topic } from '../config/settings-table.ts';
-import type { ConfigChange } from '../config/user-config.ts';
 import { seconds } from '../observe/record.ts';
 import type { Effective } from '../observe/settings.ts';
 import {

@@ -7,6 +7,7 @@ import { readdirSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { yaml } from '../../../config/yaml.ts';
+import { differencesOf } from '../../config/differences.ts';
 import { labError, mappingAt, valueAt } from '../../config/directory.ts';
 import { isOn } from '../../config/features.ts';
 import type { LabOptions, Settings } from '../../config/options.ts';
@@ -189,6 +190,16 @@ export class ClusterFiles {
       return [`pg${i + 1}`, this.#inLab(settings)];
     });
     return { settings: { bootstrap }, nodeOverrides: Object.fromEntries(own) };
+  }
+
+  /** The settings and variables that `optionsFor` does not pass on as they were given. */
+  get adaptedPaths(): string[] {
+    const { settings, nodeOverrides } = this.optionsFor(this.nodes.length);
+    const all = this.nodes.flatMap((file) => [
+      ...differencesOf(file.settings, { ...settings, ...nodeOverrides?.[file.node] }),
+      ...differencesOf(file.env, {}),
+    ]);
+    return [...new Set(all.map(({ path }) => path))];
   }
 
   /** Gives each complete logical slot a database and a plugin that the lab has. */

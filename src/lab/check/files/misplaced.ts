@@ -1,9 +1,10 @@
 /** Finds settings that Patroni does not read where they stand, and says where they belong. */
 
+import { shownKey } from '../../config/differences.ts';
 import { mappingAt, valueAt } from '../../config/directory.ts';
 import type { Settings } from '../../config/options.ts';
 import { canonical, KNOWN_PATHS } from '../../config/settings-table.ts';
-import { isMapping, shownKey } from '../../config/user-config.ts';
+import { isMapping } from '../../config/user-config.ts';
 import type { Warning } from '../trials/evidence.ts';
 import { type ClusterFiles, DCS } from './cluster-files.ts';
 

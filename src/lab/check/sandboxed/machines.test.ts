@@ -32,8 +32,9 @@ it("changes nothing in complete files but the access of the lab's clients", () =
       withValues(file, { 'postgresql.pg_hba': [rules, valueAt(file, HBA)].flat() }),
     ),
   );
-  expect(changes.map(({ path }) => path)).toEqual([
-    'pg_hba',
+  expect(changes.filter(({ reason }) => !/system/.test(reason)).map(({ path }) => path)).toEqual([
+    'postgresql.pg_hba',
+    "the socket's lock file",
     'the network',
     'directories, database and roles',
     'etcd',

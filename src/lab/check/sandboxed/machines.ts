@@ -1,6 +1,7 @@
 /** Lays out a user's nodes as machines of a sandbox, and supplies the names and addresses they lack. */
 
 import { must } from '../../../base/assert.ts';
+import { differencesOf } from '../../config/differences.ts';
 import { valueAt } from '../../config/directory.ts';
 import { needsOlderEtcd } from '../../config/features.ts';
 import { withValue } from '../../config/user-config.ts';
@@ -43,6 +44,7 @@ export function layoutOf(cluster: ClusterFiles, options: Options, addsNode = fal
   const context = { cluster, standIns, etcd, added, allowCommands, host };
   const machines = all.map((file): NodeMachine => {
     const settings = settingsFor(file, context);
+    standIns.addUnexplained(file.settings, settings);
     const completed = { ...file, settings };
     const own = [
       file.address,
@@ -70,7 +72,10 @@ export function layoutOf(cluster: ClusterFiles, options: Options, addsNode = fal
   );
   const condition = isByAddress ? onlyIf('addresses', { ...FOLLOWING, ...FAILSAFE }, text) : null;
   if (hasChosenAddresses) standIns.add('addresses', chosen, condition);
-  for (const { node } of copies) standIns.add(node, 'a copy of the first node', null);
+  for (const { node, settings } of copies) {
+    const own = differencesOf(cluster.nodes[0].settings, settings).map(({ path }) => path);
+    standIns.add(node, `a copy of the first node, with its own ${own.join(', ')}`, null);
+  }
   standIns.add('the network', 'each connect_address leads to its node', 'forwarding');
   if (allowCommands) standIns.add('machines', 'commands reach nothing outside the sandbox', null);
   // Patroni creates the role for pg_rewind in a new cluster, which a running one may lack.

@@ -1,6 +1,7 @@
 /** Makes the few changes without which a node's file cannot run in a sandbox, as stand-ins. */
 
 import { resolve } from 'node:path';
+import { differencesOf } from '../../config/differences.ts';
 import { mappingAt, valueAt } from '../../config/directory.ts';
 import { isOn, watchdogModeOf } from '../../config/features.ts';
 import type { Settings } from '../../config/options.ts';
@@ -15,7 +16,13 @@ import {
   PORTS,
   SERVICES,
 } from '../../sandbox/layout.ts';
-import { archivesOf, certificatesIn, configDirIn, dataDirIn } from '../../sandbox/node-files.ts';
+import {
+  archivesOf,
+  certificatesIn,
+  configDirIn,
+  dataDirIn,
+  environmentOf,
+} from '../../sandbox/node-files.ts';
 import { dcsKeyOf, etcdHostsOf, hostsOf, isListed, isWildcard, portOf } from '../files/access.ts';
 import { ownHostsOf } from '../files/addresses.ts';
 import {
@@ -26,6 +33,7 @@ import {
   parameterOf,
   postgresqlOf,
   rewindRoleOf,
+  socketDirsOf,
 } from '../files/cluster-files.ts';
 import { CATCH_UP, EVERYTHING, FOLLOWING, onlyIf } from '../files/reading.ts';
 import type { StandIns } from './stand-ins.ts';
@@ -45,6 +53,7 @@ interface Context {
 }
 
 const MISSING = 'your files have none';
+const SYSTEM = "the sandbox's system and environment";
 const CLIENTS = "access for the lab's clients";
 
 /** Returns the settings that the node's Patroni gets. */
@@ -136,11 +145,12 @@ function withHba(file: Placed, { added, standIns }: Context): Settings {
     ...added.map((address) => `host all,replication all ${address}/32 md5`),
   ];
   const [{ settings }, rules, initial] = [file, hbaOf(file), 'bootstrap.pg_hba'];
-  standIns.add('pg_hba', rules ? CLIENTS : MISSING, rules ? null : 'pg_hba-unknown');
   const isInitial = rules && rules !== file.hba && rules !== postgresqlOf(file, 'pg_hba');
+  const path = isInitial ? initial : 'postgresql.pg_hba';
+  standIns.add(path, rules ? CLIENTS : MISSING, rules ? null : 'pg_hba-unknown');
   if (isInitial) return withValue(settings, initial, [own, valueAt(settings, initial)].flat());
   const open = ['local all,replication all trust', 'host all,replication all all md5'];
-  return withValue(settings, 'postgresql.pg_hba', [...own, ...(rules ?? open)]);
+  return withValue(settings, path, [...own, ...(rules ?? open)]);
 }
 
 /** Debian turns `ssl` on in a postgresql.conf that the lab does not get. */
@@ -165,7 +175,8 @@ function requiresTls({ settings, env }: NodeFile): boolean {
 /** Leaves out what the table of settings says, and what this machine cannot provide. */
 function withoutUnrunnable(file: Placed, { cluster, allowCommands, host, standIns }: Context) {
   const filter = new Filter((at, value) => fateInSandbox(at, value, allowCommands), host?.machine);
-  const settings = filter.apply(cluster.withLabSlots(file.settings));
+  const withSlots = cluster.withLabSlots(file.settings);
+  const settings = filter.apply(withSlots);
   const lacking = onlyIf(
     'machine',
     FOLLOWING,
@@ -177,8 +188,8 @@ function withoutUnrunnable(file: Placed, { cluster, allowCommands, host, standIn
     const works = onlyIf('left-out', FOLLOWING, `${path} works on every node`, path);
     standIns.add(path, reason, condition === 'left-out' ? works : condition, kind);
   }
-  for (const name of cluster.logicalSlots.keys()) {
-    standIns.add(`the slot ${name}`, 'test_decoding in postgres', 'slot-database', 'replaced');
+  for (const { path, kind } of differencesOf(file.settings, withSlots)) {
+    standIns.add(path, 'test_decoding in postgres', 'slot-database', kind);
   }
   return settings;
 }
@@ -197,12 +208,14 @@ function withPrograms(file: Placed, { host, standIns }: Context): Settings {
   }
   const { watchdog } = settings;
   if (!isMapping(watchdog) || watchdogModeOf(watchdog['mode']) === 'off') return settings;
-  standIns.add('watchdog', 'an emulated device, which always works', 'watchdog');
+  for (const path of ['watchdog', 'watchdog.driver', 'watchdog.device']) {
+    standIns.add(path, 'an emulated device, which always works', 'watchdog');
+  }
   return withValue(settings, 'watchdog', { driver: 'testing', device: `${LAB_DIR}/watchdog` });
 }
 
 /** Accounts for the files that the sandbox puts on the node's disk. */
-function withFiles(file: Placed, { standIns }: Context): Settings {
+function withFiles(file: Placed, { host, standIns }: Context): Settings {
   let { settings } = file;
   for (const { section, keys, paths, condition } of certificatesIn(settings)) {
     standIns.add(section, "certificates of the lab's CA", condition);
@@ -210,17 +223,24 @@ function withFiles(file: Placed, { standIns }: Context): Settings {
     for (const [i, path] of paths.entries()) {
       if (path === undefined || !isWithin(path, dataDirIn(settings))) continue;
       settings = withValue(settings, `${section}.${keys[i]}`, LAB_DIR + path);
+      standIns.add(`${section}.${keys[i]}`, 'outside the data directory', null, 'replaced');
     }
   }
-  for (const name of Object.keys(file.env).filter((one) => /^(PATH$|HOME$|LANG|LC_)/.test(one))) {
-    standIns.add(name, 'the lab has its own programs, and reads English logs', null, 'replaced');
+  for (const path of ['/etc/hosts', '/etc/nsswitch.conf', '/etc/passwd', '/etc/group']) {
+    standIns.add(path, SYSTEM, null);
+  }
+  for (const { path, kind } of differencesOf(file.env, environmentOf(file.env, host))) {
+    standIns.add(path, SYSTEM, null, kind);
+  }
+  if (socketDirsOf(file).inside.length > 0) {
+    standIns.add("the socket's lock file", "the nodes see each other's PIDs", null, 'left out');
   }
   if (configDirIn(settings) !== undefined) {
     const text =
       'the postgresql.conf in your config_dir does not concern commits, WAL or replication';
     standIns.add(
       'postgresql.config_dir',
-      'a new directory',
+      'without your postgresql.conf, pg_hba.conf and pg_ident.conf',
       onlyIf('config_dir', EVERYTHING, text),
     );
   }

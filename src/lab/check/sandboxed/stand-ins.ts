@@ -4,9 +4,9 @@
  */
 
 import type { Excuse } from '../../cluster/lab.ts';
-import type { ConfigChange } from '../../config/user-config.ts';
+import { type ConfigChange, unnamedDifferences } from '../../config/differences.ts';
 import type { ClusterFiles } from '../files/cluster-files.ts';
-import { CATCH_UP, type Reading, readingsOf } from '../files/reading.ts';
+import { CATCH_UP, EVERYTHING, onlyIf, type Reading, readingsOf } from '../files/reading.ts';
 
 /** The IDs of the findings by reading on settings that the sandbox runs, so that the run decides. */
 const RUN =
@@ -78,6 +78,14 @@ export class StandIns {
     const [symptom, affects = RECOVERY] = SYMPTOMS[path] ?? SYMPTOMS[own[0]?.id ?? ''] ?? [];
     const text = `the lab may have caused this, with its stand-in for ${path} (${reason})`;
     if (symptom) this.#excuses.push({ text, symptom, affects });
+  }
+
+  /** Safety: a change that was made without `add` is listed too, and is a condition of everything. */
+  addUnexplained(given: unknown, running: unknown): void {
+    for (const { path, kind } of unnamedDifferences(given, running, this.lists.changes)) {
+      const text = `it does not matter that the lab ${kind} ${path}`;
+      this.add(path, 'found by comparing the files', onlyIf('unexplained', EVERYTHING, text), kind);
+    }
   }
 
   get lists() {

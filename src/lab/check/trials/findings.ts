@@ -1,7 +1,7 @@
 /** Turns what the lab observed during one failure into the checks of its result. */
 
+import type { ConfigChange } from '../../config/differences.ts';
 import type { Topic } from '../../config/settings-table.ts';
-import type { ConfigChange } from '../../config/user-config.ts';
 import { CLIENT_KINDS, type LabRecord, seconds, type Write } from '../../observe/record.ts';
 import type { Effective } from '../../observe/settings.ts';
 import {
