@@ -167,17 +167,25 @@ it('shows the findings, tables, change and timelines of a check, also on a phone
   await page.setContent(checkPageOf(report));
   const textsOf = (selector: string) => page.locator(selector).allTextContents();
   expect(await textsOf('h1')).toEqual(['FAIL mine.yml']);
-  expect((await textsOf('h2')).slice(0, 3)).toEqual(['Findings', 'As it is', 'With the change']);
+  expect((await textsOf('h2')).slice(0, 4)).toEqual([
+    'The change',
+    'Findings',
+    'As it is',
+    'With the change',
+  ]);
   expect((await textsOf('#findings li')).join()).toContain('50 acknowledged rows were lost.');
   expect(await textsOf('#failures span')).toEqual(['50', 'for 9.8 s', 'none', 'yes']);
   expect(await textsOf('#changed .badge')).toEqual(['CONDITIONAL']);
   expect(await textsOf('.advice p')).toContain('The change is recommended for patroni-hang.');
   expect(await textsOf('pre, #not-tested li, script, img, sup')).toEqual([
     HOSTILE,
+    HOSTILE,
+    HOSTILE,
     `Supplied by the lab (${HOSTILE}): watchdog`,
-    HOSTILE,
-    HOSTILE,
   ]);
+  expect(await page.locator('#not-tested').isVisible()).toBe(false);
+  await page.getByText('Show all 2').click();
+  expect(await page.locator('#not-tested').isVisible()).toBe(true);
   await page.locator('#changed').getByText('(a)').click();
   expect(await textsOf(':target')).toEqual([expect.stringContaining(`(a) Only if ${HOSTILE}.`)]);
   const target = await page.locator('#changed').getByText('patroni-hang').getAttribute('href');

@@ -23,8 +23,11 @@ import {
 } from './report.ts';
 
 function listOf(title: string, items: readonly string[]): Markup | string {
-  const [id, lines] = [title.toLowerCase().replace(' ', '-'), items.map((one) => html`<li>${one}`)];
-  return items.length === 0 ? '' : html`<h2>${title}</h2><ul id="${id}">${lines}</ul>`;
+  if (items.length === 0) return '';
+  const id = title.toLowerCase().replace(' ', '-');
+  const list = html`<ul id="${id}">${items.map((one) => html`<li>${one}`)}</ul>`;
+  if (id !== 'not-tested') return html`<h2>${title}</h2>${list}`;
+  return html`<h2>${title}</h2><details><summary>Show all ${items.length}</summary>${list}</details>`;
 }
 
 export function pageOf(report: Report): string {
@@ -45,12 +48,12 @@ export function pageOf(report: Report): string {
 <tr><td>${head.map((column) => html`<th>${column}`)}</tr>${lines}</table></div></section>`;
   };
   const body = html`<p id="sandbox">${report.sandbox?.text ?? ''}</p><p>${namesIn(report)}</p>
+<section class="advice">${report.advice.length > 0 ? html`<h2>The change</h2>` : ''}
+${recommendationOf(report).map((text) => html`<p>${text}</p>`)}${report.advice.map(changeOf)}</section>
 ${listOf('Findings', findingsOf(report))}
 ${tableOf('failures', 'As it is', before)}${tableOf('changed', 'With the change', after)}
 ${[...marks].map(([text, mark]) => html`<p class="mark" id="m${mark}">(${mark}) ${text}`)}
 ${caveatsOf(report).map(([title, items]) => listOf(title, items))}
-<section class="advice">${report.advice.length > 0 ? html`<h2>The change</h2>` : ''}
-${recommendationOf(report).map((text) => html`<p>${text}</p>`)}${report.advice.map(changeOf)}</section>
 ${before.map(({ trial }) => sectionOf(trial, trial.name, idOf(trial)))}
 ${after.map(({ trial }) => sectionOf(trial, `${trial.name} with the change`, idOf(trial)))}`;
   return documentOf(report, summaryOf(report), body);
