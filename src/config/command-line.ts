@@ -4,6 +4,7 @@
  * are returned as data.
  */
 
+import { programName } from '../base/program-name.ts';
 import { suggestFlag } from '../base/spelling.ts';
 import {
   GIT_SHA,
@@ -514,10 +515,10 @@ function warnDeprecated(notes: LogNote[], given: ReadonlySet<string>): void {
 /** Printed after every error in the flags. */
 const usageText = `Usage:
 
-  etcd [flags]      Start a member. With --config-file, it ignores flags and environment variables.
-  etcd COMMAND      Run a command.
-  etcd -h | --help  Print the commands and all flags.
-  etcd --version    Print the version.
+  ${programName()} [flags]      Start a member. With --config-file, it ignores flags and environment variables.
+  ${programName()} COMMAND      Run a command.
+  ${programName()} -h | --help  Print the commands and all flags.
+  ${programName()} --version    Print the version.
 `;
 
 const commandsText = `Commands:

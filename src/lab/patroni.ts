@@ -4,6 +4,7 @@
  */
 
 import { rmSync } from 'node:fs';
+import { programName } from '../base/program-name.ts';
 import { type Call, type Command, CommandError, nameOf } from '../cli/commands/command.ts';
 import { execute } from '../cli/commands/command-line.ts';
 import { untilSignal } from '../cli/commands/interruptible.ts';
@@ -65,7 +66,7 @@ terminal. PostgreSQL and Patroni must be installed.`,
 export function lab(words: readonly string[]): Promise<number> {
   if (words[0] === WORKER_WORD && process.send !== undefined) return serveParent();
   const program = {
-    use: 'etcd-node',
+    use: programName(),
     short: 'An etcd in TypeScript',
     suggestsFlags: true,
     commands: [{ use: 'lab', short: 'Run a local cluster for experiments', commands: [patroni] }],
@@ -102,7 +103,7 @@ function guideTo(folder: string): string {
 Status:  patronictl -c ${folder}/pg1.yml list
 SQL:     PGSERVICEFILE=${folder}/pg_service.conf psql service=lab
 
-Commands, here or after "etcd-node lab patroni" in another terminal:
+Commands, here or after "${programName()} lab patroni" in another terminal:
 ${verbs.join('')}
 A node is pg1, pg2 and so on, or leader, replica or sync. "for 10s" after a fault limits its time.
 

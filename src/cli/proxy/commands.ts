@@ -1,6 +1,7 @@
 /** The command lines of `etcd gateway start` and `etcd grpc-proxy start`, with etcd's flags. */
 
 import { once } from 'node:events';
+import { programName } from '../../base/program-name.ts';
 import { createLog } from '../../log/lines.ts';
 import type { Log } from '../../log/log.ts';
 import { notifyReady, prepareForSignals, takeLaunched } from '../../platform/service.ts';
@@ -104,7 +105,7 @@ function command(name: string, short: string, own: readonly Flag[], start: Start
 }
 
 export const proxies: Program = {
-  use: 'etcd',
+  use: programName(),
   short: 'etcd proxies',
   hints: [[/address already in use/, 'Stop the program on that port, or change --listen-addr.']],
   commands: [

@@ -53,7 +53,7 @@ const FLAGS = [
     '1',
     'number of etcd members; by default 3 with --sites, and in the sandbox those of the files',
   ),
-  flag('etcd', 'string', '', 'your etcd program; the default is etcd-node, behaving as etcd 3.7'),
+  flag('etcd', 'string', '', 'your etcd program; the default is this one, behaving as etcd 3.7'),
 ];
 
 export const checkCommand: Command = {

@@ -2,6 +2,7 @@
 
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { programName } from '../../base/program-name.ts';
 import { systemClock } from '../../platform/clock.ts';
 import { makeAuthority, type PemPair } from '../../tls/x509.ts';
 
@@ -85,7 +86,7 @@ function memberFile(plan: Plan, name: string, i: number): string {
   const scheme = isTls ? 'https' : 'http';
   const { client, peer } = portsFrom(firstPort);
   const initialCluster = numbers(members).map((n) => `etcd${n}=${scheme}://127.0.0.1:${peer(n)}`);
-  return `# An etcd member: etcd-node --config-file ${folder}/${name}.yml
+  return `# An etcd member: ${programName()} --config-file ${folder}/${name}.yml
 # Each key is the name of a flag. In production, give each member its own machine, that machine's
 # address instead of 127.0.0.1, and the usual ports 2379 and 2380.
 
