@@ -13,11 +13,14 @@ function helpOf(argv0: string, script: string, command: string): string {
   return `${stdout}${stderr}`;
 }
 
-it.each(['help', 'gateway', 'lab patroni check'])('names the executable in %s', (command) => {
-  const help = helpOf('/opt/bin/my-etcd', SCRIPT, command);
-  expect(help).toMatch(/^usage:\s+my-etcd /im);
-  expect(help).not.toMatch(/etcd-node (--|lab|dev|run|serve)/);
-});
+it.each(['help', 'gateway', 'lab patroni check', 'dev', 'run', 'serve', 'go-package'])(
+  'names the executable in %s',
+  (command) => {
+    const help = helpOf('/opt/bin/my-etcd', SCRIPT, command);
+    expect(help).toMatch(/^usage:\s+my-etcd /im);
+    expect(help).not.toMatch(/etcd-node (--|lab|dev|run|serve)/);
+  },
+);
 
 it('names a link to the script, and otherwise the package', () => {
   const dir = mkdtempSync(join(tmpdir(), 'program-name-'));

@@ -2,6 +2,7 @@
 
 import { styleText } from 'node:util';
 import type { Stop } from '../../base/ports.ts';
+import { programName } from '../../base/program-name.ts';
 import { PACKAGE_NAME, PACKAGE_VERSION } from '../../base/version.ts';
 import type { WatchEvent, Watcher } from '../../client/watch/watch.ts';
 import { standardLog } from '../../log/outputs.ts';
@@ -25,14 +26,14 @@ interface Own {
 }
 
 const SYNTAX: Syntax<Own> = {
-  usage: `usage: etcd-node dev [flags] [server flags] [<seed file>]
+  usage: `usage: ${programName()} dev [flags] [server flags] [<seed file>]
 
 Starts an in-memory member on 127.0.0.1 with the web UI, and prints up to 20 changes a second.
 
   --port <number>  The client port. Default: 2379, or a free port if that is in use.
   --seed <file>    Initial keys, from a .json, .yaml or .db file.
 
-See etcd-node --help for server flags.
+See ${programName()} --help for server flags.
 `,
   ownFlags: { port: wholeNumber(0, 65_535), seed: TEXT },
   reserved: ['listen-client-urls'],

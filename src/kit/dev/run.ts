@@ -1,6 +1,7 @@
 /** `etcd-node run --members 3 -- pytest`: runs a program against a temporary cluster. */
 
 import { once } from 'node:events';
+import { programName } from '../../base/program-name.ts';
 import { orderSeedLine } from '../../config/order-seed.ts';
 import { runChild } from '../../platform/child.ts';
 import { parentExit } from '../../platform/parent.ts';
@@ -8,7 +9,7 @@ import { stdio } from '../../platform/stdio.ts';
 import { UsageError, withArguments } from './arguments.ts';
 import { syntaxOf, withCluster } from './test-cluster.ts';
 
-const SYNTAX = syntaxOf(`usage: etcd-node run [flags] [server flags] -- <program> [arguments]
+const SYNTAX = syntaxOf(`usage: ${programName()} run [flags] [server flags] -- <program> [arguments]
 
 Starts an in-memory cluster, runs the program with ETCD_ENDPOINTS, ETCDCTL_ENDPOINTS and
 ETCDCTL_API=3 set, and exits with the program's exit code. With --control, both stop when the

@@ -1,12 +1,13 @@
 /** `etcd-node serve`: the cluster of `run` without a program, for a fixture or a container. */
 
+import { programName } from '../../base/program-name.ts';
 import { orderSeedLine } from '../../config/order-seed.ts';
 import { inputClosed, parentExit } from '../../platform/parent.ts';
 import { stdio } from '../../platform/stdio.ts';
 import { withArguments } from './arguments.ts';
 import { syntaxOf, withCluster } from './test-cluster.ts';
 
-const SYNTAX = syntaxOf(`usage: etcd-node serve [flags] [server flags]
+const SYNTAX = syntaxOf(`usage: ${programName()} serve [flags] [server flags]
 
 Starts an in-memory cluster, and prints ETCD_ENDPOINTS and the other variables as one line of JSON.
 It stops on SIGINT or SIGTERM, when its parent process exits, or when a pipe on stdin is closed.
@@ -23,7 +24,7 @@ export function serve(words: readonly string[]): Promise<number> {
     });
     return withCluster(given, async (variables, { orderSeed }) => {
       stdio.out(`${JSON.stringify(variables)}\n`);
-      stdio.err(`etcd-node: stopping: ${await stopped}\n`);
+      stdio.err(`${programName()}: stopping: ${await stopped}\n`);
       if (!given.own.control) stdio.err(orderSeedLine(orderSeed));
       return 0;
     });

@@ -1,5 +1,6 @@
 /** What `run` and `serve` share: their flags, a temporary cluster, and the variables for it. */
 
+import { programName } from '../../base/program-name.ts';
 import { BEHAVIORS, type BehaviorName } from '../../config/behavior.ts';
 import { ORDER_SEED_MAX } from '../../config/order-seed.ts';
 import { parsePortRange } from '../../config/port-range.ts';
@@ -61,7 +62,7 @@ const FLAGS = `
   --ports <first-last>     The ports for members and links, to publish from a container.
                            Default: any free ports.
 
-Server flags (see etcd-node --help) apply to every member.
+Server flags (see ${programName()} --help) apply to every member.
 `;
 
 const TOKEN: OwnFlag<string> = {
@@ -198,5 +199,5 @@ function withControlPort(own: Partial<ClusterFlags>): Partial<ClusterFlags> {
 
 /** Only reports the error, so that the stores of other tests keep running. */
 function onFatal(error: unknown): void {
-  stdio.err(`etcd-node: a member has stopped: ${error}\n`);
+  stdio.err(`${programName()}: a member has stopped: ${error}\n`);
 }

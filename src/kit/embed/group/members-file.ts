@@ -5,6 +5,7 @@
 
 import { existsSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { programName } from '../../../base/program-name.ts';
 import { ValueError } from '../../../config/go-text.ts';
 
 export type StoredMembers = readonly {
@@ -24,7 +25,7 @@ export function membersToStart(dataDir: string | undefined, size: number): Store
     throw new ValueError(
       `${dataDir} has no ${FILE} with the members' ports: ` +
         'recover one member with startEtcd({ dataDir, forceNewCluster: true }), ' +
-        'or etcd-node --data-dir DIR --force-new-cluster',
+        `or ${programName()} --data-dir DIR --force-new-cluster`,
     );
   }
   const members = parse(join(dataDir, FILE));
