@@ -2,10 +2,15 @@
 
 import type { Plugin } from 'rolldown';
 
-/** webpack follows an imported `createRequire`, and would bundle bcrypt without its addon. */
+/**
+ * webpack follows an imported `createRequire`, and would bundle bcrypt without its addon. It also
+ * fixes `import.meta.url` at build time, so a bundle that was moved uses its own `require`.
+ */
 const HIDDEN_MODULE = '\0hidden-node-module';
 const HIDDEN_SOURCE = `export const createRequire = (url) =>
-  process.getBuiltinModule('node:module').createRequire(url);`;
+  typeof __non_webpack_require__ === 'function' && !process.getBuiltinModule('node:fs').existsSync(new URL(url))
+    ? __non_webpack_require__
+    : process.getBuiltinModule('node:module').createRequire(url);`;
 
 /**
  * A bundler marks a required ES module with `__esModule`. A default import that was compiled to

@@ -1,8 +1,8 @@
 // Applications that use the package work as one file, in either module format.
-import { cp, mkdir, mkdtemp, rm, stat, symlink, writeFile } from 'node:fs/promises';
+import { cp, mkdir, mkdtemp, rename, rm, stat, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
-import { afterAll, describe, expect, it } from 'vitest';
+import { afterAll, describe, expect, it, onTestFinished } from 'vitest';
 import { startEtcd } from '../../src/index.ts';
 import { cached } from '../support/cache.mjs';
 import { install, run, runtime } from './installation.ts';
@@ -85,6 +85,11 @@ it('webpack leaves bcrypt in node_modules, where it finds its addon', async () =
   });`;
   await run(['node', '-e', build], tools);
   expect(await run(['node', 'main.js'], output.path)).toBe('b');
+  const installed = join(root, 'installed');
+  const moved = join(root, 'moved');
+  await rename(installed, moved);
+  onTestFinished(() => rename(moved, installed));
+  expect(await run(['node', 'project/packed/main.js'], moved)).toBe('b');
 });
 
 // Vitest 3.0 starts Node with the condition `module`.
