@@ -35,11 +35,13 @@ it('finds the examples, among them the tests of examples/embedded', () => {
   expect(examples.map(({ text }) => text)).toContain(read('examples/embedded/registry.test.js'));
 });
 
-describe.each(examples)('example %# in $page', ({ text, printed }) => {
+describe.each(examples)('example %# in $page', ({ page, text, printed }) => {
+  const tags = page === 'README.md' ? [] : ['ci-long'];
   const isTest = /^(test|clusterTest)\(/m.test(text);
   // Each leader is tried under another runner.
   it.each(RUNNERS.map((runner, i) => [`m${i + 1}`, isTest ? runner : 'node-test']))(
     'passes with %s under %s',
+    { tags },
     async (name, runner) => {
       const files = { 'a.test.js': ledBy(name, text), 'registry.js': registry };
       await using project = await runnerProject(runner, files);
@@ -53,17 +55,21 @@ describe.each(examples)('example %# in $page', ({ text, printed }) => {
 it.each([
   [JEST, 'jest'],
   [VITEST, 'vi'],
-])("runs etcd3 with the tutorial's fake timers under %s", async (runner, object) => {
-  const cure = read('docs/tutorials/test-a-service.md').match(
-    `${object}.useFakeTimers\\(\\{.*?\\}\\)`,
-  );
-  expect(cure).not.toBeNull();
-  const head = runner === VITEST ? "import { vi } from 'vitest';" : '';
-  const source = `${head}${read('examples/embedded/registry.test.js')}${cure}`;
-  await using project = await runnerProject(runner, {
-    'a.test.js': source,
-    'registry.js': registry,
-  });
-  const { passed, output } = await project.run();
-  expect(passed, output).toHaveLength(3);
-});
+])(
+  "runs etcd3 with the tutorial's fake timers under %s",
+  { tags: 'ci-long' },
+  async (runner, object) => {
+    const cure = read('docs/tutorials/test-a-service.md').match(
+      `${object}.useFakeTimers\\(\\{.*?\\}\\)`,
+    );
+    expect(cure).not.toBeNull();
+    const head = runner === VITEST ? "import { vi } from 'vitest';" : '';
+    const source = `${head}${read('examples/embedded/registry.test.js')}${cure}`;
+    await using project = await runnerProject(runner, {
+      'a.test.js': source,
+      'registry.js': registry,
+    });
+    const { passed, output } = await project.run();
+    expect(passed, output).toHaveLength(3);
+  },
+);
