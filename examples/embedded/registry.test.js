@@ -39,7 +39,7 @@ test('catches up after a partition', options, async ({ cluster }) => {
   await start(newLeader.clientUrls, 'worker');
 
   partition.clear();
-  await cluster.advance('1s'); // The old leader rejoins and catches up.
+  await cluster.leader(); // The old leader rejoins and catches up.
   assert.deepEqual(await api.waitFor((names) => names.has('worker')), ['api', 'worker']);
 });
 

@@ -39,3 +39,15 @@ it("leaves a member's own client on that member", async () => {
   await expect(client.put('a', '2', { timeoutMs: 100 })).rejects.toThrow();
   expect(await cluster.dump()).toEqual({ a: '1' });
 });
+
+it.each(['m1', 'm2'])('a healed m1 has caught up, with %s as the first leader', async (leader) => {
+  await using cluster = await makeLeader(await startCluster(3, OPTIONS), leader);
+  cluster.isolate('m1');
+  await cluster.leader();
+  await cluster.client.put('a', '1');
+  cluster.heal();
+  await cluster.leader();
+  // An isolated member dumps its own copy.
+  cluster.isolate('m1');
+  expect(await cluster.member('m1').dump()).toEqual({ a: '1' });
+});

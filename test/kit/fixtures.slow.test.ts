@@ -52,7 +52,7 @@ clusterTest('bad: asserts', manual, async ({ cluster, client }) => {
   await cluster.advance('5s');
   assert.equal(await client.get('missing'), 'there', 'the key is missing');
 });
-test('bad: hangs', { timeout: 500 }, ({ etcd }) => new Promise(() => setTimeout(() => {}, 2000)));
+test('bad: hangs', manual, ({ etcd }) => new Promise((resolve) => setTimeout(resolve, 2000)), 500);
 test.skip('skipped', manual, () => assert.fail());
 test.todo('to do');
 assert.throws(() => test('late options', () => {}, manual), /options/);

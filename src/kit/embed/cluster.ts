@@ -78,7 +78,7 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
   advance(duration: string | number): Promise<void>;
   /**
    * Waits for a leader that a majority follows, and returns it. Members that a fault no longer cuts
-   * off have rejoined by then, so calls to them work too. `client` and the clients of links have
+   * off have rejoined and caught up by then. `client` and the clients of links have
    * left the members that are still cut off or paused.
    *
    * @throws `Error` if there is none after ten election timeouts.
@@ -291,9 +291,13 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
   async leader(): Promise<Etcd> {
     const group = this.#group;
     group.checkOpen();
+    const commit = leaderOf(group)?.running?.replica.commit ?? 0;
     const haveRejoined = (): boolean => {
       const leader = leaderOf(group);
-      return leader !== undefined && !group.hosts.some((host) => isRejoining(group, host, leader));
+      return (
+        leader !== undefined &&
+        !group.hosts.some((host) => isRejoining(group, host, leader, commit))
+      );
     };
     const followed = async (): Promise<Host> => {
       await this.#leader();

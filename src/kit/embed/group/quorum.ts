@@ -30,15 +30,25 @@ export function hasQuorum(topology: Topology, host: Host): boolean {
   return host.isActive && (leader === undefined ? topology.hosts : [leader]).some(reaches);
 }
 
-/** Whether `host` does not serve under `leader` yet, although no fault is between them. */
-export function isRejoining({ network }: Topology, host: Host, leader: Host): boolean {
+/** Whether `host` does not serve under `leader` or lacks `commit`, although no fault is between them. */
+export function isRejoining(
+  { network }: Topology,
+  host: Host,
+  leader: Host,
+  commit: number,
+): boolean {
   const [own, leading] = [host.running?.replica, leader.running?.replica];
   if (own === undefined || leading === undefined || !host.isActive) return false;
   const isDisturbed = network.faults.has(
     ({ covers }) => covers(host.name, leader.name) || covers(leader.name, host.name),
   );
   if (isDisturbed || leading.view().members.isRemoved(own.memberId)) return false;
-  return !host.isReady || own.lead !== leading.memberId || own.term !== leading.term;
+  return (
+    !host.isReady ||
+    own.lead !== leading.memberId ||
+    own.term !== leading.term ||
+    own.commit < commit
+  );
 }
 
 /** Whether a connected majority supports `candidate`. Separately started voters count as up. */

@@ -54,7 +54,7 @@ export function vitestTest<Context, Settings>(
       apply: (target: Callback, self, args) =>
         target.apply(
           self,
-          args.map((arg) => moveToMeta(arg, hasMeta)),
+          args.map((arg) => moveToMeta(arg, args[3], hasMeta)),
         ),
       get(target, key) {
         const value = Reflect.get(target, key);
@@ -74,7 +74,8 @@ export function vitestTest<Context, Settings>(
   return wrap(base.extend(definitions as object), definitions) as VitestTest<Context, Settings>;
 }
 
-function moveToMeta(argument: unknown, hasMeta: boolean): unknown {
+/** Vitest itself would ignore a `timeout` that follows both options and a function. */
+function moveToMeta(argument: unknown, timeout: unknown, hasMeta: boolean): unknown {
   if (typeof argument !== 'object' || argument === null) return argument;
   const { runnerOptions, etcdOptions } = splitOptions(argument, OPTIONS);
   const names = Object.keys(etcdOptions).join(', ');
@@ -82,6 +83,7 @@ function moveToMeta(argument: unknown, hasMeta: boolean): unknown {
   if (!hasMeta) {
     throw new ValueError(`before Vitest 4.1, pass ${names} in test.extend({ etcdOptions })`);
   }
+  if (timeout !== undefined) runnerOptions['timeout'] ??= timeout;
   const index = declared.push({ etcdOptions, origin: new Error() }) - 1;
   return { ...runnerOptions, meta: { ...Object(runnerOptions['meta']), etcdOptions: index } };
 }
