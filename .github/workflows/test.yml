@@ -1,5 +1,6 @@
-# The tests that need only Node, lint and types, the comparison with etcd, and the release files of a tag.
+# The tests that need only Node, lint and types, the comparison with etcd, and the release of a tag.
 # The full checks are .ci/run and .ci/long, which need root on Debian. long.yml runs most of the latter.
+# Neither workflow has run on GitHub yet.
 name: test
 
 on:
@@ -17,7 +18,27 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        os: [ubuntu-latest, macos-latest, windows-latest]
+        node: [20, 26]
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: ${{ matrix.node }}
+          cache: npm
+      - run: npm ci && npm test
+      - run: npm run test:medium
+      - run: npm run check
+
+  # A release does not wait for these systems.
+  other-systems:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-latest, windows-latest]
         node: [20, 26]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 30
@@ -31,8 +52,6 @@ jobs:
           cache: npm
       - run: npm ci && npm test
       - run: npm run test:medium
-      - run: npm run check
-        if: matrix.os == 'ubuntu-latest'
 
   compat:
     runs-on: ubuntu-latest
@@ -55,11 +74,13 @@ jobs:
       - run: npm ci
       - run: .ci/run programs references compat
 
-  release-files:
+  release:
     if: github.ref_type == 'tag'
     needs: [test, compat]
     runs-on: ubuntu-latest
     timeout-minutes: 15
+    permissions:
+      contents: write
     steps:
       - uses: actions/checkout@v5
         with:
@@ -72,8 +93,9 @@ jobs:
       - run: sudo apt-get update && sudo apt-get install -y rpm
       # Naming each kind makes a missing tool an error.
       - run: npm ci && npm run package -- --only tarball --only wheel --only archive --only deb --only rpm --only sbom
-      - uses: actions/upload-artifact@v4
-        with:
-          name: etcd-node-${{ github.ref_name }}
-          path: packages/
-          if-no-files-found: error
+      - name: Create the release, with all files and SHA256SUMS
+        run: gh release create "$GITHUB_REF_NAME" packages/* --verify-tag --notes "See the [changelog]($CHANGELOG)."
+        env:
+          CHANGELOG: ${{ github.server_url }}/${{ github.repository }}/blob/${{ github.ref_name }}/CHANGELOG.md
+          GH_REPO: ${{ github.repository }}
+          GH_TOKEN: ${{ github.token }}
