@@ -11,6 +11,7 @@
 
 import { spawnSync } from 'node:child_process';
 import { statSync } from 'node:fs';
+import { clusterVersionRow } from '../base/buckets.ts';
 import type { Disk, Engine, StartupObserver } from '../base/ports.ts';
 import { hexId } from '../base/types.ts';
 import { openBboltFile } from '../bbolt/source.ts';
@@ -21,6 +22,7 @@ import { goDuration } from '../go-forms/duration.ts';
 import type { Log } from '../log/log.ts';
 import { IndexBuilder } from '../mvcc/build-index.ts';
 import { systemClock, yieldToLoop } from '../platform/clock.ts';
+import { storedText } from '../replica/apply/position.ts';
 import { BootstrapError, type PreloadedState } from '../replica/bootstrap/bootstrap.ts';
 import { completeImport } from '../replica/bootstrap/from-etcd.ts';
 import { replaceRows } from '../replica/snapshot/snapshot-file.ts';
@@ -69,7 +71,7 @@ export async function takeOver(
     log.info('the etcd database is empty; starting without it', { path });
     return {};
   }
-  const { index, log: read, applied } = made;
+  const { index, log: read, applied, clusterVersion } = made;
   log.info('converted the etcd database', {
     'local-member-id': hexId(read.metadata.memberId),
     'cluster-id': hexId(read.metadata.clusterId),
@@ -81,6 +83,14 @@ export async function takeOver(
   log.info('took over the data directory; the old database is kept until you delete it', {
     path: kept,
   });
+  if (/^3\.[45]\./.test(clusterVersion)) {
+    log.warn(
+      'once the last member of etcd 3.4 or 3.5 is replaced, going back takes a snapshot restore',
+      {
+        'cluster-version': clusterVersion,
+      },
+    );
+  }
   return { index, log: read };
 }
 
@@ -238,7 +248,8 @@ async function load(
     clock: systemClock,
     yieldToLoop,
   });
-  return { index, log, applied };
+  const clusterVersion = storedText((key) => engine.get(key), clusterVersionRow);
+  return { index, log, applied, clusterVersion };
 }
 
 async function readLog(disk: Disk, config: Settings): Promise<RecoveredLog> {

@@ -21,6 +21,7 @@ import { v2Backend } from '../../v2/backend.ts';
 import { Wal } from '../../wal/wal.ts';
 import { statOf } from '../commands/files.ts';
 import { backendPosition, checkConsistency, checkDataLossMarkers, readWal } from './consistency.ts';
+import { oldestRelease } from './oldest-release.ts';
 import { keepingOwner } from './ownership.ts';
 import { databaseOf, findDatabase, openDatabase } from './stopped-member.ts';
 import { v2Problem } from './v2-data.ts';
@@ -68,13 +69,17 @@ async function convert(options: ToEtcdOptions, path: string, snapDir: string): P
     const problem = await v2Problem(engine, wal.entries);
     if (problem !== null && !force) throw new Error(`${problem}. ${V2_REMEDY}`);
     if (problem !== null) log.warn('converting without the v2 data', { reason: problem });
+    const oldest = oldestRelease(get, wal.entries);
     const position = await writeState(disk, engine, snapDir);
     await writeSnapshotRecord(await Wal.open(disk, walDir, { clock: systemClock }), position);
     const kept = await replaceDatabase(disk, snapDir);
-    log.info("Go's etcd can start on it; the old database is kept until you delete it", {
+    log.info('converted the data directory; the old database is kept until you delete it', {
       'data-dir': dataDir,
       'applied-index': position.index,
       path: kept,
+    });
+    log.info(`the oldest release of Go's etcd that can start on it is ${oldest}`, {
+      hint: "for an older one, start this server again, save a snapshot, and restore it with that release's etcdctl",
     });
   } finally {
     await engine.close();
