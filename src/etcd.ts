@@ -13,7 +13,8 @@ import type { Log } from './log/log.ts';
 import { LogOutputError } from './log/outputs.ts';
 import { STDERR, standardQueue } from './log/streams.ts';
 import { type Member, startMember } from './member/member.ts';
-import { announceStart } from './member/start-up.ts';
+import { announceStart, OWNER_HINT } from './member/start-up.ts';
+import { MEMBER_REMOVED } from './peer/headers.ts';
 import { memberClock } from './platform/clock.ts';
 import { defaultHost } from './platform/hosts.ts';
 import { memberProxies } from './platform/http-proxy.ts';
@@ -86,6 +87,10 @@ async function main(): Promise<void> {
     await run(config, launched, log);
   } catch (error) {
     if (error instanceof AssertionError) throw error;
+    // A member can learn of its removal while it rebuilds its backend. With --ext-join that stays a
+    // failure, because the member has not checked whether it has a successor.
+    if (textOf(error) === MEMBER_REMOVED && config.extJoin.length === 0)
+      return exitAsRemoved(null, log);
     if (error instanceof DiscoveryError) {
       log.warn('failed to bootstrap; discovery token was already used', {
         'discovery-token': config.discoveryToken,
@@ -111,7 +116,7 @@ const START_HINTS: readonly (readonly [error: RegExp, hint: string])[] = [
     'stop the program on that port, or change it in --listen-client-urls or --listen-peer-urls',
   ],
   [/another process uses the database/, 'stop that process, or give another --data-dir'],
-  [/cannot access .* permission denied/, 'run as the owner of that directory, or change its owner'],
+  [/(cannot access|cannot open the database|EACCES:).* permission denied/i, OWNER_HINT],
   [
     /^open .*: no such file or directory$/,
     'correct the setting that names this file; a relative path starts at the working directory',
@@ -165,18 +170,7 @@ async function run(config: Settings, launched: Launched, log: Log): Promise<void
     },
     startup,
     onFatal: (error) => log.fatal('member failed', { error: textOf(error) }),
-    onRemoved() {
-      log.warn('server error', {
-        error: 'the member has been permanently removed from the cluster',
-      });
-      log.warn('data-dir used by this member must be removed');
-      // Exit with 0, as etcd does, so that a supervisor does not restart the member.
-      const closed = running?.close() ?? Promise.resolve();
-      closed.then(
-        () => process.exit(0),
-        (error: unknown) => log.fatal('failed to close etcd server', { error: textOf(error) }),
-      );
-    },
+    onRemoved: () => void exitAsRemoved(running, log),
   });
   running = member;
   stopOnSignals((signal) => {
@@ -186,6 +180,16 @@ async function run(config: Settings, launched: Launched, log: Log): Promise<void
     });
   });
   await startup.ready();
+}
+
+/** Exits with 0, as etcd does, so that a supervisor does not restart the member. */
+async function exitAsRemoved(member: Member | null, log: Log): Promise<void> {
+  log.warn('server error', { error: MEMBER_REMOVED });
+  log.warn('data-dir used by this member must be removed');
+  await member?.close().catch((error: unknown) => {
+    log.fatal('failed to close etcd server', { error: textOf(error) });
+  });
+  process.exit(0);
 }
 
 const DEFAULT_LOG = { level: 'info', format: 'json', outputs: ['default'] } as const;
@@ -227,7 +231,8 @@ const PLAIN_ERRORS: ReadonlySet<string> = new Set([
 
 function textOf(error: unknown): string {
   if (!(error instanceof Error)) return String(error);
-  return PLAIN_ERRORS.has(error.name) ? error.message : (error.stack ?? error.message);
+  const isDenied = (error as NodeJS.ErrnoException).code === 'EACCES';
+  return isDenied || PLAIN_ERRORS.has(error.name) ? error.message : (error.stack ?? error.message);
 }
 
 main().catch((error: unknown) => {

@@ -22,7 +22,7 @@ interface Ffi {
   dlopen(path: string, definitions: Record<keyof Libc, object>): { functions: Libc };
 }
 
-/** A socket that cannot be opened is left out, as are all if NODE_OPTIONS turns node:ffi off. */
+/** A socket that cannot be opened is left out, as are all where node:ffi is unavailable. */
 export function openSystemdSockets(): void {
   const { NOTIFY_SOCKET: notify = '' } = process.env;
   if (/^[/@]/.test(notify)) open('NOTIFY_FD', notify, 0);
@@ -30,13 +30,22 @@ export function openSystemdSockets(): void {
   if (existsSync(JOURNAL_SOCKET)) open('JOURNAL_FD', JOURNAL_SOCKET, SOCK_NONBLOCK);
 }
 
+function loadLibc(): Libc | undefined {
+  try {
+    const ffi = process.getBuiltinModule('node:ffi') as Ffi | undefined;
+    return ffi?.dlopen('libc.so.6', {
+      socket: { arguments: ['int32', 'int32', 'int32'], return: 'int32' },
+      connect: { arguments: ['int32', 'buffer', 'uint32'], return: 'int32' },
+    }).functions;
+  } catch {
+    // node:ffi needs executable memory, which a hardened unit denies.
+    return undefined;
+  }
+}
+
 function open(variable: string, path: string, flags: number): void {
-  const ffi = process.getBuiltinModule('node:ffi') as Ffi | undefined;
-  if (ffi === undefined) return;
-  const { functions: libc } = ffi.dlopen('libc.so.6', {
-    socket: { arguments: ['int32', 'int32', 'int32'], return: 'int32' },
-    connect: { arguments: ['int32', 'buffer', 'uint32'], return: 'int32' },
-  });
+  const libc = loadLibc();
+  if (libc === undefined) return;
   const descriptor = libc.socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC | flags, 0);
   if (descriptor < 0) return;
   // A struct sockaddr_un. A leading @ stands for an abstract address, which starts with a zero.

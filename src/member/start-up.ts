@@ -12,6 +12,8 @@ import type { Log } from '../log/log.ts';
 
 type DirType = 'member' | 'proxy' | 'empty';
 
+export const OWNER_HINT = 'run as the owner of that directory, or change its owner';
+
 /**
  * Logs whether the server is starting with an empty data directory or an initialized one, and then
  * logs the warnings about its settings. Exits the process if the data directory cannot be listed,
@@ -49,7 +51,11 @@ function namesIn(dir: string, log: Log): readonly string[] {
   } catch (error) {
     const code = error instanceof Error && 'code' in error ? error.code : undefined;
     if (code === 'ENOENT') return [];
-    return log.fatal('failed to list data directory', { dir, error: reasonOf(dir, code, error) });
+    return log.fatal('failed to list data directory', {
+      dir,
+      error: reasonOf(dir, code, error),
+      ...(code === 'EACCES' && { hint: OWNER_HINT }),
+    });
   }
 }
 

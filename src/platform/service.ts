@@ -73,10 +73,18 @@ export function takeLaunched(env: NodeJS.ProcessEnv, pid: number): Launched {
   const notify = take(env, 'NOTIFY_FD', pid);
   const journal = take(env, 'JOURNAL_FD', pid);
   const isLaunched = basename(process.argv0) === 'etcd';
-  // Makes `ps` and `pgrep` show the process as etcd.
-  if (isLaunched && process.platform === 'linux') writeFileSync('/proc/self/comm', 'etcd');
+  if (isLaunched && process.platform === 'linux') nameProcess();
   const program = isLaunched ? process.argv0 : (process.argv[1] ?? 'etcd');
   return { program, notify, journal };
+}
+
+/** Makes `ps` and `pgrep` show the process as etcd. */
+function nameProcess(): void {
+  try {
+    writeFileSync('/proc/self/comm', 'etcd');
+  } catch {
+    // A sandbox can make /proc read-only, and the member works under any name.
+  }
 }
 
 function take(env: NodeJS.ProcessEnv, name: string, pid: number): number | null {
