@@ -3,7 +3,7 @@ Name: etcd
 # The epoch ranks this package above every release of Go's etcd, which cannot read its data.
 Epoch: 1
 Version: #VERSION#
-Release: 1
+Release: #RELEASE#
 Summary: etcd-compatible key-value store in TypeScript
 License: Apache-2.0
 Requires: #DEPENDS#
@@ -22,13 +22,11 @@ sample configuration. It speaks etcd's client and peer protocols.
 %pre
 #USER#
 #KEEP_UNIT#
+#OTHER_ETCD#
 exit 0
 
 %post
-[ -e /var/lib/etcd ] || install -d -o etcd -g etcd -m 0700 /var/lib/etcd
-# The sample is for the packaged unit. A unit in /etc has its own settings.
-[ -e /etc/etcd/etcd.conf.yml ] || [ -f /etc/systemd/system/etcd.service ] ||
-  install -D -m 0644 /usr/share/etcd/etcd.conf.yml /etc/etcd/etcd.conf.yml
+#INSTALL_SAMPLE#
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload
   if [ -e /etc/systemd/system/etcd.service ] && systemctl --quiet is-active etcd.service; then
@@ -44,6 +42,8 @@ fi
 exit 0
 
 %postun
+# rpm has removed the directory if it was empty, but the unit of an earlier release needs it.
+[ -e /var/lib/etcd ] || install -d -o etcd -g etcd -m 0700 /var/lib/etcd
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload
   # An upgrade restarts a member of the packaged unit. A unit in /etc is usually that of a deployment
@@ -67,3 +67,5 @@ exit 0
 %ghost %config(noreplace) %attr(0644,root,root) /etc/etcd/etcd.conf.yml
 %ghost %config(noreplace) %attr(0644,root,root) /etc/sysconfig/etcd
 %ghost %config(noreplace) %attr(0644,root,root) /etc/default/etcd
+# The working directory of that package's unit, which rpm would remove if it is empty.
+%ghost %config(noreplace) %dir %verify(not mode user group) %attr(0700,root,root) /var/lib/etcd

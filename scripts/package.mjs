@@ -56,6 +56,7 @@ const READMES = {
   'README.md': 'README.md',
   'README-etcdctl.md': 'docs/etcdctl.md',
   'Documentation/install.md': 'docs/install.md',
+  'Documentation/migrating.md': 'docs/migrating.md',
   'Documentation/flags.md': 'docs/flags.md',
   'Documentation/compat.md': 'docs/compat.md',
 };
@@ -143,6 +144,11 @@ function etcdVersion() {
 /** The version of the deb and the RPM. */
 function versionText() {
   return `${etcdVersion()}+node${manifest.version}`;
+}
+
+/** The deb's revision and the RPM's release. It makes a build with a newer Node an upgrade. */
+function releaseText() {
+  return embedsNode ? `1.nodejs${nodeFor(process.arch).version}` : '1';
 }
 
 /** What a program says of itself. The server does so on its help, which is laid out already. */
@@ -257,8 +263,9 @@ function stageService(executable, tree) {
   }
   const units = join(tree, 'usr/lib/systemd/system');
   put(join(PACKAGING, 'etcd.service'), join(units, 'etcd.service'));
-  put(join(PACKAGING, 'notify-access.conf'), join(units, 'etcd.service.d/10-notify-access.conf'));
-  put(join(PACKAGING, 'data-directory.conf'), join(units, 'etcd.service.d/10-data-directory.conf'));
+  for (const name of ['data-directory.conf', 'notify-access.conf', 'removed-member.conf']) {
+    put(join(PACKAGING, name), join(units, `etcd.service.d/10-${name}`));
+  }
   // The scripts install this copy, because minimal systems leave out /usr/share/doc.
   put(join(PACKAGING, 'etcd.conf.yml'), join(tree, 'usr/share/etcd/etcd.conf.yml'));
   return tree;
@@ -270,6 +277,7 @@ function stageDocs(tree) {
   put(join(ROOT, 'LICENSE'), join(doc, 'copyright'));
   put(join(ROOT, 'dist/licenses.txt'), join(doc, 'licenses.txt'));
   put(join(ROOT, 'docs/compat.md'), join(doc, 'compat.md'));
+  put(join(ROOT, 'docs/migrating.md'), join(doc, 'migrating.md'));
 }
 
 function isNeeded(path) {
@@ -346,6 +354,7 @@ function buildDeb(root, out) {
   const bytes = [...sizes.values()].reduce((sum, size) => sum + size, 0);
   const texts = {
     VERSION: versionText(),
+    RELEASE: releaseText(),
     DEB_ARCH: archOf(DEB_ARCH),
     DEPENDS: depends.deb,
     SIZE_KB: String(Math.ceil(bytes / 1024)),
@@ -358,7 +367,7 @@ function buildDeb(root, out) {
   }
   const sums = files.map((path) => `${digest('md5', path)}  ${relative(root, path)}\n`);
   write(join(root, 'DEBIAN/md5sums'), sums.sort().join(''));
-  const path = join(out, `etcd_${texts.VERSION}-1_${texts.DEB_ARCH}.deb`);
+  const path = join(out, `etcd_${texts.VERSION}-${texts.RELEASE}_${texts.DEB_ARCH}.deb`);
   quietly('dpkg-deb', ['--root-owner-group', '-Zxz', '-z1', '--build', root, path]);
   return path;
 }
@@ -369,6 +378,7 @@ function buildRpm(root, work, out) {
   const spec = join(work, 'etcd.spec');
   const texts = {
     VERSION: version,
+    RELEASE: releaseText(),
     DEPENDS: depends.rpm,
     SCRIPTS: embedsNode ? '' : '/usr/lib/etcd-node',
   };
@@ -377,7 +387,7 @@ function buildRpm(root, work, out) {
   const name = ['--define', '_rpmfilename %{NAME}-%{VERSION}-%{RELEASE}.%{ARCH}.rpm'];
   const target = ['--target', archOf(RPM_ARCH), '--buildroot', root];
   quietly('rpmbuild', ['-bb', '--noclean', ...define, ...name, ...target, spec]);
-  return join(out, `etcd-${version}-1.${archOf(RPM_ARCH)}.rpm`);
+  return join(out, `etcd-${version}-${texts.RELEASE}.${archOf(RPM_ARCH)}.rpm`);
 }
 
 /** @type {(names: Record<string, string>) => string} */
@@ -390,7 +400,12 @@ function archOf(names) {
 /** The parts that the scripts of the deb and the RPM share, each without its first line. */
 function sharedScripts() {
   const read = (name) => filled(name, {}).replace(/^.*\n/, '').trimEnd();
-  return { USER: read('user.sh'), KEEP_UNIT: read('keep-unit.sh') };
+  return {
+    USER: read('user.sh'),
+    KEEP_UNIT: read('keep-unit.sh'),
+    OTHER_ETCD: read('other-etcd.sh'),
+    INSTALL_SAMPLE: read('sample.sh'),
+  };
 }
 
 function quietly(program, args) {

@@ -6,10 +6,20 @@ import { basename, join } from 'node:path';
 
 const ROOT = join(import.meta.dirname, '..');
 
+/**
+ * On Windows, `npm` is a batch file, which only a shell can start. `npm run` names its script.
+ * @type {() => string[]}
+ */
+function npmCommand() {
+  const { npm_execpath: script = '' } = process.env;
+  return basename(script) === 'npm-cli.js' ? [process.execPath, script] : ['npm'];
+}
+
 /** @type {(...args: string[]) => unknown} */
 export function npmJson(...args) {
   const options = { cwd: ROOT, encoding: 'utf8', maxBuffer: 1 << 26 };
-  return JSON.parse(execFileSync('npm', args, options));
+  const [program, ...words] = npmCommand();
+  return JSON.parse(execFileSync(program, [...words, ...args], options));
 }
 
 /** @type {(directory: string) => { name: string, version: string }} */
