@@ -1,7 +1,14 @@
 // The archive with etcd's layout. Its programs run on a host that has no Node, no shell and no Perl:
 // a read-only root with only the libraries that the manual lists, and a /tmp that is full and noexec.
 import { spawnSync } from 'node:child_process';
-import { existsSync, readdirSync, readFileSync, readlinkSync, statSync } from 'node:fs';
+import {
+  existsSync,
+  readdirSync,
+  readFileSync,
+  readlinkSync,
+  realpathSync,
+  statSync,
+} from 'node:fs';
 import {
   chmod,
   copyFile,
@@ -24,7 +31,7 @@ import { LAB_MS_MAX } from '../support/patroni-lab.ts';
 import { filesWith } from '../support/patroni-rules.ts';
 import { Program } from '../support/program.ts';
 import { run } from './installation.ts';
-import { NOBODY, NotifyReceiver } from './staged.ts';
+import { buildPackages, NOBODY, NotifyReceiver } from './staged.ts';
 
 const NAME = `etcd-v3.7.5-linux-${goArch(process.arch)}`;
 const READY = 'successfully notified init daemon';
@@ -54,7 +61,7 @@ const packageWith = (...flags: string[]) =>
 
 beforeAll(async () => {
   await chmod(directory, 0o755);
-  await packageWith('--only=archive', '--only=sbom');
+  await buildPackages(directory, 'archive', 'sbom');
   await run(['tar', 'xzf', archive], directory);
   for (const name of ['bin', 'data', 'dev', 'proc', 'tmp']) {
     await mkdir(join(root, name), { recursive: true });
@@ -106,6 +113,7 @@ describe('the archive', () => {
     const files = ['etcd', 'etcdctl', 'etcdutl'].map((name) => statSync(join(unpacked, name)));
     for (const file of files) expect(file).toMatchObject({ nlink: 3, mode: 0o100755, uid: 0 });
     expect(readdirSync(unpacked)).toEqual(expect.arrayContaining(['Documentation', 'README.md']));
+    expect(readdirSync(join(unpacked, 'Documentation'))).toContain('migrating.md');
     expect(readFileSync(join(unpacked, 'LICENSE-node'), 'utf8')).toMatch(/^Node\.js is licensed/);
     const licenses = readFileSync(join(unpacked, 'licenses.txt'), 'utf8');
     expect(licenses).toContain('The LevelDB Authors');
@@ -154,6 +162,14 @@ describe('the build', () => {
     const script = `(await import('./scripts/embedded-node.mjs')).embeddedNode('x64')`;
     await expect(run(['node', '--input-type=module', '-e', script], data)).rejects.toThrow(
       'not that in packaging/node.json',
+    );
+  });
+
+  it('runs npm where no program has that name, as on Windows', async () => {
+    const npm = realpathSync(await run(['which', 'npm']));
+    const script = [process.execPath, 'scripts/package.mjs', '--only=sbom', `--out=${data}`];
+    expect(await run(['env', `PATH=${data}`, `npm_execpath=${npm}`, ...script])).toContain(
+      '.cdx.json',
     );
   });
 

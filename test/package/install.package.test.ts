@@ -3,8 +3,9 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, afterEach, beforeAll, expect, it } from 'vitest';
+import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import manifest from '../../package.json' with { type: 'json' };
+import { VERSION } from './package-files.ts';
 import { Sandbox } from './sandbox.ts';
 import { buildPackages } from './staged.ts';
 
@@ -36,7 +37,7 @@ async function forgetEtcd(): Promise<void> {
     dpkg --purge --force-all etcd etcd-client etcd-server >/tmp/purge.log 2>&1 || true
     userdel etcd 2>/dev/null || true
     groupdel etcd 2>/dev/null || true
-    rm -rf /etc/etcd /var/lib/etcd /etc/default/etcd`);
+    rm -rf /etc/etcd /var/lib/etcd /etc/default/etcd /usr/local/bin/etcd /etc/systemd/system/etcd.*`);
 }
 
 function install(): Promise<string> {
@@ -48,7 +49,11 @@ it('asks for libraries but no Node, and takes the place of server and client', a
   expect(await field('Package')).toBe('etcd');
   expect(await field('Depends')).toBe('libatomic1, libc6 (>= 2.28), libgcc-s1, libstdc++6');
   expect(await field('Provides')).toBe('etcd-client, etcd-server');
-  expect(await field('Version')).toBe(`1:3.7.5+node${manifest.version}-1`);
+});
+
+it('has the version of Node in its own, so that a build with a newer Node is an upgrade', async () => {
+  expect(await machine.sh('dpkg-deb --field /tmp/etcd.deb Version')).toBe(VERSION);
+  expect(await machine.sh(`rpm -qp --qf '%{EVR}' /tmp/etcd.rpm`)).toBe(VERSION);
 });
 
 it('lists every file in SHA256SUMS', async () => {
@@ -137,13 +142,13 @@ it('leaves alone what is there when it comes, also another package of etcd', asy
     '750 etcd:etcd /etc/etcd',
     '770 etcd:etcd /var/lib/etcd',
   ]);
-  expect(await machine.sh('cat /etc/etcd/*')).toBe('name: mine\nsecret');
+  expect(await machine.sh('cat /etc/etcd/etcd.*')).toBe('name: mine\nsecret');
   expect(await machine.sh('getent passwd etcd')).toMatch(/:\/data\/etcd:\/bin\/bash$/);
   expect(await machine.sh('dpkg -s etcd-server 2>/dev/null | grep ^Status: || true')).not.toContain(
     'ok installed',
   );
   await install();
-  expect(await machine.sh('cat /etc/etcd/*')).toBe('name: mine\nsecret');
+  expect(await machine.sh('cat /etc/etcd/etcd.*')).toBe('name: mine\nsecret');
 });
 
 it('also makes an RPM of the same files', async () => {
@@ -160,4 +165,49 @@ it('also makes an RPM of the same files', async () => {
   await machine.sh(`${rpm} -e etcd 2>&1`);
   expect(await machine.sh('ls /usr/bin/etcd 2>/dev/null || true')).toBe('');
   expect(await machine.sh('ls -d /var/lib/etcd')).toBe('/var/lib/etcd');
+  // The RPM owns that directory, but must leave a link to another disk alone.
+  await machine.sh(`mv /var/lib/etcd /srv/disk; ln -s /srv/disk /var/lib/etcd
+    ${rpm} -i /tmp/etcd.rpm; ${rpm} -e etcd`);
+  expect(await machine.sh('readlink /var/lib/etcd; stat -c %U /srv/disk')).toBe('/srv/disk\netcd');
+});
+
+describe.each([
+  ['deb', 'dpkg-deb --info /tmp/etcd.deb preinst'],
+  ['RPM', `rpm -qp --qf '%{PREIN}' /tmp/etcd.rpm`],
+])('the first script of the %s', (_, printScript) => {
+  const CONFIG = '/etc/etcd/etcd.conf.yml';
+  const DATA = { '/var/lib/etcd/s1/member/snap/db': '' };
+
+  async function blocksStart(files: Record<string, string>): Promise<boolean> {
+    await forgetEtcd();
+    for (const [path, text] of Object.entries(files)) {
+      await machine.sh(`mkdir -p "$(dirname ${path})"; echo '${text}' >${path}`);
+    }
+    await machine.sh(`sh -c "$(${printScript})" sh install; rm -f ${UNIT}`);
+    return (await machine.sh('ls /etc/etcd || true')).includes('unrecognized-etcd.txt');
+  }
+
+  it.each<[string, Record<string, string>]>([
+    ['a program', { '/usr/local/bin/etcd': '' }],
+    ['data in another place', DATA],
+    ['data of Go’s etcd without settings', { '/var/lib/etcd/default.etcd/member/snap/db': '' }],
+    ['another configuration file', { '/etc/etcd/etcd.yaml': '' }],
+    ['settings that name no data', { '/etc/default/etcd': '# ETCD_DATA_DIR=/a\nETCD_NAME=s1' }],
+    ['a configuration that misses the data', { ...DATA, [CONFIG]: 'data-dir: /var/lib/etcd/new' }],
+  ])('blocks the start on a host with %s', async (_, files) => {
+    expect(await blocksStart(files)).toBe(true);
+  });
+
+  it.each<[string, Record<string, string>]>([
+    [
+      'files for a new member',
+      { [CONFIG]: 'name: s1', '/etc/etcd/ca.crt': '', '/var/lib/etcd/lost+found/1': '' },
+    ],
+    ['a configuration that names the data', { ...DATA, [CONFIG]: 'data-dir: "/var/lib/etcd/s1"' }],
+    ['data that our purge has left', { '/var/lib/etcd/default.etcd/member/snap/db/CURRENT': '' }],
+    ['a unit in /etc', { ...DATA, '/etc/systemd/system/etcd.service': '[Service]' }],
+    ['an earlier release of ours', { ...DATA, [UNIT]: 'Documentation=file:/usr/share/doc/etcd' }],
+  ])('allows the start on a host with %s', async (_, files) => {
+    expect(await blocksStart(files)).toBe(false);
+  });
 });

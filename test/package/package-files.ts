@@ -1,10 +1,15 @@
 // The debs and RPMs that tests install besides those of this build, and the commands that do so.
 import { mkdtemp, readdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import manifest from '../../package.json' with { type: 'json' };
+import pinned from '../../packaging/node.json' with { type: 'json' };
 import { must } from '../../src/base/assert.ts';
 import { cached } from '../support/cache.mjs';
 import { builtRelease } from '../support/releases.mjs';
 import { run } from './installation.ts';
+
+/** The full version of this build's deb and RPM. */
+export const VERSION = `1:3.7.5+node${manifest.version}-1.nodejs${pinned.version}`;
 
 export const APT = 'apt-get --yes -o Dpkg::Use-Pty=0';
 /** The RPM database of a Debian host knows none of the installed packages. */
@@ -50,20 +55,22 @@ BuildArch: noarch
 %description
 %install
 cd %{buildroot}
-mkdir -p usr/bin usr/lib/systemd/system etc/etcd
+mkdir -p usr/bin usr/lib/systemd/system etc/etcd var/lib/etcd
 ln -s /opt/go/usr/bin/etcd usr/bin/etcd
 echo ETCD_NAME=default >etc/etcd/etcd.conf
 cat >usr/lib/systemd/system/etcd.service <<END
 [Service]
 Type=notify
 User=etcd
-WorkingDirectory=/home/etcd
+WorkingDirectory=/var/lib/etcd
+EnvironmentFile=-/etc/etcd/absent.conf
 EnvironmentFile=-/etc/etcd/etcd.conf
 ExecStart=/usr/bin/etcd
 [Install]
 WantedBy=multi-user.target
 END
 %files
+%dir /var/lib/etcd
 /usr/bin/etcd
 /usr/lib/systemd/system/etcd.service
 %config(noreplace) /etc/etcd/etcd.conf

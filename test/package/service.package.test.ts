@@ -18,6 +18,13 @@ import { DEBIAN_ETCD, type Host, Network, provideNode } from './systemd-hosts.ts
 
 const CONFIG = '/etc/etcd/etcd.conf.yml';
 const INSTALL = { deb: `${APT} install /srv/etcd.deb`, rpm: `${RPM} --install /srv/etcd.rpm` };
+const settingsOf = ({ name, ip }: Host) => `name: ${name}
+data-dir: /var/lib/etcd/default.etcd
+listen-client-urls: http://0.0.0.0:2379
+advertise-client-urls: http://${ip}:2379
+listen-peer-urls: http://${ip}:2380
+initial-advertise-peer-urls: http://${ip}:2380`;
+const JOIN = 'ext-join: http://10.10.10.10:2379,http://10.10.10.11:2379';
 
 let directory: string;
 let files: Record<'etcd.deb' | 'next.deb' | 'etcd.rpm' | 'old.deb' | 'old.rpm', string>;
@@ -98,20 +105,20 @@ it("is built for the host's Node with --node host", async () => {
 });
 
 it('is set up from the archive by the commands of the manual', async () => {
-  const flags = ['--only=archive', '--arch=x64', `--out=${join(directory, 'archive')}`];
-  const [archive = ''] = (await run([process.execPath, 'scripts/package.mjs', ...flags])).split(
-    '\n',
-  );
+  const [archive = ''] = await buildPackages(directory, 'archive');
   const host = await network.boot({ [basename(archive)]: archive });
   const page = await readFile('docs/install.md', 'utf8');
   const commands = ['tar xzf', 'useradd'].flatMap((containing) => commandsOf(page, { containing }));
   // A running program is in the way, as Go's etcd would be.
   await host.sh('cp /usr/bin/sleep /usr/local/bin/etcd; systemd-run -p Type=exec etcd 600');
   await host.sh(`cd /tmp; ln -s /srv packages; ${commands.join('\n').replaceAll('sudo ', '')}`);
-  expect(await host.sh('stat -c "%h %U" /usr/local/bin/etcd')).toBe('3 root');
   await host.sh('systemctl enable --now etcd; etcdctl put a b');
   await host.reboot();
   expect(await host.sh('systemctl start etcd; etcdctl get a')).toBe('a\nb');
+  // Copying the former programs back must not make all three the last one.
+  await host.sh(`systemctl stop etcd; mkdir /tmp/saved; cd /tmp/saved
+    for name in etcd etcdctl etcdutl; do echo $name >$name; done; cp * /usr/local/bin/`);
+  expect(await host.sh('head -qc 20 /usr/local/bin/etcd*')).toBe('etcd\netcdctl\netcdutl');
 });
 
 it('is installed on a system that leaves out documentation', async () => {
@@ -119,11 +126,70 @@ it('is installed on a system that leaves out documentation', async () => {
   expect(await host.sh('systemctl start etcd; etcdctl put a b')).toBe('OK');
 });
 
-it('starts without netlink sockets', async () => {
+it('starts without netlink sockets, a writable /proc or executable memory', async () => {
   const host = await boot();
-  await override(host, 'RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX');
-  expect(await host.sh('systemctl start etcd; etcdctl put a b')).toBe('OK');
+  for (const settings of [
+    'ReadOnlyPaths=/proc',
+    'MemoryDenyWriteExecute=yes\nEnvironment=NODE_OPTIONS=--jitless',
+    'RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX',
+  ]) {
+    await override(host, settings);
+    expect
+      .soft(await host.sh('systemctl restart etcd; etcdctl put a b').catch(String), settings)
+      .toBe('OK');
+  }
   expect(await host.journal()).toContain('failed to detect default host');
+});
+
+it('gives a hint if a part of the data directory belongs to root', async () => {
+  const host = await boot();
+  await override(host, 'Restart=no');
+  await host.sh('systemctl start etcd; systemctl stop etcd');
+  for (const part of ['.', 'member', 'member/wal/*', 'member/snap', 'member/snap/db/*']) {
+    await host.sh(`cd /var/lib/etcd/default.etcd; chown -R etcd .; chown -R root ${part}`);
+    await expect(host.sh('systemctl reset-failed; systemctl start etcd')).rejects.toThrow(
+      'control process exited',
+    );
+    const log = await host.sh(
+      `journalctl --sync; journalctl --all -o cat _PID=${await host.property('ExecMainPID')}`,
+    );
+    expect(JSON.parse(log.split('\n').at(-1) ?? ''), part).toMatchObject({
+      error: expect.stringMatching(/^.*permission denied.*$/),
+      hint: expect.stringContaining('change its owner'),
+    });
+  }
+});
+
+it('restarts a member that has crashed, but not one that was removed', async () => {
+  const leader = await boot();
+  const host = await boot();
+  await leader.write(
+    CONFIG,
+    `${settingsOf(leader)}\ninitial-cluster: etcd-1=http://${leader.ip}:2380\nstrict-reconfig-check: false`,
+  );
+  await leader.sh('systemctl start etcd');
+  await host.write(CONFIG, `${settingsOf(host)}\n${JOIN}`);
+  // This is a deployment tool's unit, to which only the drop-ins of the package apply.
+  await host.write(
+    '/etc/systemd/system/etcd.service',
+    `[Service]\nType=notify\nRestart=on-failure\nExecStart=/usr/bin/etcd --config-file ${CONFIG}`,
+  );
+  // systemd forgets the exit status of a unit that nothing wants.
+  await host.sh('systemctl add-wants multi-user.target etcd; systemctl start etcd');
+  await host.write(CONFIG, settingsOf(host));
+  await host.sh('systemctl kill --signal=KILL etcd');
+  await expect.poll(() => host.property('NRestarts')).toBe('1');
+  await host.sh('systemctl start etcd');
+  await leader.sh('etcdctl member remove "$(etcdctl member list | grep etcd-2 | cut -d, -f1)"');
+  expect(await host.ending()).toBe('exited 0');
+  // Without its backend, the member learns of its removal when it asks its peer for a snapshot.
+  for (const before of [':', 'rm -r /var/lib/etcd/default.etcd/member/snap/db']) {
+    await host.sh(before);
+    await expect(host.sh('systemctl start etcd')).rejects.toThrow(
+      'did not take the steps required',
+    );
+    expect(await host.property('SubState')).toBe('failed');
+  }
 });
 
 it('logs to the journal with priorities, if it is configured to', async () => {
@@ -206,26 +272,17 @@ describe('an upgrade', () => {
   });
 });
 
-it('has maintainer scripts and units that lintian accepts, unlike those of 0.7.0', async () => {
+it('has maintainer scripts and units that lintian accepts', async () => {
   const checks = 'scripts,maintainer-scripts/systemctl,maintainer-scripts/diversion,init-d,systemd';
-  // Files that are only read, such as those of dependencies, may begin with #!.
-  const options = ['--fail-on=none', '--suppress-tags=script-not-executable'];
-  const lintian = (deb: string) => run(['lintian', ...options, `--check-part=${checks}`, deb]);
-  expect(await lintian((await packagesOf(RELEASE_0_7)).deb)).toContain('script-calls-systemctl');
-  // The one exception is deliberate. It keeps a purge of etcd-server from deleting that file.
-  expect(await lintian(files['etcd.deb'])).toMatch(
-    /^E: etcd: diversion-for-unknown-file etc\/default\/etcd \[preinst:\d+\]$/,
+  // The added line shows that lintian reports a fault. The programs would only take it longer.
+  const change = `rm usr/bin/*; echo 'systemctl start etcd' >>DEBIAN/postrm`;
+  const deb = await buildDebVariant(files['etcd.deb'], directory, change);
+  expect(await run(['lintian', '--fail-on=none', `--check-part=${checks}`, deb])).toMatch(
+    /^W: etcd: maintainer-script-calls-systemctl \[postrm:\d+\]$/,
   );
 });
 
 describe('the start timeout', () => {
-  const settingsOf = ({ name, ip }: Host) => `name: ${name}
-data-dir: /var/lib/etcd/default.etcd
-listen-client-urls: http://0.0.0.0:2379
-advertise-client-urls: http://${ip}:2379
-listen-peer-urls: http://${ip}:2380
-initial-advertise-peer-urls: http://${ip}:2380`;
-  const JOIN = 'ext-join: http://10.10.10.10:2379,http://10.10.10.11:2379';
   const TWO = 'initial-cluster: etcd-1=http://10.10.10.10:2380,etcd-2=http://10.10.10.11:2380';
   const TIMEOUT_SECONDS = 10;
 

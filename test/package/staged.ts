@@ -5,12 +5,13 @@ import { copyFile, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
-import { must } from '../../src/base/assert.ts';
+import { assert } from '../../src/base/assert.ts';
 import { Program } from '../support/program.ts';
 
 const run = promisify(execFile);
 const RECEIVER = fileURLToPath(new URL('notify-receiver.py', import.meta.url));
 const STAGE_MS_MAX = 600_000;
+const EXTENSIONS: Readonly<Record<string, string>> = { archive: 'tar.gz', sbom: 'cdx.json' };
 
 /** Debian's user `nobody`. */
 export const NOBODY = 65534;
@@ -32,7 +33,7 @@ export async function stage(folder: string): Promise<string> {
 
 /**
  * Builds the packages of `kinds`, or all, into `folder`. Expects a fresh build. If TEST_PACKAGES
- * names a directory with all packages, it copies them instead, and a kind is a file's extension.
+ * names a directory with all packages, it copies them instead.
  */
 export async function buildPackages(folder: string, ...kinds: string[]): Promise<string[]> {
   const built = process.env['TEST_PACKAGES'];
@@ -44,12 +45,12 @@ export async function buildPackages(folder: string, ...kinds: string[]): Promise
 
 async function copyPackages(from: string, to: string, kinds: readonly string[]): Promise<string[]> {
   const all = await readdir(from);
-  const nameOf = (kind: string) =>
-    must(
-      all.find((name) => name.endsWith(`.${kind}`)),
-      `${from} has a ${kind}`,
-    );
-  const names = kinds.length === 0 ? all : kinds.map(nameOf);
+  const namesOf = (kind: string) => {
+    const found = all.filter((name) => name.endsWith(`.${EXTENSIONS[kind] ?? kind}`));
+    assert(found.length > 0, `${from} has a ${kind}`);
+    return found;
+  };
+  const names = kinds.length === 0 ? all : kinds.flatMap(namesOf);
   for (const name of names) await copyFile(join(from, name), join(to, name));
   return names.map((name) => join(to, name));
 }

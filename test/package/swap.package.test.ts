@@ -1,8 +1,9 @@
 // Replacing another package of etcd with ours, under real systemd: no data or setting may be lost.
-import { mkdtemp, rm } from 'node:fs/promises';
+import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { commandsOf } from '../support/markdown.ts';
 import type { Program } from '../support/program.ts';
 import { until } from '../support/until.ts';
 import {
@@ -45,6 +46,22 @@ afterEach(() => network[Symbol.asyncDispose]());
 const boot = () => network.boot(files);
 const versionOf = (host: Host) => host.sh('curl -fsS http://127.0.0.1:2379/version');
 
+const page = await readFile('docs/migrating.md', 'utf8');
+
+/** The commands of the manual's first block that contains the text, as a script for root. */
+const manual = (containing: string) =>
+  `cd /srv\n${commandsOf(page, { containing }).join('\n').replaceAll('sudo ', '')}`;
+
+/** Gives the deb the manual's name, and apt a repository with Debian's etcd and the answer yes. */
+const PREPARE_FOR_MANUAL = `cd /srv; ln etcd.deb etcd_new.deb
+  for deb in etcd-{server,client}_*.deb; do
+    dpkg-deb --field $deb
+    printf 'Filename: %s\\nSize: %s\\nSHA256: %.64s\\n\\n' $deb $(stat -c %s $deb) "$(sha256sum $deb)"
+  done >Packages
+  echo 'deb [trusted=yes] file:/srv ./' >/etc/apt/sources.list
+  echo 'APT::Get::Assume-Yes "true"; Dpkg::Use-Pty "0";' >/etc/apt/apt.conf
+  apt-get update`;
+
 /** Waits for the start that the boot has begun. It never starts the service itself. */
 async function rebootAndServe(host: Host): Promise<void> {
   await host.reboot();
@@ -70,12 +87,42 @@ describe('a cluster of Debian’s etcd-server', () => {
     await until('a write through each member', () => members().size === 3, 60_000);
   }
 
-  it('loses no write in a swap, a purge, a reboot and an upgrade', {
+  const LOGIN = 'export ETCDCTL_USER=root:secret';
+
+  /** Adds a key with a lease, and a user who may read only that key. */
+  const addTenant = (name: string) => `lease=$(etcdctl lease grant 3600 | cut -d' ' -f2)
+    etcdctl put --lease=$lease ${name} leased
+    etcdctl role add ${name}; etcdctl role grant-permission ${name} read ${name}
+    etcdctl user add ${name}:secret; etcdctl user grant-role ${name} ${name}`;
+
+  /** All keys with their revisions, the leases with their keys, and the users. */
+  const contentOf = (host: Host) =>
+    host.sh(`${LOGIN}
+    etcdctl get --prefix '' -w json | grep -o '"kvs":.*]'
+    for lease in $(etcdctl lease list | tail -n +2 | sort); do
+      etcdctl lease timetolive --keys $lease | sed 's/remaining([0-9]*s)//'
+    done
+    etcdctl user list`);
+
+  async function goBackBySnapshot(hosts: readonly [Host, ...Host[]]): Promise<void> {
+    await hosts[0].sh(`${LOGIN}; ${manual('snapshot save')}`);
+    for (const host of hosts.slice(1))
+      await host.copy(hosts[0].pathOf('/srv/back.db'), '/srv/back.db');
+    for (const host of hosts) {
+      await host.sh(`NAME=${host.name} PEER_URL=http://${host.ip}:2380 TOKEN=back-1
+        CLUSTER=${hosts.map(({ name, ip }) => `${name}=http://${ip}:2380`)}
+        ${manual('snapshot restore')}`);
+    }
+    await Promise.all(hosts.map((host) => host.sh(`${LOGIN}; ${manual('confold etcd-server\n')}`)));
+  }
+
+  it('loses nothing in a swap, a purge, a reboot, an upgrade and the way back', {
     timeout: STORY_MS_MAX,
   }, async () => {
     const hosts = [await boot(), await boot(), await boot()] as const;
     for (const host of hosts) {
       expect(await host.sh('command -v node nodejs || true')).toBe('');
+      await host.sh(PREPARE_FOR_MANUAL);
       await host.sh(
         `${APT} install ${DEBIAN_ETCD}; systemctl stop etcd; rm -r /var/lib/etcd/default`,
       );
@@ -84,17 +131,26 @@ describe('a cluster of Debian’s etcd-server', () => {
         ETCD_ADVERTISE_CLIENT_URLS=http://${host.ip}:2379
         ETCD_INITIAL_ADVERTISE_PEER_URLS=http://${host.ip}:2380
         ETCD_INITIAL_CLUSTER=${hosts.map(({ name, ip }) => `${name}=http://${ip}:2380`)}
+        ETCD_EXT_OPEN_MEMBER_LIST=true
         DAEMON_ARGS="--listen-peer-urls http://${host.ip}:2380"`;
       await host.write('/etc/default/etcd', settings);
     }
     await Promise.all(hosts.map((host) => host.sh('systemctl start etcd')));
     const members = await hosts[0].sh('etcdctl member list');
+    await hosts[0].sh(addTenant('early'));
     const writer = network.start(WRITER);
+    await everyMemberTakesWrites(writer);
+
+    // While Go's members remain, one can go back in place.
+    await hosts[0].sh(manual('./etcd_*.deb'));
+    expect(await hosts[0].sh(`exec 2>&1; ${manual('--to-etcd')}`)).toContain('start on it is 3.4');
+    await hosts[0].sh(manual('etcd-server etcd-client'));
     await everyMemberTakesWrites(writer);
 
     for (const host of hosts) {
       expect(await versionOf(host)).not.toMatch(OWN_VERSION);
-      await host.sh(`${APT} install /srv/etcd.deb; systemctl start etcd`);
+      expect(await host.sh(manual('./etcd_*.deb'))).toContain('takes a snapshot restore');
+      expect(await host.journal()).toContain('takes a snapshot restore');
       expect(await versionOf(host)).toMatch(OWN_VERSION);
       await everyMemberTakesWrites(writer);
     }
@@ -117,6 +173,30 @@ describe('a cluster of Debian’s etcd-server', () => {
       expect(await host.sh('etcdctl member list')).toBe(members);
       expect(await host.sh('ls /var/lib/etcd')).toBe('default');
     }
+
+    // Now that way is closed, and a member that has tried it starts again.
+    await expect.poll(() => versionOf(hosts[0])).toContain('"etcdcluster":"3.7.0"');
+    expect(await hosts[0].sh(`exec 2>&1; ${manual('--to-etcd')}`)).toContain('start on it is 3.7');
+    await hosts[0].sh(`systemctl start etcd; ${addTenant('late')}
+      etcdctl user add root:secret; etcdctl auth enable`);
+    expect(await hosts[0].journal()).not.toContain('takes a snapshot restore');
+    const content = await contentOf(hosts[0]);
+    expect(content.match(/TTL\(3600s\).*keys\(\[(early|late)\]\)/g)).toHaveLength(2);
+
+    await goBackBySnapshot(hosts);
+    for (const host of hosts) await host.sh(PURGE);
+    await Promise.all(hosts.map(rebootAndServe));
+    for (const host of hosts) {
+      expect(await versionOf(host)).toContain('"etcdserver":"3.4.');
+      expect(await contentOf(host)).toBe(content);
+      for (const name of ['early', 'late']) {
+        const get = `etcdctl --user=${name}:secret get`;
+        expect(await host.sh(`${get} ${name}`)).toBe(`${name}\nleased`);
+        await expect(host.sh(`${get} key-0`)).rejects.toThrow('permission denied');
+      }
+      expect(await host.sh('dpkg-divert --list "*etcd*"')).toBe('');
+    }
+    expect(await hosts[0].sh(`${LOGIN}; etcdctl put a b`)).toBe('OK');
   });
 });
 
@@ -189,18 +269,35 @@ describe('a single member of Debian’s etcd-server', () => {
     await expectMember(host);
   });
 
-  it('goes back to etcd-server, which a purge of our package then leaves alone', async () => {
+  it('does not start until it is configured, if the old package has masked its unit', async () => {
     const host = await bootMember();
-    // v2 data keeps the cluster version from rising, as a remaining member of Go's etcd would.
-    await host.sh(`echo ETCD_ENABLE_V2=true >>/etc/default/etcd; systemctl restart etcd
-      curl -fsS -X PUT -d value=kept http://127.0.0.1:2379/v2/keys/v2
-      ${APT} install /srv/etcd.deb; systemctl start etcd; etcdctl put later yes
-      systemctl stop etcd; etcdutl migrate --to-etcd /var/lib/etcd/default
-      ${APT} install ${DEBIAN_ETCD}; systemctl enable --now etcd; ${PURGE}`);
-    await rebootAndServe(host);
-    expect(await versionOf(host)).not.toMatch(OWN_VERSION);
+    // Debian 11's package does this.
+    await host.sh(
+      `echo '[ "$1" != remove ] || deb-systemd-helper mask etcd.service' >>/var/lib/dpkg/info/etcd-server.postrm`,
+    );
+    const said = await host.sh(`${APT} install /srv/etcd.deb`);
+    await host.sh(`systemctl unmask etcd`);
+    await expect(host.sh('systemctl start etcd')).rejects.toThrow('Assertion failed');
+    expect(said).toMatch(/will not start.*\/var\/lib\/etcd\/default\/member/s);
+    expect(await host.sh('systemctl status etcd || true')).toContain('unrecognized-etcd.txt');
+    await host.sh(PURGE);
+    await host.write('/etc/etcd/etcd.conf.yml', 'name: mine\ndata-dir: /var/lib/etcd/default');
+    await host.sh(manual('unmask'));
     await expectMember(host);
-    expect(await host.sh('etcdctl get later; dpkg-divert --list "*etcd*"')).toBe('later\nyes');
+  });
+
+  it('keeps every configuration file of the old package in a purge', async () => {
+    const host = await boot();
+    await host.sh(`dpkg-deb --raw-extract /srv/etcd-server_*.deb /tmp/vendor; cd /tmp/vendor
+      printf 'name: mine\\ndata-dir: /var/lib/etcd/vendor\\n' >etc/vendor.yml
+      echo /etc/vendor.yml >>DEBIAN/conffiles
+      echo ETCD_CONFIG_FILE=/etc/vendor.yml >etc/default/etcd
+      dpkg-deb -Znone --build /tmp/vendor
+      ${APT} install /tmp/vendor.deb /srv/etcd-client_*.deb; etcdctl put leader pg1
+      ${APT} install /srv/etcd.deb; ${PURGE}; systemctl start etcd`);
+    await expectMember(host);
+    await host.sh(`${APT} remove etcd`);
+    expect(await host.sh('dpkg-divert --list etcd')).toBe('');
   });
 });
 
@@ -217,6 +314,10 @@ describe('another package named etcd, of version 3.7.6', () => {
     expect(await versionOf(host)).toMatch(OWN_VERSION);
     expect(await host.sh('etcdctl get leader')).toBe('leader\npg1');
     await expect(host.sh(`${RPM} --upgrade /srv/go.rpm`)).rejects.toThrow('which is newer than');
+    // Without its settings, the unit would serve an empty store from its working directory.
+    await host.sh('chown etcd /var/lib/etcd; mv /etc/etcd/etcd.conf /root');
+    await expect(host.sh('systemctl restart etcd')).rejects.toThrow('unavailable resources');
+    await host.sh('mv /root/etcd.conf /etc/etcd');
     await host.sh(`${RPM} --erase etcd`);
     expect(await host.sh('head -n 1 /etc/etcd/etcd.conf; ls /home/etcd')).toBe(
       'ETCD_NAME=mine\ndata',

@@ -110,8 +110,13 @@ export class Host {
     return new Program(this.#enter(script));
   }
 
+  /** The path under which this machine sees a file of the host. */
+  pathOf(file: string): string {
+    return `/proc/${this.#init}/root${file}`;
+  }
+
   copy(from: string, to: string): Promise<void> {
-    return copyFile(from, `/proc/${this.#init}/root${to}`);
+    return copyFile(from, this.pathOf(to));
   }
 
   async write(path: string, text: string): Promise<void> {

@@ -3,10 +3,9 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import manifest from '../../package.json' with { type: 'json' };
 import { IS_FULL } from '../support/full.ts';
 import { RELEASES } from '../support/releases.mjs';
-import { packagesOf } from './package-files.ts';
+import { packagesOf, VERSION } from './package-files.ts';
 import { Sandbox } from './sandbox.ts';
 import { buildPackages } from './staged.ts';
 
@@ -71,7 +70,7 @@ describe.each(RELEASES.filter((commit) => !REPEATS.includes(commit)))('from %s',
     await request(machine, 'put', { key: 'aw==', value: 'dg==' });
 
     await install(current);
-    expect(await machine.sh(manager.version)).toBe(`1:3.7.5+node${manifest.version}-1`);
+    expect(await machine.sh(manager.version)).toBe(VERSION);
     expect(await machine.sh(manager.verify)).toBe('');
     expect(await machine.sh(`tail -n 1 ${CONFIG}`)).toBe('# mine');
     expect(await request(machine, 'range', { key: 'aw==' })).toContain('"value":"dg=="');
