@@ -36,12 +36,15 @@ fi
 exit 0
 
 %preun
+# rpm removes a link to another disk as if it were an empty directory, so a copy is kept.
+[ ! -L /var/lib/etcd ] || cp -PT /var/lib/etcd /var/lib/etcd.rpmlink
 if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then
   systemctl --no-reload disable --now etcd.service
 fi
 exit 0
 
 %postun
+[ ! -L /var/lib/etcd.rpmlink ] || mv -T /var/lib/etcd.rpmlink /var/lib/etcd
 # rpm has removed the directory if it was empty, but the unit of an earlier release needs it.
 [ -e /var/lib/etcd ] || install -d -o etcd -g etcd -m 0700 /var/lib/etcd
 if [ -d /run/systemd/system ]; then
@@ -67,5 +70,5 @@ exit 0
 %ghost %config(noreplace) %attr(0644,root,root) /etc/etcd/etcd.conf.yml
 %ghost %config(noreplace) %attr(0644,root,root) /etc/sysconfig/etcd
 %ghost %config(noreplace) %attr(0644,root,root) /etc/default/etcd
-# The working directory of that package's unit, which rpm would remove if it is empty.
-%ghost %config(noreplace) %dir %verify(not mode user group) %attr(0700,root,root) /var/lib/etcd
+# The working directory of that package's unit, which rpm would remove if it is empty or a link.
+%ghost %dir %verify(not mode user group) %attr(0700,root,root) /var/lib/etcd

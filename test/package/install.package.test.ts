@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import manifest from '../../package.json' with { type: 'json' };
-import { VERSION } from './package-files.ts';
+import { buildStandInRpm, VERSION } from './package-files.ts';
 import { Sandbox } from './sandbox.ts';
 import { buildPackages } from './staged.ts';
 
@@ -165,9 +165,14 @@ it('also makes an RPM of the same files', async () => {
   await machine.sh(`${rpm} -e etcd 2>&1`);
   expect(await machine.sh('ls /usr/bin/etcd 2>/dev/null || true')).toBe('');
   expect(await machine.sh('ls -d /var/lib/etcd')).toBe('/var/lib/etcd');
-  // The RPM owns that directory, but must leave a link to another disk alone.
-  await machine.sh(`mv /var/lib/etcd /srv/disk; ln -s /srv/disk /var/lib/etcd
-    ${rpm} -i /tmp/etcd.rpm; ${rpm} -e etcd`);
+});
+
+it('keeps a link at /var/lib/etcd when the RPM replaces its owner, and when it goes', async () => {
+  await machine.copy(await buildStandInRpm(folder), '/tmp/go.rpm');
+  const rpm = 'rpm --dbpath /tmp/rpmdb --nodeps';
+  await machine.sh(`${rpm} -i /tmp/go.rpm
+    mv /var/lib/etcd /srv/disk; chown etcd /srv/disk; ln -s /srv/disk /var/lib/etcd
+    ${rpm} -U /tmp/etcd.rpm; test -L /var/lib/etcd; ${rpm} -e etcd`);
   expect(await machine.sh('readlink /var/lib/etcd; stat -c %U /srv/disk')).toBe('/srv/disk\netcd');
 });
 
