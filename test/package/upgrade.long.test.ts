@@ -65,7 +65,7 @@ describe.each(RELEASES.filter((commit) => !REPEATS.includes(commit)))('from %s',
       ${RPM} --initdb`);
 
     await install(Object.values(await packagesOf(commit)));
-    expect(await machine.sh(manager.version)).toMatch(/\+node0\.[14567]\.0-1$/);
+    expect(await machine.sh(manager.version)).toMatch(/\+node0\.[145678]\.0-1$/);
     await machine.sh(`echo '# mine' >>${CONFIG}`);
     await request(machine, 'put', { key: 'aw==', value: 'dg==' });
 
