@@ -20,13 +20,17 @@ describe('hooks', () => {
     stop = () => lease.revoke().finally(() => client.close());
     events.push('started');
   });
-  test.afterEach(async ({ etcd }) => void (etcd && events.push(await etcd.dump())));
+  test.afterEach(async ({ etcd }) => void (etcd && events.push(await etcd.client.get('a'))));
   it('ok: takes no fixtures', () => {});
   test('ok: has a service', { seed: { a: '1' }, dataDir: 'kept' }, () => void events.push('tested'));
+  // In Node 20, a suite inherits only the hooks that precede it.
+  afterEach(stopService);
 });
 test('ok: follows the hooks', async ({ etcd }) => {
   assert.deepEqual(await etcd.dump(), {});
-  assert.deepEqual(events, ['started', 'tested', { a: '1', service: 'up' }, 'stopped']);
+  assert.deepEqual(events.slice(0, 2), ['started', 'tested']);
+  // Vitest runs the afterEach hooks of a suite in reverse order.
+  assert.deepEqual(events.slice(2).sort(), ['1', 'stopped']);
 });
 describe('a failing set-up', () => {
   test.beforeEach(() => assert.fail('in beforeEach'));
@@ -57,11 +61,12 @@ test.skip('skipped', manual, () => assert.fail());
 test.todo('to do');
 assert.throws(() => test('late options', () => {}, manual), /options/);
 
-afterEach(async () => {
+afterEach(stopService);
+async function stopService() {
   const stopping = stop?.();
   stop = undefined;
   if (stopping !== undefined) await stopping.then(() => events.push('stopped'));
-});
+}
 `;
 
 const TABLES = `
