@@ -40,6 +40,7 @@ const PUBLIC_MODULES: Readonly<Record<string, string>> = {
   'index.ts': PACKAGE,
   'client/client.ts': PACKAGE,
   'client/errors.ts': PACKAGE,
+  'client/kv/txn.ts': PACKAGE,
   'client/txn.ts': PACKAGE,
   'kit/control/server.ts': CONTROL,
   'kit/embed/cluster.ts': PACKAGE,

@@ -60,7 +60,7 @@ const SLOW_PARTS = [
   { commit: 'd14580e0', part: 'client', files: CLIENT.map(movedIn91097d9b), tests: 98 },
   { commit: 'd14580e0', part: 'test kit', files: FOURTH_KIT.map(movedIn91097d9b), tests: 76 },
   { commit: 'b4a94408', part: 'client', files: CLIENT.map(movedIn91097d9b), tests: 98 },
-  { commit: 'b4a94408', part: 'test kit', files: FOURTH_KIT.map(movedIn91097d9b), tests: 76 },
+  { commit: 'b4a94408', part: 'test kit', files: FOURTH_KIT.map(movedIn91097d9b), tests: 78 },
 ];
 
 it.for(SLOW_PARTS)('compiles the tests of the $part of $commit', async ({ commit, files }) => {

@@ -73,7 +73,7 @@ export const SUITES = {
   '475e55d': { files: FIFTH, tests: 535, programs: 11 },
   '91097d9b': { files: SIXTH, tests: 659, programs: 15 },
   d14580e0: { files: SIXTH, tests: 662, programs: 15 },
-  b4a94408: { files: EIGHTH, tests: 662, programs: 15 },
+  b4a94408: { files: EIGHTH, tests: 670, programs: 15 },
 };
 
 /** Runs the release's files and the examples that are tests. */
