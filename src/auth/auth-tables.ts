@@ -86,7 +86,8 @@ export class AuthTable<T extends Named> {
 
 /** Compares strings by their UTF-8 bytes, as Go does. JavaScript compares UTF-16 code units. */
 export function byBytes(a: string, b: string): number {
-  const [left, right] = [keyFromText(a), keyFromText(b)];
+  const left = keyFromText(a);
+  const right = keyFromText(b);
   return left < right ? -1 : left > right ? 1 : 0;
 }
 

@@ -12,7 +12,8 @@ interface OpenFiles {
 }
 
 export function checkFileDescriptors({ used, limit }: OpenFiles, log: Log): void {
-  const [open, most] = [used(), limit()];
+  const open = used();
+  const most = limit();
   if (open === null || most === null) return;
   // etcd: 80%, with integer division.
   if (open < Math.floor(most / 5) * 4) return;

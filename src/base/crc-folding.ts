@@ -85,25 +85,27 @@ function instantiate(): Folding | null {
 
 /** Assembles a module with (func $fold (param $end i32) (local $at i32) (local $block v128)). */
 function moduleBytes(): Uint8Array {
-  const [END, AT, BLOCK] = [0, 1, 2];
+  const END = 0;
+  const AT = 1;
+  const BLOCK = 2;
   const get = (local: number): number[] => [0x20, local];
   const load = (offset: number): number[] => [...get(AT), 0xfd, 0x00, 0, ...varint(offset)];
   const store = (offset: number): number[] => [0xfd, 0x0b, 0, ...varint(offset)];
   const xor = [0xfd, 0x51];
-  const fold = [
-    ...[2, 1, I32, 1, V128],
-    ...[0x03, VOID],
-    ...[...load(0), 0x21, BLOCK],
-    ...DISTANCES.flatMap((distance) => {
-      const offset = distance * BLOCK_BYTES;
-      return [...get(AT), ...load(offset), ...get(BLOCK), ...xor, ...store(offset)];
-    }),
-    // at += 16, then repeat the loop if at < end.
-    ...[...get(AT), 0x41, BLOCK_BYTES, 0x6a, 0x22, AT, ...get(END), 0x49, 0x0d, 0],
-    ...[0x0b, 0x0b],
-  ];
+  const locals = [2, 1, I32, 1, V128];
+  const beginLoop = [0x03, VOID];
+  const loadBlock = [...load(0), 0x21, BLOCK];
+  const foldBlock = DISTANCES.flatMap((distance) => {
+    const offset = distance * BLOCK_BYTES;
+    return [...get(AT), ...load(offset), ...get(BLOCK), ...xor, ...store(offset)];
+  });
+  // These instructions add 16 to `at`, and repeat the loop if it is less than `end`.
+  const advance = [...get(AT), 0x41, BLOCK_BYTES, 0x6a, 0x22, AT, ...get(END), 0x49, 0x0d, 0];
+  const end = 0x0b;
+  const fold = [...locals, ...beginLoop, ...loadBlock, ...foldBlock, ...advance, end, end];
+  const preamble = [0, ...text('asm'), 1, 0, 0, 0];
   return Uint8Array.from([
-    ...[0, ...text('asm'), 1, 0, 0, 0],
+    ...preamble,
     // Sections: type, function, memory (128 KiB), exports, code.
     ...section(1, [1, 0x60, 1, I32, 0]),
     ...section(3, [1, 0]),

@@ -125,7 +125,8 @@ export class Lane {
   }
 
   #runLater(): void {
-    const [policy, topic] = [this.#orderPolicy, this.#topic];
+    const policy = this.#orderPolicy;
+    const topic = this.#topic;
     const run = (): void => this.#run();
     if (this.#stalls && policy.below(topic, STALL.oneIn) === 0) {
       policy.within(topic, STALL.msMax, run);

@@ -45,7 +45,9 @@ export class BatchSorter<T> {
 
   /** Adds a batch, which must be small enough to sort in one step. */
   add(items: readonly T[]): void {
-    const [compare, max, bound] = [this.#compare, this.#max, this.#bound];
+    const compare = this.#compare;
+    const max = this.#max;
+    const bound = this.#bound;
     const run = items.filter((item) => bound === null || compare(item, bound) < 0).sort(compare);
     if (run.length === 0) return;
     this.#runs.push(run.length > max ? run.slice(0, max) : run);
@@ -57,7 +59,8 @@ export class BatchSorter<T> {
     while (runs.length > 1) {
       const merged: (readonly T[])[] = [];
       for (let i = 0; i < runs.length; i += 2) {
-        const [left = [], right] = [runs[i], runs[i + 1]];
+        const left = runs[i] ?? [];
+        const right = runs[i + 1];
         merged.push(right === undefined ? left : yield* this.#merge(left, right));
       }
       runs = merged;

@@ -108,7 +108,8 @@ function checkedMessage(path: string, given: unknown, defaults: object): object 
     // A response may be passed on as a request, so only a misspelt field is an error.
     if (!Object.hasOwn(message, name) && !isMisspelt(name, message)) continue;
     const fallback = oneOf(`a field of rpc.${path}`, name, message);
-    const [at, cases] = [`${path}.${name}`, UNIONS[name]];
+    const at = `${path}.${name}`;
+    const cases = UNIONS[name];
     if (cases !== undefined) {
       const shape = oneOf(`rpc.${at}.case`, value.case, cases);
       message[name] = { case: value.case, value: checkedValue(at, value.value, shape) };

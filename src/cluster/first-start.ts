@@ -286,7 +286,8 @@ export async function isCompatible(
   );
   for (const reported of versions) if (reported !== null) check?.(reported);
   const own = must(parseVersion(SERVER_VERSION), 'the local version is valid');
-  let [low, high] = [must(parseVersion(MIN_CLUSTER_VERSION), 'a version'), own];
+  let low = must(parseVersion(MIN_CLUSTER_VERSION), 'a version');
+  let high = own;
   // Ask for the downgrade status only those members that responded to the version request. Each
   // unresponsive member would cost another timeout.
   const reachable = others.filter((_, at) => versions[at] !== null);
@@ -415,13 +416,12 @@ export class PeerUrls {
   /** Returns etcd's message for how the lists differ, or `null` if they are equivalent. */
   async difference(a: readonly string[], b: readonly string[]): Promise<string | null> {
     if (a.length !== b.length) return `len(${goList(a)}) != len(${goList(b)})`;
-    const [left, right] = [[...a].sort(), [...b].sort()];
+    const left = [...a].sort();
+    const right = [...b].sort();
     if (left.every((url, at) => url === right[at])) return null;
     try {
-      const [resolvedLeft, resolvedRight] = [
-        await this.#resolveAll(left),
-        await this.#resolveAll(right),
-      ];
+      const resolvedLeft = await this.#resolveAll(left);
+      const resolvedRight = await this.#resolveAll(right);
       const at = resolvedLeft.findIndex((url, position) => url !== resolvedRight[position]);
       if (at < 0) return null;
       const texts = [resolvedLeft[at] ?? '', resolvedRight[at] ?? ''].map(goQuote);

@@ -120,7 +120,8 @@ async function namedEntries(
   { service, scheme, own, config, resolver }: Naming,
 ): Promise<{ readonly entries: readonly string[]; readonly problem: string | null }> {
   const entries: string[] = [];
-  let [problem, others]: [string | null, number] = [null, 0];
+  let problem: string | null = null;
+  let others = 0;
   for (const { name: target, port } of [...records].sort((a, b) => a.priority - b.priority)) {
     let address: string;
     try {

@@ -122,7 +122,10 @@ export function parseCommandLine(
   processInfo: ProcessInfo = {},
 ): CommandLine {
   const state: ParseState = {
-    ...{ draft: defaultDraft(), explicit: new Set(), notes: [], env },
+    draft: defaultDraft(),
+    explicit: new Set(),
+    notes: [],
+    env,
     fileKeys: null,
   };
   const parsed = parseFlags(state, argv);

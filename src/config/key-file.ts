@@ -142,7 +142,8 @@ export function shownKey(key: Data): string {
 
 /** One entry of an exported file, without indentation or separator. */
 export function formatEntry(key: Uint8Array, value: Uint8Array, format: 'json' | 'yaml'): string {
-  const [shown, content] = [textOrBase64(key), textOrBase64(value)];
+  const shown = textOrBase64(key);
+  const content = textOrBase64(value);
   const name = toJson(typeof shown === 'string' ? shown : `base64:${shown.base64}`);
   const body = toJson(typeof shown === 'string' ? content : { key: shown, value: content });
   const isLong = format === 'yaml' && name.length > YAML_IMPLICIT_KEY_MAX;

@@ -75,7 +75,8 @@ function checkShapes(given: Options, defaults: Draft): void {
           : `did you mean ${meant}?`;
       throw new ValueError(`unknown option ${name}: ${help}`);
     }
-    const [is, wanted] = [shapeOf(value), shapeOf(defaults[name as keyof Draft])];
+    const is = shapeOf(value);
+    const wanted = shapeOf(defaults[name as keyof Draft]);
     if (is !== wanted) throw new ValueError(`option ${name} must be ${wanted}, not ${is}`);
     if (typeof value !== 'number' || Number.isSafeInteger(value)) continue;
     if (!(durations.has(name) && Number.isFinite(value))) {

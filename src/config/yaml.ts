@@ -86,7 +86,9 @@ function checkSize(file: TextFile): void {
   if (file.text.length <= SPARE_TOKENS_MAX) return;
   const { CST, Lexer } = yaml();
   const markers: string[] = [CST.DOCUMENT, CST.FLOW_END, CST.SCALAR];
-  let [offset, keys, tokens] = [0, 0, 0];
+  let offset = 0;
+  let keys = 0;
+  let tokens = 0;
   for (const token of new Lexer().lex(file.text)) {
     if (markers.includes(token)) continue;
     if (token === ':') keys++;

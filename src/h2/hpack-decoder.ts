@@ -29,8 +29,15 @@ const VALID_NAME = /^:?[-!#$%&'*+.^_`|~0-9a-z]+$/;
 const KNOWN_NAMES = new Map(
   [
     ...STATIC_TABLE.map((field) => field.name),
-    ...['te', 'grpc-timeout', 'grpc-encoding', 'grpc-accept-encoding', 'token', 'hasleader'],
-    ...['client-api-version', 'client_api_version', 'connection'],
+    'te',
+    'grpc-timeout',
+    'grpc-encoding',
+    'grpc-accept-encoding',
+    'token',
+    'hasleader',
+    'client-api-version',
+    'client_api_version',
+    'connection',
   ].map((name) => [name, name]),
 );
 

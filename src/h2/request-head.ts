@@ -113,7 +113,8 @@ function plainHead(
   const plain = fields.filter(({ name }) => name.charCodeAt(0) !== COLON);
   const host = pseudo.get(':authority');
   if (host !== undefined) plain.unshift({ name: 'host', value: host, valid: true });
-  const [method = '', path = ''] = [pseudo.get(':method'), pseudo.get(':path')];
+  const method = pseudo.get(':method') ?? '';
+  const path = pseudo.get(':path') ?? '';
   return { kind: 'plain', method, path, fields: plain, refusal };
 }
 

@@ -79,7 +79,8 @@ export class Session {
       timeline.action(`${name} exited unexpectedly`);
       print(`${text}\n`);
     });
-    const [links, probes] = [new Links(directory, sandbox), new Probes(logins, timeline)];
+    const links = new Links(directory, sandbox);
+    const probes = new Probes(logins, timeline);
     const clients = new Clients(logins, probes, timeline);
     const watchdogs = new Watchdogs((node) => {
       resetByWatchdog(this.lab, this.faults, node).catch(({ message }: Error) =>
@@ -104,7 +105,8 @@ export class Session {
 
   /** Resolves when all nodes replicate and the probes write. */
   async start(): Promise<void> {
-    const [lab, print] = [this.lab, this.#print];
+    const lab = this.lab;
+    const print = this.#print;
     const { failsafe, sync } = this.#options;
     await startAll(lab, print);
     if (this.#options.haproxy) await startHaproxy(lab);

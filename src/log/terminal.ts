@@ -5,7 +5,9 @@
  */
 
 const COLUMNS = 100;
-const [DIM, RED, YELLOW] = [2, 31, 33];
+const DIM = 2;
+const RED = 31;
+const YELLOW = 33;
 const COLOURS: Readonly<Record<string, number>> = {
   debug: DIM,
   warn: YELLOW,

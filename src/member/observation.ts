@@ -281,7 +281,8 @@ function perKind<I>(make: (label: string, success: string) => I): (kind: string,
       return item;
     };
   };
-  const [succeeded, failed] = [made(true), made(false)];
+  const succeeded = made(true);
+  const failed = made(false);
   return (kind, ok) => (ok ? succeeded : failed)(kind);
 }
 
@@ -442,7 +443,8 @@ function callObserver({ grpc, network, server }: Metrics, stats: RequestStats): 
       return counter;
     };
   };
-  const [unary, stream] = [requestsOf('unary'), requestsOf('stream')];
+  const unary = requestsOf('unary');
+  const stream = requestsOf('stream');
   const failure = (method: Method, Type: 'receive' | 'send'): void => {
     if (method.kind !== 'bidi') return;
     const API = method.name === 'Watch' ? 'watch' : 'lease-keepalive';

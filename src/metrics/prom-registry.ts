@@ -104,7 +104,11 @@ function liveMetricOf(family: Family, refresh: () => void, refreshed: () => Prom
 function metricOf(family: Family, read: (name: string) => Value[] | Promise<Value[]>): Metric {
   const { help, type, labelNames } = family;
   const metric = {
-    ...{ name: family.name, help, type, labelNames, aggregator: 'sum' },
+    name: family.name,
+    help,
+    type,
+    labelNames,
+    aggregator: 'sum',
     async get() {
       // An OpenMetrics registry renames counters.
       const { name, aggregator } = this;

@@ -75,7 +75,8 @@ export class IndexBuilder implements KeyIndex {
   /** Like `add`, but parses the row keys in place. */
   addAll(rows: PackedRows): void {
     for (let at = 0; at < rows.length; at++) {
-      const [main, sub] = [mainRevisionAt(rows, at), subRevisionAt(rows, at)];
+      const main = mainRevisionAt(rows, at);
+      const sub = subRevisionAt(rows, at);
       this.#add(main, sub, isTombstoneAt(rows, at), rows.valueAt(at));
     }
   }

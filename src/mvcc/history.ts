@@ -76,7 +76,8 @@ export class EventsByKey {
     this.#events = events;
     const keys = events.map(({ key }) => key);
     const compare = (a: number, b: number): number => {
-      const [left = '', right = ''] = [keys[a], keys[b]];
+      const left = keys[a] ?? '';
+      const right = keys[b] ?? '';
       return left < right ? -1 : left > right ? 1 : a - b;
     };
     this.#sorted = events.map((_, i) => i).sort(compare);
@@ -91,7 +92,8 @@ export class EventsByKey {
     const isSameRange = last?.range.from === range.from && last.range.to === range.to;
     if (isSameRange && last.from === from && last.bytesMax === bytesMax) return last.found;
     const events: Event[] = [];
-    let [bytes, next] = [0, this.next];
+    let bytes = 0;
+    let next = this.next;
     for (const event of this.#inRange(range, from, bytesMax !== Number.POSITIVE_INFINITY)) {
       bytes += eventBytes(event);
       if (bytes > bytesMax && event.revision !== (events.at(-1) ?? event).revision) {
@@ -109,7 +111,8 @@ export class EventsByKey {
     const all = this.#events;
     const firstAt = (key: string): number =>
       this.#search((i) => (all[this.#sorted[i] ?? 0]?.key ?? '') < key);
-    const [start, end] = [firstAt(range.from), range.to === '' ? all.length : firstAt(range.to)];
+    const start = firstAt(range.from);
+    const end = range.to === '' ? all.length : firstAt(range.to);
     // The index sorts all events of the range for each batch. For a watcher that takes many events
     // in small batches, that would be quadratic, so we walk on from its revision instead.
     if (mayStopEarly && (end - start) ** 2 > all.length) {

@@ -46,7 +46,8 @@ export class KeptRecords {
     const sub = subRevisionAt(rows, at);
     if (sub !== 0) {
       const { bytes, bounds } = rows;
-      const [from, to] = [bounds[2 * at + 1] as number, bounds[2 * at + 2] as number];
+      const from = bounds[2 * at + 1] as number;
+      const to = bounds[2 * at + 2] as number;
       return this.#isKept(main, sub, keyWithin(bytes, from, to));
     }
     const slot = this.#slotOf(Math.floor(main / WORD_BITS) + 1);

@@ -126,7 +126,8 @@ export class Sweep {
     for (const revisions of dropped) {
       await this.#inBatches(revisions.length / 2, run, yieldToLoop, (from, to) => {
         for (let at = from; at < to; at++) {
-          const [main, sub] = [revisions[2 * at] as number, revisions[2 * at + 1] as number];
+          const main = revisions[2 * at] as number;
+          const sub = revisions[2 * at + 1] as number;
           const key = (sub % 2 === 1 ? tombstoneRowKey : recordRowKey)(main, Math.floor(sub / 2));
           if (key <= this.#lastRow) continue;
           rows.delete(key);

@@ -435,7 +435,8 @@ export class WatchHub {
   #neededBy(group: ReadonlySet<Watcher>): { from: Revision; count: number } | null {
     const { compactRevision } = this.#store;
     let first: Revision | null = null;
-    let [from, reach] = [0, 0];
+    let from = 0;
+    let reach = 0;
     for (const watcher of group) {
       const { state, nextRevision, readAtRevision } = watcher;
       if (state !== 'catching-up') continue;

@@ -66,7 +66,8 @@ function matches(entry: string, { host, port }: Address): boolean {
   if (isIP(name) !== 0) return isInBlock(host, name, isIP(name) === 4 ? 32 : 128);
   if (isIP(host) !== 0) return false;
   // "a.b" covers itself and its subdomains; ".a.b" and "*.a.b" only the subdomains.
-  const [domain, own] = [asciiOf(name.replace(/^\*\./, '.')), asciiOf(host.toLowerCase())];
+  const domain = asciiOf(name.replace(/^\*\./, '.'));
+  const own = asciiOf(host.toLowerCase());
   return domain.startsWith('.') ? own.endsWith(domain) : `.${own}`.endsWith(`.${domain}`);
 }
 

@@ -12,7 +12,11 @@ import { compileFunction, runInThisContext } from 'node:vm';
 const host: NodeJS.Process = runInThisContext('process');
 const { setTimeout, clearTimeout, setInterval, clearInterval, setImmediate } = timers;
 const GLOBALS = {
-  ...{ setTimeout, clearTimeout, setInterval, clearInterval, setImmediate },
+  setTimeout,
+  clearTimeout,
+  setInterval,
+  clearInterval,
+  setImmediate,
   process: Object.create(host, { nextTick: { value: host.nextTick } }),
 };
 

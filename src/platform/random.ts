@@ -32,7 +32,8 @@ export const systemRandom: Random = {
 
 /** A reproducible generator: xoshiro128**, seeded through splitmix64. */
 export function seededRandom(seed: number | bigint): Random {
-  const [a, b] = [splitmix(BigInt(seed), 1n), splitmix(BigInt(seed), 2n)];
+  const a = splitmix(BigInt(seed), 1n);
+  const b = splitmix(BigInt(seed), 2n);
   let s0 = Number(a & 0xffff_ffffn);
   let s1 = Number(a >> 32n);
   let s2 = Number(b & 0xffff_ffffn);

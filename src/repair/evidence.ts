@@ -270,7 +270,8 @@ class RowCursor {
     while (this.#at === this.#rows.length) {
       const step = await this.#steps.next();
       if (step.done === true) return undefined;
-      [this.#rows, this.#at] = [[...step.value], 0];
+      this.#rows = [...step.value];
+      this.#at = 0;
     }
     return this.#rows[this.#at];
   }

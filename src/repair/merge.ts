@@ -97,7 +97,8 @@ export class Merge {
         bytes += key.length + value.length;
         if (bytes < BYTES_PER_STEP) continue;
         yield PackedRows.of({ from: '', to: '' }, rows);
-        [rows, bytes] = [[], 0];
+        rows = [];
+        bytes = 0;
         await this.#pace();
       }
     }

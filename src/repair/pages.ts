@@ -9,7 +9,8 @@ import { PAGE_BYTES, PAGE_ROWS, type Page } from './row-exchange.ts';
 
 /** Reads a page from a running member's backend, or its intact rows if the scan hits damage. */
 export async function pageOfEngine(engine: Engine, range: KeyRange): Promise<Page> {
-  const [from, to] = [range.from as RowKey, range.to as RowKey];
+  const from = range.from as RowKey;
+  const to = range.to as RowKey;
   try {
     const rows = await engine.scan({ from, to, limit: PAGE_ROWS, bytesMax: PAGE_BYTES });
     const last = rows.at(-1);
@@ -26,7 +27,8 @@ export async function pageOfDamagedBackend(
   range: KeyRange,
 ): Promise<Page> {
   const rows: Row[] = [];
-  let [count, bytes] = [0, 0];
+  let count = 0;
+  let bytes = 0;
   for await (const row of backend?.rows(range) ?? []) {
     if (count++ === PAGE_ROWS || bytes >= PAGE_BYTES)
       return { rows, next: row.key, isDamaged: true };

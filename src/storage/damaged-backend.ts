@@ -89,7 +89,8 @@ export class DamagedBackend {
     try {
       let next = await all.next();
       for (const digest of this.#source.digests?.within(range) ?? []) {
-        const [from, to] = [digest.from, `${digest.last}\0`];
+        const from = digest.from;
+        const to = `${digest.last}\0`;
         const rows: IntactRow[] = [];
         for (; next.done !== true && next.value.key < to; next = await all.next()) {
           if (next.value.key >= from) rows.push(next.value);
@@ -118,7 +119,8 @@ async function* intactRecords(
   let last = '';
   for await (const entries of mergeNewest([...tables, loggedEntries(batches, range)])) {
     for (let at = 0; at < entries.length; at++) {
-      const [stored, record] = [entries.keyAt(at), entries.valueAt(at)];
+      const stored = entries.keyAt(at);
+      const record = entries.valueAt(at);
       const key = stored.toString('latin1');
       // A deletion has no checksum, so a corrupt key in one can break the merge order.
       if (entries.isDeletedAt(at) || key <= last || !isIntact(crc32c(stored), record)) continue;

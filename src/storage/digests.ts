@@ -158,7 +158,8 @@ export class Digests {
   }
 
   within({ from, to }: KeyRange): readonly Digest[] {
-    const [first, last] = [this.#indexOf(from), this.#indexOf(to)];
+    const first = this.#indexOf(from);
+    const last = this.#indexOf(to);
     const start = this.mayHave(from) ? first : first + 1;
     return this.#list.slice(start, this.#list[last]?.from === to ? last : last + 1);
   }
@@ -199,7 +200,8 @@ export class Digests {
         return recent;
       }
     }
-    let [low, high] = [0, list.length];
+    let low = 0;
+    let high = list.length;
     while (low < high) {
       const middle = (low + high) >>> 1;
       if ((list[middle] as Digest).from <= key) low = middle + 1;

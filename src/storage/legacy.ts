@@ -109,7 +109,8 @@ export class LegacyDatabase {
         stepBytes += key.length + value.length;
         if (stepBytes < BYTES_PER_STEP) continue;
         yield PackedRows.of(ANY_KEYS, step);
-        [step, stepBytes] = [[], 0];
+        step = [];
+        stepBytes = 0;
       }
     }
     yield PackedRows.of(ANY_KEYS, step);

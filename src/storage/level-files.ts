@@ -87,10 +87,12 @@ export function applyEdit(
       fields.slice();
     } else if (tag === Tag.DELETED_FILE) levels[fields.next()]?.delete(fields.next());
     else if (tag === Tag.NEW_FILE) {
-      const [level, number] = [fields.next(), fields.next()];
+      const level = fields.next();
+      const number = fields.next();
       const bytes = fields.next();
       // Copy the keys, because slices would keep the whole MANIFEST in memory.
-      const [first, last] = [Buffer.from(fields.slice()), Buffer.from(fields.slice())];
+      const first = Buffer.from(fields.slice());
+      const last = Buffer.from(fields.slice());
       levels[level]?.set(number, { number: String(number), bytes, first, last });
     } else numbers.set(tag, fields.next());
   }

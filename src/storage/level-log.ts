@@ -9,7 +9,9 @@ import { Entries, type EntryRange, maskedSum, memoryOf, Varints } from './level-
 export const LOG_BLOCK_BYTES: number = 32 * 1024;
 /** Size of a fragment's header: checksum, length and type. */
 export const LOG_HEADER_BYTES = 7;
-const [FULL, FIRST, LAST] = [1, 2, 4];
+const FULL = 1;
+const FIRST = 2;
+const LAST = 4;
 /** Size of a batch's header: sequence number and entry count. */
 const BATCH_HEADER_BYTES = 12;
 const ENTRIES_PER_TURN = 4096;
@@ -47,7 +49,8 @@ export function parseLog(file: Buffer, from = 0): ParsedLog {
       }
       if (type === FULL || type === FIRST) {
         if (isBroken || start !== null) return { records, hasHole: true };
-        [start, joined] = [body, end];
+        start = body;
+        joined = end;
       } else if (start === null) isBroken = true;
       else joined += file.copy(file, joined, body, end);
       if (isBroken || start === null || (type !== FULL && type !== LAST)) continue;
@@ -69,7 +72,8 @@ export async function* loggedEntries(
   batches: readonly Buffer[],
   range: EntryRange,
 ): AsyncGenerator<Entries> {
-  const [from, to] = [range.from.toString('latin1'), range.to.toString('latin1')];
+  const from = range.from.toString('latin1');
+  const to = range.to.toString('latin1');
   const newest = new Map<string, { readonly value: Buffer; readonly version: number }>();
   for (const batch of batches) {
     const reader = new Varints(batch, BATCH_HEADER_BYTES);

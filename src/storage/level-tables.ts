@@ -211,7 +211,8 @@ async function* entriesOf(directory: string, run: Run, range: EntryRange): Async
 
 /** Index of the first table in `run` that may have keys in `range`. */
 async function firstTable(directory: string, run: Run, range: EntryRange): Promise<number> {
-  let [low, high] = [0, run.length - 1];
+  let low = 0;
+  let high = run.length - 1;
   while (low < high) {
     const middle = (low + high) >>> 1;
     const table = await Table.open(directory, run[middle] as TableFile);
@@ -224,7 +225,8 @@ async function firstTable(directory: string, run: Run, range: EntryRange): Promi
 
 /** Binary search: the first index in [`low`, `high`) where `holds` is true, or else `high`. */
 export function bisect(low: number, high: number, holds: (i: number) => boolean): number {
-  let [from, to] = [low, high];
+  let from = low;
+  let to = high;
   while (from < to) {
     const middle = (from + to) >>> 1;
     if (holds(middle)) to = middle;
@@ -327,7 +329,8 @@ export class Table {
 
   async verify(): Promise<void> {
     let window = Buffer.allocUnsafeSlow(READ_BYTES);
-    let [from, to] = [0, 0];
+    let from = 0;
+    let to = 0;
     for (const index of [this.#blocks, new BlockIndex(this.#filterIndex)]) {
       for (let at = 0; at < index.length; at++) {
         const { start, end } = index.handle(at);
@@ -581,8 +584,10 @@ const NO_BOUNDS = new Uint32Array(1);
 const NO_VERSIONS = new Float64Array(0);
 
 function compareKeys(a: Entries, i: number, b: Entries, j: number): number {
-  const [aFrom, aTo] = [a.bounds[2 * i] as number, a.bounds[2 * i + 1] as number];
-  const [bFrom, bTo] = [b.bounds[2 * j] as number, b.bounds[2 * j + 1] as number];
+  const aFrom = a.bounds[2 * i] as number;
+  const aTo = a.bounds[2 * i + 1] as number;
+  const bFrom = b.bounds[2 * j] as number;
+  const bTo = b.bounds[2 * j + 1] as number;
   const common = Math.min(aTo - aFrom, bTo - bFrom);
   for (let k = 0; k < common; k++) {
     const order = (a.memory.bytes[aFrom + k] as number) - (b.memory.bytes[bFrom + k] as number);
@@ -604,7 +609,8 @@ function copy(source: Memory, from: number, to: number, target: Memory, at: numb
     source.bytes.copy(target.bytes, at, from, to);
     return;
   }
-  const [read, write] = [source.view, target.view];
+  const read = source.view;
+  const write = target.view;
   for (let i = from, j = at; i < to; i += WORD_BYTES, j += WORD_BYTES) {
     write.setInt32(j, read.getInt32(i, true), true);
   }
@@ -763,7 +769,8 @@ export function maskedSum(bytes: Buffer, start: number, end: number): number {
 
 /** Decompresses Snappy data, a sequence of literals and back-references. */
 function decompress(packed: Memory, start: number, end: number, out: Memory, length: number): void {
-  const [source, target] = [packed.bytes, out.bytes];
+  const source = packed.bytes;
+  const target = out.bytes;
   let at = start;
   let filled = 0;
   while (at < end) {

@@ -46,7 +46,8 @@ export function parseMetadata(
         .filter(([key]) => key.startsWith(prefix))
         .map(([key, record]) => [key.slice(prefix.length), payloadOf(record)]),
     );
-  const [stored, contents] = [under(Keys.DIGEST), under(Keys.CONTENT)];
+  const stored = under(Keys.DIGEST);
+  const contents = under(Keys.CONTENT);
   const digests = new Digests(
     [...stored].map(([from, bytes]) => decodeDigest(from, bytes, contents.get(from))),
     [...contents.keys()].filter((from) => !stored.has(from)),

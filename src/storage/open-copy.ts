@@ -81,7 +81,8 @@ async function copyTree(from: string, to: string): Promise<void> {
   for (const name of await readdir(from)) {
     // Closing a descriptor of LOCK would release a lock that this process holds on it.
     if (name.toUpperCase() === 'LOCK' || name === 'lost+found') continue;
-    const [source, target] = [join(from, name), join(to, name)];
+    const source = join(from, name);
+    const target = join(to, name);
     await ((await stat(source)).isDirectory() ? copyTree : copyWritable)(source, target);
   }
 }

@@ -164,7 +164,8 @@ export class ReadAhead {
 /** The position of a row among the entries from `from` on, or -1. */
 function findRow({ memory, bounds, length }: Entries, from: number, key: string): number {
   for (let at = from; at < length; at++) {
-    const [start, end] = [bounds[2 * at] as number, bounds[2 * at + 1] as number];
+    const start = bounds[2 * at] as number;
+    const end = bounds[2 * at + 1] as number;
     const order = compareRowKey(memory.bytes, start, end, key);
     if (order >= 0) return order === 0 ? at : -1;
   }

@@ -111,7 +111,8 @@ export class View {
         if (at < done || at >= end) continue;
         if (large.length > 0 && (at > done || bytes >= BYTES_PER_STEP)) {
           yield PackedRows.of(range, large);
-          [large, bytes] = [[], 0];
+          large = [];
+          bytes = 0;
         }
         if (at > done) yield rows.part(done, at);
         const outline = rows.valueAt(at).subarray(0, -POINTER_BYTES);

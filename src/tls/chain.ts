@@ -98,7 +98,8 @@ class PathSearch {
       (isTrusted || ++this.#presentedCandidates <= PRESENTED_CANDIDATES_MAX) &&
       this.#hasSigned(ca, top) &&
       this.#passes(this.#issuerProblem(ca, path, isTrusted));
-    const [trusted, presented] = [this.#options.trust.certificates, [...this.#presented.keys()]];
+    const trusted = this.#options.trust.certificates;
+    const presented = [...this.#presented.keys()];
     return (
       trusted.some((ca) => isIssuer(ca, true) && this.#isValid([...path, ca])) ||
       presented.some((ca) => isIssuer(ca, false) && this.#completes([...path, ca], ca))

@@ -110,7 +110,8 @@ function nameConstraints(value: DerCursor, isCritical: boolean): Found {
   const fields = value.enter();
   const subtrees = (tag: number): DerItem[] =>
     fields.has(tag) ? sequences(fields, tag).map((each) => nameIn(each, isValidSubtree)) : [];
-  const [permitted, excluded] = [subtrees(0xa0), subtrees(0xa1)];
+  const permitted = subtrees(0xa0);
+  const excluded = subtrees(0xa1);
   const all = [...permitted, ...excluded];
   demand(fields.isEmpty && value.isEmpty, 'trailing data');
   demand(all.length > 0, 'empty');

@@ -46,7 +46,8 @@ export class HandshakeRecording {
    * if the cipher suite or the compression is not implemented here.
    */
   certificates(suiteName: string): readonly Buffer[] | null {
-    const [secret, suite] = [this.secret, SUITES[suiteName]];
+    const secret = this.secret;
+    const suite = SUITES[suiteName];
     const open = secret === null ? plaintextOf : suite && decrypter(suite, secret);
     if (open === undefined) return null;
     let received = this.#bytes.subarray(0, this.#length);
@@ -112,7 +113,8 @@ function decrypter([cipher, keyBytes, hash]: Suite, secret: Buffer): typeof plai
       .update(Buffer.from([0, length, label.length, ...Buffer.from(label), 0, 1]))
       .digest()
       .subarray(0, length);
-  const [key, iv] = [expand('tls13 key', keyBytes), expand('tls13 iv', 12)];
+  const key = expand('tls13 key', keyBytes);
+  const iv = expand('tls13 iv', 12);
   let sequence = 0;
   return (header, body) => {
     if (header[0] !== RecordType.ENCRYPTED || body.length <= TAG_BYTES) return NOTHING;

@@ -208,7 +208,8 @@ function lenientKeyPair(
 function asOpenSslReads([certText = Buffer.alloc(0), keyText = Buffer.alloc(0)]: readonly Buffer[]):
   | Buffer[]
   | null {
-  const [cert, key] = [normalizePem(certText), normalizePem(keyText)];
+  const cert = normalizePem(certText);
+  const key = normalizePem(keyText);
   if (openSslProblem({ cert }) !== null || openSslProblem({ key }) !== null) return null;
   const [, ...issuers] = readPem(cert).blocks.filter(({ label }) =>
     /^(TRUSTED |X509 )?CERTIFICATE$/.test(label),
@@ -228,7 +229,8 @@ function keyPair(
   [cert, key]: readonly Buffer[],
   log: MaterialLog,
 ): KeyPair {
-  const [certBlocks, keyBlocks] = [readPem(cert ?? '').blocks, readPem(key ?? '').blocks];
+  const certBlocks = readPem(cert ?? '').blocks;
+  const keyBlocks = readPem(key ?? '').blocks;
   if (certBlocks.length === 0) {
     throw new TlsError('tls: failed to find any PEM data in certificate input');
   }

@@ -42,7 +42,9 @@ export function parseCertificate(raw: Buffer): ParsedCertificate {
   if (hexOf(algorithm) !== hexOf(outerAlgorithm)) {
     throw new DerError("inner and outer signature algorithm identifiers don't match");
   }
-  const [, attributes] = [attributesOf(issuer), attributesOf(subject)];
+  // Parsing the issuer checks its encoding.
+  attributesOf(issuer);
+  const attributes = attributesOf(subject);
   return {
     raw,
     subject: hexOf(subject),
@@ -132,7 +134,8 @@ function attributesOf(name: DerItem | undefined): ReadonlyMap<string, string> {
   const attributes = new Map<string, string>();
   for (const { encoded } of sequenceOf(name).flatMap(inside)) {
     const fields = new DerCursor(encoded).enter();
-    const [id, { tag, content }] = [fields.oid(), fields.item()];
+    const id = fields.oid();
+    const { tag, content } = fields.item();
     if (!STRINGS[tag]?.(content)) throw new DerError('invalid RDNSequence');
     const encoding = tag === Tag.UTF8 ? 'utf8' : 'latin1';
     attributes.set(id, tag === 30 ? fromBmp(content) : content.toString(encoding));

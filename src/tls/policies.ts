@@ -13,7 +13,9 @@ export function hasValidPolicies(path: readonly ParsedCertificate[]): boolean {
   const [leaf, ...cas] = path;
   if (leaf === undefined) return true;
   let expected = new Set([ANY]);
-  let [untilRequired, untilNoMapping, untilNoAny] = [Infinity, Infinity, Infinity];
+  let untilRequired = Infinity;
+  let untilNoMapping = Infinity;
+  let untilNoAny = Infinity;
   let allHavePolicies = true;
   for (const ca of cas.reverse()) {
     const isSelfIssued = ca.subject === ca.issuer;

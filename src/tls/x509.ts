@@ -327,7 +327,8 @@ function addressBytes(address: string): Buffer {
   // The URL parser normalizes the IPv6 address.
   const [head = '', tail = ''] = new URL(`http://[${address}]`).hostname.slice(1, -1).split('::');
   const groups = (part: string): string[] => (part === '' ? [] : part.split(':'));
-  const [left, right] = [groups(head), groups(tail)];
+  const left = groups(head);
+  const right = groups(tail);
   const zeros = Array<string>(8 - left.length - right.length).fill('0');
   const all = [...left, ...zeros, ...right].map((group) => group.padStart(4, '0'));
   return Buffer.from(all.join(''), 'hex');

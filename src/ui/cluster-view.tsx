@@ -10,7 +10,8 @@ import { sizeOf } from './value.tsx';
 const EVERY_MS = 3000;
 /** Limit: the number of methods shown, busiest first. */
 const METHODS_MAX = 8;
-const [CHART_WIDTH, CHART_HEIGHT] = [600, 80];
+const CHART_WIDTH = 600;
+const CHART_HEIGHT = 80;
 
 export interface Sample {
   readonly atMs: number;

@@ -447,7 +447,8 @@ export class Wal {
   }
 
   #isStateWritten(): boolean {
-    const [a, b] = [this.#written, this.#stateToWrite()];
+    const a = this.#written;
+    const b = this.#stateToWrite();
     return a.commit === b.commit && a.term === b.term && a.vote === b.vote;
   }
 

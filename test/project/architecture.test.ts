@@ -1,5 +1,5 @@
 // The rules of ARCHITECTURE.md that neither the compiler nor Biome can check: imports go down the
-// layers, and the state machine is deterministic.
+// layers, the state machine is deterministic, and no line is packed to get past the formatter.
 import { readdirSync, readFileSync } from 'node:fs';
 import { join, posix } from 'node:path';
 import { type ESTree, parseSync } from 'rolldown/utils';
@@ -76,16 +76,20 @@ interface Source {
   readonly imports: { readonly path: string; readonly typeOnly: boolean }[];
   /** Identifiers, `Object.property` pairs and imported packages; `await` if anything is async. */
   readonly names: string[];
+  /** The code for which `isPacked` holds. */
+  readonly packed: string[];
 }
 
 function parse(path: string, text = readFileSync(join(SRC, path), 'utf8')): Source {
-  const source: Source = { path, imports: [], names: [] };
+  const source: Source = { path, imports: [], names: [], packed: [] };
+  const codeOf = (node: ESTree.Span | null) => (node ? text.slice(node.start, node.end) : '');
   const visit = (node: ESTree.Node, parent: ESTree.Node): void => {
     const from = 'source' in node && node.source ? textOf(node.source) : null;
     const name = from ?? nameOf(node, parent);
     if (from?.startsWith('.')) {
       source.imports.push({ path: posix.join(path, '..', from), typeOnly: isTypeOnly(node) });
     } else if (name !== null) source.names.push(name);
+    if (isPacked(node, codeOf)) source.packed.push(codeOf(node));
     for (const child of Object.values(node).flat()) {
       if (typeof child?.type === 'string') visit(child, node);
     }
@@ -94,6 +98,25 @@ function parse(path: string, text = readFileSync(join(SRC, path), 'utf8')): Sour
   expect(errors, path).toEqual([]);
   visit(program, program);
   return source;
+}
+
+/** Whether `node` builds a literal only to take it apart again. A swap has a reason to. */
+function isPacked(node: ESTree.Node, codeOf: (node: ESTree.Span | null) => string): boolean {
+  if (node.type === 'SpreadElement') {
+    return ['ArrayExpression', 'ObjectExpression'].includes(uncast(node.argument)?.type ?? '');
+  }
+  if (node.type !== 'VariableDeclarator' && node.type !== 'AssignmentExpression') return false;
+  const targets = 'id' in node ? node.id : node.left;
+  const values = uncast('id' in node ? node.init : node.right);
+  if (targets.type !== 'ArrayPattern' || values?.type !== 'ArrayExpression') return false;
+  if (values.elements.some((value) => value?.type === 'SpreadElement')) return false;
+  const assigned = targets.elements.map(codeOf);
+  return !values.elements.every((value) => assigned.includes(codeOf(uncast(value))));
+}
+
+function uncast(node: ESTree.Node | null): ESTree.Node | null {
+  const isWrapper = node?.type === 'TSAsExpression' || node?.type === 'ParenthesizedExpression';
+  return isWrapper ? uncast(node.expression) : node;
 }
 
 function isTypeOnly(node: ESTree.Node): boolean {
@@ -204,4 +227,27 @@ it.each([
   ['h2/a.ts', 'setTimeout(f);'],
 ])('reports a violation in %s: %s', (path, text) => {
   expect(violations(parse(path, text))).toHaveLength(1);
+});
+
+it('the source builds no literal only to take it apart again', () => {
+  const found = sources.flatMap(({ path, packed }) => packed.map((code) => `${path}: ${code}`));
+  expect(found).toEqual([]);
+});
+
+it.each([
+  'const [a, b] = [x, y];',
+  'const [a, b] = [x, y] as const;',
+  '[a, b] = [[], 0];',
+  'f({ ...{ a, b }, c });',
+  'f([...[a, b], c]);',
+])('reports packed code: %s', (text) => {
+  expect(parse('a.ts', text).packed).toHaveLength(1);
+});
+
+it.each([
+  '[a[i], a[j]] = [a[j] as T, a[i] as T];',
+  'const [first, second] = [...set];',
+  'f([...(c ? [a, b] : []), ...[a, b].map(g)]);',
+])('accepts %s', (text) => {
+  expect(parse('a.ts', text).packed).toEqual([]);
 });

@@ -34,7 +34,8 @@ export async function completionOf(
 ): Promise<string | null> {
   const [name, ...words] = args;
   if (words.length === 0 || (name !== '__complete' && name !== '__completeNoDesc')) return null;
-  const [before, toComplete] = [words.slice(0, -1), words.at(-1) ?? ''];
+  const before = words.slice(0, -1);
+  const toComplete = words.at(-1) ?? '';
   const { candidates, directive } =
     (await completeArgument(program, before, toComplete, read)) ??
     propose([program], before, toComplete);

@@ -276,7 +276,8 @@ const OPEN_END = '\0' as Key;
 /** Parses a permission's key range. With --prefix or --from-key, an empty key means all keys. */
 function rangeFrom(call: Call, words: readonly string[]): { key: Key; rangeEnd: Key } {
   const [first = '', end] = words;
-  const [prefix, fromKey] = [call.isSet('prefix'), call.isSet('from-key')];
+  const prefix = call.isSet('prefix');
+  const fromKey = call.isSet('from-key');
   if (prefix && fromKey && (first === '' || end === undefined)) {
     throw badArgs('--from-key and --prefix flags are mutually exclusive');
   }

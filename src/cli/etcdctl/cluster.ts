@@ -181,7 +181,8 @@ function commonOptions(call: Call): ConnectionOptions {
   const requestBytesMax = number('max-request-bytes') || REQUEST_BYTES_MAX;
   const answerBytesMax = number('max-recv-bytes') || RESPONSE_BYTES_MAX;
   if (number('max-recv-bytes') > 0 && number('max-request-bytes') > answerBytesMax) {
-    const [receive, send] = [`${answerBytesMax} bytes`, `${requestBytesMax} bytes`];
+    const receive = `${answerBytesMax} bytes`;
+    const send = `${requestBytesMax} bytes`;
     const text = `gRPC message recv limit (${receive}) must be greater than send limit (${send})`;
     throw new CommandError(Exit.BAD_CONNECTION, text);
   }

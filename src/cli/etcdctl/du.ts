@@ -96,7 +96,8 @@ class Tally {
 
   /** Returns the rows that are now complete. */
   add({ key, liveBytes, historyBytes }: KeySize): readonly Row[] {
-    const [open, separator] = [this.#open, this.#separator];
+    const open = this.#open;
+    const separator = this.#separator;
     const closed = this.close(open.findLastIndex(({ prefix }) => key.startsWith(prefix)) + 1);
     // A separator right after the prefix starts no level: `/a/b` counts under `/a/`, not `/`.
     const { length } = this.total.prefix;

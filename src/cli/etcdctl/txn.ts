@@ -152,7 +152,8 @@ function compareOf(line: string): Compare {
   const sign = key === null || take(/^(\) +)/) === null ? null : take(/^([^ ]+)/);
   const value = sign === null || take(/^( +)/) === null ? null : unquoted(take(QUOTED));
   if (key === null || sign === null || value === null) {
-    const [name, text] = [goQuoteBytes(key ?? ''), goQuoteBytes(value ?? '')];
+    const name = goQuoteBytes(key ?? '');
+    const text = goQuoteBytes(value ?? '');
     const got = `${target}(${name}) ${readable(sign ?? '')} ${text}`;
     throw invalid(`malformed comparison: ${shown}; got ${got}`);
   }

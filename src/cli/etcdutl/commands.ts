@@ -235,7 +235,8 @@ const migrateCommand: Command = {
     const dataDir = flag('to-etcd');
     if (dataDir === '') return interruptible((signal) => migrate(call, log, signal));
     const walDir = flag('wal-dir') || join(dataDir, 'member', 'wal');
-    const [timeoutMs, force] = [Number(flag('timeout')), call.isSet('force')];
+    const timeoutMs = Number(flag('timeout'));
+    const force = call.isSet('force');
     return toEtcd({ disk: systemDisk, dataDir, walDir, timeoutMs, force, log });
   },
 };

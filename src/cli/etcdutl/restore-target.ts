@@ -14,7 +14,8 @@ export function stagingDirOf(dataDir: string): string {
 }
 
 export function stagingWalDir(dataDir: string, walDir: string): string {
-  const [member, wal] = [resolve(dataDir, 'member'), resolve(walDir)];
+  const member = resolve(dataDir, 'member');
+  const wal = resolve(walDir);
   return wal.startsWith(member + sep) ? join(stagingDirOf(dataDir), wal.slice(member.length)) : wal;
 }
 

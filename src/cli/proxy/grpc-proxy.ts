@@ -92,7 +92,8 @@ export async function startGrpcProxy(call: Call, log: Log): Promise<RunningProxy
 }
 
 function flagProblem({ flag }: Call): string | null {
-  const [prefix, ttl] = [flag('resolver-prefix'), Number(flag('resolver-ttl'))];
+  const prefix = flag('resolver-prefix');
+  const ttl = Number(flag('resolver-ttl'));
   if (prefix !== '' && ttl < 1) return `invalid resolver-ttl ${ttl}`;
   if (prefix === '' && ttl > 0) return 'invalid resolver-prefix ""';
   if (prefix !== '' && flag('advertise-client-url') === '')

@@ -120,7 +120,8 @@ export class Lease implements AsyncDisposable {
     this.#renewedAt = sentAt;
     this.#stopTimers();
     const { waits } = this.#requester;
-    const [ttlMs, ageMs] = [ttl * 1000, waits.now() - sentAt];
+    const ttlMs = ttl * 1000;
+    const ageMs = waits.now() - sentAt;
     this.#stopExpiry = waits.after(ttlMs - ageMs, () =>
       this.#end(new LeaseEndedError('the lease has expired: it was not renewed in time')),
     );

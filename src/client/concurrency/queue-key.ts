@@ -105,7 +105,8 @@ export class QueueKey {
 
   /** Replaces the value. Returns false if the key was deleted. */
   write(value: Text, options: CallOptions = {}): Promise<boolean> {
-    const [shared, { waits }] = [this.#shared, this.#requester];
+    const shared = this.#shared;
+    const { waits } = this.#requester;
     const { signal, timeoutMs = this.#requester.timeoutMs } = options;
     checkTimeout(timeoutMs);
     const deadline = waits.now() + timeoutMs;

@@ -81,7 +81,8 @@ export class Endpoints {
 
   /** Connects to `url`. Without one, races all endpoints, with a head start for the preferred. */
   async connect(url: string | undefined, timeoutMs: number): Promise<Link> {
-    const [preferred, others] = [this.#preferred, this.#urls.slice(1)];
+    const preferred = this.#preferred;
+    const others = this.#urls.slice(1);
     const first = this.#dial(url ?? preferred);
     if (url !== undefined || others.length === 0) return first;
     const deadline = this.#waits.now() + Math.min(HEAD_START_MS, timeoutMs / 4);

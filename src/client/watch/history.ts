@@ -70,7 +70,8 @@ export async function* changesOf(
   const [olds, news] = [before, after].map((revision) => client.range({ prefix }, { revision }));
   const next = async (side: typeof olds): Promise<KeyValue | null> =>
     (await side?.next())?.value ?? null;
-  let [old, now] = [await next(olds), await next(news)];
+  let old = await next(olds);
+  let now = await next(news);
   while (old !== null || now !== null) {
     const order = old === null ? 1 : now === null ? -1 : Buffer.compare(old.keyBytes, now.keyBytes);
     if (order < 0) yield [old, null];

@@ -28,8 +28,18 @@ export type Resource = keyof typeof RESOURCES;
 
 /** Not offered on a cluster's member: they affect all members, and a stopped one has no path. */
 const CLUSTER_WIDE = [
-  ...['advance', 'heal', 'reset', 'checkpoint', 'rewind', 'serverLog'],
-  ...['stop', 'crash', 'restart', 'close', 'beginTest', 'endTest'],
+  'advance',
+  'heal',
+  'reset',
+  'checkpoint',
+  'rewind',
+  'serverLog',
+  'stop',
+  'crash',
+  'restart',
+  'close',
+  'beginTest',
+  'endTest',
 ];
 
 const optional = (description: string): Schema => ({ type: ['string', 'null'], description });

@@ -34,7 +34,8 @@ export class Ports {
   async take(): Promise<number> {
     if (this.#range === undefined) return 0;
     const [first, last] = parsePortRange(this.#range);
-    const [count, start] = [last - first + 1, turn++];
+    const count = last - first + 1;
+    const start = turn++;
     for (let i = 0; i < count; i++) {
       const port = first + ((start + i) % count);
       if (taken.has(port)) continue;

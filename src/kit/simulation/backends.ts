@@ -101,7 +101,8 @@ export class SimulatedBackends {
 
   port(access: Access): Backends {
     const { disk } = access;
-    const [files, snapDir] = [this.#files, this.#snapDir];
+    const files = this.#files;
+    const snapDir = this.#snapDir;
     return {
       open: (path, onDamage) => this.#open(access, path, onDamage),
       async isMissing() {

@@ -186,7 +186,8 @@ export async function damagedBackendOf(stored: DamageableRows): Promise<DamagedB
   return new DamagedBackend({
     digests,
     records(from, to) {
-      const [first, end] = [from.toString('latin1'), to.toString('latin1')];
+      const first = from.toString('latin1');
+      const end = to.toString('latin1');
       return records.filter(([key]) => key >= first && key < end);
     },
     async value({ offset }) {

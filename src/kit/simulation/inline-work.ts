@@ -12,8 +12,17 @@ import { intercept, sharedPatches } from './escapes.ts';
 import { withoutGlobals } from './globals.ts';
 
 const COMPRESSION = [
-  ...['gzip', 'gunzip', 'unzip', 'deflate', 'inflate', 'deflateRaw', 'inflateRaw'],
-  ...['brotliCompress', 'brotliDecompress', 'zstdCompress', 'zstdDecompress'],
+  'gzip',
+  'gunzip',
+  'unzip',
+  'deflate',
+  'inflate',
+  'deflateRaw',
+  'inflateRaw',
+  'brotliCompress',
+  'brotliDecompress',
+  'zstdCompress',
+  'zstdDecompress',
 ];
 const KEY_DERIVATION = ['pbkdf2', 'scrypt', 'hkdf'];
 const STANDARD_OUTPUTS: readonly unknown[] = [1, 2];

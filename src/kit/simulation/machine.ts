@@ -219,7 +219,8 @@ export class Machine {
 
   /** Shuts the member down gracefully, like SIGTERM. */
   stop(): void {
-    const [running, member] = [this.running, this.#member];
+    const running = this.running;
+    const member = this.#member;
     if (running === null || member === null) return;
     this.note('is stopped');
     this.#isStopping = true;

@@ -159,7 +159,8 @@ class WorkerFaults {
   }
 
   #kindDue(moment: Moment, rpc: string): SimulationFault | undefined {
-    const [armed, recovery] = [this.#armed, this.#recovery];
+    const armed = this.#armed;
+    const recovery = this.#recovery;
     if (recovery?.moment === moment) {
       const count = recovery.messages.get(rpc) ?? 0;
       recovery.messages.set(rpc, count + 1);
@@ -187,7 +188,8 @@ class WorkerFaults {
   }
 
   #arm(): void {
-    const [injector, random] = [this.#injector, this.#random];
+    const injector = this.#injector;
+    const random = this.#random;
     const kind = oneOf(random, this.#kinds);
     const isLate = kind === 'late-delivery';
     const left = random.below(isLate ? WRITES_MAX : RESPONSES_MAX);
@@ -203,7 +205,8 @@ class WorkerFaults {
 
   /** Chooses the details of a fault that strikes now, and plans what follows it. */
   #choose(kind: SimulationFault, at: number): Fault {
-    const [injector, random] = [this.#injector, this.#random];
+    const injector = this.#injector;
+    const random = this.#random;
     const longest = random.below(2) === 0 ? SHORT_MS_MAX : Math.floor(injector.durationMs / 2);
     const duration = kind === 'connection-reset' ? 0 : 1 + random.below(longest + 1);
     const isPartial = kind === 'worker-partition' && random.below(2) === 0;

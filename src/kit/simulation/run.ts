@@ -126,7 +126,8 @@ export class Run<State> {
   }
 
   async #work(state: State): Promise<void> {
-    const [cluster, plan] = [this.#cluster, this.#plan];
+    const cluster = this.#cluster;
+    const plan = this.#plan;
     const workers = plan.workers.map(([name, work]) =>
       this.#spawn(name, (context) => work({ ...context, state })),
     );
@@ -148,7 +149,8 @@ export class Run<State> {
   }
 
   #spawn(name: string, program: Program): Worker {
-    const [cluster, random] = [this.#cluster, this.#fork()];
+    const cluster = this.#cluster;
+    const random = this.#fork();
     const { simulatesGlobals } = this.#plan;
     const number = this.#plan.members + this.#processes.length + 1;
     const onEvent = (worker: Worker): void => {

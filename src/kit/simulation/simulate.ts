@@ -127,7 +127,8 @@ export async function simulate<State = undefined>(
 async function runSeeds<State>(plan: Plan<State>): Promise<SimulationResult> {
   const faults: Partial<Record<SimulationFault, number>> = {};
   for (const kind of [...plan.faults, ...plan.schedule.map(({ kind }) => kind)]) faults[kind] = 0;
-  const [unused, ineffective] = [new Set(plan.schedule), new Set(plan.schedule)];
+  const unused = new Set(plan.schedule);
+  const ineffective = new Set(plan.schedule);
   const seedsWithoutCalls: number[] = [];
   const hash = createHash('sha256');
   let simulatedMs = 0;

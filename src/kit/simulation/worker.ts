@@ -261,7 +261,8 @@ function clientClockOf(proc: SimProcess): ClientRuntime['clock'] {
   return {
     monotonic: proc.clock.monotonic,
     every(ms, fn) {
-      const [unref, stop] = [proc.ref(), proc.clock.every(ms, fn)];
+      const unref = proc.ref();
+      const stop = proc.clock.every(ms, fn);
       return () => {
         unref();
         stop();

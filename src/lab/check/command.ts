@@ -110,10 +110,18 @@ async function checkAndReport(call: Call): Promise<Report['status']> {
   const [first] = call.args;
   if (first === undefined) throw new Error('check takes at least one patroni.yml');
   const base = resolve(call.flag('out'), `${parse(resolve(first)).name}-check`);
-  const [startedAt, startMs] = [new Date().toISOString(), performance.now()];
+  const startedAt = new Date().toISOString();
+  const startMs = performance.now();
   const progress: Progress = {
-    ...{ readings: [], nodes: {}, failures: [], advice: [], notTested: [] },
-    ...{ sandbox: null, warnings: [], unread: [], accepted: listIn(call, 'accept') },
+    readings: [],
+    nodes: {},
+    failures: [],
+    advice: [],
+    notTested: [],
+    sandbox: null,
+    warnings: [],
+    unread: [],
+    accepted: listIn(call, 'accept'),
   };
   const write = (error: string | null): Report => {
     const { readings, failures, advice } = progress;
@@ -127,7 +135,10 @@ async function checkAndReport(call: Call): Promise<Report['status']> {
     }
     const status = overallStatusOf(failures, defects, error);
     const report: Report = {
-      ...{ name: call.args.join(', '), status, error, startedAt },
+      name: call.args.join(', '),
+      status,
+      error,
+      startedAt,
       isConditional: status === 'passed' && failures.some(({ isConditional }) => isConditional),
       durationMs: Math.round(performance.now() - startMs),
       lab: failures.find(({ lab }) => lab !== null)?.lab ?? null,
@@ -268,13 +279,12 @@ function subjectOf(call: Call): Subject {
     readSupplements((name) => listIn(call, name)),
   );
   return {
-    ...{
-      cluster,
-      options: optionsFor(call, cluster),
-      maxDowntimeMs,
-      accepted: listIn(call, 'accept'),
-    },
-    ...{ walBytes: walBytesOf(call.flag('wal')), failsConditional: call.isSet('fail-conditional') },
+    cluster,
+    options: optionsFor(call, cluster),
+    maxDowntimeMs,
+    accepted: listIn(call, 'accept'),
+    walBytes: walBytesOf(call.flag('wal')),
+    failsConditional: call.isSet('fail-conditional'),
   };
 }
 

@@ -131,7 +131,11 @@ export class PeerProxy {
       this.#update(connection);
     });
     const connection: Connection = {
-      ...{ ...route, isReplication: false, client, server, heldTimer: null },
+      ...route,
+      isReplication: false,
+      client,
+      server,
+      heldTimer: null,
       initialRules: this.#rules.active.map(({ rule }) => rule),
       requests: new Flow(client, server, () => this.#shapeOf(connection, true)),
       responses: new Flow(server, client, () => this.#shapeOf(connection, false)),
@@ -145,7 +149,9 @@ export class PeerProxy {
   }
 
   #shapeOf(route: Route, isRequest: boolean): Shape {
-    let [isHeld, delayMs, bytesPerSecond] = [false, 0, Infinity];
+    let isHeld = false;
+    let delayMs = 0;
+    let bytesPerSecond = Infinity;
     for (const { rule } of this.#rules.active) {
       if (!rule.matches(route)) continue;
       isHeld ||= rule.isHeld === true;

@@ -109,8 +109,10 @@ export async function processTable(): Promise<Process[]> {
   );
   return [...stdout.matchAll(/^ *(\d+) +(\d+) +([^Z ])\S* +(.*)$/gm)].map(
     ([, pid, parent, state, command = '']) => ({
-      ...{ pid: Number(pid), parent: Number(parent) },
-      ...{ isStopped: state === 'T', command },
+      pid: Number(pid),
+      parent: Number(parent),
+      isStopped: state === 'T',
+      command,
     }),
   );
 }

@@ -42,7 +42,8 @@ const portsFrom = (first: number) => ({
 
 export function portsOf(plan: Pick<Plan, 'nodes' | 'members' | 'firstPort'>): number[] {
   const { client, peer, postgres, rest } = portsFrom(plan.firstPort);
-  const [nodes, members] = [numbers(plan.nodes), numbers(plan.members)];
+  const nodes = numbers(plan.nodes);
+  const members = numbers(plan.members);
   const proxied = [...members.map(peer), ...nodes.map(postgres), ...nodes.map(rest)];
   return [...members.map(client), ...proxied.flatMap((port) => [port, port + PROXY_PORT_OFFSET])];
 }

@@ -22,8 +22,12 @@ interface Misfit {
 const TOOL_MS_MAX = 60_000;
 /** shared_buffers counts pages if it has no unit. */
 const UNITS: Readonly<Record<string, number>> = {
-  ...{ '': 8192, B: 1, kB: 2 ** 10 },
-  ...{ MB: 2 ** 20, GB: 2 ** 30, TB: 2 ** 40 },
+  '': 8192,
+  B: 1,
+  kB: 2 ** 10,
+  MB: 2 ** 20,
+  GB: 2 ** 30,
+  TB: 2 ** 40,
 };
 
 function outputOf(program: string, flag: string): Promise<string | null> {

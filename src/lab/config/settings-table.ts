@@ -40,7 +40,8 @@ const ELECTION: Topic[] = ['durability', 'availability', 'leader'];
 const TIMING: Topic[] = ['primaries', 'availability', 'leader'];
 const FENCING: Topic[] = ['durability', ...TIMING];
 
-const [DCS, PG] = ['bootstrap/dcs/', 'postgresql/'];
+const DCS = 'bootstrap/dcs/';
+const PG = 'postgresql/';
 const LOGIN = `${PG}authentication/ROLE/`;
 const PARAMETER = `${PG}(parameters|recovery_conf)/`;
 const SWITCHES = 'synchronous_mode synchronous_mode_strict failsafe_mode check_timeline pause';

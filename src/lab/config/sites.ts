@@ -21,7 +21,8 @@ export function parseSites(text: string | undefined, { nodes, members }: Names):
   const sites = new Map<string, string[]>();
   if (text === undefined) return sites;
   if (/^\d+$/.test(text)) {
-    const [count, max] = [Number(text), Math.max(nodes.length, members.length)];
+    const count = Number(text);
+    const max = Math.max(nodes.length, members.length);
     if (count < 2 || count > max) throw refuse(`this lab can have from 2 to ${max} sites`);
     for (let site = 0; site < count; site++) {
       const isHere = (_: string, i: number): boolean => i % count === site;
@@ -35,7 +36,8 @@ export function parseSites(text: string | undefined, { nodes, members }: Names):
     if (RESERVED.test(site) || sites.has(site)) throw refuse(`the name ${site} is taken`);
     sites.set(site, names.split(','));
   }
-  const [all, placed] = [[...nodes, ...members], [...sites.values()].flat()];
+  const all = [...nodes, ...members];
+  const placed = [...sites.values()].flat();
   const other = placed.find((name) => !all.includes(name));
   if (other !== undefined) throw refuse(`"${other}" is not one of ${all.join(', ')}`);
   const misplaced = all.find((name) => placed.filter((one) => one === name).length !== 1);

@@ -69,9 +69,19 @@ export function restore(context: Context, kind?: string): Promise<Injected> {
     (member, dataDir, token) => {
       const config = memberConfigOf(lab, member);
       const args = [
-        ...['snapshot', 'restore', backupOf(lab), '--name', member, '--data-dir', dataDir],
-        ...['--initial-cluster', config['initial-cluster'], '--initial-cluster-token', token],
-        ...['--initial-advertise-peer-urls', config['initial-advertise-peer-urls']],
+        'snapshot',
+        'restore',
+        backupOf(lab),
+        '--name',
+        member,
+        '--data-dir',
+        dataDir,
+        '--initial-cluster',
+        config['initial-cluster'],
+        '--initial-cluster-token',
+        token,
+        '--initial-advertise-peer-urls',
+        config['initial-advertise-peer-urls'],
       ];
       const options = { ...asUser(null), timeout: RESTORE_MS_MAX, signal: lab.end.signal };
       return run(process.execPath, ['--no-warnings', etcdutl, ...args], options);
@@ -102,7 +112,8 @@ async function replaceData(
     }
     await Promise.all(lab.members.map((member) => stopProgram(lab, member, 'SIGKILL')));
     for (const member of lab.members) {
-      const [from, to] = [join(prepared, member), join(lab.folder, member)];
+      const from = join(prepared, member);
+      const to = join(lab.folder, member);
       await rm(to, { recursive: true, force: true });
       if (existsSync(from)) renameSync(from, to);
       setToken(lab, member, token);

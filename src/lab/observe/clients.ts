@@ -75,7 +75,8 @@ export class Clients {
 
   async #write(writer: Writer): Promise<void> {
     const { kind, node } = writer;
-    const [id, startMs] = [this.#nextId++, this.#timeline.now()];
+    const id = this.#nextId++;
+    const startMs = this.#timeline.now();
     const write: Write = { id, node: node ?? kind, startMs, endMs: null, outcome: 'unknown' };
     this.#timeline.record.clients[kind]?.push(write);
     writer.isBusy = true;
@@ -87,7 +88,8 @@ export class Clients {
 
   /** A client with one address. Unless it cancels, it opens a connection for each write. */
   #clientOf(login: Login, cancels: boolean): Pick<Writer, 'send' | 'stop'> {
-    const [connection, canceller] = [new Connection(login), new Connection(login)];
+    const connection = new Connection(login);
+    const canceller = new Connection(login);
     const send = async (write: Write): Promise<void> => {
       let timer = setTimeout(() => connection.close(), CONNECT_MS_MAX);
       let cancelled: Promise<unknown> | undefined;

@@ -78,7 +78,8 @@ export async function readFinal(lab: Lab): Promise<{ toMs: number; final: Final 
     const problem = divergenceOf(content, own);
     if (problem !== null) problems.set(content.node, problem);
   }
-  const [notRejoined, rejoinProblems] = [[...problems.keys()], [...problems.values()]];
+  const notRejoined = [...problems.keys()];
+  const rejoinProblems = [...problems.values()];
   return { toMs, final: { ...rows, notRejoined, rejoinProblems } };
 }
 

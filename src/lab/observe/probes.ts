@@ -57,10 +57,21 @@ export class Probes {
   constructor(logins: ReadonlyMap<string, Login>, timeline: Timeline) {
     this.#timeline = timeline;
     this.#probes = [...logins].map(([node, login]) => ({
-      ...{ node, login, reader: new Connection(login), writer: new Connection(login) },
-      ...{ role: 'down', problem: '', askedMs: null, isDelayed: false, newestId: 0 },
-      ...{ received: { lsn: null, nextId: 0 }, receivedSinceId: 0 },
-      ...{ lastWrite: null, said: '', writeProblem: null, blind: null },
+      node,
+      login,
+      reader: new Connection(login),
+      writer: new Connection(login),
+      role: 'down',
+      problem: '',
+      askedMs: null,
+      isDelayed: false,
+      newestId: 0,
+      received: { lsn: null, nextId: 0 },
+      receivedSinceId: 0,
+      lastWrite: null,
+      said: '',
+      writeProblem: null,
+      blind: null,
     }));
   }
 
@@ -163,7 +174,8 @@ export class Probes {
   }
 
   #tick(): void {
-    const [fromMs, toMs] = [this.#tickedMs, this.#timeline.now()];
+    const fromMs = this.#tickedMs;
+    const toMs = this.#timeline.now();
     this.#tickedMs = toMs;
     const wasPaused = toMs - fromMs > PAUSE_MS_MAX;
     if (wasPaused && this.#isRecording) {

@@ -29,7 +29,8 @@ async function awaitLeader(lab: Lab): Promise<string> {
 
 export async function readEffective(lab: Lab) {
   const leader = await awaitLeader(lab);
-  const [dynamic, file] = [dynamicConfigOf(lab), configOf(lab, leader)];
+  const dynamic = dynamicConfigOf(lab);
+  const file = configOf(lab, leader);
   const rows = await lab.probes.query<{ name: string; setting: string }>(
     leader,
     'select name, setting from pg_settings',

@@ -150,12 +150,15 @@ function availabilityOf(
   /** The last acknowledgement of each node that has not failed since. */
   const accepting = new Map<string, number>();
   const outages: Span[] = [];
-  let [lastMs, longestStallMs, hasFailed] = [fromMs, 0, false];
+  let lastMs = fromMs;
+  let longestStallMs = 0;
+  let hasFailed = false;
   const endGap = (endMs: number): boolean => {
     const isOutage = hasFailed || endMs - lastMs > STALL_MS;
     if (isOutage) outages.push([lastMs, endMs]);
     longestStallMs = Math.max(longestStallMs, endMs - lastMs);
-    [lastMs, hasFailed] = [endMs, false];
+    lastMs = endMs;
+    hasFailed = false;
     return isOutage;
   };
   for (const { node, endMs, outcome } of writes.filter(hasEnded).sort(byEnd)) {

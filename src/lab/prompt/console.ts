@@ -60,7 +60,8 @@ export class Console {
 
   async #act(step: Step, print: Print): Promise<void> {
     const session = this.#session;
-    const [startMs, sinceMs] = [session.now(), this.#sinceMs];
+    const startMs = session.now();
+    const sinceMs = this.#sinceMs;
     const backlog = session.record.messages.filter(({ atMs }) => atMs > this.#printedMs);
     for (const message of backlog.slice(-BACKLOG_LINES_MAX)) print(lineOf(message, sinceMs));
     const hasActed = (): boolean =>

@@ -42,7 +42,8 @@ export async function buildSandbox(
   options: LabOptions,
   blueprint: Blueprint,
 ): Promise<Prepared & { sandbox: Sandbox }> {
-  const [{ dir: folder }, { host, layout }] = [options, blueprint];
+  const { dir: folder } = options;
+  const { host, layout } = blueprint;
   const { programs, versions } = host;
   verifyLab(host);
   createNetwork(host, layout);
@@ -56,7 +57,8 @@ export async function buildSandbox(
     writeNodeFiles(machine, disk, { ...blueprint, ca });
     const view = viewOf(machine, disk, layout);
     writeFileSync(join(folder, `${machine.node}.yml`), yaml().stringify(view));
-    const [mounts, archives] = [disk.mounts(), archivesOf(machine.settings)];
+    const mounts = disk.mounts();
+    const archives = archivesOf(machine.settings);
     for (const path of archives) {
       mkdirSync(join(folder, 'archives', path), { recursive: true });
       mounts.push('--bind', join(folder, 'archives', path), path);
@@ -76,7 +78,13 @@ export async function buildSandbox(
     excuses: layout.excuses,
     commandOn: (node, command, tellsPid) => [
       ...confinement(host, must(byNode.get(node), 'a node'), tellsPid ? ['--info-fd', '3'] : []),
-      ...['/usr/bin/env', '-i', '/bin/sh', '-c', `. ${ENV_FILE}; exec "$@"`, 'sh', ...command],
+      '/usr/bin/env',
+      '-i',
+      '/bin/sh',
+      '-c',
+      `. ${ENV_FILE}; exec "$@"`,
+      'sh',
+      ...command,
     ],
     membersOn: (node) => byNode.get(node)?.members ?? [],
     urlsOf: (member) => layout.etcd.members.find(({ name }) => name === member)?.urls ?? [],
@@ -86,9 +94,13 @@ export async function buildSandbox(
     },
   };
   return {
-    ...{ directory: readDirectory(folder), programs, sandbox, isNew: true },
+    directory: readDirectory(folder),
+    programs,
+    sandbox,
+    isNew: true,
     versions: isLenient ? { ...versions, etcd: 'etcd-node' } : versions,
-    ...{ sites: namesOf(options).sites, changes: layout.changes },
+    sites: namesOf(options).sites,
+    changes: layout.changes,
     releasePorts: () => undefined,
   };
 }
@@ -114,9 +126,26 @@ function confinement(
   return [
     ...inNetworkOf(host, node),
     ...(user === null ? [] : [`--setuid=${user.uid}`, `--setgid=${user.gid}`]),
-    ...[host.tools.bwrap, '--unshare-user', '--uid', UID, '--gid', UID, '--cap-drop', 'ALL'],
-    ...['--unshare-ipc', '--unshare-uts', '--hostname', hostname.slice(0, 64), ...flags],
-    ...[...mounts, '--dev', '/dev', '--proc', '/proc', '--chdir', HOME],
+    host.tools.bwrap,
+    '--unshare-user',
+    '--uid',
+    UID,
+    '--gid',
+    UID,
+    '--cap-drop',
+    'ALL',
+    '--unshare-ipc',
+    '--unshare-uts',
+    '--hostname',
+    hostname.slice(0, 64),
+    ...flags,
+    ...mounts,
+    '--dev',
+    '/dev',
+    '--proc',
+    '/proc',
+    '--chdir',
+    HOME,
   ];
 }
 
@@ -140,12 +169,15 @@ function writeMembers(
     writeFileSync(join(folder, name), text, { mode: 0o600 });
   }
   for (const { name } of etcd.isTls ? etcd.members : []) {
-    const [file, url] = [join(folder, `${name}.yml`), `https://127.0.0.1:${portOfMember(name)}`];
+    const file = join(folder, `${name}.yml`);
+    const url = `https://127.0.0.1:${portOfMember(name)}`;
     const config = {
       ...yaml().parse(readFileSync(file, 'utf8')),
-      ...{ 'listen-client-urls': url, 'advertise-client-urls': url },
+      'listen-client-urls': url,
+      'advertise-client-urls': url,
       'client-transport-security': {
-        ...{ 'cert-file': 'lab.crt', 'key-file': 'lab.key' },
+        'cert-file': 'lab.crt',
+        'key-file': 'lab.key',
         ...(etcd.needsCertificate && { 'trusted-ca-file': 'ca.crt' }),
       },
     };

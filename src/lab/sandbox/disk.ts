@@ -69,7 +69,8 @@ export class Disk {
   /** A directory with something to leave out is shared entry by entry. */
   #share(path: string): string[] {
     if (!existsSync(path) || [...this.#own].some((own) => isWithin(path, own))) return [];
-    const [real, hidden] = [realpathSync(path), [...this.#host.hidden.keys()]];
+    const real = realpathSync(path);
+    const hidden = [...this.#host.hidden.keys()];
     if (hidden.some((one) => isWithin(real, one))) return [];
     const { user } = this.#host.programs;
     const isWritten = [...this.#writable].some((one) => isWithin(one, path));

@@ -105,14 +105,19 @@ export async function inspectHost(
     (path) => !paths.some((other) => other !== path && isWithin(path, other)),
   );
   return {
-    ...{ programs: { ...found, patroni, patronictl }, versions, tools, shared },
+    programs: { ...found, patroni, patronictl },
+    versions,
+    tools,
+    shared,
     python: basename(python).startsWith('python') ? python : 'python3',
     machine: await inspectMachine(found.binDir, versions.postgres, options.buffersBytesMax),
     hidden: await findHidden(tools.find, shared, signal),
     namespaces: NAMESPACES.map((kind) => readlinkSync(`/proc/self/ns/${kind}`)),
     env: {
       PATH: [found.binDir, dirname(patroni), ...SYSTEM_PATH].join(':'),
-      ...{ PYTHONPATH, LD_LIBRARY_PATH, PYTHONUSERBASE: join(homedir(), '.local') },
+      PYTHONPATH,
+      LD_LIBRARY_PATH,
+      PYTHONUSERBASE: join(homedir(), '.local'),
     },
   };
 }

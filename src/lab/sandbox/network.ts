@@ -47,7 +47,9 @@ export function createNetwork(host: Host, { machines, etcd }: Layout): void {
     [],
     [
       // What arrives for a node's address is local, but what the lab sends to it goes to the node.
-      ...['rule add pref 2 lookup local', 'rule del pref 0', 'rule add pref 1 iif lo lookup 100'],
+      'rule add pref 2 lookup local',
+      'rule del pref 0',
+      'rule add pref 1 iif lo lookup 100',
       ...all.map((address) => `addr add ${address}/32 dev lo`),
       ...machines.flatMap(({ node, addresses }) => [
         `netns add ${node}`,
@@ -64,7 +66,8 @@ export function createNetwork(host: Host, { machines, etcd }: Layout): void {
         ? restapi.published.host
         : addresses[0];
     ip(inNetworkOf(host, node), [
-      ...['link set lo up', 'link set eth0 arp off up'],
+      'link set lo up',
+      'link set eth0 arp off up',
       ...addresses.map((address) => `addr add ${address}/24 dev eth0 noprefixroute`),
       ...all.map((to) => `route add ${to}/32 dev eth0 src ${sourceFor(to)}`),
     ]);

@@ -147,7 +147,8 @@ function writeCertificates(machine: NodeMachine, disk: Disk, { ca, layout }: Sou
     machine.addresses.includes(one) ? name : [],
   );
   const hosts = [...new Set([...names, ...machine.addresses, 'localhost', '127.0.0.1'])];
-  const [issued, authorities] = [new Set<string>(), new Set<string>()];
+  const issued = new Set<string>();
+  const authorities = new Set<string>();
   for (const { paths, user } of certificatesIn(machine.settings)) {
     const [cert, key = cert, authority] = paths;
     if (authority !== undefined) authorities.add(authority);

@@ -40,9 +40,17 @@ async function runAndReport(call: Call): Promise<Result['status']> {
   if (resolve(path) === `${base}.json`) throw new Error(`the results would overwrite ${path}`);
   const startMs = performance.now();
   let result: Result = {
-    ...{ name, description: '', status: 'error', error: 'the run did not finish' },
-    ...{ startedAt: new Date().toISOString(), durationMs: 0 },
-    ...{ checks: [], steps: [], lab: null, verdict: null, record: null },
+    name,
+    description: '',
+    status: 'error',
+    error: 'the run did not finish',
+    startedAt: new Date().toISOString(),
+    durationMs: 0,
+    checks: [],
+    steps: [],
+    lab: null,
+    verdict: null,
+    record: null,
   };
   // Safety: however this process exits, the results of an earlier run do not stand for this one.
   mkdirSync(call.flag('out'), { recursive: true });

@@ -162,7 +162,8 @@ export class MembershipChanges {
       }
       await this.#checkJoinable(list, member);
       await this.#checkReachedAs(list, member);
-      [clusterId, memberId] = [list.clusterId, member.id];
+      clusterId = list.clusterId;
+      memberId = member.id;
       await record.begin(clusterId, memberId);
       try {
         await this.#remove(list, member);
@@ -250,7 +251,8 @@ export class MembershipChanges {
     const own = (): Member | null => replica.view().members.get(memberId);
     while (own() === null && !stopping.aborted) await pause(clock, APPLY_POLL_MS, stopping);
     await inRounds({ ...this.#deps, signal: stopping }, async () => {
-      const [member, members] = [own(), replica.view().members.list()];
+      const member = own();
+      const members = replica.view().members.list();
       if (member?.isLearner !== true) return;
       // A voter's request to open a Raft stream to this process shows that the voter can reach it.
       // Count such requests however old they are. Raft is running now and serves those streams, and

@@ -110,7 +110,9 @@ export class UnaryCall {
 
   #finish(outcome: Message | EtcdError): void {
     const { observer, monotonic } = this.#calls;
-    const [method, request, caller] = [this.#method, this.#request, this.#caller];
+    const method = this.#method;
+    const request = this.#request;
+    const caller = this.#caller;
     const isAwaited = !caller.cancelled;
     const reported = this.#deliver(outcome);
     // From here on, the transport counts what it has not sent.

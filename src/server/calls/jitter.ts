@@ -46,10 +46,8 @@ function stream(method: StreamMethod, orderPolicy: OrderPolicy, lags: () => bool
   return {
     ...method,
     open(caller, output) {
-      const [requests, responses] = [
-        new Lane(orderPolicy, 'request'),
-        new Lane(orderPolicy, 'event', { stalls: lags() }),
-      ];
+      const requests = new Lane(orderPolicy, 'request');
+      const responses = new Lane(orderPolicy, 'event', { stalls: lags() });
       const end = (error: unknown): void => responses.add(() => output.end(error), false);
       const add = (lane: Lane, bytes: number, step: () => void): void =>
         lane.add(() => {

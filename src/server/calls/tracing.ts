@@ -165,7 +165,8 @@ export class Tracer {
     if (given !== null && !/^0+$/.test(given[1] ?? '') && !/^0+$/.test(given[2] ?? '')) {
       const isSampled = (Number.parseInt(given[3] ?? '', 16) & 1) === 1;
       if (!isSampled) return null;
-      const [traceId, parentId] = [Buffer.from(given[1] ?? '', 'hex'), given[2] ?? ''];
+      const traceId = Buffer.from(given[1] ?? '', 'hex');
+      const parentId = given[2] ?? '';
       return { traceId, parentId: Buffer.from(parentId, 'hex') };
     }
     const low = systemRandom.u64();

@@ -42,12 +42,18 @@ const CONTENT_SECURITY_POLICY = [
 ].join('; ');
 
 const SECURITY = [
-  ...['Content-Security-Policy', CONTENT_SECURITY_POLICY],
-  ...['Cross-Origin-Opener-Policy', 'same-origin'],
-  ...['Cross-Origin-Resource-Policy', 'same-origin'],
-  ...['Referrer-Policy', 'no-referrer'],
-  ...['X-Content-Type-Options', 'nosniff'],
-  ...['X-Frame-Options', 'DENY'],
+  'Content-Security-Policy',
+  CONTENT_SECURITY_POLICY,
+  'Cross-Origin-Opener-Policy',
+  'same-origin',
+  'Cross-Origin-Resource-Policy',
+  'same-origin',
+  'Referrer-Policy',
+  'no-referrer',
+  'X-Content-Type-Options',
+  'nosniff',
+  'X-Frame-Options',
+  'DENY',
 ];
 
 export function readWebUi(directory: URL): WebUiFiles {

@@ -286,7 +286,8 @@ async function readChunk(
   mayShrink: boolean,
 ): Promise<{ kvs: EncodedKeyValue[]; next: Key | null; keys: number }> {
   const kvs: EncodedKeyValue[] = [];
-  let [from, bytes] = [range.key, 0];
+  let from = range.key;
+  let bytes = 0;
   for (;;) {
     const found = context.replica.view().store.chunk({ ...range, key: from }, keys - kvs.length);
     if (found instanceof EtcdError) throw found;
@@ -298,7 +299,8 @@ async function readChunk(
       kvs.length = 0;
       if (mayShrink && half > 0) keys = half;
       else if (!(await waitForRoom(caller, bytes))) throw errors.contextCanceled;
-      [from, bytes] = [range.key, 0];
+      from = range.key;
+      bytes = 0;
       continue;
     }
     if (found.next === null || found.isFull) return { kvs, next: found.next, keys };

@@ -129,7 +129,8 @@ export class EventEncoder {
     const bytes = contiguous(batch.bytes);
     const eventBytesMax = bytesMax - encodeResponse(part).length;
     const responses: Uint8Array[] = [];
-    let [from, to] = [0, 0];
+    let from = 0;
+    let to = 0;
     for (const end of batch.ends) {
       if (to > from && end - from >= eventBytesMax) {
         responses.push(encodeResponse({ ...part, encoded: bytes.subarray(from, to) }));

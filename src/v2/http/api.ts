@@ -52,10 +52,19 @@ export function createV2Api(context: Context): V2Api {
       try {
         const body =
           method === 'PUT' || method === 'POST' ? await bodyOf(context, exchange) : NO_BODY;
-        const [rest, query] = [path.replace(prefix, ''), url.slice(rawPath.length + 1)];
+        const rest = path.replace(prefix, '');
+        const query = url.slice(rawPath.length + 1);
         const isAbandoned = watchClient(context, exchange);
         await handle({
-          ...{ request, response, client, account, common, method, rest, query, body },
+          request,
+          response,
+          client,
+          account,
+          common,
+          method,
+          rest,
+          query,
+          body,
           get cancelled() {
             return isAbandoned();
           },

@@ -115,7 +115,8 @@ export class AuthEndpoints {
       password: json.string('password'),
       roles: json.strings('roles'),
     };
-    const [grant, revoke] = [json.strings('grant'), json.strings('revoke')];
+    const grant = json.strings('grant');
+    const revoke = json.strings('revoke');
     if (given.user !== name)
       throw new HttpError(400, 'User JSON name does not match the name in the URL');
     const hasRoles = hasAny(given.roles);
@@ -138,7 +139,8 @@ export class AuthEndpoints {
     if (call.method === 'DELETE') return accounts.deleteRole(name).then(() => respondEmpty(call));
     const json = JsonFields.parse(call.body);
     const kv = patternsIn(json, 'permissions');
-    const [grant, revoke] = [patternsIn(json, 'grant'), patternsIn(json, 'revoke')];
+    const grant = patternsIn(json, 'grant');
+    const revoke = patternsIn(json, 'revoke');
     if (json.string('role') !== name)
       throw new HttpError(400, 'Role JSON name does not match the name in the URL');
     if (!hasAny(grant.read, grant.write, revoke.read, revoke.write)) {

@@ -28,7 +28,13 @@ export interface Context extends Pick<RuntimePorts, 'clock' | 'yieldToLoop'> {
 /** The headers of a successful `/v2/keys` response. */
 export function indexHeaders({ replica }: Context, index: number): string[] {
   return [
-    ...['Content-Type', JSON_TYPE, 'X-Etcd-Index', String(index)],
-    ...['X-Raft-Index', String(replica.commit), 'X-Raft-Term', String(replica.term)],
+    'Content-Type',
+    JSON_TYPE,
+    'X-Etcd-Index',
+    String(index),
+    'X-Raft-Index',
+    String(replica.commit),
+    'X-Raft-Term',
+    String(replica.term),
   ];
 }

@@ -49,7 +49,8 @@ export class Pinger {
   }
 
   #check(): void {
-    const [clock, { intervalMs, timeoutMs }] = [this.#clock, this.#keepAlive];
+    const clock = this.#clock;
+    const { intervalMs, timeoutMs } = this.#keepAlive;
     const leftMs = this.#lastReadMs + intervalMs - clock.monotonic();
     this.#stopTimer?.();
     if (leftMs > 0) {

@@ -285,7 +285,8 @@ export class Session implements FrameSink, StreamSession {
 
   #onGoAway(payload: Buffer): void {
     const lastId = payload.readUInt32BE() & STREAM_ID_MAX;
-    const [code, debug] = [payload.readUInt32BE(4), payload.toString('latin1', GOAWAY_BYTES)];
+    const code = payload.readUInt32BE(4);
+    const debug = payload.toString('latin1', GOAWAY_BYTES);
     // A graceful shutdown repeats its GOAWAY without the reason.
     if (this.#goAway === null || code !== ErrorCode.NO_ERROR)
       this.#goAway = goAwayText(code, debug);

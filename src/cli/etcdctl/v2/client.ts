@@ -51,11 +51,9 @@ export class Client {
   }
 
   static async open(call: Call): Promise<Client> {
-    const [cert, key, cacert] = [
-      setting(call, 'cert-file'),
-      setting(call, 'key-file'),
-      setting(call, 'ca-file'),
-    ];
+    const cert = setting(call, 'cert-file');
+    const key = setting(call, 'key-file');
+    const cacert = setting(call, 'ca-file');
     const { username, password } = loginOf(setting(call, 'username'), '', 'Password: ', call);
     const endpoints = await endpointsOf(call);
     if (call.isSet('debug')) call.err(`Cluster-Endpoints: ${endpoints.join(', ')}\n`);

@@ -78,7 +78,8 @@ export class BackendRemains {
     let head = { total: -1, sequence: -1 };
     for await (const entries of newest(level, Keys.DIGEST, Keys.BATCH)) {
       for (let at = 0; at < entries.length; at++) {
-        const [key, record] = [entries.keyAt(at), entries.valueAt(at)];
+        const key = entries.keyAt(at);
+        const record = entries.valueAt(at);
         if (entries.isDeletedAt(at) || !isIntact(crc32c(key), record)) continue;
         const name = key.toString('latin1');
         if (name !== Keys.HEAD) digests.push(decodeDigest(name.slice(1), payloadOf(record)));
@@ -106,7 +107,8 @@ export class BackendRemains {
         bytes += row.value.length;
         if (bytes < STEP_BYTES) continue;
         yield rows;
-        [rows, bytes] = [[], 0];
+        rows = [];
+        bytes = 0;
       }
       yield rows;
     }

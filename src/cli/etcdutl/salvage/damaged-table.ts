@@ -106,7 +106,8 @@ function* leadingBlocks(file: Buffer): Generator<Block> {
 }
 
 function blockEnd(file: Buffer, start: number): number | null {
-  let [sum, summed] = [0, start];
+  let sum = 0;
+  let summed = start;
   for (let type = start; type + TRAILER_BYTES <= file.length; type++) {
     if ((file[type] as number) > 1) continue;
     sum = crc32c(file, sum, summed, type + 1);

@@ -82,7 +82,8 @@ export function revisionOf(key: string): Revision | null {
 }
 
 function revisionsOf({ first, last }: Span): string {
-  const [low, high] = [revisionOf(first) ?? 1, revisionOf(last)];
+  const low = revisionOf(first) ?? 1;
+  const high = revisionOf(last);
   if (high === null) return `from revision ${low} on`;
   return low === high ? `of revision ${low}` : `of revisions ${low} to ${high}`;
 }
@@ -125,7 +126,8 @@ class Names {
     const claim = decoded(bytes);
     if (claim === null || claim.key === '' || claim.modRevision !== revisionOf(row)) return false;
     const { key, createRevision, modRevision, version } = claim;
-    const [read, named] = [store.get(key, Math.max(modRevision, finished)), this.#last.get(key)];
+    const read = store.get(key, Math.max(modRevision, finished));
+    const named = this.#last.get(key);
     const before = (named?.modRevision ?? 0) > (read?.modRevision ?? 0) ? named : read;
     const isUpdate = before?.createRevision === createRevision && before.version + 1 === version;
     const isCreation = version === 1 && createRevision === modRevision;

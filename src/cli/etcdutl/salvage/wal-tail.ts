@@ -156,7 +156,9 @@ class Tail {
     const position = entry.index - this.#applied.index - 1;
     if (position <= 0) {
       // An entry replaces all from its index on, so no earlier damage matters.
-      [this.#entries, this.#later, this.problem] = [[], [], null];
+      this.#entries = [];
+      this.#later = [];
+      this.problem = null;
       if (position < 0) this.#termAtApplied = position === -1 ? entry.term : null;
     } else {
       // Damaged records may have replaced the entry before this one, unless both have one term.
@@ -165,7 +167,8 @@ class Tail {
         this.problem ??= `the WAL lacks entries before index ${entry.index}`;
       }
     }
-    [this.#lastIndex, this.#skipped] = [entry.index, 0];
+    this.#lastIndex = entry.index;
+    this.#skipped = 0;
     if (this.problem !== null) this.#later.push(entry);
     else if (position >= 0) {
       this.#entries.length = position;
@@ -181,7 +184,9 @@ class Tail {
     }
     if (position === -1 && (this.#termAtApplied ?? term) !== term) {
       // A received snapshot has replaced the log.
-      [this.#entries, this.#termAtApplied, this.#lastIndex] = [[], term, index];
+      this.#entries = [];
+      this.#termAtApplied = term;
+      this.#lastIndex = index;
     }
     this.#lastIndex = Math.max(this.#lastIndex, index);
   }

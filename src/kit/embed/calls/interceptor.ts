@@ -41,12 +41,24 @@ type Response = Message | Promise<Message>;
  * response. After any other error the request was refused, or its outcome is unknown.
  */
 const RESULTS: ReadonlySet<unknown> = new Set([
-  ...[errors.keyNotFound, errors.compacted, errors.futureRev],
-  ...[errors.leaseNotFound, errors.leaseExist],
-  ...[errors.sessionExpired, errors.electionNotLeader, errors.electionNoLeader],
-  ...[errors.memberExist, errors.memberNotFound, errors.memberNotLearner, errors.peerUrlExist],
-  ...[errors.userAlreadyExist, errors.userNotFound, errors.roleAlreadyExist, errors.roleNotFound],
-  ...[errors.roleNotGranted, errors.permissionNotGranted],
+  errors.keyNotFound,
+  errors.compacted,
+  errors.futureRev,
+  errors.leaseNotFound,
+  errors.leaseExist,
+  errors.sessionExpired,
+  errors.electionNotLeader,
+  errors.electionNoLeader,
+  errors.memberExist,
+  errors.memberNotFound,
+  errors.memberNotLearner,
+  errors.peerUrlExist,
+  errors.userAlreadyExist,
+  errors.userNotFound,
+  errors.roleAlreadyExist,
+  errors.roleNotFound,
+  errors.roleNotGranted,
+  errors.permissionNotGranted,
 ]);
 
 export class Interceptor {

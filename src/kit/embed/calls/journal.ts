@@ -119,7 +119,8 @@ export class Journal {
   }
 
   read(last = this.#capacity): Omit<CallLog, 'unhitFaults'> {
-    const [dropped, lastId] = [this.#dropped, this.#lastId];
+    const dropped = this.#dropped;
+    const lastId = this.#lastId;
     const entries = this.#entriesAfter(lastId - last).map((entry) =>
       entry.type === 'call' ? entry.toCall() : { ...entry },
     );

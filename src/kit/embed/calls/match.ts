@@ -81,7 +81,8 @@ export function keyMatcher(
   filter: KeyFilter,
   method: string | null,
 ): (spans: readonly Span[]) => boolean {
-  const [key, prefix] = [keyOption('key', filter.key), keyOption('prefix', filter.prefix)];
+  const key = keyOption('key', filter.key);
+  const prefix = keyOption('prefix', filter.prefix);
   const first = key ?? prefix;
   if (first === null) return () => true;
   if (key === '') throw new ValueError('option key must not be empty');

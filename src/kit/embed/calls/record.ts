@@ -91,7 +91,8 @@ export class CallRecord {
     this.lease = request.lease || request.id || null;
     this.requestedRevision = request.revision || request.startRevision || null;
     if (this.method === 'txn') {
-      const [success, failure] = [hasWrite(request.success), hasWrite(request.failure)];
+      const success = hasWrite(request.success);
+      const failure = hasWrite(request.failure);
       this.#branchWrites = { success, failure };
       this.isWrite = success || failure;
     }

@@ -395,7 +395,8 @@ export class Group {
         throw new ValueError(`a link needs a name that no open link has, not "${name}"`);
       }
       const { kit } = this.plan;
-      const [proxy, ports] = [new FaultProxy(this.time.linkClock, kit.host), new Ports(kit)];
+      const proxy = new FaultProxy(this.time.linkClock, kit.host);
+      const ports = new Ports(kit);
       const link: Link = new Link({
         name,
         isAdvertised,

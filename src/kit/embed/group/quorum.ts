@@ -37,7 +37,8 @@ export function isRejoining(
   leader: Host,
   commit: number,
 ): boolean {
-  const [own, leading] = [host.running?.replica, leader.running?.replica];
+  const own = host.running?.replica;
+  const leading = leader.running?.replica;
   if (own === undefined || leading === undefined || !host.isActive) return false;
   const isDisturbed = network.faults.has(
     ({ covers }) => covers(host.name, leader.name) || covers(leader.name, host.name),

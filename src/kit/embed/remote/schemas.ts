@@ -199,7 +199,8 @@ export const EVENTS: Schema = {
 
 export function eventsAsJson(events: readonly WatchEvent[]): object[] {
   return events.map(({ type, keyBytes, bytes, createRevision, modRevision, version, lease }) => {
-    const [key, value] = [textOrBase64(keyBytes), textOrBase64(bytes)];
+    const key = textOrBase64(keyBytes);
+    const value = textOrBase64(bytes);
     return { type, key, value, createRevision, modRevision, version, lease: String(lease) };
   });
 }

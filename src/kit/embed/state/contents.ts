@@ -72,7 +72,8 @@ async function pairsOfSnapshot(path: string): Promise<readonly Pair[]> {
 export async function dumpOf(client: EtcdClient): Promise<Record<string, SeedValue>> {
   const found: [Uint8Array, SeedValue][] = [];
   for await (const { keyBytes, bytes } of client.range({ prefix: '' })) {
-    const [key, value] = [textOrBase64(keyBytes), textOrBase64(bytes)];
+    const key = textOrBase64(keyBytes);
+    const value = textOrBase64(bytes);
     found.push([keyBytes, typeof key === 'string' ? value : { key, value }]);
   }
   return byName(found);

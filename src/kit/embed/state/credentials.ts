@@ -48,7 +48,8 @@ export function rootLogin(auth: true | AuthOptions): { username: string; passwor
 export async function enableAuth({ auth }: EtcdClient, given: true | AuthOptions): Promise<void> {
   if (await auth.isEnabled()) return;
   const wanted = { [ROOT]: rootLogin(given), ...(given === true ? {} : given.users) };
-  const [users, roles] = [await auth.users(), await auth.roles()];
+  const users = await auth.users();
+  const roles = await auth.roles();
   for (const [name, { password, read = [], readWrite = [] }] of Object.entries<AuthUser>(wanted)) {
     if (!users.includes(name)) await auth.addUser(name, password);
     if (!roles.includes(name)) await auth.addRole(name);

@@ -106,7 +106,8 @@ export class SavedKeys {
     const writes: { key: Key; pair: EncodedKeyValue | null; rank: number }[] = [];
     const expired: Key[] = [];
     yield* visitEach(this.#dirtyKeys, (key) => {
-      const [saved, present] = [this.#pairs.get(key) ?? null, store.pair(key, revision)];
+      const saved = this.#pairs.get(key) ?? null;
+      const present = store.pair(key, revision);
       if (isSame(saved, present)) return void this.#dirtyKeys.delete(key);
       if (!covers(scope, key)) return;
       const lease = saved === null ? NO_LEASE : leaseOf(saved);

@@ -40,15 +40,19 @@ export class Activity {
   }
 
   async settled(): Promise<void> {
-    let [quietTurns, quietMs, busyTurns] = [0, 0, 0];
+    let quietTurns = 0;
+    let quietMs = 0;
+    let busyTurns = 0;
     while (quietTurns < QUIET_TURNS || (this.#awaited.size > 0 && quietMs < RESPONSE_MS_MAX)) {
-      const [events, beganMs] = [this.#events, systemClock.monotonic()];
+      const events = this.#events;
+      const beganMs = systemClock.monotonic();
       await new Promise<void>((resolve) => systemClock.defer(resolve));
       quietTurns++;
       quietMs += Math.min(systemClock.monotonic() - beganMs, TURN_MS_MAX);
       if (events === this.#events) continue;
       if (++busyTurns > BUSY_TURNS_MAX) return;
-      [quietTurns, quietMs] = [0, 0];
+      quietTurns = 0;
+      quietMs = 0;
     }
     for (const { route } of this.#awaited) this.#stalled.add(route);
     this.#awaited.clear();

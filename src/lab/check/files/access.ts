@@ -49,7 +49,8 @@ function covers(network: string, host: string | undefined): Answer {
   if (network === 'all' || network.toLowerCase() === host?.toLowerCase()) return 'yes';
   if (network === 'localhost' || network === 'samehost') return answerIf(isLoopback(host ?? ''));
   const [base = '', bits] = network.split('/');
-  const [family, ownFamily] = [isIP(base), isIP(host ?? '')];
+  const family = isIP(base);
+  const ownFamily = isIP(host ?? '');
   if (family === 0) return 'maybe';
   if (host === undefined || ownFamily === 0) {
     if (family === 4 && bits === '0') return 'yes';
@@ -106,8 +107,11 @@ function matchOf(rule: string, caller: Caller, isTls: boolean): { match: Answer;
   const [type = '', databases = '', users = '', address = '', ...rest] = fields;
   if (type.startsWith('include')) return { match: 'maybe', method: 'include' };
   const transports: Readonly<Record<string, Answer>> = {
-    ...{ host: 'yes', hostnogssenc: 'yes', hostgssenc: 'maybe' },
-    ...{ hostssl: answerIf(isTls), hostnossl: answerIf(!isTls) },
+    host: 'yes',
+    hostnogssenc: 'yes',
+    hostgssenc: 'maybe',
+    hostssl: answerIf(isTls),
+    hostnossl: answerIf(!isTls),
   };
   const hasMask = isIP(address) !== 0 && isIP(rest[0] ?? '') !== 0;
   const network = hasMask ? `${address}/${prefixOf(rest[0] ?? '')}` : address;

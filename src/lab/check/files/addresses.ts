@@ -83,7 +83,8 @@ export class Addresses {
   /** Whether the node of `file` may admit that role from `address`, by number or by name. */
   mayAdmit(file: NodeFile, address: string, role = 'replication', all = hbaOf(file)): boolean {
     const name = valueAt(file.settings, `postgresql.authentication.${role}.username`);
-    const [database, user] = [role === 'replication' ? null : 'postgres', name?.toString()];
+    const database = role === 'replication' ? null : 'postgres';
+    const user = name?.toString();
     const rules = all?.map((rule) => this.#resolved(rule));
     return !rules || admits(rules, { database, user, host: address, tls: 'maybe' }).answer !== 'no';
   }

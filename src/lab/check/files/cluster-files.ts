@@ -303,7 +303,8 @@ const INITIAL_HBA = ['host all,replication all 127.0.0.1/32 trust'];
 /** Undefined if the files do not have the rules that PostgreSQL uses. */
 export function hbaOf(file: NodeFile): readonly unknown[] | undefined {
   if (parameterOf(file, 'hba_file') !== undefined) return file.hba;
-  const [own, initial] = [postgresqlOf(file, 'pg_hba'), valueAt(file.settings, 'bootstrap.pg_hba')];
+  const own = postgresqlOf(file, 'pg_hba');
+  const initial = valueAt(file.settings, 'bootstrap.pg_hba');
   // Patroni overwrites pg_hba.conf with these.
   if (Array.isArray(own) && own.length > 0) return own;
   const isCopied = [undefined, postgresqlOf(file, 'data_dir')].includes(

@@ -63,7 +63,8 @@ function* placesIn(settings: Settings): Generator<[path: string, place: string |
 
 /** `unread` are the keys that Patroni reads nowhere, such as labels and misspelt settings. */
 export function misplacedIn({ nodes }: ClusterFiles): { warnings: Warning[]; unread: string[] } {
-  const [warnings, unread] = [new Map<string, Warning>(), new Set<string>()];
+  const warnings = new Map<string, Warning>();
+  const unread = new Set<string>();
   for (const { settings } of nodes) {
     for (const [path, place] of placesIn(settings)) {
       const [given, used] = [path, place ?? ''].map((one) =>

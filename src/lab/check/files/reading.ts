@@ -62,8 +62,11 @@ export function bearsOn(
     .some(([, names]) => names.some((name) => check?.startsWith(name) ?? true));
 }
 
-const [LOST, SPLIT, RESUME] = ['no-lost-writes', 'one-primary', 'writes-resume'];
-const [REJOIN, SLOTS] = ['replicas-rejoin', 'no-missed-changes'];
+const LOST = 'no-lost-writes';
+const SPLIT = 'one-primary';
+const RESUME = 'writes-resume';
+const REJOIN = 'replicas-rejoin';
+const SLOTS = 'no-missed-changes';
 export const EVERYTHING = { any: [LOST, SPLIT, RESUME, 'writes-stop', REJOIN, SLOTS] };
 const PROMOTION = { failover: [RESUME], switchover: [RESUME] };
 const REPLICATION = { any: [REJOIN] };
@@ -209,7 +212,8 @@ function* onAddresses(file: NodeFile): Generator<Reading> {
     if (published === undefined || hostOf(file, section) !== undefined) return undefined;
     return `${section}.connect_address in ${file.path} is ${published}`;
   };
-  const [postgres, rest] = [problemOf('postgresql'), problemOf('restapi')];
+  const postgres = problemOf('postgresql');
+  const rest = problemOf('restapi');
   if (postgres !== undefined) {
     const text = `${postgres}, so no other machine can replicate from this node.`;
     yield fails('postgresql-address', FOLLOWING, text);
@@ -317,7 +321,8 @@ function admissionOf(
   caller: NodeFile,
   { role, database }: Use,
 ): Admit | undefined {
-  const [rules, ssl] = [hbaOf(server), parameterOf(server, 'ssl')];
+  const rules = hbaOf(server);
+  const ssl = parameterOf(server, 'ssl');
   const tls = ssl === undefined ? 'maybe' : isOn(ssl) ? 'yes' : 'no';
   const [user, sslmode] = ['username', 'sslmode'].map((key) =>
     textAt(caller, `postgresql.authentication.${role}.${key}`),

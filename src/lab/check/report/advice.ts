@@ -65,7 +65,8 @@ export function planAdvice(
   isPartial = false,
 ): Planned | null {
   const { cluster, options: base } = subject;
-  const [file, names] = [cluster.merged, namesOf(planned(subject).options)];
+  const file = cluster.merged;
+  const names = namesOf(planned(subject).options);
   const all = trials.flatMap((trial) => [...remediesFor(trial, file, names)]);
   const remedies = [...new Map(all.map((remedy) => [describe(remedy), remedy])).values()];
   if (remedies.length === 0) return null;
@@ -95,7 +96,8 @@ export function planAdvice(
     const showsPrice = remedies.some(({ shownBy }) => shownBy === failure.name);
     return showsPrice ? { ...failure, writesWal: false } : [];
   });
-  const [reruns, priceRuns]: [Trial[], Trial[]] = [[], []];
+  const reruns: Trial[] = [];
+  const priceRuns: Trial[] = [];
   const into = (name: string): Trial[] => (wasBad(name) ? reruns : priceRuns);
   const tree = Object.entries(set).map(([path, value]) => nested(path.split('.'), value));
   const diff = [
@@ -108,7 +110,10 @@ export function planAdvice(
     prices: [...new Set(remedies.map(({ price }) => price))],
     parts: [...new Set(remedies.map(({ price }) => price))].map((one) => partOf(one, remedies)),
     command: commandFor(set),
-    ...{ files: [], reruns, priceRuns, unsafeBefore: trials.flatMap(unsafeIn) },
+    files: [],
+    reruns,
+    priceRuns,
+    unsafeBefore: trials.flatMap(unsafeIn),
   };
   const jobs = jobsFor(changed, failures, into, ' with the change');
   return { advice, changed: changed.cluster, jobs };

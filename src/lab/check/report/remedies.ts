@@ -153,8 +153,17 @@ function caseOf(trial: Trial, settings: Effective, file: Settings, names: Requir
     siteSize > Number(valueAt(file, `${DCS}.synchronous_node_count`) ?? 1) &&
     (mayLoseWrites || (failed('writes-resume') && settings.synchronous_mode !== false));
   return {
-    ...{ trial, name, settings, file, names, failed, siteSize },
-    ...{ needsThirdSite, gainsFailover, mayLoseWrites, needsRemoteStandby },
+    trial,
+    name,
+    settings,
+    file,
+    names,
+    failed,
+    siteSize,
+    needsThirdSite,
+    gainsFailover,
+    mayLoseWrites,
+    needsRemoteStandby,
     isStuck: name === 'patroni-hang' && failed('writes-resume') && wasReplaced(trial.record),
   };
 }

@@ -226,7 +226,8 @@ export function tablesOf({ failures, advice: [advice] }: Pick<Report, 'failures'
   const after = changed.sort((a, b) => place(a) - place(b)).map(rowOf);
   // What the lab changed has a list of its own.
   const notesOf = ({ checks: own, lab }: Trial): string[] => {
-    const [changes, all] = [lab?.changes ?? [], own.flatMap(({ notes = [] }) => notes)];
+    const changes = lab?.changes ?? [];
+    const all = own.flatMap(({ notes = [] }) => notes);
     const others = all.filter((note) => !changes.map(noteOn).includes(note));
     return [...others, ...linesOn(changes.filter(({ kind }) => kind === 'ignored'))];
   };

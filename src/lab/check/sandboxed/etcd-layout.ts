@@ -51,7 +51,10 @@ export function placeEtcd(nodes: readonly NodeFile[], addresses: Addresses, coun
     return { name, urls: hosts.map((one) => `http${isTls ? 's' : ''}://${one.name}:${one.port}`) };
   });
   const etcd: EtcdLayout = {
-    ...{ members, entrances, isTls, needsCertificate: Boolean(cert) },
+    members,
+    entrances,
+    isTls,
+    needsCertificate: Boolean(cert),
     hasV2: files.some((file) => dcsKeyOf(file) === 'etcd'),
     // The first file has the right password of a user.
     passwords: new Map(files.flatMap(credentialsOf).reverse()),

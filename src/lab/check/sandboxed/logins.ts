@@ -71,8 +71,18 @@ async function tryLogin(lab: Lab, [client, server]: Pair, use: 'replication' | '
   const [name = host] = hostsOf(valueAt(server.settings, 'postgresql.connect_address'));
   const target = `service=${role} ${role === 'replication' ? 'replication=true' : 'dbname=postgres'}`;
   const reason = await refusalOf(lab, client.node, () => [
-    ...['env', `PGSERVICEFILE=${LOGINS_FILE}`, join(lab.binDir, 'psql'), '-Xw'],
-    ...['-h', name, '-p', `${port}`, '-d', target, '-c', 'SHOW port'],
+    'env',
+    `PGSERVICEFILE=${LOGINS_FILE}`,
+    join(lab.binDir, 'psql'),
+    '-Xw',
+    '-h',
+    name,
+    '-p',
+    `${port}`,
+    '-d',
+    target,
+    '-c',
+    'SHOW port',
   ]);
   if (reason === null) return [];
   const text = `${nameOf(lab, server.node)} does not admit ${use} from ${nameOf(lab, client.node)}: ${reason}`;

@@ -52,7 +52,10 @@ export function layoutOf(cluster: ClusterFiles, options: Options, addsNode = fal
     ] as const;
     const hosted = etcd.entrances.filter(({ host }) => isComplete && own.includes(host));
     return {
-      ...{ node: file.node, settings, env: file.env, addresses: own },
+      node: file.node,
+      settings,
+      env: file.env,
+      addresses: own,
       hostname: [...addresses.hosts].find(([, one]) => one === file.address)?.[0] ?? file.node,
       postgresql: serviceOf(completed, 'postgresql', addresses),
       restapi: serviceOf(completed, 'restapi', addresses),
@@ -132,7 +135,8 @@ function copiesOf(given: readonly Placed[], count: number, addresses: Addresses)
     .map((host) => addresses.find(host) ?? addresses.name(host, addresses.choose()))
     .filter((address) => addresses.mayAdmit(first, address));
   return Array.from({ length: count - given.length }, (_, i) => {
-    const [node, address] = [`pg${given.length + i + 1}`, peers[i] ?? addresses.choose()];
+    const node = `pg${given.length + i + 1}`;
+    const address = peers[i] ?? addresses.choose();
     const swap = (text: unknown): string =>
       String(text).replace(/[\w.-]+/g, (word) => {
         if (own.includes(word)) return address;

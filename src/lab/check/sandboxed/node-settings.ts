@@ -144,7 +144,9 @@ function withHba(file: Placed, { added, standIns }: Context): Settings {
     ...[LAB_ADDRESS, LAB_LOOPBACK].map((address) => `host all all ${address}/32 trust`),
     ...added.map((address) => `host all,replication all ${address}/32 md5`),
   ];
-  const [{ settings }, rules, initial] = [file, hbaOf(file), 'bootstrap.pg_hba'];
+  const { settings } = file;
+  const rules = hbaOf(file);
+  const initial = 'bootstrap.pg_hba';
   const isInitial = rules && rules !== file.hba && rules !== postgresqlOf(file, 'pg_hba');
   const path = isInitial ? initial : 'postgresql.pg_hba';
   standIns.add(path, rules ? CLIENTS : MISSING, rules ? null : 'pg_hba-unknown');
@@ -199,7 +201,8 @@ function withPrograms(file: Placed, { host, standIns }: Context): Settings {
   let { settings } = file;
   const own = String(postgresqlOf(file, 'bin_dir') ?? '');
   if (host && own && resolve(own) !== host.programs.binDir) {
-    const [{ binDir }, { postgresMajor: used }] = [host.programs, host.machine];
+    const { binDir } = host.programs;
+    const { postgresMajor: used } = host.machine;
     const named = Number(/\d+/.exec(own)?.[0] ?? used);
     const text = `the PostgreSQL in ${own} behaves as version ${used} does (--postgres-bin)`;
     const condition = named === used ? null : onlyIf('postgres-version', FOLLOWING, text);

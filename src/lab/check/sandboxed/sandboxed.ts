@@ -27,15 +27,38 @@ async function withWorker(
 ): Promise<void> {
   const args = [
     ...(host.programs.user === null ? ['--unshare-user', '--uid', '0', '--gid', '0'] : []),
-    ...['--unshare-net', '--unshare-pid', '--unshare-ipc', '--die-with-parent', '--cap-add', 'ALL'],
-    ...['--ro-bind', '/', '/', '--dev', '/dev', '--proc', '/proc', '--tmpfs', '/run'],
-    ...['--bind', dirname(dir), dirname(dir), '--setenv', 'TMPDIR', dirname(dir)],
-    ...[process.execPath, '--no-warnings', process.argv[1] ?? '', 'lab', WORKER_WORD],
+    '--unshare-net',
+    '--unshare-pid',
+    '--unshare-ipc',
+    '--die-with-parent',
+    '--cap-add',
+    'ALL',
+    '--ro-bind',
+    '/',
+    '/',
+    '--dev',
+    '/dev',
+    '--proc',
+    '/proc',
+    '--tmpfs',
+    '/run',
+    '--bind',
+    dirname(dir),
+    dirname(dir),
+    '--setenv',
+    'TMPDIR',
+    dirname(dir),
+    process.execPath,
+    '--no-warnings',
+    process.argv[1] ?? '',
+    'lab',
+    WORKER_WORD,
   ];
   const child = spawn(host.tools.bwrap, args, {
     serialization: 'advanced',
     stdio: ['ignore', 'ignore', 'pipe', 'ipc'],
-    ...{ detached: true, signal },
+    detached: true,
+    signal,
   });
   let errors = '';
   const note = (text: unknown): void => {

@@ -89,7 +89,8 @@ export class StandIns {
   }
 
   get lists() {
-    const [changes, readings] = [[...this.#changes.values()], [...this.#readings.values()]];
+    const changes = [...this.#changes.values()];
+    const readings = [...this.#readings.values()];
     return { changes, readings, excuses: this.#excuses };
   }
 }

@@ -55,7 +55,8 @@ export class Consumer implements Disposable {
 
   /** Resolves when Patroni has had the time to create the slots and to copy them. */
   async start(): Promise<void> {
-    const [lab, leader] = [this.#lab, leaderOf(this.#lab)];
+    const lab = this.#lab;
+    const leader = leaderOf(this.#lab);
     const ms = timingOf(lab).loopMs + MARGIN_MS;
     this.#lacking.onPrimary = await whoLacks(lab, [...this.#seen.keys()], [leader], '0/0', ms);
     if (this.#lacking.onPrimary !== null) return;

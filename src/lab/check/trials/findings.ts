@@ -270,7 +270,8 @@ function withinBudget(observation: Observation): Conditional {
   if (!resumes) return { status: 'failed', observed: `that exceeds ${budget}` };
   const ms = downtimeOf(verdict);
   if (isUnknown(ms)) return { status: 'unknown', observed: ms.unknown };
-  const [ttlMs, loopMs] = [settings.ttl * 1000, settings.loop_wait * 1000];
+  const ttlMs = settings.ttl * 1000;
+  const loopMs = settings.loop_wait * 1000;
   const downtime = `the downtime of ${seconds(ms)}`;
   if (ms > budgetMs) return { status: 'failed', observed: `${downtime} exceeds ${budget}` };
   if (failure.name === 'node-crash' && ttlMs > budgetMs) {

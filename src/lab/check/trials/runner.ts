@@ -107,7 +107,8 @@ export class Runner {
       for (const one of refusals) if (one.status === 'failed') onRefusal?.(one);
       this.#proven.add(options);
       while (job !== undefined) {
-        const [labsBefore, startedBefore] = [this.#labs.size, this.#labsStarted];
+        const labsBefore = this.#labs.size;
+        const startedBefore = this.#labsStarted;
         const { trial, isFirstLeader, losesDcs } = await run(job.failure, job.demands, logs);
         const fits = (next: Job): boolean =>
           next.options === options && (!next.failure.needsFirstLeader || isFirstLeader);

@@ -53,7 +53,8 @@ export class Strain implements Disposable {
 
 export async function hasRoom(signal: AbortSignal): Promise<boolean> {
   const idleMs = (): number => cpus().reduce((sum, { times }) => sum + times.idle, 0);
-  const [beforeMs, startMs] = [idleMs(), performance.now()];
+  const beforeMs = idleMs();
+  const startMs = performance.now();
   await setTimeout(SAMPLE_MS, undefined, { signal }).catch(() => undefined);
   const share = (idleMs() - beforeMs) / cpus().length / (performance.now() - startMs);
   return !signal.aborted && share >= IDLE_SHARE_MIN && freemem() >= FREE_BYTES_MIN;

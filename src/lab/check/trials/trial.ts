@@ -70,10 +70,24 @@ const REJOIN_MS_MAX = 90_000;
 
 export function unfinished({ name, description }: Failure, error: string, logs: string): Trial {
   return {
-    ...{ name, description, status: 'error', error, logs },
-    ...{ startedAt: new Date().toISOString(), durationMs: 0, checks: [], steps: [] },
-    ...{ lab: null, verdict: null, record: null, resumes: null, wasTooBusy: false },
-    ...{ isConditional: false, walBytes: 0, rebuilt: [], warnings: [] },
+    name,
+    description,
+    status: 'error',
+    error,
+    logs,
+    startedAt: new Date().toISOString(),
+    durationMs: 0,
+    checks: [],
+    steps: [],
+    lab: null,
+    verdict: null,
+    record: null,
+    resumes: null,
+    wasTooBusy: false,
+    isConditional: false,
+    walBytes: 0,
+    rebuilt: [],
+    warnings: [],
   };
 }
 
@@ -132,7 +146,8 @@ export async function runTrial(
     }
     await untilNodes(lab, quiet, 'a healthy cluster', () => whoCannotWrite(session, 0, lab.nodes));
     if (demands.watchesHealthy) warnings.push(...(await recurringErrors(lab)));
-    const [settings, leader] = [await readEffective(lab), leaderOf(lab)];
+    const settings = await readEffective(lab);
+    const leader = leaderOf(lab);
     originMs = session.now();
     // Every client needs rows to lose.
     await Promise.all([sleep(lab, STALL_MS), monitor.time(lab.probes.query(leader, 'select'))]);
@@ -182,14 +197,28 @@ export async function runTrial(
     const evidence = readEvidence();
     const seen = { record, verdict, resumes, rebuilt: evidence.rebuilt.map(({ node }) => node) };
     const checks = checksOf({
-      ...{ ...seen, failure, demands, settings, changes, struckMs, repairedMs, strain },
-      ...{ consumed, evidence, lacksDcs, missingWal: missingWal() },
+      ...seen,
+      failure,
+      demands,
+      settings,
+      changes,
+      struckMs,
+      repairedMs,
+      strain,
+      consumed,
+      evidence,
+      lacksDcs,
+      missingWal: missingWal(),
       hasPrimary,
       skippedWal,
     });
     return outcomeWith({
-      ...{ ...seen, ...judged(checks), error: null, walBytes: demands.walBytes },
-      ...{ lab: { versions, settings, changes }, wasTooBusy: strain !== null },
+      ...seen,
+      ...judged(checks),
+      error: null,
+      walBytes: demands.walBytes,
+      lab: { versions, settings, changes },
+      wasTooBusy: strain !== null,
     });
   } catch (cause) {
     const strain = monitor.problem();
@@ -257,7 +286,8 @@ export function whoCannotWrite(
 /** Returns whether writes succeed while the failure lasts. */
 async function watch(session: Session, { course }: Failure, leader: string, settings: Effective) {
   const { lab } = session;
-  const [ttlMs, loopMs] = [settings.ttl * 1000, settings.loop_wait * 1000];
+  const ttlMs = settings.ttl * 1000;
+  const loopMs = settings.loop_wait * 1000;
   const fromMs = session.now();
   const standbys = lab.nodes.filter((node) => node !== leader);
   const obstacle = () =>

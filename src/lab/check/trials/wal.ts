@@ -38,10 +38,11 @@ async function advance(lab: Lab, bytes: number): Promise<string> {
   let end = '0/0';
   try {
     // The first switch only ends the current segment.
-    for (let [written, size] = [0, 0]; written < bytes; ) {
+    for (let written = 0, size = 0; written < bytes; ) {
       written += size;
       const [row] = await connection.query<{ lsn: string; size: number }>(step);
-      [end, size] = [row?.lsn ?? end, row?.size ?? bytes];
+      end = row?.lsn ?? end;
+      size = row?.size ?? bytes;
       const obstacle = async (): Promise<string | null> =>
         (await connection.query<{ name: string }>(late, [end]))[0]?.name ?? null;
       await until(lab, quiet, 'a standby to receive the WAL', obstacle, SEGMENT_MS_MAX);
