@@ -8,17 +8,17 @@ import { decodeLeaderKey } from '../codec/gen/v3electionpb.ts';
 import { decode, type Reader } from '../codec/wire.ts';
 import { type CallOptions, oneOf, warnOfUnknown } from './options.ts';
 import type { Streamer } from './requester.ts';
-import { type Given, type Method, streamMethods, unaryMethods } from './rpc.ts';
+import { type Method, type PartialRequest, streamMethods, unaryMethods } from './rpc.ts';
 import { type Requests, streamOf } from './transport/stream.ts';
 
 type Unary<M> =
   M extends Method<infer Req, infer Res>
-    ? (request?: Given<Req>, options?: CallOptions) => Promise<Res>
+    ? (request?: PartialRequest<Req>, options?: CallOptions) => Promise<Res>
     : never;
 type Stream<M> =
   M extends Method<infer Req, infer Res>
     ? (
-        requests: Iterable<Given<Req>> | AsyncIterable<Given<Req>>,
+        requests: Iterable<PartialRequest<Req>> | AsyncIterable<PartialRequest<Req>>,
         options?: CallOptions,
       ) => AsyncGenerator<Res, void, undefined>
     : never;

@@ -18,7 +18,7 @@ import { decode, encode, type Reader } from '../codec/wire.ts';
  * A request as the caller passes it. Keys are bytes or strings with one character per byte, IDs are
  * bigints, and omitted fields have protobuf's defaults.
  */
-export type Given<Req> = { readonly [F in keyof Req]?: Plain<Req[F]> };
+export type PartialRequest<Req> = { readonly [F in keyof Req]?: Plain<Req[F]> };
 type Plain<T> = T extends Key
   ? string | Uint8Array
   : T extends LeaseId | MemberId | ClusterId
@@ -29,7 +29,7 @@ type Plain<T> = T extends Key
         ? readonly Plain<Item>[]
         : T extends string | number | boolean | null
           ? T
-          : Given<T>;
+          : PartialRequest<T>;
 
 export interface Method<Req, Res> {
   /** The gRPC path, without the leading slash. */

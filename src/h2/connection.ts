@@ -483,7 +483,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
       if (this.sendWindow > WINDOW_BYTES_MAX) {
         throw new ConnectionError(ErrorCode.FLOW_CONTROL_ERROR, 'connection window overflow');
       }
-      this.account.moved();
+      this.account.noteProgress();
       this.#pumpWaiting();
       return;
     }
@@ -606,7 +606,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   /** Parses frames for one time slice. Returns the rest of the chunk, or `null` if it is done. */
   #read(chunk: Buffer): Buffer | null {
     this.#idle.noteActivity();
-    this.account.heard();
+    this.account.noteInput();
     this.decompressedBytes = 0;
     let left: Buffer | null = null;
     try {

@@ -75,7 +75,7 @@ export class Output {
   drained(): void {
     this.#backlog = 0;
     this.#account.setBackedUp(false);
-    this.#account.moved();
+    this.#account.noteProgress();
   }
 
   flush(): void {

@@ -325,7 +325,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
       host.turnBytes -= Math.max(bytes, FRAME_COST_BYTES);
     }
     if (queue.bytes === 0) this.#queue = null;
-    else if (queue.bytes < before) this.account.moved();
+    else if (queue.bytes < before) this.account.noteProgress();
   }
 
   #sendHeaders(): void {

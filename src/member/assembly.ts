@@ -18,7 +18,7 @@ import type { Unlock } from '../storage/lock.ts';
 import type { Backends, MemberPorts } from './ports.ts';
 import { type RebuildOptions, rebuildBackend } from './rebuild/rebuild.ts';
 import { openRun, type Parts } from './run.ts';
-import type { Served } from './services.ts';
+import type { MemberServices } from './services.ts';
 import type { AuthParts } from './storage.ts';
 import { type StopMode, Supervisor } from './supervisor.ts';
 
@@ -59,7 +59,7 @@ export interface AssembledMember {
    */
   readonly replica: Replica;
   readonly engine: Engine;
-  readonly served: Pick<Served, 'services' | 'methods'>;
+  readonly served: Pick<MemberServices, 'services' | 'methods'>;
   readonly changeMembers: ChangeMembers;
   readonly metricsRegistry: () => Promise<Registry>;
   close(stopMode?: StopMode): Promise<void>;

@@ -52,7 +52,7 @@ import type { ServerTls } from '../tls/server-tls.ts';
 import type { Observation } from './observation.ts';
 import type { Security } from './security.ts';
 
-export interface Served {
+export interface FrontendSources {
   readonly methods: readonly Method[];
   /** Returns the caller's user name, or '' if it has none. */
   readonly nameOf: (caller: Caller) => string;
@@ -83,7 +83,7 @@ export interface Frontend {
    * member needs a quorum before it can serve clients.
    */
   servePeers(http: HttpServer): void;
-  serve(served: Served): void;
+  serve(served: FrontendSources): void;
   /**
    * Disconnects all clients. Until the next call of `serve`, gRPC connections are refused, and HTTP
    * requests go to the server `status`, which reports that the member is being repaired or is
@@ -364,7 +364,7 @@ function frontendOf(given: Opened): Frontend {
   };
 }
 
-function reported({ onClient }: Served, serve: OnConnection): OnConnection {
+function reported({ onClient }: FrontendSources, serve: OnConnection): OnConnection {
   return (socket, head, commonName) => {
     onClient?.(socket);
     serve(socket, head, commonName);
@@ -405,7 +405,7 @@ function withPort(url: string, clients: readonly Listener[]): string {
  * service. The audit log is the outermost, so that it also records the calls that the others
  * reject.
  */
-function gateOf({ config, boundary, audit }: Opened, served: Served): RpcGate {
+function gateOf({ config, boundary, audit }: Opened, served: FrontendSources): RpcGate {
   const { nameOf, monotonic } = served;
   const { tracer } = served.observation;
   const perSecond = config.extUserRequestsPerSecond;
@@ -418,7 +418,7 @@ function gateOf({ config, boundary, audit }: Opened, served: Served): RpcGate {
 }
 
 interface Http2Parts {
-  readonly served: Served;
+  readonly served: FrontendSources;
   readonly calls: Calls;
   readonly connections: Set<Http2Connection>;
   /** Handles non-gRPC HTTP/2 requests on TLS connections. */
@@ -452,7 +452,7 @@ function http2Handler(config: Settings, { served, calls, connections, onPlain }:
   };
 }
 
-function httpDeps(config: Settings, served: Served, calls: Calls): Omit<HttpDeps, 'log'> {
+function httpDeps(config: Settings, served: FrontendSources, calls: Calls): Omit<HttpDeps, 'log'> {
   const { replica, observation, debugVars } = served;
   const gateway = createGateway({
     methods: served.methods,

@@ -23,9 +23,9 @@ import type { Replica } from '../replica/replica.ts';
 import type { ReplicaPeers, ReplicaStatus, ReplicaStorage } from '../replica/roles.ts';
 import type { DamagedBackend } from '../storage/damaged-backend.ts';
 import type { Unlock } from '../storage/lock.ts';
-import type { Served as ForClients, Frontend } from './frontend.ts';
+import type { Frontend, FrontendSources } from './frontend.ts';
 import type { Observation } from './observation.ts';
-import type { Served } from './services.ts';
+import type { MemberServices } from './services.ts';
 import type { AuthParts, OpenDataDir } from './storage.ts';
 
 export interface MemberPorts extends RuntimePorts {
@@ -173,7 +173,7 @@ export interface MemberNetwork
   openPeerClient(): PeerRequester;
   /** Resolves a host name to its first address. */
   resolve(host: string): Promise<string>;
-  serve(served: Omit<ForClients, 'monotonic' | 'before' | 'onClient'>): void;
+  serve(served: Omit<FrontendSources, 'monotonic' | 'before' | 'onClient'>): void;
   /** Disconnects all clients, and rejects their requests until the next `serve`. */
   suspendClients(reason?: 'joining'): void;
   /**
@@ -207,7 +207,7 @@ export interface Probe extends Pick<ReplicaOptions, 'checkpointSizes' | 'applies
    * Called each time that the member has started a replica (at startup, and again after its backend
    * was rebuilt), before the member publishes its client URLs.
    */
-  started(run: { readonly replica: Replica; readonly served: Served }): void;
+  started(run: { readonly replica: Replica; readonly served: MemberServices }): void;
   /** Called when the replica fails, before the supervisor handles the failure. */
   failed(error: unknown): void;
 }

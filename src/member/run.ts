@@ -36,7 +36,7 @@ import { debugVars } from './observation.ts';
 import { orderPolicyOf } from './order-policy.ts';
 import type { MemberPorts, PeerRequester, PeerTransport, SelfJoin } from './ports.ts';
 import { checkInitialCluster, checkPeerUrls, publish, whenPeersKnown } from './publish.ts';
-import { createServices, type Served } from './services.ts';
+import { createServices, type MemberServices } from './services.ts';
 import { type AuthParts, openStorage, type Storage } from './storage.ts';
 import type { Run, RunHooks, StopMode } from './supervisor.ts';
 import { createV2, type V2Parts } from './v2.ts';
@@ -56,7 +56,7 @@ export interface Parts {
   readonly auth: AuthParts;
   readonly transport: PeerTransport;
   readonly peerClient: PeerRequester;
-  readonly served: Served;
+  readonly served: MemberServices;
   readonly clusterVersion: ClusterVersion;
   readonly monitors: Monitors;
   readonly backups: Backups;

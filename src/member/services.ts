@@ -70,7 +70,7 @@ interface ServiceOptions extends RuntimePorts {
   readonly isDamaged?: () => boolean;
 }
 
-export interface Served {
+export interface MemberServices {
   readonly services: Services;
   readonly methods: readonly Method[];
   /** The memory for responses that clients have not read yet. */
@@ -85,7 +85,7 @@ export interface Served {
   readonly backgroundTasks: BackgroundTasks;
 }
 
-export function createServices(options: ServiceOptions): Served {
+export function createServices(options: ServiceOptions): MemberServices {
   const { config, clock, yieldToLoop, log, storage, auth: given, peers } = options;
   const { replica, space } = storage;
   const { leaseClock } = replica;

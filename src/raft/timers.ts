@@ -66,7 +66,7 @@ function tickLeader(core: Core, ticks: number): void {
   if (core.commitTimer.index !== null) core.commitTimer.ticks += ticks;
   if (isSlowerThanFollowers(core)) return giveWay(core, 'slower');
   if (isQuorumCheckDue(core)) {
-    if (isInTheWay(core)) return giveWay(core, 'stuck');
+    if (blocksWorkingQuorum(core)) return giveWay(core, 'stuck');
     checkQuorum(core);
   }
   if (core.state === 'leader' && core.heartbeatElapsed >= core.settings.heartbeatTicks) {
@@ -146,7 +146,7 @@ function isSlowerThanFollowers(core: Core): boolean {
  * voters, no other leader could commit either, and this one stays to serve reads and lease
  * renewals.
  */
-function isInTheWay(core: Core): boolean {
+function blocksWorkingQuorum(core: Core): boolean {
   const { config, log } = core;
   if (core.durability.inFlightTicks <= hungTicks(core) && !isCommitHung(core)) return false;
   const isAhead = ({ match, checkedMatch }: Progress): boolean =>

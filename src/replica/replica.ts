@@ -36,7 +36,7 @@ import type { CommandOf, Outcomes, ProposalKind, Result } from './apply/entry.ts
 import { LaggingApplier } from './apply/lagging-applier.ts';
 import type { StateMachine, View } from './apply/state-machine.ts';
 import { type Bootstrapped, bootstrap, type PreloadedState } from './bootstrap/bootstrap.ts';
-import { type Awaited, WalGuard } from './data-loss/wal-guard.ts';
+import { type WaitExplanation, WalGuard } from './data-loss/wal-guard.ts';
 import { Durability } from './durability.ts';
 import { LeaseClock, LeaseKeeper, STALL_HEARTBEATS } from './lease/lease-keeper.ts';
 import { RenewalWindow } from './lease/renewal-window.ts';
@@ -472,7 +472,7 @@ export class Replica
     return this.#raft.isDiskStalled;
   }
 
-  get awaited(): Awaited | null {
+  get awaited(): WaitExplanation | null {
     return this.walGuard.awaited;
   }
 }

@@ -17,7 +17,7 @@ import type { RaftStatus } from '../raft/raft.ts';
 import type { Wal } from '../wal/wal.ts';
 import type { CommandOf, Outcomes, ProposalKind, Result } from './apply/entry.ts';
 import type { View } from './apply/state-machine.ts';
-import type { Awaited, WalGuard } from './data-loss/wal-guard.ts';
+import type { WaitExplanation, WalGuard } from './data-loss/wal-guard.ts';
 import type { RenewalWindow } from './lease/renewal-window.ts';
 import type { Conditions, QueuedProposal } from './proposals.ts';
 import type { RequestIds } from './waiting.ts';
@@ -191,5 +191,5 @@ export interface ReplicaDiagnostics extends ReplicaStatus {
    * the loss of its WAL, and while it has an empty log and no peer has told it yet whether it has
    * run before. It is `null` at all other times.
    */
-  readonly awaited: Awaited | null;
+  readonly awaited: WaitExplanation | null;
 }

@@ -12,8 +12,8 @@ import { join } from 'node:path';
 import { crc32c } from '../base/bytes.ts';
 import { corrupt } from './errors.ts';
 import { FILE_MODE } from './files.ts';
-import { type Logs, type Manifest, readLogs } from './level-files.ts';
-import { newestEntries, type Run } from './level-tables.ts';
+import { type Logs, type Manifest, readLogs } from './leveldb-format/directory.ts';
+import { newestEntries, type Run } from './leveldb-format/tables.ts';
 import { Keys, latin1 } from './record.ts';
 
 export const LAST_BATCH_FILE = 'LAST-BATCH';

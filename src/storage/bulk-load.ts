@@ -5,7 +5,7 @@ import { limits } from '../base/limits.ts';
 import { PackedRows } from '../base/packed-rows.ts';
 import { encodeBatchNumber } from './batch-numbers.ts';
 import { Digests } from './digests.ts';
-import { makeDatabase } from './level-writer.ts';
+import { makeDatabase } from './leveldb-format/writer.ts';
 import { type Metadata, metadataChanges } from './metadata.ts';
 import {
   encodePointer,

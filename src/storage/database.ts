@@ -35,7 +35,7 @@ import {
 import { EngineError, engineError, isCorrupt } from './errors.ts';
 import { hasSpace } from './files.ts';
 import { COMPACTION_BYTES_MAX, Level, type LevelOptions } from './level.ts';
-import { readManifest } from './level-files.ts';
+import { readManifest } from './leveldb-format/directory.ts';
 import { type Metadata, readMetadata } from './metadata.ts';
 import { ReadAhead } from './read-ahead.ts';
 import {

@@ -37,9 +37,9 @@ import {
 } from './batch-numbers.ts';
 import { corrupt, engineError, isMissing } from './errors.ts';
 import { hasSpace, syncDirectory } from './files.ts';
-import { logPaths, readManifest, verifyTables } from './level-files.ts';
-import { parseLog } from './level-log.ts';
-import { type Run, runsOf } from './level-tables.ts';
+import { logPaths, readManifest, verifyTables } from './leveldb-format/directory.ts';
+import { parseLog } from './leveldb-format/log.ts';
+import { type Run, runsOf } from './leveldb-format/tables.ts';
 import { Keys, latin1 } from './record.ts';
 
 type Binding = ClassicLevel<Buffer, Buffer>;

@@ -20,7 +20,7 @@ import { FILE_MODE, listBackend, readRequired } from './files.ts';
 import { FORMAT_FILE, generationPath, readGeneration } from './format.ts';
 import { legacyGeneration, readLegacyLogs } from './legacy.ts';
 import { LevelEngine, type LevelEngineOptions } from './level-engine.ts';
-import { readManifest } from './level-files.ts';
+import { readManifest } from './leveldb-format/directory.ts';
 
 export interface CopyOptions extends Pick<LevelEngineOptions, 'onNotice'> {
   /** The directory in which the copy is made. Default: the system's temporary directory. */

@@ -14,6 +14,7 @@ import { join } from 'node:path';
 import { copyBytes, crc32c } from '../base/bytes.ts';
 import { withinMemory } from '../base/memory-limit.ts';
 import { isCorrupt, readError } from './errors.ts';
+import { type BoundedTable, LiveTables } from './leveldb-format/live-tables.ts';
 import {
   BlockIndex,
   Decoder,
@@ -22,8 +23,7 @@ import {
   parseFooter,
   type TableFile,
   tableName,
-} from './level-tables.ts';
-import { type BoundedTable, LiveTables } from './live-tables.ts';
+} from './leveldb-format/tables.ts';
 import { INLINE, Keys, storedKey, TRAILER_BYTES, verifyRecord } from './record.ts';
 
 /** Read-ahead starts after this many ascending reads of nearby rows. */

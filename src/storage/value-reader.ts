@@ -8,7 +8,7 @@ import { crc32c } from '../base/bytes.ts';
 import { allocate } from '../base/copy-pool.ts';
 import { limits } from '../base/limits.ts';
 import { corrupt, readError } from './errors.ts';
-import { readAtLeast } from './level-tables.ts';
+import { readAtLeast } from './leveldb-format/tables.ts';
 import type { Pointer } from './record.ts';
 
 export const VALUES_DIRECTORY = 'large';

@@ -12,8 +12,14 @@ import type { RowKey } from '../base/types.ts';
 import { type Digest, DigestCheck, Digests, type KeyRange } from './digests.ts';
 import { corrupt, EngineError, isCorrupt } from './errors.ts';
 import type { Level, Pinned } from './level.ts';
-import { loggedEntries } from './level-log.ts';
-import { bisect, type Entries, newestEntries, type Run, verifyTable } from './level-tables.ts';
+import { loggedEntries } from './leveldb-format/log.ts';
+import {
+  bisect,
+  type Entries,
+  newestEntries,
+  type Run,
+  verifyTable,
+} from './leveldb-format/tables.ts';
 import type { Metadata } from './metadata.ts';
 import {
   isDisposable,

@@ -142,7 +142,7 @@ it('resets only calls whose client takes nothing, and writes last', () => {
   callOn(connect(), 'in another class').hold(piece(MIB));
   void callOn().wait(3 * MIB);
   const step = (): string[] => {
-    slow.moved();
+    slow.noteProgress();
     pass(limits.responseStallMs - 1);
     return lost.splice(0);
   };
@@ -163,9 +163,9 @@ it('keeps the responses of a client that reads them one after the other', () => 
   for (const call of [last, first]) call.hold(piece(10 * MIB));
   void callOn().wait(3 * MIB);
   for (let i = 0; i < 20; i++) {
-    first.moved();
+    first.noteProgress();
     // A later request of the same client does not hide that it still reads the earlier one.
-    callOn(reader).moved();
+    callOn(reader).noteProgress();
     pass(limits.responseStallMs / 3);
   }
   expect(lost).toEqual([]);
@@ -177,7 +177,7 @@ it.each(['new requests', 'a watch'])('resets a forgotten stream beside %s', (bes
   callOn(client, 'forgotten', true).hold(piece(16 * MIB));
   void callOn().wait(3 * MIB);
   for (let i = 0; i < 9; i++) {
-    (beside === 'a watch' ? watch : callOn(client)).moved();
+    (beside === 'a watch' ? watch : callOn(client)).noteProgress();
     pass(limits.responseStallMs / 3);
   }
   expect(lost).toEqual(['forgotten']);
@@ -191,7 +191,7 @@ it.each([
   callOn(client, 'unread', true).hold(piece(10 * MIB));
   void callOn(client).wait(3 * MIB);
   pass(limits.responseStallMs / 2);
-  if (isAlive) client.heard();
+  if (isAlive) client.noteInput();
   pass(limits.responseStallMs);
   expect(lost).toEqual(expected);
   pass(limits.responseAbandonedMs);

@@ -25,7 +25,7 @@ const SIGN_OF_LIFE_MS = 1000;
 
 export type ResetReason = 'stalled' | 'overflow';
 
-type Class = SizeClass<ConnectionAccount>;
+type ResponseClass = SizeClass<ConnectionAccount>;
 
 /** A read can be repeated, and a write cannot. A watch is any stream that has no end. */
 type Kind = 'read' | 'write' | 'watch';
@@ -55,9 +55,11 @@ export class ResponseMemory {
   waitingRequestBytes = 0;
   /** The time of the last `tick`. It is exact enough for stalls, and cheaper than the clock. */
   tickMs: number;
-  readonly #bySize: readonly Class[] = limits.responseClasses.map((sizes) => new SizeClass(sizes));
+  readonly #bySize: readonly ResponseClass[] = limits.responseClasses.map(
+    (sizes) => new SizeClass(sizes),
+  );
   /** A conditional update reserves room for the value that it may return. It waits for no reader. */
-  readonly #writes: Class = new SizeClass(limits.writeResponseClass);
+  readonly #writes: ResponseClass = new SizeClass(limits.writeResponseClass);
   readonly #classes = [...this.#bySize, this.#writes];
 
   constructor(options: ResponseMemoryOptions) {
@@ -106,7 +108,7 @@ export class ResponseMemory {
     return (this.options.socketClock ?? this.options).monotonic();
   }
 
-  classOf(bytes: number, kind: Kind): Class {
+  classOf(bytes: number, kind: Kind): ResponseClass {
     const isWrite = kind === 'write' && bytes > limits.smallResponseBytesMax;
     if (isWrite && bytes <= this.#writes.responseBytesMax) return this.#writes;
     const found = this.#bySize.find(({ responseBytesMax }) => bytes <= responseBytesMax);
@@ -121,7 +123,7 @@ export class ResponseMemory {
     for (const sizeClass of this.#classes) sizeClass.checkInvariant();
   }
 
-  #resetStalled(sizeClass: Class): void {
+  #resetStalled(sizeClass: ResponseClass): void {
     const { used, waiting, isSmall } = sizeClass;
     for (const { calls } of used.keys()) {
       for (const call of calls) {
@@ -146,9 +148,9 @@ export class ConnectionAccount {
   /** The calls that hold memory or wait for it. */
   readonly calls = new Set<CallAccount>();
   /** When the client last took bytes, for any call. */
-  movedMs = 0;
+  progressMs = 0;
   /** When the client last sent anything. */
-  heardMs = 0;
+  inputMs = 0;
   /** Of the responses that the client has read from lately, the one that was asked for first. */
   readonly reading = { askedMs: 0, atMs: Number.NEGATIVE_INFINITY };
   /** When a queued response last left for the kernel, which may need seconds to deliver it. */
@@ -168,25 +170,25 @@ export class ConnectionAccount {
     return this.downloads > 0 || [...this.calls].some(({ kind }) => kind !== 'watch');
   }
 
-  responded(): void {
+  noteResponseSent(): void {
     this.#respondedMs = this.memory.socketMs;
   }
 
-  moved(): void {
-    this.movedMs = this.memory.options.monotonic();
+  noteProgress(): void {
+    this.progressMs = this.memory.options.monotonic();
   }
 
-  heard(): void {
-    this.heardMs = this.memory.tickMs;
+  noteInput(): void {
+    this.inputMs = this.memory.tickMs;
   }
 
   /** Called when the client has read from a response that it asked for at `askedMs`. */
   read(askedMs: number): void {
-    const { reading, movedMs } = this;
-    const isOutdated = movedMs - reading.atMs > limits.responseStallMs / 2;
+    const { reading, progressMs } = this;
+    const isOutdated = progressMs - reading.atMs > limits.responseStallMs / 2;
     if (askedMs > reading.askedMs && !isOutdated) return;
     reading.askedMs = askedMs;
-    reading.atMs = movedMs;
+    reading.atMs = progressMs;
   }
 
   setBackedUp(isBackedUp: boolean): void {
@@ -232,7 +234,7 @@ export interface ResponseTarget {
 /** A piece that a transport has yet to send. */
 export interface Held {
   readonly piece: Uint8Array;
-  readonly sizeClass: Class;
+  readonly sizeClass: ResponseClass;
 }
 
 /** What one call reserves, waits for and holds. Producers and the transport share it. */
@@ -248,12 +250,13 @@ export class CallAccount {
   readonly #target: ResponseTarget;
   readonly #askedMs: number;
   /** The class of the response that was admitted last. Its pieces count there, in any encoding. */
-  #admitted: Class | null = null;
-  #reserved: { readonly sizeClass: Class; bytes: number; readonly isTurn: boolean } | null = null;
-  #waiting: { readonly sizeClass: Class; readonly wake: () => void } | null = null;
+  #admitted: ResponseClass | null = null;
+  #reserved: { readonly sizeClass: ResponseClass; bytes: number; readonly isTurn: boolean } | null =
+    null;
+  #waiting: { readonly sizeClass: ResponseClass; readonly wake: () => void } | null = null;
   #held: Set<Held> | null = null;
   #heldBytes = 0;
-  #movedMs = 0;
+  #progressMs = 0;
   #isClosed = false;
 
   constructor(connection: ConnectionAccount, target: ResponseTarget, method: string) {
@@ -295,7 +298,7 @@ export class CallAccount {
     this.connection.downloads++;
     return () => {
       this.connection.downloads--;
-      this.connection.responded();
+      this.connection.noteResponseSent();
     };
   }
 
@@ -355,7 +358,7 @@ export class CallAccount {
   }
 
   /** The size of a response is unknown until it is built, so a turn covers the whole class. */
-  grant(sizeClass: Class): void {
+  grant(sizeClass: ResponseClass): void {
     this.#endWait();
     const bytes = Math.min(sizeClass.responseBytesMax, sizeClass.bytesMax);
     this.#replaceReservation(sizeClass, bytes, true);
@@ -372,7 +375,7 @@ export class CallAccount {
     wake();
   }
 
-  #replaceReservation(sizeClass: Class, bytes: number, isTurn: boolean): void {
+  #replaceReservation(sizeClass: ResponseClass, bytes: number, isTurn: boolean): void {
     const old = this.#reserved;
     this.#reserved = { sizeClass, bytes, isTurn };
     sizeClass.charge(this.connection, bytes);
@@ -387,7 +390,7 @@ export class CallAccount {
     const sizeClass = this.#admitted ?? this.#memory.classOf(piece.length, this.kind);
     const held = { piece, sizeClass };
     if (this.isClosed) return held;
-    if (this.#heldBytes === 0) this.#movedMs = this.#memory.options.monotonic();
+    if (this.#heldBytes === 0) this.#progressMs = this.#memory.options.monotonic();
     this.#held ??= new Set();
     this.#held.add(held);
     this.#count(held, 1);
@@ -399,15 +402,15 @@ export class CallAccount {
   /** Called when a piece has been sent. */
   drop(held: Held): void {
     if (this.#held?.delete(held) !== true) return;
-    this.moved();
-    if (this.kind !== 'watch') this.connection.responded();
+    this.noteProgress();
+    if (this.kind !== 'watch') this.connection.noteResponseSent();
     this.#count(held, -1);
   }
 
   /** Called when the client has taken some of this call's bytes. */
-  moved(): void {
-    this.connection.moved();
-    this.#movedMs = this.connection.movedMs;
+  noteProgress(): void {
+    this.connection.noteProgress();
+    this.#progressMs = this.connection.progressMs;
     if (this.kind !== 'watch') this.connection.read(this.#askedMs);
   }
 
@@ -423,14 +426,14 @@ export class CallAccount {
    * Resets this call if it holds pieces that its client has not taken for `stallMs`, and returns
    * whether it did. With `sizeClass`, only the pieces of that class count.
    */
-  resetIfStalled(waiters: Waiters, stallMs: number, sizeClass?: Class): boolean {
+  resetIfStalled(waiters: Waiters, stallMs: number, sizeClass?: ResponseClass): boolean {
     const { connection } = this;
     // A client that is paused as a whole, and waits only for itself, keeps nobody waiting. One that
     // still sends may be a proxy, or a program with several readers.
     const isAlone = waiters.size === 1 && waiters.has(connection);
     // A call that had to wait may have lost its reader long before its response began.
-    const stoppedMs = this.hasWaited ? this.#askedMs : this.#movedMs;
-    const isPaused = connection.heardMs < stoppedMs + SIGN_OF_LIFE_MS;
+    const stoppedMs = this.hasWaited ? this.#askedMs : this.#progressMs;
+    const isPaused = connection.inputMs < stoppedMs + SIGN_OF_LIFE_MS;
     const allowedMs = isAlone && isPaused ? limits.responseAbandonedMs : stallMs;
     if (this.#memory.tickMs - this.#lastProgressMs() < allowedMs) return false;
     const held = [...(this.#held ?? [])];
@@ -443,13 +446,13 @@ export class CallAccount {
 
   /** When the client last did something that brings it closer to reading this call's response. */
   #lastProgressMs(): number {
-    const { movedMs, reading } = this.connection;
+    const { progressMs, reading } = this.connection;
     // With an open window, this response is queued behind whatever else the client takes.
-    if (!this.#target.isWindowClosed) return Math.max(this.#movedMs, movedMs);
+    if (!this.#target.isWindowClosed) return Math.max(this.#progressMs, progressMs);
     // A client may ask for several responses and read them in any order. Requests that it makes much
     // later do not count, or a stream that it has forgotten would be kept for as long as it polls.
-    const isAskedTogether = reading.askedMs < this.#movedMs + limits.responseStallMs;
-    return isAskedTogether ? Math.max(this.#movedMs, reading.atMs) : this.#movedMs;
+    const isAskedTogether = reading.askedMs < this.#progressMs + limits.responseStallMs;
+    return isAskedTogether ? Math.max(this.#progressMs, reading.atMs) : this.#progressMs;
   }
 
   #count({ piece, sizeClass }: Held, step: 1 | -1): void {

@@ -106,7 +106,7 @@ function flagProblem({ flag }: Call): string | null {
     : '--experimental-leasing-prefix is not supported';
 }
 
-interface Served {
+interface ProxyHandlers {
   readonly log: Log;
   readonly boundary: Boundary;
   readonly services: Services;
@@ -114,7 +114,7 @@ interface Served {
   readonly page: (target: string) => Promise<Page>;
 }
 
-async function serve(call: Call, served: Served): Promise<RunningProxy> {
+async function serve(call: Call, served: ProxyHandlers): Promise<RunningProxy> {
   const { log, boundary, page } = served;
   const { host, port } = parseAddress('listen-addr', call.flag('listen-addr'));
   const address = joinHostPort(host, port);
@@ -176,7 +176,7 @@ async function serve(call: Call, served: Served): Promise<RunningProxy> {
 
 function http2Options(
   { flag, isSet }: Call,
-  { log, boundary, services, responses, page }: Served,
+  { log, boundary, services, responses, page }: ProxyHandlers,
   onClose: Http2Options['onClose'],
 ): Http2Options {
   const logsCalls = isSet('experimental-enable-grpc-logging');

@@ -12,9 +12,9 @@ const CHOSEN_BY_CLUSTER = ['name', 'initialCluster', 'initialClusterState'] as c
 /** Each warning appears once in a process, however many stores its tests start. */
 const warned = new Set<string>();
 
-type Given = Pick<Plan, 'kit' | 'settings'> & { readonly isCluster?: boolean };
+type CallerOptions = Pick<Plan, 'kit' | 'settings'> & { readonly isCluster?: boolean };
 
-export function warnOfIgnoredOptions(given: Given): void {
+export function warnOfIgnoredOptions(given: CallerOptions): void {
   warnOnce(given, (name, reason) => `option ${name} has no effect ${reason}`);
 }
 
@@ -29,14 +29,18 @@ export function warnOfIgnoredFlags(settings: Plan['settings']): void {
   );
 }
 
-function warnOnce(given: Given, textOf: (name: string, reason: string) => string): void {
+function warnOnce(given: CallerOptions, textOf: (name: string, reason: string) => string): void {
   for (const [name, reason] of ignoredOptions(given)) {
     if (!warned.has(name + reason)) warn('ETCD_NODE_IGNORED_OPTION', textOf(name, reason));
     warned.add(name + reason);
   }
 }
 
-function* ignoredOptions({ kit, settings, isCluster }: Given): Iterable<readonly [string, string]> {
+function* ignoredOptions({
+  kit,
+  settings,
+  isCluster,
+}: CallerOptions): Iterable<readonly [string, string]> {
   for (const flag of [...inertFlags, ...OBSOLETE]) {
     const value: unknown = Reflect.get(settings, settingName(flag));
     if (value === undefined || value === specOf(flag).default) continue;

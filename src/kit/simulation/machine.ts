@@ -13,7 +13,7 @@ import { type AssembledMember, assembleMember } from '../../member/assembly.ts';
 import { DamageBoundary } from '../../member/damage-boundary.ts';
 import type { Observation } from '../../member/observation.ts';
 import type { JoinerParts, Probe, SelfJoin } from '../../member/ports.ts';
-import type { Served } from '../../member/services.ts';
+import type { MemberServices } from '../../member/services.ts';
 import { seededRandom } from '../../platform/random.ts';
 import type { Entry } from '../../raft/messages.ts';
 import type { Applied, View } from '../../replica/apply/state-machine.ts';
@@ -66,7 +66,7 @@ export interface Running {
   readonly proc: SimProcess;
   readonly replica: Replica;
   readonly started: Bootstrapped;
-  readonly served: Served;
+  readonly served: MemberServices;
 }
 
 type BootstrapFlags = Pick<Settings, 'initialCluster' | 'initialClusterState'> &

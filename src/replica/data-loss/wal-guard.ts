@@ -65,7 +65,7 @@ interface GuardedReplica {
  * what the member is waiting for. `members` lists the peers that could supply it, each with its
  * peer URLs.
  */
-export interface Awaited {
+export interface WaitExplanation {
   readonly reason: string;
   readonly members: readonly string[];
 }
@@ -182,7 +182,7 @@ export class WalGuard {
     return this.#isBlank && !this.#raft.isSingleVoter;
   }
 
-  get awaited(): Awaited | null {
+  get awaited(): WaitExplanation | null {
     if (this.#raft.abstains) {
       const reason = 'a quorum of the other members, because it has lost its WAL';
       return { reason, members: this.#others() };

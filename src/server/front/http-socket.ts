@@ -163,7 +163,7 @@ export class HttpSocket extends Duplex {
   #writeInSlices(stack: Uint8Array[], done: () => void): void {
     const next = (error?: Error | null): void => {
       this.#account.setBackedUp(false);
-      this.#account.moved();
+      this.#account.noteProgress();
       if (error) this.destroy();
       else if (stack.length === 0) done();
       else this.#writeInSlices(stack, done);

@@ -57,7 +57,7 @@ it('shows who waits, and resets one stalled call for each', async () => {
   const [slow] = ['slow', 'first', 'second'].map(start);
   const pass = () => {
     nowMs += limits.responseStallMs;
-    slow?.moved();
+    slow?.noteProgress();
     memory.tick();
     memory.tick();
     return [...reset, memory.waiting];

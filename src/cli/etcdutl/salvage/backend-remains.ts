@@ -173,7 +173,7 @@ export class BackendRemains {
   }
 }
 
-/** The sequence number that `level-writer.ts` gives every record. */
+/** The sequence number that `leveldb-format/writer.ts` gives every record. */
 const BULK_LOAD_SEQUENCE = 1;
 const STEP_BYTES = 1024 * 1024;
 

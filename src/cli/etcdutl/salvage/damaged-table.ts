@@ -4,7 +4,7 @@
  */
 
 import { crc32c } from '../../../base/bytes.ts';
-import { storedSum, undoBitFlip } from '../../../storage/level-remains.ts';
+import { storedSum, undoBitFlip } from '../../../storage/leveldb-format/remains.ts';
 import {
   BlockIndex,
   Decoder,
@@ -12,7 +12,7 @@ import {
   maskedSum,
   parseFooter,
   TRAILER_BYTES,
-} from '../../../storage/level-tables.ts';
+} from '../../../storage/leveldb-format/tables.ts';
 import { isIntact, Keys, latin1 } from '../../../storage/record.ts';
 
 /** Keys in latin1. Both ends are included. */

@@ -4,8 +4,8 @@ import { statSync } from 'node:fs';
 import { join } from 'node:path';
 import { numberOfBatch } from '../../../storage/batch-numbers.ts';
 import { nullIfCorrupt } from '../../../storage/errors.ts';
-import { logPaths, readManifest } from '../../../storage/level-files.ts';
-import { loggedEntries, parseLog, sequencesOf } from '../../../storage/level-log.ts';
+import { logPaths, readManifest } from '../../../storage/leveldb-format/directory.ts';
+import { loggedEntries, parseLog, sequencesOf } from '../../../storage/leveldb-format/log.ts';
 import {
   type Entries,
   FOOTER_BYTES,
@@ -14,7 +14,7 @@ import {
   type TableFile,
   tableName,
   verifyTable,
-} from '../../../storage/level-tables.ts';
+} from '../../../storage/leveldb-format/tables.ts';
 import { Keys, latin1 } from '../../../storage/record.ts';
 import { namesIn } from '../stopped-member.ts';
 import { covers, EVERYTHING, readDamagedTable, type Span, type Version } from './damaged-table.ts';

@@ -20,7 +20,7 @@ import { type ClusterFiles, hbaOf, type NodeFile } from '../files/cluster-files.
 import { FAILSAFE, FOLLOWING, onlyIf } from '../files/reading.ts';
 import { isPlaceholder } from '../files/supplements.ts';
 import { addEtcdStandIns, placeEtcd } from './etcd-layout.ts';
-import { type Placed, settingsFor } from './node-settings.ts';
+import { type AddressedNodeFile, settingsFor } from './node-settings.ts';
 import { StandIns } from './stand-ins.ts';
 
 const ADDRESS_PATHS = SERVICES.flatMap((one) => [`${one}.listen`, `${one}.connect_address`]);
@@ -114,7 +114,7 @@ function checkComplete(file: NodeFile): void {
 }
 
 /** The name of a node is also a name of its machine, unless that name has another address. */
-function place(file: NodeFile, addresses: Addresses): Placed {
+function place(file: NodeFile, addresses: Addresses): AddressedNodeFile {
   const hosts = ownHostsOf(file);
   const name = String(file.settings['name'] ?? file.node);
   const address = hosts.map((host) => addresses.find(host)).find(Boolean) ?? addresses.choose();
@@ -124,7 +124,11 @@ function place(file: NodeFile, addresses: Addresses): Placed {
 }
 
 /** Each is the first node's file with another name, and with the two nodes' hosts exchanged. */
-function copiesOf(given: readonly Placed[], count: number, addresses: Addresses): Placed[] {
+function copiesOf(
+  given: readonly AddressedNodeFile[],
+  count: number,
+  addresses: Addresses,
+): AddressedNodeFile[] {
   const first = must(given[0], 'a cluster has a file');
   const own = ownHostsOf(first);
   // If etcd runs on this node, its other members are taken to run on the other nodes.
@@ -161,7 +165,11 @@ function copiesOf(given: readonly Placed[], count: number, addresses: Addresses)
   });
 }
 
-function serviceOf(file: Placed, service: Service, addresses: Addresses): NodeMachine[Service] {
+function serviceOf(
+  file: AddressedNodeFile,
+  service: Service,
+  addresses: Addresses,
+): NodeMachine[Service] {
   const { listen, connect_address: connect } = Object(file.settings[service]);
   const resolve = (text: unknown): string[] =>
     hostsOf(text).map((host) => (isWildcard(host) ? '*' : (addresses.find(host) ?? '*')));

@@ -38,7 +38,7 @@ import {
 import { CATCH_UP, EVERYTHING, FOLLOWING, onlyIf } from '../files/reading.ts';
 import type { StandIns } from './stand-ins.ts';
 
-export interface Placed extends NodeFile {
+export interface AddressedNodeFile extends NodeFile {
   readonly address: string;
 }
 
@@ -57,7 +57,7 @@ const SYSTEM = "the sandbox's system and environment";
 const CLIENTS = "access for the lab's clients";
 
 /** Returns the settings that the node's Patroni gets. */
-export function settingsFor(file: Placed, context: Context): Settings {
+export function settingsFor(file: AddressedNodeFile, context: Context): Settings {
   const steps = [
     withDefaults,
     withAllowlist,
@@ -71,7 +71,7 @@ export function settingsFor(file: Placed, context: Context): Settings {
 }
 
 /** Patroni does not start without most of these, so a real node has them from its environment. */
-function withDefaults(file: Placed, { cluster, etcd, standIns }: Context): Settings {
+function withDefaults(file: AddressedNodeFile, { cluster, etcd, standIns }: Context): Settings {
   let { settings } = file;
   const supply = (path: string, value: unknown, condition: Parameters<StandIns['add']>[2]) => {
     if (valueAt(settings, path) ?? valueAt(settings, `${DCS}.${path}`)) return;
@@ -127,7 +127,7 @@ function mayNeedPassword(file: NodeFile, role: string): boolean {
 }
 
 /** The lab runs patronictl on the leader's own machine, which the allowlist must therefore admit. */
-function withAllowlist(file: Placed, { added, standIns }: Context): Settings {
+function withAllowlist(file: AddressedNodeFile, { added, standIns }: Context): Settings {
   const { allowlist, allowlist_include_members: hasMembers } = mappingAt(file.settings, 'restapi');
   if (!Array.isArray(allowlist) || allowlist.length === 0) return file.settings;
   const own = [...ownHostsOf(file), file.address];
@@ -139,7 +139,7 @@ function withAllowlist(file: Placed, { added, standIns }: Context): Settings {
 }
 
 /** Admits the lab's clients. Safety: these rules match no call of another node. */
-function withHba(file: Placed, { added, standIns }: Context): Settings {
+function withHba(file: AddressedNodeFile, { added, standIns }: Context): Settings {
   const own = [
     ...[LAB_ADDRESS, LAB_LOOPBACK].map((address) => `host all all ${address}/32 trust`),
     ...added.map((address) => `host all,replication all ${address}/32 md5`),
@@ -156,7 +156,7 @@ function withHba(file: Placed, { added, standIns }: Context): Settings {
 }
 
 /** Debian turns `ssl` on in a postgresql.conf that the lab does not get. */
-function withSsl(file: Placed, { cluster, standIns }: Context): Settings {
+function withSsl(file: AddressedNodeFile, { cluster, standIns }: Context): Settings {
   const hasOtherFile =
     configDirIn(file.settings) !== undefined ||
     standIns.found.some(({ id }) => id === 'included-file');
@@ -175,7 +175,10 @@ function requiresTls({ settings, env }: NodeFile): boolean {
 }
 
 /** Leaves out what the table of settings says, and what this machine cannot provide. */
-function withoutUnrunnable(file: Placed, { cluster, allowCommands, host, standIns }: Context) {
+function withoutUnrunnable(
+  file: AddressedNodeFile,
+  { cluster, allowCommands, host, standIns }: Context,
+) {
   const filter = new Filter((at, value) => fateInSandbox(at, value, allowCommands), host?.machine);
   const withSlots = cluster.withLabSlots(file.settings);
   const settings = filter.apply(withSlots);
@@ -197,7 +200,7 @@ function withoutUnrunnable(file: Placed, { cluster, allowCommands, host, standIn
 }
 
 /** Gives the node the lab's PostgreSQL and watchdog. */
-function withPrograms(file: Placed, { host, standIns }: Context): Settings {
+function withPrograms(file: AddressedNodeFile, { host, standIns }: Context): Settings {
   let { settings } = file;
   const own = String(postgresqlOf(file, 'bin_dir') ?? '');
   if (host && own && resolve(own) !== host.programs.binDir) {
@@ -218,7 +221,7 @@ function withPrograms(file: Placed, { host, standIns }: Context): Settings {
 }
 
 /** Accounts for the files that the sandbox puts on the node's disk. */
-function withFiles(file: Placed, { host, standIns }: Context): Settings {
+function withFiles(file: AddressedNodeFile, { host, standIns }: Context): Settings {
   let { settings } = file;
   for (const { section, keys, paths, condition } of certificatesIn(settings)) {
     standIns.add(section, "certificates of the lab's CA", condition);

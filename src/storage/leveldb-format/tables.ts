@@ -12,8 +12,8 @@
 
 import { type FileHandle, open } from 'node:fs/promises';
 import { join } from 'node:path';
-import { crc32c } from '../base/bytes.ts';
-import { readError } from './errors.ts';
+import { crc32c } from '../../base/bytes.ts';
+import { readError } from '../errors.ts';
 
 export interface TableFile {
   readonly number: string;

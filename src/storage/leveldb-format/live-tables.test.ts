@@ -2,10 +2,10 @@ import { readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { ClassicLevel } from 'classic-level';
 import { expect, it, onTestFinished } from 'vitest';
-import { scratch } from '../../test/storage/rows.ts';
-import { LOG_BLOCK_BYTES } from './level-log.ts';
-import { tableName } from './level-tables.ts';
+import { scratch } from '../../../test/storage/rows.ts';
 import { LiveTables } from './live-tables.ts';
+import { LOG_BLOCK_BYTES } from './log.ts';
+import { tableName } from './tables.ts';
 
 it('follows a MANIFEST whose records span blocks', async () => {
   const path = await scratch(onTestFinished);

@@ -3,8 +3,8 @@
  * LevelDB skips a damaged record and continues with the next. This reader stops there.
  */
 
-import { yieldToLoop } from '../platform/clock.ts';
-import { Entries, type EntryRange, maskedSum, memoryOf, Varints } from './level-tables.ts';
+import { yieldToLoop } from '../../platform/clock.ts';
+import { Entries, type EntryRange, maskedSum, memoryOf, Varints } from './tables.ts';
 
 export const LOG_BLOCK_BYTES: number = 32 * 1024;
 /** Size of a fragment's header: checksum, length and type. */

@@ -3,8 +3,9 @@
  * its checksum. It may be outdated, since a newer version may be lost: digests have to confirm it.
  */
 
-import { crc32c } from '../base/bytes.ts';
-import { isCorrupt, readError } from './errors.ts';
+import { crc32c } from '../../base/bytes.ts';
+import { isCorrupt, readError } from '../errors.ts';
+import { isIntact } from '../record.ts';
 import {
   Decoder,
   type Entries,
@@ -14,8 +15,7 @@ import {
   Table,
   TRAILER_BYTES,
   Varints,
-} from './level-tables.ts';
-import { isIntact } from './record.ts';
+} from './tables.ts';
 
 /** Snappy's maximum expansion: a 3-byte copy element produces at most 64 bytes. */
 const EXPANSION_MAX = 22;

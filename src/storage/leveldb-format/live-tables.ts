@@ -5,9 +5,9 @@
 
 import { closeSync, fstatSync, openSync, readFileSync, readSync } from 'node:fs';
 import { join } from 'node:path';
-import { applyEdit, emptyLevels } from './level-files.ts';
-import { LOG_BLOCK_BYTES, parseLog } from './level-log.ts';
-import type { TableFile } from './level-tables.ts';
+import { applyEdit, emptyLevels } from './directory.ts';
+import { LOG_BLOCK_BYTES, parseLog } from './log.ts';
+import type { TableFile } from './tables.ts';
 
 /** The most that one call reads. A larger record, listing some 10 000 tables, is never read. */
 const READ_BYTES_MAX = 1024 * 1024;

@@ -3,11 +3,11 @@ import { syncBuiltinESMExports } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
-import type { EngineSnapshot, Row, RowWrite } from '../base/ports.ts';
-import type { RowKey } from '../base/types.ts';
-import { seededRandom } from '../platform/random.ts';
-import { LevelEngine } from './level-engine.ts';
-import { newestEntries } from './level-tables.ts';
+import type { EngineSnapshot, Row, RowWrite } from '../../base/ports.ts';
+import type { RowKey } from '../../base/types.ts';
+import { seededRandom } from '../../platform/random.ts';
+import { LevelEngine } from '../level-engine.ts';
+import { newestEntries } from './tables.ts';
 
 const ALL = { from: '' as RowKey, to: '\xff\xff' as RowKey };
 

@@ -2,7 +2,7 @@
  * Writes a LevelDB database directly from sorted rows. LevelDB would write each row to a log, to a
  * table, and again in compactions; here each is written once.
  *
- * The output is non-overlapping tables in one level, as `level-tables.ts` reads them, and a
+ * The output is non-overlapping tables in one level, as `tables.ts` reads them, and a
  * MANIFEST (LevelDB's doc/table_format.md, doc/log_format.md, db/version_edit.cc).
  *
  * Invariant: CURRENT, which makes the directory a database, is written after all other files have
@@ -10,13 +10,13 @@
  */
 
 import { join } from 'node:path';
-import { assert } from '../base/assert.ts';
-import { copyBytes } from '../base/bytes.ts';
-import type { PackedRows } from '../base/packed-rows.ts';
-import { createFile } from './files.ts';
-import { Tag } from './level-files.ts';
-import { LOG_BLOCK_BYTES, LOG_HEADER_BYTES } from './level-log.ts';
-import { FOOTER_BYTES, MAGIC, maskedSum, TRAILER_BYTES } from './level-tables.ts';
+import { assert } from '../../base/assert.ts';
+import { copyBytes } from '../../base/bytes.ts';
+import type { PackedRows } from '../../base/packed-rows.ts';
+import { createFile } from '../files.ts';
+import { Tag } from './directory.ts';
+import { LOG_BLOCK_BYTES, LOG_HEADER_BYTES } from './log.ts';
+import { FOOTER_BYTES, MAGIC, maskedSum, TRAILER_BYTES } from './tables.ts';
 
 /** Target size of a table, which is the smallest unit that LevelDB compacts. */
 const TABLE_BYTES = 8 * 1024 * 1024;

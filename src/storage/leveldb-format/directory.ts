@@ -5,11 +5,11 @@
  */
 
 import { join } from 'node:path';
-import { systemDisk } from '../platform/disk.ts';
-import { corrupt, type EngineError } from './errors.ts';
-import { readRequired } from './files.ts';
-import { type LogRecord, parseLog } from './level-log.ts';
-import { type Run, type TableFile, tableName, Varints, verifyTable } from './level-tables.ts';
+import { systemDisk } from '../../platform/disk.ts';
+import { corrupt, type EngineError } from '../errors.ts';
+import { readRequired } from '../files.ts';
+import { type LogRecord, parseLog } from './log.ts';
+import { type Run, type TableFile, tableName, Varints, verifyTable } from './tables.ts';
 
 /** Fields of a MANIFEST record (db/version_edit.cc). */
 export const Tag = {
