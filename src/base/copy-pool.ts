@@ -1,6 +1,6 @@
 /**
- * Memory for bytes that are kept. A view keeps its whole `ArrayBuffer` alive, which may be a chunk
- * from a socket, a WAL segment, or a slab of Node's Buffer pool that is otherwise garbage.
+ * Copies long-lived bytes out of larger buffers. A view keeps its whole `ArrayBuffer` alive, which
+ * may be a chunk from a socket, a WAL segment, or a slab of Node's Buffer pool.
  */
 
 /** From this size on, a buffer has its own memory, so that responses can share it without a copy. */
@@ -21,8 +21,8 @@ export function allocate(length: number): Buffer {
 }
 
 /**
- * Packs short buffers into slabs, which is cheaper than detaching each. They share slabs only with
- * each other, so their holder must drop them oldest first, or all at once.
+ * Packs short buffers into slabs, which is cheaper than detaching each. A slab is freed only with
+ * its last buffer, so the owner must drop the buffers oldest first, or all at once.
  */
 export class CopyPool {
   #slab = new ArrayBuffer(0);

@@ -24,7 +24,7 @@ export function allowManyListeners(signal: AbortSignal): void {
   try {
     setMaxListeners(0, signal);
   } catch (error) {
-    // Node refuses the signal of a DOM environment, which has no such warning.
+    // Node rejects a DOM environment's `AbortSignal`, which never gives that warning anyway.
     if ((error as NodeJS.ErrnoException).code !== 'ERR_INVALID_ARG_TYPE') throw error;
   }
 }

@@ -25,7 +25,7 @@ export const limits = {
   turnMsMax: 3,
   /** Time budget per event loop iteration for all connections that share a `FairQueue`. */
   receiveMsPerTurn: 5,
-  /** Once that budget is spent, accepting connections may delay the next one for this long. */
+  /** Once `receiveMsPerTurn` is spent, accepting connections may delay its renewal this long. */
   acceptMsMax: 5,
   /** Time budget per event loop iteration, shared by all long reads, scans and hashes. */
   longWorkMsPerTurn: 5,
@@ -91,7 +91,7 @@ export const limits = {
   walLoopSyncBytesMax: 64 * KIB,
   /** The adaptive rule syncs on the event loop only while fsyncs average at most this long. */
   walLoopSyncMsMax: 0.5,
-  /** It also needs a sustained load: appends that begin at most this far apart on average. */
+  /** Adaptive syncs use the event loop only if appends average at most this far apart. */
   walLoopSyncIntervalMsMax: 20,
   leaseTtlSecondsMax: 9_000_000_000,
   /** A new leader with at least this many leases spreads their expiry (etcd: the revoke rate). */
@@ -121,11 +121,11 @@ export const limits = {
   /** From this size on, responses share a value or its JSON instead of copying it. */
   sharedPieceBytesMin: 4 * KIB,
   /**
-   * Bytes of responses buffered for one stream before its producer waits. Under a memory limit it
-   * is a quarter of what would make the memory for small responses tight.
+   * Bytes of responses buffered for one stream before its producer waits. Under a memory limit, it
+   * takes four full streams of small responses to reach `ResponseMemory.isTight`.
    */
   streamBufferedBytesMax: withinMemory(4 * MIB, 1 / 512),
-  /** Replaces that, and `watchCatchUpBytesMax`, while the memory for responses is tight. */
+  /** Replaces `streamBufferedBytesMax` and `watchCatchUpBytesMax` while memory is tight. */
   streamTightBytesMax: 8 * KIB,
   /** Maximum number of keep-alive requests queued on one stream. */
   keepAlivesQueuedMax: 10_000,
@@ -147,7 +147,7 @@ export const limits = {
   snapshotsMax: Math.max(4, Math.floor(withinMemory(1024 * MIB, 1) / (64 * MIB))),
   /** Most Hash and HashKV requests of clients that run at once. Each may scan the whole backend. */
   hashesMax: 16,
-  /** Snapshots that wait for their turn. Further ones are refused. */
+  /** Maximum number of calls, such as snapshots, that wait for a slot. More are refused. */
   slotQueueMax: 1000,
   /** etcd: maximum number of snapshots in flight to peers. */
   snapshotsInflightMax: 16,
@@ -241,9 +241,9 @@ export const limits = {
     [16 * MIB, withinMemory(512 * MIB, 1 / 8)],
     [Number.POSITIVE_INFINITY, withinMemory(512 * MIB, 1 / 16)],
   ],
-  /** Responses to writes have this class in place of the second. */
+  /** Responses to writes use this size class instead of the second of `responseClasses`. */
   writeResponseClass: [2 * MIB, withinMemory(256 * MIB, 1 / 16)],
-  /** The most that writes in flight may return, at worst, without having reserved room. */
+  /** Limits the total worst-case response size of writes in flight without a reservation. */
   unreservedWriteBytesMax: withinMemory(128 * MIB, 1 / 32),
   /**
    * A stream that keeps others waiting is reset once its client has taken nothing for this long.
@@ -254,11 +254,11 @@ export const limits = {
   responseAbandonedMs: 300_000,
   /** For this long after a large response was written, a shutdown assumes that it is being read. */
   responseInFlightMs: 10_000,
-  /** Sockets that are backed up divide this among them. Each may have `socketBufferBytes`. */
+  /** The total buffer size that backed-up sockets share. Each gets `socketBufferBytes` or more. */
   socketsBufferedBytes: withinMemory(32 * MIB, 1 / 64),
-  /** A socket reports backpressure from this size on. Less is charged to no budget. */
+  /** A socket reports backpressure at this size. Smaller backlogs are not charged to a budget. */
   socketBufferBytes: 16 * KIB,
-  /** Under a memory limit, the kernel takes no more for a client while this much is unsent. */
+  /** The kernel's limit on unsent bytes per client socket. It is set only under a memory limit. */
   kernelUnsentBytesMax: 16 * KIB,
   /** etcd: idle time before TCP keepalive probes start. */
   tcpKeepaliveMs: 30_000,

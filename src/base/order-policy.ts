@@ -7,7 +7,7 @@
 
 import { type Clock, type Random, type Stop, workClock } from './ports.ts';
 
-/** Each has its own random sequence, so that the timing of one does not change another's choices. */
+/** A kind of choice. Each has its own random sequence, so its timing does not affect the others. */
 export type Topic =
   | 'call'
   | 'response'
@@ -21,10 +21,10 @@ export type Topic =
 
 /** A step waits for up to this many turns of the event loop. */
 const TURNS_MAX = 8;
-/** One step in this many waits a millisecond instead, so that another process can overtake it. */
+/** One step in this many waits a whole millisecond, so that another process can overtake it. */
 const SLOW_ONE_IN = 4;
 const LANE_STEPS_MAX = 128;
-/** In a lane that stalls, one wait in `oneIn` lasts up to `msMax`: as long as several writes. */
+/** In a stalling lane, one wait in `oneIn` lasts up to `msMax`, enough for several writes. */
 const STALL = { oneIn: 12, msMax: 60 } as const;
 
 export class OrderPolicy {
@@ -57,7 +57,7 @@ export class OrderPolicy {
 
   /** Runs `step` a moment later, as a new goroutine would. It must not throw. */
   soon(topic: Topic, step: () => void): void {
-    // etcd's handler sends its response itself, so that usually arrives before the watch event.
+    // Responses wait less, because in etcd a response usually arrives before its watch event.
     const isQuick = topic === 'response';
     if (!isQuick && this.below(topic, SLOW_ONE_IN) === 0) return this.within(topic, 1, step);
     let turns = 1 + this.below(topic, isQuick ? TURNS_MAX / 2 : TURNS_MAX);
@@ -68,7 +68,7 @@ export class OrderPolicy {
     });
   }
 
-  /** `soon` as a promise. */
+  /** Resolves after the same random delay as `soon`. */
   moment(topic: Topic): Promise<void> {
     return new Promise((resolve) => this.soon(topic, resolve));
   }
@@ -110,7 +110,7 @@ export class Lane {
     this.#stalls = stalls;
   }
 
-  /** Unless it `mayWait`, the step runs now, after the earlier ones. It must not throw. */
+  /** Queues `step`, which must not throw. If `mayWait` is false, runs the whole queue now. */
   add(step: () => void, mayWait = true): void {
     if (this.#isClosed) return;
     const count = this.#steps.push(step);

@@ -22,11 +22,11 @@ export interface Clock {
   every(ms: number, fn: () => void): Stop;
   /** Runs `fn` once, after pending I/O has been processed. */
   defer(fn: () => void): void;
-  /** The `every` of `workClock`. Only a clock that can stand still needs it. */
+  /** Like `every`, but fires even while a test has stopped the clock. Other clocks omit it. */
   readonly everyAtWork?: Clock['every'] | undefined;
 }
 
-/** The clock for short waits within some work, which must end even if manual time stands still. */
+/** Returns a clock for short internal waits, which must finish even if a test has stopped time. */
 export function workClock(clock: Clock): Pick<Clock, 'every'> {
   return clock.everyAtWork === undefined ? clock : { every: clock.everyAtWork };
 }
@@ -117,6 +117,7 @@ export interface RuntimePorts {
   readonly yieldToLoop: () => Promise<void>;
 }
 
+/** A row is one backend record, such as a revision of a key, a lease or a user. */
 export interface Row {
   readonly key: RowKey;
   readonly value: Uint8Array;
@@ -174,7 +175,7 @@ export interface DurableRows {
   describe?(key: RowKey): RowSummary | null;
   /** Writes the batch atomically and syncs it. Calls must not overlap. */
   write(batch: Iterable<RowWrite>): Promise<void>;
-  /** The rows as they are at the moment of the call. */
+  /** Returns the rows in `range` as they are at the moment of the call. */
   scan(range: RowRange): Promise<readonly Row[]>;
   /** Opens a view that later writes do not change. The caller must close it. */
   snapshot(): EngineSnapshot;
@@ -266,9 +267,9 @@ export interface SnapshotImage {
   close(): Promise<void>;
 }
 
-/** Follows the start of a member, for a service manager. Calls after the start are ignored. */
+/** Observes a member's startup for a service manager. Calls after startup are ignored. */
 export interface StartupObserver {
-  /** The member has just done some of the work that it needs to serve. This may be called often. */
+  /** Reports that the member has made progress towards serving. It may be called often. */
   progressed(): void;
   /** The running member has been unable to serve for some time, because it waits for `what`. */
   waiting(what: string): void;

@@ -4,8 +4,8 @@ import { basename } from 'node:path';
 import { PACKAGE_NAME } from './version.ts';
 
 /**
- * The executable is named by `argv0`, and npm's link by `argv[1]`. A wrapper that passes the script
- * to Node, as those of pip and pnpm do, has the name of the package.
+ * Returns the name under which the program was run: `argv0` for the executable, or `argv[1]` for
+ * npm's link. Wrappers that pass the script to Node, as pip's and pnpm's do, get the package name.
  */
 export function programName(): string {
   const names = [process.argv0, process.argv[1] ?? ''].map((path) => basename(path));

@@ -1,6 +1,6 @@
 /**
- * Names the rare states that the simulation of the server must reach (`test/cluster/sim`). Outside it,
- * reporting one is a test for `null`.
+ * Names the rare states that the simulation of the server must reach (`test/cluster/sim`). Outside
+ * the simulation, `reached` costs only a null check.
  */
 
 export const RARE_STATES = [

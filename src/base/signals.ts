@@ -1,4 +1,4 @@
-/** Uses abort signals that live much longer than the work they cancel. */
+/** Helpers for abort signals that live much longer than the work they cancel. */
 
 import { allowManyListeners } from './host.ts';
 

@@ -1,6 +1,6 @@
 /** Finds the name that a user has mistyped. */
 
-/** A swap of two letters counts as two edits. */
+/** The largest edit distance that counts as a typo. Swapping two letters takes two edits. */
 export const DISTANCE_MAX = 2;
 
 /** The most similar name, or else the only one that completes `typed`. */

@@ -48,7 +48,7 @@ export class JsonScanner {
     return this.#pos;
   }
 
-  /** Nothing but white space is left. */
+  /** Whether only white space is left. */
   atEnd(): boolean {
     return this.position >= this.#text.length;
   }
@@ -167,7 +167,7 @@ export class JsonScanner {
         plain = false;
         end++;
       } else if (!(code >= 0x20)) {
-        // A control character, or NaN at the end.
+        // The string has a control character, or the text ends before the closing quote.
         throw this.#syntax(start, 'invalid string');
       }
       end++;

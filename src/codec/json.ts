@@ -17,7 +17,7 @@ import type { FieldSchema } from './schema.ts';
 import { DecodeError, Reader, Writer } from './wire.ts';
 
 interface FieldPlan extends FieldSchema {
-  /** Position among the message's fields, which is the order of keys. */
+  /** The field's index in its message, which determines the order of JSON keys. */
   readonly position: number;
   readonly tag: number;
   readonly tagBytes: number;
@@ -88,7 +88,7 @@ export function jsonFromWire(message: string, bytes: Uint8Array): string {
 /** The target length of one chunk of JSON output. It is a multiple of 3, for base64. */
 const CHUNK_LENGTH = 96 * 1024;
 
-/** Returns the JSON of a part that is a whole message, such as a pair, so that it can be reused. */
+/** Returns reusable JSON for a part that holds a whole nested message, such as a `KeyValue`. */
 type SharedJson = (message: string, part: Uint8Array) => Buffer;
 
 /**
@@ -178,7 +178,7 @@ function printMessage(plan: MessagePlan, r: Reader): string {
       while (!r.done) append(values, field, printValue(field, r));
       r.leave(outer);
     } else {
-      // A field of another wire type is an unknown field.
+      // A field with an unexpected wire type is skipped like an unknown field.
       r.discard(tag);
     }
   }
@@ -305,7 +305,7 @@ function parseField(field: FieldPlan, scanner: JsonScanner, w: Writer, depth: nu
   throw scanner.error(at, text);
 }
 
-/** False when the token does not suit the field. */
+/** Writes the current token as the field's value. Returns false if it is invalid for the field. */
 function parseScalar(field: FieldPlan, scanner: JsonScanner, w: Writer): boolean {
   const { tokenKind, tokenText } = scanner;
   switch (field.kind) {

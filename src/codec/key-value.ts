@@ -111,7 +111,7 @@ export function decodeKeyValue(encoded: EncodedKeyValue): KeyValue {
   return decode((reader) => readKeyValue(reader, true), encoded);
 }
 
-/** Everything but the value, which is what an index needs. */
+/** Decodes every field except the value, which the key index does not need. */
 export function decodeKeyState(encoded: EncodedKeyValue): Omit<KeyValue, 'value'> {
   return decode((reader) => readKeyValue(reader, false), encoded);
 }
@@ -178,7 +178,7 @@ export function versionOf(encoded: EncodedKeyValue): number {
   return find(encoded, TAG_VERSION, (reader) => reader.int64(), 0);
 }
 
-/** A view into the encoded bytes. */
+/** Returns the value as a view into `encoded`, without copying. */
 export function valueBytesOf(encoded: EncodedKeyValue): Uint8Array {
   return find(encoded, TAG_VALUE, (reader) => reader.bytes(), EMPTY_BYTES);
 }

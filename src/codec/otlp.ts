@@ -15,9 +15,9 @@ export interface SpanEvent {
 
 export interface Span {
   readonly scope: Scope;
-  /** 16 bytes. */
+  /** The trace's 16-byte ID. */
   readonly traceId: Uint8Array;
-  /** 8 bytes. */
+  /** The span's 8-byte ID. */
   readonly spanId: Uint8Array;
   readonly parentId: Uint8Array | null;
   readonly name: string;
@@ -44,7 +44,7 @@ const FIXED64 = 1;
 const LENGTH = 2;
 const FIXED32 = 5;
 
-/** An ExportTraceServiceRequest. */
+/** Encodes the spans as an ExportTraceServiceRequest. */
 export function encodeTraces(resource: Attributes, spans: readonly Span[]): Uint8Array {
   return encode((w) => {
     message(w, 1, () => {

@@ -11,7 +11,7 @@ export class PieceReader {
   /** The offset in the message at which the current part ends. */
   #partEnd = 0;
 
-  /** It takes each part only when it needs it, and keeps no earlier one. */
+  /** The reader fetches each part only when needed, and does not retain earlier parts. */
   constructor(parts: Iterable<Uint8Array>) {
     this.#parts = parts[Symbol.iterator]();
   }

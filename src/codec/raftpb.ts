@@ -240,7 +240,7 @@ export function readConfState(r: Reader): ConfState {
   return { voters, learners, votersOutgoing, learnersNext, autoLeave };
 }
 
-/** No etcd packs these fields, but protobuf obliges a reader to accept it. */
+/** Reads a packed list of IDs. etcd never packs them, but protobuf readers must accept that. */
 function readPackedIds(r: Reader, into: MemberId[]): void {
   const outer = r.enter();
   while (!r.done) into.push(r.uint64Exact() as MemberId);
@@ -302,7 +302,7 @@ export function encodeConfChangeV2(change: ConfChangeV2): Uint8Array {
   }, change);
 }
 
-/** Empty bytes are the change that leaves a joint configuration. */
+/** Decodes a `ConfChangeV2`. Empty input is the change that leaves a joint configuration. */
 export function decodeConfChangeV2(bytes: Uint8Array): ConfChangeV2 {
   const r = new Reader(bytes);
   let transition = 0;
@@ -464,7 +464,7 @@ function readMessageField(r: Reader, fields: Fields, entries: Entry[]): void {
   else r.discard(tag);
 }
 
-/** The hint is in two fields that etcd neither sets nor reads in votes. */
+/** Reads a vote message's commit hint from two fields that etcd does not use in votes. */
 function commitHintOf({ commit: index, rejectHint: term }: Fields): CommitHint {
   return index === 0 || term === 0 ? {} : { committed: { index, term } };
 }

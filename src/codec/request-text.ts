@@ -110,7 +110,7 @@ const ESCAPES: Readonly<Record<string, string>> = {
   '\\': '\\\\',
 };
 
-/** The escapes of Go's older text form; `bytes` is a latin1 string. */
+/** Quotes the latin1 string `bytes` with octal escapes, as Go's older protobuf text format does. */
 function octal(bytes: string): string {
   const escaped = bytes.replace(
     /["\\]|[^ -~]/g,

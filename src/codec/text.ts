@@ -21,7 +21,7 @@ function messageText(message: string, r: Reader): string {
   while (!r.done) {
     const tag = r.tag();
     const field = fields.find(({ number }) => number === tag >>> 3);
-    // A field of another wire type is an unknown field.
+    // A field with an unexpected wire type is skipped like an unknown field.
     if (field === undefined || !isOf(field, tag & 7)) r.discard(tag);
     else take(values, field, r, tag);
   }

@@ -73,7 +73,7 @@ const PRIVATE_BYTES = [(FORM_TAG.private & 0x7f) | 0x80, FORM_TAG.private >> 7] 
 const VARINT_BYTES_MAX = 10;
 const METHODS: ReadonlySet<string> = new Set(['PUT', 'POST', 'DELETE', 'QGET', 'GET', 'SYNC']);
 
-/** Looks at the first bytes only. A bare request starts with its id and a method name. */
+/** Detects a v2 entry by its first bytes. A bare request starts with its ID and a method name. */
 export function isV2Request(data: Uint8Array): boolean {
   if (data[0] === FORM_TAG.nested) return true;
   if (data[0] !== TAG.id) return data[0] === PRIVATE_BYTES[0] && data[1] === PRIVATE_BYTES[1];

@@ -44,7 +44,7 @@ export class Reader {
   #pos: number;
   #end: number;
   #depth = 0;
-  // The halves of the last varint read by #varint.
+  // The low and high 32 bits of the last varint that `#varint` read.
   #low = 0;
   #high = 0;
 
@@ -328,7 +328,7 @@ function written<T, R>(
   scratch.writer = null;
   encoder(writer.reset(deferredBytesMin), message);
   const taken = take(writer);
-  // The reset lets go of the deferred values.
+  // Reset now, so that the shared writer does not keep the deferred values alive.
   scratch.writer = writer.reset();
   return taken;
 }
@@ -344,7 +344,7 @@ const DEFERRED_BYTES_MIN = 64 * 1024;
 interface Deferred {
   /** The offset in the writer's buffer at which the items belong. */
   at: number;
-  /** Null for a value, whose tag and length are written already. */
+  /** The tag of each list item. It is null for a single value, whose tag and length are written. */
   readonly tag: number | null;
   readonly items: readonly Uint8Array[];
   readonly from: number;
@@ -439,7 +439,7 @@ export class Writer {
     return this.#buffer[this.#pos - 1] === 0;
   }
 
-  /** A view that the next `reset` makes invalid. */
+  /** Returns a view of the written bytes, which is valid until the next `reset`. */
   view(): Uint8Array {
     assert(this.#deferred.length === 0, 'what is looked at is complete');
     return this.#buffer.subarray(0, this.#pos);
@@ -452,7 +452,7 @@ export class Writer {
     return contiguous(steps instanceof Pieces ? steps : finish(steps));
   }
 
-  /** Returns pieces if values were deferred, and steps if list items were. */
+  /** Returns the message: as `Pieces` if values were deferred, or as `Steps` if list items were. */
   finishInSteps(): Message | Steps<Message> {
     const bytes = allocate(this.#pos);
     copyBytes(bytes, 0, this.#buffer, 0, this.#pos);
@@ -554,7 +554,7 @@ export class Writer {
     this.#pos += value.length;
   }
 
-  /** A repeated field of messages that are encoded already. */
+  /** Writes a repeated field of messages that are already encoded. */
   encoded(tag: number, items: readonly Uint8Array[]): void {
     for (let i = 0; i < items.length; i++) {
       if (this.length >= WHOLE_BYTES_MAX) {

@@ -70,7 +70,7 @@ const DECOMPRESSED_BYTES_PER_TURN = 1024 * 1024;
 const RESET_IDS_MAX = 256;
 const STREAMS_UNLIMITED = 0xffffffff;
 
-/** The weight of the open streams of all connections. */
+/** The sum of `Stream.weight` over the open streams of all connections. */
 let openStreams = 0;
 
 class Connection implements Http2Connection, StreamHost, FrameSink {
@@ -102,7 +102,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   readonly #streams = new Map<number, Stream>();
   /** Streams that wait for the connection's window, send buffer or `turnBytes`, oldest first. */
   readonly #connectionBlocked = new Set<Stream>();
-  /** Those of them that have little to send. They go first, so that no renewal waits for a list. */
+  /** Blocked streams with little to send. They go first, so large reads delay no lease renewal. */
   readonly #short = new Set<Stream>();
   /**
    * Streams that have run out of their own window. A WINDOW_UPDATE does not remove a stream from
@@ -180,7 +180,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
 
   tick(nowMs: number): void {
     if (this.#phase === 'closing' || (this.#phase === 'open' && !this.#established)) {
-      // Closing the socket would discard what the kernel has yet to deliver of a response.
+      // Wait for responses in flight: closing the socket would discard the kernel's unsent bytes.
       if (nowMs >= this.#phaseEndsMs && !this.account.isResponding) this.destroy();
       return;
     }

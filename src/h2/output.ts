@@ -65,7 +65,7 @@ export class Output {
     return Math.min(this.pendingBytes, this.totalBytes - this.#dataEnd);
   }
 
-  /** Whether over `bytes` are pending that the kernel does not take. If so, 'drain' will follow. */
+  /** Whether over `bytes` are pending and the socket is backed up. If so, 'drain' will follow. */
   exceeds(bytes: number): boolean {
     if (this.pendingBytes <= bytes) return false;
     if (!this.#socket.writableNeedDrain) this.flush();
@@ -90,7 +90,7 @@ export class Output {
       release(buffer);
       return;
     }
-    // A write that has to wait keeps its whole buffer.
+    // A queued write pins its whole buffer, so copy a mostly empty one if memory is scarce.
     const isScarce = this.#backlog > 0 || this.#account.memory.socketBytesMax < BUFFER_BYTES;
     if (!this.#isNetSocket || (isScarce && used < BUFFER_BYTES / 2)) {
       const copy = Buffer.allocUnsafeSlow(used);

@@ -1,4 +1,6 @@
-/** The bytes that one stream has yet to send. Each piece counts in its call's account until then. */
+/**
+ * The bytes that one stream has yet to send. Each piece is charged to the call until it is sent.
+ */
 
 import { must } from '../base/assert.ts';
 import { detached } from '../base/copy-pool.ts';
@@ -12,7 +14,7 @@ const JOINED_BYTES_MAX = 1024;
 
 export class SendQueue {
   readonly #account: CallAccount;
-  /** The pieces from `#head` on. Of the first, `#sent` bytes have been sent. */
+  /** The unsent pieces start at index `#head`. `#sent` bytes of that piece are already sent. */
   #pieces: (Held | null)[] = [];
   #head = 0;
   #sent = 0;
@@ -34,7 +36,7 @@ export class SendQueue {
   }
 
   #push(piece: Uint8Array, isOneOfMany = false): void {
-    // Other calls may share the long parts of a message, and those keep only that message alive.
+    // Long parts are not copied: other calls may share them, and they pin only their own message.
     const isShared = isOneOfMany && piece.length >= limits.sharedPieceBytesMin;
     this.#pieces.push(this.#account.hold(isShared ? piece : detached(piece)));
     this.bytes += piece.length;

@@ -115,7 +115,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     this.remoteClosed = remoteClosed;
   }
 
-  /** Its memory in gRPC calls. A plain request also has a readable and a writable stream of Node. */
+  /** The stream's memory cost relative to a gRPC call. A plain request adds two Node streams. */
   get weight(): number {
     return this.#plain === null ? 1 : 4;
   }
@@ -230,7 +230,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     this.end(Code.OK, '');
   }
 
-  /** gRPC clients report this code as Internal, after which Go's client resumes its watches. */
+  /** Resets the stream. gRPC clients see Internal, after which Go's client resumes its watches. */
   reset(): void {
     if (!this.#finished) this.#host.onReset(this, ErrorCode.INTERNAL_ERROR);
   }

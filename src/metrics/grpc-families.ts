@@ -1,7 +1,7 @@
 /**
- * Counts per gRPC method. A method's handle is looked up once and then counts in plain fields.
- * Methods of the core services are shown from the start with every code at zero, so that rates and
- * error ratios exist before the first request.
+ * Counters for each gRPC method. Callers look up a method's counters once, and then increment plain
+ * fields. Methods of the core services are exported from the start with every code at zero, so that
+ * rates and error ratios exist before the first request.
  */
 
 import { must } from '../base/assert.ts';
@@ -10,7 +10,7 @@ import { type Families, Histogram, type LabelValues, type Sample, zeros } from '
 export type GrpcType = 'unary' | 'client_stream' | 'server_stream' | 'bidi_stream';
 
 export interface GrpcMethod {
-  /** With its package: `etcdserverpb.KV`. */
+  /** The service's name with its package, such as `etcdserverpb.KV`. */
   readonly service: string;
   readonly method: string;
   readonly type: GrpcType;
@@ -78,7 +78,7 @@ export interface GrpcMetrics {
 interface Entry {
   readonly spec: GrpcMethod;
   readonly labels: LabelValues;
-  /** `labels` with each gRPC code, by its number. */
+  /** `labels` plus the label of each gRPC status code, indexed by the code. */
   readonly codeLabels: readonly LabelValues[];
   readonly counts: GrpcMethodMetrics;
 }

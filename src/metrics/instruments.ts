@@ -15,7 +15,7 @@ export type LabelValues = Readonly<Record<string, string>>;
 export interface Sample {
   /** Added to the family's name: `_bucket`, `_sum`, `_count` or nothing. */
   readonly suffix: string;
-  /** A scrape is cheaper if this is the object of the last one, so it must never change. */
+  /** Never modify this object: scrapes cache its formatted text, so reusing it is cheaper. */
   readonly labels: LabelValues;
   readonly value: number;
 }
@@ -28,7 +28,7 @@ export interface Family {
   readonly samples: () => Sample[];
 }
 
-/** Only goes up. Hot paths write `counter.value++`. */
+/** A value that only increases. Hot paths write `counter.value++`. */
 class Counter {
   value = 0;
 
@@ -88,7 +88,7 @@ export class Histogram {
     });
   }
 
-  /** `labels` are those of this histogram's series, and the same at every call. */
+  /** Returns the histogram's samples. `labels` are cached, so they must be equal in every call. */
   samples(labels: LabelValues): Sample[] {
     const buckets = this.buckets();
     this.#bucketLabels ??= buckets.map(([bound]) => ({ ...labels, le: goFloat(bound) }));
@@ -137,7 +137,7 @@ export class Vec<L extends string, I> {
     this.#series.delete(this.#keyOf(labels));
   }
 
-  /** Ordered by label values. */
+  /** Returns all series, sorted by label values. */
   entries(): readonly (readonly [labels: LabelValues, item: I])[] {
     return [...this.#series].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, entry]) => entry);
   }
@@ -166,7 +166,7 @@ export class Families {
     this.#families.set(family.name, family);
   }
 
-  /** Sorted by name, as Go shows them. */
+  /** Returns all families, sorted by name as in Go's client. */
   all(): readonly Family[] {
     return [...this.#families.values()].sort((a, b) => (a.name < b.name ? -1 : 1));
   }

@@ -17,7 +17,7 @@ const COLLECTIONS_KEPT = 256;
 const TICKS_PER_SECOND = 100;
 const UNLIMITED = 2 ** 64;
 
-/** One value per scrape, or null when it cannot be read here. */
+/** Reads a metric's value for a scrape. Returns null if this system does not provide it. */
 type Reading = () => number | null;
 
 function addReading(

@@ -12,7 +12,7 @@ import {
   type Sample,
 } from './instruments.ts';
 
-/** As etcd sends it. */
+/** The content type of a scrape, exactly as etcd sends it. */
 export const CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8; escaping=underscores';
 
 /**
@@ -21,7 +21,7 @@ export const CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8; escaping=
  */
 const GO_DIFFERS = / (-?(?:\d{7}|0\.0000|[\d.]+e)[\d.e+-]*|Nan)(?=\n)(?<=\n\w[^\n]*)/g;
 
-/** A sample as a registry takes it. It formats each object in `sharedLabels` only once. */
+/** A sample in prom-client's form. A registry formats each `sharedLabels` object only once. */
 interface Value {
   readonly metricName: string;
   readonly labels?: LabelValues;
@@ -29,7 +29,7 @@ interface Value {
   readonly value: number;
 }
 
-/** The package's index would block the event loop while it loads dozens of unused modules. */
+/** Imports only the registry: prom-client's index blocks the event loop with dozens of modules. */
 async function newRegistry(): Promise<Registry> {
   // @ts-expect-error Only the index has declarations.
   const loaded: { default: new () => Registry } = await import('prom-client/lib/registry.js');
@@ -51,8 +51,8 @@ export async function renderFamilies(families: Families): Promise<string> {
     }));
     registry.registerMetric(metricOf(family, () => values));
   }
-  // etcd has no empty line between two families, and writes large values with an exponent. Without
-  // it, a script that reads only digits would work here and misread etcd.
+  // Match etcd's format: no empty line between families, and an exponent in large values. Otherwise
+  // a script that parses only digits would work here, but misread etcd.
   return (await registry.metrics())
     .replaceAll('\n\n', '\n')
     .replace(GO_DIFFERS, (_, value: string) => ` ${goFloat(Number(value))}`);
@@ -71,7 +71,7 @@ export async function promRegistry(families: Families, refresh: () => void): Pro
   };
   const registry = await newRegistry();
   for (const family of families.all()) {
-    // These describe the host program, and would collide with its collectDefaultMetrics().
+    // Skip process_* metrics, which would collide with the host's collectDefaultMetrics().
     if (!family.name.startsWith('process_'))
       registry.registerMetric(liveMetricOf(family, refresh, refreshed));
   }
@@ -86,12 +86,12 @@ function liveMetricOf(family: Family, refresh: () => void, refreshed: () => Prom
     await refreshed();
     return family.samples().map((sample) => ({
       metricName: name + sample.suffix,
-      // A copy, because the program may change what it gets.
+      // Copy the labels, because the host program may modify them.
       labels: { ...sample.labels },
       value: sample.value - (atReset.get(seriesOf(sample)) ?? 0),
     }));
   });
-  // Restarts counts in this view only. Gauges keep showing the member's state.
+  // A reset zeroes the counts in this registry only. Gauges keep showing the member's state.
   metric.reset = () => {
     if (isCounter) refresh();
     const counts = family.samples().filter(({ suffix }) => isCounter || suffix !== '');
@@ -100,7 +100,7 @@ function liveMetricOf(family: Family, refresh: () => void, refreshed: () => Prom
   return metric;
 }
 
-/** Read-only, because prom-client's own histograms cannot be set from bucket counts. */
+/** Wraps a family as a read-only metric. prom-client's histograms cannot be set from buckets. */
 function metricOf(family: Family, read: (name: string) => Value[] | Promise<Value[]>): Metric {
   const { help, type, labelNames } = family;
   const metric = {
@@ -110,7 +110,7 @@ function metricOf(family: Family, read: (name: string) => Value[] | Promise<Valu
     labelNames,
     aggregator: 'sum',
     async get() {
-      // An OpenMetrics registry renames counters.
+      // Read the name from `this`, because an OpenMetrics registry renames counters.
       const { name, aggregator } = this;
       return { name, help, type, aggregator, values: await read(name) };
     },

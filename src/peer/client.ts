@@ -38,7 +38,7 @@ import {
 import type { LeaseTimes } from './server.ts';
 
 export interface PeerMembers {
-  /** The member that responded, if it says so. */
+  /** The ID of the member that responded, if the response includes it. */
   readonly memberId?: MemberId | undefined;
   readonly clusterId: ClusterId;
   readonly members: readonly Member[];
@@ -107,7 +107,7 @@ export class PeerClient {
     readonly clock: Pick<Clock, 'every'>;
     readonly dialer?: Dialer;
     readonly around?: AroundRequest | undefined;
-    /** If false, a renewal waits on a silent connection for as long as its caller, as in etcd. */
+    /** If false, a lease renewal does not time out early on a silent connection, as in etcd. */
     readonly followsNewLeader?: boolean;
   }) {
     this.#renewalTimeoutMs =
@@ -191,7 +191,7 @@ export class PeerClient {
     signal: AbortSignal,
   ): Promise<LeaseTimes> {
     const request = encode(encodeLeaseInternalRequest, { leaseTimeToLiveRequest: { id, keys } });
-    // A long list of keys may need all of the caller's time.
+    // A response with many keys may be slow, so it does not get the short renewal timeout.
     const timeoutMs = keys ? TIMEOUT_MS_MAX : this.#renewalTimeoutMs;
     const options = { body: request, signal, timeoutMs };
     const body = await this.#requestLease(url, '/leases/internal', options);

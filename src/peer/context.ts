@@ -31,7 +31,7 @@ export interface PeerContext {
   readonly unreachable: (id: MemberId) => void;
   /** Called when an inbound stream or its dial ends. The transport then ticks faster to redial. */
   readonly streamEnded: () => void;
-  /** Called when a peer turns a connection away. */
+  /** Called when a peer refuses a connection, or closes it without a response. */
   readonly refused: () => void;
   /** Called when a peer responds that this member was removed from the cluster. */
   readonly removed: () => void;

@@ -18,8 +18,8 @@ import type { ClientTls, Target } from '../tls/client-tls.ts';
 const CONNECT_TIMEOUT_MS = 2000;
 const TCP_KEEP_ALIVE_MS = 5000;
 /**
- * Longer than the four seconds and one heartbeat between a leader's polls of its peers' versions.
- * Each poll would otherwise need a new connection, and with TLS a handshake.
+ * How long an idle connection is kept. It exceeds the interval of a leader's version polls (four
+ * seconds and one heartbeat), so that a poll needs no new connection or TLS handshake.
  */
 const POOL_IDLE_MS = 4400;
 const POOL_IDLE_MAX = 16;

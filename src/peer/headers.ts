@@ -92,11 +92,11 @@ export interface Call {
   readonly clusterId: ClusterId;
   readonly from: MemberId;
   readonly to: MemberId;
-  /** Where the caller listens, if it says so. */
+  /** The caller's peer URLs, if the request includes them. */
   readonly peerUrls: readonly string[];
 }
 
-/** Returns `null` for any other request, since those do not name their target. */
+/** Parses the headers of a stream request. Returns `null` for others, which name no recipient. */
 export function callOf(headers: IncomingHttpHeaders): Call | null {
   const clusterId = parseClusterId(headerOf(headers, 'x-etcd-cluster-id'));
   const from = parseHexId(headerOf(headers, 'x-server-from'));
@@ -111,5 +111,7 @@ export function arePeerUrls(urls: readonly string[]): boolean {
   return urls.every((url) => /^(https?|unixs?):\/\/[^/\s]+$/.test(url) && URL.canParse(url));
 }
 
-/** On `/members`, etcd-node names itself, so that a member notices a URL that leads back to it. */
+/**
+ * The responder's ID on `/members` (etcd-node only), so a member can detect that it called itself.
+ */
 export const MEMBER_ID_HEADER = 'X-Etcd-Member-ID';

@@ -199,7 +199,7 @@ export class Pacer {
 
 function isRound(message: Message): message is Round {
   if (message.type === 'app') return message.entries.length > 0;
-  // A held heartbeat may be replaced, and its stamp would be lost.
+  // A heartbeat with a timestamp is never held, because a later one could replace it.
   return (
     message.type === 'heartbeat' && message.context.length > 0 && stampOf(message.context) === null
   );

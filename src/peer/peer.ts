@@ -78,7 +78,7 @@ export class Peer {
     return this.#writers.message.isAttached ? 'open' : this.#streamless;
   }
 
-  /** Records whether the peer has responded to a dial, or turned it away. */
+  /** Records whether the peer responded to a dial or refused it. */
   dialed(isRefused: boolean): void {
     if (isRefused) {
       this.#streamless = 'refused';
@@ -185,12 +185,12 @@ export class Peer {
     this.#writers[kind].attach(response, socket);
     if (kind !== 'message') return;
     this.#streamless = 'closed';
-    // The pipeline's connections may hang, and newer messages would overtake those that wait.
+    // Move queued messages to the new stream. In the pipeline they could hang, or be overtaken.
     for (const message of this.#pipeline.takeQueued()) this.send(message);
     this.flush();
   }
 
-  /** `isLinkSound` is the result of `PeerEvents.isLinkSound`. */
+  /** Drives timeouts, redials and probes. See `PeerEvents.isLinkSound` for `isLinkSound`. */
   tick(nowMs: number, isLinkSound = false): void {
     if (!isLinkSound) {
       this.#writers.message.tick(nowMs);
@@ -270,7 +270,7 @@ class Pipeline {
     this.#picker = peer.picker;
     this.#status = peer.status;
     this.#timeoutMs = context.dialTimeoutMs + SOCKET_TIMEOUT_MS;
-    // This is about the request timeout, after which no client waits for the proposal.
+    // Queued proposals expire after roughly the request timeout, when their clients have given up.
     this.#queue = new PipelineQueue(this.#timeoutMs, () => context.observer.sendFailed(peer.id));
   }
 

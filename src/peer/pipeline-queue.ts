@@ -15,7 +15,9 @@ import { merge } from './held-messages.ts';
 
 /** Entries are joined up to this size, which is that of etcd's largest append. */
 const JOINED_BYTES_MAX = 1024 * 1024;
-/** A proposal joins only a recent one, because the two expire together. */
+/**
+ * A proposal is merged only into one at most this old, because merged proposals expire together.
+ */
 const JOIN_MS_MAX = 1000;
 
 interface Queued {
@@ -66,7 +68,7 @@ export class PipelineQueue {
 
   #merge(message: Message, bytes: number, nowMs: number): boolean {
     const { type, from } = message;
-    // A follower passes on the proposals and reads of others under their IDs.
+    // Match the sender too: a follower forwards other members' proposals and reads under their IDs.
     const last = this.#queue.findLast(
       (one) => one.message.type === type && one.message.from === from,
     );
@@ -87,7 +89,7 @@ export class PipelineQueue {
 /** Merges two messages of the same type and sender. Returns `null` if both must be sent. */
 function merged(earlier: Message, later: Message): Message | null {
   if ('term' in earlier && 'term' in later) {
-    // The requests and responses of a repair only look like heartbeat responses.
+    // Repair messages (`REQUEST_TERM`) are sent as heartbeat responses, but must not be merged.
     if (earlier.term !== later.term || later.term === REQUEST_TERM) return null;
   }
   if (earlier.type === 'prop' && later.type === 'prop') {

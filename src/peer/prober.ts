@@ -50,7 +50,7 @@ export class Prober {
     this.#reportDueMs = this.#probedMs + REPORT_UNHEALTHY_MS;
   }
 
-  /** A sound link is probed only until a probe succeeds. */
+  /** Probes and reports when due. If the link is known to work, probing stops after a success. */
   tick(nowMs: number, isLinkSound = false): void {
     if (nowMs >= this.#reportDueMs) for (const name of ROUND_TRIPPERS) this.#report(name, nowMs);
     if (isLinkSound && this.#isHealthy) return;

@@ -125,7 +125,7 @@ async function servePost(
       const problem = transport.rejectionReason(message);
       if (problem !== null) {
         log.warn('failed to process Raft message', { ...local, error: problem });
-        // etcd also closes the connection.
+        // As in etcd, this error also closes the connection.
         return respondAndClose(response, 500, 'error processing raft message');
       }
       deliver(message);

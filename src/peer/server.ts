@@ -52,7 +52,7 @@ export function createPeerServer(transport: Transport, api: PeerApi | null): Ser
   const { boundary } = transport.context;
   const server = createServer(
     {
-      // The socket timeout below replaces this one, to which Node adds a margin.
+      // Disabled in favour of `server.timeout` below, because Node adds a margin to this timeout.
       keepAliveTimeout: 0,
       // Streams and snapshots have no maximum duration. Both have their own stall timeouts.
       requestTimeout: 0,

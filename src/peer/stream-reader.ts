@@ -79,7 +79,7 @@ export class StreamReader {
     return this.#attempt?.isEstablished !== true || this.#attempt.deadlineMs < untilMs;
   }
 
-  /** A sound link carries no link heartbeats, so each tick counts as one. */
+  /** Redials or times out. A link known to work has no heartbeats, so ticks extend its deadline. */
   tick(nowMs: number, isLinkSound: boolean): void {
     const attempt = this.#attempt;
     if (attempt === null) this.#maybeDial(nowMs);

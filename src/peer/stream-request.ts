@@ -16,7 +16,9 @@ interface StreamEvents {
   data(bytes: Buffer): void;
   /** The peer has closed the connection. `failed` follows. */
   end(): void;
-  /** May be called more than once. `isByPeer`: the other end refused, reset or closed it. */
+  /**
+   * May be called repeatedly. `isByPeer` means the peer refused, reset or closed the connection.
+   */
   failed(reason: string, isByPeer: boolean): void;
 }
 
@@ -87,7 +89,7 @@ export function requestStream(
   };
 }
 
-/** Node reports the errors of a name with several addresses together. */
+/** Whether the peer refused or reset the connection, at any of its host name's addresses. */
 function isTurnedAway(error: NodeJS.ErrnoException): boolean {
   if (error instanceof AggregateError) return error.errors.some(isTurnedAway);
   return error.code === 'ECONNREFUSED' || isReset(error);

@@ -68,8 +68,8 @@ export class StreamWriter {
   }
 
   /**
-   * Whether the peer set `PROPOSAL_TERMS_HEADER` when it opened the current connection. A closed
-   * connection is reported first, or the caller would post a write to a leader that has just died.
+   * Whether the peer set `PROPOSAL_TERMS_HEADER` when it opened the current connection. If that has
+   * closed, this reports the failure first, so that the caller posts no write to a dead leader.
    */
   checksProposalTerms(): boolean {
     if (this.#connection !== null && !this.isAttached) this.#fail('write', CLOSED);

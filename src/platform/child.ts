@@ -4,7 +4,7 @@ import type { ChildProcess } from 'node:child_process';
 import { statSync } from 'node:fs';
 import { constants } from 'node:os';
 import { delimiter, join } from 'node:path';
-// Unlike Node's spawn, it starts .cmd and .bat programs such as npm on Windows.
+// Unlike Node's spawn, cross-spawn starts .cmd and .bat programs such as npm on Windows.
 import spawn from 'cross-spawn';
 import { stdio } from './stdio.ts';
 
@@ -16,7 +16,7 @@ const CAUSES: Readonly<Record<string, string>> = {
   ENOTDIR: 'not a directory',
 };
 
-/** Resolves with the exit code as a shell would report it. `stop` sends it SIGTERM. */
+/** Runs `program` and resolves with its exit code as a shell reports it. `stop` sends SIGTERM. */
 export function runChild(
   program: string,
   args: readonly string[],

@@ -15,10 +15,10 @@ import type { Steps } from '../base/steps.ts';
 // Captured at load, and not from the globals: fake timers and DOM environments replace those.
 const { setInterval, clearInterval, setImmediate } = timers;
 
-/** About 25 days. Node fires a longer timer after one millisecond. */
+/** The longest delay of a Node timer, about 25 days. A longer one fires after one millisecond. */
 const TIMER_MS_MAX = 2 ** 31 - 1;
 
-/** The nearest delay that all of Node's timers accept, for a duration that a user gave. */
+/** Rounds up and clamps a user's duration to a delay that all of Node's timers accept. */
 export function timerMs(ms: number): number {
   return Math.min(Math.max(0, Math.ceil(ms)), TIMER_MS_MAX);
 }

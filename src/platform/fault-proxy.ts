@@ -16,14 +16,14 @@ import { after, memberClock } from './clock.ts';
 interface Rule {
   readonly kind: 'cut' | 'black hole' | 'delay' | 'silence';
   readonly delayMs: number;
-  /** The only ones that it affects. Default: all, including those of later connections. */
+  /** The pipes that the fault affects. Default: all, including those of later connections. */
   readonly pipes?: ReadonlySet<Pipe>;
 }
 
 const isCut = ({ kind }: Rule): boolean => kind === 'cut';
 const isBlackHole = ({ kind }: Rule): boolean => kind === 'black hole';
 
-/** Limit: per connection and direction. Beyond either, the proxy stops reading from the sender. */
+/** Limit: the proxy stops reading from a sender once its queue exceeds either of these sizes. */
 const QUEUED_BYTES_MAX = 4 * 1024 * 1024;
 const QUEUED_CHUNKS_MAX = 4096;
 
@@ -35,11 +35,11 @@ export class FaultProxy {
   readonly #servers: Server[] = [];
   /** Both directions of each open connection. */
   readonly #connections = new Set<readonly Pipe[]>();
-  /** The connections to the servers, each with the address at which its server sees it. */
+  /** The open connections to servers. `address` is the source address that the server sees. */
   readonly #outgoing = new Set<{ readonly address: string; readonly target: string }>();
   #isClosed = false;
 
-  /** Delays are measured on `clock`. It listens on `host`. */
+  /** The proxy measures delays on `clock`, and listens on `host`. */
   constructor(clock: Clock = memberClock, host = '127.0.0.1') {
     this.#host = host;
     this.#clock = clock;
@@ -105,8 +105,8 @@ export class FaultProxy {
   }
 
   /**
-   * Whether the server at `targets` sees this proxy when it sees a client at `address`
-   * (`host:port`). Connections to different servers can have the same local port.
+   * Whether the client that the server at `targets` sees at `address` (`host:port`) is this proxy.
+   * The server matters because connections to different servers can have the same local port.
    */
   carries(address: string, targets: readonly string[]): boolean {
     for (const each of this.#outgoing) {
@@ -191,7 +191,7 @@ class Pipe {
     });
     from.on('end', () => this.#send('end'));
     from.on('close', () => this.#send('close'));
-    // 'close' follows, and is passed on.
+    // Ignore the error: a 'close' event follows, which is forwarded to the other side.
     from.on('error', () => undefined);
     to.on('drain', () => this.flush());
   }

@@ -1,6 +1,6 @@
 /**
- * Syncs a `FileHandle` through its descriptor. Yarn's Plug'n'Play replaces the class with one whose
- * `sync` and `datasync` throw. Unlike with those, `close` does not wait for a sync in progress.
+ * Syncs a `FileHandle` through its descriptor, because its own `sync` and `datasync` throw under
+ * Yarn's Plug'n'Play. The handle's `close` does not wait for a sync that was started this way.
  */
 
 import fs from 'node:fs';

@@ -1,11 +1,11 @@
 /**
- * Lookups in a hosts file. Blocking lists make it hundreds of thousands of lines long, and indexing
+ * Lookups in a hosts file. Blocklists can make it hundreds of thousands of lines long, and indexing
  * those would stall the event loop for seconds. So the text is searched, and results are cached.
  */
 
 import { isIP } from 'node:net';
 
-/** Limit: cached results. Reverse lookups are for addresses that others connect from. */
+/** Limit: the number of cached results, since any remote address can cause a reverse lookup. */
 const RESULTS_MAX = 1000;
 /** Windows and minimal container images do not list localhost. */
 const LOOPBACK = ['127.0.0.1', '::1'];

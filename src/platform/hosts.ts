@@ -94,7 +94,7 @@ export interface Routes {
 
 const REJECTS = 0x200;
 
-/** Prefers IPv4 to IPv6. */
+/** Returns the address of the default route's interface, preferring IPv4 to IPv6. */
 export function defaultHost(machine: Routes = thisMachine()): DefaultHost {
   const { platform, arch } = machine;
   if (platform !== 'linux') {
@@ -108,7 +108,7 @@ export function defaultHost(machine: Routes = thisMachine()): DefaultHost {
   try {
     interfaces = machine.interfaces();
   } catch (error) {
-    // Listing them needs a netlink socket, which systemd's `RestrictAddressFamilies=` can forbid.
+    // Listing interfaces needs netlink, which systemd's `RestrictAddressFamilies=` can forbid.
     return { host: null, problem: errorMessage(error) };
   }
   for (const [family, name] of routes) {

@@ -20,7 +20,7 @@ export interface HttpProxy extends Address {
 /** Members' proxy variables. Only the server program sets them; embedded members use no proxy. */
 export const memberProxies: { env: ProxyEnv } = { env: {} };
 
-/** Null for a direct connection. As in Go, a variable that is not a URL counts as unset. */
+/** Returns the proxy for `target`, or null for none. As in Go, an invalid URL counts as unset. */
 export function proxyFor(
   env: ProxyEnv,
   protocol: 'http' | 'https' | 'grpc',
@@ -36,7 +36,7 @@ export function proxyFor(
   if (target.host === 'localhost' || exempt.some((entry) => matches(entry.trim(), target)))
     return null;
   const [, scheme = 'http', rest = text] = /^([a-z][a-z\d+.-]*):\/\/(.*)/i.exec(text) ?? [];
-  // With a scheme that it knows, URL would drop an explicit port 80.
+  // Parse with a made-up scheme, because `URL` drops an explicit port 80 from an http URL.
   if (!URL.canParse(`proxy://${rest}`)) return null;
   const url = new URL(`proxy://${rest}`);
   const login = `${percentDecode(url.username)}:${percentDecode(url.password)}`;

@@ -20,7 +20,7 @@ interface Route {
   readonly socket?: Socket;
 }
 
-/** The options that send one request to `url` through the proxy that `env` has for it, if any. */
+/** Returns the options that route a request for the URL `text` through its proxy, if it has one. */
 export async function routeTo(
   env: ProxyEnv,
   text: string,
@@ -47,7 +47,7 @@ export function forwardedBy(proxy: HttpProxy, to: string, path: string, headers:
   };
 }
 
-/** A connection to `to`, a host and port, through the proxy. */
+/** Opens a tunnel through the proxy to `to`, a host and port. */
 export async function openTunnel(
   proxy: HttpProxy,
   to: string,
@@ -61,7 +61,7 @@ export async function openTunnel(
   return socket.setTimeout(0, giveUp);
 }
 
-/** Turns a connection to the proxy into one to `to`. Destroy the socket to give up. */
+/** Opens a CONNECT tunnel to `to` on a socket to the proxy. Destroy the socket to cancel. */
 export function tunnelOn(
   socket: Socket,
   proxy: HttpProxy,

@@ -20,7 +20,7 @@ const GLOBALS = {
   process: Object.create(host, { nextTick: { value: host.nextTick } }),
 };
 
-/** Null if the package is not on disk, as in an application that was bundled. */
+/** Loads a private copy of the package. Returns null if it is not on disk, as in a bundled app. */
 export function isolatedRequire(name: string): unknown {
   const { createRequire } = host.getBuiltinModule('node:module');
   const modules = new Map<string, { exports: unknown }>();

@@ -13,7 +13,7 @@ import type { Disk, DiskFile, OpenMode } from '../base/ports.ts';
 export const BLOCK_BYTES = 4096;
 const ZERO_BLOCK = Buffer.alloc(BLOCK_BYTES);
 
-/** What has changed since its last sync, at the moment of a crash. */
+/** A file block or a directory that has unsynced changes at the moment of a crash. */
 type Unsynced =
   | { readonly kind: 'block'; readonly path: string; readonly block: number }
   | { readonly kind: 'directory'; readonly path: string };
@@ -82,7 +82,7 @@ class FileNode {
     }
   }
 
-  /** Makes the file at least `size` long; what is new is zero. */
+  /** Extends the file with zeros to at least `size` bytes. */
   extend(size: number): void {
     if (size <= this.size) return;
     this.bytes.subarray(this.size, size).fill(0);
@@ -303,7 +303,7 @@ function crashDir(
   }
 }
 
-/** `check` throws when the handle is dead or a fault is due. */
+/** Opens a handle on `node`. `check` throws if the handle is invalid or a fault is injected. */
 function memoryFile(
   node: FileNode,
   writable: boolean,

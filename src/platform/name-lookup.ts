@@ -3,8 +3,8 @@
  *
  * `dns.lookup` blocks a thread of libuv's pool, which also runs disk syncs, and cannot be
  * cancelled; two unanswered lookups hold up all others. So, like Go, we read the hosts file and
- * query DNS directly where the system would do nothing else. Where it has other sources (mDNS,
- * macOS, Windows), it gets one lookup at a time, and the direct way takes over if that is slow.
+ * query DNS directly if the system has no other sources. If it has (mDNS, macOS, Windows), its
+ * resolver gets one lookup at a time, and a direct DNS query races any lookup that is slow.
  */
 
 import { lookup, lookupService, Resolver } from 'node:dns/promises';
@@ -36,7 +36,7 @@ export class NameLookup {
     this.#sources = sources;
   }
 
-  /** At least one address, IPv4 first; rejects with a DNS error code otherwise. */
+  /** Resolves with at least one address, IPv4 first, or rejects with a DNS error code. */
   async addresses(name: string): Found {
     if (isIP(name) !== 0) return [name];
     const config = this.#sources.config();
@@ -63,7 +63,7 @@ export class NameLookup {
       return found;
     });
     return new Promise((resolve, reject) => {
-      // A name that DNS lacks may be in another source, so only the system reports failure.
+      // Ignore a failed DNS query, because the system's resolver may find the name elsewhere.
       const timer = setTimeout(() => direct().then(resolve, () => undefined), HEAD_START_MS);
       system.then(resolve, reject).finally(() => clearTimeout(timer));
     });

@@ -6,12 +6,12 @@
 import { closeSync, constants, fstatSync, openSync } from 'node:fs';
 import { isatty } from 'node:tty';
 
-/** Called once, as early as possible. */
+/** Ignores SIGHUP if the process seems to run under nohup. Call it once, as early as possible. */
 export function honorNohup(): void {
   if (process.platform !== 'win32' && looksLikeNohup()) process.on('SIGHUP', () => undefined);
 }
 
-/** A supervisor's socket or pipe is no sign of it: there SIGHUP stays fatal, as it is for etcd. */
+/** Output to a supervisor's socket or pipe does not count, so SIGHUP stays fatal, as in etcd. */
 function looksLikeNohup(): boolean {
   // Only GNU's nohup redirects standard input as well.
   const redirected = process.platform === 'linux' ? [0, 1, 2] : [1, 2];

@@ -1,4 +1,4 @@
-/** Notices that the process that started this one has gone, even if it was killed. */
+/** Detects that the parent process has exited, even if it was killed. */
 
 import { fstatSync } from 'node:fs';
 import { memberClock } from './clock.ts';

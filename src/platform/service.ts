@@ -21,7 +21,7 @@ const EXIT_GO = 2;
 
 type StopSignal = keyof typeof STOPPING;
 
-/** Called before anything else is done. */
+/** Installs the signal handlers for startup. Call it before anything else. */
 export function prepareForSignals(): void {
   // etcd: ignores these. Node would start its inspector on SIGUSR1 and exit on SIGUSR2.
   for (const signal of ['SIGUSR1', 'SIGUSR2'] as const) process.on(signal, () => undefined);
@@ -115,13 +115,13 @@ export async function notifyReady(socket: number | null, log: Log): Promise<void
   log.info('successfully notified init daemon');
 }
 
-/** A start that makes no more progress times out a minute later, or after `TimeoutStartSec`. */
+/** Extends systemd's start timeout to a minute from now, unless `TimeoutStartSec` ends later. */
 const EXTEND = 'EXTEND_TIMEOUT_USEC=60000000';
 const EXTEND_EVERY_MS = 2000;
 
 /**
- * Reports a member's start to systemd. Progress extends the start timeout, so that a long catch-up
- * is not begun again. A member that only waits times out, and `systemctl status` shows why.
+ * Reports a member's startup to systemd. Progress extends the start timeout, so that systemd does
+ * not restart a long catch-up. A member that only waits times out; `systemctl status` shows why.
  */
 export class StartupReport implements StartupObserver {
   readonly #socket: number | null;
@@ -139,7 +139,8 @@ export class StartupReport implements StartupObserver {
   }
 
   progressed(): void {
-    // A learner that cannot be promoted still applies the entries of a busy cluster.
+    // Ignore progress while a join is blocked: a learner that cannot be promoted still applies
+    // entries, and would never time out.
     if (this.#isBlocked || performance.now() - this.#extendedMs < EXTEND_EVERY_MS) return;
     this.#extendedMs = performance.now();
     this.#send(EXTEND);

@@ -12,7 +12,7 @@ const BROKEN_PIPE = 141;
 
 export const stdio = {
   out: (text: string | Uint8Array): void => write(STDOUT, text, exitOnError),
-  /** A failure does not interrupt the work; the exit code still reports its result. */
+  /** Writes to standard error. A failed write is ignored, and does not change the exit code. */
   err: (text: string): void => write(STDERR, text, () => undefined),
 };
 
@@ -34,7 +34,7 @@ function write(descriptor: Standard, text: string | Uint8Array, done: Done): voi
 /** Output that was lost, such as an export to a full disk, must not look like success. */
 function exitOnError(error: NodeJS.ErrnoException | null): void {
   if (error === null) return;
-  // The reader has gone, as `head` does.
+  // The reader has closed the pipe, as `head` does.
   if (['EPIPE', 'EOF', 'ECONNRESET'].includes(error.code ?? '')) process.exit(BROKEN_PIPE);
   stdio.err(`Error: cannot write to standard output: ${error.message}\n`);
   process.exit(1);
@@ -47,7 +47,7 @@ export function drainStdio(): void {
   }
 }
 
-/** Call it before exiting. */
+/** Waits until all output has been written. Call it before exiting. */
 export async function flushStdio(): Promise<void> {
   drainStdio();
   for (const terminal of terminals.values()) {

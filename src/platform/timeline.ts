@@ -33,7 +33,7 @@ export class Timeline {
     return this.#nowMs;
   }
 
-  /** Counts events: a finer scale than time, on which two events never coincide. */
+  /** The number of events run so far. It orders events that have the same time. */
   get step(): number {
     return this.#step;
   }
@@ -65,7 +65,7 @@ export class Timeline {
     while (!isOver() && this.runNext(untilMs, leapMs)) await this.#settled();
   }
 
-  /** Runs the next event. If there is none before `untilMs`, moves there and returns false. */
+  /** Runs the next event. If none is due by `untilMs`, advances to that time and returns false. */
   runNext(untilMs: number, leapMs = 0): boolean {
     let next = this.#heap.first;
     if (next === undefined || next.atMs > untilMs) {

@@ -2,9 +2,9 @@
  * Limits what Linux queues for a client that does not read. By default that is up to 4 MiB for each
  * TCP connection, which cgroup v2 charges to the container's memory limit.
  *
- * TCP_NOTSENT_LOWAT limits only the bytes that have not been sent, so a connection can still fill a
- * long link. Connections inherit it from their listener. Node has no API for it, so the C library
- * is called through node:ffi.
+ * TCP_NOTSENT_LOWAT limits only unsent bytes, so throughput on a high-latency link is unaffected.
+ * Connections inherit the option from their listener. Node has no API for it, so the C library is
+ * called through node:ffi.
  */
 
 import { readFileSync } from 'node:fs';
@@ -38,7 +38,7 @@ interface WarningLog {
   warn(msg: string, fields: Readonly<Record<string, string>>): void;
 }
 
-/** The limit for the client listeners of one member or proxy. */
+/** Sets the limit on unsent bytes for the client listeners of one member or proxy. */
 export class UnsentLimit {
   readonly #log: WarningLog;
   #hasWarned = false;
@@ -53,7 +53,7 @@ export class UnsentLimit {
     try {
       return bindWithLimit(address);
     } catch (error) {
-      // `server.listen` reports an address that cannot be bound.
+      // A bind error needs no warning, because `server.listen` will report it.
       if ((error as NodeJS.ErrnoException).syscall !== 'bind') this.#warn(error as Error);
       return address;
     }

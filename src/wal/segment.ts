@@ -95,7 +95,7 @@ export interface Segment {
   readonly end: number;
   /** Offset of the last append, the only one that may be unsynced; `end` if there is no mark. */
   readonly appendStart: number;
-  /** Where that append's mark says that it ends; null if there is no mark. */
+  /** The end offset in the last append mark; null if there is no mark. */
   readonly appendEnd: number | null;
   /** Why the tail after `end` must be truncated; null if it is not torn. */
   readonly torn: string | null;

@@ -71,8 +71,8 @@ export function classifyTail(bytes: Buffer, stop: Stop, append: AppendMark | nul
 }
 
 /**
- * Whether the invalid frame is the empty append that follows a repair (`wal.ts`), torn itself. It
- * needs this check only if it reaches beyond the end of the append that was cut short.
+ * Whether the invalid frame is a torn write of the empty append that follows a repair (`wal.ts`).
+ * The check is needed only if that append extends past the end of the truncated one.
  */
 function isTornRepair(bytes: Buffer, stop: Stop, append: AppendMark): boolean {
   const end = stop.offset + MARK_FRAME_BYTES;
@@ -80,7 +80,7 @@ function isTornRepair(bytes: Buffer, stop: Stop, append: AppendMark): boolean {
   return isZero(bytes, end, bytes.length) && isTornMark(bytes, stop);
 }
 
-/** An append mark's size is known, whatever its length word says. */
+/** Whether the append mark at `stop` is torn. Its size is fixed, so its length word is ignored. */
 function isTornMark(bytes: Buffer, stop: Stop): boolean {
   const end = stop.offset + MARK_FRAME_BYTES;
   return end > bytes.length || hasZeroedSector(bytes, { ...stop, frameEnd: end });

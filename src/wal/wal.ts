@@ -86,7 +86,7 @@ const WALS_MAX_DEFAULT = 5;
 const INITIAL_PREALLOCATION_BYTES = 64 * 1024;
 /** Weight of the newest sync in the running averages of their durations and intervals. */
 const SYNC_WEIGHT = 1 / 8;
-/** A longer interval between syncs counts as this long, so that the average soon recovers. */
+/** Caps each interval between syncs, so that the average recovers quickly after an idle period. */
 const IDLE_MS = 1000;
 const LARGEST_DECAY = 7 / 8;
 
@@ -118,7 +118,7 @@ export class Wal {
   readonly #rule: SyncRule;
   readonly #metadata: Uint8Array;
   readonly #frames: FrameEncoder;
-  /** Ascending; the last one is appended to. */
+  /** The segments, oldest first. Appends go to the last one. */
   readonly #segments: SegmentName[];
 
   #file: DiskFile;
@@ -536,7 +536,8 @@ export class Wal {
 
   #observeSync(start: number): void {
     const ms = this.#clock.monotonic() - start;
-    // Only under load is the event loop an option. Before, the pool's delays would rule it out.
+    // Average only the syncs under load. The thread pool's latency on an idle member would inflate
+    // the average, and rule out syncing on the event loop.
     if (this.#isUnderLoad) this.#syncMs += (ms - this.#syncMs) * SYNC_WEIGHT;
     this.#observer?.synced(ms / 1000);
   }
@@ -635,9 +636,9 @@ async function cutTornTail(file: DiskFile, last: Segment): Promise<Repair | null
 }
 
 /**
- * Appends only a mark, and returns where it ends. Recovery tells a torn append from corruption by
- * where the one before it ends (`tail.ts`). After a repair the last mark has an outdated end, and
- * after etcd's records there is none.
+ * Writes an append that holds only its mark, and returns its end offset. Recovery needs the end of
+ * the previous append to tell a torn append from corruption (`tail.ts`). After a repair the last
+ * mark has an outdated end, and etcd writes no marks.
  */
 async function appendEmpty(file: DiskFile, { end, crc }: Segment): Promise<number> {
   const frames = new FrameEncoder(crc);

@@ -34,7 +34,7 @@ interface QueuedWork {
 
 /** The most that a slice is charged, so that a connection does not pay for a process pause. */
 const CHARGED_MS_MAX = 0.25;
-/** The same limit for a handshake. */
+/** The most that a step of a handshake is charged, so that a process pause does not count. */
 const HANDSHAKE_CHARGED_MS_MAX = 50;
 
 export class FairQueue {
@@ -42,12 +42,12 @@ export class FairQueue {
   /** Sorted by virtual finish time, with ties in arrival order. */
   readonly #entries: QueuedWork[] = [];
   readonly #handshakes: (() => void)[] = [];
-  /** The time that waiting connections get before the next handshake. Negative if they had more. */
+  /** The time that connections get before the next handshake. It is negative if they overran. */
   #owedMs = 0;
   #virtualMs = 0;
   /** When this event loop iteration started to use its time budget, or `null` if it has not. */
   #sinceMs: number | null = null;
-  /** When an iteration first ended with that budget spent, or `null` if none has. */
+  /** When an iteration first ended with the current budget spent, or `null` if none has. */
   #spentMs: number | null = null;
   #hasAccepted = false;
 
@@ -86,14 +86,14 @@ export class FairQueue {
     this.#hasTime();
   }
 
-  /** Calls `fn` once the sockets have been polled again, which a single deferral may precede. */
+  /** Calls `fn` after the next poll of the sockets. A single `defer` could run before that poll. */
   afterPoll(fn: () => void): void {
     this.#clock.defer(() => this.#clock.defer(fn));
   }
 
   /**
-   * Notes a new connection, behind which the kernel may hold more. Node may accept only one in each
-   * iteration, so with a whole budget after each, they would wait there until their clients give up.
+   * Records an accepted connection. The kernel's backlog may hold more, and Node may accept only
+   * one per iteration. If each iteration spent a full time budget, their clients would time out.
    * The budget is therefore not renewed while connections arrive, for up to `limits.acceptMsMax`.
    */
   noteAccepted(): void {
@@ -137,7 +137,7 @@ export class FairQueue {
     const beganMs = this.#clock.monotonic();
     afterPromises(() => {
       const chargedMs = Math.min(this.#clock.monotonic() - beganMs, HANDSHAKE_CHARGED_MS_MAX);
-      // Time that was still owed has lapsed, because no connection wanted it.
+      // Drop any time still owed to connections: none was waiting to use it.
       this.#owedMs = Math.min(this.#owedMs, 0) + chargedMs;
       this.#next();
     });

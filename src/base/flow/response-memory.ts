@@ -1,10 +1,10 @@
 /**
- * A member's memory for responses that clients have not read yet. A producer asks for room before
- * it builds a response, and waits in turn if there is none (`size-class.ts`). The transport then
- * holds each piece until it is sent. A piece that several calls share counts once.
+ * A member's memory for responses that clients have not read yet. A producer reserves memory before
+ * it builds a response, and queues if none is free (`size-class.ts`). The transport then holds each
+ * piece until it is sent. A piece that several calls share counts once.
  *
- * A client that stops reading keeps what it holds, as on etcd. It is reset only if it has taken
- * nothing for the stall time while another client waits for that memory, or for its slot.
+ * As in etcd, a client that stops reading keeps its responses. Its call is reset only if it has
+ * read nothing for the stall timeout while another call waits for that memory, or for its slot.
  */
 
 import { must } from '../assert.ts';
@@ -13,21 +13,21 @@ import { limits } from '../limits.ts';
 import type { Clock } from '../ports.ts';
 import { SizeClass } from './size-class.ts';
 
-/** What the objects around a held piece take. */
+/** The estimated size of the objects that track one held piece. */
 const PIECE_OVERHEAD_BYTES = 128;
-/** A response up to this size takes no more than its call does, and needs no reservation. */
+/** A response up to this size needs no reservation, as the call itself uses as much memory. */
 const UNRESERVED_BYTES_MAX = 1024;
-/** The share of a budget from which streams buffer as little as they can. */
+/** Once more than this fraction of a budget is in use, streams buffer as little as they can. */
 const TIGHT_SHARE = 1 / 4;
 const LOGGED_PATH_LENGTH_MAX = 200;
-/** Input that arrives this long after a stream has stopped shows that its client is not paused. */
+/** A client that sends input this long after it stopped reading a stream is not paused. */
 const SIGN_OF_LIFE_MS = 1000;
 
 export type ResetReason = 'stalled' | 'overflow';
 
 type ResponseClass = SizeClass<ConnectionAccount>;
 
-/** A read can be repeated, and a write cannot. A watch is any stream that has no end. */
+/** The kind of a call. A read can be retried, a write cannot, and a watch is any endless stream. */
 type Kind = 'read' | 'write' | 'watch';
 
 /** Calls that wait for one of a limited number of slots, such as those for backups. */
@@ -38,9 +38,9 @@ export interface SlotQueue {
 
 interface ResponseMemoryOptions {
   readonly log: { warn(msg: string, fields: Readonly<Record<string, string | number>>): void };
-  /** The member's clock, by which a client counts as stalled. */
+  /** The member's clock, which measures how long a client has stalled. */
   readonly monotonic: () => number;
-  /** The clock of real sockets, if a test can hold or advance the member's. */
+  /** A real clock for timing socket delivery. Set it if a test controls the member's clock. */
   readonly socketClock?: Pick<Clock, 'monotonic'> | undefined;
   readonly onReset?: (reason: ResetReason) => void;
 }
@@ -51,14 +51,17 @@ export class ResponseMemory {
   /** The connections whose sockets hold bytes that the kernel has not taken. */
   readonly backedUp = new Set<ConnectionAccount>();
   readonly slotQueues: SlotQueue[] = [];
-  /** The size of the requests of the calls that wait for room. */
+  /** The total request size of the calls that wait for response memory. */
   waitingRequestBytes = 0;
-  /** The time of the last `tick`. It is exact enough for stalls, and cheaper than the clock. */
+  /** The time of the last `tick`. Stall checks use it because reading the clock costs more. */
   tickMs: number;
   readonly #bySize: readonly ResponseClass[] = limits.responseClasses.map(
     (sizes) => new SizeClass(sizes),
   );
-  /** A conditional update reserves room for the value that it may return. It waits for no reader. */
+  /**
+   * Writes have their own class, so that a conditional update, which reserves memory for the value
+   * that it may return, does not queue behind reads.
+   */
   readonly #writes: ResponseClass = new SizeClass(limits.writeResponseClass);
   readonly #classes = [...this.#bySize, this.#writes];
 
@@ -71,7 +74,7 @@ export class ResponseMemory {
     return this.#classes.reduce((sum, { bytes }) => sum + bytes, 0);
   }
 
-  /** The number of calls that wait for room or for a slot. */
+  /** The number of calls that wait for memory or for a slot. */
   get waiting(): number {
     let count = 0;
     for (const { waiting } of this.slotQueues) count += waiting;
@@ -79,7 +82,10 @@ export class ResponseMemory {
     return count;
   }
 
-  /** Whether streams should buffer little. The largest class is left out: one list can fill it. */
+  /**
+   * Whether memory is scarce, so that streams should buffer little. The largest size class is
+   * ignored, because a single large range response can fill it.
+   */
   get isTight(): boolean {
     for (const { bytes, bytesMax, responseBytesMax } of this.#classes) {
       if (bytes > TIGHT_SHARE * bytesMax && Number.isFinite(responseBytesMax)) return true;
@@ -92,7 +98,7 @@ export class ResponseMemory {
     return this.isTight ? limits.streamTightBytesMax : limits.streamBufferedBytesMax;
   }
 
-  /** How much a connection may write ahead. These bytes are copies, so they cannot be shared. */
+  /** How many bytes one socket may buffer. They are copies, so connections cannot share them. */
   get socketBytesMax(): number {
     const share = Math.floor(limits.socketsBufferedBytes / (this.backedUp.size + 1));
     return Math.min(Math.max(share, limits.socketBufferBytes), limits.h2SendBufferBytesMax);
@@ -103,7 +109,7 @@ export class ResponseMemory {
     return [...this.connections].some(({ isResponding }) => isResponding);
   }
 
-  /** The time by which sockets deliver. It keeps running while a test holds the member's clock. */
+  /** The current time for socket delivery. It advances even if a test stops the member's clock. */
   get socketMs(): number {
     return (this.options.socketClock ?? this.options).monotonic();
   }
@@ -128,7 +134,8 @@ export class ResponseMemory {
     for (const { calls } of used.keys()) {
       for (const call of calls) {
         if (waiting.size === 0) return;
-        // Small responses free little, and the response to a write cannot be asked for again.
+        // These calls get the longer timeout: resetting a small response frees little memory, and a
+        // client cannot request the response to a write again.
         const isKept = isSmall || call.kind === 'write';
         const stallMs = isKept ? limits.responseAbandonedMs : limits.responseStallMs;
         call.resetIfStalled(waiting, stallMs, sizeClass);
@@ -147,11 +154,11 @@ export class ConnectionAccount {
   readonly #connection: Connection;
   /** The calls that hold memory or wait for it. */
   readonly calls = new Set<CallAccount>();
-  /** When the client last took bytes, for any call. */
+  /** When the client last read bytes of any response. */
   progressMs = 0;
   /** When the client last sent anything. */
   inputMs = 0;
-  /** Of the responses that the client has read from lately, the one that was asked for first. */
+  /** The oldest response that the client is reading: when it was requested, and last read. */
   readonly reading = { askedMs: 0, atMs: Number.NEGATIVE_INFINITY };
   /** When a queued response last left for the kernel, which may need seconds to deliver it. */
   #respondedMs = Number.NEGATIVE_INFINITY;
@@ -182,7 +189,7 @@ export class ConnectionAccount {
     this.inputMs = this.memory.tickMs;
   }
 
-  /** Called when the client has read from a response that it asked for at `askedMs`. */
+  /** Records that the client has read from a response that it requested at `askedMs`. */
   read(askedMs: number): void {
     const { reading, progressMs } = this;
     const isOutdated = progressMs - reading.atMs > limits.responseStallMs / 2;
@@ -200,7 +207,7 @@ export class ConnectionAccount {
   report(path: string, reason: ResetReason, bytes: number): void {
     const { log, onReset } = this.memory.options;
     onReset?.(reason);
-    // The query of a v2 request may hold a value.
+    // Do not log the query string, which in a v2 request may hold a key's value.
     const [method = ''] = path.slice(0, LOGGED_PATH_LENGTH_MAX).split('?');
     const fields = { 'remote-addr': this.#connection.peer, method, reason, 'unread-bytes': bytes };
     log.warn('reset a client that did not read its responses', fields);
@@ -221,12 +228,12 @@ export class ConnectionAccount {
   }
 }
 
-/** The connections that have a call waiting. A call without a connection comes from this process. */
+/** The connections that have a call waiting. `undefined` stands for in-process calls. */
 type Waiters = Pick<ReadonlySet<ConnectionAccount | undefined>, 'size' | 'has'>;
 
 /** A call's stream, or for HTTP/1.1 its connection. */
 export interface ResponseTarget {
-  /** Whether the client withholds this stream's window, whatever else it reads. */
+  /** Whether this stream's flow-control window is used up. The client may still read others. */
   readonly isWindowClosed: boolean;
   reset(): void;
 }
@@ -237,19 +244,19 @@ export interface Held {
   readonly sizeClass: ResponseClass;
 }
 
-/** What one call reserves, waits for and holds. Producers and the transport share it. */
+/** Tracks one call's response memory. The call's producers and its transport share the account. */
 export class CallAccount {
   readonly method: string;
   kind: Kind = 'read';
-  /** What the call keeps of its request while it waits. */
+  /** The size of the request, which stays in memory while the call waits. */
   requestBytes = 0;
   readonly connection: ConnectionAccount;
-  /** Whether the call has had to wait for room or for a slot. */
+  /** Whether the call has had to wait for memory or for a slot. */
   hasWaited = false;
   readonly #memory: ResponseMemory;
   readonly #target: ResponseTarget;
   readonly #askedMs: number;
-  /** The class of the response that was admitted last. Its pieces count there, in any encoding. */
+  /** The last admitted response's size class. Its pieces are charged to it in any encoding. */
   #admitted: ResponseClass | null = null;
   #reserved: { readonly sizeClass: ResponseClass; bytes: number; readonly isTurn: boolean } | null =
     null;
@@ -273,7 +280,7 @@ export class CallAccount {
 
   // --- producers ---
 
-  /** Another place in the queues for the same stream. */
+  /** Returns another account for the same stream, which can wait in a queue independently. */
   sibling(): CallAccount {
     const account = new CallAccount(this.connection, this.#target, this.method);
     account.kind = this.kind;
@@ -284,7 +291,10 @@ export class CallAccount {
     return this.#reserved?.isTurn === true;
   }
 
-  /** Whether a response that is complete may be sent now. A sibling's turn covers `turnBytes`. */
+  /**
+   * Returns whether a finished response of `bytes` may be sent now. `turnBytes` is the response
+   * size that a sibling account has already been granted.
+   */
   admit(bytes: number, turnBytes = 0): boolean {
     const hasTurn = bytes <= turnBytes;
     const sizeClass = this.#memory.classOf(Math.max(bytes, turnBytes), this.kind);
@@ -293,7 +303,10 @@ export class CallAccount {
     return true;
   }
 
-  /** Marks a response of many messages, for which a shutdown waits. Returns what ends it. */
+  /**
+   * Marks the start of a multi-message response, for which a shutdown waits. Returns a function
+   * that marks its end.
+   */
   download(): () => void {
     this.connection.downloads++;
     return () => {
@@ -303,8 +316,8 @@ export class CallAccount {
   }
 
   /**
-   * Reserves room for a response that has grown to `bytes`, until `release`. If it returns false,
-   * the producer discards what it has built, and calls `wait`.
+   * Reserves memory for a response that has grown to `bytes`, until `release`. If this returns
+   * false, the producer must discard the partial response and call `wait`.
    */
   reserve(bytes: number): boolean {
     if (bytes <= UNRESERVED_BYTES_MAX) return true;
@@ -325,14 +338,14 @@ export class CallAccount {
   }
 
   /**
-   * Resolves when it is this call's turn in the class of `bytes`, or the wait is given up. Rejects
-   * if the call's request is large, and too many such requests wait already.
+   * Queues the call for memory in the size class of `bytes`. Resolves when memory is granted, or
+   * the account is released or closed. Rejects a large request if too many request bytes wait.
    */
   wait(bytes: number): Promise<void> {
     const sizeClass = this.#memory.classOf(bytes, this.kind);
     this.release();
     if (this.isClosed) return Promise.resolve();
-    // Waiting calls must leave part of the budget for requests to those that need not wait.
+    // Waiting calls may use only half of the request budget, so that other calls can still run.
     const isCrowded = 2 * this.#memory.waitingRequestBytes >= limits.admittedRequestBytesMax;
     if (isCrowded && this.requestBytes > UNRESERVED_BYTES_MAX)
       return Promise.reject(errors.overloaded);
@@ -357,7 +370,7 @@ export class CallAccount {
     this.#track();
   }
 
-  /** The size of a response is unknown until it is built, so a turn covers the whole class. */
+  /** Ends the wait. The response's size is not known yet, so this reserves the class's maximum. */
   grant(sizeClass: ResponseClass): void {
     this.#endWait();
     const bytes = Math.min(sizeClass.responseBytesMax, sizeClass.bytesMax);
@@ -385,7 +398,7 @@ export class CallAccount {
 
   // --- transports ---
 
-  /** Counts `piece` until `drop`. An overflow may close the connection from within this call. */
+  /** Charges `piece` to the call until `drop`. An overflow may close the connection at once. */
   hold(piece: Uint8Array): Held {
     const sizeClass = this.#admitted ?? this.#memory.classOf(piece.length, this.kind);
     const held = { piece, sizeClass };
@@ -428,10 +441,10 @@ export class CallAccount {
    */
   resetIfStalled(waiters: Waiters, stallMs: number, sizeClass?: ResponseClass): boolean {
     const { connection } = this;
-    // A client that is paused as a whole, and waits only for itself, keeps nobody waiting. One that
-    // still sends may be a proxy, or a program with several readers.
+    // A paused client that blocks only its own calls gets the longer timeout. A client that still
+    // sends does not, because it may be a proxy or a program with several readers.
     const isAlone = waiters.size === 1 && waiters.has(connection);
-    // A call that had to wait may have lost its reader long before its response began.
+    // If the call was queued, its client may have stopped reading long before the response began.
     const stoppedMs = this.hasWaited ? this.#askedMs : this.#progressMs;
     const isPaused = connection.inputMs < stoppedMs + SIGN_OF_LIFE_MS;
     const allowedMs = isAlone && isPaused ? limits.responseAbandonedMs : stallMs;
@@ -447,10 +460,10 @@ export class CallAccount {
   /** When the client last did something that brings it closer to reading this call's response. */
   #lastProgressMs(): number {
     const { progressMs, reading } = this.connection;
-    // With an open window, this response is queued behind whatever else the client takes.
+    // With an open window, this response only waits behind others, so any read is progress.
     if (!this.#target.isWindowClosed) return Math.max(this.#progressMs, progressMs);
-    // A client may ask for several responses and read them in any order. Requests that it makes much
-    // later do not count, or a stream that it has forgotten would be kept for as long as it polls.
+    // A client may request several responses and read them in any order, so reading one is progress
+    // for all. Much later requests do not count, or polling would keep a forgotten stream alive.
     const isAskedTogether = reading.askedMs < this.#progressMs + limits.responseStallMs;
     return isAskedTogether ? Math.max(this.#progressMs, reading.atMs) : this.#progressMs;
   }

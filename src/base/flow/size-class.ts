@@ -1,19 +1,19 @@
 /**
- * The budget and the queue of the responses of one size range.
+ * The memory budget and the queue for responses in one size range.
  *
- * As with the priority levels of Kubernetes' API Priority and Fairness, each size class has a budget
- * and a queue of its own, so a response never waits behind a larger kind. Within a class,
- * connections take turns, and a connection gets no more once it holds as much as is still free.
+ * As with the priority levels of Kubernetes' API Priority and Fairness, each size class has its own
+ * budget and queue, so a response never waits behind a larger class. Within a class, connections
+ * are served round-robin, and a connection must wait once it holds as much memory as is still free.
  *
- * Invariant: no waiting call could be admitted, so a newcomer that is admitted overtakes nobody.
+ * Invariant: no waiting call could be admitted, so admitting a new call is fair to those that wait.
  */
 
 import { assert } from '../assert.ts';
 import { limits } from '../limits.ts';
 
-/** A client connection, as far as a size class needs to know it. */
+/** The part of a client connection that a size class uses. */
 interface Holder {
-  /** Closes the connection, because it holds `bytes` of responses that could not wait. */
+  /** Closes the connection, whose `bytes` of unread responses have overflowed the budget. */
   overflow(bytes: number): void;
 }
 
@@ -26,15 +26,15 @@ export class SizeClass<Connection extends Holder> {
   readonly responseBytesMax: number;
   readonly bytesMax: number;
   readonly isSmall: boolean;
-  /** What is held or reserved. */
+  /** The total bytes that calls hold or have reserved in this class. */
   bytes = 0;
   /** How many times each large piece is held. */
   readonly shared = new Map<Uint8Array, number>();
-  /** What each connection holds or has reserved, including what it shares. */
+  /** The bytes that each connection holds or has reserved, including shared pieces. */
   readonly used = new Map<Connection, number>();
-  /** The connections in turn, each with its waiting calls in order. */
+  /** The waiting calls of each connection, oldest first. Connections are in round-robin order. */
   readonly waiting = new Map<Connection, Set<Waiter<Connection>>>();
-  /** The most that one call has held or reserved since the class last had room. */
+  /** The most bytes that one call has held or reserved since the class was last under budget. */
   #largest = 0;
 
   constructor([responseBytesMax, bytesMax]: readonly [number, number]) {
@@ -43,16 +43,22 @@ export class SizeClass<Connection extends Holder> {
     this.isSmall = responseBytesMax <= limits.smallResponseBytesMax;
   }
 
-  /** `own` is what the asking call has reserved here. The call that crosses the limit is admitted. */
+  /**
+   * Returns whether a call on `connection` may take more memory, ignoring the `own` bytes that it
+   * has already reserved. The call that crosses the limit is admitted.
+   */
   admits(connection: Connection, own = 0): boolean {
     const bytes = this.bytes - own;
     if (2 * bytes < this.bytesMax) return true;
     const used = (this.used.get(connection) ?? 0) - own;
-    // A small response waits only if its own connection is behind.
+    // A small response waits only if its own connection has a backlog of unread responses.
     return used < this.bytesMax - bytes || (this.isSmall && used < limits.socketBufferBytes);
   }
 
-  /** Adds `bytes`, which may be negative. They add nothing to the total if they are shared. */
+  /**
+   * Charges `bytes` to the connection and, unless they are shared, to the class's total. A negative
+   * number frees memory, which may admit waiting calls.
+   */
   charge(connection: Connection, bytes: number, isShared = false): void {
     const used = (this.used.get(connection) ?? 0) + bytes;
     assert(used >= 0, 'a connection frees no more memory than it holds');
@@ -88,8 +94,8 @@ export class SizeClass<Connection extends Holder> {
   }
 
   /**
-   * The last resort against responses that cannot wait, such as a flood of unread member lists.
-   * Admission alone never gets here.
+   * Closes the connection that holds the most memory if the class is far over budget. Only
+   * responses that bypass admission can cause that, such as a flood of unread member lists.
    */
   checkOverflow(): void {
     const allowed = this.#largest + this.used.size * 2 * limits.smallResponseBytesMax;
@@ -99,7 +105,7 @@ export class SizeClass<Connection extends Holder> {
   }
 }
 
-/** The size of the largest response in the class of a read of `bytes`. */
+/** Returns the upper size limit of the class for a read response of `bytes`. */
 export function classBytesMax(bytes: number): number {
   const found = limits.responseClasses.find(([responseBytesMax]) => bytes <= responseBytesMax);
   return found?.[0] ?? Number.POSITIVE_INFINITY;

@@ -1,6 +1,6 @@
 /**
- * The watchers of one stream that wait for room for their next events. The stream has one place in
- * the queue of each size class, and each turn goes to one watcher.
+ * The watchers of one stream that wait for memory for their next events. The stream has one place
+ * in the queue of each size class. When its turn comes, one watcher gets the reserved memory.
  *
  * Invariant: a watcher that was resumed for a turn reaches `leave`, which ends the turn.
  */
@@ -10,7 +10,7 @@ import { classBytesMax } from './size-class.ts';
 
 interface Place<Watcher> {
   readonly bytesMax: number;
-  /** Waits for the turn, and keeps its room. */
+  /** The account that waits in the size class's queue, and then holds the reservation. */
   readonly account: CallAccount;
   readonly waiting: Set<Watcher>;
   turn: { readonly watcher: Watcher; readonly end: () => void } | null;
@@ -37,7 +37,10 @@ export class WatcherQueue<Watcher> {
     void this.#serve(place);
   }
 
-  /** Called when a watcher offers events or ends. Returns the size that its turn covers, or 0. */
+  /**
+   * Dequeues a watcher that offers events or is cancelled. Returns the response size that was
+   * granted to the watcher, or 0 if it is not the watcher's turn.
+   */
   leave(watcher: Watcher): number {
     let turnBytes = 0;
     for (const { account, waiting, turn, bytesMax } of this.#places) {
@@ -56,7 +59,7 @@ export class WatcherQueue<Watcher> {
       const [watcher] = waiting;
       if (watcher === undefined || !account.hasTurn) continue;
       waiting.delete(watcher);
-      // This resolves after the watcher's response has been counted.
+      // `leave` resolves this. The loop continues only after the watcher's response is charged.
       await new Promise<void>((end) => {
         place.turn = { watcher, end };
         this.#resume(watcher);
