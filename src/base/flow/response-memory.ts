@@ -152,18 +152,14 @@ interface Connection {
 export class ConnectionAccount {
   readonly memory: ResponseMemory;
   readonly #connection: Connection;
-  /** The calls that hold memory or wait for it. */
-  readonly calls = new Set<CallAccount>();
-  /** When the client last read bytes of any response. */
-  progressMs = 0;
-  /** When the client last sent anything. */
-  inputMs = 0;
-  /** The oldest response that the client is reading: when it was requested, and last read. */
-  readonly reading = { askedMs: 0, atMs: Number.NEGATIVE_INFINITY };
+  readonly #calls = new Set<CallAccount>();
+  #progressMs = 0;
+  #inputMs = 0;
+  readonly #reading = { askedMs: 0, atMs: Number.NEGATIVE_INFINITY };
   /** When a queued response last left for the kernel, which may need seconds to deliver it. */
   #respondedMs = Number.NEGATIVE_INFINITY;
-  downloads = 0;
-  isClosed = false;
+  #downloads = 0;
+  #isClosed = false;
 
   constructor(memory: ResponseMemory, connection: Connection) {
     this.memory = memory;
@@ -171,10 +167,56 @@ export class ConnectionAccount {
     memory.connections.add(this);
   }
 
+  /** The calls that hold memory or wait for it. */
+  get calls(): ReadonlySet<CallAccount> {
+    return this.#calls;
+  }
+
+  /** When the client last read bytes of any response. */
+  get progressMs(): number {
+    return this.#progressMs;
+  }
+
+  /** When the client last sent anything. */
+  get inputMs(): number {
+    return this.#inputMs;
+  }
+
+  /** The oldest response that the client is reading: when it was requested, and last read. */
+  get reading(): { readonly askedMs: number; readonly atMs: number } {
+    return this.#reading;
+  }
+
+  /** The number of multi-message responses in progress, for which a shutdown waits. */
+  get downloads(): number {
+    return this.#downloads;
+  }
+
+  get isClosed(): boolean {
+    return this.#isClosed;
+  }
+
   /** Whether the client may still be waiting for a response, or reading one. Watches do not count. */
   get isResponding(): boolean {
     if (this.memory.socketMs - this.#respondedMs < limits.responseInFlightMs) return true;
-    return this.downloads > 0 || [...this.calls].some(({ kind }) => kind !== 'watch');
+    return this.#downloads > 0 || [...this.#calls].some(({ kind }) => kind !== 'watch');
+  }
+
+  addCall(call: CallAccount): void {
+    this.#calls.add(call);
+  }
+
+  removeCall(call: CallAccount): void {
+    this.#calls.delete(call);
+  }
+
+  beginDownload(): void {
+    this.#downloads++;
+  }
+
+  endDownload(): void {
+    this.#downloads--;
+    this.noteResponseSent();
   }
 
   noteResponseSent(): void {
@@ -182,24 +224,24 @@ export class ConnectionAccount {
   }
 
   noteProgress(): void {
-    this.progressMs = this.memory.options.monotonic();
+    this.#progressMs = this.memory.options.monotonic();
   }
 
   noteInput(): void {
-    this.inputMs = this.memory.tickMs;
+    this.#inputMs = this.memory.tickMs;
   }
 
   /** Records that the client has read from a response that it requested at `askedMs`. */
-  read(askedMs: number): void {
-    const { reading, progressMs } = this;
-    const isOutdated = progressMs - reading.atMs > limits.responseStallMs / 2;
+  noteResponseRead(askedMs: number): void {
+    const reading = this.#reading;
+    const isOutdated = this.#progressMs - reading.atMs > limits.responseStallMs / 2;
     if (askedMs > reading.askedMs && !isOutdated) return;
     reading.askedMs = askedMs;
-    reading.atMs = progressMs;
+    reading.atMs = this.#progressMs;
   }
 
   setBackedUp(isBackedUp: boolean): void {
-    if (isBackedUp && !this.isClosed) this.memory.backedUp.add(this);
+    if (isBackedUp && !this.#isClosed) this.memory.backedUp.add(this);
     else this.memory.backedUp.delete(this);
   }
 
@@ -214,17 +256,17 @@ export class ConnectionAccount {
   }
 
   overflow(bytes: number): void {
-    if (this.isClosed) return;
-    this.report(this.calls.values().next().value?.method ?? '', 'overflow', bytes);
+    if (this.#isClosed) return;
+    this.report(this.#calls.values().next().value?.method ?? '', 'overflow', bytes);
     this.close();
     this.#connection.destroy();
   }
 
   close(): void {
-    this.isClosed = true;
+    this.#isClosed = true;
     this.memory.connections.delete(this);
     this.memory.backedUp.delete(this);
-    for (const call of this.calls) call.close();
+    for (const call of this.#calls) call.close();
   }
 }
 
@@ -308,11 +350,8 @@ export class CallAccount {
    * that marks its end.
    */
   download(): () => void {
-    this.connection.downloads++;
-    return () => {
-      this.connection.downloads--;
-      this.connection.noteResponseSent();
-    };
+    this.connection.beginDownload();
+    return () => this.connection.endDownload();
   }
 
   /**
@@ -424,7 +463,7 @@ export class CallAccount {
   noteProgress(): void {
     this.connection.noteProgress();
     this.#progressMs = this.connection.progressMs;
-    if (this.kind !== 'watch') this.connection.read(this.#askedMs);
+    if (this.kind !== 'watch') this.connection.noteResponseRead(this.#askedMs);
   }
 
   close(): void {
@@ -484,7 +523,7 @@ export class CallAccount {
 
   #track(): void {
     const isActive = this.#heldBytes > 0 || this.#reserved !== null || this.#waiting !== null;
-    if (isActive) this.connection.calls.add(this);
-    else this.connection.calls.delete(this);
+    if (isActive) this.connection.addCall(this);
+    else this.connection.removeCall(this);
   }
 }
