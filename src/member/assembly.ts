@@ -1,7 +1,6 @@
 /**
- * Builds a member from its configuration and its ports, which are its interfaces to the clock, the
- * disk and the network (`ports.ts`). The server program, the test kit and the simulator all call
- * `assembleMember`, and differ only in the ports that they pass.
+ * Builds a member from its configuration and its ports (`ports.ts`). The server program, the test
+ * kit and the simulator all call `assembleMember`, and differ only in the ports that they pass.
  */
 
 import { must } from '../base/assert.ts';

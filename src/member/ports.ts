@@ -2,8 +2,7 @@
  * A member's ports: its interfaces to the disk, the network and the rest of the outside world.
  * `assembly.ts` builds a member from them, so that the simulator can substitute its own.
  *
- * A *run* is the time from the opening of the member's backend to its closing. A *rebuild* replaces
- * a damaged backend with a new one, between two runs.
+ * A *rebuild* replaces a damaged backend with a new one, between two runs.
  */
 
 import type { Boundary } from '../base/boundary.ts';
@@ -155,9 +154,8 @@ export interface Backends {
    */
   copyIntactPrefix(from: string, to: string): Promise<unknown>;
   /**
-   * Stores the latest state digest: the totals and checksums of the applied state, against which a
-   * rebuilt backend is verified. It is kept outside the backend, so that it survives the backend's
-   * loss.
+   * Stores the latest state digest, against which a rebuilt backend is verified. It is kept outside
+   * the backend, so that it survives the backend's loss.
    */
   recordDigest(digest: Uint8Array): void;
   readDigest(): Promise<StateDigest | null>;

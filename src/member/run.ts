@@ -1,8 +1,7 @@
 /**
- * Opens, serves and stops one run of a member. A run lasts from the opening of the backend to its
- * closing, and has its own replica, services and background tasks. A member normally has a single
- * run. If the backend must be rebuilt, `supervisor.ts` stops the run and opens a new one
- * afterwards.
+ * Opens, serves and stops one run of a member. Each run has its own replica, services and
+ * background tasks. A member normally has a single run. If the backend must be rebuilt,
+ * `supervisor.ts` stops the run and opens a new one afterwards.
  */
 
 import { Backups } from '../background/backups.ts';
@@ -61,7 +60,7 @@ export interface Parts {
   readonly monitors: Monitors;
   readonly backups: Backups;
   readonly v2: V2Parts;
-  /** The other members, as a source of the backend records that this member has lost. */
+  /** The other members, as a source of the rows that this member has lost. */
   readonly donors: Donors;
   readonly orderPolicy?: OrderPolicy | undefined;
   /**
@@ -270,10 +269,10 @@ async function openParts(options: RunOptions): Promise<Parts> {
         log,
         members() {
           const known = storage.replica.view().members.list();
-          // These are the members that may ask this one for copies of backend records, in order to
-          // repair their own backends. A member that has just joined has an empty member list, so
-          // it uses the peers that it was given when it joined. It has no records to offer but must
-          // respond, because a peer that gets no response assumes that this member runs Go's etcd.
+          // These are the members that may ask this one for copies of rows, in order to repair
+          // their own backends. A member that has just joined has an empty member list, so it uses
+          // the peers that it was given when it joined. It has no rows to offer but must respond,
+          // because a peer that gets no response assumes that this member runs Go's etcd.
           return (known.length > 0 ? known : storage.replica.remotes).map(({ id }) => id);
         },
         read: (range) => pageOfEngine(engine, range),

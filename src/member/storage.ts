@@ -83,9 +83,9 @@ async function openReplica(options: StorageOptions): Promise<Storage> {
     engine,
     recordDigest === undefined ? { cacheBytes: 0 } : { keepsSums: true },
   );
-  // Once the replica is open, no closure here may refer to `rows`, the initial set of backend
-  // records. A snapshot from the leader replaces that set, and its cache must then be freed. So the
-  // database size is measured through `measured`, which is switched to the replica below.
+  // Once the replica is open, no closure here may refer to the initial `rows`. A snapshot from the
+  // leader replaces them, and their cache must then be freed. So the database size is measured
+  // through `measured`, which is switched to the replica below.
   let measured: RowTable | Replica = rows;
   const size = new DatabaseSize(() =>
     measured instanceof Replica ? measured.view().rows : measured,

@@ -1,6 +1,5 @@
 /**
- * The states of a member's supervisor (`supervisor.ts`), and the transitions between them. A *run*
- * is the time from the opening of the member's backend to its closing.
+ * The states of a member's supervisor (`supervisor.ts`), and the transitions between them.
  *
  * A healthy member goes through `new`, `opening`, `opened`, `starting` and `settling`, and stays in
  * `serving`. After `rebuilding` or `replacing`, it goes through them again from `opening`.

@@ -1,6 +1,5 @@
 /**
- * Starts a member, and decides what happens when it fails. A *run* is the time from the opening of
- * the member's backend to its closing.
+ * Starts a member, and decides what happens when it fails.
  *
  * - Damage to large values, which the backend keeps in separate files, is repaired online: the run
  *   continues while the values are fetched from peers.

@@ -28,18 +28,17 @@ export function commitHint({ log }: Core): CommitHint {
 }
 
 /**
- * Returns the commit hint (the index and term of this member's last committed entry) to add to a
- * vote or pre-vote response. The response gets a hint only if the request had one, so elections
- * outside a joint configuration use plain Raft messages.
+ * Returns the commit hint to add to a vote or pre-vote response. The response gets a hint only if
+ * the request had one, so elections outside a joint configuration use plain Raft messages.
  */
 export function hintInReturn(core: Core, request: CommitHint): CommitHint {
   return request.committed === undefined ? {} : commitHint(core);
 }
 
 /**
- * A vote message may name its sender's last committed entry (a commit hint). Advances the commit
- * index to that entry, if this member's log has it. The hint is ignored while there is an active
- * leader, whose own messages carry the commit index.
+ * Advances the commit index to the entry that a vote message's commit hint names, if this member's
+ * log has it. The hint is ignored while there is an active leader, whose own messages carry the
+ * commit index.
  */
 export function takeCommitHint(core: Core, message: Message): void {
   if (!('committed' in message) || message.committed === undefined) return;

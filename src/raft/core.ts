@@ -3,15 +3,8 @@
  * `raft` struct of etcd-io/raft. The `Raft` class owns the object, and the functions in this
  * directory operate on it.
  *
- * These terms are not from etcd-io/raft:
- * - A `Persist` is one write to the WAL that Raft asks its caller to make, like upstream's
- *   `MsgStorageAppend`. Raft keeps running while the write is in flight (`ready.ts`).
- * - A *stamp* is a reading of the leader's monotonic clock. The leader sends it in heartbeats and
- *   the followers echo it, so the leader knows when a quorum last followed it (`stamps.ts`).
- * - *Recovery* is the state of a member that has lost its WAL. The member follows a leader, but
- *   counts towards no quorum until it has caught up (`recovery.ts`).
- * - A leader *gives way* when it steps down of its own accord, because the other voters can
- *   probably make more progress without it (`timers.ts`).
+ * For the terms that are not from etcd-io/raft, see `ready.ts` (`Persist`), `stamps.ts`,
+ * `recovery.ts` and `timers.ts` (giving way).
  *
  * Safety: an outgoing message is queued in either `outbox.now` or `outbox.afterPersist`. Votes,
  * acknowledgements of appends and vote requests go to `afterPersist`, where they wait until the
@@ -195,21 +188,20 @@ export interface Core {
   commitTimer: CommitTimer;
   /**
    * The monotonic time that the caller passed to the last tick. A leader puts it into its periodic
-   * heartbeats as a timestamp, which the followers echo to show when they last followed it
-   * (`stamps.ts`). `null` if the caller passes no time, in which case the heartbeats have no
-   * timestamps.
+   * heartbeats as their stamp (`stamps.ts`). `null` if the caller passes no time, in which case the
+   * heartbeats have no stamps.
    */
   stamp: number | null;
   /**
-   * Whether this member has sent or received a heartbeat with a stamp (the leader's clock reading)
-   * in the current term. A follower may replace a dead leader before the election timeout only if
-   * this is set, because only a leader that sends stamps notices soon enough that it may have been
-   * replaced, and stops renewing leases.
+   * Whether this member has sent or received a heartbeat with a stamp in the current term. A
+   * follower may replace a dead leader before the election timeout only if this is set, because
+   * only a leader that sends stamps notices soon enough that it may have been replaced, and stops
+   * renewing leases.
    */
   isTermStamped: boolean;
   /**
-   * On a leader, the latest stamp (a reading of the leader's clock, sent in a heartbeat) that each
-   * follower has echoed in a heartbeat response.
+   * On a leader, the latest stamp (`stamps.ts`) that each follower has echoed in a heartbeat
+   * response.
    */
   readonly returnedStamps: Map<MemberId, number>;
   /**

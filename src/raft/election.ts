@@ -3,9 +3,8 @@
  * votes. `timers.ts` decides when a member campaigns or steps down.
  *
  * Two extensions of etcd-io/raft appear here. In a joint configuration, vote messages carry a
- * *commit hint*, which is the index and term of the sender's last committed entry
- * (`commit-hints.ts`). And a member in *recovery*, which has lost its WAL and may have forgotten a
- * vote, neither campaigns nor grants votes (`recovery.ts`).
+ * commit hint (`commit-hints.ts`). And a member that is recovering from a lost WAL may have
+ * forgotten a vote, so it neither campaigns nor grants votes (`recovery.ts`).
  *
  * Safety: a candidate counts its own vote only once that vote is durable (`countOwnVote`).
  * Otherwise it could win, crash, and vote for another member in the same term. A pre-candidate

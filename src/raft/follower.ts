@@ -3,10 +3,9 @@
  * snapshots are acknowledged once they are durable. A heartbeat response claims nothing about the
  * log, so it is sent immediately.
  *
- * Two extensions of etcd-io/raft appear here. A heartbeat's context may end with a *stamp*, which
- * is a reading of the leader's clock that the follower echoes (`stamps.ts`). And a member in
- * *recovery* has lost its WAL, and must count towards no quorum until it has caught up
- * (`recovery.ts`).
+ * Two extensions of etcd-io/raft appear here. A heartbeat's context may end with a stamp, which the
+ * follower echoes (`stamps.ts`). And a member that is recovering from a lost WAL must count towards
+ * no quorum until it has caught up (`recovery.ts`).
  */
 
 import { reached } from '../base/rare-states.ts';

@@ -3,8 +3,7 @@
  * members. It corresponds to etcd's `rafthttp.Transporter`, and `peer/transport.ts` implements it
  * over HTTP.
  *
- * A *bound* proposal is one that a follower forwards with its current term in the entry. The leader
- * of that term appends it, and every other member drops it (`proposals.ts`).
+ * See `proposals.ts` for bound proposals.
  */
 
 import type { SnapshotImage } from '../base/ports.ts';

@@ -8,9 +8,9 @@
  *   lowers it. As an exception, `restore` sets it to a snapshot's index before the snapshot is
  *   written.
  *
- * A `Persist` is one write to the WAL that Raft asks its caller to make. At most one is in flight.
- * If an entry is overwritten while it is being written, the completion of that write does not mark
- * its index as durable, because the WAL has the old entry there.
+ * At most one WAL write (`Persist`) is in flight. If an entry is overwritten while it is being
+ * written, the completion of that write does not mark its index as durable, because the WAL has the
+ * old entry there.
  *
  * Invariants: indexes are consecutive, terms never decrease, committed entries are never
  * overwritten, and `commit` never decreases. Unless a received snapshot is still being installed,

@@ -13,13 +13,8 @@
  * - assume, whenever `ready.role` is set, that reads and proposals sent to the previous leader may
  *   be lost.
  *
- * These terms are not from etcd-io/raft:
- * - A member is in *recovery*, or *abstains*, after it has lost its WAL. It follows a leader, but
- *   counts towards no quorum until it has caught up (`recovery.ts`).
- * - A *stamp* is a reading of the leader's monotonic clock. The leader sends it in heartbeats and
- *   the followers echo it, so the leader knows when a quorum last followed it (`stamps.ts`).
- * - A *bound* proposal is forwarded with the follower's term, and is appended in that term or not
- *   at all. This lets the follower retry it safely after a leader change (`proposals.ts`).
+ * For the terms that are not from etcd-io/raft, see `recovery.ts` (a member in recovery
+ * *abstains*), `stamps.ts` and `proposals.ts` (bound proposals).
  */
 
 import { assert } from '../base/assert.ts';
@@ -189,9 +184,9 @@ export class Raft {
   }
 
   /**
-   * On a leader, the latest stamp (a reading of its own clock, sent in a heartbeat) that a quorum
-   * has echoed. The quorum still followed this leader at that time, so no other leader can have
-   * been elected before it. The caller uses this to decide whether it may renew leases.
+   * On a leader, the latest stamp (`stamps.ts`) that a quorum has echoed. The quorum still followed
+   * this leader at that time, so no other leader can have been elected before it. The caller uses
+   * this to decide whether it may renew leases.
    */
   get quorumStamp(): number {
     return quorumStamp(this.#core);
@@ -274,10 +269,10 @@ export class Raft {
    * paused. A timer that was reset just before the pause therefore does not expire, and delayed
    * messages can still arrive in time to prevent an election or a failed quorum check.
    *
-   * `stamp` is the caller's monotonic time. A leader sends this timestamp in its heartbeats, and
-   * the followers echo it. Followers that have seen a timestamp may replace the leader before their
-   * election timeout. So a caller that passes `stamp` must stop renewing leases one election
-   * timeout after the latest timestamp that a quorum has echoed, which `quorumStamp` returns.
+   * `stamp` is the caller's monotonic time, for a leader's heartbeats (`stamps.ts`). Followers that
+   * have seen a stamp may replace the leader before their election timeout. So a caller that passes
+   * `stamp` must stop renewing leases one election timeout after the latest stamp that a quorum has
+   * echoed, which `quorumStamp` returns.
    */
   tick(ticks = 1, stamp: number | null = this.#core.stamp): void {
     const core = this.#core;
@@ -346,8 +341,8 @@ export class Raft {
    * for the election timeout. Returns false, and does nothing, unless all of these hold:
    * - Pre-vote is enabled.
    * - This member is a voter that follows a leader, and is not recovering from a lost WAL.
-   * - The leader has sent a heartbeat with a timestamp in this term. Only such a leader, should it
-   *   be alive after all, stops renewing leases soon enough after it has been replaced.
+   * - The leader has sent a heartbeat with a stamp in this term. Only such a leader, should it be
+   *   alive after all, stops renewing leases soon enough after it has been replaced.
    */
   forgetLeader(): boolean {
     return forgetLeader(this.#core);

@@ -7,7 +7,7 @@
  * Unlike in etcd, a leader that is the only voter also waits for the first commit of its term. The
  * commit index is not written to the WAL at once, so the value that it restored may be stale.
  *
- * A member in *recovery* has lost its WAL, and must count towards no quorum (`recovery.ts`). It
+ * A member that is recovering from a lost WAL must count towards no quorum (`recovery.ts`). It
  * serves no linearizable reads. It sends a ReadIndex request only to verify the leader, and the
  * leader always confirms that request with a round of heartbeats.
  */

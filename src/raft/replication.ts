@@ -2,9 +2,6 @@
  * The leader's side of log replication (thesis 3.5, 10.2): sends appends, heartbeats and snapshots,
  * and handles the responses. New entries are not sent when they are proposed, but in `takeReady`,
  * so all proposals since the previous `Ready` go to each follower as one batch.
- *
- * A *stamp* is a reading of the leader's monotonic clock, which it adds to the context of periodic
- * heartbeats. Followers echo it, so the leader knows when a quorum last followed it (`stamps.ts`).
  */
 
 import { assert } from '../base/assert.ts';
@@ -62,10 +59,10 @@ export function maybeCommit(core: Core): boolean {
   }
   core.outbox.appendsDue = true;
   releasePostponedReads(core);
-  // Send this term's first heartbeat with a timestamp now, instead of at the next tick. Two things
-  // are waiting for it. The new leader cannot renew leases until a quorum has echoed a timestamp.
-  // And if the leader dies, only followers that have seen a timestamp may replace it before their
-  // election timeout.
+  // Send this term's first heartbeat with a stamp (`stamps.ts`) now, instead of at the next tick.
+  // Two things are waiting for it. The new leader cannot renew leases until a quorum has echoed a
+  // stamp. And if the leader dies, only followers that have seen a stamp may replace it before
+  // their election timeout.
   if (core.stamp !== null && !core.isTermStamped) broadcastHeartbeat(core, core.stamp);
   return true;
 }
@@ -153,8 +150,7 @@ function appliedMetadata(core: Core): SnapshotMetadata {
 
 /**
  * Sends a heartbeat to every other member. Its context has the sequence number of the latest
- * unconfirmed ReadIndex request, if there is one, followed by `stamp` (a reading of the leader's
- * clock), if that is given.
+ * unconfirmed ReadIndex request, if there is one, followed by `stamp`, if that is given.
  *
  * Safety: the commit index in a heartbeat is capped at the follower's `match`. Unlike an append, a
  * heartbeat does not check that the logs match, so a higher index could make the follower commit

@@ -17,10 +17,10 @@ import { jointIndex, MAX_INDEX } from './quorum.ts';
 import { READ_COUNT_BYTES } from './reads.ts';
 
 /**
- * The first byte of a stamp, the reading of its clock that a leader appends to the context of a
- * heartbeat. Together with the length of the context (7 or 15 bytes), this byte keeps a follower
- * from mistaking another context for a stamp. Leaders before etcd 3.7 put the context of a
- * ReadIndex request into their heartbeats, and that either has 8 bytes or is ASCII text.
+ * The first byte of a stamp. Together with the length of the heartbeat's context (7 or 15 bytes),
+ * this byte keeps a follower from mistaking another context for a stamp. Leaders before etcd 3.7
+ * put the context of a ReadIndex request into their heartbeats, and that either has 8 bytes or is
+ * ASCII text.
  */
 const MARK = 0xff;
 const TIME_BYTES = 6;
@@ -47,10 +47,10 @@ export function withoutStamp(context: Uint8Array): Uint8Array {
 }
 
 /**
- * Returns the latest stamp (a reading of this leader's clock) that a quorum has echoed in heartbeat
- * responses, or -Infinity if no quorum has echoed any. The leader sends itself no heartbeats, so it
- * counts as having echoed every stamp. A leader that is the only voter therefore gets `MAX_INDEX`,
- * a number that is later than any real time.
+ * Returns the latest stamp that a quorum has echoed in heartbeat responses, or -Infinity if no
+ * quorum has echoed any. The leader sends itself no heartbeats, so it counts as having echoed every
+ * stamp. A leader that is the only voter therefore gets `MAX_INDEX`, a number that is later than
+ * any real time.
  */
 export function quorumStamp(core: Core): number {
   const { voters, votersOutgoing } = core.config;

@@ -7,10 +7,10 @@
  * delayed messages are normal.
  *
  * Three extensions of etcd-io/raft appear here:
- * - A *commit hint* in a vote message names the sender's last committed entry. It is valid in any
- *   term, so it is handled before the term check (`commit-hints.ts`).
- * - A member in *recovery* has lost its WAL, and handles messages by rules that keep it out of
- *   every quorum (`recovery.ts`).
+ * - A commit hint in a vote message is valid in any term, so it is handled before the term check
+ *   (`commit-hints.ts`).
+ * - A member that is recovering from a lost WAL handles messages by rules that keep it out of every
+ *   quorum (`recovery.ts`).
  * - While a dead leader is being replaced early, a member ignores pre-vote requests from candidates
  *   that rank below the one that it supports (`yieldsTo` in `succession.ts`).
  */

@@ -11,9 +11,9 @@
  * rule ends when the minimum election timeout has passed, so an ordinary election follows if the
  * early one fails.
  *
- * A follower forgets only a leader whose heartbeats have *stamps*, which are readings of the
- * leader's clock (`stamps.ts`). Any other leader, if it is alive after all, may go on renewing
- * leases for longer than an early successor would honor them.
+ * A follower forgets only a leader whose heartbeats have stamps (`stamps.ts`). Any other leader, if
+ * it is alive after all, may go on renewing leases for longer than an early successor would honor
+ * them.
  */
 
 import { type Candidate, type Core, hasWaited } from './core.ts';
@@ -23,7 +23,7 @@ import { isVoter } from './membership.ts';
 /**
  * Makes a follower forget its leader and start a pre-vote at once. Returns false, and does nothing,
  * unless pre-vote is enabled, this member is a voter that is not recovering from a lost WAL, and
- * the leader has sent a stamp (a reading of its clock) in this term.
+ * the leader has sent a stamp in this term.
  */
 export function forgetLeader(core: Core): boolean {
   if (core.state !== 'follower' || core.lead === null || !core.isTermStamped) return false;

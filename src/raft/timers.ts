@@ -8,9 +8,8 @@
  * an fsync, so silence for that long does not mean that a peer has failed. etcd gets the same
  * effect because its Raft loop processes no ticks during an fsync.
  *
- * The tick also drives two other extensions: the *recovery* of a member that has lost its WAL
- * (`recovery.ts`), and the early election that replaces a dead leader (`succession.ts`). The
- * *stamp* in a periodic heartbeat is a reading of the leader's clock (`stamps.ts`).
+ * The tick also drives two other extensions: the recovery of a member that has lost its WAL
+ * (`recovery.ts`), and the early election that replaces a dead leader (`succession.ts`).
  */
 
 import type { MemberId } from '../base/types.ts';

@@ -1,7 +1,7 @@
 /**
- * Orders the replica's writes to the WAL and to the backend. A *row* is one key-value record of the
- * backend. Applying an entry only *stages* its rows in memory, and a later *flush* writes them to
- * disk. After a crash, the member applies the entries after the last flush again from the WAL.
+ * Orders the replica's writes to the WAL and to the backend. Applying an entry only *stages* its
+ * rows in memory, and a later *flush* writes them to disk. After a crash, the member applies the
+ * entries after the last flush again from the WAL.
  *
  * WAL writes run one at a time. Clients are waiting for WAL appends, so an append waits only for
  * another WAL write, and never for the backend. Meanwhile, the following stages run in the
@@ -42,7 +42,7 @@ export interface DurabilityObserver {
 /** A snapshot from a peer that has been validated and loaded, but is not installed yet. */
 export interface ReceivedSnapshot {
   readonly state: StateMachine;
-  /** The snapshot's backend records. Calling `commit` on it makes them replace the current ones. */
+  /** The snapshot's rows. Calling `commit` makes them replace the current ones. */
   readonly replacement: Replacement;
 }
 
@@ -57,8 +57,8 @@ interface DurabilityOptions {
   readonly snapshotEntries: number;
   readonly observer: DurabilityObserver;
   /**
-   * An MVCC compaction deletes backend records in the background, so it must be stopped before a
-   * snapshot replaces the backend.
+   * An MVCC compaction deletes rows in the background, so it must be stopped before a snapshot
+   * replaces the backend.
    */
   readonly compaction: Pick<CompactionRunner, 'stop'>;
   readonly failed: (error: unknown) => void;
@@ -118,9 +118,8 @@ export class Durability {
     this.#flushedIndex = state.appliedIndex;
     this.#flushedMs = options.clock.monotonic();
     this.#snapshotRecordIndex = options.snapshotIndex;
-    // Store the state digest now, instead of waiting for the first write to the backend. The digest
-    // is a summary of the state, against which a rebuilt backend is verified, and a backend that
-    // another program has written has none yet.
+    // Store the state digest now, instead of waiting for the first flush. A rebuilt backend is
+    // verified against the digest, and a backend that another program has written has none yet.
     const digest = digestRow(state);
     if (digest !== null) options.recordDigest?.(digest.value);
   }
@@ -168,13 +167,11 @@ export class Durability {
   }
 
   /**
-   * Starts the installation of a snapshot, or else a write of the applied changes from memory to
-   * the backend, if one is due. The replica's loop calls this after each pass, and it is called
-   * again whenever that background work finishes.
+   * Starts the installation of a snapshot, or else a flush, if one is due. The replica's loop calls
+   * this after each turn, and it is called again whenever that background work finishes.
    *
    * Both need a state that corresponds to exactly one applied index. So they wait while an entry is
-   * partly applied, and while the v2 store has applied entries whose backend records it has not
-   * produced yet.
+   * partly applied, and while the v2 store has applied entries whose rows it has not produced yet.
    */
   advance(): void {
     const { wal, failed } = this.#options;

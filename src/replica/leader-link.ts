@@ -55,7 +55,7 @@ export class LeaderLink {
   }
 
   /**
-   * Detects a stall of the process, from a long gap between the start of the previous pass of the
+   * Detects a stall of the process, from a long gap between the start of the previous turn of the
    * replica's loop (`previousMs`) and the start of this one. The peers may have closed their
    * connections during the stall. So this member then forwards no proposals for one heartbeat
    * interval, which gives it time to notice a closed connection.

@@ -9,9 +9,9 @@
  * quorum of the new voters knows that the joint configuration has ended. The leader appends an
  * empty conf change for that purpose.
  *
- * The list is stored in a backend record (a *row*) that is local to the member, and is sent in the
- * `data` of Raft snapshots. It is kept out of the replicated records, so that those stay the same
- * as on members that run an earlier release without this list.
+ * The list is stored in a row that is local to the member, and is sent in the `data` of Raft
+ * snapshots. It is kept out of the replicated rows, so that those stay the same as on members that
+ * run an earlier release without this list.
  */
 
 import type { EngineSnapshot, RowWrite } from '../base/ports.ts';
@@ -22,9 +22,8 @@ import type { Members } from './apply/members.ts';
 import { type GetRow, storedText } from './apply/position.ts';
 
 /**
- * The key of the backend record that holds the leaving voters (those that a change by joint
- * consensus has removed, but whose votes the cluster still needs), as a JSON object that maps each
- * member ID to its peer URLs.
+ * The key of the row that holds the leaving voters, as a JSON object that maps each member ID to
+ * its peer URLs.
  */
 const LEAVING_ROW = '!leavingVoters' as RowKey;
 const SNAPSHOT_FIELD = /^\{(?:"BackendHash":\d+,)?"LeavingVoters":"([^"]*)",/;
@@ -90,9 +89,8 @@ export async function withLeavingVoters(
 }
 
 /**
- * A received snapshot's `data` may have the field `LeavingVoters`, which lists the voters that were
- * removed but whose votes the cluster still needs. Returns the backend record that stores this
- * list, or nothing if the field is absent.
+ * Returns the row that stores the `LeavingVoters` field of a received snapshot's `data`, or nothing
+ * if the field is absent.
  */
 export function leavingVoterRows(data: Uint8Array): readonly RowWrite[] {
   const head = Buffer.from(data.subarray(0, SNAPSHOT_FIELD_BYTES_MAX)).toString('latin1');

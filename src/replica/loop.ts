@@ -74,7 +74,7 @@ export class Loop {
   #stopTicking: Stop | null = null;
   #isTurnScheduled = false;
   /**
-   * The messages from peers that wait for the next pass of the loop, which steps them into Raft.
+   * The messages from peers that wait for the next turn of the loop, which steps them into Raft.
    */
   #messages: Message[] = [];
   /**
@@ -84,7 +84,7 @@ export class Loop {
   readonly #heldProposals: Message[] = [];
   /** Whether proposals are held back until applied data has been written to the backend. */
   #proposalsAwaitFlush = false;
-  /** The monotonic time at which the current or latest pass of the loop began. */
+  /** The monotonic time at which the current or latest turn of the loop began. */
   #nowMs: number;
   /** The monotonic time up to which Raft has been given its ticks. */
   #tickedMs: number;
@@ -125,7 +125,7 @@ export class Loop {
   }
 
   /**
-   * Starts the heartbeat timer and the peer transport, and schedules the first pass of the loop.
+   * Starts the heartbeat timer and the peer transport, and schedules the first turn of the loop.
    * `remotes` are the peers that a joining member must reach before it has a member list.
    */
   start(remotes: readonly PeerAddress[]): void {
@@ -183,7 +183,7 @@ export class Loop {
   }
 
   /**
-   * Queues a peer's message for the next pass of the loop. Drops the message if the queue is full,
+   * Queues a peer's message for the next turn of the loop. Drops the message if the queue is full,
    * which Raft tolerates.
    */
   receive(message: Message): void {
@@ -201,18 +201,14 @@ export class Loop {
     if (this.#proposalsAwaitFlush) this.schedule();
   }
 
-  /**
-   * Runs one pass of the loop (a turn) once pending I/O has been processed. All calls until then
-   * share that one pass.
-   */
+  /** Runs a turn once pending I/O has been processed. All calls until then share that turn. */
   schedule(): void {
     if (this.#isTurnScheduled || this.#phase !== 'running') return;
     this.#isTurnScheduled = true;
     this.#options.clock.defer(() => {
-      // Only this deferred callback clears the flag. A pass of the loop that the heartbeat timer
-      // runs does not. While a long entry is applied, every pass schedules the next one. If the
-      // timer's passes could schedule one too, each heartbeat would add another such chain of
-      // passes.
+      // Only this deferred callback clears the flag. A turn that the heartbeat timer runs does not.
+      // While a long entry is applied, every turn schedules the next one. If the timer's turns
+      // could schedule one too, each heartbeat would add another such chain of turns.
       this.#isTurnScheduled = false;
       this.runOrFail(() => this.#turn());
     });
@@ -305,7 +301,7 @@ export class Loop {
 
   /**
    * Gives Raft the message of a snapshot whose data has been received and validated, without
-   * waiting for the next pass of the loop. Returns whether Raft has accepted the snapshot. If not,
+   * waiting for the next turn of the loop. Returns whether Raft has accepted the snapshot. If not,
    * the caller discards the data.
    */
   #stepSnapshot(message: SnapMessage): boolean {
@@ -335,8 +331,7 @@ export class Loop {
   }
 
   /**
-   * Handles Raft's `Ready`s until Raft has no more work or this pass of the loop has used up its
-   * time budget.
+   * Handles Raft's `Ready`s until Raft has no more work or this turn has used up its time budget.
    */
   #drainReady(): void {
     const { clock } = this.#options;
@@ -368,10 +363,7 @@ export class Loop {
     durability.advance();
   }
 
-  /**
-   * Gives the queued proposals to Raft, unless there is a reason to keep them for a later pass of
-   * the loop.
-   */
+  /** Gives the queued proposals to Raft, unless there is a reason to keep them for a later turn. */
   #submitProposals(): void {
     const { raft, peers, durability, pending, walGuard } = this.#parts;
     const { proposals } = pending;
@@ -407,7 +399,7 @@ export class Loop {
 
   /**
    * Writes Raft's new entries and hard state to the WAL, after installing its snapshot if there is
-   * one. If the write completes asynchronously, the next pass of the loop runs directly from its
+   * one. If the write completes asynchronously, the next turn of the loop runs directly from its
    * callback, without being scheduled, because clients are waiting for those entries.
    */
   #persist(persist: Persist): void {
@@ -443,7 +435,7 @@ export class Loop {
 
   /**
    * Acts on the deadlines that have passed: those of leases, of requests, and of a removed member's
-   * shutdown. This comes last in each pass of the loop, so that a request whose result is ready
+   * shutdown. This comes last in each turn of the loop, so that a request whose result is ready
    * does not time out.
    */
   #expire(): void {

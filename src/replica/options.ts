@@ -100,8 +100,8 @@ export interface ReplicaOptions extends Omit<BootstrapOptions, 'rows'> {
    */
   readonly appliesPromptly?: boolean | undefined;
   /**
-   * Stores the state digest, a short summary of the state machine against which a rebuilt backend
-   * is later verified (`state-digest.ts`). Called at startup and after each write to the backend.
+   * Stores the state digest, against which a rebuilt backend is later verified (`state-digest.ts`).
+   * Called at startup and after each write to the backend.
    */
   readonly recordDigest?: ((digest: Uint8Array) => void) | undefined;
 }

@@ -78,7 +78,7 @@ export class PeerList {
   }
 
   /**
-   * Called at the end of each pass of the replica's loop. Rejects the callers that have waited too
+   * Called at the end of each turn of the replica's loop. Rejects the callers that have waited too
    * long for a membership change to complete. If this member was removed from the cluster and its
    * grace period is over, calls `onRemoved` to shut it down.
    */

@@ -2,10 +2,10 @@
  * Tracks this member's proposals from the request until this member has applied the entry, also
  * across leader changes. Unlike etcd, it retries a proposal that an election has provably lost.
  *
- * If the leader supports it, a follower *binds* a forwarded proposal to the current term, which
- * means that the proposal is appended in that term or not at all (`raft/proposals.ts`). Terms never
- * decrease along the log. So if this member applies an entry of a later term without having applied
- * the proposal, the proposal will never commit, and it is proposed again.
+ * If the leader supports it, a follower binds a forwarded proposal to the current term, so that the
+ * proposal is appended in that term or not at all (`raft/proposals.ts`). Terms never decrease along
+ * the log. So if this member applies an entry of a later term without having applied the proposal,
+ * the proposal will never commit, and it is proposed again.
  *
  * Safety: no other proposal is retried, because it could be applied twice. An unbound proposal may
  * still commit, because a deposed leader that runs Go's etcd or etcd-node up to 0.4.0 forwards it

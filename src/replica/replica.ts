@@ -103,9 +103,9 @@ export class Replica
    * Creates a replica by recovering from disk, or by bootstrapping or joining a cluster. Call
    * `start` to run it. Call `close` even if it was never started.
    *
-   * `rows` (the backend's records) and `known` (what the caller has already read) are used to build
-   * the initial state machine. They are not part of `options`, which the replica keeps, because
-   * their memory must be freed when a snapshot replaces that state machine.
+   * `rows` and `known` (what the caller has already read) are used to build the initial state
+   * machine. They are not part of `options`, which the replica keeps, because their memory must be
+   * freed when a snapshot replaces that state machine.
    */
   static async open(
     options: ReplicaOptions,

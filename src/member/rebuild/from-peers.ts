@@ -2,11 +2,9 @@
  * Rebuilds a backend from peers. The member asks both for the rows that it has lost and for a full
  * snapshot, and uses whichever arrives first.
  *
- * - A *row* is one record of the backend, such as a revision of a key, a lease or a user.
  * - A *donor* is a peer that supplies rows or a snapshot.
  * - A `Merge` combines the intact rows of the damaged backend with the rows from donors.
- * - The *state digest* (`witnesses.digest`) has the applied index, the member IDs and checksums of
- *   the state at the last flush. It is stored outside the backend.
+ * - `witnesses.digest` is the state digest of the last flush. It is stored outside the backend.
  * - A *range digest* has the count and checksums of a range of rows. It is stored in the backend,
  *   and can confirm a copy of rows that are lost.
  */
@@ -163,10 +161,10 @@ async function attempt(
 }
 
 /**
- * Keeps asking peers for the backend records that can no longer be read from the damaged backend,
- * and resolves once all have arrived. Meanwhile it looks for a peer whose state is older than the
- * WAL's last snapshot record, but recent enough for the local WAL to bring it up to date. It calls
- * `onUsable` with that peer's applied index, so that a snapshot from that peer is accepted too.
+ * Keeps asking peers for the rows that can no longer be read from the damaged backend, and resolves
+ * once all have arrived. Meanwhile it looks for a peer whose state is older than the WAL's last
+ * snapshot record, but recent enough for the local WAL to bring it up to date. It calls `onUsable`
+ * with that peer's applied index, so that a snapshot from that peer is accepted too.
  */
 async function gather(
   { options, site, recovered, merge }: Attempt,
@@ -199,7 +197,7 @@ async function gather(
 /**
  * Checks a peer's snapshot, and brings it up to date from the WAL. Returns `null` if a check fails.
  *
- * Healthy members can differ in details such as password salts, so of the damaged backend's records
+ * Healthy members can differ in details such as password salts, so of the damaged backend's rows
  * only the revisions of keys are compared with the snapshot. The sender may have diverged from the
  * cluster, so the result counts as verified only if a second source confirms its keys: either the
  * damaged backend's checksums, or another peer's HashKV.
@@ -328,9 +326,8 @@ async function storedPeers(
 
 /**
  * Returns the IDs of the other members, or `null` if they are unknown. It starts from the members
- * in the file `db.digest` (a summary of the state, saved after each write to the backend) or, if
- * that is missing or outdated, from those in the WAL's last snapshot record. It then applies the
- * configuration changes that follow in the WAL.
+ * in the file `db.digest` or, if that is missing or outdated, from those in the WAL's last snapshot
+ * record. It then applies the configuration changes that follow in the WAL.
  */
 function namedPeers(
   wal: Recovered,

@@ -1,7 +1,7 @@
 /**
- * The replicated set of alarms. A NOSPACE or CORRUPT alarm of any member affects all members. As in
- * etcd's `alarm` bucket, each alarm is one backend record (a *row*), whose key is the encoded
- * `AlarmMember` and whose value is empty.
+ * The replicated set of alarms. A NOSPACE or CORRUPT alarm of any member affects all members.
+ * As in etcd's `alarm` bucket, each alarm is one row, whose key is the encoded `AlarmMember` and
+ * whose value is empty.
  */
 
 import { bucketRange, buckets, keyInBucket, rowKey } from '../../base/buckets.ts';

@@ -3,10 +3,10 @@
  * conf changes back to Raft, starts the leader's lease timers, and gives the result to the caller
  * that proposed the entry. It corresponds to `EtcdServer.apply` in etcd.
  *
- * The replica's loop (`loop.ts`) calls it once or more in a *turn*, which is one pass of that loop
- * and has a time budget. The state machine applies an entry that touches many keys in several
- * steps, so a turn can end in the middle of an entry, and the next one continues there. Every
- * `turnMs` is the monotonic time at which the current or latest turn began.
+ * The replica's loop (`loop.ts`) calls it once or more in each turn, which has a time budget. The
+ * state machine applies an entry that touches many keys in several steps, so a turn can end in the
+ * middle of an entry, and the next one continues there. Every `turnMs` is the monotonic time at
+ * which the current or latest turn began.
  *
  * Invariant: an entry is durable in this member's WAL before it is applied. Its effects reach the
  * backend only later, so after a crash the member applies the entry again from the WAL.
@@ -102,10 +102,10 @@ export class Applier {
         this.#steps = null;
         done++;
         this.#entryApplied(entry, step.value, nowMs);
-        // If applying this entry took more than one pass of the replica's loop, write the applied
+        // If applying this entry took more than one turn of the replica's loop, write the applied
         // state to the backend now, provided that a write is due. Such a write normally starts at
-        // the end of a pass, but cannot start while an entry is partly applied. In a series of long
-        // entries, every pass could end inside an entry, and the write would never start.
+        // the end of a turn, but cannot start while an entry is partly applied. In a series of long
+        // entries, every turn could end inside an entry, and the write would never start.
         if (this.#stepsBeganMs < turnMs) durability.advance();
       }
       if (nowMs >= untilMs) break;

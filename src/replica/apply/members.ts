@@ -1,8 +1,8 @@
 /**
  * The member table: the current members with their names and URLs, and the IDs of removed members.
- * It is stored in etcd's buckets `members` and `members_removed`, with one backend record (a *row*)
- * per member, and uses etcd's JSON for the contexts of conf changes. Raft's configuration, which
- * has only the IDs of voters and learners, is kept separately in `Raft`.
+ * It is stored in etcd's buckets `members` and `members_removed`, with one row per member, and uses
+ * etcd's JSON for the contexts of conf changes. Raft's configuration, which has only the IDs of
+ * voters and learners, is kept separately in `Raft`.
  *
  * All members accept or reject the same conf changes when they apply them, with one exception. If
  * an entry adds a learner and does not carry the proposer's learner limit, each member checks it

@@ -26,8 +26,8 @@ const NO_SECRETS: StateOptions['auth'] = {
 /**
  * Returns the index of the first of `entries` that an older etcd would authorize and this server
  * would not, or `null` if there is none. Permissions can change from entry to entry, so this
- * applies the entries as a trial to the backend records in `rows`. That changes them only in
- * memory, and the caller must not write `rows` to disk afterwards.
+ * applies the entries as a trial to `rows`. That changes them only in memory, and the caller must
+ * not write `rows` to disk afterwards.
  */
 export async function ambiguousEntry(
   options: Pick<StateOptions, 'config' | 'clock' | 'yieldToLoop'>,

@@ -1,4 +1,4 @@
-/** Builds the in-memory state machine from the backend's key-value records, called *rows*. */
+/** Builds the in-memory state machine from the backend's rows. */
 
 import { AuthStore, type AuthStoreOptions } from '../../auth/auth-store.ts';
 import { type Bucket, bucketRange, buckets, clusterVersionRow } from '../../base/buckets.ts';

@@ -1,8 +1,8 @@
 /**
  * Reads and encodes the backend's *applied position*: the index and term of the last applied entry
  * (etcd's consistent index and term), and Raft's configuration at that entry. Each of the three is
- * a *row*, which is one key-value record of the backend. They are written in the same batch as the
- * data that they describe, so after a crash they show exactly which entries the backend contains.
+ * one row. They are written in the same batch as the data that they describe, so after a crash they
+ * show exactly which entries the backend contains.
  *
  * The cluster's downgrade status and the index of the last received snapshot are also encoded here.
  */

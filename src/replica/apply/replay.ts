@@ -2,8 +2,7 @@
  * Applies log entries to a state machine without a running Raft loop. This is needed to rebuild a
  * damaged backend, to start with `--force-new-cluster`, and in the offline `etcdutl` commands.
  *
- * Applying an entry only changes backend records (*rows*) in memory. A *flush* writes the changed
- * rows to disk in one synced batch, together with the applied index.
+ * Applying an entry only changes rows in memory. They reach the disk with the next flush.
  */
 
 import { limits } from '../../base/limits.ts';

@@ -3,9 +3,8 @@
  * bytes: some totals, such as the revision and the number of keys, and running checksums of the
  * applied writes. etcd has no equivalent.
  *
- * A healthy member records the digest with each *flush*, which is the periodic write of the changed
- * backend records (*rows*) to disk. If the backend is later damaged and rebuilt from the WAL, the
- * rebuilt state is verified against the recorded digest.
+ * A healthy member records the digest with each flush. If the backend is later damaged and rebuilt
+ * from the WAL, the rebuilt state is verified against the recorded digest.
  */
 
 import { crc32c } from '../../base/bytes.ts';
@@ -36,10 +35,9 @@ export interface StateDigest {
 }
 
 /**
- * The backend key under which the state digest (a short summary of the state, with its totals and
- * checksums) is stored. It is local to this member: the `!` sorts before all of etcd's buckets, so
- * the record is not sent in snapshots, and does not count towards the backend's stored record count
- * and size.
+ * The backend key under which the state digest is stored. It is local to this member: the `!` sorts
+ * before all of etcd's buckets, so the record is not sent in snapshots, and does not count towards
+ * the backend's stored record count and size.
  */
 const DIGEST_ROW = '!digest' as RowKey;
 
@@ -60,11 +58,10 @@ export function digestOf(state: StateMachine, { since, sums }: WriteSums): State
 }
 
 /**
- * Returns the backend record that holds the digest of `state` (a short summary with its totals and
- * checksums), to be written in the same batch as the state's changes. Its value is a line of JSON
- * and a line with that JSON's CRC. After damage, a backend that was built anew from the WAL is
- * checked against this digest. Returns `null` for a backend that keeps no checksums of its writes,
- * because such a backend is never repaired.
+ * Returns the row that holds the digest of `state`, to be written in the same batch as the state's
+ * changes. Its value is a line of JSON and a line with that JSON's CRC. After damage, a backend
+ * that was built anew from the WAL is checked against this digest. Returns `null` for a backend
+ * that keeps no checksums of its writes, because such a backend is never repaired.
  */
 export function digestRow(state: StateMachine): (RowWrite & { value: Buffer }) | null {
   const { writes } = state.rows;
@@ -74,10 +71,10 @@ export function digestRow(state: StateMachine): (RowWrite & { value: Buffer }) |
 }
 
 /**
- * Parses a stored summary of the state, which is a line of JSON followed by a line with its CRC.
- * Returns `null` if the summary is missing or fails its CRC. Text after the CRC line is ignored:
- * the file `db.digest` is overwritten without being truncated, so the end of a longer, earlier
- * summary may follow.
+ * Parses a stored state digest, which is a line of JSON followed by a line with its CRC. Returns
+ * `null` if the digest is missing or fails its CRC. Text after the CRC line is ignored: the file
+ * `db.digest` is overwritten without being truncated, so the end of a longer, earlier digest may
+ * follow.
  */
 export function parseDigest(text: string): StateDigest | null {
   const [line = '', checksum] = text.split('\n');
@@ -90,9 +87,8 @@ function checksumText(line: string): string {
 
 /**
  * Initializes the running checksums of applied writes when a backend is opened. If the backend
- * holds a summary of the state (`StateDigest`) for its applied index, they continue from the
- * checksums in that summary. Otherwise they start from zero, and cover only the entries after the
- * applied index.
+ * holds a state digest for its applied index, they continue from the checksums in that digest.
+ * Otherwise they start from zero, and cover only the entries after the applied index.
  */
 export function resumeSums(rows: StagedRows): void {
   if (rows.writes === null) return;

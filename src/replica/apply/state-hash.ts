@@ -2,9 +2,6 @@
  * Computes a hash of all of etcd's buckets in a backend: keys, leases, users, members and alarms,
  * but not v2 data. The Maintenance `Hash` RPC returns it, and a member that repairs its backend
  * uses it to verify a peer's snapshot.
- *
- * A *row* is one key-value record of the backend, and a *view* is a read-only image of all rows at
- * one moment.
  */
 
 import { allBuckets, bucketRange, buckets, metaRows } from '../../base/buckets.ts';

@@ -4,10 +4,9 @@
  * same state. The exception is a plaintext password in an entry from etcd 3.4, which each member
  * hashes with its own salt.
  *
- * A *row* is one key-value record of the backend. Applying an entry only changes rows in memory. A
- * later *flush* writes the changed rows to disk in one batch, together with the applied index.
+ * Applying an entry only changes rows in memory. They reach the disk with the next flush.
  *
- * An entry that touches many keys is applied by a generator in several *steps*, so that the caller
+ * An entry that touches many keys is applied by a generator in several steps, so that the caller
  * can let the event loop run in between. Until the last step, readers of the store see the revision
  * before that entry.
  *

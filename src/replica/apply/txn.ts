@@ -5,7 +5,7 @@
  * validated before anything is written. A failed check rejects the whole transaction without
  * consuming a revision.
  *
- * Work on many keys is done by generators, which yield between *steps* so that the event loop can
+ * Work on many keys is done by generators, which yield between steps so that the event loop can
  * run. No other write runs between the steps, and readers see the previous revision until the last
  * step is done.
  */

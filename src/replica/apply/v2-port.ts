@@ -3,9 +3,8 @@
  * API. `src/v2` implements it and the member passes it in at startup, so that v3 code does not
  * import v2 code. Without an implementation, entries for the v2 store are skipped.
  *
- * The v2 store is held in memory, and also saved in the backend as key-value records, called
- * *rows*. To *stage* a row is to change it in memory. A later *flush* writes all staged rows to
- * disk, together with the applied index.
+ * The v2 store is held in memory, and also saved in the backend as rows, which are staged and
+ * flushed like all others.
  */
 
 import type { EngineSnapshot, Rows, RuntimePorts } from '../../base/ports.ts';
@@ -81,8 +80,8 @@ export interface V2Backend {
     ports: Pick<RuntimePorts, 'clock' | 'yieldToLoop'>,
   ): Promise<V2State>;
   /**
-   * Converts the v2 store in a Raft snapshot's `data` into backend records, and puts them into
-   * `rows`, which must not contain a v2 store yet. The caller must then write `rows` to disk.
+   * Converts the v2 store in a Raft snapshot's `data` into rows, and adds them to `rows`, which
+   * must not contain a v2 store yet. The caller must then write `rows` to disk.
    */
   restore(rows: Rows, snapshot: Snapshot, yieldToLoop: RuntimePorts['yieldToLoop']): Promise<void>;
   /**

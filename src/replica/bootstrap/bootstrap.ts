@@ -8,10 +8,7 @@
  * only if the member crashed while installing a received snapshot. In that case the missing
  * snapshot record is written first.
  *
- * A *row* is one key-value record of the backend, and the backend's *position* is its applied
- * index, term and Raft configuration. A *marker* is an empty file in the member directory that
- * records a fact about the data across restarts, such as that the WAL was lost
- * (`data-loss/markers.ts`).
+ * See `apply/position.ts` for the backend's position, and `data-loss/markers.ts` for marker files.
  */
 
 import { must } from '../../base/assert.ts';
@@ -213,8 +210,8 @@ export function restoreRaft(
   markers: readonly Marker[],
 ): Raft {
   // Raft keeps the callbacks below for as long as it runs, so they must not refer to `options`.
-  // That object holds the initial state machine's backend records, which could then not be freed
-  // after a snapshot has replaced them.
+  // That object holds the initial state machine's rows, which could then not be freed after a
+  // snapshot has replaced them.
   const { config, observer } = options;
   const verdict = verdictOn.markers(config, markers);
   if (verdict.action === 'stop') throw verdict.error;

@@ -1,9 +1,9 @@
 /**
- * Part of taking over the data directory of Go's etcd. After the key-value records (*rows*) of its
- * bbolt file have been imported, this fills in from its WAL and snapshot file what they lack. The
- * imported backend may have no applied term, and never contains the v2 store. Up to etcd 3.5, its
- * member list is also unreliable: it may be ahead of the applied index, date from before a restore,
- * or lack every change to a member since that member was added.
+ * Part of taking over the data directory of Go's etcd. After the rows of its bbolt file have been
+ * imported, this fills in from its WAL and snapshot file what they lack. The imported backend may
+ * have no applied term, and never contains the v2 store. Up to etcd 3.5, its member list is also
+ * unreliable: it may be ahead of the applied index, date from before a restore, or lack every
+ * change to a member since that member was added.
  *
  * The members and the v2 store are therefore rebuilt from the last `.snap` file and the entries
  * after it, as those releases do themselves at startup. From cluster version 3.6 on, the backend's
@@ -29,9 +29,9 @@ import { positionRows, storedNumber, storedText } from '../apply/position.ts';
 import type { V2Backend, V2State } from '../apply/v2-port.ts';
 
 /**
- * Adds the applied term, Raft's configuration, the correct members and the v2 store to the backend
- * records (`rows`) imported from Go's etcd, and returns their applied index. Rejects if the data
- * directory cannot be taken over.
+ * Adds the applied term, Raft's configuration, the correct members and the v2 store to the rows
+ * imported from Go's etcd, and returns their applied index. Rejects if the data directory cannot be
+ * taken over.
  */
 export async function completeImport(
   rows: StagedRows,

@@ -2,7 +2,7 @@
  * Checks each message from a peer before Raft sees it, for evidence that this member has lost its
  * WAL, or that its data has a different history than the cluster's. `policy.ts` decides what
  * follows from the evidence, and this class carries that out on a running replica: it starts the
- * recovery from a lost WAL (`raft/recovery.ts`), or stops the member. It also writes the *marker*
+ * recovery from a lost WAL (`raft/recovery.ts`), or stops the member. It also writes the marker
  * files, by which the next start knows the finding.
  *
  * A member whose log has no entry from any leader is *blank*. It is either new, or its data

@@ -158,7 +158,7 @@ export class LeaseKeeper {
       },
       () => {
         // The revocation has failed. Do not start more revocations right away, because they might
-        // fail for the same reason. The next pass of the Raft loop looks for expired leases again.
+        // fail for the same reason. The next turn of the Raft loop looks for expired leases again.
         this.#revokes--;
         lessor.revokeFailed(id, this.#clock.monotonic() + RETRY_MS);
       },

@@ -4,10 +4,10 @@
  * plus one election timeout. With *fast failover*, followers whose connections the leader refuses
  * can elect a new leader at any moment, without waiting for their election timeout.
  *
- * The leader therefore puts a *stamp*, a reading of its monotonic clock, into its heartbeats, and
- * the followers echo it (`raft/stamps.ts`). No successor can have been elected before the latest
- * stamp that a quorum has echoed. The *renewal window* ends one election timeout after that stamp.
- * A renewal that arrives later must wait until a quorum has echoed a newer stamp.
+ * The leader therefore puts a stamp into its heartbeats, and the followers echo it
+ * (`raft/stamps.ts`). No successor can have been elected before the latest stamp that a quorum has
+ * echoed. The *renewal window* ends one election timeout after that stamp. A renewal that arrives
+ * later must wait until a quorum has echoed a newer stamp.
  *
  * With fast failover off (`--ext-disable-fast-failover`), the leader sends no stamps, and no
  * renewal is held back here.
@@ -93,7 +93,7 @@ export class RenewalWindow {
   /**
    * Resumes the waiting lease renewals that may now be acknowledged, and rejects those that have
    * waited too long. If this member is no longer the leader, all of them resume, and must then be
-   * refused by the lessor. So call this only at the end of a pass of the Raft loop, when the lessor
+   * refused by the lessor. So call this only at the end of a turn of the Raft loop, when the lessor
    * already knows of the change of leader.
    */
   release(nowMs: number): void {

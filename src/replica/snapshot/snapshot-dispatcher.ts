@@ -21,8 +21,8 @@ interface DispatcherParts {
 }
 
 /**
- * What `SnapshotDispatcher` needs from the replica's loop: `schedule` requests another pass of the
- * loop, and `runOrFail` runs a function and stops the replica if it throws.
+ * What `SnapshotDispatcher` needs from the replica's loop: `schedule` requests another turn, and
+ * `runOrFail` runs a function and stops the replica if it throws.
  */
 interface DispatcherLoop {
   schedule(): void;

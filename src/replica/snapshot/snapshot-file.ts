@@ -1,7 +1,6 @@
 /**
  * Converts between this server's backend and a bbolt file, the snapshot format of etcd and its
- * tools. A *row* is one key-value record of the backend. A *view* is a read-only image of all rows
- * at one moment, which later writes do not change.
+ * tools.
  *
  * The file is streamed in one pass over a view, and only one batch of rows and its output chunks
  * are held in memory. A bbolt file starts with its page count, so that is computed in advance from
@@ -218,8 +217,8 @@ function count(totals: Counted, rows: PackedRows): void {
 }
 
 /**
- * Generates the bbolt file in chunks. Backend records that are local to this member, such as the
- * checksums of its applied writes, belong to no bucket and are left out of the file.
+ * Generates the bbolt file in chunks. Rows that are local to this member, such as the checksums of
+ * its applied writes, belong to no bucket and are left out of the file.
  */
 async function* chunksOf(
   view: EngineSnapshot,
@@ -303,9 +302,9 @@ export interface RowLoad {
 const REQUIRED = [buckets.key, buckets.lease, buckets.members, buckets.meta];
 
 /**
- * Loads a snapshot file, from a peer or a backup, into a `Replacement`: a second set of backend
- * records, which replaces the current one only when the caller commits it. Rejects, leaving nothing
- * behind, if the file is corrupt or lacks a required bucket.
+ * Loads a snapshot file, from a peer or a backup, into a `Replacement`, which replaces the current
+ * rows only when the caller commits it. Rejects, leaving nothing behind, if the file is corrupt or
+ * lacks a required bucket.
  */
 export async function replaceRows(
   engine: Pick<Engine, 'beginReplacement'>,
@@ -335,8 +334,8 @@ async function* countedRows(
 }
 
 /**
- * Yields the contents of a snapshot file as batches of backend records, in key order. Throws at the
- * end if one of the `REQUIRED` buckets was missing.
+ * Yields the contents of a snapshot file as batches of rows, in key order. Throws at the end if one
+ * of the `REQUIRED` buckets was missing.
  */
 export async function* rowsIn(load: RowLoad): AsyncGenerator<PackedRows> {
   const { items: all, without = [], yieldToLoop } = load;

@@ -4,9 +4,7 @@
  * beside its current state, and only then passes the snapshot message to Raft, so that a bad
  * snapshot changes nothing.
  *
- * A *row* is one key-value record of the backend. A `Replacement` is a second set of rows, which
- * takes the place of the current set when it is committed. `snapshot-file.ts` has the file format,
- * and `Peers` is the transport.
+ * `snapshot-file.ts` has the file format, and `Peers` is the transport.
  */
 
 import { assert } from '../../base/assert.ts';
@@ -249,13 +247,13 @@ export type ReceiveOptions = Omit<BootstrapOptions, 'rows' | 'start' | 'observer
 const RECEIVED_FILE = /^[0-9a-f]{16}\.snap\.db$/;
 
 /**
- * Loads a received snapshot into a `Replacement` (a second set of backend records), validates it,
- * and opens a state machine over it, all without changing the current state `former`. Installing
- * the snapshot afterwards takes only one small synced write and a pointer swap.
+ * Loads a received snapshot into a `Replacement`, validates it, and opens a state machine over it,
+ * all without changing the current state `former`. Installing the snapshot afterwards takes only
+ * one small synced write and a pointer swap.
  *
- * Invariants: an unusable snapshot leaves no file or backend records behind, and the next start
- * removes whatever a crash leaves. Both state machines are in memory at once, but only a few MiB of
- * the file's contents are.
+ * Invariants: an unusable snapshot leaves no file or rows behind, and the next start removes
+ * whatever a crash leaves. Both state machines are in memory at once, but only a few MiB of the
+ * file's contents are.
  *
  * Rejects with the reason if the snapshot is unusable, and the caller must then close `body`. Calls
  * must not overlap.

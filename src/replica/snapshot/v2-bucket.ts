@@ -3,11 +3,11 @@
  * which Go's etcd and earlier etcd-node releases ignore. The bucket is omitted if there is no v2
  * data.
  *
- * In the backend, the v2 store is a set of key-value records, called *rows*. A row's key can be
- * longer than bbolt allows, so the keys of the bucket are sequence numbers instead. The value of
- * item 0 is the text `FORMAT TERM INDEX`, called the *stamp*: the version of this format, and the
- * backend's applied term and index. The value of each other item is one row: the length of its key
- * (4 bytes), the key and the value.
+ * In the backend, the v2 store is a set of rows. A row's key can be longer than bbolt allows, so
+ * the keys of the bucket are sequence numbers instead. The value of item 0 is the text
+ * `FORMAT TERM INDEX`, called the *stamp*: the version of this format, and the backend's applied
+ * term and index. The value of each other item is one row: the length of its key (4 bytes), the key
+ * and the value.
  */
 
 import type { EngineSnapshot, Rows } from '../../base/ports.ts';
