@@ -23,19 +23,23 @@ export interface Caller extends Cancellable {
   /** First value of a request header, by its lower-case name. */
   metadata(name: string): string | null;
   /**
-   * The user to assume if there is no token, or ''. For gRPC with `--client-cert-auth`, it is the
-   * certificate's common name, and for the gateway if `--ext-gateway-cert-auth` is set too.
-   * In-process callers and the v2 API may set it.
+   * The user to assume if there is no token, or ''. With `--client-cert-auth`, a gRPC call has its
+   * certificate's common name here. A gateway call has it only if `--ext-gateway-cert-auth` is set
+   * too. In-process callers and the v2 API may also set this field.
    */
   readonly commonName: string;
   /** Whether the call came through the JSON gateway. */
   readonly overGateway: boolean;
   /** The client's `host:port`. Absent for embedded callers. */
   readonly address?: string | undefined;
-  /** Where to ask for room for a response. Absent for embedded callers, who never wait. */
+  /**
+   * The account in which the call reserves memory for its responses. It is absent for embedded
+   * callers, who never wait for memory.
+   */
   readonly account?: CallAccount | undefined;
   /**
-   * Set by the test kit for a call that a test has released, which `OrderPolicy` must not delay.
+   * Whether the call is exempt from the random delays of `OrderPolicy`. The test kit sets this for
+   * a call that a test has held and then released.
    */
   readonly keepsOrder?: boolean;
   /** True once the call is cancelled. Long tasks and queued writes check it. */
@@ -56,7 +60,10 @@ export const LOCAL_CALLER: Caller = {
   onCancel: () => () => {},
 };
 
-/** The same caller, for a cleanup or a delayed request whose writes outlive its cancellation. */
+/**
+ * Returns a copy of `caller` whose writes are proposed even after the call has been cancelled.
+ * Cleanups and delayed requests need that.
+ */
 export function keepingWrites(caller: Caller): Caller {
   const { commonName, overGateway, address, onDeviation } = caller;
   return {
@@ -83,7 +90,10 @@ type Check = (who: Identity) => EtcdError | null;
 const BEARER = 'Bearer ';
 
 export class Access {
-  /** Whether a `ReadPermission` can be lost. In etcd it cannot. */
+  /**
+   * Whether a running watch loses its `ReadPermission` when the user's access is revoked. etcd
+   * checks the permission only when the watch is created.
+   */
   readonly rechecksWatches: boolean;
   readonly #replica: Users;
   readonly #tokens: TokenProvider;
@@ -128,7 +138,8 @@ export class Access {
 
   /**
    * Returns the caller's identity, which is anonymous without credentials. A bad token fails with
-   * `invalidAuthToken`. Returns a promise only if the token's entry is not applied yet.
+   * `invalidAuthToken`. Returns a promise only if the Raft entry that issued the token is not
+   * applied yet.
    */
   identify(caller: Caller | undefined): Identity | Promise<Identity> {
     if (!this.enabled || caller === undefined) return ANONYMOUS_IDENTITY;
@@ -192,7 +203,8 @@ export class Access {
     const { revision } = this.auth;
     if (who.revision === 0 || who.revision === revision) return result;
     if (caller?.account?.hasWaited !== true) throw errors.authOldRevision;
-    // This fails if the token has been revoked. A JWT still names the old auth revision.
+    // Identifying the caller again fails if its token has been revoked. The check uses the current
+    // auth revision, because a JWT still carries the old one.
     const { user } = await this.identify(caller);
     const refusedNow = check({ user, revision: this.auth.revision });
     if (refusedNow !== null) throw refusedNow;
@@ -215,7 +227,8 @@ export class Access {
    */
   async #identifyLater(token: string, index: Index): Promise<Identity> {
     try {
-      // A token of etcd 3.4 names its own entry, and any other names the one before.
+      // A token from etcd 3.4 holds the index of the entry that issued it. Other tokens hold the
+      // index before that entry, so they may need a second wait.
       if (index > this.#replica.applied) await this.#replica.whenApplied(index);
       if (this.#info(token) === null) await this.#replica.whenApplied(index + 1);
     } catch (error) {

@@ -16,7 +16,10 @@ import { type Done, EXIT_WAIT_MS } from '../../log/write-queue.ts';
 
 export interface AuditFile {
   write(line: string): void;
-  /** Waits until queued lines are written or the reader is 1 s behind. `null` means no wait. */
+  /**
+   * Resolves when the queued lines are written, or when the log's reader is 1 s behind. Returns
+   * `null` if there is no need to wait.
+   */
   written(): Promise<void> | null;
   close(): void;
 }
@@ -75,7 +78,8 @@ function hadTornLine(path: string, log: Log): boolean {
   try {
     return removeTornLine(path, '{"time":"');
   } catch (error) {
-    // The check fails on an append-only or write-only file, which can still serve as the log.
+    // The check for a torn last line fails on an append-only or write-only file, which can still
+    // serve as the log.
     if ((error as NodeJS.ErrnoException).code !== 'ENOENT') {
       log.warn('cannot check the last line of the audit log', { error: String(error) });
     }

@@ -13,7 +13,7 @@ import type { StreamMethod } from './rpc.ts';
 
 export interface Outcome {
   readonly code: Code;
-  /** Set only for the fixed messages in `errors`, because others may quote the request. */
+  /** The error message, if it is a fixed one from `errors`. Others may quote the request. */
   readonly error?: string;
   readonly watchId?: number;
 }

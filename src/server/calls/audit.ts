@@ -74,7 +74,10 @@ function auditedStream(
 ): Input<Uint8Array> {
   const record = recorderOf(deps, method, caller);
   const protocol = protocolOf(method);
-  /** The fields of unanswered requests. Services fail a stream that has too many of those. */
+  /**
+   * The audited fields of the requests that await a response. The list is bounded, because the
+   * services fail a stream that has too many such requests.
+   */
   const waiting: object[] = [];
   let ending: Outcome | null = null;
   const finish = (outcome: Outcome): void => {

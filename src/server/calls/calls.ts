@@ -45,7 +45,7 @@ export interface CallObserver {
 export interface CompletedCall {
   readonly method: UnaryMethod;
   readonly request: Uint8Array;
-  /** `null` after an error. */
+  /** The encoded response, or `null` if the call failed. */
   readonly response: Message | null;
   readonly ms: number;
   readonly caller: Caller;
@@ -80,7 +80,8 @@ export class UnaryCall {
   message(bytes: Uint8Array): void {
     if (this.#request !== null) return;
     const { name } = this.#method;
-    // These calls may wait indefinitely.
+    // Lock and Campaign may wait indefinitely, so their request must not keep the larger buffer in
+    // which it arrived alive.
     const request = name === 'Lock' || name === 'Campaign' ? detached(bytes) : bytes;
     this.#request = request;
     const { account } = this.#caller;
@@ -115,7 +116,7 @@ export class UnaryCall {
     const caller = this.#caller;
     const isAwaited = !caller.cancelled;
     const reported = this.#deliver(outcome);
-    // From here on, the transport counts what it has not sent.
+    // Release the memory reserved for the response. The transport now counts the unsent bytes.
     caller.account?.release();
     const response = reported instanceof EtcdError ? null : reported;
     if (response !== null && isAwaited) observer.sent(method, response.length);

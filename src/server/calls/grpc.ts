@@ -93,7 +93,8 @@ class GrpcCaller implements Caller {
   }
 
   get commonName(): string {
-    // As in etcd, ignore the certificate if a gateway relayed the call: it is not the client's.
+    // As in etcd, ignore the certificate of a call that a gateway has relayed, because it
+    // identifies the gateway and not the client.
     return this.#call.metadata.has('grpcgateway-accept') ? '' : this.#call.commonName;
   }
 

@@ -9,13 +9,18 @@
 import { Lane, type OrderPolicy } from '../../base/order-policy.ts';
 import { isDownload, type Method, type StreamMethod, type UnaryMethod } from './rpc.ts';
 
-/** A larger message of a stream never waits, because backpressure does not count a lane. */
+/**
+ * The size of the largest stream message that may be delayed. Larger messages pass at once, because
+ * backpressure does not count the bytes that are queued in a `Lane`.
+ */
 const WAITING_BYTES_MAX = 8 * 1024;
 
 /**
- * `lags` tells whether this member lags behind the others of a cluster at random. That makes writes
- * slower than etcd's, so a watcher would never fall several writes behind, as it can on etcd. The
- * responses of such a member's streams therefore stall now and then.
+ * Wraps `methods` so that calls and stream messages are delayed at random.
+ *
+ * `lags` returns whether this member lags behind the rest of its cluster at random. Such lag makes
+ * writes slower than etcd's, so a watcher would never fall several writes behind, as it can on
+ * etcd. To allow for that case, such a member stalls its stream responses now and then.
  */
 export function withJitter(
   methods: readonly Method[],

@@ -99,7 +99,10 @@ export function createRpcGate(
   };
 }
 
-/** Charges `bytes` until the work ends, even after a cancel: a queued proposal still holds them. */
+/**
+ * Runs `call`, and charges the request's `bytes` to `budget` until it completes. A cancellation
+ * does not release them, because a queued proposal still holds the request.
+ */
 function withinBudget(
   budget: RequestBudget,
   bytes: number,
@@ -124,7 +127,7 @@ function isServedByLearner({ learner, request }: UnaryMethod, bytes: Uint8Array)
   return decoded.serializable === true;
 }
 
-/** Header values arrive as latin1, one character per byte. */
+/** Whether a header value is valid UTF-8. `text` is latin1, with one character per byte. */
 function isUtf8(text: string): boolean {
   for (let i = 0; i < text.length; i++) {
     if (text.charCodeAt(i) >= 0x80) {

@@ -212,7 +212,7 @@ function serverStream(
         halfClose() {
           if (decoded === null) throw noRequest;
           const end = (error: unknown): void => {
-            // The handler may have reserved room after its stream had ended.
+            // Release any response memory that the handler reserved after its stream had ended.
             caller.account?.release();
             output.end(error);
           };

@@ -362,7 +362,10 @@ interface Work {
 
 const UNDESCRIBED: Work = { attributes: [], isProposed: false };
 
-/** Keyed by the method table's `work` name. A result of `null` means that there is no span. */
+/**
+ * The functions that describe a request for its span, keyed by the method's `work` name. They
+ * return `null` for a request that gets no span.
+ */
 const DESCRIBERS: Readonly<Record<string, (request: Uint8Array) => Work | null>> = {
   range: (bytes) => {
     const request = decode(decodeRangeRequest, bytes);

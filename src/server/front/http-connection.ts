@@ -64,7 +64,7 @@ export class HttpConnections {
 
 /** As in Go, a client that has closed its side of the connection still gets its responses. */
 function closeAfter(last: ServerResponse, socket: HttpSocket): void {
-  // The parser reports a truncated request.
+  // If the last request is incomplete, end the parser's input so that it reports the truncation.
   if (!last.req.complete && !last.headersSent) socket.push(null);
   else if (last.writableFinished) socket.destroySoon();
   else last.once('finish', () => socket.destroySoon());

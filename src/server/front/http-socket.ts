@@ -26,14 +26,15 @@ const SLICE_BYTES_MAX = 256 * 1024;
 const NO_INPUT = Buffer.alloc(0);
 
 /**
- * The sockets whose responses leave together at the end of this turn, or `null` before its first
- * response. Waking the clients once instead of after each request saves a third of a small read.
+ * The corked sockets, whose responses are sent together at the end of this event loop iteration. It
+ * is `null` until the iteration's first response. Waking the clients once, instead of after each
+ * request, saves a third of the cost of a small read.
  */
 let gathered: Socket[] | null = null;
 
 function gather(socket: Socket): void {
   if (gathered === null) {
-    // The first response leaves at once, so a lone client waits for nothing.
+    // The first response is sent at once, so that batching adds no latency for a single client.
     gathered = [];
     systemClock.defer(sendGathered);
   } else {
@@ -54,7 +55,7 @@ export class HttpSocket extends Duplex {
   readonly isSecure: boolean;
   /** The common name of the client's certificate if it identifies a user, otherwise ''. */
   readonly commonName: string;
-  /** HTTP/1.1 has no flow control but that of the connection. */
+  /** Always false, because HTTP/1.1 has no flow-control window of its own. */
   readonly isWindowClosed = false;
   readonly #account: ConnectionAccount;
   readonly #socket: Socket;
@@ -63,12 +64,12 @@ export class HttpSocket extends Duplex {
   readonly #flow = fairQueue.createFlow();
   #chunkBytes: number = limits.httpChunkBytesMin;
   #isWaiting = false;
-  /** After the client's end, the input is 'ending' until the parser has taken all of it. */
+  /** The input is 'ending' from the client's half-close until the parser has read all of it. */
   #input: 'open' | 'ending' | 'ended' = 'open';
   #onHalfClose: (() => void) | null = null;
   /**
-   * Called once the parser has taken all input. By default it is told of the end, upon which
-   * `node:http` closes the connection, even if a response is still due.
+   * Called once the client has half-closed and the parser has read all input. The default signals
+   * EOF, upon which `node:http` closes the connection, even if a response is still due.
    */
   onInputEnd = (): void => void this.push(null);
 
@@ -106,8 +107,8 @@ export class HttpSocket extends Duplex {
 
   /** `node:http` expects its sockets to have this `net.Socket` method. */
   setTimeout(ms: number, onTimeout?: () => void): void {
-    // After the client's end, only the listener's timeout closes a socket whose writes never
-    // complete. `ws` would clear that timeout when it takes over the connection.
+    // Once the client has half-closed, only the listener's timeout closes a socket whose writes
+    // never complete. `ws` would clear that timeout when it takes over the connection.
     if (ms === 0 && this.#socket.readableEnded) return;
     this.#socket.setTimeout(ms, onTimeout);
   }
@@ -157,8 +158,9 @@ export class HttpSocket extends Duplex {
   }
 
   /**
-   * Writes `stack` from its end. TLS copies all that it is given, and only a completed write shows
-   * that the client is reading.
+   * Writes the buffers of `stack`, last element first, a limited number of bytes at a time. The
+   * writes are kept small because TLS copies all that it is given, and because only a completed
+   * write shows that the client is still reading.
    */
   #writeInSlices(stack: Uint8Array[], done: () => void): void {
     const next = (error?: Error | null): void => {
@@ -185,9 +187,11 @@ export class HttpSocket extends Duplex {
   }
 
   override _destroy(error: Error | null, done: (error: Error | null) => void): void {
-    // `node:http` takes a gathered response for sent, and may close the connection as idle.
+    // Send any corked response first. `node:http` considers it sent already, and may be closing the
+    // connection as idle.
     while (this.#socket.writableCorked > 0) this.#socket.uncork();
-    // The same goes for the last bytes of a large response, for which the kernel has no room yet.
+    // `node:http` also considers a large response sent while its last bytes wait for space in the
+    // kernel's buffer. Let those bytes drain before the socket is closed.
     if (
       this.#socket.writableLength > 0 &&
       this.writableLength === 0 &&
@@ -208,12 +212,15 @@ export class HttpSocket extends Duplex {
       this.#input = 'ended';
       this.onInputEnd();
     };
-    // A 'data' listener that is added now runs after the parser's.
+    // This 'data' listener is added after the parser's, so it runs once a chunk has been parsed.
     this.on('data', check).on('resume', check);
     check();
   }
 
-  /** Gathers only what is written as a request is parsed. Responses that wait come in batches. */
+  /**
+   * Batches a response with those of other sockets, but only if it is written while its request is
+   * being parsed. Asynchronous responses already complete in batches.
+   */
   #gather(): void {
     if (this.#flow.asked !== null) gather(this.#socket);
   }
@@ -228,7 +235,8 @@ export class HttpSocket extends Duplex {
     this.#isWaiting = false;
     if (this.destroyed) return;
     const slice = this.#rest.subarray(0, this.#nextChunkBytes());
-    // An empty view would keep the whole chunk for as long as the connection is idle.
+    // Use `NO_INPUT`, because an empty subarray would keep the whole chunk in memory for as long as
+    // the connection is idle.
     this.#rest = slice.length < this.#rest.length ? this.#rest.subarray(slice.length) : NO_INPUT;
     const wantsMore = this.push(slice);
     if (!wantsMore || this.#rest.length > 0) this.#socket.pause();

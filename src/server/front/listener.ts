@@ -29,13 +29,13 @@ const REQUEST_LINE_BYTES_MAX = 4096;
 export type OnConnection = (socket: Socket, head: Buffer, commonName: string) => void;
 
 export interface ListenerHandlers {
-  /** `null`: this listener serves HTTP/1.1 only. */
+  /** The handler for HTTP/2 connections, or `null` if the listener serves only HTTP/1.1. */
   readonly onHttp2: OnConnection | null;
-  /** `null`: this listener serves gRPC only. */
+  /** The handler for HTTP/1.1 connections, or `null` if the listener serves only gRPC. */
   readonly onHttp1: OnConnection | null;
 }
 
-/** Hands connections to `node:http` as they are. */
+/** Returns a handler that passes each raw socket to the `node:http` server. */
 export function servedBy(http: HttpServer): OnConnection {
   return (socket, head) => {
     socket.pause();
@@ -74,7 +74,7 @@ export interface ListenOptions {
   readonly isMixed?: boolean;
   /** The connection limit, shared by all client listeners or by all peer listeners. */
   readonly limit?: ConnectionLimit | null;
-  /** Limits what the kernel queues for each TCP connection. */
+  /** Limits the unsent bytes that the kernel queues for each TCP connection. */
   readonly unsent?: UnsentLimit | null;
 }
 
@@ -189,9 +189,9 @@ function protocolsOf({ onHttp1, onHttp2 }: ListenerHandlers): Protocols {
 }
 
 /**
- * After the client's end, a socket closes when its pending writes are done. They never are if the
- * client does not read, or if a reset reached Node's TLS layer during the handshake: that looks
- * like an ordinary end.
+ * Destroys a socket that stays idle after the client has half-closed it. Such a socket normally
+ * closes once its pending writes complete. But they never complete if the client does not read, or
+ * if the connection was reset during the TLS handshake, which Node reports as an ordinary 'end'.
  */
 function closeWhenAbandoned(socket: Socket): void {
   socket.once('end', () => socket.setTimeout(limits.halfClosedIdleMsMax, () => socket.destroy()));

@@ -1,5 +1,5 @@
 /**
- * What `--ext-gateway-cert-auth` needs besides naming the user, chiefly protection from web pages.
+ * Supports `--ext-gateway-cert-auth`, chiefly by keeping web pages from using a client certificate.
  * A browser presents its certificate for whichever page makes the request, and sends simple POSTs
  * and WebSocket upgrades without asking for CORS permission. So requests from pages other than the
  * member's own are refused.
@@ -63,8 +63,9 @@ export function pageRefusal(
   // `none` means that the user typed the address or opened a bookmark.
   const isOwn = site === undefined || site === 'same-origin' || site === 'none';
   if (!isOwn && !followsLinkToUi(request)) return ORIGIN_REFUSED;
-  // A page whose name now resolves to this member has the same origin. TLS does not stop it if
-  // the member's certificate has a wildcard, or if the user dismisses the browser's warning.
+  // Check the host name too, because after DNS rebinding a foreign page counts as same-origin. TLS
+  // does not stop that page if the member's certificate has a wildcard, or if the user dismisses
+  // the browser's warning.
   const name = host.replace(/:\d+$/, '').replace(/^\[(.*)\]$/, '$1');
   return isIP(name) !== 0 || hostNames.has(name) ? null : HOST_REFUSED;
 }
@@ -73,15 +74,18 @@ function withoutTlsPort(origin: string): string {
   return origin.toLowerCase().replace(/:443$/, '');
 }
 
-/** Loading the UI changes nothing, and its headers cut it off from the page that opened it. */
+/**
+ * Whether the request is a browser's navigation to the web UI. Any site may link to the UI, because
+ * loading it changes nothing, and its response headers isolate it from the page that opened it.
+ */
 function followsLinkToUi({ method, url, headers }: Parameters<typeof pageRefusal>[1]): boolean {
   const isUi = url === WEB_UI_PATH || `${url}/` === WEB_UI_PATH;
   return isUi && method === 'GET' && headers['sec-fetch-dest'] === 'document';
 }
 
 /**
- * Refuses gRPC calls that a page makes with a certificate. After DNS rebinding it needs no CORS
- * permission for gRPC's content type, and the member's own pages do not use gRPC.
+ * Refuses gRPC calls that a web page makes with a certificate. After DNS rebinding, a page needs no
+ * CORS permission for gRPC's content type, and the member's own pages do not use gRPC.
  */
 export function refusingPages(onCall: (call: GrpcCall) => void): (call: GrpcCall) => void {
   return (call) => {
@@ -90,20 +94,27 @@ export function refusingPages(onCall: (call: GrpcCall) => void): (call: GrpcCall
   };
 }
 
-/** The response header that tells the web UI its user, since a page cannot see the certificate. */
+/**
+ * Returns the response header that gives the web UI the name of the certificate's user. A page
+ * cannot read the client certificate itself.
+ */
 export function userHeader({ headers }: Pick<HttpRequest, 'headers'>, user: string): string[] {
   if (user === '' || headers.origin === undefined) return [];
-  // The conversion replaces lone surrogates, which a BMPString may hold and a URI may not.
+  // The round trip through a Buffer replaces lone surrogates. A name in a certificate (an ASN.1
+  // BMPString) may contain them, and `encodeURIComponent` would throw.
   return ['Etcd-Certificate-User', encodeURIComponent(Buffer.from(user).toString())];
 }
 
-/** Each failed attempt means that another change of users or roles was applied meanwhile. */
+/**
+ * The maximum number of attempts at a call that fails with `authOldRevision`. Each such failure
+ * means that users or roles have changed once more.
+ */
 const ATTEMPTS_MAX = 32;
 
 /**
- * Repeats a certificate user's gateway call if a change of users or roles overtook it. gRPC leaves
- * that to the client, but JSON clients react by logging in again, and Patroni 4.1 without a
- * password then fails until it is restarted.
+ * Retries a certificate user's gateway call if it failed because users or roles changed while it
+ * ran. gRPC leaves the retry to the client, but JSON clients react by logging in again, and Patroni
+ * 4.1 without a password then fails until it is restarted.
  *
  * Safety: a call that fails with `authOldRevision` had no effect, and each attempt is authorized.
  */

@@ -36,7 +36,10 @@ export function errorBody({ code, message }: EtcdError, isStrict = false): objec
   return { error: message, message, code };
 }
 
-/** Like `errorBody`, this adds older field names: those that 3.4 and 3.5 use inside a stream. */
+/**
+ * Returns the body of an error inside a stream. Unless `isStrict` is set, it also has the fields
+ * that etcd 3.4 and 3.5 use there.
+ */
 export function streamErrorBody({ code, message }: EtcdError, isStrict = false): object {
   if (isStrict) return { code, message };
   return { code, message, grpc_code: code, http_code: httpStatus(code) };

@@ -42,7 +42,10 @@ export interface StreamDeps {
 
 /** The destination of a stream's response lines: an HTTP response or a WebSocket. */
 export interface LineSink {
-  /** `line` ends with a line break. A long one is in pieces, which streams may share. */
+  /**
+   * Sends a line, which must end with a line break. A long line is a list of buffers, which several
+   * streams may share.
+   */
   send(line: string | readonly Buffer[]): void;
   /** Bytes queued and not yet sent. */
   readonly bufferedBytes: number;
@@ -165,13 +168,19 @@ export function openStream(
   });
 }
 
-/** Watchers of the same events share a message, and so its line. */
+/** Caches the JSON line of each long message, since watchers of the same events share a message. */
 const sharedLines = new WeakMap<Message, readonly Buffer[]>();
-/** Messages that differ may still share a long pair. Caches keep pairs, but not their JSON. */
+/**
+ * Caches the JSON of large key-value pairs, which different messages may share. The JSON is held
+ * weakly, so that it does not stay in memory for as long as another cache keeps the pair.
+ */
 const sharedPairs = new WeakMap<Uint8Array, WeakRef<Buffer>>();
 const LINE_START = Buffer.from('{"result":');
 const LINE_END = Buffer.from('}\n');
-/** A line is built at once, and a client in JavaScript could not hold a longer one. */
+/**
+ * The maximum size of a response line. The whole line is built in memory, and a JavaScript client
+ * could not hold a longer one in a string.
+ */
 const LINE_BYTES_MAX = constants.MAX_STRING_LENGTH;
 const LINE_TOO_LONG = new EtcdError(
   Code.RESOURCE_EXHAUSTED,
@@ -216,8 +225,9 @@ function chunkOf(line: string | readonly Buffer[]): string | readonly (string | 
 /** As in etcd, headers are sent with the first line, and an empty response has no Content-Type. */
 function httpLines(exchange: Exchange): LineSink {
   const { response, common, isStrict, account } = exchange;
-  // Some clients parse each chunk by itself. `node:http` would make a chunk of each piece of a line,
-  // so we write the chunks to the connection, and leave only the head and the end to it.
+  // Some clients parse each HTTP chunk as a whole line, but `node:http` would send each buffer of a
+  // long line as its own chunk. So we frame the chunks and write them to the socket ourselves, and
+  // `node:http` writes only the headers and the final chunk.
   const isChunked = response instanceof ServerResponse && response.req.httpVersion === '1.1';
   const target: Writable = isChunked ? response.req.socket : response;
   const unsent = new UnsentLines(account, target);
@@ -232,7 +242,7 @@ function httpLines(exchange: Exchange): LineSink {
   return {
     send(line) {
       if (response.destroyed || !target.writable) return;
-      // Corking gathers the lines of this turn in one write, as `node:http` does.
+      // Cork the stream, as `node:http` does, so that lines produced together go out in one write.
       if (target.writableCorked === 0) {
         target.cork();
         afterPromises(uncork);

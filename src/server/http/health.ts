@@ -37,7 +37,7 @@ type Check = () => Promise<string | null>;
 
 export interface Health {
   health(query: URLSearchParams): Promise<HealthResult>;
-  /** Whether there is such a check; an empty name means all of them. */
+  /** Whether `/livez` or `/readyz` has a check of this name. An empty name means all checks. */
   has(type: 'livez' | 'readyz', name: string): boolean;
   /** Runs the named check of `/livez` or `/readyz`, or all checks if `name` is empty. */
   probe(type: 'livez' | 'readyz', name: string, query: URLSearchParams): Promise<HealthResult>;

@@ -47,9 +47,12 @@ export interface Exchange {
   readonly account: CallAccount;
   /** Headers to add to any response, as alternating names and values. */
   readonly common: readonly string[];
-  /** Errors have only the fields of etcd 3.7. */
+  /** Whether error bodies have only the fields of etcd 3.7, and not those of older versions. */
   readonly isStrict?: boolean | undefined;
-  /** The gateway's user if there is no token. It is '' without --ext-gateway-cert-auth. */
+  /**
+   * The user from the client certificate, which applies if the request has no token. It is ''
+   * without --ext-gateway-cert-auth.
+   */
   readonly certificateUser?: string | undefined;
 }
 
@@ -138,12 +141,13 @@ export function endResponse(
     response.end(body, encoding);
     return;
   }
-  // At shutdown, `node:http` closes the connection of a response that has ended, sent or not.
+  // End the response only after its body has been sent. At shutdown, `node:http` closes the
+  // connection of an ended response even if bytes are still unsent.
   const bytes = typeof body === 'string' ? Buffer.from(body, encoding) : body;
   writeCounted(exchange, bytes, () => response.end());
 }
 
-/** Counts the unsent lines of a stream in its call's account, and tells when they have been sent. */
+/** Charges a stream's unsent lines to its call's memory account, and reports when they drain. */
 export class UnsentLines {
   readonly #account: CallAccount;
   readonly #stream: Writable;
@@ -154,7 +158,10 @@ export class UnsentLines {
     this.#stream = stream;
   }
 
-  /** Calls `write` with the piece to send, and with the callback for when that is done. */
+  /**
+   * Sends `piece` through the given `write` function, which must call `done` once it is sent. A
+   * piece that overfills the socket's buffer is charged to the account until then.
+   */
   write(piece: string | Buffer, write: (piece: string | Buffer, done: () => void) => void): void {
     const isCovered = this.#stream.writableLength + piece.length <= limits.socketBufferBytes;
     if (isCovered) return write(piece, this.#onSent);
@@ -172,7 +179,10 @@ export class UnsentLines {
     for (const fn of this.#waiting.splice(0)) fn();
   };
 
-  /** Unlike the 'drain' event, this does not depend on the stream's high-water mark. */
+  /**
+   * Calls `fn` once the unsent lines have drained. Unlike the 'drain' event, this does not depend
+   * on the stream's high-water mark.
+   */
   onDrain(fn: () => void): void {
     this.#waiting.push(fn);
   }
@@ -224,8 +234,8 @@ export function readBody(
 }
 
 /**
- * For a request whose response can end before its body does. `node:http` would not close it when
- * the client disconnects, and its partial body would stay in the memory budget.
+ * Destroys the request when its client disconnects. `node:http` does not do that if the response
+ * has ended before the request body, so the partial body would stay charged to the memory budget.
  */
 export function closeWithClient({ request, client }: Exchange): void {
   if (request.destroyed) return;

@@ -41,11 +41,11 @@ export interface V2Api {
 
 export interface HttpDeps {
   readonly v2?: V2Api;
-  /** `null` with --enable-grpc-gateway=false. */
+  /** The JSON gateway, or `null` with --enable-grpc-gateway=false. */
   readonly gateway: Gateway | null;
-  /** Set unless the behavior `hasLenientGateway`. */
+  /** Whether the gateway is as strict as etcd 3.7's. It is the inverse of `hasLenientGateway`. */
   readonly isStrict?: boolean;
-  /** `null` or absent without --ext-gateway-cert-auth. */
+  /** The settings for --ext-gateway-cert-auth. They are `null` or absent without that flag. */
   readonly certAuth?: CertAuth | null;
   readonly health: Health;
   /** The files of the web UI. Empty if it is disabled. */
@@ -172,7 +172,8 @@ function openWebSocket(
   const client = connectionOf(request);
   const certificateUser = certificateUserOf(deps, client);
   const account = client.newAccount(path);
-  // etcd ignores the headers of an upgrade. Here, that would put the certificate above a token.
+  // etcd ignores a token in the headers of a WebSocket upgrade. We read it if the certificate names
+  // a user, because a token must take precedence over the certificate.
   const headerToken = certificateUser
     ? tokenOf(new HttpCaller(request, { client, account }))
     : null;
@@ -250,7 +251,10 @@ function certificateUserOf({ certAuth }: HttpDeps, client: HttpClient): string {
   return certAuth ? client.commonName : '';
 }
 
-/** Connections without TLS have no certificate, so only --cors and --host-whitelist apply. */
+/**
+ * Returns the reason why --ext-gateway-cert-auth refuses a request, or `null`. Connections without
+ * TLS have no certificate, so only --cors and --host-whitelist apply to them.
+ */
 function certAuthRefusal(
   { certAuth }: HttpDeps,
   request: HttpRequest,

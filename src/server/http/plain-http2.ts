@@ -79,7 +79,7 @@ class Http2Response extends Writable implements HttpClient {
     return this.#stream.commonName;
   }
 
-  /** The end of an HTTP/2 connection cancels its streams instead. */
+  /** Does nothing, because a client that half-closes an HTTP/2 connection cancels its streams. */
   whenHalfClosed(): void {}
 
   writeHead(status: number, headers: readonly string[]): void {
@@ -95,7 +95,8 @@ class Http2Response extends Writable implements HttpClient {
 
   override _write(chunk: Buffer, _encoding: string, done: () => void): void {
     if (this.#stream.head.method !== 'HEAD') this.#stream.send(chunk);
-    // Producers see only this stream's buffer, so the chunk counts there until it has been sent.
+    // Complete the write only once HTTP/2 has sent the chunk, because producers detect backpressure
+    // only from this Writable's buffer.
     if (this.#stream.bufferedBytes === 0) done();
     else this.#stream.onDrain = done;
   }

@@ -60,7 +60,7 @@ interface WebSocketOptions {
   readonly messageBytesMax: number;
   readonly boundary: Boundary;
   readonly account: CallAccount;
-  /** Errors have only the fields of etcd 3.7. */
+  /** Whether error bodies have only the fields of etcd 3.7, and not those of older versions. */
   readonly isStrict: boolean;
 }
 
@@ -124,7 +124,10 @@ export function acceptWebSocket(
   boundary.call('websocket', upgrade, () => socket.destroy());
 }
 
-/** `ws` takes each frame's header from Node's Buffer pool, and a slow client leaves it queued. */
+/**
+ * Makes `socket` copy small views of larger buffers before it queues them. `ws` allocates frame
+ * headers from Node's Buffer pool, so a header queued for a slow client would pin a whole slab.
+ */
 function detachWrites(socket: Duplex): void {
   const write = socket.write.bind(socket);
   socket.write = (chunk: string | Buffer, ...rest: unknown[]) =>
@@ -141,7 +144,7 @@ function linesOf(client: WebSocket, unsent: UnsentLines, isStrict: boolean): Lin
     if (bytes <= limits.socketBufferBytes || line.length > FRAMES_MAX) {
       return sendFrame(detached(Buffer.concat(line, bytes - 1)), true);
     }
-    // Each piece is a fragment of the message, so that shared pieces need no copy.
+    // Send each buffer of the line as a WebSocket fragment, so that shared buffers are not copied.
     for (const [i, piece] of line.entries()) {
       const isLast = i === line.length - 1;
       sendFrame(isLast ? piece.subarray(0, -1) : piece, isLast);

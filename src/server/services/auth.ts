@@ -21,7 +21,7 @@ export type AuthService = Service<typeof Auth>;
 
 function logAuthFailure(log: Log, user: string, error: unknown): void {
   if (!(error instanceof EtcdError) || error === errors.authNotEnabled) return;
-  // The password of a caller that has left was not checked.
+  // A cancelled call is not a failed login, because its password was never checked.
   if (error === errors.contextCanceled) return;
   log.warn('invalid authentication was requested', { user, error: appliedErrorText(error) });
 }

@@ -62,9 +62,9 @@ interface ConcurrencyDeps extends Pick<Behavior, 'leavesLockQueue' | 'rescuesWri
 }
 
 /**
- * Removes the key of a call that has failed. If that fails too, the key is deleted when its lease
- * expires. etcd removes it without credentials, which fails while auth is enabled, and in `Campaign`
- * only after a cancellation.
+ * Removes the key of a failed Lock or Campaign call. If the removal fails too, the key is deleted
+ * when its lease expires. etcd attempts the removal without credentials, which fails while auth is
+ * enabled. For `Campaign`, etcd attempts it only after a cancellation.
  */
 async function leaveQueue(
   { access, leavesLockQueue }: ConcurrencyDeps,
@@ -160,7 +160,7 @@ export function createElection(deps: ConcurrencyDeps): ElectionService {
         if (own.hasOtherValue) await proclaim(leader, value, caller);
         await waitDeletes(deps, prefixOf(name), rev - 1, caller);
       } catch (error) {
-        // Resigning keeps a key that has been recreated since.
+        // `resign` compares the create revision, so it does not delete a key that was recreated.
         await leaveQueue(deps, caller, caller.cancelled, (late) => resign(leader, late));
         throw error;
       }
@@ -260,7 +260,8 @@ async function followLeaders(
   caller: Caller,
   output: Output<LeaderResponse>,
 ): Promise<void> {
-  // This function returns before the wait, so that the pair is not kept during it.
+  // This is a separate function so that the leader's key-value pair can be garbage-collected while
+  // the call waits for the next change.
   const sendLeader = async () => {
     const found = await deps.kv.range(firstCreated(prefix), caller);
     if (caller.cancelled) throw errors.contextCanceled;
@@ -302,7 +303,10 @@ function followLeader(
   });
 }
 
-/** It holds no pair, which would keep a larger buffer alive for as long as the call waits. */
+/**
+ * A caller's place in the queue of a lock or an election. It omits the encoded key-value pair,
+ * which would keep a larger buffer alive for as long as the call waits.
+ */
 interface QueueEntry {
   readonly header: ResponseHeader;
   readonly lease: LeaseId;
@@ -311,7 +315,7 @@ interface QueueEntry {
   readonly revision: Revision;
   /** Whether the key already existed, with a different value. */
   readonly hasOtherValue: boolean;
-  /** Whether `readsFirst` found the key at the head of the queue. */
+  /** Whether the key is at the head of the queue. This is checked only if `readsFirst` is set. */
   readonly isFirst: boolean;
 }
 
@@ -330,7 +334,7 @@ async function enqueue(
   const also = readsFirst ? [rangeOp(firstCreated(prefixOf(name)))] : [];
   const lease = params.lease === NO_LEASE ? await newSession(deps.lease, caller) : params.lease;
   const renewal = params.lease === NO_LEASE ? null : renewOnce(deps.lease, lease);
-  // etcd does not wait for it, and so sends the put to a leader that may be gone.
+  // etcd does not wait for the lease renewal, and so may send the put to a leader that is gone.
   if (deps.rescuesWrites) await renewal;
   const key = `${name}/${hexId(lease)}` as Key;
   const written = deps.kv.txn(
@@ -387,7 +391,7 @@ async function waitDeletes(
   });
   const findLast = async (): Promise<WatchRange | null> => {
     const found = await kv.range(earlier, caller);
-    // The pair is not for the client, so it must not occupy room while the call waits.
+    // This result is not sent to the client, so release its response memory before the call waits.
     caller.account?.release();
     const [last] = found.kvs;
     if (last === undefined) return null;
@@ -461,7 +465,9 @@ function prefixOf(name: Key): Key {
   return `${name}/` as Key;
 }
 
-/** A prefix from `prefixOf` ends with `/`, which precedes `0`. */
+/**
+ * Returns the range end for a prefix from `prefixOf`, whose final `/` is followed by `0` in ASCII.
+ */
 function prefixEnd(prefix: Key): Key {
   return `${prefix.slice(0, -1)}0` as Key;
 }

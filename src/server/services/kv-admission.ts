@@ -1,8 +1,10 @@
 /**
- * Runs reads within the memory for responses, and lets writes wait for room for what they return.
+ * Admission control for KV calls: reads, and writes that return key-value pairs, reserve memory for
+ * their responses.
  *
- * Only reading a range tells its size. So a read reserves room step by step. If it is refused, it
- * discards its rows, waits for its turn without holding anything, and begins again.
+ * The size of a range is known only once it has been read, so a read reserves memory step by step.
+ * If a reservation is refused, the read discards its rows, queues for memory without holding any,
+ * and starts over.
  */
 
 import type { Identity } from '../../auth/identity.ts';
@@ -21,7 +23,7 @@ export function hasRoom(caller: Caller | undefined, bytes: number): boolean {
   return caller?.account?.reserve(bytes) ?? true;
 }
 
-/** Resolves with false if the call was cancelled before its turn. */
+/** Waits for `bytes` of response memory. Resolves with false if the call is cancelled first. */
 export async function waitForRoom(caller: Caller | undefined, bytes: number): Promise<boolean> {
   const account = caller?.account;
   if (caller === undefined || account === undefined) return true;
@@ -32,18 +34,24 @@ export async function waitForRoom(caller: Caller | undefined, bytes: number): Pr
 }
 
 interface ReadCall {
-  /** Pinned against compaction while the read runs. Older ones that a transaction reads are not. */
+  /**
+   * The revision that is protected from compaction while the read runs. Older revisions that a
+   * transaction reads are not protected.
+   */
   readonly revision: Revision;
   readonly caller: Caller | undefined;
 }
 
-/** One attempt at a read. `steps` is `null` once it has been refused room. */
+/** One attempt at a read. `steps` becomes `null` if the attempt is refused response memory. */
 interface Attempt<T> extends ReadSize {
   readonly view: View;
   steps: Steps<T> | null;
 }
 
-/** A forecast may be far off, so it only keeps a long list out of the class of single values. */
+/**
+ * The most memory that a read reserves on the basis of its estimated size, which may be far off. It
+ * is just enough to put a long range into a larger size class than reads of single values.
+ */
 const FORECAST_BYTES_MAX = classBytesMax(limits.stepBytesMax) + 1;
 
 function neededBy({ bytes, forecast }: ReadSize): number {
@@ -69,7 +77,10 @@ export function readInSteps<T>(
   return done === null ? continueRead(context, call, begin, attempt) : done.value;
 }
 
-/** Yields between steps. The read also begins again if a snapshot is installed meanwhile. */
+/**
+ * Runs the remaining steps of a read, and yields to the event loop between them. The read starts
+ * over if it is refused memory, or if a snapshot is installed meanwhile.
+ */
 async function continueRead<T>(
   context: ServiceContext,
   call: ReadCall,
@@ -97,7 +108,7 @@ async function continueRead<T>(
   return readInSteps(context, call, begin);
 }
 
-/** The ranges whose pairs these operations may return. */
+/** Returns the ranges whose key-value pairs may appear in the responses to `ops`. */
 export function returnedBy(ops: readonly RequestOp[], reads: ReadOptions[] = []): ReadOptions[] {
   for (const { request } of ops) {
     if (request?.case === 'requestRange') {
@@ -114,13 +125,13 @@ export function returnedBy(ops: readonly RequestOp[], reads: ReadOptions[] = [])
 }
 
 /**
- * The response to a write cannot wait once the write is applied. So a write that returns pairs
- * reads them once beforehand, to reserve their size. Most are spared that: there is room for them
- * even if every value has the largest size.
+ * Reserves response memory for writes that return key-value pairs. Once a write is applied, its
+ * response cannot wait for memory, so the pairs are read beforehand to measure them. Most writes
+ * skip that read, because their response would fit even if every value had the maximum size.
  */
 export class WriteAdmission {
   readonly #context: ServiceContext;
-  /** The most that the writes in flight without a reservation can return. */
+  /** An upper bound on the total response size of the in-flight writes that reserved no memory. */
   #unreservedBytes = 0;
 
   constructor(context: ServiceContext) {
@@ -159,7 +170,8 @@ export class WriteAdmission {
     propose: (who: Identity) => Promise<T>,
   ): Promise<T> {
     const { access } = this.#context;
-    // What a read finds or refuses does not matter here: the entry decides that when it is applied.
+    // These reads only measure the response. Their results and errors are ignored, because the
+    // outcome of the write is decided when its entry is applied.
     const measured = readInSteps(this.#context, { revision: 0, caller }, function* (view, size) {
       for (const read of reads) {
         if (access.enabled && access.auth.check(who, 'read', read.key, read.rangeEnd)) continue;
@@ -169,7 +181,8 @@ export class WriteAdmission {
     if (!(measured instanceof Promise)) return propose(who);
     return measured.then(async (end) => {
       if (end instanceof EtcdError) throw end;
-      // An entry is refused if users or roles have changed since its caller was identified.
+      // Identify the caller again after the wait, because an entry is refused if users or roles
+      // have changed since its caller was identified.
       return propose(await access.identify(caller));
     });
   }

@@ -264,7 +264,8 @@ async function streamChunks(
       { kvs, revision: header.revision },
       context.config.maxRequestBytes,
     );
-    // A suspended function keeps its variables, and the transport has its own copy of short rows.
+    // Drop the rows, which would otherwise stay in memory during the `await`. The transport has its
+    // own copy of the short ones.
     kvs.length = 0;
     await (output.bufferedBytes > context.responses.streamBytesMax
       ? drained(output, caller)
@@ -274,10 +275,10 @@ async function streamChunks(
 }
 
 /**
- * Reads up to `keys` pairs. `next` is the key to continue from, or `null` at the end. If there is no
- * room for that many and `mayShrink` is set, it reads fewer instead of waiting, and returns the
- * lowered count as `keys`. So a stream does not wait for other clients' large responses, and a
- * client can read its own streams in any order.
+ * Reads up to `keys` pairs. `next` is the key to continue from, or `null` at the end. If there is
+ * no response memory for that many and `mayShrink` is set, it reads fewer instead of waiting, and
+ * returns the lowered count as `keys`. So a stream does not wait for other clients' large
+ * responses, and a client can read its own streams in any order.
  */
 async function readChunk(
   { context, caller }: RangeStream,

@@ -65,15 +65,18 @@ export function createLease(
   const renewsFast = gateEnabled(config.featureGates, 'FastLeaseKeepAlive');
   const stallMsMax = STALL_HEARTBEATS * config.heartbeatInterval;
   let tickedMs = clock.monotonic();
-  /** Counts the stalls. `confirmedStall` is the count when leadership was last confirmed. */
+  /**
+   * The number of stalls so far: ticks that came late, or while the quorum check was overdue.
+   * `confirmedStall` is its value when leadership was last confirmed.
+   */
   let stalls = 0;
   let confirmedStall = 0;
 
   /**
-   * Has a quorum confirm this member's leadership after a stall. A paused leader may have been
-   * deposed, and must not renew leases that the new leader will expire. etcd skips the confirmation
-   * once it has ticked again. We cannot, because a resumed process ticks before it handles
-   * requests. If another member is now the leader, `renew` forwards the renewal to it.
+   * Confirms with a quorum that this member is still the leader after a stall. A paused leader may
+   * have been deposed, and must not renew leases that the new leader will expire. etcd skips the
+   * confirmation once it has ticked again. We cannot, because a resumed process ticks before it
+   * handles requests. If another member is now the leader, `renew` forwards the renewal to it.
    */
   async function ensureLeadership(id: LeaseId, check: () => Promise<void>): Promise<void> {
     const stall = stalls;
@@ -110,7 +113,8 @@ export function createLease(
       // Choose the ID before proposing, so that every member grants the same one.
       const id = request.id === NO_LEASE ? replica.requestIds.nextLease() : request.id;
       const who = await access.requireUser(caller);
-      // In etcd, another grant can get between the choice of the ID and the proposal.
+      // In etcd, another grant can overtake this one between the choice of the ID and the proposal.
+      // The order policy imitates that with a random delay.
       if (orderPolicy && caller?.keepsOrder !== true) await orderPolicy.moment('call');
       const ttl = Math.max(request.ttl, replica.view().lessor.minTtlSeconds);
       const granted = await replica.propose('leaseGrant', { id, ttl }, who, { caller });
@@ -183,13 +187,15 @@ export function createLease(
     async leaseLeases(_request, caller) {
       const ids = await inTurns(replica.view().lessor.leasesByExpiry(), yieldToLoop);
       await checkLeases(access, caller, 'read', () => ids.map((id) => leaseOf(id)));
-      // Only the leader knows the expiries, so a follower of etcd lists them in the order of a map.
+      // Only the leader knows the expiry times, so an etcd follower lists leases in Go's random map
+      // order. The order policy imitates that.
       const listed = replica.isLeader ? ids : (orderPolicy?.shuffled('map', ids) ?? ids);
       return { header: header(), leases: listed.map((id) => ({ id })) };
     },
 
     tick(nowMs) {
-      // An overdue quorum check may pass on responses that are older than an election.
+      // An overdue quorum check counts as a stall too, because the check may pass on responses that
+      // were sent before another leader was elected.
       if (nowMs - tickedMs >= stallMsMax || replica.isQuorumOverdue) stalls++;
       tickedMs = nowMs;
     },

@@ -68,7 +68,8 @@ export function createMaintenance(
     work: () => Promise<T>,
     ended: (seconds: number) => void,
   ): Promise<T> => {
-    // A hash runs on after its client has left. It then makes a new one wait, and not fail.
+    // A hash keeps running after its client has cancelled. `wanted` does not count such a hash, so
+    // a new request waits for it instead of failing.
     if (hashes.wanted >= limits.hashesMax) return Promise.reject(errors.tooManyRequests);
     return hashes.run(caller, async () => {
       await authorizeAfterWait(context, caller);
@@ -120,7 +121,7 @@ export function createMaintenance(
         errors: messages,
         dbSizeInUse: size.inUse,
         isLearner: members.get(replica.memberId)?.isLearner ?? false,
-        // The storage version follows the cluster's.
+        // The cluster version is also reported as the storage version.
         storageVersion: clusterVersion,
         dbSizeQuota: shownQuota(config),
         downgradeInfo,
@@ -189,7 +190,10 @@ export function createSnapshot(
     });
 }
 
-/** While a call waited for its slot, authentication may have been enabled or its token revoked. */
+/**
+ * Authorizes a call again if it had to wait for a slot. In the meantime, authentication may have
+ * been enabled or the caller's token revoked.
+ */
 async function authorizeAfterWait({ access }: ServiceContext, caller: Caller): Promise<void> {
   if (caller.account?.hasWaited === true) await access.requireAdmin(caller);
 }

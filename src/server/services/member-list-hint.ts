@@ -7,9 +7,9 @@
 import type { Log } from '../../log/log.ts';
 import type { Caller } from '../calls/access.ts';
 
-/** A host needs the flag if it is refused again after this long, without a success in between. */
+/** The flag is suggested if a host is refused again after this long, with no success in between. */
 const PERSISTS_MS = 10_000;
-/** An older refusal is forgotten, because its client may have logged in at another member. */
+/** A refusal is forgotten after this long, as its client may have logged in at another member. */
 const FORGET_MS = 60_000;
 /** Limit: how many hosts are remembered. Beyond that, the oldest is forgotten. */
 const HOSTS_MAX = 1024;

@@ -1,4 +1,6 @@
-/** The barrier and the authorization of every read of keys that bypasses the Raft log. */
+/**
+ * The ReadIndex wait and the permission check for every read of keys that bypasses the Raft log.
+ */
 
 import type { Identity } from '../../auth/identity.ts';
 import { EtcdError } from '../../base/errors.ts';
@@ -11,8 +13,10 @@ import type { ServiceContext } from './context.ts';
 type ReadRequest = RangeRequest | TxnRequest | KeySizesRequest;
 
 /**
- * Runs `read` once this member is as recent as `request` demands, if the caller may read all its
- * keys. Safety: the barrier comes first, so that the permissions are as recent as the keys.
+ * Runs `read` if the caller may read all keys of `request`. A linearizable request first waits for
+ * the read barrier (ReadIndex).
+ *
+ * Safety: permissions are checked after the barrier, so that they are as recent as the keys.
  */
 export function readKeys<T>(
   { replica, access }: ServiceContext,
@@ -30,7 +34,8 @@ export function readKeys<T>(
     return refused;
   };
   if (isSerializable(request)) return access.guard(caller, check, read);
-  // etcd has no KeySizes, so there is no failure at a leader change to imitate for its caller.
+  // The barrier takes the caller in order to imitate how etcd fails reads at a leader change. A
+  // KeySizes request (it has `keyRevision`) passes none, because etcd has no such method.
   return replica.readBarrier('keyRevision' in request ? undefined : caller).then(
     () => access.guard(caller, check, read),
     (error: unknown) => {

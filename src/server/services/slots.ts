@@ -1,6 +1,7 @@
 /**
- * Limits how many calls of one kind run at once. The others wait in turn, until they cancel. While
- * a call waits, a running one whose client has stalled is reset, as it would be for its memory.
+ * Limits how many calls of one kind run at once. Further calls queue until a slot is free or they
+ * are cancelled. While calls are queued, a running call whose client has stopped reading is reset,
+ * just as when calls wait for response memory.
  */
 
 import { errors } from '../../base/errors.ts';
@@ -10,7 +11,10 @@ import type { Caller } from '../calls/access.ts';
 
 export class Slots implements SlotQueue {
   readonly #count: number;
-  /** Invariant: all slots are taken while any call waits, because a call that ends hands its over. */
+  /**
+   * Invariant: all slots are taken while any call waits, because a finished call passes its slot
+   * directly to the first waiting call.
+   */
   readonly #running = new Set<{ readonly caller: Caller }>();
   readonly #waiting = new Map<{ readonly caller: Caller }, () => void>();
 
@@ -40,7 +44,10 @@ export class Slots implements SlotQueue {
     }
   }
 
-  /** Resets no more calls than are waiting. One that was reset earlier is about to free its slot. */
+  /**
+   * Resets running calls whose clients have stopped reading, at most one for each waiting call.
+   * Calls that were reset earlier count towards that number, as they are about to free their slots.
+   */
   resetStalled(): void {
     const accountsOf = (calls: Iterable<{ readonly caller: Caller }>) =>
       [...calls].map(({ caller }) => caller.account);

@@ -86,7 +86,7 @@ export class WatchPacer {
     if (this.#heldBytes > HELD_BYTES_MAX) this.release(watch);
   }
 
-  /** Sends what is held for the watch. */
+  /** Sends the watch's held events now, if it has any. */
   release(watch: PacedWatch): void {
     const { held } = watch;
     if (held === null) return;

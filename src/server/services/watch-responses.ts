@@ -11,7 +11,10 @@ import type { Event } from '../../mvcc/event.ts';
 import type { StoreView } from '../../replica/apply/state-machine.ts';
 import { headerAt, type ServiceContext } from './context.ts';
 
-/** A response whose events are already encoded. They are its last field, so can be appended. */
+/**
+ * A response whose events are already encoded. `events` is the last field of the message, so those
+ * bytes can be appended to the rest.
+ */
 export interface PartResponse extends WatchResponse {
   readonly encoded: Uint8Array;
 }
@@ -55,7 +58,7 @@ interface Receiver {
 
 const EVENTS_TAG = 90;
 const WATCH_ID_TAG = 16;
-/** The number of watch IDs in the response cache. */
+/** The maximum number of watch IDs for which a batch's encoded response is cached. */
 const CACHED_IDS_MAX = 1000;
 
 /** Caches the last batch, since the hub passes the same events to each watcher of a range. */

@@ -117,7 +117,9 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   readonly #onClose: () => void;
   readonly #watches = new Map<number, Watch>();
   readonly #byWatcher = new Map<Watcher, Watch>();
-  /** Watchers that wait for this stream's buffer, and those that wait for memory. */
+  /**
+   * The watchers that wait for this stream's buffer to drain. Those in `#queue` wait for memory.
+   */
   readonly #blocked = new Set<Watcher>();
   readonly #queue: WatcherQueue<Watcher> | undefined;
   /** Watches that have lost read permission. The next tick cancels them. */
@@ -129,7 +131,10 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   #nextProgressMs: number;
   #stopProgressTimer: Stop | null = null;
   #waitsForDrain = false;
-  /** The size of catch-up batches. A refused batch lowers it, and each admitted one doubles it. */
+  /**
+   * The size limit of the batches in which a lagging watcher catches up. It is lowered when a batch
+   * is refused memory, and doubles with each batch that is admitted.
+   */
   #batchBytesMax = Number.POSITIVE_INFINITY;
   /** Requests served since the stream's buffer was last within its limit. */
   #requestsWhileFull = 0;
@@ -163,7 +168,8 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
 
   message(request: WatchRequest): void {
     const started = this.#context.clock.monotonic();
-    // The responses to requests cannot wait, so a client must not go on without reading them.
+    // Responses to create and cancel requests are sent regardless of backpressure. So fail the
+    // stream if its client keeps sending requests without reading the responses.
     this.#requestsWhileFull = this.#isFull ? this.#requestsWhileFull + 1 : 0;
     if (this.#requestsWhileFull > 2 * limits.watchesPerStreamMax) {
       return this.#output.end(errors.tooManyRequests);
@@ -228,8 +234,8 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
       if (wanted[0]?.revision === wanted.at(-1)?.revision) {
         this.#queue?.wait(watcher, batch.bytes.length);
       } else {
-        // Offer fewer revisions instead of waiting. Previous values can make a batch much larger
-        // than its events, so this may take several attempts.
+        // Retry with fewer revisions instead of waiting for memory. Previous values can make a
+        // batch much larger than its events, so this may take several attempts.
         this.#batchBytesMax = Math.floor(bytesOf(events) / 4);
         this.#context.clock.defer(() => this.#resume(watcher));
       }
@@ -365,7 +371,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     const bytes = key.length + rangeEnd.length;
     if (!this.#budget.admit(bytes)) return this.#refuse(statusText(errors.overloaded));
     this.#send({ header: this.#header(), watchId: id, created: true });
-    // Sending closes the stream if the memory for responses overflows.
+    // Sending the `created` response may have closed the stream, if response memory overflowed.
     if (this.#closed) return this.#budget.release(bytes);
     const watch: Watch = {
       id,
@@ -402,7 +408,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     const denied = this.#denied;
     this.#denied = [];
     for (const watch of denied) {
-      // The client may have cancelled it meanwhile.
+      // The client may have cancelled the watch meanwhile.
       if (this.#watches.get(watch.id) === watch)
         this.#end(watch, statusText(errors.permissionDenied));
     }
