@@ -49,7 +49,7 @@ import { readWebUi } from '../server/http/web-ui.ts';
 import { logServingStatus } from '../server/services/grpc-health.ts';
 import type { Kv } from '../server/services/kv.ts';
 import type { ServerTls } from '../tls/server-tls.ts';
-import type { Observation } from './observation.ts';
+import type { Observation } from './observation/observation.ts';
 import type { Security } from './security.ts';
 
 export interface FrontendSources {

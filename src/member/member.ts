@@ -24,7 +24,7 @@ import { DamageBoundary } from './damage-boundary.ts';
 import { diskDirectory, memoryDirectory } from './directory.ts';
 import { type Frontend, openFrontend } from './frontend.ts';
 import { type NetworkOptions, systemNetwork } from './network.ts';
-import { Observation } from './observation.ts';
+import { Observation } from './observation/observation.ts';
 import type { DataDirectory } from './ports.ts';
 import { openSecurity, type Security } from './security.ts';
 import { type MemoryDataDir, openAuth } from './storage.ts';

@@ -16,7 +16,7 @@ import { resolveHost } from '../platform/hosts.ts';
 import type { Peers } from '../raft/peers.ts';
 import type { RpcGate } from '../server/calls/rpc-gate.ts';
 import type { Frontend } from './frontend.ts';
-import type { Observation } from './observation.ts';
+import type { Observation } from './observation/observation.ts';
 import type { MemberNetwork } from './ports.ts';
 import { createRepairStatus } from './rebuild/status.ts';
 import type { Security } from './security.ts';

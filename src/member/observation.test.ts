@@ -7,7 +7,8 @@ import { createMetrics } from '../metrics/metrics.ts';
 import { Alarms } from '../replica/apply/alarms.ts';
 import { MemoryEngine } from '../storage/memory-engine.ts';
 import { RowTable } from '../storage/rows.ts';
-import { logQuotaExceeded, showAlarms } from './observation.ts';
+import { logQuotaExceeded } from './observation/backend.ts';
+import { showAlarms } from './observation/gauges.ts';
 
 function newMetrics() {
   return createMetrics({ serverVersion: '', features: [], grpcMethods: [], extensive: false });

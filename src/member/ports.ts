@@ -23,7 +23,7 @@ import type { ReplicaPeers, ReplicaStatus, ReplicaStorage } from '../replica/rol
 import type { DamagedBackend } from '../storage/damaged-backend.ts';
 import type { Unlock } from '../storage/lock.ts';
 import type { Frontend, FrontendSources } from './frontend.ts';
-import type { Observation } from './observation.ts';
+import type { Observation } from './observation/observation.ts';
 import type { MemberServices } from './services.ts';
 import type { AuthParts, OpenDataDir } from './storage.ts';
 

@@ -31,7 +31,7 @@ import { isRepairable } from '../storage/repairable.ts';
 import { v2Backend } from '../v2/backend.ts';
 import { Traffic } from '../v2/traffic.ts';
 import { AvailabilityLog } from './availability-log.ts';
-import { debugVars } from './observation.ts';
+import { debugVars } from './observation/debug-vars.ts';
 import { orderPolicyOf } from './order-policy.ts';
 import type { MemberPorts, PeerRequester, PeerTransport, SelfJoin } from './ports.ts';
 import { checkInitialCluster, checkPeerUrls, publish, whenPeersKnown } from './publish.ts';

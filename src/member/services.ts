@@ -41,7 +41,7 @@ import { createLease, type LeasePeers, type LeaseService } from '../server/servi
 import { createMaintenance, type Maintenance } from '../server/services/maintenance.ts';
 import { createUsage } from '../server/services/usage.ts';
 import { createWatch, WATCH, type WatchService } from '../server/services/watch.ts';
-import type { Observation } from './observation.ts';
+import type { Observation } from './observation/observation.ts';
 import { createPeerApi } from './peer-api.ts';
 import type { AuthParts, Storage } from './storage.ts';
 

@@ -28,7 +28,7 @@ import { Replica } from '../replica/replica.ts';
 import { MemoryEngine } from '../storage/memory-engine.ts';
 import { RowTable } from '../storage/rows.ts';
 import { Wal } from '../wal/wal.ts';
-import type { Observation } from './observation.ts';
+import type { Observation } from './observation/observation.ts';
 
 export interface StorageOptions
   extends RuntimePorts,

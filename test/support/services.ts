@@ -7,7 +7,7 @@ import type { OrderPolicy } from '../../src/base/order-policy.ts';
 import type { Stop } from '../../src/base/ports.ts';
 import { decode, encode, type Reader, type Writer } from '../../src/codec/wire.ts';
 import { type Log, silentLog } from '../../src/log/log.ts';
-import { Observation } from '../../src/member/observation.ts';
+import { Observation } from '../../src/member/observation/observation.ts';
 import { createServices, type PeerCalls } from '../../src/member/services.ts';
 import type { Caller } from '../../src/server/calls/access.ts';
 import type { Input, Method, Output } from '../../src/server/calls/rpc.ts';

@@ -6,7 +6,7 @@ import type { Random } from '../../base/ports.ts';
 import type { Settings } from '../../config/flags.ts';
 import { configFromOptions } from '../../config/options.ts';
 import { silentLog } from '../../log/log.ts';
-import { Observation } from '../../member/observation.ts';
+import { Observation } from '../../member/observation/observation.ts';
 import { seededRandom } from '../../platform/random.ts';
 import { Timeline } from '../../platform/timeline.ts';
 import { type Environment, Machine, type Monitor, type Running } from './machine.ts';

@@ -11,7 +11,7 @@ import type { Settings } from '../../config/flags.ts';
 import type { Log } from '../../log/log.ts';
 import { type AssembledMember, assembleMember } from '../../member/assembly.ts';
 import { DamageBoundary } from '../../member/damage-boundary.ts';
-import type { Observation } from '../../member/observation.ts';
+import type { Observation } from '../../member/observation/observation.ts';
 import type { JoinerParts, Probe, SelfJoin } from '../../member/ports.ts';
 import type { MemberServices } from '../../member/services.ts';
 import { seededRandom } from '../../platform/random.ts';

@@ -10,7 +10,7 @@ import { requestMemory } from '../../../src/base/flow/memory-budget.ts';
 import type { ResponseMemory } from '../../../src/base/flow/response-memory.ts';
 import { limits } from '../../../src/base/limits.ts';
 import { type EtcdOptions, startEtcd } from '../../../src/index.ts';
-import { Observation } from '../../../src/member/observation.ts';
+import { Observation } from '../../../src/member/observation/observation.ts';
 import { v2Limits } from '../../../src/v2/limits.ts';
 import { freePort } from '../../support/ports.ts';
 import { untilWithin } from '../../support/until.ts';
