@@ -408,7 +408,7 @@ function without(user: User, role: string): User {
   return { ...user, roles: user.roles.filter((name) => name !== role) };
 }
 
-// A longer name exceeds bbolt's maximum key size, and would crash etcd again on every restart.
+// Whether a name exceeds bbolt's maximum key size, which would crash etcd on every restart.
 function isTooLong(name: string): boolean {
   return Buffer.byteLength(name) > limits.authNameBytesMax;
 }

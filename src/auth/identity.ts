@@ -1,7 +1,7 @@
 /** The identity of a caller, taken from a token or a client certificate. */
 
 export interface Identity {
-  /** Empty for an anonymous caller. No user has an empty name. */
+  /** The user's name, or '' for an anonymous caller. No user has an empty name. */
   readonly user: string;
   /**
    * The auth revision at which the caller was identified, or its JWT was issued; 0 if

@@ -28,7 +28,7 @@ interface Login {
 }
 
 interface SimpleTokensOptions {
-  /** Must be cryptographically secure, because a guessed token authenticates as its user. */
+  /** The source of token prefixes. It must be cryptographically secure, to prevent guessing. */
   readonly random: Random;
   readonly ttlSeconds: number;
   /** The current time in monotonic milliseconds, on the same clock as `tick`. */

@@ -24,8 +24,8 @@ export interface TokenProvider {
    */
   assign(user: string, authRevision: number, prefix: string, index: Index): string;
   /**
-   * Returns the index in the token, or 0 for a JWT or a malformed token. `info` knows the token
-   * at the latest once the entry after that index is applied. The index is untrusted input.
+   * Returns the log index in a simple token, or 0 for a JWT or a malformed token. Once the entry
+   * after that index is applied, `info` can resolve the token. The index is untrusted input.
    */
   waitsFor(token: string): Index;
   /**
@@ -43,7 +43,10 @@ export interface TokenProvider {
   tick(nowMs: number): void;
 }
 
-/** An operation fails with `contextCanceled` if its `caller` has left before it begins. */
+/**
+ * Hashes and checks passwords. A call fails with `contextCanceled` if its `caller` has cancelled
+ * before the hashing begins.
+ */
 export interface Passwords {
   /**
    * Returns a bcrypt hash in Go's format (`$2a$` and the cost). Throws an `EtcdError` if the
@@ -51,8 +54,8 @@ export interface Passwords {
    */
   hash(password: string, caller?: Cancellable): Promise<string>;
   /**
-   * Returns false for a malformed hash. A `null` hash gives false after the usual time, so timing
-   * does not reveal which users exist. Throws an `EtcdError` if the queue is full.
+   * Checks a password against a hash. A malformed hash gives false. So does `null`, but after the
+   * usual time, so timing does not reveal which users exist. Throws an `EtcdError` on a full queue.
    */
   matches(password: string, hash: string | null, caller?: Cancellable): Promise<boolean>;
   /** Synchronous `hash`, for entries with a plaintext password. Returns null if it is too long. */

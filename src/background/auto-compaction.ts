@@ -21,13 +21,13 @@ interface AutoCompactionDeps {
   readonly log: Log;
 }
 
-/** Times are milliseconds of the monotonic clock. */
+/** A running auto-compactor. Its times are monotonic milliseconds. */
 export interface AutoCompaction {
   /** Resolves when the compaction that this tick started, if any, has finished. */
   tick(nowMs: number): Promise<void>;
 }
 
-/** When steps are due, and what one of them compacts. */
+/** The policy of a compaction mode: how often to check (a step), and which revision to compact. */
 interface Schedule {
   readonly mode: 'periodic' | 'revision';
   readonly intervalMs: number;
@@ -45,7 +45,7 @@ interface Schedule {
 
 const HOUR_MS = 3_600_000;
 const NS_PER_MS = 1_000_000;
-/** etcd: steps per period, or per hour if the period is longer. */
+/** etcd: the number of revision samples per period, or per hour if the period is longer. */
 const STEPS = 10;
 /** etcd: the interval between checks in revision mode. */
 const REVISION_INTERVAL_MS = 300_000;
@@ -75,7 +75,7 @@ class Periodic implements Schedule {
   readonly stepsKept: number;
   readonly fields: LogFields;
   readonly #periodMs: number;
-  /** One sample per step. Once the list is full, the first is one period old. */
+  /** The revision sampled at each step. Once the list is full, the first is one period old. */
   readonly #revisions: Revision[] = [];
   #baseMs: number;
   #lastSuccessMs: number;

@@ -11,9 +11,9 @@ import { fsync } from '../platform/file-sync.ts';
 
 interface Backup {
   readonly path: string;
-  /** Orders one owner's backups, whatever the clock does. */
+  /** A counter that orders one member's backups even if the wall clock jumps. */
   readonly sequence: number;
-  /** Wall clock, in whole seconds. */
+  /** The wall-clock time of the backup in milliseconds, rounded down to a whole second. */
   readonly takenMs: number;
 }
 
@@ -35,7 +35,7 @@ export class BackupDirectory {
     return (await this.#files()).filter(({ path }) => !path.endsWith(PART));
   }
 
-  /** `write` creates the file under a temporary name. If it rejects, nothing is left. */
+  /** Adds a backup, which `write` creates under a temporary name. A failure removes the file. */
   async add(nowMs: number, write: (path: string) => Promise<void>): Promise<Backup> {
     const files = await this.#files();
     for (const { path } of files) if (path.endsWith(PART)) await rm(path, { force: true });

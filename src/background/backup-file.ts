@@ -11,14 +11,14 @@ import { type Pace, rowsIn } from '../replica/snapshot/snapshot-file.ts';
 
 const OWNER_ONLY = 0o600;
 const SHA_256_BYTES = 32;
-/** Small, because an in-memory member's clients wait while a chunk is hashed and parsed. */
+/** Reads are small, because an in-memory member blocks while a chunk is hashed and parsed. */
 const READ_BYTES = 32 * 1024;
-/** Small, because a sync of the WAL on the same device waits for it. */
+/** The backup is synced in small parts, because a WAL sync on the same device waits for each. */
 const SYNC_BYTES = 128 * 1024;
-/** Left free on the member's own file system: a member exits when it cannot write its WAL. */
+/** The space to leave free on the member's file system. A member exits if a WAL write fails. */
 const RESERVED_BYTES = 256 * 1024 * 1024;
 
-/** Returns the SHA-256 that ends the file. `ownDirs` are the member's data and WAL directories. */
+/** Writes a backup and returns its SHA-256. `ownDirs` are the member's data and WAL directories. */
 export async function writeBackup(
   path: string,
   image: SnapshotImage,
@@ -31,7 +31,7 @@ export async function writeBackup(
     let written = 0;
     let syncedAt = 0;
     for await (const chunk of image.read()) {
-      // Check after every sync, since the member and others also use this file system.
+      // Recheck the free space after every sync, since other writers share this file system.
       if (isShared && written === syncedAt) await checkSpace(path, image.bytes - written);
       hash.update(chunk);
       await file.writeFile(chunk);
@@ -84,7 +84,7 @@ export async function verifyBackup(
     }
   }
   try {
-    // Checks every page, and that the buckets of a restore are there. No row is needed.
+    // Parse the file only to check its pages and the buckets that a restore needs; skip all rows.
     for await (const _ of rowsIn({
       items: readInOrder(chunks()),
       without: allBuckets,

@@ -1,7 +1,7 @@
 /**
- * The reading and writing of a backup. For a backend on disk it runs in a child process of low
- * priority. A worker thread is not enough: V8 compiles its code and collects its garbage on threads
- * that it shares with the member, whose priority cannot be lowered and which no pause slows down.
+ * Writes and verifies backups. For a backend on disk, this runs in a low-priority child process. A
+ * worker thread is not enough: V8 would compile its code and collect its garbage on threads shared
+ * with the member, which can be neither deprioritized nor throttled.
  */
 
 import { constants, setPriority } from 'node:os';
@@ -20,18 +20,18 @@ export interface BackupJobs {
   isIntact(path: string): Promise<boolean>;
 }
 
-/** Without `source`, the file exists and is only checked. */
+/** A job for the child process: write a backup of `source`, or without it, only verify `path`. */
 export interface Job {
   readonly path: string;
   readonly source?: { readonly files: ViewFiles; readonly ownDirs: readonly string[] };
 }
 
-/** Failures are results, because an error loses its class on its way between processes. */
+/** The child's response. Failures are plain data, because IPC does not keep an error's class. */
 type JobResult =
   | boolean
   | { readonly reason: string; readonly damaged?: string; readonly lost?: LostValue };
 
-/** Milliseconds of rest for each one of work, which leaves the CPU and the disk to clients. */
+/** A backup pauses for this many times as long as it worked, to leave CPU and disk to clients. */
 const REST_PER_WORK = 3;
 const REST_MS_MAX = 50;
 
@@ -81,7 +81,7 @@ async function inChildProcess(job: Job, signal: AbortSignal): Promise<boolean> {
   }
 }
 
-/** Throws a failure as the error that the child caught. */
+/** Returns the child's result, or reconstructs and throws the error that the child caught. */
 export function unwrapResult(result: JobResult): boolean {
   if (typeof result === 'boolean') return result;
   const { damaged, reason, lost } = result;
@@ -92,7 +92,7 @@ export function unwrapResult(result: JobResult): boolean {
 /** Call right after the fork: on Linux, only threads started later inherit the priority. */
 function lowerPriority(pid: number): void {
   try {
-    // Not the lowest, with which a backup would hardly advance on a busy machine.
+    // At the lowest priority, a backup would barely progress on a busy machine.
     setPriority(pid, constants.priority.PRIORITY_BELOW_NORMAL);
   } catch {
     // The member's priority is already lower, or a sandbox forbids it. The backup still works.

@@ -23,7 +23,7 @@ export interface BackupOptions {
   readonly config: Settings;
   readonly clock: Clock;
   readonly log: Log;
-  /** Holds the member's data, but not the backups. */
+  /** The disk with the member's data directory. Backup files are not written through it. */
   readonly disk: Disk;
   readonly inMemory: boolean;
   readonly engine: Engine;
@@ -36,7 +36,7 @@ export interface BackupOptions {
 }
 
 const RETRY_MS = 60_000;
-/** Limit: a directory that does not respond must not hold up a shutdown or a repair. */
+/** Limit: how long `close` waits, so that a hung backup directory blocks no shutdown or repair. */
 const CLOSE_MS_MAX = 2000;
 
 export class Backups {
@@ -62,11 +62,11 @@ export class Backups {
     metrics.failures.with({});
   }
 
-  /** `nowMs` is monotonic. Resolves when the backup that it began, if any, is over. */
+  /** Starts a backup if one is due at the monotonic time `nowMs`, and waits for it to finish. */
   async tick(nowMs: number): Promise<void> {
     this.#followClock();
     if (nowMs < this.#dueMs || this.#running !== null || this.#stop.signal.aborted) return;
-    // A new cluster has not started yet.
+    // Skip backups until a new cluster has started and set its cluster version.
     if (this.#options.replica.view().clusterVersion === '') return;
     this.#running = this.#run(nowMs).finally(() => {
       this.#running = null;
@@ -82,7 +82,7 @@ export class Backups {
     waited.abort();
   }
 
-  /** If the wall clock is set back, so is the metric. The backup would otherwise seem too young. */
+  /** Moves the last-success metric back with the wall clock, to keep the backup's age correct. */
   #followClock(): void {
     if (this.#succeededMs === null) return;
     const { clock, metrics } = this.#options;
@@ -107,13 +107,16 @@ export class Backups {
     }
   }
 
-  /** Continues the schedule from the newest file, if intact: a restart delays or adds no backup. */
+  /**
+   * Schedules the next backup from the time of the newest file, if that is intact, so that a
+   * restart neither delays a backup nor causes an extra one.
+   */
   async #resume(nowMs: number): Promise<BackupDirectory> {
     const { config, clock, disk, replica, metrics } = this.#options;
     const id = await backupId(disk, effective(config).memberDir);
     const directory = new BackupDirectory(config.extBackupDir, `${hexId(replica.memberId)}-${id}`);
     const newest = (await directory.list()).at(-1);
-    // If it is dated in the future, the clock has stepped back and its age is unknown.
+    // Ignore a backup dated in the future: the clock was set back, so the backup's age is unknown.
     const isDated = newest !== undefined && newest.takenMs <= clock.now();
     if (isDated && (await this.#jobs.isIntact(newest.path))) {
       metrics.lastSuccess.with({}).set(newest.takenMs / 1000);
@@ -159,7 +162,7 @@ export class Backups {
     this.#stop.signal.throwIfAborted();
     if (isDamaged()) throw new Error('the backend is damaged');
     const alarms = replica.view().alarms.list(AlarmType.CORRUPT);
-    // etcd: ID 0 means that no majority of members agrees.
+    // etcd: the alarm has member ID 0 if no majority of the members agrees on a hash.
     if (alarms.some(({ memberId }) => memberId === replica.memberId || memberId === 0n)) {
       throw new Error('the member has a CORRUPT alarm');
     }

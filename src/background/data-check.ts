@@ -41,41 +41,45 @@ interface DataCheckDeps {
   readonly peers: ComparisonDeps['peers'] & Pick<PeerClient, 'requestComparison'>;
 }
 
-/** The pause before a round doubles from the first of these to the second. */
+/** The bounds of the exponential backoff between rounds of comparison. */
 const PAUSE_MS_MIN = 500;
 const PAUSE_MS_MAX = 60_000;
-/** Another history can keep a member from catching up. It compares after this long at one index. */
+/**
+ * A member that is catching up compares its data once its applied index has stalled for this long,
+ * because a diverged history can prevent it from ever catching up.
+ */
 const STUCK_MS = 3000;
 const PROBE_TIMEOUT_MS_MIN = 2000;
-/** After this many rounds without a result, the member warns, and its clients wait no longer. */
+/** After this many inconclusive rounds, the member logs a warning and stops holding clients. */
 const PATIENT_ROUNDS = 5;
 /**
- * Limit: how often one run of the member compares its data with a large Go member. Verifying has the
- * higher one, so that a peer that is down at first can still complete a quorum against this member.
+ * Limit: the most hashes that one run requests from a Go peer with a large store, which each hash
+ * stalls. The limit for verifying a difference is higher, so that a peer that was down at first can
+ * still complete a quorum that disagrees with this member.
  */
 const STALLS_MAX = { search: 5, verify: 10 };
 
 export class DataCheck {
   readonly #deps: DataCheckDeps & ComparisonDeps;
-  /** The latest finding for each peer, or `null` before the first. Later members have no entry. */
+  /** Each peer's latest result; `null` if still due. Peers that joined later have no entry. */
   readonly #findings = new Map<MemberId, Finding | null>();
   /** The peers whose response is outstanding. They are not asked again meanwhile. */
   readonly #asked = new Set<MemberId>();
-  /** How often each large Go member has been compared. */
+  /** How many times each Go peer with a large store has been stalled by a comparison. */
   readonly #stalls = new Map<MemberId, number>();
   #caughtUpAt: Revision | null = null;
   #isConfirmed = false;
-  /** Set while clients wait for the comparison. */
+  /** Releases the clients that wait for the comparison; null if clients are not being held. */
   #admitClients: (() => void) | null = null;
   #isLooping = false;
   #isRequested = false;
-  /** Whether a difference was found once. It counts only if it is found again. */
+  /** Whether a difference was found that a second comparison has yet to confirm. */
   #isSuspected = false;
   #hasReported = false;
   #hasSkipped = false;
-  /** The rounds since the last change that could give another result. */
+  /** The round count for the backoff. It is reset by events such as a peer connecting. */
   #rounds = 0;
-  /** The pause counts from here, which is as long after the last round as that round took. */
+  /** When the backoff begins: the end of the last round, plus the time that the round took. */
   #pausedAtMs: number;
   #applied = 0;
   #connected = '';
@@ -104,7 +108,7 @@ export class DataCheck {
     });
   }
 
-  /** A peer has found that its data differs from this member's. */
+  /** Schedules a comparison with all peers, because one reported that its data differs. */
   request(): void {
     this.#isRequested = true;
     this.#rounds = 0;
@@ -113,7 +117,7 @@ export class DataCheck {
   /** Runs the rounds that are due. */
   tick(): Promise<void> | undefined {
     if (this.#isLooping) return undefined;
-    // The histories can part after a comparison, if most members are reverted to snapshots.
+    // Compare again: histories can still diverge if most members are reverted to snapshots.
     if (this.#isConfirmed && this.#deps.replica.walGuard.isContradicted) {
       this.#isConfirmed = false;
       this.#deps.metrics.uncompared.set(1);
@@ -137,8 +141,8 @@ export class DataCheck {
   }
 
   /**
-   * Whether every peer has been found to have the same data, and nothing has come up since. This is
-   * a member's state for most of its life, so each heartbeat checks it before it does anything else.
+   * Whether every peer has the same data and no new comparison is needed. This is true for most of
+   * a member's life, so `tick` uses it as a fast path on each heartbeat.
    */
   get #isFinished(): boolean {
     const hasNews = this.#isRequested || this.#isSuspected || this.#hasReported;
@@ -147,7 +151,7 @@ export class DataCheck {
     return this.#deps.replica.walGuard.strangers.length === 0;
   }
 
-  /** The peers to ask now. */
+  /** Returns the peers that are due for a comparison now. */
   #due(): readonly PeerAddress[] {
     const { replica, clock } = this.#deps;
     if (replica.stopping.aborted) return [];
@@ -173,7 +177,7 @@ export class DataCheck {
     return pausedMs >= Math.min(PAUSE_MS_MIN * 2 ** this.#rounds, PAUSE_MS_MAX) ? idle : [];
   }
 
-  /** Whether the peer is still to be compared. A member that joins later compares itself. */
+  /** Whether a peer still needs comparing. A peer that joins later runs its own comparison. */
   #isOpen(id: MemberId): boolean {
     const finding = this.#findings.get(id);
     if (this.#isRequested || this.#isSuspected) return true;
@@ -182,14 +186,20 @@ export class DataCheck {
     return !this.#isConfirmed || this.#deps.replica.view().members.get(id) === null;
   }
 
-  /** Until the member has caught up, the size of its store says nothing about its peers'. */
+  /**
+   * Whether the store is small enough for peers to hash quickly. It is false until this member has
+   * caught up, because their stores may be much larger.
+   */
   get #isSmall(): boolean {
     const { liveRows, liveBytes } = this.#deps.replica.view().rows;
     const isQuick = liveRows < limits.quickHashRowsMax && liveBytes < limits.quickHashBytesMax;
     return isQuick && this.#caughtUpAt !== null;
   }
 
-  /** Whether a large Go member may be stalled. No hash can confirm data before the catch-up. */
+  /**
+   * Whether this member doubts its data enough to stall a large Go peer with a hash request.
+   * Uncompared data counts only after the catch-up, because no hash can confirm it earlier.
+   */
   get #hasReason(): boolean {
     const { isContradicted, isUncompared } = this.#deps.replica.walGuard;
     return isContradicted || (isUncompared && this.#caughtUpAt !== null);
@@ -201,7 +211,8 @@ export class DataCheck {
     this.#isRequested = false;
     try {
       if (!this.#isSuspected) await this.#compare(peers, 'search');
-      // A snapshot may have replaced the state meanwhile, and those that agreed may no longer.
+      // Verify with all peers, even those that agreed: a snapshot may have replaced the state
+      // since.
       if (this.#isSuspected) return await this.#act(await this.#compare(this.#peers(), 'verify'));
       const isSettled = this.#isConfirmed || this.#hasSkipped || replica.stopping.aborted;
       if (isSettled || this.#caughtUpAt === null || this.#rounds + 1 < PATIENT_ROUNDS) return;
@@ -215,9 +226,10 @@ export class DataCheck {
   }
 
   /**
-   * A search for a difference leaves slow peers behind, whose findings are recorded when they
-   * arrive, and stalls at most one Go member. Verifying a difference takes all findings, unless a
-   * quorum differs already. If that quorum has turned out to be divided, the others are needed too.
+   * Compares this member's data with `peers`. A `search` stops waiting for slow peers, whose
+   * results are recorded on arrival, and stalls at most one Go peer. A `verify` waits for all
+   * results, unless a quorum already differs from this member. If that quorum was earlier found to
+   * disagree within itself, it waits for the other peers too.
    */
   async #compare(peers: readonly PeerAddress[], goal: 'search' | 'verify'): Promise<Finding[]> {
     const { clock, replica, probeTimeoutMs } = this.#deps;
@@ -231,7 +243,8 @@ export class DataCheck {
       const request = comparison.with(peer, mayStall).finally(() => this.#asked.delete(peer.id));
       const finding = await request;
       findings.set(peer, finding);
-      // A member that has caught up meanwhile asks again, since the peer may respond otherwise now.
+      // Discard the result if this member caught up meanwhile: the peer may now respond
+      // differently.
       if (caughtUpAt === this.#caughtUpAt) this.#record(finding);
     };
     let stopTimer: Stop | undefined;
@@ -258,7 +271,10 @@ export class DataCheck {
     return [...findings.values()];
   }
 
-  /** A difference is recorded only in `#act`. A finding that proves nothing does not clear it. */
+  /**
+   * Records a peer's result. A new difference is stored as `unknown` until `#act` confirms it, and
+   * an inconclusive result does not clear a confirmed difference.
+   */
   #record(finding: Finding): void {
     const { id, result } = finding;
     this.#isSuspected ||= result === 'different';
@@ -296,11 +312,12 @@ export class DataCheck {
     for (const finding of different) this.#findings.set(finding.id, finding);
     this.#hasReported = true;
     this.#update();
-    // The peer may be the odd one. Go's etcd and earlier releases refuse the request.
+    // Ask each newly differing peer to run its own comparison, since it may have the wrong data.
+    // Go's etcd and earlier releases refuse the request.
     for (const { url } of news) await peers.requestComparison(url, probeTimeoutMs).catch(reasonOf);
   }
 
-  /** Brings the metrics, the log, the marker and the waiting clients up to date with the findings. */
+  /** Applies the results: updates the metrics, log and WAL guard, and admits waiting clients. */
   #update(): void {
     const { replica, metrics, log } = this.#deps;
     if (replica.stopping.aborted) return;

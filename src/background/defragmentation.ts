@@ -16,7 +16,7 @@ interface Sizes {
 
 export interface DefragmentationObserver {
   began(before: Sizes): void;
-  /** Called after `began`, also when it failed; `after` is null then. */
+  /** Called when a defragmentation finishes. `after` is null if it failed. */
   ended(before: Sizes, after: Sizes | null, milliseconds: number): void;
   /** Called at startup if less than the threshold could be freed. */
   skipped(sizes: Sizes, thresholdBytes: number): void;
@@ -45,7 +45,7 @@ export class Defragmentation {
         : Promise.allSettled([this.#running]).then(() => call(...given));
   }
 
-  /** `flush` must make the staged rows durable. Rejects if the disk fails. */
+  /** Defragments the backend. `flush` must persist the staged rows. Rejects if the disk fails. */
   async run(flush: () => Promise<void>): Promise<void> {
     // A running defragmentation may miss rows deleted since it began, so wait and start another.
     if (this.#running !== null) await Promise.allSettled([this.#running]);
@@ -83,8 +83,8 @@ export class Defragmentation {
 }
 
 /**
- * Resolves once this member has deleted what was compacted before the call, through any member.
- * Without a quorum it waits only for the compactions that it knows.
+ * Resolves once this member has physically finished every compaction that any member accepted
+ * before the call. Without a quorum, it waits only for the compactions that it has applied.
  */
 export async function compactionsFinished(
   replica: Pick<ReplicaReads, 'lead' | 'readBarrier' | 'whenCompacted'>,

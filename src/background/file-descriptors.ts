@@ -6,7 +6,7 @@ import type { Log } from '../log/log.ts';
 export const FD_CHECK_INTERVAL_MS = 600_000;
 
 interface OpenFiles {
-  /** Both return `null` if the operating system does not report the number. */
+  /** `used` and `limit` return `null` if the operating system does not report the number. */
   readonly used: () => number | null;
   readonly limit: () => number | null;
 }

@@ -43,7 +43,8 @@ export function createScrub(options: ScrubOptions): Periodic {
         await scrubWal(options, retired, pace);
         metrics.lastScrub.set(clock.now() / 1000);
       } catch (error) {
-        // The engine reports its damage itself. Without a quorum, the next scrub tries again.
+        // Ignore damage, which the engine reports itself, and a proposal that failed, for example
+        // without a quorum, which the next scrub retries.
         if (!isCorrupt(error) && !(error instanceof EtcdError)) throw error;
       }
     },
@@ -89,8 +90,8 @@ async function scrubWal(options: ScrubOptions, retired: Set<string>, pace: Pace)
 }
 
 /**
- * A running member still knows everything that its WAL held. Once a new segment has an entry and a
- * snapshot record of it, recovery reads no earlier segment.
+ * Makes the existing WAL segments unnecessary for a restart, by starting a new segment with an
+ * entry and a snapshot record. Nothing is lost, as a running member has all of its WAL's state.
  */
 async function retireSegments(replica: ReplicaWrites & ReplicaStorage): Promise<void> {
   const noop = { action: AlarmAction.GET, memberId: replica.memberId, alarm: AlarmType.NONE };

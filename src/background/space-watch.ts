@@ -29,7 +29,7 @@ export interface SpaceWatchOptions {
 const CHECK_MS = 1000;
 /** Minimum time between two attempts to clear the alarm. */
 const RETRY_MS = 10_000;
-/** Percent of the quota by which the size must fall below the warning level to end the warning. */
+/** The warning clears once the size is this many percentage points below the warning level. */
 const WARNING_SLACK_PERCENT = 5;
 
 export class SpaceWatch {
@@ -44,7 +44,7 @@ export class SpaceWatch {
     if (options.warningPercent > 0) options.warned(false);
   }
 
-  /** `nowMs`: the monotonic clock. Resolves when an attempt to clear the alarm is over. */
+  /** Checks the size at the monotonic time `nowMs`, and awaits any attempt to clear the alarm. */
   async tick(nowMs: number): Promise<void> {
     if (nowMs < this.#checkMs) return;
     this.#checkMs = nowMs + CHECK_MS;

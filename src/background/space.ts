@@ -14,7 +14,7 @@ import type { View } from '../replica/apply/state-machine.ts';
 import type { ReplicaWrites } from '../replica/roles.ts';
 
 const PAGE_BYTES = 4096;
-/** etcd: an empty database: two meta pages, the root and two more. */
+/** etcd: an empty bbolt database has five pages: two meta pages, the root and two more. */
 const EMPTY_BYTES = 5 * PAGE_BYTES;
 
 function pages(bytes: number): number {
@@ -70,9 +70,12 @@ const HEAP_FRACTION_MOSTLY_DELETED = 0.7;
 const INDEX_BYTES = { key: 52, revision: 16 } as const;
 /** The index's blocks are up to a third empty (`arena.ts`). */
 const INDEX_OVERHEAD = 1.5;
-/** What Node, the smallest caches and uncollected buffers need of a container under write load. */
+/** The baseline memory use under write load: Node, the smallest caches and uncollected buffers. */
 const CONTAINER_BASELINE_BYTES = 128 * 1024 * 1024;
-/** A container smaller than that still serves a small store under light load. */
+/**
+ * The container's memory above the baseline. It is at least an eighth of the limit, so that a
+ * container smaller than the baseline can still serve a small store under light load.
+ */
 const CONTAINER_BYTES_LEFT = Math.max(
   memoryLimitBytes - CONTAINER_BASELINE_BYTES,
   memoryLimitBytes / 8,
@@ -80,7 +83,7 @@ const CONTAINER_BYTES_LEFT = Math.max(
 
 interface SpaceOptions {
   readonly size: DatabaseSize;
-  /** `null`: no quota. */
+  /** The backend quota, or `null` if there is none. */
   readonly quotaBytes: number | null;
   /** The process's V8 heap limit. */
   readonly heapBytes: number;
@@ -109,9 +112,9 @@ export class Space {
   }
 
   /**
-   * A process that outgrows V8's heap or its container is killed, and could not restart with the
-   * same keys. Usage is estimated from counts: the resident size includes an embedding program's
-   * memory, and does not shrink promptly after a compaction.
+   * Whether the keys and leases fit the memory limits. A process that outgrows V8's heap or its
+   * container is killed, and could not restart with the same keys. Usage is estimated from counts,
+   * because RSS includes an embedding program's memory and is slow to shrink after a compaction.
    */
   get hasMemory(): boolean {
     if (this.#replica === null) return true;

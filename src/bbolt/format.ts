@@ -1,6 +1,6 @@
 /**
- * What reader and writer of bbolt files share: the sizes and flags of the format, meta pages, and
- * the error for a file that breaks it. All numbers are little endian.
+ * The bbolt file format, shared by the reader and the writer: sizes, flags, meta pages, and the
+ * error for a malformed file. All numbers are little endian.
  *
  *   page    = header { id u64; flags u16; count u16; overflow u32 }, elements, data
  *   meta    = header, magic u32, version u32, page size u32, flags u32, root page u64,
@@ -30,7 +30,7 @@ const PAGE_BYTES_MIN = 1024;
 const PAGE_BYTES_MAX = 65_536;
 const TWO_32 = 0x1_0000_0000;
 
-/** The file breaks the format. `page` is null where no single page is to blame. */
+/** A bbolt file is malformed. `page` is the invalid page, or null if the error is not in one. */
 export class BboltError extends Error {
   override readonly name = 'BboltError';
   readonly page: number | null;
@@ -49,7 +49,7 @@ export interface BboltMeta {
   readonly txid: number;
 }
 
-/** Exact below 2^53. A larger, corrupt value loses precision but still exceeds any page number. */
+/** Reads a uint64. A corrupt value above 2^53 is rounded, but still exceeds any page number. */
 export function readU64(bytes: Buffer, at: number): number {
   return bytes.readUInt32LE(at + 4) * TWO_32 + bytes.readUInt32LE(at);
 }
@@ -63,7 +63,7 @@ interface PageHead {
   readonly id: number;
   readonly flags: number;
   readonly count: number;
-  /** Pages that follow and belong to this one. */
+  /** The number of overflow pages that directly follow this page and continue its data. */
   readonly overflow: number;
 }
 
@@ -111,7 +111,7 @@ export function readMeta(page: Buffer): BboltMeta | null {
   };
 }
 
-/** The page sizes that a file may have: those of operating systems. */
+/** Returns the valid page sizes: the powers of two that an operating system may use. */
 export function pageSizes(): readonly number[] {
   const sizes: number[] = [];
   for (let size = PAGE_BYTES_MIN; size <= PAGE_BYTES_MAX; size *= 2) sizes.push(size);

@@ -79,7 +79,7 @@ export async function* readInOrder(all: AsyncIterable<Uint8Array>): AsyncGenerat
     const pageId = id;
     id += page.length / PAGE_BYTES;
     const { id: named, flags } = readHead(page);
-    // A free page.
+    // Skip free pages, which are all zeros.
     if (named === 0) continue;
     const name = isLeafOfBuckets(page) ? labelIn(page, pageId) : null;
     if (name !== null) {

@@ -48,9 +48,9 @@ interface Bounds {
 }
 
 export const UNBOUNDED: Bounds = { from: '', to: null };
-/** Items handed out at once. */
+/** The maximum number of items that are yielded in one batch. */
 const ITEMS_PER_STEP = 512;
-/** Limit: depth of a tree. It also stops cycles of pages. */
+/** Limit: the maximum depth of a tree, which also catches page cycles in a corrupt file. */
 const DEPTH_MAX = 32;
 
 export class BboltReader {
@@ -206,7 +206,7 @@ export function readLeaf(
   return items;
 }
 
-/** Whether the key of an item comes after the one before. */
+/** Whether the key of item `i` sorts after the key of the previous item. */
 function ascends(page: Buffer, bounds: Uint32Array, i: number): boolean {
   const middle = bounds[2 * i + 1] as number;
   const formerEnd = bounds[2 * i - 1] as number;

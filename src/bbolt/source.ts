@@ -7,7 +7,7 @@ import { limits } from '../base/limits.ts';
 import type { DiskFile } from '../base/ports.ts';
 import { BboltReader, type BboltSource } from './reader.ts';
 
-/** Throws `BboltError` if it is not a bbolt file, and a plain `Error` if it is truncated. */
+/** Opens a bbolt file. Throws `BboltError` for another format, and `Error` if it is truncated. */
 export async function openBboltFile(file: Pick<DiskFile, 'size' | 'read'>): Promise<BboltReader> {
   const reader = await BboltReader.open(inBlocks(file));
   const size = await file.size();

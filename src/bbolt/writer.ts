@@ -48,7 +48,7 @@ export interface BboltTotals {
   readonly pages: number;
 }
 
-/** What is known of buckets before they are written. Bytes are those of keys and values. */
+/** The totals from which a file's size is estimated. `bytes` counts keys and values. */
 interface BucketSizes {
   readonly buckets: number;
   readonly items: number;
@@ -114,7 +114,7 @@ export class BboltWriter {
     this.#root = new Tree(this.#pages, BUCKET_ITEM);
   }
 
-  /** Begins a bucket; names ascend. */
+  /** Begins a bucket. Buckets must be added in ascending order of name. */
   bucket(name: string): void {
     assert(name > this.#name, 'bucket names ascend');
     this.#endBucket();
@@ -124,7 +124,7 @@ export class BboltWriter {
     this.#pages.leaf([label], PAGE_HEADER_BYTES + ELEMENT_BYTES + name.length, BUCKET_ITEM);
   }
 
-  /** Adds an item to the bucket; keys are latin1 and ascend. */
+  /** Adds an item to the current bucket. Keys are latin1 strings, and must be added in order. */
   put(key: string, value: Uint8Array): void {
     this.putRows(oneItem(key, value));
   }
@@ -157,7 +157,7 @@ function oneItem(key: string, value: Uint8Array): PackedRows {
   return PackedRows.of({ from: '', to: '' }, [{ key, value }]);
 }
 
-/** A bucket's value in its parent. */
+/** Encodes a bucket header, the value under which the parent bucket stores the `root` page. */
 function bucketAt(root: number): Buffer {
   const value = Buffer.alloc(BUCKET_HEADER_BYTES);
   writeU64(value, 0, root);

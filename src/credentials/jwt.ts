@@ -30,7 +30,7 @@ import type { Log } from '../log/log.ts';
 interface JwtTokensOptions {
   readonly key: SigningKey;
   readonly ttlMs: number;
-  /** Milliseconds since the epoch. */
+  /** Returns the wall-clock time in milliseconds since the epoch. */
   readonly now: () => number;
   readonly log: Log;
 }
@@ -266,7 +266,7 @@ export function isSigningMethod(name: string): boolean {
   return METHODS.has(name) || name === UNSIGNED;
 }
 
-/** An empty buffer means that the key was not given. Throws `SigningKeyError`. */
+/** Loads a signing method's keys, or throws `SigningKeyError`. An empty buffer means no key. */
 export function openSigningKey(name: string, publicPem: Buffer, privatePem: Buffer): SigningKey {
   const found = METHODS.get(name);
   if (found === undefined) {

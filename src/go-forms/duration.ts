@@ -19,7 +19,7 @@ const unitNanoseconds: ReadonlyMap<string, bigint> = new Map([
 
 const INT64_MAX = (1n << 63n) - 1n;
 
-/** Milliseconds, or null when Go's time.ParseDuration would refuse the text. */
+/** Parses a duration into milliseconds. Returns null if Go's time.ParseDuration would fail. */
 export function parseDuration(text: string): number | null {
   const match = /^([+-]?)(.*)$/s.exec(text);
   const negative = match?.[1] === '-';
@@ -47,7 +47,7 @@ export function parseDuration(text: string): number | null {
   return negative ? 0 - magnitude : magnitude;
 }
 
-/** As Go's Duration.String: "1m0s", "1.05ms", "0s". */
+/** Formats milliseconds as Go's Duration.String does: "1m0s", "1.05ms", "0s". */
 export function goDuration(milliseconds: number): string {
   const nanoseconds = BigInt(Math.round(milliseconds * NS_PER_MS));
   if (nanoseconds === 0n) return '0s';

@@ -35,15 +35,21 @@ interface LessorOptions {
 export interface LeaseView {
   readonly id: LeaseId;
   readonly ttlSeconds: number;
-  /** The remaining TTL in seconds at the last checkpoint; 0 if none, or if renewed here since. */
+  /**
+   * The remaining TTL in seconds at the last lease checkpoint. It is 0 if there was no checkpoint,
+   * or if this member has renewed the lease since.
+   */
   readonly remainingTtl: number;
-  /** The last checkpoint that this member proposed (0 clears), until it is applied; else null. */
+  /**
+   * The remaining TTL of the checkpoint that this member last proposed, or null once that is
+   * applied. A TTL of 0 proposes to clear the checkpoint.
+   */
   readonly proposedTtl: number | null;
   readonly keys: ReadonlySet<Key>;
 }
 
 interface TimeToLive {
-  /** Negative if the lease has expired but is not yet revoked. */
+  /** The time until the lease expires; negative if it has expired but is not yet revoked. */
   readonly remainingMs: number;
   readonly grantedTtl: number;
   readonly keys: readonly Key[];
@@ -66,7 +72,7 @@ interface Lease extends LeaseView {
   readonly storedTtl: number;
   remainingTtl: number;
   proposedTtl: number | null;
-  /** Infinite unless this lessor is primary. */
+  /** The monotonic time at which the lease expires; infinite unless this lessor is the primary. */
   expiryMs: number;
   readonly keys: Set<Key>;
   /** Renewals waiting for this expired lease to be revoked. Usually null. */
@@ -75,7 +81,7 @@ interface Lease extends LeaseView {
 
 const NO_WAITERS: readonly Waiter[] = [];
 const FOREVER = Number.POSITIVE_INFINITY;
-/** Stale heap entries tolerated beyond one per lease, before the heap is rebuilt. */
+/** The expiry heap is rebuilt once it has this many entries more than twice the lease count. */
 const STALE_ENTRIES_MAX = 1024;
 
 export class Lessor {
@@ -188,7 +194,7 @@ export class Lessor {
     return leases.map(({ id }) => id);
   }
 
-  /** Returns false if the lease is missing. The caller must detach the key from its old lease. */
+  /** Attaches a key, or returns false if the lease is missing. Detaching is up to the caller. */
   attach(id: LeaseId, key: Key): boolean {
     const lease = this.#leases.get(id);
     lease?.keys.add(key);
@@ -206,7 +212,7 @@ export class Lessor {
     if (nowMs >= lease.expiryMs) return { case: 'expired' };
     this.#renewals++;
     if (lease.proposedTtl) reached('a renewal overtakes a checkpoint');
-    // Other members keep their checkpoint until they apply one with a remaining TTL of 0.
+    // Clear the checkpoint locally. Other members keep theirs until they apply a checkpoint of 0.
     lease.remainingTtl = 0;
     extend(lease, nowMs);
     return { case: 'renewed', ttlSeconds: lease.ttlSeconds };
@@ -350,7 +356,8 @@ function newLease(id: LeaseId, storedTtl: number, ttlSeconds: number, remainingT
 }
 
 function extend(lease: Lease, nowMs: number): void {
-  // Safety: `promote` may have set a later expiry, which covers renewals by the previous leader.
+  // Safety: never shorten a lease. `promote` may have set a later expiry, to cover renewals that
+  // the previous leader acknowledged.
   lease.expiryMs = Math.max(lease.expiryMs, nowMs + lease.ttlSeconds * 1000);
 }
 

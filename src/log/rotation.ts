@@ -59,7 +59,7 @@ export class RotatedFile {
   readonly #bytesMax: number;
   #descriptor: number | null = null;
   #bytes = 0;
-  /** The rest of a line whose beginning could not be removed from the file. */
+  /** The unwritten end of a partly written line, kept if truncating the written part failed. */
   #unfinished: Uint8Array = new Uint8Array(0);
   #closed = false;
   #cleanup: Promise<void> | null = null;

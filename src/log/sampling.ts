@@ -3,7 +3,7 @@
 /** etcd: the first 100 equal messages of a second are written, then every 100th. */
 const SAMPLE_FIRST = 100;
 const SAMPLE_THEREAFTER = 100;
-/** Limit: distinct messages counted within one second; beyond it all are written. */
+/** Limit: the most distinct messages tracked per second. Further messages are not sampled. */
 const SAMPLED_MESSAGES_MAX = 4096;
 
 export function sampler(now: () => number): (level: string, msg: string) => boolean {
@@ -21,7 +21,7 @@ export function sampler(now: () => number): (level: string, msg: string) => bool
   };
 }
 
-/** How many lines with the same message are written in a row, before the rate applies. */
+/** The token bucket's size: how often a message can be logged before it is rate-limited. */
 const BURST_LINES = 100;
 const LINE_MS = 5000;
 
@@ -47,7 +47,7 @@ export function throttle(now: () => number): (msg: string) => number | null {
       bucket = { tokens: BURST_LINES, refilledMs: nowMs, suppressed: 0 };
       buckets.set(msg, bucket);
     }
-    // The wall clock may be set back.
+    // Clamp the elapsed time, because the wall clock may have been set back.
     const elapsedMs = Math.max(0, nowMs - bucket.refilledMs);
     bucket.tokens = Math.min(BURST_LINES, bucket.tokens + elapsedMs / LINE_MS);
     bucket.refilledMs = nowMs;

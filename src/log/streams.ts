@@ -26,7 +26,7 @@ const NON_BLOCKING = constants.O_WRONLY | constants.O_NONBLOCK | constants.O_NOC
 const IS_LINUX = process.platform === 'linux';
 const standard = new Map<Standard, WriteQueue>();
 
-/** After `2>&1` both streams share a queue, so that no line starts in the middle of another. */
+/** Returns the queue for stdout or stderr. After `2>&1` they share one, so lines do not mix. */
 export function standardQueue(descriptor: Standard): WriteQueue {
   let queue = standard.get(descriptor);
   if (queue === undefined) {
@@ -46,7 +46,8 @@ function nonBlocking(descriptor: Standard, stats: BigIntStats): number {
     const path = `/proc/self/fd/${descriptor}`;
     if (!readlinkSync(path).endsWith('/ptmx')) return openSync(path, NON_BLOCKING);
   } catch {
-    // Not Linux, a socket, or another user's pipe. Node's own stream makes those non-blocking.
+    // Reopening fails outside Linux, for a socket, and for another user's pipe. In those cases,
+    // accessing Node's own stream makes the descriptor non-blocking.
     if (!isTerminal)
       return (descriptor === STDOUT ? process.stdout : process.stderr).fd ?? descriptor;
   }

@@ -3,7 +3,7 @@
  * take at once is queued and retried. Unlike a stream's buffer, the queue can also be drained
  * synchronously, which an exiting process needs.
  *
- * Limit: none of its own. Callers look at `bytes`, and then drop, refuse or wait.
+ * Limit: the queue is unbounded. Callers check `bytes`, and then drop, refuse or delay writes.
  */
 
 import { fstatSync, writeSync } from 'node:fs';
@@ -11,18 +11,18 @@ import timers from 'node:timers';
 import { detached } from '../base/copy-pool.ts';
 import { monotonicMs } from '../base/host.ts';
 
-// Captured at load: fake timers replace it.
+// The real `setTimeout`, captured at load because a test's fake timers would replace it.
 const { setTimeout } = timers;
 
-/** The pause before a retry doubles while the reader takes nothing. */
+/** The bounds of the retry backoff, which doubles while the descriptor accepts no bytes. */
 const RETRY_MS_MIN = 0.05;
 const RETRY_MS_MAX = 50;
-/** A reader that is this far behind counts as stalled. */
+/** The reader counts as stalled once the oldest queued write has waited this long. */
 const STALL_MS = 1000;
 /** How long to wait for each slow reader when the process exits. */
 export const EXIT_WAIT_MS = 1000;
 
-/** Called once, possibly before `write` returns; `null` means written. Must not throw. */
+/** A write's callback. It is called once, possibly before `write` returns, and must not throw. */
 export type Done = (error: NodeJS.ErrnoException | null) => void;
 
 interface Entry {
@@ -36,7 +36,7 @@ interface Entry {
 /** Queues with a retry pending. */
 const behind = new Set<WriteQueue>();
 
-/** Gives slow readers a last chance. It runs at exit; call it before exiting by a signal. */
+/** Blocks briefly to flush all queues. It runs on exit; call it before exiting by a signal. */
 export function drainQueues(): void {
   for (const queue of behind) queue.drain(0, EXIT_WAIT_MS);
 }
@@ -48,7 +48,9 @@ export class WriteQueue {
   #last: Entry | null = null;
   #bytes = 0;
   #retryMs = RETRY_MS_MIN;
-  /** The rest of a write that failed halfway. It precedes the next one, to keep lines whole. */
+  /**
+   * The rest of a write that failed halfway. It is written first next time, to keep lines whole.
+   */
   #torn: Uint8Array = new Uint8Array(0);
 
   constructor(descriptor: number) {
@@ -71,12 +73,15 @@ export class WriteQueue {
     this.#retryLater();
   }
 
-  /** Calls `done` after everything that is queued now. */
+  /** Calls `done` once the writes that are now queued have finished. */
   afterQueued(done: () => void): void {
     this.write(new Uint8Array(0), done);
   }
 
-  /** Resolves after everything that is queued now, or once the reader stalls. Null: no wait. */
+  /**
+   * Resolves once the writes that are now queued have finished, or the reader stalls. Returns null
+   * if the queue is empty or already stalled.
+   */
   written(): Promise<void> | null {
     if (this.#first === null || this.#isStalled()) return null;
     return new Promise((resolve) => {
@@ -97,7 +102,7 @@ export class WriteQueue {
     }
   }
 
-  /** Fails what is queued, so that the descriptor can be closed. */
+  /** Fails all queued writes with `error`, so that the descriptor can be closed. */
   abort(error: Error): void {
     while (this.#first !== null) this.#finish(this.#first, error);
   }
@@ -128,7 +133,7 @@ export class WriteQueue {
 
   #writeTorn(): void {
     const stats = fstatSync(this.#descriptor);
-    // An operator who has emptied the file to make room has removed the line's beginning too.
+    // If an operator has emptied the file, the start of the torn line is gone, so drop its rest.
     if (stats.isFile() && stats.size === 0) this.#torn = new Uint8Array(0);
     while (this.#torn.length > 0)
       this.#torn = this.#torn.subarray(writeSync(this.#descriptor, this.#torn));

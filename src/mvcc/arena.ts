@@ -28,7 +28,7 @@ export interface Relocatable {
   move(): void;
 }
 
-/** Configurable so that tests can use smaller sizes. */
+/** The arena's size limits. Tests pass smaller ones. */
 interface ArenaSizes {
   readonly blockBytesMax: number;
   /** Wasted bytes that are tolerated in addition to half of the live bytes. */

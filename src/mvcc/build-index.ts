@@ -25,7 +25,7 @@ export interface KeyIndex {
   readonly tree: Tree;
   /** The newest main revision among the rows; 0 if there are none. */
   readonly revision: Revision;
-  /** The number of rows of bucket `key` that were read to build the index. */
+  /** The number of rows that were read from bucket `key` to build the index. */
   readonly rowsRead: number;
   /** The chunks of the checkpoint from which the index was loaded, if any. */
   readonly chunks: readonly CheckpointChunk[];
@@ -66,7 +66,7 @@ export class IndexBuilder implements KeyIndex {
     this.revision = initial.revision;
   }
 
-  /** Rows must arrive in order. Revisions that the index already has are skipped. */
+  /** Indexes a row, unless the index already has its revision. Rows must arrive in order. */
   add(row: Row): void {
     const { main, sub, tombstone } = parseRecordKey(row.key);
     this.#add(main, sub, tombstone, row.value);

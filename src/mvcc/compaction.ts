@@ -60,7 +60,9 @@ export interface FinishedCompaction {
   readonly rowsDeleted: number;
   /** The hash of the rows before any was deleted; `null` if it was skipped or abandoned. */
   readonly hash: number | null;
-  /** False if the previous compaction had not finished, or this one was interrupted. */
+  /**
+   * Whether a hash was wanted: the previous compaction had finished and this one was not resumed.
+   */
   readonly hashKept: boolean;
 }
 
@@ -157,7 +159,7 @@ export class Compactor {
     };
   }
 
-  /** Resolves when nothing below `revision` is held, or the signal is aborted. */
+  /** Resolves when no read pins a revision below `revision`, or when `signal` aborts. */
   #whenFree(revision: Revision, signal: AbortSignal): Promise<void> {
     return new Promise((resolve) => {
       const check = (): void => {

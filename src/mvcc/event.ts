@@ -10,9 +10,9 @@ export interface Event {
   readonly key: Key;
   /** Main revision of the change. */
   readonly revision: Revision;
-  /** 0 for a deletion. */
+  /** The revision that created the key; 0 for a deletion. */
   readonly createRevision: Revision;
-  /** 0 for a deletion. */
+  /** The key's version after the change; 0 for a deletion. */
   readonly version: number;
   readonly lease: LeaseId;
   /** The encoded `KeyValue`. For a deletion it has only `key` and `mod_revision`. */

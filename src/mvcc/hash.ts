@@ -18,27 +18,28 @@ export interface HashResult {
   readonly hash: number;
   /** The last revision that the hash covers. */
   readonly hashRevision: Revision;
-  /** -1 on a store that was never compacted. */
+  /** The compact revision at which the hash was computed; -1 if the store was never compacted. */
   readonly compactRevision: Revision;
   /** The store's revision when hashing began, after any earlier hashes had finished. */
   readonly currentRevision: Revision;
   /**
-   * etcd: while no key exists, compacted records count until they are deleted. The hash then depends
-   * on the progress of the compaction, and on the tombstones that the version of etcd keeps.
+   * Set if the hash may include compacted records. etcd: while no key exists, they are hashed until
+   * they are deleted, so the hash depends on the compaction's progress and on which tombstones that
+   * version of etcd keeps.
    */
   readonly countsCompacted?: true;
 }
 
 type Comparable = Pick<HashResult, 'hash' | 'compactRevision' | 'countsCompacted'>;
 
-/** What two members' hashes of one revision say about their keys. */
+/** Decides from two members' hashes at one revision whether the members have the same keys. */
 export function compareHash(own: Comparable, other: Comparable): 'same' | 'different' | 'unknown' {
   if (own.compactRevision !== other.compactRevision) return 'unknown';
   if (own.hash === other.hash) return 'same';
   return own.countsCompacted === true ? 'unknown' : 'different';
 }
 
-/** Sorts members' hashes into groups that show the same keys at the same revision. */
+/** Groups the members' hashes that agree in revision, compact revision and value. */
 export function groupByHash<T extends Comparable & { readonly hashRevision: Revision }>(
   hashes: readonly T[],
 ): readonly (readonly T[])[] {
@@ -117,7 +118,7 @@ export class CompactionHashes {
     return this.#hashes.find((hash) => hash.revision === revision) ?? null;
   }
 
-  /** Oldest first. */
+  /** Returns the stored hashes, oldest first. */
   all(): readonly CompactionHash[] {
     return this.#hashes;
   }

@@ -1,7 +1,7 @@
 /**
- * The latest reads of history from the backend. Watchers that catch up from the same revision share
- * one read, and a watcher that takes a read in several batches finds it again, although watchers at
- * other revisions were served in between.
+ * An LRU cache of event history read from the backend. Watchers that catch up from the same
+ * revision share one read. A watcher that consumes a read in several batches reuses it, even if
+ * watchers at other revisions were served in between.
  */
 
 import { limits } from '../base/limits.ts';
@@ -9,7 +9,7 @@ import type { Revision } from '../base/types.ts';
 import { EventsByKey, type History } from './history.ts';
 import { bytesOf } from './recent-events.ts';
 
-/** A lookup visits every read. */
+/** The maximum number of cached reads. It is small because a lookup is a linear search. */
 const READS_MAX = 64;
 
 interface Read {
@@ -19,7 +19,7 @@ interface Read {
 }
 
 export class HistoryCache {
-  /** In the order of their last use, oldest first. */
+  /** The cached reads, least recently used first. */
   readonly #reads = new Set<Read>();
   #bytes = 0;
 
@@ -34,7 +34,7 @@ export class HistoryCache {
     return null;
   }
 
-  /** Indexes a read that began at revision `from`, and keeps it if it fits. */
+  /** Indexes by key the history read from revision `from`, and caches it if it fits. */
   add(from: Revision, history: History): EventsByKey {
     const read = { from, events: new EventsByKey(history), bytes: bytesOf(history.events) };
     if (read.bytes > limits.watchHistoryBytesMax) return read.events;

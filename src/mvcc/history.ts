@@ -84,8 +84,8 @@ export class EventsByKey {
   }
 
   /**
-   * Returns the events in `range` at or after revision `from`, in revision order. They end before
-   * a further revision whose first event would exceed `bytesMax`.
+   * Returns the events in `range` at or after revision `from`, in revision order. After the first
+   * revision, it stops before any revision whose first event would take the total over `bytesMax`.
    */
   within(range: Interval, from: Revision, bytesMax = Number.POSITIVE_INFINITY): History {
     const last = this.#last;
@@ -113,8 +113,8 @@ export class EventsByKey {
       this.#search((i) => (all[this.#sorted[i] ?? 0]?.key ?? '') < key);
     const start = firstAt(range.from);
     const end = range.to === '' ? all.length : firstAt(range.to);
-    // The index sorts all events of the range for each batch. For a watcher that takes many events
-    // in small batches, that would be quadratic, so we walk on from its revision instead.
+    // Using `#sorted` means sorting all of the range's events for each batch, which is quadratic
+    // for a watcher that takes many events in small batches. Scan in revision order instead.
     if (mayStopEarly && (end - start) ** 2 > all.length) {
       for (let i = this.#search((i) => (all[i]?.revision ?? 0) < from); i < all.length; i++) {
         const event = all[i];

@@ -30,7 +30,7 @@ function chunkRow(id: number): RowKey {
   return `${MANIFEST_ROW}${u64Key(id)}` as RowKey;
 }
 
-/** Configurable so that simulations and tests can use smaller sizes. */
+/** The size thresholds of checkpoints. Simulations and tests pass smaller ones. */
 export interface CheckpointSizes {
   /** No checkpoint is started until startup would have to read more rows than this. */
   readonly rowsMin: number;
@@ -40,8 +40,8 @@ export interface CheckpointSizes {
 
 const SIZES: CheckpointSizes = { rowsMin: 20_000, chunkBytes: 1024 * 1024 };
 /**
- * Bounds write amplification: each change pays for this many bytes of the last checkpoint, and the
- * next waits until all are paid. After a full rewrite, that takes about one change per eight keys.
+ * Bounds write amplification: the next checkpoint waits for one change per this many bytes that the
+ * last checkpoint cost. After a full rewrite, that is about one change per eight keys.
  */
 const CHECKPOINT_BYTES_PER_CHANGE = 640;
 /** The cost of checking an unchanged leaf, expressed in bytes written. */
@@ -99,7 +99,10 @@ export class IndexCheckpoints {
   #completeBytes = 0;
   /** The first key of the next chunk; null after the last chunk. */
   #next: Key | null = null;
-  /** Rows that startup would replay after the complete checkpoint, and after the one under way. */
+  /**
+   * The number of rows written since the complete checkpoint began, which startup would replay, and
+   * the same count for the checkpoint in progress.
+   */
   #rowsToReplay: number;
   #rowsToReplayNext = 0;
   /** Changes since the checkpoint last advanced. */
@@ -258,7 +261,7 @@ export class IndexCheckpoints {
     return { value, keys };
   }
 
-  /** Whether to reuse the chunk at `leaf`. Small chunks are merged instead, lest they pile up. */
+  /** Whether to reuse the chunk at `leaf`. Small chunks are merged so that they do not pile up. */
   #isWorthKeeping(leaf: Leaf): boolean {
     const same = this.#unchangedChunkAt(leaf);
     return same !== null && same.chunk.bytes * 2 >= this.#sizes.chunkBytes;

@@ -54,7 +54,7 @@ export interface KeyEntry extends KeyState {
   history: number[] | null;
   /** The length of `history`, or 0. Cheaper than `history`, which may allocate an array. */
   readonly historyLength: number;
-  /** Adds the newest revision to the history, before another one takes its place. */
+  /** Appends the newest revision to `history`. Call it before recording a newer revision. */
   archive(): void;
 }
 

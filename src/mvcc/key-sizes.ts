@@ -39,7 +39,7 @@ export function readKeySizes(
   const measure = (entry: KeyEntry, key: Key): KeySize => {
     const isResumed = key === request.key && keyRevision > 0;
     const live = visibleAt(entry, revision);
-    // The index still has older revisions while a compaction is running.
+    // Skip compacted revisions, which stay in the index until the compaction has trimmed it.
     const oldest = Math.max(0, floor(entry, compacted));
     const size = { key, liveBytes: 0, historyBytes: 0 };
     let last = Number.NEGATIVE_INFINITY;

@@ -32,7 +32,7 @@ const NUMBER_BYTES = 8;
 const HINT_BYTES = 4;
 /** Fixed bytes per key, excluding the text area. */
 const KEY_BYTES = RECORD_BYTES + HINT_BYTES;
-/** Numbers in the header that `pack` writes before the records. */
+/** The number of float64 fields in the header that `pack` writes before the records. */
 const HEAD_NUMBERS = 5;
 
 /** A history of at least this many numbers is kept in an array, which grows in place. */
@@ -339,7 +339,7 @@ export class Leaf implements Relocatable {
     }
     const capacity = Math.min(LEAF_KEYS_MAX, length + SPARE_RECORDS);
     const textCapacity = Math.ceil((text / Math.max(1, length)) * capacity);
-    // Add a quarter: if one history has grown, others probably will.
+    // When the text area grows, add 25%: if one key's history has grown, others probably will.
     const needed = more === 0 ? text : text + (text >>> 2) + more;
     const size = capacity * KEY_BYTES + Math.max(textCapacity, needed);
     const block = this.arena.allocate(size);
@@ -373,7 +373,9 @@ export class Leaf implements Relocatable {
     this.arena.defragment(size);
   }
 
-  /** Allocates room in this empty leaf for 64 keys, as long in total as the given leaf's keys. */
+  /**
+   * Allocates space in this empty leaf for 64 keys of the same total length as the given leaf's.
+   */
   reserveFor({ keyLength }: Leaf): void {
     const size = LEAF_KEYS_MAX * KEY_BYTES + keyLength;
     const block = this.arena.allocate(size);
@@ -522,7 +524,7 @@ class PackedEntry implements KeyEntry {
     this.#at = at;
   }
 
-  // These two are methods because Node 26 calls into the runtime for every use of a private getter.
+  // `#view` and `#record` are methods because Node 26 makes a runtime call for each private getter.
   #view(): DataView {
     return this.#leaf.block.view;
   }

@@ -45,13 +45,13 @@ export interface ReadOptions {
   readonly key: Key;
   /** If empty, only `key` is read. A single zero byte selects every key from `key` on. */
   readonly rangeEnd: Key;
-  /** 0 or below means the current revision. */
+  /** The revision to read at; 0 or below means the current revision. */
   readonly revision: Revision;
-  /** 0 or below means no limit. */
+  /** The maximum number of keys to return; 0 or below means no limit. */
   readonly limit: number;
-  /** A `SortOrder`. */
+  /** The sort direction, as a value of the `SortOrder` enum. */
   readonly sortOrder: number;
-  /** A `SortTarget`. */
+  /** The field to sort by, as a value of the `SortTarget` enum. */
   readonly sortTarget: number;
   readonly keysOnly: boolean;
   readonly countOnly: boolean;
@@ -91,22 +91,22 @@ export interface RangeResult {
 
 export interface RangeSource {
   readonly tree: Tree;
-  /** The revision at which the tree counts live keys. It may belong to an open transaction. */
+  /** The revision that the tree's key counts reflect, which may be that of an open transaction. */
   readonly newest: Revision;
   readonly rows: Rows;
 }
 
-/** The memory of one read, which may have several ranges. Each of its steps adds to it. */
+/** The memory used so far by one read request, summed over all of its ranges. */
 export interface ReadSize {
   bytes: number;
-  /** What its long ranges expect to take in all, judging by their first steps. */
+  /** The estimated total bytes of the multi-step ranges, extrapolated from their first steps. */
   forecast: number;
 }
 
-/** What the object of a pair or a hit takes. */
+/** The estimated memory overhead of the object for one key-value pair or `Hit`. */
 const PAIR_OVERHEAD_BYTES = 100;
 
-/** The memory that a pair takes in a result. A missing pair takes none. */
+/** Estimates the memory that a key-value pair uses in a result; 0 if `kv` is undefined. */
 export function pairBytes(kv: EncodedKeyValue | undefined): number {
   return kv === undefined ? 0 : kv.length + PAIR_OVERHEAD_BYTES;
 }
@@ -203,7 +203,9 @@ class Selection {
     this.#sorting = sortingOf(options);
   }
 
-  /** Returns how many bytes it has read. */
+  /**
+   * Adds a key if it passes the filters. Returns the size of the row read to sort by value, or 0.
+   */
   add(entry: KeyEntry, at: Position): number {
     const hit = hitAt(this.#pairs, this.#options, entry, at);
     const bytes = hit.row?.length ?? 0;
@@ -214,7 +216,7 @@ class Selection {
     return bytes;
   }
 
-  /** Call it after each step, so that hits beyond the limit release their rows early. */
+  /** Sorts the new hits. Call it after each step, to free the hits beyond the limit early. */
   sort(): void {
     if (this.#sorting === null) return;
     this.#sorting.add(this.#hits);
@@ -330,7 +332,7 @@ export interface RangeChunk {
   readonly kvs: EncodedKeyValue[];
   /** The key at which to continue; `null` at the end of the range. */
   readonly next: Key | null;
-  /** True if `pairsMax` was reached and `next` is another visible key. */
+  /** Whether the chunk stopped at `pairsMax` although the range has another visible key. */
   readonly isFull: boolean;
 }
 
@@ -419,7 +421,7 @@ function passes(options: ReadOptions, hit: Hit): boolean {
   );
 }
 
-/** Returns a sorter that keeps ties in key order, or `null` if the scan, by key, suffices. */
+/** Returns a sorter that keeps ties in key order, or `null` if the sort target is the key. */
 function sortingOf(options: ReadOptions): BatchSorter<Hit> | null {
   const sign = isDescending(options) ? -1 : 1;
   const max = options.limit > 0 ? options.limit : Number.POSITIVE_INFINITY;

@@ -112,8 +112,8 @@ export class KvStore {
     this.#yieldToLoop = options.yieldToLoop;
     this.#revision = index.revision;
     this.#compactRevision = Math.max(finished, scheduled);
-    // The compact revision may exceed all rows: older etcd versions delete a tombstone at that
-    // revision, and a salvage may skip revisions.
+    // The compact revision may be above the newest row's revision: older etcd versions delete a
+    // tombstone at the compact revision, and a salvage may skip revisions.
     this.#revision = Math.max(this.#revision, this.#compactRevision, FIRST_REVISION);
     this.#source = { tree: index.tree, newest: this.#revision, rows };
     this.#compactor = new Compactor(
@@ -158,7 +158,7 @@ export class KvStore {
     return this.#revision;
   }
 
-  /** -1 when never compacted. */
+  /** The revision of the last compaction; -1 if the store was never compacted. */
   get compactRevision(): Revision {
     return this.#compactRevision;
   }
@@ -416,7 +416,7 @@ export class KvStore {
     try {
       const kept = await this.#keptAt(hashRevision, compactRevision);
       const hasher = new Hasher({ compactRevision, kept });
-      // Records that are written meanwhile lie above the hashed revision.
+      // Concurrent writes do not affect the hash, because their revisions are above this range.
       const range = { from: keyRecords.from, to: firstRowOf(hashRevision + 1), isTransient: true };
       await visitPages(this.#rows, range, (rows) => {
         signal?.throwIfAborted();

@@ -57,7 +57,7 @@ export class Sweep {
   #batchRows = 0;
   /** The value of `#written.rows` at the previous step, or `null` before the first step. */
   #writtenAtLastStep: number | null = null;
-  /** The rows that remain to be processed to make up for the writes during the last wait. */
+  /** How many more rows the sweep must process without yielding, to catch up with the writes. */
   #catchUpRows = 0;
   /** Key of the last row that a scan has processed. `byIndex` skips rows up to it. */
   #lastRow = '';
@@ -112,7 +112,10 @@ export class Sweep {
     return true;
   }
 
-  /** Sweeps without reading large values, for a resumed job, whose index may be trimmed already. */
+  /**
+   * Deletes rows by a scan that skips large values. A resumed job needs this, because the index may
+   * no longer list the rows to delete.
+   */
   async byOutlines(revision: Revision, kept: KeptRecords, run: Run): Promise<void> {
     for await (const step of this.#deps.rows.walk({ ...upTo(revision), outlines: true })) {
       await this.#sweep(step, kept, null, run);
@@ -155,7 +158,9 @@ export class Sweep {
     });
   }
 
-  /** Runs `work` in batches. Pass `yieldToLoop` if `work` is slow, to yield within batches too. */
+  /**
+   * Runs `work` in batches of rows. With `yieldToLoop`, for slow work, it also yields mid-batch.
+   */
   async #inBatches(
     length: number,
     run: Run,

@@ -449,7 +449,7 @@ function upperBound(keys: readonly string[], key: string): number {
   return low;
 }
 
-// For a few dozen entries a loop beats splice, which makes an array for what it removes.
+// Inserts with a loop, which for a few dozen items is faster than `splice` and its result array.
 function insertAt<T>(array: T[], at: number, item: T): void {
   array.push(item);
   for (let i = array.length - 1; i > at; i--) array[i] = array[i - 1] as T;

@@ -10,11 +10,11 @@
  * Lagging watchers are grouped by the span of revisions that they need next. Groups are served
  * round-robin, so a watcher far behind does not delay those that lag a little.
  *
- * A read of history covers twice the revisions that its watcher got through since the read before.
+ * Each read of history covers twice as many revisions as its watcher consumed since the last read.
  * So the cost of catching up is linear in the events, however few a sink takes at a time, and even
  * if other watchers push the read out of the cache.
  *
- * With an `OrderPolicy`, the hub does as etcd: a live watcher gets each revision by itself,
+ * With an `OrderPolicy`, the hub imitates etcd: a live watcher gets each revision separately,
  * watchers are served in any order, and one that starts in the past waits for the next sync.
  *
  * Invariant: a live watcher has received all its events up to the store's revision, except between
@@ -35,7 +35,9 @@ import { RecentEvents } from './recent-events.ts';
 import type { KvStore } from './store.ts';
 
 export interface WatchSink {
-  /** Asks for catch-up batches of about this size, instead of whatever one read has found. */
+  /**
+   * The approximate size limit of a catch-up batch. By default, a batch is a whole history read.
+   */
   readonly catchUpBytesMax?: number | undefined;
   /**
    * Takes the events of whole revisions, in order; the array may be shared among watchers.
@@ -75,7 +77,7 @@ const ETCD_SYNC_MS = 100;
 const ETCD_QUEUED_MAX = 128;
 /** How much history stays cached while no watcher lags. */
 const IDLE_HISTORY_BYTES_MAX = 1024 * 1024;
-/** Makes the first read for a watcher as long as a read can be. */
+/** The initial `readAtRevision`, which gives a watcher's first history read the maximum length. */
 const NEVER_READ = Number.NEGATIVE_INFINITY;
 
 export class WatchHub {
@@ -89,8 +91,8 @@ export class WatchHub {
    */
   readonly #lagging = new Map<number, Set<Watcher>>();
   /**
-   * With an `OrderPolicy`: the watchers that wait for a sync, and each one's responses in this
-   * batch.
+   * Used only with an `OrderPolicy`: the watchers that wait for etcd's periodic sync, and the
+   * number of responses that each watcher got in the current batch.
    */
   readonly #unsynced = new Set<Watcher>();
   readonly #queued = new Map<Watcher, number>();
@@ -232,7 +234,7 @@ export class WatchHub {
       if (watcher.state !== 'live' || watcher.nextRevision > revision) continue;
       const queued = this.#queued.get(watcher) ?? 0;
       if (queued > ETCD_QUEUED_MAX) {
-        // A burst has outrun the goroutine that sends the responses.
+        // etcd: when a burst fills the stream's response channel, the watcher becomes unsynced.
         this.#leaveLive(watcher);
         watcher.nextRevision = revision;
         this.#awaitSync(watcher, orderPolicy);
@@ -391,7 +393,8 @@ export class WatchHub {
       await this.#options.yieldToLoop();
     }
     if (this.laggingCount === 0) this.#history.shrink(IDLE_HISTORY_BYTES_MAX);
-    // Reset now, not when the promise settles: a watcher that lags in between needs a new loop.
+    // Reset this synchronously. If it were reset when the promise settles, a watcher that fell
+    // behind just before then would not start a new catch-up loop.
     this.#catchUp = null;
   }
 
@@ -429,8 +432,8 @@ export class WatchHub {
 
   /**
    * Cancels the watchers that need a compacted revision, and returns the revisions to read for the
-   * others. The first of the group decides how many. The read begins earlier by up to as many, so
-   * that the watchers a little further behind share it.
+   * others. The first remaining watcher determines the read's length. The read is extended
+   * backwards by up to that length, so that watchers slightly further behind can share it.
    */
   #neededBy(group: ReadonlySet<Watcher>): { from: Revision; count: number } | null {
     const { compactRevision } = this.#store;
@@ -455,7 +458,7 @@ export class WatchHub {
     return { from, count: Math.min(first - from + reach, limits.watchCatchUpRevisionsMax) };
   }
 
-  /** Returns false if the watcher is now blocked or cancelled. */
+  /** Delivers a watcher's next batch. Returns false if the watcher is now blocked or cancelled. */
   #deliverHistory(watcher: Watcher, events: EventsByKey): boolean {
     const { range, nextRevision, sink } = watcher;
     const { events: own, next } = events.within(range, nextRevision, sink.catchUpBytesMax);

@@ -47,11 +47,14 @@ interface Owner {
   ended(revision: Revision, changes: number, bytes: number): void;
 }
 
-/** Holds new pairs, which the staged rows and the recent events both drop oldest first. */
+/**
+ * Allocates new key-value pairs. A pool suits them because their holders, the staged rows and the
+ * recent events, both drop them oldest first.
+ */
 const pairPool = new CopyPool();
 
 export class WriteTxn {
-  /** Set if a pair needed only for the response is corrupt. The writes are unaffected. */
+  /** Whether a value read only for the response, such as `prev_kv`, was corrupt. Writes succeed. */
   lacksPair = false;
   readonly #source: RangeSource & { newest: Revision };
   readonly #owner: Owner;
@@ -72,7 +75,7 @@ export class WriteTxn {
     return this.#changes > 0 ? this.#base + 1 : this.#base;
   }
 
-  /** A read at revision 0 or below sees the transaction's own writes. */
+  /** Reads a range. At revision 0 or below, the read sees the transaction's own writes. */
   *range(options: ReadOptions): Steps<RangeResult | EtcdError> {
     try {
       return yield* this.#owner.read(options, this.revision);
@@ -88,7 +91,7 @@ export class WriteTxn {
     return entry !== null && isLive(entry) ? this.#row(entry) : null;
   }
 
-  /** If `wantPrev` is false, the previous pair is not read. */
+  /** Writes a key. If `wantPrev` is false, the previous key-value pair is not read. */
   put(key: Key, value: Uint8Array, lease: LeaseId, wantPrev = true): PutResult {
     assert(!this.#ended, 'a transaction that has ended takes no changes');
     const { tree, rows } = this.#source;

@@ -19,7 +19,10 @@ function pathIn(snapDir: string): string {
   return `${snapDir}/db.digest`;
 }
 
-/** A failed write is only logged. It leaves the next repair with less evidence. */
+/**
+ * Returns a function that stores a digest. A failed write is only logged, because its sole effect
+ * is that the next repair has less to verify against.
+ */
 export function digestWriter(snapDir: string, log: Log): (digest: Uint8Array) => void {
   const path = pathIn(snapDir);
   let hasFailed = false;

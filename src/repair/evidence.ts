@@ -40,7 +40,7 @@ export interface EvidenceSources {
 
 interface Position {
   readonly index: Index;
-  /** No compaction is in progress. */
+  /** Whether the last scheduled compaction had finished. */
   readonly isCompacted: boolean;
 }
 
@@ -86,7 +86,8 @@ export class ReplayCheck {
     const { rows, gaps } = await compareStates(backend, position, state, pace);
     const lost = gaps.size === 0 ? '' : `, where some ${[...gaps].join(' and ')} are lost`;
     this.#evidence.push(`${rows} rows of the damaged backend at index ${index}${lost}`);
-    // Gaps in the keys are tolerated: a wrong or missing write would shift the readable revisions.
+    // Lost rows of bucket `key` do not prevent confirmation, because a wrong or missing write in
+    // the replay would shift the revisions of the rows that are still readable.
     if ([...gaps].every((part) => part === 'keys')) this.#confirmed = index;
   }
 
@@ -222,7 +223,10 @@ export async function compareLostRevisions(
   return isAll;
 }
 
-/** A large value is compared by its checksum, so it need not be readable. */
+/**
+ * Throws a `Mismatch` if the rebuilt `value` differs from the damaged backend's row. A large value
+ * is compared by the checksum in its pointer, so its value file need not be readable.
+ */
 function compareRow({ key, record, pointer }: IntactRow, value: Uint8Array | null): void {
   if (value === null) throw new Mismatch(`it lacks ${nameOf(key)}, which the damaged backend has`);
   if (pointer === null ? payloadOf(record).equals(value) : isValueOf(pointer, value)) return;

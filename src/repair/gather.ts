@@ -26,7 +26,9 @@ const POSITION: KeyRange = { from: metaRows.consistentIndex, to: `${metaRows.con
  * in the order they responded, so an unresponsive donor delays no other and is not asked again.
  */
 export class RowFetcher {
-  /** Connected donors that did not respond: Go's etcd, an earlier release, or too slow. */
+  /**
+   * The connected peers that did not respond: they run Go's etcd or an old release, or are slow.
+   */
   readonly silent = new Set<MemberId>();
   readonly responsive = new Set<MemberId>();
   /** Donors that hold a different value for the same revision. */

@@ -27,7 +27,7 @@ export interface Picked {
 const SEARCH_STEPS_MAX = 200_000;
 const SEARCH_DEPTH_MAX = 16;
 
-/** `offered` must exclude the rows that are still intact in `range`. */
+/** Selects the offered rows that complete `range`. `offered` must exclude its intact rows. */
 export function pickLostRows(
   range: DigestRange,
   offered: readonly Row[],

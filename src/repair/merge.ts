@@ -12,7 +12,7 @@ import type { LostValue } from '../storage/view.ts';
 import { FETCHED_BYTES_MAX, type RowFetcher } from './gather.ts';
 import type { KeyIndexLookup } from './lost-rows.ts';
 
-/** Limit: each gap keeps up to a few hundred records in memory. */
+/** Limit: the most incomplete digest ranges (gaps). Each keeps hundreds of records in memory. */
 const GAPS_MAX = 256;
 const BYTES_PER_STEP = 256 * 1024;
 

@@ -29,9 +29,15 @@ interface OnlineRepairOptions {
   readonly yieldToLoop: () => Promise<void>;
 }
 
-/** Attempts before falling back to a snapshot. A healthy peer flushes a value sooner. */
+/**
+ * The number of attempts to fetch lost values before falling back to a snapshot. That gives a
+ * healthy but lagging peer enough time to flush them.
+ */
 const LAGGING_ATTEMPTS = 4;
-/** Ignored attempts before a peer counts as snapshot-only. A hung peer disconnects sooner. */
+/**
+ * A peer that ignores this many consecutive attempts is assumed to support only snapshots. A peer
+ * that merely hangs is disconnected before then.
+ */
 const SILENT_ATTEMPTS = 3;
 /**
  * A running member's files change, so a plan can fail or be outdated and must be redone. Planning
@@ -54,7 +60,7 @@ export class OnlineRepair {
   readonly #donors: Donors;
   readonly #damage: Error;
   #lost: readonly LostValue[] = [];
-  /** How many of the engine's findings `#lost` accounts for. */
+  /** The number of corruption errors that the engine had found when `#lost` was last computed. */
   #findings = -1;
   #needsRebuild = false;
   #plan: Merge | null = null;
@@ -95,7 +101,10 @@ export class OnlineRepair {
     this.#engine.forgetDamage();
   }
 
-  /** Returns true if no damage is left. Rejects if it is outside value files or too large. */
+  /**
+   * Replaces damaged large values with peers' copies, and returns true if none is left. Rejects if
+   * there is damage outside the value files, or too much to fetch.
+   */
   async #replaceValues(fetcher: RowFetcher, pace: () => Promise<void>): Promise<boolean> {
     const engine = this.#engine;
     do {

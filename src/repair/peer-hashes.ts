@@ -17,7 +17,10 @@ interface Agreement {
   readonly isDisputed: boolean;
 }
 
-/** The donor's own hash shows only that the transfer changed nothing. Rejects with a `Mismatch`. */
+/**
+ * Compares the rebuilt state with the peers' hashes, and rejects with a `Mismatch` if they refute
+ * it. A match with the snapshot's donor proves only that the transfer changed nothing.
+ */
 export async function compareHashes(
   { state, engine, yieldToLoop, signal }: Rebuilding,
   { donor, hash }: Fetched,
@@ -38,7 +41,8 @@ export async function compareHashes(
   if (own instanceof EtcdError) throw own;
   const agreeing: MemberId[] = [];
   const differing: MemberId[] = [];
-  // One at a time, since a Go member applies no write while it hashes. A Go donor is the leader.
+  // Ask one peer at a time, because Go's etcd applies no writes while it hashes. Ask the donor
+  // last: if it runs Go's etcd, it is the leader.
   for (const id of queried.toSorted((a, b) => Number(a === donor) - Number(b === donor))) {
     const theirs = await fetchHashKv(id, own.hashRevision).catch(() => null);
     signal.throwIfAborted();

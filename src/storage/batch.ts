@@ -27,7 +27,9 @@ import {
 import { keysIn, type ValueFile } from './value-files.ts';
 import { SequentialReader } from './value-reader.ts';
 
-/** The units of work between yields, which take a few milliseconds. A small row is one unit. */
+/**
+ * How much work a batch does between yields: a few milliseconds' worth. A small row counts as 1.
+ */
 const WORK_PER_TURN = 2048;
 const WORK_PER_TURN_MAX = 4 * WORK_PER_TURN;
 const LOOKUP_WORK = 10;
@@ -77,12 +79,12 @@ export class Batch {
       return null;
     } catch (error) {
       if (!isCorrupt(error)) throw error;
-      // The remaining values stay where they are, and so does the file.
+      // Stop collecting: the file is kept, with the values that were not moved yet.
       return key === null || isDisposable(key) ? null : error;
     }
   }
 
-  /** Deletes the two outermost keys, so that a compaction of this batch rewrites every table. */
+  /** Deletes the lowest and highest keys, so that LevelDB's compaction rewrites every table. */
   spanAllKeys(): void {
     this.#chain.del(latin1(Keys.START)).del(latin1(Keys.END));
   }

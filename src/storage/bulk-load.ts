@@ -22,7 +22,7 @@ import { ValueFiles } from './value-files.ts';
 
 export type RowSource = AsyncIterable<PackedRows> | Iterable<PackedRows>;
 
-/** Syncs the contents of the new files. The caller must sync `directory` to persist their names. */
+/** Writes the database and syncs its files if `syncs` is set. The caller must sync `directory`. */
 export async function bulkLoad(directory: string, rows: RowSource, syncs: boolean): Promise<void> {
   const metadata = { digests: new Digests(), values: new ValueFiles(directory, syncs) };
   try {

@@ -71,7 +71,7 @@ export class DamagedBackend {
     }
   }
 
-  /** Without digests, missing rows cannot be detected. */
+  /** Whether the digests survived. Without them, missing rows cannot be detected. */
   get hasDigests(): boolean {
     return this.#source.digests !== null;
   }

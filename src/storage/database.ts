@@ -71,7 +71,7 @@ export interface DatabaseOptions extends LevelOptions {
   readonly onDamage: (error: EngineError) => void;
 }
 
-/** Returns false when it needs no more records. */
+/** A callback for each record of a scan. It returns false to stop the scan. */
 type Visitor = (key: RowKey, record: Buffer) => boolean;
 
 export class Database implements DurableRows {
@@ -97,7 +97,7 @@ export class Database implements DurableRows {
     this.#onDamage = options.onDamage;
   }
 
-  /** `isNew` skips validation, for files that were just written. */
+  /** Opens and validates a database. `isNew` skips validation, for files that were just written. */
   static async open(path: string, options: DatabaseOptions, isNew = false): Promise<Database> {
     const level = await Level.open(path, options, isNew);
     let database: Database | undefined;
@@ -144,7 +144,7 @@ export class Database implements DurableRows {
       }
       verifyRecord(this.path, crc32c(stored), record);
       const pointer = pointerOf(record);
-      // Copy the value: a buffer from the binding has 500 bytes of overhead, a pooled one only 150.
+      // Copy the value: a classic-level buffer has 500 bytes of overhead, and a pooled buffer 150.
       return pointer === null
         ? Buffer.from(payloadOf(record))
         : this.#metadata.values.reader.value(pointer);
@@ -177,7 +177,10 @@ export class Database implements DurableRows {
     }
   }
 
-  /** Checks for damage after a miss in bucket `key`: callers ask only for rows in the key index. */
+  /**
+   * Checks for damage when a row of bucket `key` is not found. Such a row should exist, because
+   * callers look up only revisions that the key index lists.
+   */
   #checkMiss(key: RowKey): void {
     const done = (): void => {
       this.#checkingMiss = null;
@@ -292,7 +295,10 @@ export class Database implements DurableRows {
     }
   }
 
-  /** Visits the records of a range. They can be trusted only once the returned promise resolves. */
+  /**
+   * Visits the records of a range. Do not trust them until the promise resolves, because they are
+   * checked against their digest only after the visit.
+   */
   async #visit(range: KeyRange, visit: Visitor): Promise<void> {
     const check = new DigestCheck(this.path, this.#metadata.digests, range);
     let wantsMore = true;
@@ -338,7 +344,7 @@ export class Database implements DurableRows {
   #openView(): { readonly opening: Promise<View>; readonly close: () => Promise<void> } {
     const endReading = this.#beginReading();
     const opening = this.#serialized(() => View.open(this.#level, this.#metadata));
-    // Readers see a failure through `opening`. `close` ignores it.
+    // If the view fails to open, readers get the error from `opening`, and `close` ignores it.
     const opened = opening.catch(() => null);
     let closing: Promise<void> | undefined;
     const close = (): Promise<void> => {

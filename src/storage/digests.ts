@@ -27,7 +27,7 @@ const KEY_BUCKET = buckets.key.letter.charCodeAt(0);
 /** Covers the keys from `from` up to the next digest, within one bucket. */
 export interface Digest {
   readonly from: string;
-  /** No row of the range has a greater key. */
+  /** An upper bound, inclusive, on the row keys in the range. */
   last: string;
   count: number;
   /** The sum of the records' checksums (in bucket `key`, of the keys' checksums), modulo 2^32. */
@@ -62,7 +62,10 @@ export function contentOfValue(keySum: number, value: Uint8Array): number {
   return crc32c(INLINE_KIND, crc32c(value, keySum)) | 0;
 }
 
-/** `sum` is wrong for a large value outside bucket `key`, as the true sum covers its pointer. */
+/**
+ * Returns a row's contribution to its digest. For a large value outside bucket `key`, only
+ * `content` is valid, because the stored `sum` also covers the value's pointer.
+ */
 export function shareOfRow({ key, value }: Row): RowSums {
   const keySum = crc32c(storedKey(key));
   const content = contentOfValue(keySum, value);
@@ -81,7 +84,7 @@ export function shareOfRecord({
   return { sum, content: mixed(contentOf(keySum, record)) };
 }
 
-/** `same keys` means that the keys match, but the digest has no content sum to check the values. */
+/** How rows compare with a digest. `same keys`: it has no content sum to check the values. */
 export type Match = 'same' | 'same keys' | 'other values' | 'other rows';
 
 export function compareWith(digest: Digest, shares: readonly RowSums[]): Match {

@@ -58,7 +58,7 @@ export function isMissing(error: unknown): boolean {
   return fieldOf(error, 'code') === 'ENOENT';
 }
 
-/** Avoids `instanceof Error`, which is false for Node's own errors inside Jest's sandbox. */
+/** Reads an error's field without `instanceof Error`, which is false for Node's errors in Jest. */
 function fieldOf(error: unknown, name: string): unknown {
   return typeof error === 'object' && error !== null ? Reflect.get(error, name) : undefined;
 }

@@ -13,11 +13,12 @@ import { listBackend, readRequired, replaceFile, syncDirectory } from './files.t
 
 export const FORMAT = STORAGE_FORMAT;
 export const FORMAT_FILE = 'FORMAT';
-/** Exists while generation 0 is first written, and is then renamed to FORMAT. */
+/** A marker file that exists while generation 0 is being created, and is then renamed to FORMAT. */
 export const CREATING_FILE = 'CREATING';
 /**
- * Written to CURRENT when generation 0 is removed. Earlier releases take it for a MANIFEST's name
- * and fail. Without CURRENT they would take the directory as new and delete its subdirectories.
+ * The text written to CURRENT when generation 0 is removed. Earlier releases read it as a
+ * MANIFEST's name and fail. Without CURRENT, they would treat the directory as new and delete its
+ * subdirectories.
  */
 const GUARD = `storage-format-${FORMAT}-needs-a-newer-etcd-node\n`;
 /** Matches the files of a generation in any format, so that removing one spares unrelated files. */

@@ -39,7 +39,8 @@ export async function legacyGeneration(path: string): Promise<number> {
     if ((await systemDisk.list(generationPath(path, generation))).includes('current'))
       return generation;
   }
-  // None is marked, so use the oldest. If that were incomplete, its predecessor would still exist.
+  // No generation is marked current, so use the oldest. It is complete, because otherwise its
+  // predecessor would still exist.
   const hasFirst = (await systemDisk.list(path)).some((name) =>
     /^MANIFEST-|\.(ldb|log)$/.test(name),
   );
@@ -57,7 +58,9 @@ export function readLegacyLogs(directory: string, manifest: Manifest): Promise<L
 }
 
 export class LegacyDatabase {
-  /** Damage that went unnoticed under the earlier release. Complete once `rows` has finished. */
+  /**
+   * Descriptions of damage that the earlier release did not detect. `rows` adds them at its end.
+   */
   readonly findings: string[] = [];
   readonly #directory: string;
   readonly #manifest: Manifest;
@@ -117,7 +120,7 @@ export class LegacyDatabase {
     if (found.dangling > 0) {
       this.findings.push(`${found.dangling} deleted records had come back and were dropped`);
     }
-    // Every layout of the totals begins with the number of bytes.
+    // In every release, the totals row begins with the byte count.
     if (totals !== null && u64At(totals, 0) !== found.bytes) {
       const actual = `its ${found.rows} records have ${found.bytes} bytes`;
       this.findings.push(

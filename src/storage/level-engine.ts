@@ -203,7 +203,7 @@ export class LevelEngine implements RepairableEngine {
     try {
       await switchGeneration(this.#path, next.number, this.#options.syncs);
     } catch (error) {
-      // FORMAT may name either generation now, so a further batch could be lost.
+      // FORMAT may now name either generation, so refuse further writes: they could be lost.
       this.#failure = engineError(next.database.path, error, 'failed');
       throw this.#failure;
     }

@@ -47,7 +47,10 @@ export type LevelBatch = ReturnType<Binding['batch']>;
 
 /** The disk space to allow for one LevelDB compaction. If one fails, LevelDB refuses all writes. */
 export const COMPACTION_BYTES_MAX: number = 64 * 1024 * 1024;
-/** Reads are small: the binding retains the last one until the iterator is garbage collected. */
+/**
+ * Iterator reads are small, because the binding holds the last read until the iterator is garbage
+ * collected.
+ */
 const ENTRIES_PER_READ = 128;
 const READ_BYTES_MAX = 1024 * 1024;
 /** Up to this size, reading the logs for a view is cheaper than flushing the memtable. */
@@ -86,11 +89,11 @@ export class Level {
     this.#db = db;
     this.#syncs = syncs;
     this.#lastBatch = lastBatch;
-    // Opening turns the logs into tables.
+    // LevelDB writes its logs to tables when it opens, so the tables now hold every batch.
     this.#lastBatchInTables = lastBatch;
   }
 
-  /** Validates the files first. `isNew` skips that for files that were written just now. */
+  /** Validates the files and opens LevelDB. `isNew` skips validation, for files just written. */
   static async open(path: string, options: LevelOptions, isNew: boolean): Promise<Level> {
     const lastBatch = isNew ? 0 : await validate(path);
     const db = await bindingFor(path, {
@@ -104,7 +107,7 @@ export class Level {
     return this.#db.status === 'open';
   }
 
-  /** Takes no snapshot, so it may run at any time. */
+  /** Reads a record. This takes no LevelDB snapshot, so it is safe during a write. */
   get(key: Buffer): Buffer | undefined {
     const record = this.#db.getSync(key);
     this.#sample ??= record;
@@ -246,7 +249,7 @@ async function validate(path: string): Promise<number> {
     }
     return lastBatch;
   } catch (error) {
-    // Report a lock first: the files of a database in use change, and can look corrupt.
+    // If the database is locked, report that instead: files that are in use can look corrupt.
     await assertUnlocked(path);
     throw error;
   }

@@ -157,7 +157,7 @@ export class MemoryEngine implements Engine {
 }
 
 class MemoryRows implements DurableRows {
-  /** Switched to the engine's own storage when a replacement commits. */
+  /** A replacement's rows start with separate storage, and get the engine's when it commits. */
   storage: Storage;
   readonly #commit: Commit;
   readonly #isClosed: () => boolean;

@@ -79,7 +79,7 @@ export async function copyIntactPrefix(from: string, to: string): Promise<void> 
 async function copyTree(from: string, to: string): Promise<void> {
   await systemDisk.makeDir(to);
   for (const name of await readdir(from)) {
-    // Closing a descriptor of LOCK would release a lock that this process holds on it.
+    // Skip LOCK: copying opens and closes it, which would release this process's POSIX lock on it.
     if (name.toUpperCase() === 'LOCK' || name === 'lost+found') continue;
     const source = join(from, name);
     const target = join(to, name);

@@ -42,9 +42,9 @@ export class ReadAhead {
   /** The last result of `LiveTables.list`, which may be outdated. */
   #tables: readonly BoundedTable[] = [];
   readonly #indexes = new Map<string, BlockIndex>();
-  /** Holds the current block. */
+  /** The decoder that holds the entries of the current table block. */
   #decoder: Decoder | null = null;
-  /** The entry of that block that is expected next. */
+  /** The position in the current block of the entry that is expected next. */
   #next = 0;
   #previousKey = '';
   #streak = 0;
@@ -58,7 +58,7 @@ export class ReadAhead {
     return this.#indexes.size;
   }
 
-  /** The verified value, or `null` if the caller has to look it up. */
+  /** Returns a row's verified value, or `null` if the caller must look it up in LevelDB. */
   get(key: string): Uint8Array | null {
     try {
       const value = this.#take(key);
@@ -151,7 +151,7 @@ export class ReadAhead {
     const keyStart = entries.bounds[2 * at] as number;
     const start = entries.bounds[2 * at + 1] as number;
     const end = entries.bounds[2 * at + 2] as number;
-    // A pointer may be stale, because garbage collection moves large values.
+    // Leave large values to LevelDB: garbage collection moves them, so this pointer may be stale.
     if (bytes[end - TRAILER_BYTES] !== INLINE) return null;
     verifyRecord(this.#path, crc32c(bytes, 0, keyStart, start), bytes, start, end);
     const value = Buffer.allocUnsafe(end - TRAILER_BYTES - start);
@@ -190,7 +190,7 @@ function isMiss(path: string, error: unknown): boolean {
   return code === 'EMFILE' || code === 'ENFILE' || isCorrupt(readError(path, error));
 }
 
-/** A short read needs no check here, because the bytes then fail the caller's validation. */
+/** Reads a byte range. A short read goes unchecked, since it fails the caller's validation. */
 function readRange(fd: number, start: number, end: number): Buffer {
   const bytes = Buffer.allocUnsafe(end - start);
   readSync(fd, bytes, 0, bytes.length, start);

@@ -52,7 +52,7 @@ export function isDisposable(rowKey: string): boolean {
   return rowKey.startsWith('!copy\0');
 }
 
-/** `keySum` is the CRC-32C of the LevelDB key. */
+/** Appends the kind and the checksum to a payload. `keySum` is the CRC-32C of the LevelDB key. */
 export function encodeRecord(keySum: number, payload: Uint8Array, kind: number = INLINE): Buffer {
   const record = Buffer.allocUnsafe(payload.length + TRAILER_BYTES);
   copyBytes(record, 0, payload, 0, payload.length);

@@ -10,8 +10,8 @@ export interface RepairableEngine extends Engine {
   readonly findings: readonly EngineError[];
   forgetDamage(): void;
   /**
-   * Verifies the stored rows, except large values of the index checkpoint. Rejects with the damage,
-   * or with what `pace` rejects with. Damaged large values go to `onLost` instead, if given.
+   * Verifies the stored rows, except large values of the index checkpoint. Rejects if it finds
+   * damage or `pace` rejects. If `onLost` is given, damaged large values are passed to it instead.
    */
   scrub(pace: Pace, onLost?: OnLost): Promise<void>;
   /** Adds the sum of value checksums to digests that predate that field (see `digests.ts`). */

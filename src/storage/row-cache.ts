@@ -88,18 +88,18 @@ export class RowCache {
 /** The admission filter takes at most 1 MiB, enough to remember a million rows. */
 const OFFERED_BITS_MAX = 2 ** 23;
 
-/** One bit for the hash of each row that was offered recently. A collision caches a row early. */
+/** A bitmap of the hashes of recently offered rows. A collision only caches a row too early. */
 class AdmissionFilter {
   readonly #length: number;
   #bits: Uint8Array | null = null;
   #count = 0;
 
-  /** Remembers at least as many rows of 128 bytes as fit into the cache, up to the limit. */
+  /** Sizes the filter for a cache full of 128-byte rows, up to `OFFERED_BITS_MAX`. */
   constructor(cacheBytes: number) {
     this.#length = Math.min(OFFERED_BITS_MAX, 2 ** Math.ceil(Math.log2(64 + cacheBytes / 16)));
   }
 
-  /** Returns whether the hash was there already. */
+  /** Records a hash, and returns whether it was already recorded. */
   add(hash: number): boolean {
     this.#bits ??= new Uint8Array(this.#length / 8);
     const at = (hash & (this.#length - 1)) >>> 3;
@@ -208,7 +208,7 @@ class Generation {
     }
     slots[slot] = hash;
     slots[slot + 1] = this.#pack(key, value);
-    // A quarter of the slots stays free.
+    // Grow the table once it is more than three quarters full. A slot takes two array elements.
     if (++table.used * 8 > slots.length * 3) this.#grow(table);
   }
 

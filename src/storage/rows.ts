@@ -147,7 +147,7 @@ export class RowTable implements StagedRows {
   readonly #engine: DurableRows;
   readonly #cache: RowCache;
   readonly #options: RowTableOptions;
-  /** Holds staged values, except those of the append-only bucket, which their writer pools. */
+  /** Holds copies of staged values. Those of bucket `key` are already pooled by `WriteTxn`. */
   readonly #pool = new CopyPool();
   #staged = new Staged();
   #stagedBytes = 0;
@@ -282,7 +282,7 @@ export class RowTable implements StagedRows {
     const overlay = this.#overlay({ ...range, from });
     let deleted = 0;
     for (const row of overlay) if (row.value === null) deleted++;
-    // Each deleted row hides at most one row of the engine, so this many always suffice.
+    // Fetch one extra row per unflushed deletion, since each can hide one of the engine's rows.
     const limit = range.limit + deleted;
     // With deletions, ignore `bytesMax`. They could hide every row of a page that was cut short,
     // and the caller would take the empty page for the end of the range.
@@ -383,7 +383,7 @@ export class RowTable implements StagedRows {
   /** Rows of the range that the engine may not have yet, sorted; `null` marks a deleted one. */
   #overlay(range: RowRange): readonly RowWrite[] {
     const rows = this.#staged.within(range);
-    // Each staged row hides at most one in flight, so this many always suffice.
+    // Fetch one extra in-flight row per staged row, since each staged row can hide one.
     for (const row of this.#inFlight.within({ ...range, limit: range.limit + rows.length })) {
       if (this.#staged.get(row.key) === undefined) rows.push(row);
     }

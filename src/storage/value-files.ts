@@ -46,7 +46,7 @@ export interface ValueFilesState {
   readonly files: readonly (readonly [number: number, bytes: number, liveBytes: number])[];
 }
 
-/** The file that takes new values. */
+/** The value file to which new values are appended, and its write state. */
 interface Tail {
   readonly file: ValueFile;
   handle: FileHandle | null;
@@ -175,7 +175,7 @@ export class ValueFiles {
     const start = tail.writtenBytes;
     try {
       tail.writtenBytes += (await handle.writev(parts, start)).bytesWritten;
-      // On a nearly full disk a write is short, and only the next one fails.
+      // Retry the rest of a short write. On a nearly full disk, only the retry reports the error.
       while (tail.writtenBytes < tail.file.bytes) {
         const rest = Buffer.concat(parts).subarray(tail.writtenBytes - start);
         tail.writtenBytes += (await handle.writev([rest], tail.writtenBytes)).bytesWritten;

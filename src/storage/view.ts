@@ -37,7 +37,7 @@ const BYTES_PER_STEP = 128 * 1024;
 const CHECKSUM_BYTES = 4;
 const MISMATCH = 'a record does not match its checksum';
 
-/** Called after each step with the bytes read. It slows the reader down, or rejects to stop it. */
+/** Throttles a scan: it is awaited after each step with the bytes read, and rejects to abort. */
 export type Pace = (bytes: number) => Promise<void>;
 
 /** A row whose record is intact, and whose large value is not. */
@@ -83,7 +83,7 @@ export class View {
     this.#digests = digests;
   }
 
-  /** No batch may be in flight until this resolves. */
+  /** Opens a view of the current rows. No batch may be written until this resolves. */
   static async open(level: Level, { digests, values }: Metadata): Promise<View> {
     const pinned = await level.pin();
     const releaseValues = values.pin();

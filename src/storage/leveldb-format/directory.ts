@@ -23,7 +23,7 @@ export const Tag = {
   PREVIOUS_LOG_NUMBER: 9,
 } as const;
 const LEVELS = 7;
-/** Tables verified at once, so that one is read while another is checked. */
+/** The number of tables verified concurrently, so that disk reads overlap with checksumming. */
 const VERIFIERS = 2;
 
 /** A file and the length of its intact prefix. */
@@ -137,7 +137,10 @@ export interface Logs {
   readonly damage: EngineError | null;
 }
 
-/** `isNext` sees the batches in order, and says whether each continues those before it. */
+/**
+ * Reads the batches in LevelDB's logs, up to the first that is damaged or missing. `isNext` is
+ * called for each batch in order, and returns false if there is a gap before it.
+ */
 export async function readLogs(
   directory: string,
   { logNumber }: Manifest,

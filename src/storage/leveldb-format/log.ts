@@ -25,11 +25,14 @@ export interface LogRecord {
 interface ParsedLog {
   /** The records before the first one that is damaged or incomplete. */
   readonly records: readonly LogRecord[];
-  /** True if a record follows the invalid one, which therefore is not a torn write. */
+  /** Whether a valid record follows an invalid one, which means damage and not a torn write. */
   readonly hasHole: boolean;
 }
 
-/** `from` must be 0 or the end of a record. Fragments are joined in place, modifying `file`. */
+/**
+ * Parses a log from offset `from`, which must be 0 or the end of a record. It joins fragments in
+ * place, and so modifies `file`.
+ */
 export function parseLog(file: Buffer, from = 0): ParsedLog {
   const records: LogRecord[] = [];
   let isBroken = false;

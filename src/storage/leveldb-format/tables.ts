@@ -412,7 +412,7 @@ export async function readAtLeast(
   return filled;
 }
 
-/** `end` is where the trailer begins. */
+/** Throws if a block fails its checksum. `end` is the offset of the block's trailer. */
 function verifyBlock(bytes: Buffer, start: number, end: number): void {
   if (bytes.readUInt32LE(end + 1) !== maskedSum(bytes, start, end + 1)) {
     throw damaged('a block does not match its checksum');
@@ -632,7 +632,7 @@ export class Decoder {
   entries: Entries = new Entries();
   /** The last internal key read. The next key is prefix-compressed against it. */
   #key: Memory = memoryOf(Buffer.alloc(KEY_BUFFER_BYTES));
-  /** Length of that key without its 8-byte suffix. */
+  /** The length of `#key` without its 8-byte suffix. */
   #keyBytes = -1;
   /** Whether a version of the current key was already added, so older ones are skipped. */
   #isTaken = false;

@@ -27,7 +27,10 @@ const TABLES_AT_ONCE = 2;
 /** The number of entries between two restart points. LevelDB searches these entries linearly. */
 const RESTART_ENTRIES = 16;
 
-/** The directory must exist and hold no database. `rows` have LevelDB keys, ascending. */
+/**
+ * Creates a database in `directory`, which must exist and hold none. `rows` must have LevelDB keys,
+ * in ascending order.
+ */
 export async function makeDatabase(
   directory: string,
   rows: AsyncIterable<PackedRows>,
