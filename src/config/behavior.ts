@@ -14,7 +14,7 @@ export type BehaviorName = (typeof BEHAVIORS)[number];
 export interface Behavior {
   /** A41: reads move to a new leader, and so do lease calls that wait for the former one. */
   readonly followsNewLeader: boolean;
-  /** A42: writes outlast a leader change, or fail as soon as it is over. */
+  /** A42: a write lost in a leader change is retried; one with an unknown outcome fails early. */
   readonly rescuesWrites: boolean;
   /** A44: a stall of the process does not count against leases. */
   readonly toleratesStalls: boolean;
@@ -26,11 +26,11 @@ export interface Behavior {
   readonly defragmentsOnline: boolean;
   /** A18: a failed `Lock` or `Campaign` always removes its key. */
   readonly leavesLockQueue: boolean;
-  /** A31: a watch ends when its user loses read access. */
+  /** A31: a watch is cancelled when its user loses read access. */
   readonly rechecksWatches: boolean;
   /**
-   * A37, A46, A47, A52: calls, events, expiries and lists have the order of one thread. Without it,
-   * `base/order-policy.ts` varies them by `--ext-order-seed`.
+   * A37, A46, A47, A52: calls, events, expiries and lists keep the fixed order that a single thread
+   * gives them. If this is off, `base/order-policy.ts` varies the order by `--ext-order-seed`.
    */
   readonly keepsOrder: boolean;
   /**
@@ -62,7 +62,7 @@ export function behaviorOf({ extBehaveAs }: { readonly extBehaveAs: string }): B
   return extBehaveAs === '3.7' ? ETCD_BEHAVIOR : OWN_BEHAVIOR;
 }
 
-/** What a call would have met on etcd. Each is passed to `Cancellable.onDeviation`. */
+/** What would have happened to a call on etcd. Each text is passed to `Cancellable.onDeviation`. */
 export const ETCD_OUTCOMES = {
   read: 'failed with "leader changed"',
   write: 'waited for the request timeout, and failed',

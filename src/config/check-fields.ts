@@ -3,7 +3,7 @@
 import { ValueError } from './go-text.ts';
 import { shapeOf } from './options.ts';
 
-/** For each field its type, its allowed values, or null if it is checked elsewhere. */
+/** Maps each field to its type, to its allowed values, or to null if it is checked elsewhere. */
 export type Fields = Readonly<
   Record<
     string,

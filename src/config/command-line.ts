@@ -61,7 +61,7 @@ export type CommandLine =
       /** Whether any logging setting was given explicitly. */
       readonly isLogSet: boolean;
     }
-  /** Write both texts and exit. */
+  /** The caller writes `stdout` and `stderr`, and exits. */
   | {
       readonly kind: 'print';
       readonly stdout: string;
@@ -562,7 +562,7 @@ function gateLines(): string[] {
   });
 }
 
-/** etcd's lines first, because scripts read them by position; then our own. */
+/** Returns the --version text. etcd's lines come first, because scripts read them by position. */
 function versionText(runtime: {
   readonly version: string;
   readonly platform: string;

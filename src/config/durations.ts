@@ -11,7 +11,7 @@ export function millisecondsOf(duration: string | number, what: string): number 
   throw new ValueError(`${what} needs a duration such as '30s' or milliseconds, not ${given}`);
 }
 
-/** Limit: Node fires a longer timer at once, which would inject no delay at all. */
+/** Limit: 24 days. Node fires a much longer timer at once, which would inject no delay at all. */
 const DELAY_MS_MAX = 24 * 24 * 3_600_000;
 
 export function delayOf(duration: string | number): number {

@@ -1,6 +1,7 @@
 /**
- * The configuration file: YAML or JSON, nested as etcd nests it. Unknown keys are ignored as in
- * etcd, with a warning. Type errors have the texts of Go's decoder, in its order of keys.
+ * Reads the configuration file: YAML or JSON, nested as in etcd. Unknown keys are ignored as in
+ * etcd, but with a warning. Type errors have the messages of Go's decoder, and keys are checked in
+ * the same order.
  */
 
 import {
@@ -23,11 +24,11 @@ const CONFIG_BYTES_MAX = MIB;
 const WARNINGS_MAX = 100;
 
 type FileFailure =
-  /** Reported as a failed verification. */
+  /** The caller reports this like any other invalid setting. */
   | { readonly kind: 'error'; readonly message: string }
   /** Printed directly to stderr, because etcd exits here before it has a logger. */
   | { readonly kind: 'print'; readonly message: string }
-  /** etcd: a Go panic, exit code 2. */
+  /** etcd: panics on this input, with exit code 2. */
   | { readonly kind: 'panic'; readonly message: string };
 
 interface FileResult {
@@ -39,7 +40,7 @@ interface FileResult {
   readonly ignored: readonly LogNote[];
 }
 
-/** The blocks, with the Go types that error texts name. */
+/** The file's nested sections, with the Go types that etcd's error messages name. */
 const blocks: ReadonlyMap<string, { readonly goType: string; readonly owner: string }> = new Map([
   ['client-transport-security', { goType: 'embed.securityConfig', owner: 'securityConfig' }],
   ['peer-transport-security', { goType: 'embed.securityConfig', owner: 'securityConfig' }],
@@ -50,7 +51,7 @@ const blocks: ReadonlyMap<string, { readonly goType: string; readonly owner: str
   ['discovery-config.client.auth', { goType: 'clientv3.AuthConfig', owner: 'AuthConfig' }],
 ]);
 
-/** etcd: these live in a second Go struct, which shows in error texts. */
+/** etcd: decodes these keys into a second Go struct, which changes their error messages. */
 const secondStruct: ReadonlySet<string> = new Set([
   'listen-peer-urls',
   'listen-client-urls',
@@ -127,7 +128,7 @@ export function readConfigFile(file: TextFile, draft: Draft): FileResult {
   return { failure: refusal(walk.refused), keys, notes: walk.notes, ignored: walk.ignored };
 }
 
-/** The effective entries: the last of equal keys wins, and `<<` supplies the missing ones. */
+/** Returns a mapping's entries. The last duplicate key wins, and `<<` merges in missing keys. */
 function entriesOf(walk: Walk, map: YamlMapping, prefix: string): YamlEntry[] {
   const entries = new Map<string, YamlEntry>();
   const visited = new Set<YamlMapping>();
@@ -255,7 +256,7 @@ function refusal(refused: ReadonlyMap<FlagName, string>): FileFailure | null {
   return { kind: 'panic', message: `panic: new UniqueURLs should never fail: ${cors}` };
 }
 
-/** The text of Go's JSON decoder for a value of the wrong type. */
+/** Returns the error message of Go's JSON decoder for a value of the wrong type. */
 function typeText(
   value: unknown,
   path: string,

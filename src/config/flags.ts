@@ -36,7 +36,7 @@ interface FlagSpec<V> {
   readonly help: string;
   /** Dotted path in a configuration file; null when a file cannot set it. */
   readonly yaml?: string | null;
-  /** Only a configuration file can set it. */
+  /** Whether the setting exists only in configuration files. */
   readonly fileOnly?: boolean;
 }
 
@@ -73,7 +73,7 @@ function uint64(value: number, help: string): FlagSpec<number> {
   return flag(uint64Kind, value, help);
 }
 
-/** `value` in milliseconds. */
+/** Declares a duration setting, whose default `value` is in milliseconds. */
 function duration(value: number, help: string, extra: Extra = {}): FlagSpec<number> {
   return flag(durationKind, value, help, extra);
 }
@@ -639,7 +639,7 @@ const flags = {
 };
 
 export type FlagName = keyof typeof flags;
-/** Lexical order: the order in which etcd visits its flags. */
+/** All flag names in lexical order, which is the order in which etcd visits its flags. */
 export const flagNames = (Object.keys(flags) as FlagName[]).sort();
 
 type SpecValue<S> = S extends FlagSpec<infer V> ? V : never;

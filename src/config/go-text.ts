@@ -20,7 +20,7 @@ const escapes: ReadonlyMap<string, string> = new Map([
   ['"', '\\"'],
 ]);
 
-/** As Go's %q. */
+/** Quotes a string like Go's %q. */
 export function goQuote(text: string): string {
   const body = text.replace(/[\\"]|\p{C}|(?! )\p{Z}/gu, (character) => {
     const known = escapes.get(character);
@@ -102,7 +102,7 @@ export function parseInteger(text: string, min: bigint, max: bigint): IntegerRes
   return value < min || value > max ? { kind: 'range' } : { kind: 'value', value };
 }
 
-/** The digits in a form BigInt reads, or null. A `_` may stand after a base prefix. */
+/** Rewrites a Go integer literal for `BigInt`, or returns null. `_` may follow a base prefix. */
 function integerDigits(text: string): string | null {
   if (/^(0|[1-9](_?\d)*)$/.test(text)) return text.replaceAll('_', '');
   if (/^0x(_?[0-9a-f])+$/.test(text)) return text.replaceAll('_', '');
@@ -114,7 +114,7 @@ function integerDigits(text: string): string | null {
 const trueTexts: ReadonlySet<string> = new Set(['1', 't', 'T', 'true', 'TRUE', 'True']);
 const falseTexts: ReadonlySet<string> = new Set(['0', 'f', 'F', 'false', 'FALSE', 'False']);
 
-/** Go's strconv.ParseBool; null when it would refuse. */
+/** Parses like Go's strconv.ParseBool. Returns null for invalid input. */
 export function parseBool(text: string): boolean | null {
   if (trueTexts.has(text)) return true;
   return falseTexts.has(text) ? false : null;
@@ -138,7 +138,7 @@ export function durationErrorText(text: string): string {
   return `time: invalid duration ${goQuote(text)}`;
 }
 
-/** As Go's %q of a list. */
+/** Formats a list of strings like Go's %q. */
 export function goList(texts: readonly string[]): string {
   return `[${texts.map(goQuote).join(' ')}]`;
 }

@@ -18,8 +18,8 @@ const YAML_NEXT = /[\r\n]+|$/y;
 const DEPTH_MAX = 3;
 
 /**
- * Returns the mapping, or the offset at which the text departs from the two layouts. A mapping
- * with more than `entriesMax` entries is cut off after one more.
+ * Returns the mapping, or the offset at which the text stops being a JSON object or one entry per
+ * line. Scanning stops after `entriesMax + 1` entries.
  */
 export function scanJsonEntries(text: string, entriesMax: number): YamlMapping | number {
   let at = 0;

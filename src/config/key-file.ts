@@ -11,13 +11,16 @@ import { scanJsonEntries } from './json-entries.ts';
 import { errorAt, lineAt, MIB, readTextFile, type STDIN, type TextFile } from './text-file.ts';
 import { parseYaml, YamlMapping, YamlNumber, type YamlValue } from './yaml.ts';
 
-/** Limit: the file is held as one string, and V8's longest has just under 512 Mi characters. */
+/** Limit: the file is read into one string, and V8 allows just under 512 Mi characters. */
 export const KEY_FILE_BYTES_MAX = 500 * MIB;
 export const KEY_FILE_KEYS_MAX = 4_000_000;
 /** Limit: the YAML parser keeps a syntax tree of over a kilobyte for each entry. */
 const YAML_LENGTH_MAX = 16 * MIB;
 const YAML_LINES_MAX = 500_000;
-/** JSON that the scanner refuses is invalid; the YAML parser only gives a better message. */
+/**
+ * Limit: longer JSON that the scanner refuses is not passed to the YAML parser. It is an invalid
+ * key file anyway, and the parser would only improve the error message.
+ */
 const DIAGNOSED_JSON_LENGTH_MAX = 64 * 1024;
 /** YAML requires the `? key` form for longer keys. */
 const YAML_IMPLICIT_KEY_MAX = 1000;
@@ -41,7 +44,7 @@ export function parseKeyFile(file: TextFile): Pair[] {
   return pairsOf(document.entries, ({ offset }, cause) => errorAt(file, offset, cause));
 }
 
-/** Validates the same mapping given as an object. `name` identifies it in errors. */
+/** Validates an object with the structure of a key file. `name` identifies it in errors. */
 export function pairsOfObject(object: unknown, name: string): Pair[] {
   if (typeof object !== 'object' || object === null || Symbol.iterator in object) {
     throw new ValueError(`${name} must be a plain object of keys and values`);
@@ -85,7 +88,8 @@ function pairsOf<Entry extends { readonly key: string; readonly value: unknown }
       throw errorFor(entry, `${part} ${shownKey(entry.key)} ${problem}`);
     };
     const fields = fieldsOf(entry.value, ['key', 'value']);
-    // A text key has no use for the long form, so this is more likely a nested mapping.
+    // Only a binary key needs the `{key, value}` form. With a text key, the entry is more likely a
+    // nested mapping.
     const isLongForm = fields !== null && typeof fields[0] === 'object';
     const [givenKey, givenValue] = isLongForm ? fields : [entry.key, entry.value];
     const key = dataOf(givenKey, (problem) => refuse('the key', problem));
@@ -106,14 +110,14 @@ function dataOf(given: unknown, refuse: (problem: string) => never): Data {
   if (typeof base64 === 'string') return decodeBase64(base64) ?? refuse('is not valid base64');
   const binary = 'write binary data as {"base64": "..."}';
   const isNested = typeof given === 'object' && given !== null && !(given instanceof YamlNumber);
-  // Digits after "base64:" are a number in YAML, and only need quotes.
+  // `base64: 1234` is not reported as nesting: YAML reads it as a number, so it only needs quotes.
   if (isNested && base64 === undefined) {
     return refuse(`must be text, not a mapping or list: use flat keys such as a/b, and ${binary}`);
   }
   return refuse(`must be text: put it in quotes, or ${binary}`);
 }
 
-/** Accepts both alphabets, line breaks and omitted padding. */
+/** Decodes standard or URL-safe base64, with optional line breaks and padding; null if invalid. */
 function decodeBase64(text: string): Buffer | null {
   const given = text.replace(/\s/g, '').replaceAll('-', '+').replaceAll('_', '/');
   const bytes = Buffer.from(given, 'base64');
@@ -155,7 +159,7 @@ export function textOrBase64(data: Uint8Array): string | { readonly base64: stri
   return isUtf8(bytes) ? bytes.toString('utf8') : { base64: bytes.toString('base64') };
 }
 
-/** JSON that is also valid YAML, where these characters are forbidden or count as line breaks. */
+/** Returns JSON that is also valid YAML, by escaping what YAML forbids or reads as a line break. */
 function toJson(value: unknown): string {
   return JSON.stringify(value).replace(
     /[\u007f-\u009f\u2028\u2029\ufeff\ufffe\uffff]/g,

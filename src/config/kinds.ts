@@ -9,7 +9,7 @@ import { parseUrls } from './url.ts';
 import { YamlNumber } from './yaml.ts';
 
 export interface ValueKind<V> {
-  /** Go's name of the type, part of the text of a YAML error. */
+  /** The type's name in Go, which appears in error messages about a configuration file. */
   readonly goType: string;
   /** A boolean flag takes no following argument. */
   readonly isBool: boolean;
@@ -33,7 +33,7 @@ function yamlText(value: unknown): string | undefined {
   return value instanceof YamlNumber ? value.text : undefined;
 }
 
-/** 1.0 and 1e3 count as integers, as they do once YAML has become JSON. */
+/** Reads an integer. 1.0 and 1e3 count too, as in etcd, which converts YAML to JSON first. */
 function yamlInteger(given: unknown): bigint | undefined {
   if (!(given instanceof YamlNumber)) return undefined;
   const { value } = given;
@@ -132,7 +132,7 @@ export const urlsKind: ValueKind<readonly string[]> = {
   show: listText,
 };
 
-/** etcd: `*` is added to what is already there, a list of URLs replaces it. */
+/** etcd: `*` is added to the previous origins, whereas a list of URLs replaces them. */
 export const originsKind: ValueKind<readonly string[]> = {
   goType: 'string',
   isBool: false,
@@ -193,7 +193,7 @@ export const textListKind: ValueKind<readonly string[]> = {
   show: listText,
 };
 
-/** As `textListKind`; etcd up to 3.5 had one plain name here, so that is accepted in a file too. */
+/** Like `textListKind`, but a file may also give a plain string, as it could up to etcd 3.5. */
 export const textListOrOneKind: ValueKind<readonly string[]> = {
   ...textListKind,
   fromYaml: (value) => (typeof value === 'string' ? value.split(',') : yamlList(value)),
@@ -287,7 +287,7 @@ function isGate(name: string): name is FeatureGate {
   return Object.hasOwn(featureGateSpecs, name);
 }
 
-/** `A=true,B=false` on top of what was set before. Throws `ValueError` with etcd's text. */
+/** Applies text such as `A=true,B=false` to `previous`. Throws `ValueError` with etcd's text. */
 function parseFeatureGates(text: string, previous: FeatureGates): FeatureGates {
   const wanted = new Map<string, boolean>();
   for (const part of text.split(',')) {

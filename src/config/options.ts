@@ -17,7 +17,10 @@ import type { LogNote } from './note.ts';
 import { urlList } from './start.ts';
 import { freeze, initialClusterFromName, resolveDefaults, validate } from './validate.ts';
 
-/** The build writes them out one by one, each with its help, for those who use the package. */
+/**
+ * The settings that an embedded server accepts. The build expands this type in the published
+ * declarations, so that each option has its help text as a doc comment.
+ */
 export type Options = Partial<Omit<Settings, 'configFile' | 'version'>>;
 
 const urlSettings = [

@@ -1,4 +1,4 @@
-/** The seed from which members that behave as etcd 3.7 choose their orders. */
+/** The seed with which members that behave as etcd 3.7 vary the order of calls and events. */
 
 import type { Random } from '../base/ports.ts';
 import { ValueError } from './go-text.ts';
@@ -22,7 +22,7 @@ function parseSeed(source: string, text: string): number {
   throw new ValueError(`${source} must be a whole number from 0 to ${ORDER_SEED_MAX}, not ${text}`);
 }
 
-/** The line that a failed test prints. It is empty if nothing was varied. */
+/** Returns the line that tells how to replay a failed test's order, or '' if there is no seed. */
 export function orderSeedLine(seed: number | null): string {
   if (seed === null) return '';
   return `etcd varied the order of calls and events. To repeat its choices, set ${VARIABLE}=${seed}\n`;

@@ -24,11 +24,11 @@ export interface Pem {
 const BEGIN = '-----BEGIN ';
 const END = '-----END ';
 const DASHES = '-----';
-/** Whole blocks at the start of a line, as `echo $CERT` prints them. */
+/** Matches blocks whose line breaks have become spaces, as after an unquoted `echo $CERT`. */
 const FOLDED = /(-----BEGIN [^-]+-----)([A-Za-z\d+/= \t]*)(-----END [^-]+-----)[ \t]*/gy;
-/** What `cat` makes of two files if the first has no final newline. */
+/** Matches END and BEGIN on one line, which `cat` produces if a file has no final newline. */
 const JOINED = /^(-----END [^-]+-----)[ \t]*(?=-----BEGIN )/;
-/** The last one is the BOM, which `cat` leaves in the middle of a file. */
+/** Matches no-break spaces and the BOM, which `cat` can leave in the middle of a file. */
 const NO_BREAK_SPACES = /[\u00a0\u2007\u202f\ufeff]/g;
 const BASE64 = /^[A-Za-z\d+/]*={0,2}$/;
 
@@ -39,7 +39,7 @@ export function readPem(input: Buffer | string): Pem {
   let isAbandoned = false;
   for (const line of linesOf(input)) {
     if (open !== null && line.startsWith(END)) {
-      // Go ignores the rest of the file once it has taken an END line for a header.
+      // Go ignores the rest of the file once it has mistaken an END line for a header.
       isAbandoned ||= isHeader(line) && open.lines.every(isHeader);
       const isComplete = !isAbandoned && line === END + open.label + DASHES;
       const block = isComplete ? blockOf(open.label, open.lines) : null;
@@ -108,8 +108,8 @@ export function writePem({ label, headers, bytes }: PemBlock): string {
 }
 
 /**
- * The blocks of `input` and nothing else, for OpenSSL. It is a buffer because Node takes an empty
- * string for an option that is not set.
+ * Re-encodes only the valid blocks of `input`, for OpenSSL. Returns a buffer, because Node treats
+ * an empty string as an option that is not set.
  */
 export function normalizePem(input: Buffer | string): Buffer {
   return Buffer.from(readPem(input).blocks.map(writePem).join(''));

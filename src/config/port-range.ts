@@ -1,4 +1,4 @@
-/** A range of ports, as the test kit and its commands take it. */
+/** Parses a port range for the test kit and its commands. */
 
 import { ValueError } from './go-text.ts';
 

@@ -29,7 +29,7 @@ export interface Effective {
   /** etcd's request timeout, which allows time for an election. */
   readonly requestTimeoutMs: number;
   readonly snapshotCount: number;
-  /** null: no quota. */
+  /** The backend quota, or null if it is disabled. */
   readonly quotaBytes: number | null;
   readonly compactionBatchLimit: number;
   readonly compactionSleepMs: number;
@@ -69,7 +69,7 @@ export function compactionOf(config: Settings): Compaction {
   return { mode: 'periodic', periodMs: nanoseconds / 1_000_000 };
 }
 
-/** etcd: one integer for both modes, so "5m" in revision mode is 300000000000 revisions. */
+/** etcd: uses one integer for both modes, so "5m" in revision mode is 300000000000 revisions. */
 function retentionNanoseconds(config: Settings): number {
   const text = config.autoCompactionRetention === '' ? '0' : config.autoCompactionRetention;
   const whole = /^[+-]?\d+$/.test(text)
@@ -107,7 +107,7 @@ export function initialClusterUrls(text: string): ReadonlyMap<string, readonly s
   return members;
 }
 
-/** As etcd prints a set of members. */
+/** Formats members as sorted `name=url` pairs, as etcd does. */
 function clusterText(members: ReadonlyMap<string, readonly string[]>): string {
   const pairs = [...members].flatMap(([name, urls]) => urls.map((url) => `${name}=${url}`));
   return pairs.sort().join(',');
@@ -128,7 +128,7 @@ export function bootstrapProblem(config: BootstrapSettings): string | null {
   );
 }
 
-/** The checks of a first start with state `existing`. */
+/** Validates a first start with cluster state `existing`. Returns an error message or `null`. */
 export function joinProblem(config: Settings): string | null {
   const members = initialClusterUrls(config.initialCluster);
   const discovers = config.discoveryEndpoints.length > 0;

@@ -36,7 +36,7 @@ export function encodingOf(bytes: Buffer): 'utf-8' | 'utf-16le' | 'utf-16be' | '
   return /^(fffe|..00)/.test(start) ? 'utf-16le' : 'utf-8';
 }
 
-/** Never substitutes a character: a legacy code page cannot be guessed, so it is refused. */
+/** Decodes UTF-8 or UTF-16. Invalid bytes throw, because a legacy code page cannot be guessed. */
 function decodeText(bytes: Buffer, name: string): string {
   const encoding = encodingOf(bytes);
   const advice = 'save the file as UTF-8';

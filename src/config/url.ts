@@ -14,9 +14,9 @@ interface EtcdUrl {
   readonly text: string;
   readonly scheme: UrlScheme;
   readonly secure: boolean;
-  /** Without brackets; for unix the part before the path. */
+  /** The host without IPv6 brackets. For a unix URL, it is the part before the path. */
   readonly host: string;
-  /** 0 for unix. */
+  /** The port, or 0 for a unix URL. */
   readonly port: number;
   /** `host:port` as written, or the socket file of a unix URL. */
   readonly address: string;

@@ -16,7 +16,7 @@ interface ValidationResult {
   readonly error: string | null;
   /** Whether the log settings are valid, so that later notes can go to the configured log. */
   readonly logReady: boolean;
-  /** etcd: a Go panic, exit code 2. */
+  /** etcd: panics on some settings, with exit code 2. This is the panic's message, or null. */
   readonly panic: string | null;
   readonly notes: readonly LogNote[];
 }
@@ -32,7 +32,7 @@ const DEFAULT_NAME_WARNING =
   "it isn't recommended to use default name, please set a value for --name. Note that etcd might " +
   'run into issue when multiple members have the same default name';
 
-/** zap accepts both cases, and dpanic as a level between error and panic. */
+/** zap's level names, accepted in either case. dpanic is between error and panic. */
 const logLevels: ReadonlySet<string> = new Set([
   '',
   'debug',

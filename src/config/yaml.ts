@@ -48,13 +48,13 @@ export function parseYaml(file: TextFile, version: '1.1' | '1.2'): YamlValue {
   if (control >= 0) {
     throw errorAt(file, control, `control character ${codePoint(file.text.charAt(control))}`);
   }
-  // The parser does not take a lone CR for a line break.
+  // The parser does not treat a lone CR as a line break.
   const text = file.text.replace(/\r(?!\n)/g, '\n');
   checkSize({ ...file, text });
   const documents = yaml().parseAllDocuments(text, {
     version,
     intAsBigInt: true,
-    // The parser's check takes quadratic time.
+    // The parser's check for duplicate keys takes quadratic time.
     uniqueKeys: false,
     prettyErrors: false,
     // etcd has no base-60 numbers, and dates stay text.
@@ -78,7 +78,10 @@ export function parseYaml(file: TextFile, version: '1.1' | '1.2'): YamlValue {
 
 /** The parser needs up to 1 KiB per token, so the size is first checked with the lexer alone. */
 const KEYS_MAX = 1_000_000;
-/** Tokens allowed beyond `TOKENS_PER_KEY`, which covers `? &a !!str key: &b !!str value,`. */
+/**
+ * Limit: a file may have this many tokens, plus `TOKENS_PER_KEY` for each key. The latter is enough
+ * for an entry as elaborate as `? &a !!str key: &b !!str value,`.
+ */
 const SPARE_TOKENS_MAX = 50_000;
 const TOKENS_PER_KEY = 10;
 

@@ -21,7 +21,10 @@ export interface Command {
   /** Replaces `short` in the command's own help. */
   readonly long?: string;
   readonly examples?: string;
-  /** etcd's tool lacks this command. It cannot be abbreviated, and is listed only in a `group`. */
+  /**
+   * Whether etcd's tool lacks this command. Such a command cannot be abbreviated, and help lists it
+   * only if it has a `group`.
+   */
   readonly isExtra?: boolean;
   /** The command is listed but cannot be abbreviated, so existing abbreviations stay unique. */
   readonly needsFullName?: boolean;
@@ -45,16 +48,22 @@ export interface Command {
 export interface Program extends Command {
   /** The help headings, in order. The `help` command is listed under the last one. */
   readonly groups?: readonly string[];
-  /** A footer for every help text. If set, help omits the global flags; a command lists them. */
+  /**
+   * A footer for every help text. If it is set, help omits the global flags, so the footer should
+   * name the command that lists them.
+   */
   readonly helpFooter?: string;
   /** etcdutl's style: help has no description, and a usage error is repeated after the usage. */
   readonly isTerse?: boolean;
-  /** Off in the tools that etcd has too, whose errors must be the same. */
+  /**
+   * Whether the error for an unknown flag suggests a similar one. It is off in the tools that etcd
+   * has too, because their errors must match etcd's.
+   */
   readonly suggestsFlags?: boolean;
   readonly hints?: Hints;
 }
 
-/** Advice by error message. It is printed first, so that the error remains the last line. */
+/** Pairs of an error pattern and a hint. The hint is printed first, so the error stays last. */
 export type Hints = readonly (readonly [error: RegExp, hint: string])[];
 
 /** One invocation of a command: its arguments, validated flag values and output streams. */

@@ -1,4 +1,4 @@
-/** Declares a command's flags, one function for each kind. */
+/** Helpers that declare a command's flags, one for each type of value. */
 
 import type { Flag } from './command.ts';
 

@@ -12,7 +12,10 @@ import {
 } from './command.ts';
 import { defaultOf, useLine } from './usage.ts';
 
-/** Prints the page for `man -l -`. `program` is a function because it contains this command. */
+/**
+ * Builds the `manual` command, which prints the man page for `man -l -`. `program` is a function
+ * because the program contains this command.
+ */
 export function manualCommand(program: () => Program): Command {
   return {
     use: 'manual',

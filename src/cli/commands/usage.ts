@@ -23,7 +23,7 @@ export function helpOf(path: Path): string {
   return `${text}${usageOf(path)}${helpFooter}`;
 }
 
-/** `flags` overrides what is listed under "Flags:". */
+/** Returns a command's usage text. `flags` overrides what is listed under "Flags:". */
 export function usageOf(path: Path, flags: readonly Flag[] = ownFlags(path)): string {
   const { run, examples, commands: all = [] } = last(path);
   const commands = all.filter(({ isExtra, group }) => isExtra !== true || group !== undefined);

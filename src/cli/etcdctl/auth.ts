@@ -460,7 +460,7 @@ function showRole(call: Call, role: string, response: AuthRoleGetResponse): void
   });
 }
 
-/** Has one character for each byte, like a `Key`. */
+/** Formats a permission's key range as latin1, with one character per byte, like a `Key`. */
 function permissionText({ key, rangeEnd }: Permission): string {
   if (rangeEnd === '') return key;
   const prefix = Buffer.from(key, 'latin1');

@@ -44,7 +44,7 @@ const SIZES: Readonly<Record<string, Size>> = {
 
 const PERF_SECONDS = 60;
 const CLEANUP_MS = 30_000;
-/** Thresholds to pass: share of the target rate, maximum latency, latency standard deviation. */
+/** `check perf` needs this share of the target throughput, within these limits on latency. */
 const PASS = { share: 0.9, slowestSeconds: 0.5, deviationSeconds: 0.1 };
 
 function loadOf(call: Call, loads: Readonly<Record<Size, Load>>): Load {
@@ -142,7 +142,10 @@ const KEY_BYTES = { perf: 256, datascale: 512 };
 const VALUE_BYTES = { perf: 1024, datascale: 512 };
 const RANDOM_BYTES = 8;
 
-/** Puts random keys from concurrent clients, at most `perSecond`, up to `count` or `until`. */
+/**
+ * Puts random keys from concurrent clients, at a rate of at most `perSecond`. Stops after `count`
+ * writes, or at the time `until`.
+ */
 async function write(
   cluster: Cluster,
   prefix: string,

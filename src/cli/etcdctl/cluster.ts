@@ -153,7 +153,7 @@ export class Cluster {
     return textOf(error);
   }
 
-  /** Prints advice on a failure, unless the previous failure had the same. */
+  /** Prints a hint for a failure, unless it repeats the previous hint. */
   hint(text: string | undefined): void {
     if (text === undefined || text === this.#lastHint) return;
     this.#lastHint = text;
@@ -188,7 +188,8 @@ function commonOptions(call: Call): ConnectionOptions {
   }
   return {
     timeoutMs: number('command-timeout'),
-    // The default is not applied: etcd does not limit a dial, and a busy server's login is slower.
+    // --dial-timeout applies only if it is given: etcd does not limit a dial, and logging in to a
+    // busy server takes longer than the flag's default.
     dialTimeoutMs: call.isGiven('dial-timeout') ? number('dial-timeout') || NEVER : undefined,
     requestBytesMax,
     answerBytesMax,

@@ -1,6 +1,6 @@
 /**
- * `etcdctl du`: keys and bytes by prefix. As in du(1), each prefix follows those that it contains,
- * so rows are printed while the keys arrive and memory does not grow with their number.
+ * `etcdctl du` counts keys and bytes by prefix. As in du(1), a prefix is listed after the prefixes
+ * below it, so rows are printed as the keys arrive, and memory does not grow with the key count.
  */
 
 import { isUtf8 } from 'node:buffer';
@@ -85,7 +85,7 @@ class Tally {
   readonly total: Row;
   readonly #separator: Key;
   readonly #depth: number;
-  /** The prefixes of the last key, shortest first. */
+  /** The rows of the latest key's prefixes, shortest first. Later keys may still add to them. */
   readonly #open: Row[] = [];
 
   constructor(prefix: Key, separator: Key, depth: number) {
@@ -94,7 +94,7 @@ class Tally {
     this.#depth = depth;
   }
 
-  /** Returns the rows that are now complete. */
+  /** Counts a key, and returns the rows of the prefixes that no later key can have. */
   add({ key, liveBytes, historyBytes }: KeySize): readonly Row[] {
     const open = this.#open;
     const separator = this.#separator;

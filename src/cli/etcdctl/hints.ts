@@ -1,4 +1,4 @@
-/** The cause and the next step for a failed call. The error itself keeps etcd's text. */
+/** Hints that give the cause of a failed call and the next step. The error keeps etcd's text. */
 
 import { errors } from '../../base/errors.ts';
 import type { ClientError } from '../../client/errors.ts';

@@ -1,4 +1,4 @@
-/** The sizes of all keys with a prefix, in pages at one revision, from this server or from etcd. */
+/** Reads the sizes of a range's keys from this server or from etcd, in pages at one revision. */
 
 import type { Key, Revision } from '../../base/types.ts';
 import { ClientError } from '../../client/errors.ts';
@@ -19,12 +19,12 @@ export interface SizesPage {
 export const RESPONSE_BYTES_MAX = 16 * 1024 * 1024;
 const PAGE_BYTES = 2 * 1024 * 1024;
 const FIRST_PAGE_KEYS = 10;
-/** Large, because etcd counts the whole rest of the range for each page. */
+/** Pages are large, because etcd counts all remaining keys of the range for each page. */
 const PAGE_KEYS_MAX = 10_000;
 
 const keySizes = methodOf(Usage.KeySizes);
 
-/** Yields at least one page. */
+/** Yields the sizes of the keys in `range` in pages. Even an empty range yields one page. */
 export async function* sizesOf(connection: Connection, range: KeyRange): AsyncGenerator<SizesPage> {
   let page: KeySizesResponse;
   try {

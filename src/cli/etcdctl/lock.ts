@@ -50,7 +50,7 @@ async function runHolding(lock: Hold, program: readonly string[]): Promise<void>
   // Node throws some errors of a spawn, and emits the others.
   const ended = await new Promise<Parameters<typeof problemOf>[1]>((resolve, reject) => {
     const child = spawn(name, args, { env, stdio: ['ignore', 'inherit', 'inherit'] });
-    // Unlike etcd's etcdctl: the command must not continue once another client can have the lock.
+    // Unlike etcd's etcdctl, kill the command if the lock is lost: another client may now hold it.
     lock.signal.addEventListener('abort', () => child.kill());
     child.once('error', reject).once('close', (status, signal) => resolve({ status, signal }));
   }).catch((error: Error) => ({ error, status: null, signal: null }));

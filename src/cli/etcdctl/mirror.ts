@@ -138,7 +138,7 @@ class Mirror {
   }
 }
 
-/** Well below the default --max-request-bytes. A larger pair is sent alone. */
+/** Keeps a batch well below the default --max-request-bytes. A larger key-value is sent alone. */
 const COPY_BATCH_BYTES_MAX = 256 * 1024;
 
 async function copy(cluster: Cluster, mirror: Mirror): Promise<void> {

@@ -1,4 +1,4 @@
-/** etcdctl's root with only the subcommands that scripts call in loops, for fast startup. */
+/** A reduced command tree that loads fast. It has only the commands that scripts call in loops. */
 
 import { nameOf, type Program } from '../commands/command.ts';
 import { withoutFlags } from '../commands/find.ts';

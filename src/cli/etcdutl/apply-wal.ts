@@ -35,7 +35,7 @@ export async function applyWal(
   try {
     const wal = await readWal(member);
     await checkConsistency(member, position, wal);
-    // A received snapshot has replaced the log, even if its record is not written yet.
+    // A snapshot from a peer has replaced the log, even if the WAL has no record of it yet.
     if (position.isReceived && position.applied > wal.snapshot.index) return null;
     entries = wal.entries.filter(({ index }) => index > position.applied);
     commit = wal.hardState.commit;

@@ -241,7 +241,7 @@ const migrateCommand: Command = {
   },
 };
 
-/** Major and minor. */
+/** The server version without its patch number. */
 const apiVersion = SERVER_VERSION.replace(/\.\d+$/, '');
 
 const versionCommand: Command = {

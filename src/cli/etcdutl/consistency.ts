@@ -24,7 +24,7 @@ export interface StoppedMember {
 
 interface BackendPosition {
   readonly applied: Index;
-  /** The backend is a snapshot from a peer, with no entry applied since. */
+  /** Whether the backend is a snapshot from a peer, with no entry applied since. */
   readonly isReceived: boolean;
 }
 
@@ -33,14 +33,17 @@ export function backendPosition(get: GetRow): BackendPosition {
   return { applied, isReceived: receivedIndex(get) === applied };
 }
 
-/** Changes no file. */
+/** Reads the member's WAL without changing any file. */
 export async function readWal({ disk, walDir }: StoppedMember): Promise<RecoveredLog> {
   const segments = await listSegments(disk, walDir);
   if (segments.length === 0) throw new DamageError(`there is no WAL in ${walDir} (see --wal-dir)`);
   return recoverLog(disk, walDir, segments);
 }
 
-/** Throws if the member has found that its data is not its cluster's. It can still be restored. */
+/**
+ * Throws if a marker file says that the member's data differs from its cluster's. The directory can
+ * still be the source of a restore.
+ */
 export async function checkDataLossMarkers({ disk, dataDir }: StoppedMember): Promise<void> {
   const { config } = configFromOptions({ dataDir });
   const verdict = verdictOn.markers(config, await readMarkers({ disk, config }));

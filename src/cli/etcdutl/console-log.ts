@@ -1,4 +1,4 @@
-/** The log of the offline tools. A file of its own, so that etcdctl loads pino only to restore. */
+/** The logger of the offline tools. It is separate so that etcdctl loads pino only to restore. */
 
 import { createLog } from '../../log/lines.ts';
 import type { Log } from '../../log/log.ts';

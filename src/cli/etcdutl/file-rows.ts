@@ -1,7 +1,7 @@
 /**
  * A read-only `Rows` over a bbolt file, so that a store can be opened on it. A scan that continues
- * the previous one reuses its cursor. Any other restarts at the beginning of its bucket, so this
- * suits only a few sequential passes.
+ * the previous scan reuses its cursor. Any other scan restarts at the beginning of its bucket, so
+ * this suits only a few sequential passes.
  */
 
 import { assert } from '../../base/assert.ts';

@@ -1,4 +1,4 @@
-/** The cause and the next step for errors whose text is etcd's, which scripts may match. */
+/** Hints that give an error's cause and the next step. The error keeps etcd's text for scripts. */
 
 import type { Hints } from '../commands/command.ts';
 

@@ -1,6 +1,7 @@
 /**
- * `migrate`: etcd's tool converts a data directory to another release's schema. Ours have a single
- * schema, which etcd cannot read, so this succeeds only if the target is the current version.
+ * `migrate`: etcd's tool converts a data directory to another release's schema. This server has a
+ * single schema, which etcd cannot read, so this succeeds only if the target is the current
+ * version.
  */
 
 import { metaRows } from '../../base/buckets.ts';

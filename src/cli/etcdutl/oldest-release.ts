@@ -13,8 +13,9 @@ import { decodeCommand } from '../../replica/apply/entry.ts';
 import { type GetRow, storedPosition, storedText } from '../../replica/apply/position.ts';
 
 /**
- * etcd exits at a cluster version above its own, whether that is stored or in an entry that it has
- * yet to apply. A cluster that has not decided on a version counts as one of this server's.
+ * Returns the oldest etcd release that accepts the cluster version. etcd exits if that version is
+ * above its own, whether it is stored or in an unapplied entry. If the cluster has no version yet,
+ * this server's version is assumed.
  */
 export function oldestRelease(get: GetRow, entries: readonly Entry[]): string {
   const applied = storedPosition(get).index;

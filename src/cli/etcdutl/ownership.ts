@@ -1,4 +1,4 @@
-/** The commands that change a data directory must leave it usable for the user of its member. */
+/** Preserves file ownership, so that a member can still use a data directory that root changed. */
 
 import { lchownSync, lstatSync, statSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -7,7 +7,7 @@ import { lockDirectoryOf, namesIn } from './stopped-member.ts';
 
 const WRITABLE_BY_ALL = 0o002;
 
-/** Gives the files that `change` creates as root to the owner of the backend, even if it fails. */
+/** Runs `change`. Files that it creates as root go to the backend's owner, even if it fails. */
 export async function keepingOwner(
   database: string,
   walDir: string | null,
@@ -21,7 +21,7 @@ export async function keepingOwner(
     throw new Error(`${database} belongs to user ${uid}; run the command as that user or as root`);
   }
   const roots = [dirname(database), database, lockDirectoryOf(database) ?? []].flat();
-  // The WAL's directory may be shared with other programs.
+  // Touch only the WAL's segments, because other programs may share its directory.
   const segments = () => (walDir === null ? [] : filesIn(walDir, /\.wal$/));
   const ofRoot = () =>
     [...roots.flatMap((root) => filesIn(root)), ...segments()].filter((file) => file.uid === 0);

@@ -1,9 +1,9 @@
-/** Results in the forms of `--write-out`, byte for byte as etcd's tools print them. */
+/** Prints results in the `--write-out` formats, byte for byte as etcd's tools do. */
 
 import { type Call, CommandError, Exit } from '../commands/command.ts';
 import { tableText } from '../commands/table.ts';
 
-/** One result: the columns of its table, and its fields under their names in text and JSON. */
+/** One result, as table columns, as named fields and as JSON. */
 interface Printed {
   readonly columns: readonly (readonly [string, string])[];
   readonly fields: readonly (readonly [string, string | number])[];

@@ -18,9 +18,9 @@ import { lockDirectoryOf, namesIn, waitForLock } from './stopped-member.ts';
 
 export interface ReadOnly {
   readonly database: string;
-  /** Set if `read` reads the WAL too. */
+  /** The WAL's directory, if the caller reads the WAL as well as the backend. */
   readonly walDir?: string;
-  /** How long to wait for a running member; 0 waits indefinitely. */
+  /** How long to wait for a running member to stop; 0 waits indefinitely. */
   readonly timeoutMs: number;
   /** Where the scratch directory is made. Default: the system's temporary directory. */
   readonly scratchIn?: string;
@@ -28,8 +28,8 @@ export interface ReadOnly {
 }
 
 /**
- * Keeps a member from starting while `read` runs, which needs write access to its lock file.
- * Without that, a running member is detected by changes to its files, and the call rejects.
+ * Runs `read` while holding the member's lock, so that the member cannot start. If the lock file is
+ * not writable, a running member is detected by changes to its files, and the call rejects.
  */
 export async function whileStopped<T>(
   source: ReadOnly,
@@ -95,7 +95,7 @@ function lock({ database, timeoutMs, signal }: ReadOnly, file: string, scratch: 
   const attempt = (): Promise<Unlock | null> => {
     signal.throwIfAborted();
     return tryLockFile(file, scratch).catch((error: NodeJS.ErrnoException) => {
-      // The lock needs a symbolic link, which some file systems lack.
+      // Locking needs a symbolic link. On a file system that has none, continue without the lock.
       if (error.syscall === 'symlink' && error.code !== 'ENOSPC') return async () => {};
       throw error;
     });

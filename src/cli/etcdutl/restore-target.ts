@@ -56,7 +56,7 @@ export async function removingOnError(
   }
 }
 
-/** Lists those of `path` and its ancestors that do not exist, deepest first. */
+/** Lists the directories on the way to `path`, inclusive, that do not exist yet, deepest first. */
 function missingParts(path: string): readonly string[] {
   return exists(path) || dirname(path) === path ? [] : [path, ...missingParts(dirname(path))];
 }

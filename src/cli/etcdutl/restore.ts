@@ -63,9 +63,9 @@ interface RestoreOptions {
   readonly skipV2: boolean;
   /** Restores the keys as they were at this revision; 0: the latest. */
   readonly revision: number;
-  /** Added to the newest revision, and the result is marked compacted; 0 does neither. */
+  /** The amount to add to the newest revision, which is then marked compacted; 0 does neither. */
   readonly bumpRevision: bigint;
-  /** Only logged, since nothing is memory-mapped. */
+  /** This size is only logged, since nothing is memory-mapped. */
   readonly memoryMapBytes: number;
   readonly log: Log;
   /** Reports bytes read. The file is read twice: for its hash, and for its rows. */
@@ -97,7 +97,10 @@ export async function restoreSnapshot(options: RestoreOptions): Promise<void> {
 
 type Items = AsyncIterable<BucketItems>;
 
-/** The source is a snapshot file, or a data or backend directory, which has checksums instead. */
+/**
+ * Passes the source's records to `use`. The source is a snapshot file, which ends with a hash, or a
+ * data or backend directory, which is verified by its checksums.
+ */
 async function withSource(options: RestoreOptions, use: (items: Items) => Promise<void>) {
   const { path, log, yieldToLoop, signal } = options;
   const database = findDatabase(path);
@@ -114,7 +117,8 @@ async function withSource(options: RestoreOptions, use: (items: Items) => Promis
     });
   }
   const member = { disk: systemDisk, dataDir: path, walDir: join(path, 'member', 'wal') };
-  // Copy into the target: the temporary directory may share the source's volume, and be full.
+  // Make the scratch copy in the target directory, because the temporary directory may be on the
+  // source's volume, which may be full.
   await systemDisk.makeDir(options.dataDir);
   const source = { database, walDir: member.walDir, timeoutMs: 1, scratchIn: options.dataDir };
   return whileStopped({ ...source, signal }, (scratch) =>

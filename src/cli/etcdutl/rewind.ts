@@ -1,4 +1,4 @@
-/** `snapshot restore --revision`: leaves out every change of a key after a revision. */
+/** `snapshot restore --revision`: drops all changes to keys after the given revision. */
 
 import { buckets } from '../../base/buckets.ts';
 import type { StagedRows } from '../../base/ports.ts';
@@ -10,15 +10,18 @@ import { mainRevisionAt } from '../../mvcc/record.ts';
 import { KvStore } from '../../mvcc/store.ts';
 import { loadBucket } from '../../replica/apply/open-state.ts';
 
-/** Leases have no history. Without its lease, the key of a lock would never expire. */
+/**
+ * The TTL of a lease that is recreated because a restored key is attached to it. Leases have no
+ * history, and without its lease a lock's key would never expire.
+ */
 export const RECREATED_TTL_SECONDS = 60;
 
 export class Rewind {
-  /** The newest revision in the source, including those left out. */
+  /** The newest revision in the source, even if the restore drops it. */
   latest: Revision = 0;
   readonly #revision: Revision;
 
-  /** 0 keeps everything. */
+  /** `revision` is the last revision to keep, or 0 to keep all. */
   constructor(revision: Revision) {
     this.#revision = revision;
   }
@@ -35,7 +38,7 @@ export class Rewind {
     }
   }
 
-  /** Checks that the loaded rows are at the revision, and recreates the leases that they need. */
+  /** Throws if the target revision is compacted or in the future, and recreates missing leases. */
   async finish(rows: StagedRows, log: Log): Promise<void> {
     if (this.#revision === 0) return;
     const store = await KvStore.open(rows);

@@ -27,7 +27,10 @@ export const statusCommand: Command = {
   run: (call) => printStatus(call, 'etcdutl'),
 };
 
-/** The etcdctl of 3.4 and 3.5 prints no version, and counts every record as a key. */
+/**
+ * Runs `snapshot status`. The `etcdctl` form follows etcdctl 3.4 and 3.5, which print no version
+ * and count every record as a key.
+ */
 export async function printStatus(call: Call, form: 'etcdutl' | 'etcdctl'): Promise<void> {
   const path = onlyArg(call, 'snapshot status');
   const { size } = statOf(path);

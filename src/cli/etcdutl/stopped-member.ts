@@ -11,19 +11,19 @@ import { hasDatabase, LevelEngine } from '../../storage/level-engine.ts';
 import { tryLock, type Unlock } from '../../storage/lock.ts';
 import { join, pathError } from '../commands/files.ts';
 
-/** etcd: how long until the lock is tried again. */
+/** etcd: the interval between attempts to take the lock. */
 const LOCK_RETRY_MS = 50;
 
 export function databaseOf(dataDir: string): string {
   return join(dataDir, 'member', 'snap', 'db');
 }
 
-/** The backend in a data directory, or a backend by itself; null if `path` is neither. */
+/** Returns the backend's directory if `path` is a data directory or a backend, otherwise null. */
 export function findDatabase(path: string): string | null {
   return [databaseOf(path), path].find((directory) => hasDatabase(namesIn(directory))) ?? null;
 }
 
-/** Empty unless `path` is a directory. */
+/** Lists a directory. Returns an empty list if `path` is missing or not a directory. */
 export function namesIn(path: string): readonly string[] {
   try {
     return readdirSync(path);
@@ -33,7 +33,7 @@ export function namesIn(path: string): readonly string[] {
   }
 }
 
-/** A copied backend, or a directory of an earlier release, has no directory lock. */
+/** Returns the lock directory, or null for a copied backend or one of an earlier release. */
 export function lockDirectoryOf(database: string): string | null {
   const lock = resolve(database, '..', '..', 'lock');
   const isInDataDir = resolve(database) === resolve(lock, '..', 'snap', 'db');
@@ -64,7 +64,7 @@ export async function openDatabase(
   }
 }
 
-/** A timeout of 0 waits indefinitely. */
+/** Retries `attempt` until it gets the lock. A timeout of 0 waits indefinitely. */
 export function waitForLock(
   database: string,
   timeoutMs: number,

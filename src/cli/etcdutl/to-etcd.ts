@@ -30,7 +30,7 @@ interface ToEtcdOptions {
   readonly disk: Disk;
   readonly dataDir: string;
   readonly walDir: string;
-  /** How long to wait for a member that still runs. */
+  /** How long to wait for a running member to stop. */
   readonly timeoutMs: number;
   /** Converts even if that loses the v2 data. */
   readonly force?: boolean;
@@ -59,7 +59,8 @@ async function convert(options: ToEtcdOptions, path: string, snapDir: string): P
   // The engine's lock keeps a member from starting until the conversion is complete.
   const engine = await openDatabase(path, timeoutMs, log);
   try {
-    // The new snapshot record would hide a truncated WAL, and etcd would vote with it.
+    // Check the WAL first: the new snapshot record would hide a truncation, and etcd would then
+    // vote with an incomplete log.
     const member = { disk, dataDir, walDir };
     const wal = await readWal(member);
     const get: GetRow = (key) => engine.get(key);

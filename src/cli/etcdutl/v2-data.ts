@@ -1,4 +1,4 @@
-/** Whether Go's etcd could serve the v2 data of a member that is converted for it. */
+/** Checks whether Go's etcd could serve a member's v2 data after `migrate --to-etcd`. */
 
 import { clusterVersionRow } from '../../base/buckets.ts';
 import type { Engine } from '../../base/ports.ts';
@@ -10,7 +10,7 @@ import { storedPosition, storedText } from '../../replica/apply/position.ts';
 import { RowTable } from '../../storage/rows.ts';
 import { v2Backend } from '../../v2/backend.ts';
 
-/** Returns why etcd could not serve it, or `null`. The WAL's `entries` may be unapplied. */
+/** Returns why etcd could not serve the v2 data, or `null`. Unapplied `entries` count too. */
 export async function v2Problem(engine: Engine, entries: readonly Entry[]): Promise<string | null> {
   const rows = await RowTable.open(engine);
   const get = rows.get.bind(rows);

@@ -28,7 +28,7 @@ import { databaseOf, findDatabase } from './stopped-member.ts';
 interface VerifyOptions {
   /** A data directory, or a backend by itself. */
   readonly path: string;
-  /** Empty for the default. */
+  /** The WAL's directory, or '' for the default. */
   readonly walDir: string;
   readonly timeoutMs: number;
   readonly signal: AbortSignal;
@@ -105,7 +105,7 @@ async function verifyBackend(path: string, scratch: string, signal: AbortSignal)
     if (exists(path) && statOf(path).isFile()) throw new Error(FOREIGN);
     throw new DamageError(`there is no backend in ${path}`);
   }
-  // Migrating the copy of an older format reports the damage that it can detect.
+  // A copy in an older format is migrated when it is opened, which reports damage as notices.
   const damage: string[] = [];
   const onNotice = (level: string, message: string, fields: unknown): void => {
     if (level === 'error') damage.push(`${message} ${JSON.stringify(fields)}`);

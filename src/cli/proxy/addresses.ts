@@ -14,7 +14,7 @@ export interface Address {
 
 export interface Endpoint {
   readonly url: string;
-  /** From its SRV record; lower is preferred. */
+  /** The priority from the endpoint's SRV record; lower is preferred. */
   readonly priority: number;
 }
 

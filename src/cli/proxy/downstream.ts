@@ -7,7 +7,7 @@ import type { Metadata } from '../../client/runtime.ts';
 import type { GrpcCall } from '../../h2/grpc-call.ts';
 import { metadataOf, type Upstream } from './upstream.ts';
 
-/** Limit: the queued request count that pauses the client, and the bytes that fail the call. */
+/** Limit: the client is paused at this many queued requests, and too many bytes fail the call. */
 const QUEUED_PAUSE = 16;
 const QUEUED_BYTES_MAX = 32 * 1024 * 1024;
 const REQUEST_OVERHEAD_BYTES = 100;

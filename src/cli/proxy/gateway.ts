@@ -1,4 +1,4 @@
-/** `etcd gateway`: forwards TCP connections to the endpoints in turn, without reading them. */
+/** `etcd gateway`: forwards TCP connections to the endpoints round-robin, without parsing them. */
 
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net';

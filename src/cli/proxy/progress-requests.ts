@@ -20,7 +20,7 @@ export class ProgressRequests {
   readonly #waits: Waits;
   readonly #client: Client;
   #unreported = new Set<Watcher>();
-  /** The report with the lowest revision. */
+  /** The progress response with the lowest revision that a watcher has reported so far. */
   #lowest: WatchResponse | null = null;
   #stopRetrying: Stop | undefined;
 
@@ -30,7 +30,8 @@ export class ProgressRequests {
   }
 
   request(): void {
-    // Starting over would starve a client that asks faster than its watchers report.
+    // Join a request in flight. Restarting it would starve a client that requests progress faster
+    // than its watchers report.
     if (this.#unreported.size === 0) this.#unreported = new Set(this.#client.watchers.values());
     this.#stopRetrying?.();
     if (this.#unreported.size > 0) this.#requestWithRetries(ATTEMPTS_MAX);
@@ -42,7 +43,7 @@ export class ProgressRequests {
 
   report(watcher: Watcher, response: WatchResponse): void {
     const revision = revisionOf(response);
-    // As on a member, a watch that starts in the future holds the response back.
+    // As on a member, a watch that starts at a future revision delays the progress response.
     if (!this.#unreported.has(watcher) || watcher.request.startRevision > revision + 1) return;
     if (this.#lowest === null || revision < revisionOf(this.#lowest)) this.#lowest = response;
     this.remove(watcher);
@@ -61,7 +62,10 @@ export class ProgressRequests {
     this.#client.requestProgress();
   }
 
-  /** Skips watchers that have seen a later revision, since clients resume from the reported one. */
+  /**
+   * Sends the progress response, except to watchers that have seen a later revision: a client
+   * resumes from the reported revision, and would get events twice.
+   */
   #respond(response: WatchResponse): void {
     const { watchers, send } = this.#client;
     const idle = [...watchers].filter(([, { next }]) => next <= revisionOf(response) + 1);

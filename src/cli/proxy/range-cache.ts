@@ -14,7 +14,7 @@ import type { Upstream } from './upstream.ts';
 
 const ENTRIES_MAX = 2048;
 const BYTES_MAX = 64 * 1024 * 1024;
-/** A shared read cannot use any one caller's deadline. */
+/** The timeout is fixed, because a read that callers share cannot use one caller's deadline. */
 const READ_TIMEOUT_MS = 60_000;
 
 interface Entry {
@@ -27,7 +27,7 @@ export class RangeCache {
   hits = 0;
   misses = 0;
   readonly #upstream: Upstream;
-  /** Least recently used first. */
+  /** The cached responses, least recently used first. */
   readonly #entries = new Map<string, Entry>();
   readonly #reads = new Batcher<Entry>();
   #bytes = 0;

@@ -23,7 +23,7 @@ export function upstreamTls({ flag, isSet }: Call, log: Log): TlsOptions | undef
   if (Object.values(files).every((path) => path === ''))
     return rejectUnauthorized ? undefined : { rejectUnauthorized };
   const secureContext = contextOf(files, log);
-  // Members would treat every caller without a token as the user that the certificate names.
+  // Refuse a Common Name, because members would treat every caller without a token as that user.
   const name =
     files.cert && commonNameOf(new X509Certificate(normalizePem(readFileSync(files.cert))));
   if (name !== '')

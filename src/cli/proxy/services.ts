@@ -25,7 +25,7 @@ import type { Upstream } from './upstream.ts';
 import { WatchGroups } from './watch-groups.ts';
 import { WatchStream } from './watch-stream.ts';
 
-/** What may still arrive of a range stream after the proxy has paused it. */
+/** The bytes of a range stream that may still arrive after the proxy has paused it. */
 const STREAM_WINDOW_BYTES = 4 * 1024 * 1024;
 
 interface ServiceOptions {
@@ -38,7 +38,7 @@ interface ServiceOptions {
 type RawMethod = Method<{ readonly bytes: Uint8Array }, Uint8Array>;
 
 const RENEWALS_AT_ONCE = 256;
-/** Short, because later renewals of the lease wait behind one that is stuck. */
+/** This timeout is short, because a stuck renewal blocks later renewals of the same lease. */
 const RENEWAL_TIMEOUT_MS = 2000;
 const LEADER_CHECK_MS = 2000;
 
@@ -67,13 +67,16 @@ export class Services {
     this.#route(call.path, client).catch((error: unknown) => client.end(error));
   }
 
-  /** Until the connection closes, fails watch streams that require a leader when there is none. */
+  /**
+   * Polls the cluster until the connection closes. If it has no leader, fails the watch streams
+   * that require one.
+   */
   async monitorLeader(): Promise<void> {
     const { waits } = this.#upstream.connection;
     for (let failures = 0; !waits.isClosed; ) {
       const isDown = this.#watching.size > 0 && (await this.#upstream.problem()) !== null;
       failures = isDown ? failures + 1 : 0;
-      // A single failure may be an election.
+      // Wait for a second failure, because one alone may be due to an election.
       for (const client of failures > 1 ? this.#watching : []) {
         if ('hasleader' in client.metadata) client.end(errors.noLeader);
       }
@@ -96,7 +99,10 @@ export class Services {
     const { account } = client;
     account.requestBytes = request.length;
     if (row.kind === 'unary') {
-      /** Returns 0, or the size of a read that has to wait for room and be read again. */
+      /**
+       * Forwards the call and returns 0. If a read's response does not fit the memory budget, drops
+       * it and returns its size, so that the caller can wait and retry.
+       */
       const forward = async (): Promise<number> => {
         const local = this.#local(row, bytes, client);
         const response = await (local ?? connection.call(raw, { bytes }, options));
@@ -111,7 +117,7 @@ export class Services {
       }
       return client.end(null);
     }
-    // Chunks cannot wait once they have arrived, so the stream keeps room for its buffer.
+    // Reserve memory for a range stream's whole buffer now: a chunk that has arrived cannot wait.
     const bufferBytes = limits.streamBufferedBytesMax + STREAM_WINDOW_BYTES;
     while (row === KV.RangeStream && !account.isClosed && !account.reserve(bufferBytes)) {
       await account.wait(bufferBytes);
@@ -144,7 +150,8 @@ export class Services {
     }
     if (row !== KV.Range) return undefined;
     const request = decode(pb.decodeRangeRequest, bytes);
-    // Compaction can invalidate a past revision without changing the current one.
+    // Reads of a past revision are not cached, because compaction can invalidate them without
+    // changing the current revision.
     const isCacheable = request.serializable && request.revision === 0;
     return isCacheable ? this.cache.read(request, client.metadata) : undefined;
   }

@@ -59,7 +59,7 @@ export class Upstream {
 
   /** Asks a member whether the caller may read the range now. Resolves with the member's header. */
   authorize(metadata: Metadata, { key, rangeEnd }: KeyRange): Promise<ResponseHeader> {
-    // Without a token, every key is readable or none is.
+    // A caller without a token can read either all keys or none, so any key will do.
     const range = 'token' in metadata ? { key, rangeEnd } : ANY_KEY;
     return this.#checks.run(JSON.stringify([metadata, range]), async () => {
       const request = { ...range, serializable: true, countOnly: true };

@@ -2,7 +2,8 @@
  * Coalesces watches: watchers with the same token, range and options share one upstream watch.
  *
  * Invariant: a group's `next` revision is at most that of each of its watchers. The response to a
- * progress request advances neither: it can come ahead of events (client/watch/watch-progress.ts).
+ * progress request advances no `next`, since it can overtake events
+ * (client/watch/watch-progress.ts).
  */
 
 import { Code, EtcdError } from '../../base/errors.ts';
@@ -18,7 +19,10 @@ export interface Watcher {
   readonly request: WatchCreateRequest;
   /** The first revision that the watcher has not seen. */
   next: number;
-  /** Sends events, progress or a cancellation. A full client returns false and is detached. */
+  /**
+   * Sends events, progress or a cancellation. Returns false if the client's buffer is full, and the
+   * watcher is then detached.
+   */
   deliver(response: WatchResponse): boolean;
   /** Receives the response to a progress request, which another client may have sent. */
   report(response: WatchResponse): void;
@@ -36,7 +40,7 @@ interface Group {
 export class WatchGroups {
   eventsCoalesced = 0;
   readonly #upstream: Upstream;
-  /** Groups by token, range and options. An entry has several while some are catching up. */
+  /** The groups by token, range and options. Several share a key while some are catching up. */
   readonly #groups = new Map<string, Set<Group>>();
   readonly #groupOf = new Map<Watcher, Group>();
   readonly #byToken = new Map<string | undefined, { readonly mux: WatchMux; groups: number }>();
@@ -50,7 +54,10 @@ export class WatchGroups {
     return this.#groupOf.size - this.#groupCount;
   }
 
-  /** Adds the watcher to a group. The cluster has reached `revision`; a `next` of 0 means now. */
+  /**
+   * Adds the watcher to a group. `revision` is one that the cluster has reached. A watcher whose
+   * `next` is 0 gets only new events.
+   */
   attach(watcher: Watcher, revision: number): void {
     const { key, rangeEnd, filters, prevKv } = watcher.request;
     const shared = { key, rangeEnd, filters, prevKv, progressNotify: true };
@@ -59,7 +66,8 @@ export class WatchGroups {
     watcher.next ||= Math.max(revision + 1, newestFirst[0]?.next ?? 0);
     const group =
       newestFirst.find(({ next }) => next <= watcher.next) ??
-      // etcd ignores progress requests on a stream with a watch that starts after `revision`.
+      // Start no later than `revision`, because etcd ignores progress requests on a stream with a
+      // watch that starts in the future.
       this.#open(name, watcher.token, shared, Math.max(1, Math.min(watcher.next, revision)));
     this.#join(group, watcher);
   }
@@ -129,7 +137,8 @@ export class WatchGroups {
     if (!canceled)
       return this.#broadcast(group, response, events.map(eventRevision), header?.revision ?? 0);
     for (const watcher of this.#dissolve(group)) {
-      // The group's revision was compacted, but this watcher's may not be. If so, it continues.
+      // The group's revision was compacted. A watcher whose own revision was not joins another
+      // group.
       if (compactRevision > 0 && watcher.next >= compactRevision)
         this.attach(watcher, compactRevision);
       else watcher.deliver(response);
@@ -158,7 +167,7 @@ export class WatchGroups {
     }
   }
 
-  /** Fails the watchers with UNAVAILABLE. Clients reconnect, then see the cause or log in. */
+  /** Fails the watchers with UNAVAILABLE. Clients reconnect, and get the real error or log in. */
   #fail(group: Group, reason: string): void {
     const error = new EtcdError(Code.UNAVAILABLE, `grpc-proxy: upstream watch failed (${reason})`);
     for (const watcher of this.#dissolve(group)) watcher.fail(error);

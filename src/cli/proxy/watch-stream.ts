@@ -143,7 +143,7 @@ export class WatchStream {
     return true;
   }
 
-  /** Removes a watcher. Send its cancellation first: this may trigger a progress response. */
+  /** Removes a watcher. That may send a progress response, so send the cancellation beforehand. */
   #forget(id: number): void {
     const watcher = this.#watchers.get(id);
     if (watcher === undefined) return;

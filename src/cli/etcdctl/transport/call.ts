@@ -24,13 +24,13 @@ export class Call implements ChannelStream, StreamEvents {
   /** Undelivered data. Limit: one message, plus the flow-control window while paused. */
   #chunks: Buffer[] = [];
   #bytes = 0;
-  /** The size of the next message with its prefix; only the prefix until that has been read. */
+  /** The bytes needed to continue: first the length prefix, then the prefix and its message. */
   #needed = PREFIX_BYTES;
   #hasHeaders = false;
   /** Set if the response is not gRPC. */
   #httpFailure: Failure | null = null;
   #body = '';
-  /** Undefined while the server may send more; null for OK. */
+  /** The call's final status: null for OK, and undefined while the server may send more. */
   #status: Failure | null | undefined;
   #isPaused = false;
   #isOver = false;
@@ -121,7 +121,7 @@ export class Call implements ChannelStream, StreamEvents {
   }
 
   #takeMessage(): void {
-    // Chunks are joined once the prefix is complete, and once more when the message is.
+    // Chunks are concatenated only when the length prefix or the whole message has arrived.
     let [bytes = Buffer.alloc(0)] = this.#chunks;
     if (bytes.length < this.#needed) {
       bytes = Buffer.concat(this.#chunks);

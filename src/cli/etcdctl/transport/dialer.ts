@@ -1,4 +1,4 @@
-/** Opens the sockets of one channel, and closes them with it. */
+/** Opens the sockets of one channel, and closes them when the channel closes. */
 
 import { connect, type NetConnectOpts, type Socket } from 'node:net';
 import type { Address } from '../../../client/transport/address.ts';
@@ -6,7 +6,7 @@ import { after, systemClock } from '../../../platform/clock.ts';
 
 /** The delay before a host's next address is tried in parallel (RFC 8305). */
 const HEAD_START_MS = 250;
-/** Cheaper than `isIP`, whose pattern for IPv6 takes milliseconds to compile. */
+/** Matches an IP address. `isIP` is avoided: its IPv6 pattern takes milliseconds to compile. */
 const NUMERIC = /^\d+\.\d+\.\d+\.\d+$|:/;
 
 export class Dialer {

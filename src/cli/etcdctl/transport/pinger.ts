@@ -7,11 +7,11 @@ import type { Clock, Stop } from '../../../base/ports.ts';
 import type { KeepAlive } from '../../../client/runtime.ts';
 import { after } from '../../../platform/clock.ts';
 
-/** gRPC's default. */
+/** gRPC's default time to wait for the acknowledgement of a ping. */
 const TIMEOUT_MS = 20_000;
 
 interface PingTarget {
-  /** etcd disconnects a client that pings without an open call. */
+  /** Whether a call is open. etcd disconnects a client that pings without an open call. */
   hasCalls(): boolean;
   ping(): void;
   onTimeout(): void;
@@ -59,7 +59,8 @@ export class Pinger {
     } else if (this.#connection.hasCalls()) {
       this.#state = 'pinged';
       this.#connection.ping();
-      // Deferred: if the process was suspended or blocked, the response may be waiting to be read.
+      // Defer the timeout: if the process was suspended or blocked, the ping's acknowledgement may
+      // be waiting to be read.
       this.#stopTimer = after(clock, timeoutMs || TIMEOUT_MS, () =>
         clock.defer(() => this.#state === 'pinged' && this.#connection.onTimeout()),
       );

@@ -1,4 +1,4 @@
-/** The headers and trailers of a response: whether they are well formed, and the status in them. */
+/** Validates the headers and trailers of a response, and extracts its status. */
 
 import { type CodeName, codeName } from '../../../client/errors.ts';
 import { goQuoteBytes } from '../../../config/go-text.ts';

@@ -287,7 +287,7 @@ export class Session implements FrameSink, StreamSession {
     const lastId = payload.readUInt32BE() & STREAM_ID_MAX;
     const code = payload.readUInt32BE(4);
     const debug = payload.toString('latin1', GOAWAY_BYTES);
-    // A graceful shutdown repeats its GOAWAY without the reason.
+    // Keep the first reason, because a graceful shutdown sends a second GOAWAY without one.
     if (this.#goAway === null || code !== ErrorCode.NO_ERROR)
       this.#goAway = goAwayText(code, debug);
     if (lastId > 0 && lastId % 2 === 0) throw protocolError('GOAWAY with an even stream ID');

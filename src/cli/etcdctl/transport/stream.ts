@@ -28,9 +28,9 @@ export interface StreamSession {
 export class Stream {
   readonly events: StreamEvents;
   readonly unsent: { bytes: Buffer; readonly onSent: Stop | undefined }[] = [];
-  /** Null before the stream is opened and after it is closed. */
+  /** The stream's session, or null before the stream is opened and after it is closed. */
   carrier: StreamSession | null = null;
-  /** 0 until its headers are sent. */
+  /** The stream ID, which is 0 until the headers are sent. */
   id = 0;
   sendWindow = 0;
   /** Bytes received since the last WINDOW_UPDATE. */
@@ -54,7 +54,10 @@ export class Stream {
     this.carrier?.flush(this);
   }
 
-  /** Call when all received data is consumed. Sends WINDOW_UPDATE after a quarter of the window. */
+  /**
+   * Sends WINDOW_UPDATE if a quarter of the receive window is used. Call it once all received data
+   * has been consumed.
+   */
   replenish(): void {
     if (this.receivedBytes < WINDOW_BYTES / 4) return;
     this.carrier?.grant(this.id, this.receivedBytes);

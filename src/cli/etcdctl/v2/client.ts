@@ -146,7 +146,7 @@ export class Client {
   }
 }
 
-/** A server without the v2 API responds with plain text. */
+/** Returns a response's error message. A server without the v2 API sends plain text, not JSON. */
 export function errorText({ status, text }: Response): string {
   if (!text.startsWith('{')) return text.trim() || `unexpected status code ${status}`;
   const { errorCode, message, cause = '', index } = JSON.parse(text);

@@ -24,7 +24,7 @@ interface Result {
   readonly index: number;
 }
 
-/** Empty fields are not sent. */
+/** The parameters of a request. Empty ones are not sent. */
 type Fields = Readonly<Record<string, string>>;
 
 const ttlFlag = int('ttl', 'time to live in seconds');

@@ -1,9 +1,10 @@
 /**
- * The rows of a damaged backend that match their checksums, and where they are incomplete.
+ * Reads the rows of a damaged backend that match their checksums, and finds the gaps among them.
  *
- * A checksum does not show that a row is the current one: its successor or its deletion may be what
- * was lost. A matching digest does. Where a digest does not match, or the digests themselves are
- * damaged, only rows outside the damage that LevelDB's block checksums locate are trusted.
+ * A checksum does not show that a row is current, because a later write or deletion may be lost.
+ * Only a matching digest of the row's key range shows that. Where a digest does not match, or the
+ * digests are damaged, a row is trusted only if LevelDB's block checksums place the damage
+ * elsewhere.
  */
 
 import { metaRows } from '../../../base/buckets.ts';
@@ -33,15 +34,15 @@ export interface DamagedRow {
 export interface Damage {
   /** Rows in these ranges may be missing, and those that are there may be outdated or deleted. */
   readonly gaps: readonly Span[];
-  /** Rows outside the gaps that exist, but whose values are damaged. In key order. */
+  /** The rows outside the gaps whose values are damaged, in key order. */
   readonly rows: readonly DamagedRow[];
-  /** The ranges that have rows. `null`: not known. */
+  /** The key ranges that have rows according to the digests, or `null` if those are unusable. */
   readonly extents: readonly Span[] | null;
-  /** True if the applied index that was read came from the bulk-loaded snapshot. */
+  /** Whether the applied index was written by the bulk load of a snapshot, not by a later flush. */
   readonly hasLoadedIndex: boolean;
 }
 
-/** Whether the row is known to be as it was read, or known to be absent. */
+/** Whether the damage leaves this row unaffected, so that its value or its absence is certain. */
 export function isSure({ gaps, rows }: Damage, key: string): boolean {
   return !gaps.some((gap) => covers(gap, key)) && !rows.some((row) => row.key === key);
 }
@@ -55,7 +56,7 @@ interface Tally {
 export class BackendRemains {
   readonly #level: LevelRemains;
   readonly #values: SequentialReader;
-  /** Empty unless they add up to the total in the head record. */
+  /** One tally per digest. Empty if the digests do not add up to the head record's total. */
   readonly #tallies: readonly Tally[];
   /** Sequence number of the head record, which follows each batch's rows; -1 if unusable. */
   readonly #headSequence: number;
@@ -90,7 +91,7 @@ export class BackendRemains {
     return new BackendRemains(level, isComplete ? digests : [], isComplete ? head.sequence : -1);
   }
 
-  /** The intact rows in key order, a few at a time. To be read once. */
+  /** Yields the intact rows in batches, in key order. Call it only once. */
   async *rows(): AsyncGenerator<readonly Row[]> {
     for await (const entries of newest(this.#level, Keys.ROW, Keys.DIGEST)) {
       let rows: Row[] = [];
@@ -147,7 +148,7 @@ export class BackendRemains {
     tally.sum = (tally.sum + sum) >>> 0;
   }
 
-  /** Call after `rows` has ended. */
+  /** Returns the damage that was found. Call it after `rows` has been read to the end. */
   damage(): Damage {
     const located = this.#level.damaged.flatMap((span) => {
       const part = overlap(span, { first: Keys.ROW, last: Keys.ROW + EVERYTHING.last });
@@ -157,7 +158,8 @@ export class BackendRemains {
     const isExplained = this.#level.damaged.some((span) => overlap(span, metadata) !== null);
     let gaps = isExplained ? located : [EVERYTHING];
     let extents: Span[] | null = null;
-    // Trust the digests only if no row is newer: losing the newest head exposes an older one.
+    // Trust the digests only if no row is newer than the head record. If the newest head record is
+    // lost, LevelDB exposes an older one.
     if (this.#headSequence >= this.#newestSequence) {
       extents = this.#tallies.map(({ digest }) => spanOf(digest));
       const wrong = this.#tallies

@@ -1,6 +1,7 @@
 /**
- * Applies the last entries of the WAL to a state that may have holes. An entry is applied only if
- * its result cannot depend on what is lost. Otherwise all that it could have changed is uncertain.
+ * Applies the last entries of the WAL to a state that may have lost rows. An entry is applied only
+ * if its result cannot depend on lost data. Otherwise, all that it could change is marked
+ * uncertain.
  */
 
 import { ROOT } from '../../../auth/auth-store.ts';
@@ -32,7 +33,7 @@ import { noteV2 } from './lost-rows.ts';
 const DEPENDS_ON_LOSS = 'a write in the WAL depends on data that is lost';
 
 export class CatchUp {
-  /** The number of entries that may have consumed a revision on the member but not here. */
+  /** The number of entries that may have raised the member's revision, but not this replay's. */
   missedRevisions = 0;
   readonly #target: Rebuilding;
   readonly #losses: Losses;
@@ -41,7 +42,7 @@ export class CatchUp {
   /** True if it is unknown which requests an alarm or a permission would have refused. */
   #isBlind: boolean;
 
-  /** `isRevisionKnown`: the state is at the revision that the member had. */
+  /** `isRevisionKnown` says whether `target` is known to be at the revision that the member had. */
   constructor(target: Rebuilding, losses: Losses, isRevisionKnown: boolean) {
     this.#target = target;
     this.#losses = losses;
@@ -118,7 +119,7 @@ export class CatchUp {
     this.missedRevisions++;
   }
 
-  /** `null` for entries that change no v3 data. v2 writes are listed as lost. */
+  /** Decodes an entry's v3 request, or returns `null` if it has none. Lists a v2 write as lost. */
   #requestOf({ type, data }: Entry) {
     if (type !== 'normal' || data.length === 0) return null;
     const { command, who, v2 } = decodeCommand(data);
@@ -131,7 +132,7 @@ export class CatchUp {
     const { auth, lessor } = this.#target.state;
     const losses = this.#losses;
     const kind = CHANGES[command.case];
-    // These depend on no key, user or alarm.
+    // Member and version changes depend on no key, user or alarm.
     if (kind === 'member' || kind === 'version') return true;
     if (this.#isBlind || (ranges.some(readsHistory) && losses.isHistoryBroken)) return false;
     if (kind === 'auth') return !losses.has('user') && !losses.has('role');

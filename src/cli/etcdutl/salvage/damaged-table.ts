@@ -15,7 +15,7 @@ import {
 } from '../../../storage/leveldb-format/tables.ts';
 import { isIntact, Keys, latin1 } from '../../../storage/record.ts';
 
-/** Keys in latin1. Both ends are included. */
+/** An inclusive range of latin1 keys. */
 export interface Span {
   readonly first: string;
   readonly last: string;
@@ -43,7 +43,7 @@ export interface Version {
 
 interface TableRemains {
   readonly versions: readonly Version[];
-  /** Where versions may be missing or wrong. */
+  /** The key ranges in which versions may be missing or wrong. */
   readonly damaged: readonly Span[];
 }
 
@@ -60,7 +60,7 @@ export function readDamagedTable(file: Buffer): TableRemains {
   const endDamage = (last: string): void => {
     const span = { first, last };
     if (suspect.length > 0) damaged.push(span);
-    // A garbled key must not hide a record in the intact part.
+    // Drop keys outside the damaged range: they are garbled, and could shadow an intact record.
     for (const one of suspect.flatMap((block) => block.versions)) {
       if (covers(span, one.key)) versions.push(one);
     }
@@ -78,7 +78,7 @@ export function readDamagedTable(file: Buffer): TableRemains {
   return { versions, damaged };
 }
 
-/** `null` if the footer or the index is damaged. */
+/** Returns the blocks that the table's index lists, or `null` if the footer or index is damaged. */
 function indexedBlocks(file: Buffer): readonly Block[] | null {
   let index: BlockIndex;
   try {
@@ -93,11 +93,14 @@ function indexedBlocks(file: Buffer): readonly Block[] | null {
   });
 }
 
-/** Without an index, a block ends where a checksum of it follows. The rest counts as damaged. */
+/**
+ * Yields a table's leading intact blocks without using its index, by searching for the checksum
+ * that ends each block. The rest of the file counts as damaged.
+ */
 function* leadingBlocks(file: Buffer): Generator<Block> {
   for (let start = 0, end = blockEnd(file, 0); end !== null; end = blockEnd(file, start)) {
     const block = decodeBlock(file.subarray(start, end));
-    // The filter and the indexes are blocks too.
+    // Stop at the filter and index blocks too, which have valid checksums but hold no data.
     if (!block.isIntact || !block.versions.every(isData)) break;
     yield block;
     start = end;

@@ -1,4 +1,4 @@
-/** What is left of a LevelDB database, read from its files without changing them. */
+/** Reads the surviving contents of a damaged LevelDB database, without changing its files. */
 
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
@@ -26,7 +26,7 @@ export interface LevelRemains {
   readonly runs: readonly Run[];
   /** The contents of the damaged tables and of the logs, oldest first. */
   readonly batches: readonly Buffer[];
-  /** Where LevelDB's own checks show that keys may be missing, outdated or deleted. */
+  /** The ranges in which, by LevelDB's own checks, keys may be missing, outdated or deleted. */
   readonly damaged: readonly Span[];
 }
 
@@ -62,7 +62,7 @@ export function newest(level: LevelRemains, from: string, to: string): AsyncGene
   return newestEntries(level.directory, level.runs, range, loggedEntries(level.batches, range));
 }
 
-/** `null` if the MANIFEST is damaged or does not describe the files. */
+/** Returns the MANIFEST's tables, or `null` if it is damaged or names a missing file. */
 async function listedRuns(directory: string): Promise<readonly Run[] | null> {
   const manifest = await readManifest(directory).catch(nullIfCorrupt);
   if (manifest === null) return null;
@@ -84,8 +84,8 @@ async function isIntact(directory: string, table: TableFile): Promise<boolean> {
 }
 
 /**
- * The batches that continue the tables, up to the first one that is damaged or missing. That is an
- * older but consistent state, from which the WAL goes on.
+ * Returns the batches in LevelDB's logs that follow the tables, up to the first damaged or missing
+ * batch. The result is an older but consistent state, on which the WAL can be replayed.
  */
 async function loggedBatches(tables: LevelRemains, mayStartLater: boolean): Promise<Buffer[]> {
   let last = 0;

@@ -93,7 +93,8 @@ async function positionOf(rows: StagedRows, damage: Damage) {
   const get = rows.get.bind(rows);
   const isExact = POSITION.every((key) => isSure(damage, key));
   const members = await rows.scan({ ...bucketRange(buckets.members), limit: 1 });
-  // A restore loads the index of another cluster, and replaces it when it adds the members.
+  // The applied index may be another cluster's: a restore loads it with the snapshot, and replaces
+  // it only when it adds the members.
   if (damage.hasLoadedIndex && (!isExact || members.length === 0)) {
     return { index: 0, term: 0, isExact: false };
   }
@@ -104,7 +105,10 @@ async function positionOf(rows: StagedRows, damage: Damage) {
 const POSITION = [metaRows.consistentIndex, metaRows.term, metaRows.confState];
 const NO_ROWS = { put() {}, delete() {}, scan: async () => [], async *walk() {} };
 
-/** `own` has the rows that describe the backend itself, such as the index checkpoint. */
+/**
+ * Copies the intact rows into `engine`. The result's `own` has the rows that describe the backend
+ * itself, such as the index checkpoint.
+ */
 async function copyRows({ database, signal }: LoadOptions, engine: Engine, losses: Losses) {
   const generation = await readGeneration(database).catch(nullIfCorrupt);
   const directory = generationPath(database, generation ?? (await legacyGeneration(database)));
@@ -138,7 +142,7 @@ async function copyRows({ database, signal }: LoadOptions, engine: Engine, losse
 
 const OLDER_FORMAT = '; formats 1 and 2 have no checksums and cannot be salvaged';
 
-/** The newest revision among the records that are not readable; 0 if none, `null` if unknown. */
+/** Returns the newest revision that an unreadable record may have, or `null` if that is unknown. */
 function lastRevision({ gaps, rows, extents }: Damage): Revision | null {
   const spans = (extents ?? gaps).flatMap((span) => overlap(span, KEY_RECORDS) ?? []);
   if (spans.some(({ last }) => last === KEY_RECORDS.last)) return null;
@@ -150,7 +154,7 @@ function lastRevision({ gaps, rows, extents }: Damage): Revision | null {
   return keys.reduce((newest, key) => Math.max(newest, revisionOf(key) ?? 0), 0);
 }
 
-/** Grants the leases that keys are attached to, and whose records are gone. */
+/** Recreates the leases whose records are lost, but to which keys are still attached. */
 export async function recreateLeases({ rows, index, losses }: Loaded): Promise<readonly LeaseId[]> {
   const lessor = new Lessor({ rows, minTtlSeconds: 1 });
   await loadBucket(rows, buckets.lease, lessor);

@@ -1,8 +1,8 @@
-/** What a salvage could not save, or cannot vouch for. */
+/** Tracks the data that a salvage has lost, or has found to be uncertain. */
 
 import type { Key, LeaseId } from '../../../base/types.ts';
 
-/** Everything that a WAL entry can change. */
+/** The kinds of data that a WAL entry can change. */
 const KINDS = [
   'key',
   'lease',
@@ -19,14 +19,17 @@ export type Kind = (typeof KINDS)[number];
 
 export interface Loss {
   readonly kind: Kind;
-  /** Bytes in latin1. `null`: an unknown number, whose names are lost too. */
+  /** The item's name in latin1, or `null` for an unknown number of items whose names are lost. */
   readonly name: string | null;
   /** `uncertain`: there may be a readable value, but it may be outdated or deleted. */
   readonly state: 'lost' | 'uncertain';
   readonly reason: string;
 }
 
-/** Marks a key whose deletion is known, but has no readable record. It is removed, not listed. */
+/**
+ * Marks a key that is known to be deleted, although its tombstone is unreadable. The key is
+ * removed, and is not reported as a loss.
+ */
 export const DELETED = { state: 'lost', reason: 'it was deleted' } as const;
 
 const OTHER_AUTH = /^(v2 users|auth(User|Role)\w+ at index \d+)$/;
@@ -38,7 +41,7 @@ export class Losses {
   readonly guessedKeys = new Set<Key>();
   /** Leases that may or may not exist. */
   readonly doubtfulLeases = new Set<LeaseId>();
-  /** Some revisions are missing, so the older ones must not be served. */
+  /** Whether some revisions are missing, in which case past revisions must not be served. */
   isHistoryBroken = false;
   readonly #others = new Map<string, Loss>();
   readonly #kinds = new Set<Kind>();
@@ -48,7 +51,7 @@ export class Losses {
   }
 
   doubtKey(key: Key, reason: string): void {
-    // A restore that raised the revision has left a record without a key.
+    // Ignore the record with an empty key that `snapshot restore --bump-revision` writes.
     if (key === '') return;
     if (this.keys.get(key) === DELETED) this.loseKey(key, reason);
     else if (!this.keys.has(key)) this.keys.set(key, { state: 'uncertain', reason });

@@ -1,5 +1,5 @@
 /**
- * Which keys the damage to their records affects.
+ * Finds the keys that are lost or uncertain because of damaged records.
  *
  * A record is stored under its revision, and the name of its key is inside. So a lost record may be
  * a newer value, or the deletion, of any key whose last readable record is older. Such keys are
@@ -106,7 +106,7 @@ function compareWithCheckpoint(
   });
 }
 
-/** Finds the keys of damaged records in their bytes. */
+/** Works out from a damaged record's bytes which key it belongs to. */
 class Names {
   readonly #evidence: KeyEvidence;
   readonly #losses: Losses;
@@ -151,7 +151,10 @@ class Names {
     for (let at = 0; ; at++) if (mainAt(entry, at) > after) return mainAt(entry, at);
   }
 
-  /** Keys created together share a create revision, so a damaged record may belong to any. */
+  /**
+   * Marks other keys that a damaged record could belong to as uncertain. A record is matched by
+   * create revision and version, which keys that were created together can share.
+   */
   doubtSiblings(): void {
     if (this.#overwritten.size === 0) return;
     forEach(this.#evidence.tree, ({ key, createRevision, modRevision, version }) => {

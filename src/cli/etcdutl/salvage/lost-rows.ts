@@ -20,7 +20,7 @@ const DAMAGED = 'its record is damaged, and its name may be too';
 const V2_NODE = 'vn';
 const NO_V2 = 'salvage does not save v2 data';
 
-/** Adds to `losses`, and deletes the users and roles that may be outdated unless they are kept. */
+/** Adds to `losses`. Deletes possibly outdated users and roles, unless `keepUncertain` is set. */
 export async function findLostRows(
   damage: Damage,
   rows: StagedRows,

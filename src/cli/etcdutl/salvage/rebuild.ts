@@ -83,7 +83,10 @@ async function fromBackend(
   return draft;
 }
 
-/** `null` unless the backend has lost something, and the WAL has all entries and agrees with it. */
+/**
+ * Rebuilds the state from the WAL alone. Returns `null` if the backend is undamaged, if the WAL is
+ * incomplete, or if the replay contradicts the backend.
+ */
 async function fromWholeWal(
   options: RebuildOptions,
   world: RebuildPorts,
@@ -109,7 +112,7 @@ async function fromWholeWal(
   return draft;
 }
 
-/** If `doubt` is set, all entries are skipped with that reason. */
+/** Applies the entries of `tail`. If `doubt` is set, skips them all with that as the reason. */
 async function applyTail(
   draft: Draft,
   tail: WalTail,
@@ -122,14 +125,15 @@ async function applyTail(
   const lastIndex = tail.entries.at(-1)?.index ?? state.appliedIndex;
   let problem = tail.problem;
   if (lastIndex < (draft.digest?.index ?? 0)) problem ??= 'the WAL ends before an applied entry';
-  // What is applied but may not be committed. It is listed last, so that later entries still apply.
+  // Collects the changes of entries that are applied but may not be committed. They join `losses`
+  // only at the end, because later entries that depend on them would otherwise be skipped.
   const uncommitted = new Losses();
   const lister = new CatchUp(target, uncommitted, true);
   for (const entry of tail.entries) {
-    // A member that is alone records its commit index only with the next append.
+    // A sole member has committed all its entries, but records that only with its next append.
     const isAlone = memberIds(state.confState).length === 1 && !losses.has('member');
     if (reason === null && entry.index > tail.commit && !isAlone) {
-      // The member may have acknowledged it, because the commit index is written lazily.
+      // The member may have acknowledged this entry, because the commit index is written lazily.
       if (keepUncertain && entryProblem(entry) === null) lister.skip(entry, UNCOMMITTED);
       else reason = UNCOMMITTED;
     }
@@ -154,7 +158,10 @@ async function applyTail(
   losses.doubtEveryKind(`later changes are unknown: ${problem}`);
 }
 
-/** Detects a replay that diverges from the release that first applied the entries. */
+/**
+ * Whether the replay's revision differs from the one that the member recorded at this index, as it
+ * may if another release first applied the entries.
+ */
 function contradictsDigest({ target: { state }, catchUp, digest }: Draft): boolean {
   if (state.appliedIndex !== digest?.index || catchUp.missedRevisions > 0) return false;
   return state.store.revision !== digest.totals['revision'];

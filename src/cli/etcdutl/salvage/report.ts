@@ -1,11 +1,11 @@
-/** The result of a salvage as text or JSON, in parts: there may be millions of keys. */
+/** Formats the result of a salvage as text or JSON, in chunks: it may list millions of keys. */
 
 import { isUtf8 } from 'node:buffer';
 import type { Kind, Loss } from './losses.ts';
 
 export interface Report {
   readonly path: string;
-  /** `wal`: replayed from the first entry, and equal to all readable records of the backend. */
+  /** `wal` means that the whole WAL was replayed, and matched the backend's readable records. */
   readonly source: 'backend' | 'wal';
   readonly keys: number;
   readonly revision: number;

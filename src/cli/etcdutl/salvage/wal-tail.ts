@@ -1,6 +1,6 @@
 /**
- * The entries of a WAL that follow the backend. Unlike recovery, this reads on after damage, which
- * costs nothing as long as it is in entries that the backend has applied.
+ * Reads the WAL entries after the backend's applied index. Unlike recovery at startup, it continues
+ * past damage, which is harmless if it affects only entries that the backend has applied.
  */
 
 import { join } from 'node:path';
@@ -32,7 +32,7 @@ import { readSkippingBadSectors } from './files.ts';
 export interface Applied {
   readonly index: Index;
   readonly term: Term;
-  /** The backend is a snapshot from a peer, which the WAL may not have recorded yet. */
+  /** Whether the backend is a snapshot from a peer, which the WAL may not have recorded yet. */
   readonly isReceived: boolean;
 }
 
@@ -44,7 +44,7 @@ export interface WalTail {
   readonly problem: string | null;
   /** The readable entries after the missing ones. */
   readonly later: readonly Entry[];
-  /** The last append is incomplete, as after a power loss. */
+  /** Whether the last append is incomplete, as after a power loss. */
   readonly isTorn: boolean;
 }
 
@@ -86,7 +86,7 @@ class Tail {
   #lastIndex: Index;
   /** The term of the entry at the applied index, once that has been read. */
   #termAtApplied: Term | null = null;
-  /** The most entries that damaged records since the last readable entry could have held. */
+  /** An upper bound on the entries lost in damaged records since the last readable entry. */
   #skipped = 0;
   /** Candidate values of the rolling crc; empty if it is unknown. */
   #seeds: readonly number[] = [];
@@ -101,7 +101,7 @@ class Tail {
   }
 
   read(bytes: Buffer): void {
-    // Even an empty segment has a header.
+    // Expect at least one byte, because even a segment without entries has a header.
     let appendEnd = 1;
     let at = 0;
     const used = usedBytes(bytes);
@@ -140,7 +140,10 @@ class Tail {
     this.#skipped++;
   }
 
-  /** Throws a `DecodeError` if the data does not fit the type, which no checksum covers. */
+  /**
+   * Handles a record. Throws a `DecodeError` if its data does not fit its type, which can happen
+   * because the checksum does not cover the type.
+   */
   #take({ type, data }: WalRecord): void {
     if (type === RecordType.ENTRY) {
       this.#addEntry(decodeCheckedEntry(data));
@@ -155,13 +158,13 @@ class Tail {
   #addEntry(entry: Entry): void {
     const position = entry.index - this.#applied.index - 1;
     if (position <= 0) {
-      // An entry replaces all from its index on, so no earlier damage matters.
+      // An entry replaces all entries from its index on, so earlier damage no longer matters.
       this.#entries = [];
       this.#later = [];
       this.problem = null;
       if (position < 0) this.#termAtApplied = position === -1 ? entry.term : null;
     } else {
-      // Damaged records may have replaced the entry before this one, unless both have one term.
+      // A damaged record may have replaced the previous entry, unless that has this entry's term.
       const before = this.#entries[position - 1];
       if (before === undefined || (this.#skipped > 0 && before.term !== entry.term)) {
         this.problem ??= `the WAL lacks entries before index ${entry.index}`;
@@ -178,7 +181,7 @@ class Tail {
 
   #addSnapshot({ index, term }: { readonly index: Index; readonly term: Term }): void {
     const position = index - this.#applied.index - 1;
-    // A restore writes a record of term 1, and its keys are in no entry.
+    // A snapshot record of term 1 comes from a restore, whose keys no entry can supply.
     if (position >= 0 && (term === 1 || this.#entries[position]?.term !== term)) {
       this.problem ??= `the backend is older than the snapshot at index ${index}`;
     }
