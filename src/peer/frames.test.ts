@@ -178,7 +178,7 @@ describe('streams of etcd 3.4.23', () => {
     ],
     ['3.6', '0000000000000014 0808100018002000280030004000500058006800'],
     ['3.7', '0000000000000002 0808'],
-  ])('have a recognized link heartbeat in %s', (_, text) => {
+  ])('include a link heartbeat that is recognized in the encoding of etcd %s', (_, text) => {
     const [message] = decoded(messageDecoder, bytesOf(text));
     expect(message !== null && message !== undefined && isLinkHeartbeat(message)).toBe(true);
   });

@@ -150,7 +150,7 @@ describe('a commit index', () => {
   });
 });
 
-describe('a spare follower', () => {
+describe('a spare follower (one that the quorum does not need)', () => {
   it('gets every entry of a burst, merged into fewer consecutive appends', async () => {
     const { clock, appends, log, put } = leader();
     await put(10 * RUN);
@@ -175,7 +175,7 @@ describe('a spare follower', () => {
     expect(to(B).at(-1)).toEqual({ ...to(A).at(-1), to: B });
   });
 
-  it('completes the round when the quorum stalls, and then replaces it', async () => {
+  it('gets its held entries when the other follower stalls, and then replaces it in the quorum', async () => {
     const { clock, stalled, log, put, prompt } = leader();
     await put(RUN);
     stalled.add(A);
@@ -203,7 +203,7 @@ describe('a spare follower', () => {
     }
   });
 
-  it('does not exist when rounds are slow or far apart', async () => {
+  it('is not chosen when replication rounds are slow or far apart', async () => {
     for (const pace of [{ takesMs: FAST_MS }, { apartMs: FAST_MS }]) {
       const { put, prompt } = leader();
       await put(RUN, pace);

@@ -69,7 +69,7 @@ async function withoutStream() {
   return { member, posted, sockets, respond };
 }
 
-it('posts proposals on connections that it keeps', async () => {
+it('reuses its connections to post proposals', async () => {
   const { member, posted, sockets, respond } = await withoutStream();
   respond();
   for (const n of numbers(20)) {
@@ -187,7 +187,7 @@ it('keeps the higher of two acknowledgements', () => {
 it.each<[string, Message, number]>([
   ['messages', acknowledgement(1, true), limits.peerPipelineQueueMax],
   ['bytes', proposal(1, limits.peerPipelineQueueBytesMax / 4), 4],
-])('limits the %s that wait', (_, message, count) => {
+])('limits the number of queued %s', (_, message, count) => {
   const queue = new PipelineQueue(7000, () => expect.unreachable());
   for (const _round of [1, 2]) {
     expect(numbers(count + 1).filter(() => queue.add(message, 0))).toHaveLength(count);

@@ -116,7 +116,7 @@ describe('a snapshot transfer', () => {
     expect(b.received).toEqual([]);
   });
 
-  it("from a silent leader is cancelled only by a later leader's", async () => {
+  it('from a stalled leader is cancelled only by a transfer of a later term', async () => {
     const seen: string[] = [];
     const a = await start({ id: 0xa1n });
     const b = await start({

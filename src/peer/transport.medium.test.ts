@@ -553,7 +553,7 @@ it('reports the round-trip time of a probe in seconds', async () => {
   expect(reported).toEqual([0.3, 0.3]);
 });
 
-it('binds proposals to a term only while a stream leads to a member that checks it', async () => {
+it('reports that a peer checks proposal terms only while it is connected', async () => {
   const [a, b] = await two();
   await eventually(() => a.transport.checksProposalTerms(b.id));
   await b.transport.close();
@@ -561,7 +561,7 @@ it('binds proposals to a term only while a stream leads to a member that checks 
 });
 
 // In between, a follower would post a write to a dead leader, and could not propose it again.
-describe('reports a peer as unreachable before its stream stops binding proposals', () => {
+describe('a peer is reported as unreachable by the time it no longer counts as checking terms', () => {
   async function stream() {
     const [a, b] = [await start({ id: 0xa1n }), await start({ id: 0xb2n })];
     a.knows(b);
@@ -574,7 +574,7 @@ describe('reports a peer as unreachable before its stream stops binding proposal
     return { a, b, socket: response.socket as Socket, state };
   }
 
-  it.each(['destroy', 'resetAndDestroy'] as const)('when it reads of a %s', async (close) => {
+  it.each(['destroy', 'resetAndDestroy'] as const)('when a read finds the socket closed by %s', async (close) => {
     const { a, b, socket, state } = await stream();
     socket[close]();
     await eventually(() => !a.transport.checksProposalTerms(b.id));
@@ -590,11 +590,11 @@ describe('reports a peer as unreachable before its stream stops binding proposal
   });
 });
 
-describe('the link to a peer', () => {
+describe('the state of the link to a peer', () => {
   const dialFailures = ({ lines }: TransportNode) =>
     lines.filter(({ fields }) => String(fields['error']).includes('failed to dial')).length;
 
-  it('is refused while its process is gone', async () => {
+  it('is "refused" while the peer is down', async () => {
     const [a, b] = await two();
     expect(a.transport.linkTo(b.id)).toBe('open');
     await b.close();
@@ -603,7 +603,7 @@ describe('the link to a peer', () => {
     await eventually(() => a.transport.linkTo(b.id) === 'open');
   });
 
-  it('is refused by a proxy that closes each connection', async () => {
+  it('is "refused" if a proxy closes each connection', async () => {
     const [a, b] = [await start({ id: 0xa1n }), await start({ id: 0xb2n })];
     b.server.on('connection', (socket) => socket.destroy());
     a.knows(b);
@@ -611,7 +611,7 @@ describe('the link to a peer', () => {
     expect(a.transport.linkTo(b.id)).toBe('refused');
   });
 
-  it('is open while only the peer can dial', async () => {
+  it('is "open" while only the peer can dial', async () => {
     const [a, b] = [await start({ id: 0xa1n }), await start({ id: 0xb2n })];
     b.server.on('connection', (socket) => socket.destroy());
     a.knows(b);
@@ -622,7 +622,7 @@ describe('the link to a peer', () => {
     expect(a.transport.linkTo(b.id)).toBe('open');
   });
 
-  it('is closed while the peer does not dial, until a message reaches it', async () => {
+  it('is "closed" while the peer does not dial, until a message reaches it', async () => {
     const [a, b] = [await start({ id: 0xa1n }), await start({ id: 0xb2n })];
     a.knows(b);
     await eventually(() => dialFailures(a) > 0);
