@@ -96,7 +96,7 @@ describe('the lease keeper', () => {
     expect([callsAt(2999), callsAt(3000)]).toEqual([1, 2]);
   });
 
-  it('starts the leases over in a new term, and revokes none once it is demoted', () => {
+  it('restarts lease TTLs in a new term, and revokes no lease once it is demoted', () => {
     const { keeper, lessor, callsAt } = keeping(1);
     callsAt(1000);
     keeper.promote(lessor, 3);
@@ -105,7 +105,7 @@ describe('the lease keeper', () => {
     expect([lessor.isPrimary, callsAt(9000)]).toEqual([false, 0]);
   });
 
-  it('fills a free slot at once after a success, and in the next turn after a failure', async () => {
+  it('starts a queued revocation at once after a success, and in the next turn after a failure', async () => {
     const slots = limits.leaseRevokesInflightMax;
     const { calls, callsAt } = keeping(slots + 5);
     expect(callsAt(2250)).toBe(slots);
@@ -153,7 +153,7 @@ describe('the peer list', () => {
   });
 
   it.each([{ votersOutgoing: ids(2) }, { leaving: ids(3) }])(
-    'is not settled with %o',
+    'keeps callers waiting for a settled membership while it has %o',
     async (state) => {
       const { peerList, clock, update, settled } = newPeerList();
       expect(await settled()).toBe('settled');
@@ -222,7 +222,7 @@ describe('the compaction runner', () => {
     return { runner, clock, stop, store, runs, failures, start };
   }
 
-  it('runs one at a time, and goes on while another is pending', async () => {
+  it('runs one compaction at a time, and starts the next if one is pending', async () => {
     const { store, runs, start } = newRunner();
     start();
     runs[0]?.resolve();
@@ -233,7 +233,7 @@ describe('the compaction runner', () => {
     expect(runs).toHaveLength(2);
   });
 
-  it('stays interrupted until the next start, and starts nothing once the member stops', async () => {
+  it('resumes an aborted compaction only when started again, and never after shutdown', async () => {
     const { runner, stop, runs, start } = newRunner();
     const stopped = runner.stop();
     runs[0]?.resolve();
@@ -261,7 +261,7 @@ describe('the compaction runner', () => {
     expect(runs).toHaveLength(3);
   });
 
-  it('times the index, each batch, and all that follows the index', () => {
+  it('reports the durations of the index phase, each batch and the backend phase', () => {
     const times: number[] = [];
     const note = (ms: number) => times.push(ms);
     const { clock, runs } = newRunner({

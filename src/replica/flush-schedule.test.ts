@@ -110,7 +110,7 @@ function setUp({
 }
 
 describe('a flush', () => {
-  it('follows an applied entry or a staged row after a second, and nothing else', async () => {
+  it('begins after a second, but only if an entry was applied or a row was staged', async () => {
     const { state, advance } = setUp();
     state.appliedIndex++;
     expect([await advance(999), await advance(1), await advance(5000)]).toEqual([
@@ -145,7 +145,7 @@ describe('a flush', () => {
     expect(await advance(5000)).toEqual([]);
   });
 
-  it('is timed, and records the digest as the start does', async () => {
+  it('reports its duration, and records the state digest as startup does', async () => {
     const { durability, clock, flushSeconds, take, hold } = setUp({ writes: new WriteSums() });
     const release = hold('flush');
     void durability.flush();
@@ -181,7 +181,7 @@ describe('a flush', () => {
 });
 
 describe('a snapshot record', () => {
-  it('follows more than --snapshot-count entries after the last one', async () => {
+  it('is written once more than --snapshot-count entries have followed the last one', async () => {
     const { state, advance } = setUp();
     state.appliedIndex = 110;
     expect(await advance(0)).toEqual([]);
@@ -194,7 +194,7 @@ describe('a snapshot record', () => {
   it.each([
     [true, limits.walBytesPerSnapshotAloneMax],
     [false, limits.walBytesPerSnapshotMax],
-  ])('follows too many bytes (single member: %s)', async (isSingleMember, bytesMax) => {
+  ])('is written once the WAL grows beyond its byte limit (single member: %s)', async (isSingleMember, bytesMax) => {
     const { state, wal, advance } = setUp({ isSingleMember });
     state.appliedIndex++;
     wal.bytesSinceSnapshot = bytesMax;
@@ -203,7 +203,7 @@ describe('a snapshot record', () => {
     expect(await advance(0)).toEqual(['flush', 'record 11', 'release 11']);
   });
 
-  it('is awaited only by who asked for it, and is written between appends', async () => {
+  it('delays only the caller that requested it, and is written between appends', async () => {
     const { durability, events, take, hold } = setUp();
     const [endAppend, endRecord] = [hold('append'), hold('record')];
     void durability.append(APPEND);
@@ -218,7 +218,7 @@ describe('a snapshot record', () => {
     expect((await take()).sort()).toEqual(['append', 'recorded', 'release 10']);
   });
 
-  it('that is due anyway delays no caller of a flush, and serves no later one', async () => {
+  it('that is due does not delay flush(), and a later flush() starts a new flush', async () => {
     const { durability, state, events, take, hold } = setUp();
     const endRecord = hold('record');
     state.appliedIndex = 200;
@@ -254,7 +254,7 @@ it('an install stops the compaction, swaps the state and then writes the WAL', a
 
 describe('closing', () => {
   it.each(['append', 'release'])(
-    'waits for the %s in flight, and ends all flushes',
+    'waits for the WAL %s in flight, and rejects later flushes',
     async (name) => {
       const { durability, state, events, take, hold } = setUp();
       const release = hold(name);
@@ -269,7 +269,7 @@ describe('closing', () => {
     },
   );
 
-  it('after a failure flushes nothing, and rejects who waits for a flush', async () => {
+  it('after a failure flushes nothing, and rejects pending flush() calls', async () => {
     const { durability, state, advance } = setUp();
     state.isApplying = true;
     const flushed = durability.flush();

@@ -47,7 +47,7 @@ async function stoppedWith(tail: (self: MemberId) => Payload[], committed = 0) {
   return lone;
 }
 
-describe('a forced start', () => {
+describe('a start with --force-new-cluster', () => {
   const joint = {
     type: 'conf-change-v2',
     data: encodeJointChange(1n, [added(B), added(C)]),
@@ -59,7 +59,7 @@ describe('a forced start', () => {
     ['other members, which it removes by entries', [added(B), added(C)].map(changeEntry), 6, 0],
     ['a joint change, which it leaves', [joint], 6, 6],
     ['an unreadable entry', [{ type: 'conf-change', data: garbage }], 4, 4],
-  ])('with %s', async (_, tail, commit, snapshotIndex) => {
+  ])('sets the commit and snapshot indexes for a log with %s', async (_, tail, commit, snapshotIndex) => {
     const lone = await stoppedWith(() => tail);
     let found = {};
     await lone.open({
@@ -90,7 +90,7 @@ describe('a forced start', () => {
     });
   });
 
-  it('gives a member that the table has lost no name and no client URLs', async () => {
+  it('restores a local member that was removed, without its name or client URLs', async () => {
     const lone = await stoppedWith((self) => [changeEntry(added(B)), removalOf(self)], 2);
     await lone.open();
     await lone.restart({ settings: { forceNewCluster: true, initialAdvertisePeerUrls: ['url'] } });
@@ -182,7 +182,7 @@ it('a joining member knows its peers before the log names them, and becomes a le
   expect([known.at(-1)?.length, replica.isLearner]).toEqual([2, true]);
 });
 
-it('a member that has applied its own removal tells its owner a second later', async () => {
+it('a member calls onRemoved a second after it has applied its own removal', async () => {
   const lone = await stoppedWith(
     (self) => [changeEntry(added(B)), removalOf(self), { type: 'normal', data: EMPTY_BYTES }],
     3,

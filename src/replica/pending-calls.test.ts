@@ -56,7 +56,7 @@ describe('a proposal', () => {
     return { proposals, outcome, submit, expire };
   }
 
-  it('is dropped at once if its caller has cancelled, unless the caller keeps its writes', async () => {
+  it('is dropped at once if its caller has cancelled, unless keepsWrites is set', async () => {
     const { proposals, submit, expire } = proposed({ caller: newCaller({ cancelled: true }) });
     expect(submit()).toBe(false);
     expect([await expire(10), proposals.unaccepted]).toEqual([errors.contextCanceled, 0]);
@@ -66,7 +66,7 @@ describe('a proposal', () => {
   });
 
   it.each([{ state: 'follower' }, { state: 'leader', term: 4 }])(
-    'of one term fails on %o',
+    'with onlyInTerm fails with leaderChanged if Raft is in %o',
     async (raft) => {
       const { submit, outcome } = proposed({ onlyInTerm: 3 });
       expect([submit(raft), await outcome()]).toEqual([false, errors.leaderChanged]);
@@ -100,14 +100,14 @@ describe('a proposal', () => {
     },
   );
 
-  it('that never left counts as lost only if it was withheld', async () => {
+  it('that was never sent fails with timeout if withheld, and otherwise with deadlineExceeded', async () => {
     const [queued, withheld] = [proposed(), proposed()];
     withheld.proposals.withhold(10, 3);
     expect(await queued.expire(5010)).toBe(errors.deadlineExceeded);
     expect(await withheld.expire(5010)).toBe(errors.timeout);
   });
 
-  it('that is bound is proposed once more for each lost term', () => {
+  it('that is bound to a term is retried only once, even if two new terms have begun', () => {
     const caller = newCaller();
     for (const conditions of [{ caller: { cancelled: false } }, { caller }]) {
       const { proposals, submit } = proposed(conditions);
@@ -118,7 +118,7 @@ describe('a proposal', () => {
     expect(caller.deviations).toEqual([ETCD_OUTCOMES.write]);
   });
 
-  it('is not overtaken in the next term if it was bound before its own term was applied', () => {
+  it('bound to a term that was not yet applied still blocks later proposals in the next term', () => {
     const { proposals, submit } = proposed();
     submit({ term: 4 }, true);
     proposals.reachedTerm(4, 20);
@@ -126,7 +126,7 @@ describe('a proposal', () => {
     expect(submit({ term: 5 }, true)).toBe(false);
   });
 
-  it('holds no later one back once it is applied', () => {
+  it('does not block later proposals once it is applied', () => {
     const { proposals, submit } = proposed();
     submit({}, true);
     proposals.applied(1n);
@@ -134,7 +134,7 @@ describe('a proposal', () => {
     expect(submit({ term: 4 }, true)).toBe(true);
   });
 
-  it('that an election has lost fails after the grace period, or as in etcd at its timeout', async () => {
+  it('lost in an election fails after the grace period, or at its timeout when behaving as etcd', async () => {
     const [own, asEtcd] = [proposed(), proposed({}, false)];
     for (const { proposals, submit } of [own, asEtcd]) {
       submit();
@@ -150,7 +150,7 @@ describe('a proposal', () => {
     ]);
   });
 
-  it('of a conf change does not wait for a new leader if it behaves as in etcd', () => {
+  it('of a conf change does not wait for a new leader when behaving as etcd', () => {
     expect(proposed({}, false, 'conf-change').submit({ term: 4 })).toBe(true);
   });
 
@@ -158,7 +158,7 @@ describe('a proposal', () => {
     ['a leader that reached half of four', 1n, [2n], errors.timeoutDueToConnectionLost],
     ['a leader that reached three of four', 1n, [2n, 3n], errors.timeout],
     ['a follower that reached only the leader', 2n, [2n], errors.timeout],
-  ])('times out on %s', (_, lead, reached, error) => {
+  ])('gets the timeout error that matches the connections of %s', (_, lead, reached, error) => {
     const times = { sinceMs: 100, electedMs: 0, electionTimeoutMs: 10 };
     const members = [1n, 2n, 3n, 4n] as MemberId[];
     const activeSinceMs = (id: MemberId) => (reached.includes(id) ? 100 : null);
@@ -202,7 +202,7 @@ describe('a read', () => {
   it.each([
     [undefined, 'resolved', [ETCD_OUTCOMES.read]],
     [false, errors.leaderChanged, []],
-  ])('meets a new leader with followsNewLeader %s', async (follows, expected, deviations) => {
+  ])('survives a leader change unless followsNewLeader is false (%s)', async (follows, expected, deviations) => {
     const { reads, open } = newReads(follows);
     const [early, late] = [newCaller(), newCaller()];
     const confirmed = watched(reads.join(0, early));
@@ -246,7 +246,7 @@ describe('a read', () => {
   });
 });
 
-it('waiters tell since when they wait', async () => {
+it('Waiters reports when each wait and the oldest wait began', async () => {
   const waiters = new Waiters<string>();
   const outcome = watched(waiters.add('a', 7, 100));
   expect([waiters.sinceMs('a'), waiters.sinceMs('b'), waiters.oldestMs]).toEqual([7, null, 7]);

@@ -160,7 +160,7 @@ describe('a leadership transfer', () => {
   it.each([
     [{}, 2],
     [AS_ETCD, 0],
-  ])('with %j passes on %d proposals that arrive during it', async (options, count) => {
+  ])('with %j forwards %d of the proposals that arrive during it to the new leader', async (options, count) => {
     const { replica, hear, taken, clock } = await leader(options);
     outcomeOf(replica.transferLeadership(B));
     await hear('prop', forwarded);
@@ -199,7 +199,7 @@ describe('a proposal at a follower', () => {
     [{}, false, 0],
     [AS_ETCD, true, 0],
   ])(
-    'with %j and a leader that checks terms (%s) has the term %d',
+    'with %j (leader checks terms: %s) is forwarded with term %d',
     async (options, checksTerms, term) => {
       const { lone, peers, taken, clock } = await follower(options);
       peers.checksTerms = checksTerms;
@@ -248,7 +248,7 @@ describe('a proposal at a follower', () => {
   it.each([
     [{}, errors.timeoutDueToLeaderFail],
     [AS_ETCD, errors.timeout],
-  ])('with %j gets %s if an election follows it', async (options, error) => {
+  ])('with %j fails with %s if the leader then changes', async (options, error) => {
     let failures = 0;
     const { lone, replica, peers, hear, clock } = await follower({
       ...options,
@@ -267,7 +267,7 @@ describe('a proposal at a follower', () => {
 it.each([
   [0, errors.timeout],
   [null, errors.timeoutDueToConnectionLost],
-])('a proposal at a leader with connections since %s gets %s', async (activeSince, error) => {
+])('an uncommitted proposal at a leader whose peers have activeSince=%s fails with %s', async (activeSince, error) => {
   const { lone, peers, hear, clock } = await leader();
   peers.activeSince = activeSince;
   const outcome = outcomeOf(lone.put('k'));
@@ -299,7 +299,7 @@ describe('a follower', () => {
     expect(waits.map(({ value }) => value)).toEqual(['done', 'done', 'pending']);
   });
 
-  it('tells since when its oldest call waits', async () => {
+  it('reports when its oldest pending call began to wait', async () => {
     const { lone, replica, clock } = await follower();
     expect(replica.waitingSinceMs).toBe(Number.POSITIVE_INFINITY);
     await clock.advance(10);
@@ -324,7 +324,7 @@ describe('a follower', () => {
     expect([reasons, lone.fatal]).toEqual([['sender ID is 0'], []]);
   });
 
-  it('reports its commit index only to a current leader that knows of none', async () => {
+  it('reports its commit index only if the leader sends a heartbeat with commit index 0', async () => {
     const { hear, taken } = await follower();
     taken('app-resp');
     await hear('heartbeat', { commit: 1 });
@@ -364,7 +364,7 @@ describe('a follower', () => {
     [true, 2],
     [false, 0],
   ])(
-    'with --initial-election-tick-advance=%s has soon sent %d requests for votes',
+    'with --initial-election-tick-advance=%s sends %d pre-vote requests within 12 ticks',
     async (advance, count) => {
       const { peers, taken, clock } = await member({
         settings: { initialElectionTickAdvance: advance },
@@ -399,7 +399,7 @@ describe('during a sync', () => {
     ]);
   });
 
-  it('a member that behaves as etcd keeps only one tick, and its waits still end', async () => {
+  it('a member that behaves as etcd accumulates no ticks, and its waits still time out', async () => {
     const syncs = heldSyncs();
     const { replica, append, hear, taken, clock } = await follower(AS_ETCD, syncs.prepare);
     syncs.isHeld = true;
@@ -414,7 +414,7 @@ describe('during a sync', () => {
     expect(taken('pre-vote')).toEqual([]);
   });
 
-  it('a leader gives way if the others commit without it', async () => {
+  it('a leader hands over leadership if the others commit without it', async () => {
     const successors: MemberId[] = [];
     const syncs = heldSyncs();
     const { lone, hear, clock } = await leader(
@@ -442,7 +442,7 @@ describe('during a sync', () => {
 });
 
 describe('a leader', () => {
-  it('times leases from its own first entry until it is deposed', async () => {
+  it('is the primary lessor from the commit of its first entry until it is deposed', async () => {
     const { replica, hear, acknowledge } = await follower();
     await hear('timeout-now');
     await hear('vote-resp');
@@ -491,7 +491,7 @@ describe('a leader', () => {
     expect(applySeconds.at(-1)).toBe(0.001);
   });
 
-  it('raises one alarm for all who exceed the quota together, and later another', async () => {
+  it('shares one NOSPACE proposal among concurrent callers, and proposes again later', async () => {
     const { replica, commit } = await leader();
     const raised = replica.raiseNoSpace();
     expect(replica.raiseNoSpace()).toBe(raised);
@@ -521,7 +521,7 @@ describe('a leader', () => {
   it.each([
     [true, 7],
     [false, 6],
-  ])('whose snapshot is taken (%s) ends its log at %d', async (takesSnapshots, last) => {
+  ])('appends an entry only if a peer accepts its snapshot (accepted: %s, last index: %d)', async (takesSnapshots, last) => {
     const { lone, replica, peers, hear, commit, clock } = await leader();
     await commit(lone.put('k'));
     lone.started.raft.compactLog(6);
@@ -604,7 +604,7 @@ it('a request of exactly --max-request-bytes is accepted', async () => {
   expect(outcomes.map(({ value }) => value)).toEqual(['pending', errors.requestTooLarge]);
 });
 
-describe('a member that tolerates stalls', () => {
+describe('a follower after an event loop stall', () => {
   async function reopened(more: object) {
     const { lone, peers, hear, taken, clock, events } = await follower();
     await lone.close();
@@ -620,7 +620,7 @@ describe('a member that tolerates stalls', () => {
     [true, 3999, 1, 300],
     [false, 4000, 1, 4000],
   ])(
-    '(%s) forwards after %d ms %d proposals at once',
+    'with toleratesStalls=%s and a stall of %d ms forwards %d proposals immediately',
     async (toleratesStalls, ms, count, leaseMs) => {
       const { replica, hear, taken, clock } = await reopened({ toleratesStalls });
       await clock.advance(TICK_MS);
@@ -700,7 +700,7 @@ describe('a start', () => {
   });
 
   it.each([true, false])(
-    'after a lost WAL abstains unless it is forced (%s)',
+    'after a lost WAL abstains from voting unless --force-new-cluster is set (%s)',
     async (forceNewCluster) => {
       const { lone } = await follower();
       const directory = { disk: lone.disk, config: lone.options.config };

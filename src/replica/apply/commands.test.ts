@@ -223,7 +223,7 @@ describe('the quota', () => {
       [526],
     ],
     ['nothing for a delete', command('deleteRange', deleteOf('a')), []],
-  ])('is asked for %s', async (_, each, costs) => {
+  ])('is checked against the cost of %s', async (_, each, costs) => {
     expect((await machine(each)).world.costs).toEqual(costs);
   });
 
@@ -279,20 +279,20 @@ describe('the counters', () => {
   });
 });
 
-describe('long work', () => {
+describe('a long command', () => {
   const yieldsOf = (steps: Steps<unknown>) => [...steps].length;
 
   it.each([
     [49, 0],
     [50, 1],
     [100, 2],
-  ])('of %d compares or operations yields %d times', async (count, yields) => {
+  ])('with %d compares or operations yields %d times', async (count, yields) => {
     const { stepsOf } = await machine(put('a'));
     expect(yieldsOf(stepsOf(txn([], [], Array(count).fill(compareOf()))))).toBe(yields);
     expect(yieldsOf(stepsOf(txn(Array(count).fill(NO_OP))))).toBe(yields);
   });
 
-  it('of a revocation deletes in the order of the keys, a step at a time', async () => {
+  it('that revokes a lease deletes its keys in key order, and yields between steps', async () => {
     const keys = Array.from({ length: limits.stepKeysMax }, (_, i) => `${1999 - i}`);
     const { state, stepsOf } = await machine(
       grant,
@@ -376,7 +376,7 @@ describe('a txn', () => {
     ]);
   });
 
-  it('has a footprint of all its branches', () => {
+  it('lists the compares and operations of all its branches in its footprint', () => {
     const none = { compares: [], puts: [], deletes: [], ranges: [] };
     const nested = txnOp([deleteOp('b'), NO_OP], [rangeOp('c')], [compareOf({ key: k('d') })]);
     expect(footprintOf(txn([putOp('a')], [nested], [compareOf()]))).toEqual({
@@ -455,7 +455,7 @@ describe('with auth', () => {
     return checkCommand(each, { user, revision: state.auth.revision }, state);
   };
 
-  it('only root may manage users and roles, and anybody may do what is checked elsewhere', async () => {
+  it('a non-root user is denied user and role management, but no other non-KV command', async () => {
     const { state } = await machine(...WITH_AUTH);
     const who = { user: 'w', revision: state.auth.revision };
     const kinds = Object.keys(CHANGES).filter((kind) => !/^(put|deleteRange|txn)$/.test(kind));
@@ -474,12 +474,12 @@ describe('with auth', () => {
     ['a delete with prevKv', command('deleteRange', deleteOf('a', { prevKv: true })), false],
     ['a lease with other keys', put('a', { lease: LEASE }), false],
     ['its revocation', revoke, false],
-  ])('a writer may use %s: %s', async (_, each, isAllowed) => {
+  ])('checks a write-only user for %s (allowed: %s)', async (_, each, isAllowed) => {
     expect(await refusedTo('w', each)).toBe(isAllowed ? null : errors.permissionDenied);
     expect(await refusedTo('root', each)).toBeNull();
   });
 
-  it('each command has its result', async () => {
+  it('auth commands return their status, lists, permissions or not-found errors', async () => {
     const { state, run } = await machine(...WITH_AUTH);
     const results: [Command, unknown][] = [
       [command('authStatus', {}), { enabled: true, revision: state.auth.revision }],
@@ -540,7 +540,7 @@ describe('the cluster', () => {
     }
   });
 
-  it('tells the v2 store of each change that has an effect, and names each kind of entry', async () => {
+  it('passes only effective changes to the v2 store, and reports the kind of each entry', async () => {
     const { world, state, options, rows, apply } = await machine();
     const applied = [
       changeEntry(added(A)),
@@ -580,7 +580,7 @@ describe('the cluster', () => {
     expect(state.members.list()).toMatchObject([{ id: A, name: 'name' }]);
   });
 
-  it('keeps the voters that a joint change removes until the change after its end', async () => {
+  it('keeps voters that a joint change removes until the first change after leaving it', async () => {
     const { state, replayed } = await machine();
     const removed = (nodeId: MemberId) => ({ type: 'remove-node', nodeId, member: null }) as const;
     const empty = { type: 'conf-change-v2', data: EMPTY_BYTES } as const;
@@ -636,7 +636,7 @@ describe('an entry', () => {
       'an entry cannot be read: one member per change',
     ],
     [v2Request('PUT'), null],
-  ])('has the problem %#', (payload, problem) => {
+  ])('is validated, with a reason if it is invalid (case %#)', (payload, problem) => {
     expect(entryProblem({ ...payload, term: 2, index: 1 })).toBe(problem);
   });
 
@@ -788,7 +788,7 @@ describe('a takeover from etcd', () => {
     ['what is still allowed', '3.5.0', 'root', withPrevKv, false],
     ['a txn without a user', '3.5.0', '', withPrevKv, false],
     ['a plain put', '3.5.0', 'w', put('a', { prevKv: true }), false],
-  ])('finds whether %s (%s) is ambiguous', async (_, ver, user, each, isAmbiguous) => {
+  ])('decides whether the authorization of %s is ambiguous at cluster version %s', async (_, ver, user, each, isAmbiguous) => {
     const { state, options, rows } = await imported(ver, ...WITH_AUTH.slice(0, -1));
     const before = [
       normal(EMPTY_BYTES),

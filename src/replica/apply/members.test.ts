@@ -23,7 +23,7 @@ describe('ids', () => {
     ['http://10.0.0.3:2380', TOKEN, 'fe9c64eaf3991d47'],
     ['http://127.0.0.1:45280', TOKEN, 'a0c1ff4024528650'],
     ['https://127.0.0.1:45280', 'etcd', '79ee2c53d8a9fdc2'],
-  ])('of member %s with token %s is %s', (url, token, expected) => {
+  ])('are derived from the peer URL %s and token %s as %s', (url, token, expected) => {
     expect(hexId(memberIdOf([url], token, null))).toBe(expected);
   });
 

@@ -279,7 +279,7 @@ describe('transactions', () => {
     expect(store().revision).toBe(2);
   });
 
-  it('keep nothing with ignoreValue or ignoreLease after deleting the key', async () => {
+  it('keep no old value or lease with ignoreValue or ignoreLease after deleting the key', async () => {
     await grant(LEASE);
     await put('b', 'old', LEASE);
     await txn([delOp('a', FROM_KEY), putOp('b', '', undefined, { ignoreValue: true })]);
@@ -382,7 +382,7 @@ describe('comparisons', () => {
     ],
     ['an empty range has create 0', compareOf('x', CREATE, created(0), { rangeEnd: k('z') }), true],
     ['an inverted range', compareOf('z', VALUE, text('m'), { rangeEnd: k('a') }), false],
-  ])('%s', async (_name, compare, expected) => {
+  ])('choose the branch of the transaction: %s', async (_name, compare, expected) => {
     const outcome = await txn([putOp('yes')], { compare: [compare], failure: [putOp('no')] });
     expect(outcome.succeeded).toBe(expected);
     expect(current(expected ? 'yes' : 'no')).not.toBeNull();

@@ -51,7 +51,7 @@ async function engineWith(rows: readonly RowWrite[]): Promise<MemoryEngine> {
   return engine;
 }
 
-describe('the position', () => {
+describe('the stored Raft position', () => {
   const joint = {
     voters: [A, B],
     learners: [C],
@@ -66,7 +66,7 @@ describe('the position', () => {
       joint,
       '{"voters":[10,11],"learners":[12],"voters_outgoing":[10],"learners_next":[11],"auto_leave":true}',
     ],
-  ])('keeps its configuration in the JSON of etcd (%#)', (confState, json) => {
+  ])("stores its configuration in etcd's JSON format (case %#)", (confState, json) => {
     const position = { index: 200, term: 130, confState };
     const get = getIn(positionRows(position));
     expect(text(get(metaRows.confState))).toBe(json);
@@ -74,7 +74,7 @@ describe('the position', () => {
     expect(Buffer.from(get(metaRows.term) ?? []).toString('hex')).toBe('0000000000000082');
   });
 
-  it('of a received snapshot is a local row', () => {
+  it('of a received snapshot is stored in the local row !receivedIndex', () => {
     expect(receivedRow(200)).toEqual({
       key: '!receivedIndex',
       value: Buffer.from('00000000000000c8', 'hex'),
@@ -93,7 +93,7 @@ describe('the position', () => {
   });
 });
 
-it('the downgrade status is in the JSON of etcd, whose fields may be missing', () => {
+it("the downgrade status is stored in etcd's JSON format, with defaults for missing fields", () => {
   const enabled = { enabled: true, targetVersion: '3.6.0' };
   const json = '{"target-version":"3.6.0","enabled":true}';
   const read = (value: string) => storedDowngrade(getIn([row('edowngrade', value)]));
@@ -107,7 +107,7 @@ describe('the leaving voters', () => {
   const removed = { removed: () => new Set([A, B, C]) };
   const stored = row('!leavingVoters', '{"a":["url"]}');
 
-  it('are those of the row, and the outgoing voters that it lacks', () => {
+  it('are loaded from their row, plus any outgoing voters that the row lacks', () => {
     const leaving = new LeavingVoters(getIn([stored]), removed, {
       ...EMPTY_CONF_STATE,
       votersOutgoing: [B],
@@ -129,7 +129,7 @@ describe('the leaving voters', () => {
     expect(written).toEqual([[], [stored], [stored], [{ key: stored.key, value: null }]]);
   });
 
-  it('travel at the start of the data of a snapshot, after its hash', async () => {
+  it('are sent in the data of a snapshot, with or without a hash before them', async () => {
     const plain = Buffer.from('{"Root":1}');
     const data = await withLeavingVoters(plain, (await engineWith([stored])).snapshot());
     expect(JSON.parse(text(data))).toEqual({
@@ -178,7 +178,7 @@ describe('the hash of a backend', () => {
 });
 
 describe('the digest', () => {
-  it('sums up the state, and is refused if it has changed', async () => {
+  it('summarizes the state, and is rejected if its text was altered', async () => {
     const lone = await LoneReplica.start();
     await lone.whileRunning(lone.replica.propose('leaseGrant', { id: 1n as LeaseId, ttl: 60 }));
     await lone.whileRunning(lone.put('k'));
@@ -217,7 +217,7 @@ describe('the digest', () => {
   it.each([
     [7, 3, 9],
     [8, 8, 0],
-  ])('of index 7 gives a backend at index %d sums since %d', (index, since, keys) => {
+  ])('of index 7 makes a backend at index %d count its write sums from index %d', (index, since, keys) => {
     const writes = new WriteSums();
     const line = JSON.stringify({ index: 7, since: 3, sums: { ...writes.sums, keys: 9 } });
     const digest = row('!digest', `${line}\n${crc32c(Buffer.from(line)).toString(16)}\n`);
@@ -267,7 +267,7 @@ describe('the v2 bucket', () => {
     await read();
   });
 
-  it('has a stamp and numbered rows, which are staged only at the same position', async () => {
+  it('stores its Raft position and numbered rows, and is restored only at that position', async () => {
     const items = new Map<string, Uint8Array>();
     const writer = {
       bucket: (name: string) => expect(name).toBe('v2store'),
@@ -337,7 +337,7 @@ describe('members', () => {
     expect(text(rows.get(rowKey(buckets.membersRemoved, 'd')))).toBe('removed');
   });
 
-  it('travel in the JSON of the v2 store', () => {
+  it('round-trip through the JSON of the v2 store', () => {
     const node = (Path: string, Value: string, Children: object | null = null) => {
       return {
         Path,

@@ -102,7 +102,7 @@ async function expectFaithfulReplay(lone: LoneReplica): Promise<boolean> {
   return true;
 }
 
-describe('a forced start', () => {
+describe('a start with --force-new-cluster', () => {
   it('applies and counts the entries beyond the stored commit index', async () => {
     const lone = await stopped(bootstrapping);
     await append(lone, [putEntry('a', ''), putEntry('b', ''), add(D, 4), putEntry('c', '')], 1);

@@ -24,7 +24,7 @@ const idOf = (wanted: string) =>
 const [from, to] = [idOf('m2'), idOf('m1')];
 const HEARTBEAT = { type: 'heartbeat', from, to, term: 2, context: EMPTY_BYTES } as const;
 
-it('a member stops if its leader counts on entries that its log lacks', async () => {
+it('a member stops if its leader commits entries that its log has lost', async () => {
   const peers = new SilentPeers();
   const lone = await LoneReplica.start({ start, peers });
   peers.events?.message({ ...HEARTBEAT, commit: 4 });
@@ -35,7 +35,7 @@ it('a member stops if its leader counts on entries that its log lacks', async ()
   expect(await hasMarker({ disk: lone.disk, config: lone.options.config }, 'wal-lost')).toBe(true);
 });
 
-it('a blank member names the peer whose member list it awaits', async () => {
+it('an empty member reports which peer it is waiting on for the member list', async () => {
   const peers = new SilentPeers();
   const lone = await LoneReplica.start({ start, peers });
   await lone.close();
@@ -53,7 +53,7 @@ it('a blank member names the peer whose member list it awaits', async () => {
   });
 });
 
-describe('an emptied member hears from a leader that has no record of it, and', () => {
+describe('a member that lost its data and hears from a leader with no record of it', () => {
   const append: Message = {
     type: 'app',
     from,
@@ -117,7 +117,7 @@ describe('an emptied member hears from a leader that has no record of it, and', 
     return { lastIndex: raft.lastIndex, recovers: raft.abstains };
   }
 
-  it('stores nothing before the marker is durable, if the list came first', async () => {
+  it('stores nothing before the wal-lost marker is durable, if the member list arrives first', async () => {
     const { lone, raft, list, walWrite, receive } = await askingWithSlowMarker();
     await list.open();
     await receive(append);
@@ -126,7 +126,7 @@ describe('an emptied member hears from a leader that has no record of it, and', 
     expect(await afterPowerLoss(lone)).toEqual({ lastIndex: 3, recovers: true });
   });
 
-  it('keeps the marker if its recovery ends just as a leader reveals another loss', async () => {
+  it('keeps the wal-lost marker if another loss is detected just as its recovery ends', async () => {
     const { lone, list, walWrite, receive } = await asking();
     await receive(append);
     await list.open();
@@ -142,7 +142,7 @@ describe('an emptied member hears from a leader that has no record of it, and', 
   });
 
   // The next two are the limit that docs/raft.md states under "What remains undetectable".
-  it('does not notice its loss, if the append was durable first', async () => {
+  it('does not detect the loss if an append is durable before the member list arrives', async () => {
     const { lone, raft, list, walWrite, receive } = await asking();
     await receive(append);
     await walWrite.open();
@@ -152,7 +152,7 @@ describe('an emptied member hears from a leader that has no record of it, and', 
     expect(await afterPowerLoss(lone)).toEqual({ lastIndex: 4, recovers: false });
   });
 
-  it('is in that same state after a crash, if the append overtakes the marker', async () => {
+  it('forgets the loss in a crash if an append is durable before the wal-lost marker', async () => {
     const { lone, raft, list, walWrite, receive } = await askingWithSlowMarker();
     await receive(append);
     await list.open();

@@ -72,7 +72,7 @@ describe('the log', () => {
     ]);
   });
 
-  it('is kept while a snapshot is sent, and for 30 s after it was taken', async () => {
+  it('is kept while a snapshot is sent, and for 30 s after the peer has accepted it', async () => {
     const { clock, world, send, trimmed } = await sender();
     world.isTaken = false;
     const failing = send();
@@ -89,7 +89,7 @@ describe('the log', () => {
 });
 
 describe('sending', () => {
-  it('serves each peer once at a time, and a limited number of them; closing waits for all', async () => {
+  it('allows one transfer per peer and a limited total, and close() waits for all of them', async () => {
     const { world, snapshots, send } = await sender();
     const gate = new Gate();
     world.flush = gate.pass;
@@ -105,7 +105,7 @@ describe('sending', () => {
   it.each([
     [60_000, 6],
     [60_001, 7],
-  ])('%d ms after five failures makes attempts up to the %dth', async (ms, attempts) => {
+  ])('resets its backoff a minute after five failures (%d ms later: %d attempts in total)', async (ms, attempts) => {
     const { clock, world, send } = await sender();
     world.isTaken = false;
     clock.stall(100_000);
@@ -165,7 +165,7 @@ describe('receiving', () => {
     return { options, snapshots, receive, metadata: message.snapshot.metadata };
   }
 
-  it('takes the next snapshot once Raft has refused or installed the last', async () => {
+  it('accepts another snapshot only after Raft has refused or installed the previous one', async () => {
     const { snapshots, receive, metadata } = await receiver();
     const refusesAnother = () =>
       expect(receive(true)).rejects.toThrow('another snapshot is being received');
@@ -207,7 +207,7 @@ describe('a snapshot file', () => {
     return chunks;
   }
 
-  it('has the same few spare pages, whether its rows were counted before or are counted now', async () => {
+  it('has the same size whether its row totals were stored or have to be counted', async () => {
     const leader = await startLeader();
     await leader.whileRunning(
       Promise.all(Array.from({ length: 300 }, (_, i) => leader.put(`key ${i}`, 'v'.repeat(1000)))),
@@ -273,7 +273,7 @@ describe('a snapshot file', () => {
     expect(operations).toEqual(['write', 'write', 'sync', 'write', 'sync']);
   });
 
-  it('that is loaded is marked as received, and outlives the signal of its transfer', async () => {
+  it('is marked as received once loaded, and stays usable if its transfer is then aborted', async () => {
     const leader = await startLeader();
     await leader.whileRunning(leader.put('k'));
     const { message, body } = await stateOf(leader);

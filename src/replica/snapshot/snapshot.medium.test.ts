@@ -616,7 +616,7 @@ it('parses the v2 membership store of etcd 3.4.23', () => {
 it.each([
   ['of its own term', 5, true],
   ['of a later leader, whose entries it has applied meanwhile', 6, false],
-])('a leader sends a snapshot %s: %s', async (_whose, term, isSent) => {
+])('a leader decides by the term whether to send a snapshot %s (sent: %s)', async (_whose, term, isSent) => {
   const [from, to] = [1n as MemberId, 2n as MemberId];
   const metadata = { index: 9, term: 5, confState: EMPTY_CONF_STATE };
   const message: SnapMessage = {

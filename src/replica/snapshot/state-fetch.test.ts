@@ -99,7 +99,7 @@ async function fetching({ active = [A, B], distrusted = [] as MemberId[] } = {})
 }
 
 describe('entries from the leader', () => {
-  it('are asked for by a rejection, and applied up to the index that is needed', async () => {
+  it('are requested by rejecting an append, and applied up to the required index', async () => {
     const { lone, engine, state, result, hear } = await fetching();
     const response = { type: 'app-resp', from: FOLLOWER, to: A, term: 2, logTerm: 0 };
     expect(await hear('app', { index: 4 })).toEqual([
@@ -129,7 +129,7 @@ describe('entries from the leader', () => {
     ]);
   });
 
-  it('are not rejected once the leader has shown that it counts on more', async () => {
+  it('are no longer rejected once a heartbeat has committed entries that the member lacks', async () => {
     const { hear } = await fetching();
     expect(await hear('heartbeat')).toMatchObject([{ type: 'heartbeat-resp' }]);
     expect(await hear('app', { index: 4 })).toHaveLength(1);
@@ -160,7 +160,7 @@ describe('Raft', () => {
     expect(await hear('vote', request)).toHaveLength(1);
   });
 
-  it('gets a limited number of messages at a time', async () => {
+  it('queues a limited number of incoming messages', async () => {
     const { deliver, advance } = await fetching();
     for (let i = 0; i <= limits.messagesQueuedMax; i++) deliver('app', { index: 4 });
     expect(await advance(10)).toHaveLength(limits.messagesQueuedMax);
@@ -256,7 +256,7 @@ describe('a leader that cannot lower its match index', () => {
     ]);
   });
 
-  it('is told from one that can, and from none', async () => {
+  it('is not confused with a leader that can, or with having no leader', async () => {
     expect([await changes(0), await changes(null), await changes(3, C)]).toEqual([[], [], []]);
   });
 });
