@@ -131,7 +131,7 @@ describe('proposals at a follower', () => {
     expect(forwarded(raft)[0]?.map(({ term }) => term)).toEqual([0, 1, 0, 1]);
   });
 
-  test('that are bound are dropped if the term ends before they leave', () => {
+  test('that are bound to a term are dropped if it ends before they are sent', () => {
     const raft = follower();
     raft.propose(context, true);
     hear(raft, 'heartbeat', { from: THREE, term: 2 });
@@ -169,7 +169,7 @@ describe('a leader', () => {
     expect(raft.takeReady().persist?.entries).toEqual([entry(2, 2, 1), entry(3, 2, 3)]);
   });
 
-  test('fills the limit on uncommitted bytes exactly, and always takes an empty proposal', () => {
+  test('accepts proposals up to exactly the uncommitted byte limit, and empty ones beyond it', () => {
     const raft = leader({ uncommittedBytesMax: 10 });
     const propose = (sizes: number[]) => sizes.map((size) => raft.propose(new Uint8Array(size)));
     expect(propose([4, 3, 3, 1])).toEqual([true, true, true, false]);
@@ -199,7 +199,7 @@ describe('a leader', () => {
     });
   });
 
-  test('confirms the membership once, until that entry is applied', () => {
+  test('appends no second membership confirmation until the first is applied', () => {
     const raft = leader();
     raft.confirmMembership();
     raft.confirmMembership();
@@ -210,7 +210,7 @@ describe('a leader', () => {
     expect(raft.lastIndex).toBe(3);
   });
 
-  test('confirms no membership during a transfer or a joint change, nor does a follower', () => {
+  test('appends no membership confirmation during a transfer or joint change, or as a follower', () => {
     const transferring = leader();
     expect(transferring.isTransferring).toBe(false);
     transferring.transferLeadership(TWO);
@@ -308,7 +308,7 @@ describe('a leader', () => {
     expect(raft.requestRead(context)).toBe(false);
   });
 
-  test.each(['postponed', 'unconfirmed', 'confirmed'])('forgets %s reads with its term', (kind) => {
+  test.each(['postponed', 'unconfirmed', 'confirmed'])('drops %s reads when its term ends', (kind) => {
     const raft = kind === 'postponed' ? elected() : leader();
     raft.requestRead(context);
     const count = { context: Uint8Array.of(1, 0, 0, 0, 0, 0, 0, 0) };
@@ -325,7 +325,7 @@ describe('a leader', () => {
     expect(raft.takeReady().send[0]).toMatchObject({ type: 'heartbeat', ...count });
   });
 
-  test('counts the entries that it already has on disk as its own match', () => {
+  test('starts its own match index at its last durable entry', () => {
     const raft = follower();
     hear(raft, 'app', { entries: [entry(1, 1)] });
     drain(raft);
@@ -335,7 +335,7 @@ describe('a leader', () => {
     expect(raft.status().progress.map(({ match }) => match)).toEqual([1, 0, 0]);
   });
 
-  test('with a stalled disk stays while the others commit nothing without it', () => {
+  test('with a stalled disk stays leader while the others commit nothing without it', () => {
     const raft = leader({ checkQuorum: false });
     raft.propose(context);
     raft.takeReady();
@@ -345,7 +345,7 @@ describe('a leader', () => {
     expect([raft.isDiskStalled, raft.state]).toEqual([true, 'leader']);
   });
 
-  test('with a stalled disk gives way to a voter, not to a learner with a longer log', () => {
+  test('with a stalled disk hands over to a voter, not to a learner with a longer log', () => {
     const successors: MemberId[] = [];
     const onGaveWay = (id: MemberId) => successors.push(id);
     const raft = leader({ checkQuorum: false, config: { learners: [FOUR] }, onGaveWay });
@@ -358,7 +358,7 @@ describe('a leader', () => {
     expect(successors).toEqual([TWO]);
   });
 
-  test('with a hung disk gives way if a quorum of the others waits for its snapshot', () => {
+  test('with a hung disk hands over if the others need its snapshot to form a quorum', () => {
     const raft = elected({ checkQuorum: false });
     hear(raft, 'app-resp', { index: 1 });
     drain(raft);
@@ -374,7 +374,7 @@ describe('a leader', () => {
     expect(raft.takeReady().send.at(-1)).toMatchObject({ type: 'timeout-now', to: TWO });
   });
 
-  test('with a hung disk stays if its followers hang one entry later', () => {
+  test('with a hung disk stays leader if its followers hang one entry later', () => {
     const raft = leader();
     raft.propose(context);
     raft.takeReady();
@@ -461,7 +461,7 @@ describe('a campaign', () => {
     expect(drain(raft)).toHaveLength(2);
   });
 
-  test('is lost by the votes of the others, even before its own is durable', () => {
+  test('is lost if a majority rejects it, even before its own vote is durable', () => {
     const raft = member();
     raft.campaign();
     raft.takeReady();
@@ -553,7 +553,7 @@ describe('a follower', () => {
     expect(raft.hasReady()).toBe(true);
   });
 
-  test('has a new term to write after the write in flight', () => {
+  test('persists a new term after the write in flight has finished', () => {
     const raft = follower();
     hear(raft, 'app', { entries: [entry(1, 1)] });
     raft.takeReady();
@@ -595,7 +595,7 @@ describe('a follower', () => {
   });
 });
 
-test('the size of the log follows appends and trimming', () => {
+test('logBytes grows with appends and shrinks with trimming', () => {
   const raft = leader({ config: { voters: [ONE] } });
   raft.propose(new Uint8Array(10));
   drain(raft);
@@ -610,11 +610,11 @@ test.each([
   [{ voters: [TWO] }, false, false],
   [{ voters: [ONE, TWO] }, false, false],
   [{ voters: [ONE], votersOutgoing: [TWO] }, false, false],
-])('in %o, being the single voter is %s and the single member %s', (config, voter, alone) => {
+])('the configuration %o gives isSingleVoter=%s and isSingleMember=%s', (config, voter, alone) => {
   expect(member({ config })).toMatchObject({ isSingleVoter: voter, isSingleMember: alone });
 });
 
-test('a Ready is idle only if it has at most messages', () => {
+test('a Ready is not idle if it has a write, entries to apply, reads or a role change', () => {
   const idle = { send: [], persist: null, apply: [], reads: [], role: null };
   const persist = { hardState: null, entries: [], snapshot: null, mustSync: true, thenSend: [] };
   const role = { state: 'follower', lead: null, term: 1 } as const;
@@ -644,12 +644,12 @@ test.each<[string | null, Message['type'], object]>([
   ['index is out of range', 'snap', snapshotAt(TOO_LARGE)],
   ['snapshot term exceeds the message term', 'snap', snapshotAt(1, 2)],
   ['snapshot configuration is invalid', 'snap', snapshotAt(1, 1, { ...JOINT, learners: [ONE] })],
-])('the reason to refuse a message is: %s', (reason, type, fields) => {
+])('step() returns why it refuses a message, or null: %s', (reason, type, fields) => {
   const raft = member({ entryProblem: ({ data }) => (data.length > 1 ? 'too long' : null) });
   expect(hear(raft, type, fields)).toBe(reason);
 });
 
-test('a hung disk collects a limited number of messages', () => {
+test('queues a limited number of responses while the disk hangs', () => {
   const raft = follower();
   hear(raft, 'app', { entries: [entry(1, 1)] });
   raft.takeReady();
@@ -660,10 +660,10 @@ test('a hung disk collects a limited number of messages', () => {
   expect(sent.at(-1)).toMatchObject({ index: 4 + 2 * AFTER_PERSIST_MAX });
 });
 
-describe('stamps', () => {
+describe('heartbeat timestamps', () => {
   const heartbeatOf = (raft: Raft) => drain(raft).find((message) => message.type === 'heartbeat');
 
-  test('tell when the heartbeat left that a quorum has responded to, and not when it did', () => {
+  test('record when the latest heartbeat that a quorum acknowledged was sent', () => {
     const raft = leader({ config: { learners: [FOUR] } });
     const [first, second, third] = [100, 200.5, 300].map((time) => {
       raft.tick(1, time);
@@ -676,7 +676,7 @@ describe('stamps', () => {
     expect(raft.quorumStamp).toBe(200);
   });
 
-  test('share a heartbeat with reads', () => {
+  test('are confirmed by the same heartbeat response as pending reads', () => {
     const raft = leader();
     raft.requestRead(Buffer.from('read'));
     drain(raft);
@@ -685,7 +685,7 @@ describe('stamps', () => {
     expect([raft.quorumStamp, raft.takeReady().reads.length]).toEqual([100, 1]);
   });
 
-  test("are not found in other leaders' contexts", () => {
+  test('are not parsed from other kinds of heartbeat context', () => {
     const contexts = [context, Buffer.alloc(8, 0xff), Buffer.from('recovery 123456')];
     expect(contexts.map(stampOf)).toEqual([null, null, null]);
   });
@@ -720,12 +720,12 @@ describe('a follower whose leader seems dead', () => {
     ['pre-vote is off', { preVote: false }],
     ['it is a learner', { config: { voters: [ONE, THREE, FOUR], learners: [TWO] } }],
     ['it is recovering', { abstains: true }],
-  ])('waits if %s', (_, options, stamped) => {
+  ])('keeps its leader and ignores pre-votes if %s', (_, options, stamped) => {
     const { raft, hasForgotten, askedBy } = orphan(options, stamped);
     expect([hasForgotten, raft.lead, askedBy(ONE)]).toEqual([false, FOUR, []]);
   });
 
-  test('needs a stamp from each new leader', () => {
+  test('does not forget a new leader that has sent no heartbeat timestamp', () => {
     const { raft } = orphan();
     hear(raft, 'heartbeat', { from: THREE, to: TWO, term: 2 });
     expect(raft.forgetLeader()).toBe(false);
@@ -736,12 +736,12 @@ describe('a follower whose leader seems dead', () => {
     [THREE, 2, 1, 'pre-vote-resp', 'follower'],
     [THREE, 1, 1, 'pre-vote', 'pre-candidate'],
     [ONE, 0, 0, 'pre-vote', 'pre-candidate'],
-  ])('responds to member %d at %d/%d with a %s, as %s', (from, index, logTerm, type, state) => {
+  ])('responds to a pre-vote of member %d (index %d, term %d) with a %s, and is then a %s', (from, index, logTerm, type, state) => {
     const { raft, askedBy } = orphan();
     expect([askedBy(from, index, logTerm), raft.state]).toEqual([[type], state]);
   });
 
-  test("keeps to its favorite until the leader's lease would have ended", () => {
+  test("grants pre-votes to only one candidate until the leader's lease would have expired", () => {
     const { raft, askedBy } = orphan();
     askedBy(ONE);
     ticks(raft, 9);
@@ -750,7 +750,7 @@ describe('a follower whose leader seems dead', () => {
     expect(askedBy(THREE)).toEqual(['pre-vote-resp']);
   });
 
-  test('asks with each tick, until it hears the leader again', () => {
+  test('requests pre-votes on each tick, until it hears from the leader again', () => {
     const { raft, sent } = orphan();
     expect(sent()).toEqual(['pre-vote']);
     raft.tick();

@@ -92,7 +92,7 @@ describe('vote counting', () => {
     [7, 3, 0, 'leader'],
     [7, 2, 3, 'candidate'],
     [7, 0, 4, 'follower'],
-  ])('%i voters, %i grants and %i rejections: %s', (size, granted, rejected, state) => {
+  ])('with %i voters, %i grants and %i rejections leaves the member a %s', (size, granted, rejected, state) => {
     const raft = memberOne(size);
     raft.campaign();
     const asked = settle(raft).filter((message) => message.type === 'vote');
@@ -320,7 +320,7 @@ describe('around a joint configuration', () => {
     expect(settle(raft)).toMatchObject([{ reject: true, committed: { index: 1, term: 1 } }]);
   });
 
-  test('a commit index counts only if the log has that entry, and no leader is heard', () => {
+  test('a commit hint is ignored if the log lacks that entry or a leader is active', () => {
     const raft = restored(JOINT, [entry(1), entry(2)], 1);
     const hint = (index: number, term: number) =>
       raft.step({ ...request, type: 'pre-vote', term: 3, committed: { index, term } });

@@ -18,7 +18,7 @@ function replicating() {
   return progress;
 }
 
-test('a commit index counts as sent only up to the entries that are not sent again', () => {
+test('sentCommit is lowered when a probe or rejection causes entries to be resent', () => {
   const [probing, rejected] = [replicating(), replicating()];
   becomeProbe(probing);
   maybeDecrease(rejected, 9, 3);

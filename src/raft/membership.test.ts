@@ -63,7 +63,7 @@ describe('a simple conf change', () => {
     ['l1 +5', 'more than one voter changed without entering joint config'],
     ['u1 u9 +4', '(1 2 3 4)'],
     ['+0 -0 l0', '(1 2 3)'],
-  ])('%s', (text, expected) => {
+  ])('applies "%s" to three voters, or returns why it cannot', (text, expected) => {
     expect(show(simpleChange(three, changes(text)))).toBe(expected);
   });
 
@@ -89,7 +89,7 @@ describe('a joint configuration', () => {
     ['-9 -1 -1', '(2 3) && (1 2 3)', '(2 3)'],
     ['+4 +4 l5 l5 l1 l1', '(2 3 4) && (1 2 3) learners (5) next (1)', '(2 3 4) learners (1 5)'],
     ['-1 -2 -3', 'removed all voters', ''],
-  ])('%s', (text, joint, after) => {
+  ])('is entered and left with the changes "%s", unless no voter remains', (text, joint, after) => {
     const entered = enterJoint(three, changes(text), false);
     expect(show(entered)).toBe(joint);
     if (entered.ok) expect(show(leaveJoint(entered.config))).toBe(after);
@@ -120,7 +120,7 @@ describe('changeMembership chooses a simple or joint change', () => {
     ['joint-implicit', [4], '(1 2 3 4) && (1 2 3) auto'],
     ['joint-explicit', [4], '(1 2 3 4) && (1 2 3)'],
     ['auto', [], "can't leave a non-joint config"],
-  ] as const)('%s with %j', (transition, added, expected) => {
+  ] as const)('for the transition %s that adds the voters %j', (transition, added, expected) => {
     const change = { transition, changes: added.map(add), context };
     expect(show(changeMembership(three, change))).toBe(expected);
   });

@@ -97,7 +97,7 @@ test('a joint index is the largest that both majorities have, for all small grou
   }
 });
 
-test('a joint vote is decided when no missing one can change it, for all small groups', () => {
+test('a joint vote is decided once the missing votes cannot change it, for all small groups', () => {
   for (const incoming of groups) {
     for (const outgoing of groups) {
       for (const given of assignments([true, false, null])) {
@@ -134,7 +134,7 @@ describe('jointVote', () => {
     ['only the new half for', ids(1, 2, 3), ids(4, 5, 6), [yes(1), yes(2)], 'pending'],
     ['the old half against', ids(1, 2, 3), ids(4, 5), [yes(1), yes(2), no(4)], 'lost'],
     ['the new half against', ids(1, 2), ids(3, 4), [no(1)], 'lost'],
-  ] as const)('%s', (_name, incoming, outgoing, votes, expected) => {
+  ] as const)('returns won, lost or pending given %s', (_name, incoming, outgoing, votes, expected) => {
     expect(jointVote(incoming, outgoing, new Map(votes))).toBe(expected);
   });
 });

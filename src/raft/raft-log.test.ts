@@ -41,7 +41,7 @@ describe('maybeAppend', () => {
     [[1, 1, 2], 0, 0, [], 0, [1, 1, 2]],
     [[], 0, 0, [1], 1, [1]],
     [[1, 2, 2, 2], 1, 1, [3], 2, [1, 3]],
-  ])('%j after %i/%i: %j', (before, index, term, added, matched, after) => {
+  ])('appends to the log %j only if index %i has term %i (new terms: %j)', (before, index, term, added, matched, after) => {
     const log = logOf(before);
     expect(log.maybeAppend(index, term, entries(index + 1, added))).toBe(matched);
     expect(terms(log)).toEqual(after);
@@ -64,7 +64,7 @@ describe('findConflictByTerm', () => {
     [[1, 1], 2, 1, { index: 2, term: 1 }],
     [[2, 2], 2, 1, { index: 0, term: 0 }],
     [[1, 1], 5, 1, { index: 5, term: 0 }],
-  ])('in %j at %i term %i', (before, index, term, expected) => {
+  ])('searches the log %j back from index %i for a term of at most %i', (before, index, term, expected) => {
     expect(logOf(before).findConflictByTerm(index, term)).toEqual(expected);
   });
 
@@ -191,6 +191,6 @@ test.each([
   [2, 2, false],
   [1, 3, true],
   [9, 1, false],
-])('a log that ends at %i/%i is up to date: %s', (index, term, expected) => {
+])('isUpToDate for a log that ends at index %i and term %i returns %s', (index, term, expected) => {
   expect(logOf([1, 1, 2]).isUpToDate(index, term)).toBe(expected);
 });

@@ -322,7 +322,7 @@ describe('slow disks', () => {
     return raft;
   }
 
-  test('a leader gives way to followers that commit without it', () => {
+  test('a leader hands over leadership if its followers commit without it', () => {
     const raft = writingLeader();
     for (const id of [TWO, THREE]) acknowledge(raft, id);
     raft.propose(bytes('b'));
@@ -369,7 +369,7 @@ describe('slow disks', () => {
     expect([raft.state, raft.commit - raft.durableIndex]).toEqual(['leader', 1]);
   });
 
-  test("a leader waits for silent followers during its own sync, as Go's are silent in theirs", () => {
+  test("a leader tolerates silent followers during its own sync, since Go's are silent in a sync", () => {
     const raft = writingLeader();
     pass(raft, 30);
     expect([raft.state, raft.isQuorumOverdue]).toEqual(['leader', true]);
@@ -402,7 +402,7 @@ describe('slow disks', () => {
     expect(raft.isTransferring).toBe(false);
   });
 
-  test("a candidate allows for its own sync, and as much again for the voters'", () => {
+  test('a candidate extends its election timeout by twice the duration of its own sync', () => {
     const raft = raftOf([ONE, TWO, THREE], { preVote: false });
     raft.campaign();
     raft.takeReady();

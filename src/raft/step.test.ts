@@ -85,7 +85,7 @@ describe('votes', () => {
     ['voted for another member in an earlier term', { vote: THREE }, 6, same, 'yes'],
     ['a later term but a shorter log', {}, 6, shorter, 'no'],
     ['an earlier term', {}, 4, longer, 'silence'],
-  ] as const)('%s', (_name, options, term, log, expected) => {
+  ] as const)('are decided by term, log and earlier vote: %s', (_name, options, term, log, expected) => {
     const raft = memberOne(options);
     raft.step(request('vote', term, log));
     const [answer] = answers(raft);
@@ -101,7 +101,7 @@ describe('votes', () => {
     ['a shorter log', {}, 6, shorter, 5, false],
     ['the current term, already voted', { vote: THREE }, 5, same, 5, false],
     ['an earlier term', {}, 4, longer, 5, false],
-  ] as const)('pre-vote: %s', (_name, options, term, log, answerTerm, granted) => {
+  ] as const)('a pre-vote is granted or rejected without changing the term or vote: %s', (_name, options, term, log, answerTerm, granted) => {
     const raft = memberOne(options);
     const vote = raft.vote;
     raft.step(request('pre-vote', term, log));
@@ -203,7 +203,7 @@ describe('appends', () => {
       append(2, 3, 0),
       { index: 2, reject: true, rejectHint: 1, logTerm: 1 },
     ],
-  ])('%s', (_name, message, expected) => {
+  ])('get an acknowledgement or a rejection (%s)', (_name, message, expected) => {
     const raft = memberOne({});
     raft.step(message);
     expect(answers(raft)).toMatchObject([expected]);
@@ -299,7 +299,7 @@ describe('a leader', () => {
     expect(before).toBeLessThan(3);
   });
 
-  test('leaves the snapshot state on any acknowledgement that its log continues', () => {
+  test('resumes replication during a snapshot once the follower acknowledges an index in its log', () => {
     const raft = leader();
     const ack = {
       type: 'app-resp',
