@@ -102,7 +102,7 @@ function chain(...segments: [firstIndex: number, ...parts: Part[]][]): Record<st
   );
 }
 
-test('only exact names are segments or their temporary files', () => {
+test('recognizes segments and their temporary files only by their exact names', () => {
   const file = segmentFile(0x1a, 0x2b);
   expect(parseSegmentFile(file)).toEqual({ file, sequence: 0x1a, firstIndex: 0x2b });
   for (const other of [`x${file}`, `${file}.broken`]) expect(parseSegmentFile(other)).toBeNull();
@@ -110,7 +110,7 @@ test('only exact names are segments or their temporary files', () => {
   expect([...temporary, '2.tmp', '', file].filter(isTempSegment)).toEqual(temporary);
 });
 
-describe('a segment of ours', () => {
+describe('a segment that etcd-node wrote', () => {
   const { bytes, at } = ours([entry(1), entry(2, 2, 1500)], [entry(3), entry(4, 2, 1500)]);
   const [last, end] = [at(2), at(3)];
   const [third, fourth] = [last + 32, last + 64];
@@ -208,7 +208,7 @@ describe('a segment of ours', () => {
     ],
     ['ends in its header', bytes.subarray(0, 32), 'corrupt at 32: the header is incomplete'],
     ['is empty', Buffer.alloc(0), 'corrupt at 0: the header is incomplete'],
-  ])('that %s', (_, content, expected) => {
+  ])('is classified as clean, torn or corrupt if it %s', (_, content, expected) => {
     expect(verdict(content)).toBe(expected);
   });
 
@@ -219,14 +219,14 @@ describe('a segment of ours', () => {
     );
   });
 
-  test('is corrupt if a header with metadata lacks its end', () => {
+  test('is corrupt if its header has metadata but is incomplete', () => {
     const header = encode([[metadata(), commit(0)]]).bytes;
     expect(verdict(header.subarray(0, at(1)))).toBe(
       `corrupt at ${at(1)}: the header is incomplete`,
     );
   });
 
-  test('is corrupt if its last frame has changed, although that is shorter than a mark', () => {
+  test('is corrupt if its last frame is damaged, even one shorter than an append mark', () => {
     const short = ours([entry(1), commit(1)]);
     expect(verdict(flipped(short.bytes, short.at(2) - 6))).toBe(
       `corrupt at ${short.at(2) - 24}: crc mismatch, although no sector is missing`,
@@ -294,7 +294,7 @@ describe('a segment of ours', () => {
     frames.begin(start);
     const repaired = Buffer.concat([cut.bytes.subarray(0, start), frames.finish()]);
 
-    test('is torn if the file ends inside the new mark', () => {
+    test('is torn if the file ends inside the new append mark', () => {
       expect(verdict(repaired)).toBe(`clean at ${start + 32}`);
       expect(verdict(repaired.subarray(0, start + 31))).toBe(
         `torn at ${start}: frame longer than the file`,
@@ -350,7 +350,7 @@ describe('a segment of etcd', () => {
       flipped(upTo(3), 600),
       `corrupt at ${at(2)}: crc mismatch, although no sector is missing`,
     ],
-  ])('that %s', (_, content, expected) => {
+  ])('is classified as clean, torn or corrupt if it %s', (_, content, expected) => {
     expect(verdict(content)).toBe(expected);
   });
 
@@ -361,7 +361,7 @@ describe('a segment of etcd', () => {
     );
   });
 
-  test('has no append to sync again, and may begin with any crc', () => {
+  test('reports no last append to sync again, and may begin with any crc', () => {
     const content = encode([[crcRecord, metadata()]], { crc: 77, isMarked: false });
     expect(readSegment(NAME, content.bytes, true)).toMatchObject({
       seed: 77,
@@ -370,7 +370,7 @@ describe('a segment of etcd', () => {
     });
   });
 
-  test('is judged by its rules where etcd has continued a segment of ours', () => {
+  test("is validated by etcd's rules where etcd has continued a segment of etcd-node", () => {
     const header = ours();
     const parts = [entry(1), entry(2, 2, 1500), entry(3), entry(4)];
     const rest = encode([parts], { crc: header.crc, isMarked: false });
@@ -383,7 +383,7 @@ describe('a segment of etcd', () => {
 describe('frames', () => {
   const { bytes, crc } = encode([[entry(1, 2, 20)]], { isMarked: false });
 
-  test('that are cut short are no entries and no marks', () => {
+  test('that are truncated are not accepted as entries or append marks', () => {
     expect(new EntryFrameVerifier(bytes).isEntry(0, 0)).toBe(true);
     expect(crc).toBe(crc32c(encodeEntry(entryOf(1, 2, 20))));
     for (let length = 1; length < bytes.length; length++) {
@@ -394,7 +394,7 @@ describe('frames', () => {
     }
   });
 
-  test('with any changed bit outside the padding are no entries', () => {
+  test('with any flipped bit outside the padding are not accepted as entries', () => {
     const length = 8 + bytes.readUInt32LE(0);
     for (let bit = 0; bit < 8 * length; bit++) {
       const changed = flipped(padded(bytes, 16), bit >> 3, 1 << (bit & 7));
@@ -402,7 +402,7 @@ describe('frames', () => {
     }
   });
 
-  test('of a huge append do not keep their buffer beyond it', () => {
+  test('of a huge append release their large buffer by the next append', () => {
     const frames = new FrameEncoder(0);
     const [huge, next] = [limits.walBufferBytesKept, 1].map((size) => {
       frames.begin(0);
@@ -418,7 +418,7 @@ describe('frames', () => {
     expect(verdict(content.bytes)).toBe(`clean at ${content.at(2)}`);
   });
 
-  test('end only at a length word that is zero in both halves', () => {
+  test('end only at a length word whose 64 bits are all zero', () => {
     expect(frameAt(Buffer.from('0000000001000000', 'hex'), 0).kind).toBe('short');
     expect(frameAt(Buffer.from('0000000000000001', 'hex'), 0).kind).toBe('malformed');
   });
@@ -491,7 +491,7 @@ describe('recovery', () => {
     expect(log).toMatchObject({ summary: '2 2/3', written: { term: 2, commit: 2 } });
   });
 
-  test('starts before segments that begin after the snapshot', async () => {
+  test('reads an earlier segment if the last one begins after the snapshot index', async () => {
     const files = chain([0, entry(1), entry(2)], [3, entry(3), commit(1), snapshot(1)]);
     expect((await recover(files)).summary).toBe('1 2/2 2/3');
   });
@@ -611,7 +611,7 @@ describe('the history', () => {
     expect(await history({}, 3, 3)).toEqual([]);
   });
 
-  test('comes in batches, as far as each segment commits it', async () => {
+  test('is delivered in batches, up to the commit index of each segment', async () => {
     const files = chain(
       [0, entry(1), entry(2), commit(1), snapshot(1)],
       [3, entry(2, 3), entry(3, 3), entry(4, 4), snapshot(3, 3)],

@@ -121,7 +121,7 @@ describe('a hard state', () => {
     ['another term', state(2), 1],
     ['a vote', state(1, 0, 5n), 1],
     ['another commit index', state(1, 1), 1],
-  ])('with %s takes %d syncs', async (_, hardState, syncs) => {
+  ])('is synced only if it has changed (%s: %d syncs)', async (_, hardState, syncs) => {
     const { disk, wal, append } = await create();
     await append(1);
     await wal.append({ entries: [], hardState: state(1), mustSync: true });
@@ -179,7 +179,7 @@ test('the observer gets the bytes and seconds of writes, syncs and snapshot reco
   expect((await Wal.open(disk, 'wal', options)).wal.bytesSinceSnapshot).toBe(32 * KIB - 64);
 });
 
-describe('the place of a sync', () => {
+describe('an append', () => {
   const how = async (disk: WatchedDisk) =>
     (await disk.take()).filter((o) => /^(sync|writeLarge)/.test(o)).join();
 
@@ -190,7 +190,7 @@ describe('the place of a sync', () => {
     return made;
   }
 
-  test('is the event loop under load, up to the size of a large append', async () => {
+  test('syncs on the event loop under load, unless it is large', async () => {
     const { disk, fill } = await underLoad();
     await fill(limits.walLoopSyncBytesMax);
     expect(await how(disk)).toBe('syncNow');
@@ -198,13 +198,13 @@ describe('the place of a sync', () => {
     expect(await how(disk)).toBe('writeLarge,sync');
   });
 
-  test('is the pool for a WAL that is configured so', async () => {
+  test('syncs on the thread pool if the sync option is "pool"', async () => {
     const { disk, append } = await create({ sync: 'pool' });
     for (let i = 0; i < 60; i++) await append(1);
     expect(await how(disk)).not.toContain('syncNow');
   });
 
-  test('is the pool for a disk that says that it is slow', async () => {
+  test('syncs on the thread pool if the disk reports that it is slow', async () => {
     const { disk, fill } = await underLoad();
     disk.isSlow = true;
     await fill(limits.walLoopSyncBytesMax);
@@ -214,14 +214,14 @@ describe('the place of a sync', () => {
   test.each([
     [4, 'syncNow,syncNow'],
     [5, 'syncNow,sync'],
-  ])('after a sync of %d ms under load is %s', async (syncMs, places) => {
+  ])('moves to the thread pool after a slow sync under load (%d ms: %s)', async (syncMs, places) => {
     const { disk, append } = await underLoad();
     disk.syncMs = syncMs;
     for (let i = 0; i < 2; i++) await append(1);
     expect(await how(disk)).toBe(places);
   });
 
-  test('does not depend on how long syncs took before the load', async () => {
+  test('syncs on the event loop under load, even if a sync was slow before the load', async () => {
     const { disk, append } = await create();
     disk.syncMs = 10_000;
     await append(1);
@@ -230,7 +230,7 @@ describe('the place of a sync', () => {
     expect(await how(disk)).toMatch(/syncNow$/);
   });
 
-  test('is always the event loop if so configured, except behind a preallocation', async () => {
+  test('syncs on the event loop if the sync option is "loop", unless it waits for a preallocation', async () => {
     const disk = new WatchedDisk();
     disk.allocation = new Gate();
     const { append, fill, head } = await create({ sync: 'loop' }, disk);
@@ -244,7 +244,7 @@ describe('the place of a sync', () => {
     expect(append(2 * limits.walReserveBytes)).toBeNull();
   });
 
-  test('is nowhere if the preallocation that an append waits for fails', async () => {
+  test('is neither written nor synced if the preallocation that it waits for fails', async () => {
     const disk = new WatchedDisk();
     disk.allocation = new Gate();
     const { fill } = await create({}, disk);
@@ -270,7 +270,7 @@ describe('preallocation', () => {
     expect(await allocations(disk)).toEqual([`allocate ${head() + limits.walReserveBytes}`]);
   });
 
-  test('ends with the segment, and prepares the next one at half of it', async () => {
+  test('stops at the segment size, and prepares the next segment when this one is half full', async () => {
     const { disk, wal, created, fill, head } = await create({ segmentBytes: 128 * KIB });
     expect(created.at(-1)).toBe(`allocate ${128 * KIB}`);
     await fill(64 * KIB - head());
@@ -288,7 +288,7 @@ describe('preallocation', () => {
     expect(() => wal.append({ entries: [], hardState: null, mustSync: true })).toThrow('is open');
   });
 
-  test('of the next segment stops the WAL if it fails, which still closes', async () => {
+  test('of the next segment stops the WAL if it fails, and close() still closes all files', async () => {
     const { disk, wal, fill } = await create({ segmentBytes: 128 * KIB });
     disk.setFault((_, path) => {
       if (path.endsWith('1.tmp')) throw new Error('full');
@@ -350,7 +350,7 @@ test('a release syncs the directory only if it removes a segment', async () => {
   expect([wal.extents().length, await disk.take()]).toEqual([2, ['syncDir wal']]);
 });
 
-test('a batch is cut into parts that just reach the limit', async () => {
+test('syncs a large batch in parts, each ending as soon as it reaches the size limit', async () => {
   const { disk, wal } = await create();
   const data = Buffer.alloc(limits.walPartBytes);
   const entries = [1, 2, 3].map((index) => ({ type: 'normal', term: 1, index, data }) as const);

@@ -162,7 +162,7 @@ describe('Wal', () => {
       return counts;
     }
 
-    test('only under a sustained load, so that a disk that hangs leaves a quiet member alive', async () => {
+    test('only under sustained load, so that a hung disk does not block an idle member', async () => {
       const [light, heavy, after] = await blockingSyncs([
         [50, 0.1],
         [1, 0.1],
@@ -174,7 +174,7 @@ describe('Wal', () => {
     });
 
     // The worst case: the process does nothing else for as long as that sync takes.
-    test('once, if the disk stalls under such a load', async () => {
+    test('only once if the disk stalls under sustained load', async () => {
       expect(
         (
           await blockingSyncs([
@@ -185,7 +185,7 @@ describe('Wal', () => {
       ).toBe(1);
     });
 
-    test('never on a slow disk, or if it is turned off', async () => {
+    test('never on a slow disk, or if the sync option is "pool"', async () => {
       expect(await blockingSyncs([[0, 1300]])).toEqual([0]);
       expect(await blockingSyncs([[1, 0.1]], { sync: 'pool' })).toEqual([0]);
     });
