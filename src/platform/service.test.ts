@@ -32,7 +32,7 @@ it('extends the start timeout every two seconds of progress', async () => {
   expect(sent).toBe(`${'EXTEND_TIMEOUT_USEC=60000000'.repeat(2)}READY=1`);
 });
 
-it('does not extend it while a step of joining fails, and shows that failure alone', async () => {
+it('does not extend the start timeout while joining fails, and reports only that failure', async () => {
   const sent = await sentDuring((report) => {
     report.blocked('refused');
     progressFor(5, report);
