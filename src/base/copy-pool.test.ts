@@ -21,12 +21,12 @@ it.each([limits.sharedPieceBytesMin, 32_767, 32_768])(
   },
 );
 
-it.each([0, 1, 4999])('detaches %i bytes of 10 000', (length) => {
+it.each([0, 1, 4999])('copies a view of %i bytes out of its buffer of 10 000', (length) => {
   const copy = detached(Buffer.alloc(10_000, 1).subarray(0, length));
   expect(Buffer.from(copy.buffer)).toEqual(Buffer.alloc(length, 1));
 });
 
-it.each([0, 1, 4096, 4097, 70_000])('copies %i bytes', (length) => {
+it.each([0, 1, 4096, 4097, 70_000])('makes an independent copy of %i bytes', (length) => {
   const source = Buffer.alloc(length, 1);
   const copy = new CopyPool().copy(source);
   source.fill(2);

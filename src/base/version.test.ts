@@ -8,7 +8,7 @@ it('has an entry in the changelog, with its storage format', () => {
   expect(newest?.slice(1)).toEqual([version.PACKAGE_VERSION, String(version.STORAGE_FORMAT)]);
 });
 
-it('claims versions of digits and dots', () => {
+it('reports the server and minimum cluster versions as major.minor.patch', () => {
   for (const claimed of [version.SERVER_VERSION, version.MIN_CLUSTER_VERSION]) {
     expect(claimed).toMatch(/^\d+\.\d+\.\d+$/);
   }

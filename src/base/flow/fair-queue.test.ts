@@ -138,7 +138,7 @@ it.each([
   { connections: 200, handshakeMs: 8, share: 0.5 },
   { connections: 200, handshakeMs: 0.1, share: 0.5 },
 ])(
-  'gives handshakes of $handshakeMs ms $share of the time beside $connections busy connections',
+  'gives $handshakeMs ms handshakes a time share of $share with $connections busy connections',
   async ({ connections, handshakeMs, share }) => {
     const endMs = 400;
     let nowMs = 0;

@@ -39,7 +39,7 @@ it('forgets an overload once it is empty', () => {
 });
 
 it.each([1.2, 2, 20])(
-  'spends most turns on clients with time left at %d times its capacity',
+  'serves mostly clients that will not time out, under a load of %d times its capacity',
   (load) => {
     const patience = 40;
     const queue = queueOf(0);

@@ -49,7 +49,7 @@ it('counts a shared piece once, until its last holder drops it', () => {
   expect(responseMemory.bytes).toBe(0);
 });
 
-it('serves connections in turn, and the calls of each in order', async () => {
+it('serves connections round-robin, and the calls of each connection in order', async () => {
   const first = callOn();
   expect(first.reserve(30 * MIB)).toBe(true);
   const [a, b] = [connect(), connect()];
@@ -71,7 +71,7 @@ it('serves connections in turn, and the calls of each in order', async () => {
 });
 
 it.each([20_000, MIB, 4 * MIB])(
-  'leaves room beside a connection that asks for %i bytes without end',
+  'leaves memory for others while one connection keeps reserving %i bytes',
   (bytes) => {
     const greedy = connect();
     const admitted = Array.from({ length: 1000 }, () => callOn(greedy).reserve(bytes));
@@ -80,7 +80,7 @@ it.each([20_000, MIB, 4 * MIB])(
   },
 );
 
-it('gives each turn of a stream to one watcher, in each class by itself', async () => {
+it('resumes the waiting watchers of a stream one at a time, separately for each size class', async () => {
   const fill = (bytes: number) =>
     Array.from({ length: 8 }, () => callOn()).filter((call) => call.reserve(bytes));
   const [values, lists] = [fill(MIB), fill(4 * MIB)];
@@ -100,7 +100,7 @@ it('gives each turn of a stream to one watcher, in each class by itself', async 
   expect([await next(), responseMemory.waiting, responseMemory.bytes]).toEqual([[], 0, 19 * MIB]);
 });
 
-it('does not take a very large reservation for an overflow', () => {
+it('resets no call because of a very large reservation', () => {
   const reader = callOn();
   reader.admit(20 * MIB);
   reader.hold(piece(MIB));
@@ -128,7 +128,7 @@ it('counts a download as responding between its messages, and for a while after 
   expect([...seen, responseMemory.isResponding]).toEqual([true, true, false]);
 });
 
-it('resets only calls whose client takes nothing, and writes last', () => {
+it('resets only calls whose client has stopped reading, and write calls last', () => {
   const busy = connect();
   const [slow, write] = [callOn(busy, 'slow'), callOn(connect(), 'write')];
   write.kind = 'write';
@@ -171,7 +171,7 @@ it('keeps the responses of a client that reads them one after the other', () => 
   expect(lost).toEqual([]);
 });
 
-it.each(['new requests', 'a watch'])('resets a forgotten stream beside %s', (beside) => {
+it.each(['new requests', 'a watch'])('resets an unread stream although its connection is busy with %s', (beside) => {
   const client = connect();
   const watch = Object.assign(callOn(client), { kind: 'watch' });
   callOn(client, 'forgotten', true).hold(piece(16 * MIB));
@@ -186,7 +186,7 @@ it.each(['new requests', 'a watch'])('resets a forgotten stream beside %s', (bes
 it.each([
   ['a paused client', false, []],
   ['a client that still sends', true, ['unread']],
-])('%s waits for its own response', (_, isAlive, expected) => {
+])('eventually resets the unread response of %s, whose next call waits for memory', (_, isAlive, expected) => {
   const client = connect();
   callOn(client, 'unread', true).hold(piece(10 * MIB));
   void callOn(client).wait(3 * MIB);
