@@ -207,11 +207,11 @@ function sized(bytes: Buffer): Buffer {
 }
 
 describe('random messages of every type', () => {
-  it('covers them all', () => {
+  it('cover more than 110 message types', () => {
     expect(codecs.length).toBeGreaterThan(110);
   });
 
-  it.each(codecs.map((codec) => [codec.name, codec] as const))('%s', (_name, codec) => {
+  it.each(codecs.map((codec) => [codec.name, codec] as const))('of %s decode and re-encode to the same bytes', (_name, codec) => {
     const prng = new Prng(codec.name.length * 1000 + codec.type.fieldsArray.length);
     for (let i = 0; i < 30; i++) {
       const message = randomMessage(codec.type, prng, 0);
@@ -409,11 +409,11 @@ describe('malformed messages', () => {
     ['a varint beyond 64 bits', tagged(3, 0, Buffer.from([...Buffer.alloc(9, 0xff), 2]))],
     ['a length beyond the end', tagged(1, 2, varint(5n))],
     ['a negative length', tagged(1, 2, varint(-1n))],
-  ])('%s', (_name, bytes) => {
+  ])('are rejected for %s', (_name, bytes) => {
     expect(() => decode(etcdserverpb.decodeRangeRequest, bytes)).toThrow(INVALID);
   });
 
-  it('a string with invalid UTF-8', () => {
+  it('are rejected for a string with invalid UTF-8', () => {
     for (const text of ['\xff', '\xc0\x80', '\xed\xa0\x80', '\xe2\x82']) {
       const bytes = tagged(1, 2, sized(Buffer.from(text, 'latin1')));
       expect(() => decode(etcdserverpb.decodeAuthRoleAddRequest, bytes)).toThrow(DecodeError);
@@ -422,7 +422,7 @@ describe('malformed messages', () => {
     expect(decode(etcdserverpb.decodeAuthRoleAddRequest, marked).name).toBe('\ufeffx');
   });
 
-  it('excessive nesting', () => {
+  it('are rejected for excessive nesting', () => {
     const nested = (levels: number): Buffer => {
       let bytes: Buffer = Buffer.alloc(0);
       for (let i = 0; i < levels; i++) bytes = tagged(2, 2, sized(tagged(4, 2, sized(bytes))));

@@ -60,7 +60,7 @@ describe('a request', () => {
     ['{"sort_order":-1}', { sort_order: -1 }],
     ['{"sort_order":1e0}', { sort_order: 1 }],
     ['{"serializable":false,"keys_only":true}', { keys_only: true }],
-  ])('%s', (body, message) => {
+  ])('is parsed from the body %s', (body, message) => {
     expect(read(RANGE, body)).toEqual(message);
   });
 
@@ -84,7 +84,7 @@ describe('a request', () => {
     ['***', null],
     [' YQ=', null],
     ['YQ===', null],
-  ])('bytes from %j', (text, bytes) => {
+  ])('has the bytes field %j decoded as base64, or rejected if invalid', (text, bytes) => {
     const body = `{"key":"${text}"}`;
     if (bytes !== null) expect(read(RANGE, body)).toEqual({ key: bytes });
     else if (text === 'YW\\nJj') expect(read(RANGE, body)).toEqual({ key: 'abc' });
@@ -118,7 +118,7 @@ describe('a request', () => {
     ['"1,2"', '1'],
     ['"1]"', '1'],
     ['"\\u0031"', '1'],
-  ])('an int64 from %s', (text, value) => {
+  ])('accepts %s as an int64', (text, value) => {
     // Zeros are left out.
     expect(read(RANGE, `{"limit":${text}}`)).toEqual(value === '0' ? {} : { limit: value });
   });
@@ -141,7 +141,7 @@ describe('a request', () => {
     '"[1"',
     '"1.5"',
     'true',
-  ])('no int64 from %s', (text) => {
+  ])('rejects %s as an int64', (text) => {
     expect(fault(RANGE, `{"limit":${text}}`)).toBe(
       `proto: (line 1:10): invalid value for int64 field limit: ${text}`,
     );
@@ -158,7 +158,7 @@ describe('a request', () => {
     expect(cpuMs() - startedMs).toBeLessThan(10_000);
   });
 
-  it('has exact ids up to their bounds', () => {
+  it('keeps the largest uint64 ID exact, and rejects IDs out of range', () => {
     expect(read(REMOVE, '{"ID":18446744073709551615}')).toEqual({ ID: '18446744073709551615' });
     for (const id of ['-1', '"-1"', '18446744073709551616', '1e20']) {
       expect(fault(REMOVE, `{"ID":${id}}`)).toBe(
@@ -214,11 +214,11 @@ describe('a request with invalid fields', () => {
     ],
     [ADD, '{"peerURLs":["a",null]}', '(line 1:18): invalid value for string field peerURLs: null'],
     [ADD, '{"peerURLs":["a",[1]]}', '(line 1:18): invalid value for string field peerURLs: ['],
-  ])('%s %s', (name, body, text) => {
+  ])('of type %s is rejected with a proto error for %s', (name, body, text) => {
     expect(fault(name, body)).toBe(`proto: ${text}`);
   });
 
-  it('or with invalid UTF-8', () => {
+  it('is rejected for invalid UTF-8 in a name or value', () => {
     const bytes = (text: string) => Buffer.from(text, 'latin1');
     const text = 'invalid UTF-8 in string';
     expect(fault(ROLE, bytes('{"name":"\xff"}'))).toBe(`proto: syntax error (line 1:9): ${text}`);
@@ -269,7 +269,7 @@ describe('a request with malformed JSON', () => {
     ['{"key":+1}', "invalid character '+' looking for beginning of value"],
     // A syntax error takes precedence over a field error.
     ['{"key":5,"key":5,}', "invalid character '}' looking for beginning of object key string"],
-  ])('%s', (body, text) => {
+  ])("is rejected with Go's error message for %s", (body, text) => {
     expect(fault(RANGE, body)).toBe(text);
   });
 

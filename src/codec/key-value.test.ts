@@ -86,7 +86,7 @@ it('single fields are read without decoding the rest', () => {
   expect(leaseOf(encoded)).toBe(5n);
 });
 
-it('a key is found among other bytes, and none where there are no bytes', () => {
+it('keyWithin reads the key from a byte range, and an empty key from an empty range', () => {
   const next = encodeTombstone(keyFromText('next'));
   const bytes = Buffer.concat([encodeKeyValue(foo), next]);
   const from = bytes.length - next.length;

@@ -10,7 +10,7 @@ import { decode, encodeInPieces } from './wire.ts';
 const TYPE = 'etcdserverpb.TxnResponse';
 const SIZES = [0, 1, 120, 4000, 4080, 4096, 16_380, 65_536, 98_304, 270_000];
 
-it.each(Array.from({ length: 25 }, (_, i) => i + 1))('seed %i', (seed) => {
+it.each(Array.from({ length: 25 }, (_, i) => i + 1))('a response encoded in pieces round-trips without copying large values (seed %i)', (seed) => {
   let state = seed * 7919;
   const below = (max: number): number => {
     state = (state * 48_271) % 0x7fffffff;

@@ -41,7 +41,7 @@ describe('varints', () => {
     2 ** 32,
     2 ** 35,
     2 ** 53 - 1,
-  ])('%i has the size and the bytes of protobuf', (value) => {
+  ])('encode %i in the protobuf format, with the size that varintSize predicts', (value) => {
     const target = Buffer.alloc(12, 0xee);
     const end = putVarint(target, 0, value);
     expect(end).toBe(varintSize(value));
@@ -64,13 +64,13 @@ describe('entries and state', () => {
       '0801 1001 18f82e 2201 ff',
       { type: 'conf-change', term: 1, index: 6008, data: Buffer.from([255]) },
     ],
-  ])('%s', (text, entry) => {
+  ])('the entry %s round-trips byte for byte', (text, entry) => {
     expect(hex(encodeEntry(entry))).toBe(hex(bytes(text)));
     const back = decodeEntry(bytes(text));
     expect({ ...back, data: hex(back.data) }).toEqual({ ...entry, data: hex(entry.data) });
   });
 
-  test('an entry as 3.7 writes it, without the zero type, is the same', () => {
+  test('an entry without a type, as etcd 3.7 writes it, decodes as a normal entry', () => {
     expect(decodeEntry(bytes('1002 1802'))).toMatchObject({ type: 'normal', term: 2, index: 2 });
   });
 
@@ -78,7 +78,7 @@ describe('entries and state', () => {
     expect(() => decodeEntry(bytes('0803 1002 1802'))).toThrow(DecodeError);
   });
 
-  test('hard state', () => {
+  test('a hard state round-trips, with or without a vote', () => {
     const state = { term: 2, vote: A, commit: 5 };
     expect(hex(encodeHardState(state))).toBe(hex(bytes('0802 10a2f384dfa5b9becdda01 1805')));
     expect(decodeHardState(encodeHardState(state))).toEqual(state);
@@ -97,7 +97,7 @@ describe('membership', () => {
     autoLeave: true,
   };
 
-  test('configuration, plain and packed', () => {
+  test('a configuration round-trips, and also decodes from packed lists', () => {
     expect(decode(readConfState, encode(writeConfState, joint))).toEqual(joint);
     const one = {
       voters: [C],
@@ -110,7 +110,7 @@ describe('membership', () => {
     expect(decode(readConfState, bytes('0a02 0105'))).toEqual({ ...one, voters: [1n, 5n] });
   });
 
-  test('a change as etcd 3.7 bootstraps with it', () => {
+  test('a conf change encodes to the bytes that etcd 3.7 writes at bootstrap', () => {
     const change = { id: 0n, type: 'add-node', nodeId: A, context: Buffer.from('{}') } as const;
     expect(hex(encodeConfChange(change))).toBe(hex(bytes('1000 18a2f384dfa5b9becdda01 2202 7b7d')));
     expect(decodeConfChange(encodeConfChange(change))).toEqual(change);
@@ -118,7 +118,7 @@ describe('membership', () => {
     expect(() => decodeConfChange(bytes('1004'))).toThrow(DecodeError);
   });
 
-  test('a joint change, and the empty one that leaves it', () => {
+  test('a joint change round-trips, and empty bytes decode as leaving the joint configuration', () => {
     const change = {
       transition: 'joint-explicit',
       changes: [
@@ -131,7 +131,7 @@ describe('membership', () => {
     expect(decodeConfChangeV2(Buffer.alloc(0))).toMatchObject({ transition: 'auto', changes: [] });
   });
 
-  test('snapshot', () => {
+  test('a snapshot with a joint configuration round-trips', () => {
     const snapshot = {
       metadata: { index: 6005, term: 2, confState: joint },
       data: Buffer.alloc(300, 1),
@@ -179,7 +179,7 @@ describe('messages', () => {
     { ...envelope, type: 'read-index-resp', term: 3, index: 9, context },
   ];
 
-  test.each(all.map((message) => [message.type, message] as const))('%s', (_, message) => {
+  test.each(all.map((message) => [message.type, message] as const))('of type %s round-trip', (_, message) => {
     expect(decodeMessage(encodeMessage(message))).toEqual(message);
   });
 
@@ -209,7 +209,7 @@ describe('messages', () => {
       `080e 1001 1802 2002 2800 3000 4000 ${tail}`,
       { type: 'timeout-now', to: C, from: 2n as MemberId, term: 2 },
     ],
-  ])('%s from etcd', (_, text, message) => {
+  ])("match etcd's bytes for a %s, except for its empty snapshot", (_, text, message) => {
     expect(decodeMessage(bytes(text))).toEqual(message);
     // Ours is the same but for the empty snapshot.
     const ours = text.replace('4a0a 1208 0a02 2800 1000 1800 ', '');
@@ -222,7 +222,7 @@ describe('messages', () => {
     }
   });
 
-  test('a snapshot message without one and a read without context are refused', () => {
+  test('are rejected if a snapshot message has no snapshot, or a read has no context', () => {
     expect(() => decodeMessage(bytes('0807'))).toThrow(DecodeError);
     expect(() => decodeMessage(bytes('080f'))).toThrow(DecodeError);
     expect(() => decodeMessage(bytes('0803 3aff'))).toThrow(DecodeError);

@@ -55,7 +55,7 @@ describe('a request in a log line', () => {
     );
   });
 
-  it('escapes bytes in one of two ways', () => {
+  it("escapes bytes in octal in a put, and in hex in a transaction's delete", () => {
     const put = { ...putRequest('', ''), key: ODD };
     expect(putText(put)).toBe('key:"a\\"\\\\\\n\\001\\377\\303\\251\\177" ');
     const op = {
@@ -66,7 +66,7 @@ describe('a request in a log line', () => {
     );
   });
 
-  it('leaves out zeros, but not the one that a comparison is about', () => {
+  it('omits zero fields, except the operand of a comparison', () => {
     const compare = {
       result: 0,
       target: 0,

@@ -29,7 +29,7 @@ function nested(levels: number): Buffer {
 
 describe('a 64-bit counter', () => {
   it.each([1e30, Number.POSITIVE_INFINITY, Number.NaN, -1e30, 2 ** 53, 0.5 + 2 ** 33])(
-    'must be a safe integer, unlike %s',
+    'cannot be encoded from %s, which is not a safe integer',
     (value) => {
       expect(() => encode((w) => w.int64(value), null)).toThrow('safe integer');
     },
