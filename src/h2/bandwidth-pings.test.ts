@@ -28,7 +28,7 @@ it("holds the acknowledgement of grpc-go's probe until the next tick", async () 
   expect((await peer.frame(FrameType.PING, 0, Flag.ACK)).payload).toEqual(PROBE.subarray(-8));
 });
 
-it('acknowledges it without a tick before or after large responses', async () => {
+it('acknowledges the probe without waiting for a tick if large responses precede or follow it', async () => {
   const { peer, call, acks } = await echoPeer();
   await call(10);
   peer.send(PROBE);

@@ -175,7 +175,7 @@ describe('grpc-js', () => {
     expect(got).toEqual(['m0', 'm1', 'm2', 'm3', 'm4']);
   });
 
-  it('cancels', async () => {
+  it('cancels a stream, and the server sees the cancellation', async () => {
     const call = client.makeBidiStreamRequest('/test/Hang', same, same);
     const ended = new Promise<ServiceError>((resolve) => call.on('error', resolve));
     call.write(Buffer.from('x'));
@@ -187,7 +187,7 @@ describe('grpc-js', () => {
     expect(cancelledPaths).toEqual(['/test/Hang']);
   });
 
-  it('has deadlines', async () => {
+  it('gets DEADLINE_EXCEEDED when a deadline passes', async () => {
     const error = await failure(unary('/test/Hang', Buffer.from('x'), { deadlineMs: 50 }));
     expect(error.code).toBe(status.DEADLINE_EXCEEDED);
   });

@@ -156,7 +156,7 @@ describe('decoder', () => {
     expect(() => decode(decoder, 'be')).toThrow(HpackError);
   });
 
-  it('changes its generation exactly with the table', () => {
+  it('changes its generation only when the dynamic table changes', () => {
     const decoder = new HpackDecoder();
     const start = decoder.generation;
     decode(decoder, '040c2f73616d706c652f70617468');

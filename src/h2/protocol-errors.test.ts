@@ -315,7 +315,7 @@ describe('a request is rejected with the message of grpc-go', () => {
       Code.UNIMPLEMENTED,
       'grpc: Decompressor is not installed for grpc-encoding "foo"',
     ],
-  ] as [[string, string][], number, Code, string][])('%j', async (fields, status, code, text) => {
+  ] as [[string, string][], number, Code, string][])('for the headers %j', async (fields, status, code, text) => {
     const peer = await Http2Peer.greeted();
     peer.send(request(1, fields, END_BOTH));
     expect(peer.headers(await peer.frame(FrameType.HEADERS, 1, Flag.END_STREAM))).toEqual({
@@ -375,7 +375,7 @@ describe('a request is rejected with the message of grpc-go', () => {
       8,
       'grpc: received message after decompression larger than max 1000',
     ],
-  ])('a message that is %s', async (_, encoding, bytes, code, text) => {
+  ])('for a message that is %s', async (_, encoding, bytes, code, text) => {
     const told: string[] = [];
     const peer = await Http2Peer.greeted(
       (call) => {
