@@ -145,7 +145,7 @@ describe('a scrape of a fresh member', () => {
 });
 
 describe('all families', () => {
-  it('exist from the start: 109 of etcd, shown or not', async () => {
+  it('are registered at startup, including 109 of etcd, even without series', async () => {
     const metrics = fresh(false);
     const registry = await metrics.registry();
     const names = registry.getMetricsAsArray().map(({ name }) => name);
@@ -235,7 +235,7 @@ describe('goFloat', () => {
     [2 ** 64, '1.8446744073709552e+19'],
     [Number.POSITIVE_INFINITY, '+Inf'],
     [Number.NaN, 'NaN'],
-  ])('%d', (value, text) => {
+  ])('formats %d as Go does', (value, text) => {
     expect(goFloat(value)).toBe(text);
   });
 
