@@ -147,7 +147,7 @@ describe('while a member waits for a quorum', () => {
     expect(onRunning).toHaveBeenCalledOnce();
   });
 
-  it('a repair of values begins, and is not begun again when the member serves', async () => {
+  it('an online repair of damaged values begins, and is not restarted once there is a quorum', async () => {
     const { run, clock, taken } = await starting();
     run.hooks.onDamage(IN_VALUE);
     await clock.advance(1000);
@@ -161,7 +161,7 @@ describe('while a member waits for a quorum', () => {
     expect(await taken()).toEqual(['repair online']);
   });
 
-  it('a removal that the stopped run reports late is the reason why the next one fails', async () => {
+  it('the start fails with the removal that a stopped run reports late, once the next run fails', async () => {
     const { supervisor, run, started, taken } = await starting();
     run.hooks.onDamage(IN_TABLE);
     expect(await taken()).toEqual(['stop repair', 'rebuild', 'open']);

@@ -303,7 +303,7 @@ describe.each([
     expect(steps).toBeGreaterThan(30);
   });
 
-  it('gets in although the first response to each change is lost', async () => {
+  it('joins even if the first response to each membership change is lost', async () => {
     const world = await create();
     const lost = new Set<string>();
     world.onCall = (method, isApplied) => {
@@ -326,7 +326,7 @@ describe.each([
   });
 
   it.each([0n, 1n])(
-    'removes nobody and gets no vote while %i of two voters reach it',
+    'removes no member and does not become a voter while %i of two voters can reach it',
     async (last) => {
       const world = await create();
       world.reaches = ({ id }) => id <= last;
@@ -388,7 +388,7 @@ describe('a replacement', () => {
     expect(world.members.at(-1)).toMatchObject({ id: 100n, name: 'm3', isLearner: false });
   });
 
-  it('keeps to its cluster after the data was set aside', async () => {
+  it('refuses to join another cluster after its data was set aside', async () => {
     const world = await new World().damaged();
     world.onCall = (method) => {
       if (method === 'MemberAdd') throw errors.unhealthy;
@@ -408,7 +408,7 @@ describe('a replacement', () => {
     await world.expectJoined();
   });
 
-  it('moves data within its own file system if it cannot leave it', async () => {
+  it('sets the WAL aside inside its own directory if a rename fails with EXDEV', async () => {
     const world = await new World().damaged();
     const rename = world.disk.rename.bind(world.disk);
     world.disk.rename = (from, to) =>
@@ -450,7 +450,7 @@ describe('a replacement', () => {
 });
 
 describe('a new member', () => {
-  it('is not added while its peer URL leads nowhere, unless that is uncertain', async () => {
+  it('is not added while its peer URL does not reach it, unless the probe is inconclusive', async () => {
     const world = Object.assign(new World(), { members: [memberAt(1), memberAt(2)] });
     world.probe = () => 'nobody';
     await expect(world.start()).rejects.toBe(errors.stopped);
@@ -513,7 +513,7 @@ describe('an unstarted member that an operator has added', () => {
     ['learner', 'new', 'voter'],
     ['learner', 'existing', 'learner'],
   ] as const)(
-    'for a %s is taken with the state %s, and ends as a %s',
+    'as a %s is claimed with the initial cluster state %s, and ends up as a %s',
     async (added, state, end) => {
       const world = withUnstarted(added === 'learner', state);
       world.config = { ...world.config, extJoinMayFound: true };
@@ -527,13 +527,13 @@ describe('an unstarted member that an operator has added', () => {
     },
   );
 
-  it('ends as a voter under --ext-join alone, also with the state existing', async () => {
+  it('becomes a voter with only --ext-join, even if the initial cluster state is "existing"', async () => {
     const world = withUnstarted(true, 'existing');
     await world.start();
     await world.expectJoined();
   });
 
-  it('is taken although no endpoint responds', async () => {
+  it('is claimed even if no endpoint responds', async () => {
     const world = Object.assign(withUnstarted(false, 'existing'), { onCall: noQuorum });
     await world.start();
     await world.expectJoined();
@@ -542,14 +542,14 @@ describe('an unstarted member that an operator has added', () => {
   it.each([
     ['is down', noQuorum],
     ['has seen it start', () => [memberAt(1), memberAt(2), memberAt(3, { id: 100n as MemberId })]],
-  ])('is not taken without a quorum if a voter %s', async (_, list) => {
+  ])('is not claimed without a quorum if a voter %s', async (_, list) => {
     const world = Object.assign(withUnstarted(false, 'existing'), { onCall: noQuorum });
     world.listAt = (url) => (url.includes('10.0.0.2') ? list() : world.members);
     await expect(world.start()).rejects.toBe(errors.stopped);
     expect(await Wal.exists(world.disk, WAL_DIR)).toBe(false);
   });
 
-  it('is not taken by a copy, which the peers do not reach', async () => {
+  it('is not claimed by a process that the peers cannot reach', async () => {
     const world = Object.assign(withUnstarted(false, 'existing'), { reaches: () => false });
     await expect(world.start()).rejects.toBe(errors.stopped);
     expect(await Wal.exists(world.disk, WAL_DIR)).toBe(false);
@@ -607,7 +607,7 @@ describe('an intact member', () => {
   });
 });
 
-it('a sole initial member does not take the name of a service for its own', async () => {
+it('a sole initial member refuses to start if --ext-join names only its own client URL', async () => {
   const world = new World();
   const urls = ['https://etcd:2379'];
   const alone = { extJoinMayFound: true, initialCluster: 'm3=https://10.0.0.3:2380' };
