@@ -19,7 +19,7 @@ function open(path: string) {
   return { file: must(openAuditFile(path, 'm1', log), 'a path is given'), logged };
 }
 
-it('lets responses wait for a slow reader', async ({ skip }) => {
+it('delays responses until a slow reader of the pipe has made room for their lines', async ({ skip }) => {
   skip(!IS_POSIX);
   using fifo = new Fifo();
   const { file } = open(fifo.path);

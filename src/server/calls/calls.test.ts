@@ -144,7 +144,7 @@ describe('a unary call', () => {
     expect(seen.slice(2)).toEqual(['code 13 after 2 s', 'answered null after 2000 ms']);
   });
 
-  it('with jitter keeps its request, and sends nothing once it is cancelled', async () => {
+  it('delayed by jitter keeps a copy of its request, and sends nothing once it is cancelled', async () => {
     const { call, clock, service, seen, cancel } = dispatch(UNARY, true);
     const request = REQUEST.slice();
     call.onMessage?.(request);

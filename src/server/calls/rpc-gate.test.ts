@@ -57,7 +57,7 @@ function pass(ms: number): void {
 }
 
 describe('a call', () => {
-  it('passes', () => {
+  it('reaches its handler and returns the response', () => {
     expect(gate.unary(echo, NOTHING, caller())).toBe(NOTHING);
   });
 
@@ -66,7 +66,7 @@ describe('a call', () => {
     ['\xc3\xa9', null],
     ['\xff', errors.invalidClientApiVersion],
     ['\xc3', errors.invalidClientApiVersion],
-  ])('of client version %j', (version, expected) => {
+  ])('is accepted only if its client-api-version %j is valid UTF-8', (version, expected) => {
     const call = () => gate.unary(echo, NOTHING, caller({ 'client-api-version': version }));
     if (expected === null) expect(call()).toBe(NOTHING);
     else expect(call).toThrow(expected);

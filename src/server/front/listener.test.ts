@@ -82,7 +82,7 @@ describe('protocol detection', () => {
     ['in one packet', [`${PREFACE}rest`]],
     ['byte by byte', [...PREFACE]],
     ['cut within the first line', ['PRI * HT', PREFACE.slice(8)]],
-  ])('HTTP/2, %s', async (_name, pieces) => {
+  ])('recognizes the HTTP/2 preface %s', async (_name, pieces) => {
     listener.serve(handlers());
     const handed = whenHead();
     await send(await client(), pieces);
@@ -100,7 +100,7 @@ describe('protocol detection', () => {
       'PROPFIND /a',
     ],
     ['byte by byte', [...'PUT /a HTTP/1.1\r\nHost: x\r\n\r\n'], 'PUT /a'],
-  ])('HTTP/1.1, %s', async (_name, pieces, expected) => {
+  ])('recognizes an HTTP/1.1 request %s', async (_name, pieces, expected) => {
     listener.serve(handlers());
     const socket = await client();
     const answer = answerOf(socket);
@@ -113,7 +113,7 @@ describe('protocol detection', () => {
     ['garbage', '\x00\x01\x02\xff garbage\r\n\r\n'],
     ['a broken preface', 'PRI * HTTP/2.0\r\n\r\nXX\r\n\r\n'],
     ['a line without end', 'G'.repeat(4096)],
-  ])('neither: %s gets no response, as in etcd', async (_name, text) => {
+  ])('closes the connection without a response after %s, as in etcd', async (_name, text) => {
     listener.serve(handlers());
     const socket = await client();
     const heard: Buffer[] = [];
@@ -331,7 +331,7 @@ it.runIf(process.platform === 'linux')(
   },
 );
 
-it('has the fair queue leave time for the connections behind a new one', async () => {
+it('notifies the fair queue of an accepted connection', async () => {
   const noted = vi.spyOn(fairQueue, 'noteAccepted');
   onTestFinished(() => noted.mockRestore());
   await client();

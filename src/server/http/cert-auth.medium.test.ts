@@ -153,7 +153,7 @@ describe('the common name', () => {
     ['idle', '/app/', 'PERMISSION_DENIED'],
     ['unknown', '/app/', 'PERMISSION_DENIED'],
     ['', '/app/', 'INVALID_ARGUMENT'],
-  ])('"%s" puts under %s with the result and audit line of gRPC', async (user, prefix, code) => {
+  ])('"%s" gets the same result and audit line as over gRPC for a put under %s', async (user, prefix, code) => {
     const client = connect(member.url, { tls: tlsOf(user) });
     const failure = await client.put(`${prefix}grpc-${user}`, 'v').then(() => null, String);
     await client.close();
@@ -192,7 +192,7 @@ describe('the common name', () => {
     expect((await list('')).body).toContain('user name is empty');
   });
 
-  it('yields to a token, even to an invalid one', async () => {
+  it('is overridden by a token, even an invalid one', async () => {
     const putWith = (user: string, authorization: string) =>
       member.http1('/v3/kv/put', { user, headers: { authorization }, body: put('/other/token') });
     const idle = await member.login('idle');
@@ -204,7 +204,7 @@ describe('the common name', () => {
   });
 
   it.each(['authorization', 'grpc-metadata-authorization', 'grpc-metadata-token'])(
-    'yields on a WebSocket to a token in the header %s',
+    'is overridden on a WebSocket by a token in the header %s',
     async (name) => {
       const watch = (user: string, token: string) =>
         member.webSocket('/other/k', { user, headers: { [name]: token } });
@@ -241,7 +241,7 @@ describe('the common name', () => {
   });
 });
 
-describe('a call that a change of users or roles overtakes', () => {
+describe('a call during which users or roles change', () => {
   /** Sends both calls at once, so that the second is proposed before the first is applied. */
   async function afterChange(path: string, change: object, key: string): Promise<string> {
     const authorization = await member.login('root');
@@ -271,7 +271,7 @@ describe('a call that a change of users or roles overtakes', () => {
     expect(await member.root.get('/app/revoked')).toBeNull();
   });
 
-  it('is repeated a limited number of times, and only for a certificate on the gateway', async () => {
+  it('is retried a limited number of times, and only for a certificate user on the gateway', async () => {
     const attemptsOf = async (differs: Partial<Caller>, error = errors.authOldRevision) => {
       const unary = vi.fn(() => Promise.reject(error));
       const gate = outlastingAuthChanges({ unary } as unknown as RpcGate);

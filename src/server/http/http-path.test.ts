@@ -12,7 +12,7 @@ describe('the path of a request', () => {
     ['http://x/version', '/version'],
     ['/debug/vars/', '/debug/vars/'],
     ['/%ff', '/%ff'],
-  ])('%s is %s', (target, path) => {
+  ])('%s is parsed as %s', (target, path) => {
     expect(requestPath(target)).toEqual({ kind: 'path', path });
   });
 

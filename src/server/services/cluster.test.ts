@@ -179,7 +179,7 @@ describe('MemberList', () => {
     ['moves to another member after each refusal', 300_000, null, 0],
     ['keeps being refused', 5000, null, 1],
     ['keeps being refused while another host logs in', 5000, '10.0.0.2:2', 1],
-  ])('suggests the flag only where needed, if a client %s', async (_, ms, loggedIn, count) => {
+  ])('suggests --ext-open-member-list only where it is needed: a client %s', async (_, ms, loggedIn, count) => {
     auth.addUser({ name: 'root', password: '', options: null, hashedPassword: 'c2VjcmV0' });
     auth.grantRole('root', 'root');
     auth.enable();

@@ -65,7 +65,7 @@ describe('a range', () => {
     ['order', { sortOrder: 3 }, errors.invalidSortOption],
     ['target', { sortTarget: 5 }, errors.invalidSortOption],
     ['all is well', { sortOrder: SortOrder.DESCEND, sortTarget: SortTarget.VALUE }, null],
-  ] as const)('%s', (_name, more, expected) => {
+  ] as const)('is checked for its key and sort options: %s', (_name, more, expected) => {
     expect(refusal(() => checkRange(rangeOf(more)))).toBe(expected);
   });
 
@@ -87,7 +87,7 @@ describe('a range', () => {
     ['max create', { maxCreateRevision: -1 }, errors.rangeStreamFilter],
     ['ascending by key', { sortOrder: SortOrder.ASCEND }, null],
     ['no order with a target slips through', { sortTarget: SortTarget.VALUE }, null],
-  ] as const)('as a stream: %s', (_name, more, expected) => {
+  ] as const)('stream is checked for unsupported sorting and filters: %s', (_name, more, expected) => {
     expect(refusal(() => checkRangeStream(rangeOf(more)))).toBe(expected);
   });
 });
@@ -140,7 +140,7 @@ describe('a transaction', () => {
     ['a bad range', { success: [get({ sortOrder: 7 })] }, errors.invalidSortOption],
     ['a bad deletion', { failure: [del('')] }, errors.emptyKey],
     ['operations before duplicates', { success: [put('a'), put('a'), put('')] }, errors.emptyKey],
-  ])('with %s', (_name, request, expected) => {
+  ])('is checked for too many or invalid operations: %s', (_name, request, expected) => {
     expect(refusal(() => checkTxn(txn(request), 128))).toBe(expected);
   });
 
@@ -163,7 +163,7 @@ describe('a transaction', () => {
     ['a later child deletes', [nested([put('a')]), nested([del('a')])], false],
     ['deep down', [nested([nested([put('a')])]), put('a')], true],
     ['within a child', [nested([put('a'), del('a')])], true],
-  ])('with %s', (_name, ops, refused) => {
+  ])('is checked for duplicate keys: %s', (_name, ops, refused) => {
     const expected = refused ? errors.duplicateKey : null;
     expect(refusal(() => checkTxn(txn({ success: ops }), 128))).toBe(expected);
     expect(refusal(() => checkTxn(txn({ failure: ops }), 128))).toBe(expected);

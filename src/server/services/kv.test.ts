@@ -254,7 +254,7 @@ describe('range streams', () => {
     ['a negative limit', 'k', { ...all, limit: -1 }, [25], 25],
     ['one key', 'k000003', {}, [1], 1],
     ['a target without an order', 'k', { ...all, sortTarget: SortTarget.MOD }, [10, 15], 25],
-  ] as const)('of %s', async (_name, key, more, sizes, count) => {
+  ] as const)('return the chunks and total count for a request for %s', async (_name, key, more, sizes, count) => {
     await fill(25);
     const chunks = await read(key, more);
     expect(chunks.map(({ kvs }) => kvs.length)).toEqual(sizes);
@@ -418,7 +418,7 @@ describe('the memory of the key index', () => {
     expect(await puts()).toBeGreaterThan(most / 2);
   });
 
-  it('is less for few keys with many revisions', async () => {
+  it('stays within its limit for one key with many revisions', async () => {
     await begin({ heapBytes });
     for (let i = 0; i < 50; i++) await services.run(services.kv.put(putRequest('a', `${i}`)));
     expect(services.store.revision).toBe(51);

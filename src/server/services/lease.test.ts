@@ -394,7 +394,7 @@ describe('a renewal does not skip', () => {
     expect(answers()).toEqual([[7n, 10]]);
   });
 
-  it('the confirmation after a stall if the last one was of another leader', async () => {
+  it('the leadership check after a stall if the previous check found another leader', async () => {
     await grant(id(7n));
     const { replica, clock, lease } = services;
     const lead = vi.spyOn(replica, 'lead', 'get');

@@ -59,7 +59,7 @@ describe('alarms', () => {
   });
 });
 
-it('the status says that there is no leader', async () => {
+it('Status reports the noLeader error if there is no leader', async () => {
   const services = await startServices();
   Object.defineProperty(services.replica, 'lead', { value: null });
   expect(await userOf(services).rpc.status()).toMatchObject({
@@ -116,7 +116,7 @@ describe('gRPC health', () => {
   });
 });
 
-it('KeySizes responds in pages of eight steps, all at one revision', async () => {
+it('KeySizes ends a page after eight steps of work, and reads all pages at one revision', async () => {
   const services = await startServices();
   const { rpc, call } = userOf(services);
   const keySizes = methodOf(Usage.KeySizes);
@@ -135,7 +135,7 @@ it('KeySizes responds in pages of eight steps, all at one revision', async () =>
 });
 
 describe('the metrics', () => {
-  it('of a read tell its wait for the barrier from its work, and failure from success', async () => {
+  it('of a read separate the barrier wait from the store time, and failure from success', async () => {
     const services = await startServices();
     const { rpc } = userOf(services);
     const seen: unknown[] = [];

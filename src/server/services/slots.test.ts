@@ -37,7 +37,7 @@ it('refuses a call if the queue is full, and frees the places of those that canc
   expect(await Promise.all([first, run()])).toEqual([1, 2]);
 });
 
-it('shows who waits, and resets one stalled call for each', async () => {
+it('counts waiting calls, and resets one stalled call for each of them', async () => {
   let nowMs = 0;
   const memory = newResponseMemory(() => nowMs);
   const slots = new Slots(3, memory);

@@ -110,7 +110,7 @@ describe('while memory is used up', () => {
     expect(user.caller.account.kind).toBe('write');
   });
 
-  it('a write does not wait for pairs that it does not or may not return', async () => {
+  it('a write does not wait if it returns no key-value pairs or is denied', async () => {
     await root.put({ key: 'secret', value: VALUE });
     user.fillMemory();
     const count = {
@@ -167,7 +167,7 @@ describe('while memory is used up', () => {
     },
   );
 
-  it('a watch catches up in small responses if only those have room', async () => {
+  it('a watch catches up in small responses if there is no memory for large ones', async () => {
     const value = 'x'.repeat(limits.smallResponseBytesMax / 3);
     for (let i = 0; i < 6; i++) await root.put({ key: 'k', value });
     user.fillMemory(limits.smallResponseBytesMax + 1);
@@ -228,7 +228,7 @@ describe('a watch', () => {
     expect(stream.sent).toMatchObject([{ created: true }, DENIED]);
   });
 
-  it('is not cancelled for a denied one that had its ID', async () => {
+  it('is not cancelled if it reuses the ID of a watch that lost its permission', async () => {
     await root.roleGrantPermission({ name: 'r', perm: { key: 'z' } });
     const stream = await user.watch({ key: 'k', watchId: 1 });
     await revoke();
@@ -285,7 +285,7 @@ it.each([
   ['tick', false],
   ['value', false],
 ])(
-  'an observer that has lost its permission ends at the next %s (with a leader: %s)',
+  'an Observe stream that has lost its permission fails at the next %s (with a leader: %s)',
   async (next, hasLeader) => {
     if (hasLeader) await root.put({ key: 'k/1' });
     const stream = await user.open(streamMethods.observe, { name: 'k' });
@@ -355,7 +355,7 @@ it('a watch gets no previous pair for a key that one transaction deletes and cre
   ]);
 });
 
-it('a watch gets fewer revisions at once if their previous pairs have no room together', async () => {
+it('a watch gets every revision even if their previous values do not fit in memory together', async () => {
   const value = 'x'.repeat(limits.smallResponseBytesMax / 3);
   const keys = [...'123456'].map((digit) => `k${digit}`);
   await root.txn({ success: keys.map((key) => op.put(key, value).request) });
@@ -385,7 +385,7 @@ it('limits and the audit log name a caller by a valid token, or else by its cert
   expect(callers.map(services.served.nameOf)).toEqual(['', '', '']);
 });
 
-it('a lock is not reported as spared unless the leader has changed', async () => {
+it('a lock reports no deviation from etcd if the leader has not changed', async () => {
   const { id } = await root.leaseGrant({ ttl: 60 });
   const { onDeviation } = Object.assign(user.caller, { onDeviation: vi.fn() });
   await user.rpc.lock({ name: 'k', lease: id });

@@ -50,7 +50,7 @@ function holding(count: number, bytes = 10) {
 }
 
 describe('the watch pacer', () => {
-  it('holds nothing within the budget, which an idle hour does not enlarge', () => {
+  it('sends responses at once up to the burst budget, which does not grow while idle', () => {
     clock.stall(3_600_000);
     for (let i = 0; i < BUSY_WATCHES_MIN; i++) newWatch().add(1);
     const { sent, add } = newWatch();
@@ -58,7 +58,7 @@ describe('the watch pacer', () => {
     expect(sent).toHaveLength(RESPONSES_BURST - BUSY_WATCHES_MIN);
   });
 
-  it('holds nothing while few watches are busy, also after many were', () => {
+  it('delays no response while few watches are busy, even after many were', () => {
     const watches = Array.from({ length: BUSY_WATCHES_MIN - 1 }, newWatch);
     const heldAfterPeriod = (): number => {
       clock.stall(HOLD_MS_MAX);
@@ -72,13 +72,13 @@ describe('the watch pacer', () => {
     expect(heldAfterPeriod()).toBe(0);
   });
 
-  it('holds nothing where it is not enabled', () => {
+  it('delays no response if it is disabled', () => {
     pacer = new WatchPacer(clock, false);
     expect(holding(1).released()).toBe(1);
     expect(clock.timerCount).toBe(0);
   });
 
-  it('merges what follows the first response of a watch, and then stops its timer', async () => {
+  it('sends the first response of a watch at once, merges the next ones, and stops its timer', async () => {
     useUpBudget();
     const { sent, add } = newWatch();
     for (const revision of [1, 2, 3, 4]) add(revision);
@@ -99,7 +99,7 @@ describe('the watch pacer', () => {
     expect([sent, released()]).toEqual([[[1], [2]], 0]);
   });
 
-  it('releases at the rate of the budget, and all the rest after the longest wait', async () => {
+  it('sends held responses at the budgeted rate, and all the rest after the maximum delay', async () => {
     const perInterval = (RESPONSES_PER_SECOND * RELEASE_INTERVAL_MS) / 1000;
     const { watches, released } = holding(50 * perInterval);
     await clock.advance(RELEASE_INTERVAL_MS);

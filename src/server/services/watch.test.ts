@@ -162,7 +162,7 @@ describe('creating', () => {
     ]);
   });
 
-  it('with an empty key means the lowest key, or with a zero byte as end all of them', async () => {
+  it('with an empty key watches the lowest key, or all keys if the range end is a zero byte', async () => {
     create('');
     create('', { rangeEnd: FROM_KEY });
     taken();
