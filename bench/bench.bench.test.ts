@@ -35,10 +35,10 @@ function resultOf(figure: string, rounds: number[][], other = 'etcd 3.7.5'): Res
   };
 }
 
-describe('a run', () => {
+describe('a benchmark run', () => {
   // The faults have tests of their own.
   it.each(GROUPS.filter((group) => group !== 'faults'))(
-    'measures the group %s, and the page shows its rows',
+    'measures the group %s, and publishes its rows in the README',
     // At any scale, `neighbour` waits 31 s on each side until a Go leader truncates its log.
     { timeout: 600_000 },
     async (group) => {
@@ -64,7 +64,7 @@ describe('a run', () => {
     },
   );
 
-  it('continues a row, or replaces it and keeps the others', async () => {
+  it('adds rounds to a row with --resume, and otherwise replaces only that row', async () => {
     const out = join(directory, 'resumed.json');
     const again = async (...args: string[]) => {
       await bench('--against=none', `--out=${out}`, '--rows=start', ...args);
@@ -76,7 +76,7 @@ describe('a run', () => {
     expect(Object.keys(readResults(out))).toEqual(['put-1', 'start']);
   });
 
-  it('as the guard, exits with 1 if a row fails', async () => {
+  it('exits with 1 under --guard if a row fails', async () => {
     const tool = join(directory, 'failing-tool');
     writeFileSync(tool, '#!/bin/sh\nexit 1\n', { mode: 0o755 });
     await expect(bench('--guard', '--rows=put-1', `--tool=${tool}`)).rejects.toMatchObject({
@@ -85,7 +85,7 @@ describe('a run', () => {
     });
   });
 
-  it("measures a deb's own programs", async () => {
+  it('measures the programs inside a given deb package', async () => {
     const { deb } = await packagesOf(RELEASE_0_7);
     const { stdout } = await bench(`--against=${deb}`, '--rows=start,etcdctl');
     expect(stdout).toContain(`etcd-node / ${basename(deb)}`);
@@ -99,7 +99,7 @@ describe('a run', () => {
     });
   });
 
-  it('writes profiles', async () => {
+  it('writes CPU profiles with --profile', async () => {
     const profiles = join(directory, 'profiles');
     const { stderr } = await bench('--against=none', '--rows=put-1', `--profile=${profiles}`);
     expect(stderr).toMatch(/\d ms {2}\(idle\)/);
@@ -110,7 +110,7 @@ describe('a run', () => {
     ['', 'new revisions: found 0, expected 30'],
     ["echo 'Error distribution:'", 'the tool reports errors'],
     ['exit 3', 'exited with 3'],
-  ])('fails with a tool that writes nothing and then runs "%s"', async (more, message) => {
+  ])('fails if the load tool writes no keys and then runs "%s"', async (more, message) => {
     const tool = join(directory, 'tool');
     const summary = '\nSummary:\n Total: 1 secs\n Requests/sec: 1\n 99% in 1 secs';
     writeFileSync(tool, `#!/bin/sh\necho '${summary}'\n${more}\n`, { mode: 0o755 });
@@ -144,17 +144,17 @@ describe('the report', () => {
     ['warm.p99', [100.1], '| **1.01**; goal 1 |'],
     ['warm.p99', [70, 90], '| 0.80 (0.70–0.90); goal 1 |'],
     ['cold.netRss', [151], '| **1.51**; goal 1.5 |'],
-  ])('judges a %s of %j against 100', (figure, ours, cell) => {
+  ])("shows the ratio and the goal for a %s of %j against etcd's 100", (figure, ours, cell) => {
     const rounds = ours.map((value) => [value, 100]);
     expect(report({ 'txn-put': resultOf(figure, rounds) })).toContain(cell);
   });
 
-  it('judges a limit, and applies no goal to another build', () => {
+  it('marks a figure above its limit, and shows no goal against a build other than etcd', () => {
     expect(report({ progress: resultOf('maxMs', [[151, 1]]) })).toContain('**151 / 1**; goal 150');
     expect(report({ 'txn-put': resultOf('warm.rate', [[1, 1]], 'abc') })).toContain('| 1.00 |');
   });
 
-  it('publishes a chart, and no goals', () => {
+  it('publishes a chart, and a table without goals', () => {
     const site = join(directory, 'chart');
     const results = { 'txn-put': resultOf('warm.rate', [[50, 100]]) };
     const faults = { 'give-up': resultOf('put', [[100, 100]]) };
@@ -183,7 +183,7 @@ describe('the report', () => {
     expect(drawn).toHaveLength(lines.length);
   });
 
-  it('publishes only the first comparison', () => {
+  it('publishes only the first comparison of a run with three servers', () => {
     const site = join(directory, 'three-sides');
     const { conditions, ...result } = resultOf('warm.rate', [[200, 100, 50]]);
     const sides = [...conditions.sides, 'abc'];
@@ -198,7 +198,7 @@ describe('the report', () => {
   });
 });
 
-describe('the guard', () => {
+describe('the regression guard', () => {
   const passes = (rounds: number[][], more = {}) => {
     const result = resultOf('warm.cpu', rounds);
     const sides = ['ours', 'best', 'newest'].slice(0, rounds[0]?.length);
@@ -206,12 +206,12 @@ describe('the guard', () => {
     return guard('row', { ...result, conditions, ...more }).passed;
   };
 
-  it('judges the median round', () => {
+  it('passes if the median round is at most 15 percent worse', () => {
     expect(passes([300, 115, 50].map((ours) => [ours, 100]))).toBe(true);
     expect(passes([300, 116, 50].map((ours) => [ours, 100]))).toBe(false);
   });
 
-  it('fails beside either release', () => {
+  it('fails on a regression against either of two releases', () => {
     expect(passes([[120, 110, 110]])).toBe(true);
     expect(passes([[120, 100, 110]])).toBe(false);
     expect(passes([[120, 110, 100]])).toBe(false);
@@ -222,7 +222,7 @@ describe('the guard', () => {
     for (const rounds of [[], [[100]], [[0, 100]], [[0, 0]]]) expect(passes(rounds)).toBe(false);
   });
 
-  it('starts the sides together, and does not wait for one that has failed', async () => {
+  it('holds the compared builds at a barrier until each has arrived or left', async () => {
     const barrier = new Barrier(3);
     const both = Promise.all([barrier.arrive(), barrier.arrive()]).then(() => 'started');
     expect(await Promise.race([both, setImmediate('waiting')])).toBe('waiting');
@@ -247,7 +247,7 @@ it.each([
   ['longestMs', [[121, 100]], false],
   ['cpuMs', [[121, 100]], false],
   ['cpuMs', [], false],
-])('the neighbour row judges %s of %j', (figure, rounds, passed) => {
+])('the neighbour benchmark checks its goal for %s against the rounds %j', (figure, rounds, passed) => {
   const at = NEIGHBOUR.lines?.findIndex((line) => line.figure === figure) ?? -1;
   expect(goalsOf(NEIGHBOUR, resultOf(figure, rounds))[at]?.passed).toBe(passed);
 });

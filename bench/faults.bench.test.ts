@@ -50,8 +50,8 @@ function resultOf(ours: Rounds, etcd: Rounds = {}): Result {
 
 const thrice = (value: number): number[] => [value, value, value];
 
-describe('the verdict', () => {
-  it("limits the wait after a leader's death, however long etcd's is", () => {
+describe('the verdict of a fault benchmark', () => {
+  it("fails a wait above 250 ms after a leader's death, even if etcd's is longer", () => {
     const passes = (ms: number) =>
       verdictOf('failover-kill', resultOf({ wait: thrice(ms) }, { wait: thrice(7000) })).passed;
     expect([passes(250), passes(251)]).toEqual([true, false]);
@@ -74,7 +74,7 @@ describe('the verdict', () => {
     ['did not log why', { unexplained: [0, 1, 0] }, {}],
     ['writes, %: 100, 100 against', { put: [100, 100] }, {}],
     ['wait at the faulty member, ms: none against', {}, { struckWait: thrice(1) }],
-  ])('fails on "%s"', (reason, ours, etcd) => {
+  ])('fails with the reason "%s"', (reason, ours, etcd) => {
     expect(verdictOf('row', resultOf(ours, etcd))).toEqual({
       passed: false,
       text: expect.stringContaining(reason),
@@ -97,12 +97,12 @@ describe('the verdict', () => {
     expect(verdictOf('row', { ...resultOf({}), rounds: [] }).passed).toBe(false);
   });
 
-  it('by counts ignores times, and nothing else', () => {
+  it('ignores wait times but not failed writes when it compares only counts', () => {
     expect(verdictOf('row', resultOf({ wait: thrice(7000) }), true).passed).toBe(true);
     expect(verdictOf('row', resultOf({ put: thrice(99) }), true).passed).toBe(false);
   });
 
-  it('is published in one line, with what is worse in bold', () => {
+  it("is published as one table row, with figures worse than etcd's in bold", () => {
     const result = resultOf({ put: thrice(99.99), resumed: thrice(9) }, { resumed: thrice(5900) });
     writeResults(join(directory, 'results/a.json'), { 'failover-kill': result });
     writeFileSync(
@@ -117,7 +117,7 @@ describe('the verdict', () => {
   });
 });
 
-describe('the known losses', () => {
+describe('the known losses against etcd', () => {
   const recorded = readResults(join(import.meta.dirname, 'results/node26.json'));
 
   it('let every recorded row pass', () => {
@@ -136,7 +136,7 @@ describe('the known losses', () => {
     }
   });
 
-  it('have only bounds that a row can miss', () => {
+  it('have no bound so loose that a benchmark could never fail it', () => {
     for (const [name, { bounds }] of Object.entries(KNOWN_LOSSES)) {
       for (const [figure, bound] of Object.entries(bounds)) {
         const isShare = KINDS.some((kind) => kind === figure);
@@ -151,7 +151,7 @@ describe('the known losses', () => {
     }
   });
 
-  it('say which figures they do not judge, in the verdict and in the README', () => {
+  it('name their unbounded figures in the verdict and in the README', () => {
     expect(verdictOf('cpu-bursts', resultOf({ metrics: thrice(0) }))).toEqual({
       passed: true,
       text: expect.stringContaining('not judged: metrics'),
@@ -171,7 +171,7 @@ describe('the known losses', () => {
     expect(chartOf({ 'kill-all': result })).toContain('etcd-node does worse in 1.');
   });
 
-  it('are not named in a run that does not lose', () => {
+  it('are left out of the verdict of a run that is no worse than etcd', () => {
     expect(verdictOf('kill-all', resultOf({})).text).toBe('ok   kill-all');
   });
 
@@ -190,7 +190,7 @@ describe('the known losses', () => {
   });
 });
 
-describe('the calls of a round', () => {
+describe("the analysis of a round's calls", () => {
   const put = (sentMs: number, endMs: number, more: Partial<Call> = {}): Call => ({
     ...{ member: 0, kind: 'put', isCounted: true, isOk: true, sentMs, endMs },
     ...more,
@@ -200,7 +200,7 @@ describe('the calls of a round', () => {
   const stored = (version: number, createRevision = 1) =>
     new Map([['k', { version, createRevision }]]);
 
-  it('count only in the window, and apart at a struck member', () => {
+  it("counts only calls in the measured window, and reports the faulty member's wait apart", () => {
     const calls = [put(0, 7000, { ...failed, member: 1 }), put(0, 9000, { isCounted: false })];
     expect(figuresOf([...oneOfEach, ...calls], [1], 5000)).toEqual({
       ...{ put: 50, read: 100, renewal: 100, livez: 100, metrics: 100 },
@@ -209,23 +209,23 @@ describe('the calls of a round', () => {
     expect(() => figuresOf([], [], 0)).toThrow('no put was sent');
   });
 
-  it('wait on after a quick failure', () => {
+  it('measures the wait from a failed call until the same member serves another', () => {
     const calls = [...oneOfEach, put(100, 101, failed), put(200, 210, { member: 1 })];
     expect(figuresOf(calls, [], 5000)['wait']).toBe(4900);
     expect(figuresOf([...calls, put(900, 1100)], [], 5000)['wait']).toBe(1000);
   });
 
-  it('resume when the last one that waited is served', () => {
+  it('measures the time to resume until the last waiting call has ended', () => {
     const calls = [put(0, 7000, failed), put(1500, 1510), put(2000, 9000)];
     expect(resumedMs(calls, 0, { fromMs: 1500, toMs: 1501 })).toBe(5500);
   });
 
-  it('show a write that took effect after a later one', () => {
+  it('counts a failed write that took effect after a later write', () => {
     const calls = [put(0, 500, { ...failed, key: 'k' }), put(600, 610, { revision: 5 })];
     expect([4, 6].map((revision) => lateWrites(calls, stored(1, revision)))).toEqual([0, 1]);
   });
 
-  it('show a member that must log why it did not serve', () => {
+  it('requires a logged reason from a member that ran but served no call', () => {
     const fault = { fromMs: 0, toMs: 12_000 };
     expect(owesReason([put(0, 3000), put(0, 7000, failed)], 0, fault, [])).toBe(true);
     expect(owesReason([put(0, 5000)], 0, fault, [])).toBe(false);
@@ -234,7 +234,7 @@ describe('the calls of a round', () => {
     expect(owesReason([], 0, fault, [{ fromMs: 0, toMs: 1000 }])).toBe(true);
   });
 
-  it('fail on a lost write, a write that is applied twice and a stale read', () => {
+  it('fails on a lost write, a write that is applied twice and a stale read', () => {
     const written = put(0, 10, { key: 'k', revision: 5 });
     const read = (sentMs: number): Call => put(sentMs, 30, { kind: 'read', revision: 4 });
     expect(() => checkHistory([written, read(9)], stored(1))).not.toThrow();
@@ -243,14 +243,14 @@ describe('the calls of a round', () => {
     expect(() => checkHistory([written, read(11)], stored(1))).toThrow('missed k');
   });
 
-  it('fail if a fault had no effect', () => {
+  it('fails if a fault had no effect', () => {
     expect(() => checkEffects({})).toThrow('no fault struck');
     expect(() => checkEffects({ kills: 1, drops: 0 })).toThrow('no effect: no drops');
     expect(() => checkEffects({ drops: Number.NaN })).toThrow('no effect');
   });
 });
 
-it('lanes limit the jobs that run at a time, and outlast one that fails', async () => {
+it('Lanes limits the number of concurrent jobs, and starts the next after a failure', async () => {
   const lanes = new Lanes(2, 0);
   const ends: ((error: Error) => void)[] = [];
   const job = () => new Promise((_, reject) => ends.push(reject));
@@ -262,7 +262,7 @@ it('lanes limit the jobs that run at a time, and outlast one that fails', async 
   expect((await results).map(({ status }) => status)).toEqual(Array(3).fill('rejected'));
 });
 
-it('the first words of rows name them all', () => {
+it('selects all benchmark rows that begin with a prefix', () => {
   expect(rowsNamed(['failover'])).toHaveLength(9);
   expect(rowsNamed(['failover-kill'])).toHaveLength(1);
 });

@@ -64,7 +64,7 @@ it.each([
   [9000, [300, 600, 1200, 2400]],
   [100, [300, 150, 75]],
   [0, [300, 150, 75, 37]],
-])('a series on a server that carries %d nodes tries %j', async (capacity, expected) => {
+])('the search for a capacity of %d nodes tries the fleet sizes %j', async (capacity, expected) => {
   const tried: number[] = [];
   await runSeries({ first: 300, min: 30, max: 2400 }, async (nodes) => {
     tried.push(nodes);
@@ -96,11 +96,11 @@ describe('the report', () => {
     [{ nodes: 600, verdict: 'not recovered' }, '300 (300)'],
     [{ nodes: 600, verdict: 'failed before the event' }, '300 (300)'],
     [{ verdict: 'not recovered' }, 'under 300 (under 300)'],
-  ])('sums up a recovery of 300 nodes and %j as %s', (other, cell) => {
+  ])('summarizes a passed trial of 300 nodes and the trial %j as %s', (other, cell) => {
     expect(summaryTable([good, { ...good, ...other }])).toContain(`| ${cell} |`);
   });
 
-  it('says where the load generator is the limit', () => {
+  it('marks a trial in which the load generator was the bottleneck', () => {
     expect(trialRow(good)).not.toContain('generator');
     expect(trialRow({ ...good, generatorCpu: 90 })).toContain('generator at its limit');
     expect(trialRow({ ...good, generatorLagMs: 900 })).toContain('generator at its limit');
