@@ -12,7 +12,7 @@ it('has examples only for commands that exist', () => {
   expect(Object.keys(EXAMPLES).filter((name) => !COMMANDS.has(name))).toEqual([]);
 });
 
-it.each(['etcdctl user add', 'etcdctl snapshot save', 'etcdutl snapshot status'])('%s', (name) =>
+it.each(['etcdctl user add', 'etcdctl snapshot save', 'etcdutl snapshot status'])('%s handles slow or closed pipes and extreme timeouts', (name) =>
   checkPipesAndTimeouts(name),
 );
 

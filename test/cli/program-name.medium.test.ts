@@ -14,7 +14,7 @@ function helpOf(argv0: string, script: string, command: string): string {
 }
 
 it.each(['help', 'gateway', 'lab patroni check', 'dev', 'run', 'serve', 'go-package'])(
-  'names the executable in %s',
+  'the usage text of %s shows the name of the executable',
   (command) => {
     const help = helpOf('/opt/bin/my-etcd', SCRIPT, command);
     expect(help).toMatch(/^usage:\s+my-etcd /im);
@@ -22,7 +22,7 @@ it.each(['help', 'gateway', 'lab patroni check', 'dev', 'run', 'serve', 'go-pack
   },
 );
 
-it('names a link to the script, and otherwise the package', () => {
+it('the usage text shows the name of a symlink to the script, or else etcd-node', () => {
   const dir = mkdtempSync(join(tmpdir(), 'program-name-'));
   onTestFinished(() => rmSync(dir, { recursive: true }));
   symlinkSync(SCRIPT, join(dir, 'etcd'));

@@ -9,7 +9,7 @@ import manifest from '../../package.json' with { type: 'json' };
 import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
 
-it('--version prints them after the lines that scripts parse', async () => {
+it("--version prints the package version and storage format after etcd's lines", async () => {
   const { stdout } = await promisify(execFile)(process.execPath, ['dist/etcd.js', '--version']);
   expect(stdout.split('\n')).toEqual([
     'etcd Version: 3.7.5',
@@ -22,7 +22,7 @@ it('--version prints them after the lines that scripts parse', async () => {
   ]);
 });
 
-it('the first log line has them, and /version does not', async () => {
+it('the package version and storage format are in the first log line, but not in /version', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'etcd-version-'));
   const url = `http://127.0.0.1:${await freePort()}`;
   const env = {

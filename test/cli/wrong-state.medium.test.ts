@@ -47,7 +47,7 @@ describe('etcdctl', () => {
     }
   });
 
-  it('points to the quorum', async () => {
+  it('prints a hint about the quorum when the cluster has lost it', async () => {
     await using cluster = await startCluster(2, { time: 'manual', callLogSize: 0 });
     await cluster.crash('m2');
     await cluster.advance('5s');
@@ -62,7 +62,7 @@ describe('etcdctl', () => {
     expect(await hintsOf(etcdctl, `move-leader 1 ${flags}`)).toContain('Add the leader');
   });
 
-  it('does not call a member unreachable whose login waits for a quorum', async () => {
+  it('hints at the quorum, not the connection, when a login waits for a quorum', async () => {
     await using cluster = await startCluster(2, { time: 'manual', callLogSize: 0, auth: true });
     await cluster.crash('m2');
     await cluster.advance('5s');
@@ -79,7 +79,7 @@ describe('etcdctl', () => {
   it.each([
     ['member remove 1234', 'member list'],
     ['snapshot save DIR/missing/a.db', 'Create the directory'],
-  ])('gives the next step for %s', async (line, hint) => {
+  ])('prints a hint when %s fails', async (line, hint) => {
     const flags = '--endpoints=ADDRESS --command-timeout=25s';
     expect(await hintsOf(etcdctl, `${line} ${flags}`)).toContain(hint);
   });
@@ -102,7 +102,7 @@ describe('etcdctl', () => {
   it.each([
     [{ auth: true }, '--user'],
     [{ quotaBackendBytes: 1 }, 'alarm disarm'],
-  ])('gives the next step with %j', async (options, hint) => {
+  ])('prints a hint when a server with %j refuses a command', async (options, hint) => {
     await using etcd = await startEtcd(options);
     for (const command of ['put a b', 'endpoint health']) {
       const line = `${command} --endpoints=${etcd.clientUrls} --command-timeout=25s`;
@@ -128,7 +128,7 @@ it.each([
   ['snapshot restore DIR/text --data-dir DIR/running', 'Give a new directory'],
   ['snapshot restore DIR/text --data-dir DIR/new', 'not a complete snapshot'],
   ['snapshot status DIR/text', 'not a complete snapshot'],
-])('etcdutl %s', async (line, hint) => {
+])('etcdutl %s prints a hint on how to fix its error', async (line, hint) => {
   expect(await hintsOf(etcdutl, `${line} --timeout=1ms`)).toContain(hint);
 });
 
@@ -160,7 +160,7 @@ it.each([
   ],
   ['dev --port=0 --seed=DIR/none.yml', 1, /none.yml'\nHint: Correct the path/],
   ['run --seed=DIR/none.db -- true', 1, /none.db'\nHint: Correct the path/],
-])('etcd-node %s', async (line, code, text) => {
+])('etcd-node %s prints the requested text or a hint, with the right exit code', async (line, code, text) => {
   const program = new Program([process.execPath, 'dist/etcd.js', ...wordsOf(line)]);
   onTestFinished(() => program.close());
   expect((await program.end()).code).toBe(code);

@@ -45,7 +45,7 @@ describe('beside Go members with 110 000 keys', () => {
     return { leader, follower, ours, hashes };
   }
 
-  it('a snapshot, a restart and a crash cause no hash, and no alert', () =>
+  it('a snapshot, a restart and a crash cause no hash request and no alert', () =>
     withCluster({ ctl, flags }, async (cluster) => {
       const { leader, ours, hashes } = await large(cluster);
       await cluster.fill(leader, 600);
@@ -65,7 +65,7 @@ describe('beside Go members with 110 000 keys', () => {
       expect(new Set(lines.map((line) => line.split(', ')[1])).size).toBe(1);
     }));
 
-  it('a restore of all members is compared with the follower alone', () =>
+  it('only the follower is asked for a hash after all members are restored', () =>
     withCluster({ ctl, flags }, async (cluster) => {
       const { leader, follower, ours } = await large(cluster);
       const backup = `${leader.dataDir}.db`;

@@ -118,7 +118,7 @@ class Observer {
 it.each([
   ['the compose file', composeService],
   ['the StatefulSet', pod],
-])('%s bootstraps, restarts, replaces and grows', { timeout: 600_000 }, async (label, specOf) => {
+])('%s bootstraps a cluster that survives restarts and lost volumes, and grows', { timeout: 600_000 }, async (label, specOf) => {
   const dir = await mkdtemp(join(tmpdir(), 'etcd-deployment-'));
   const network = await Network.create();
   expect(network.canCut, 'it needs npm run cluster').toBe(true);

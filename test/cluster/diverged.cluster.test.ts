@@ -133,7 +133,7 @@ describe('a lone initial member with --ext-join-may-found, after an outage', () 
     return { initialMember, go, ours, backup };
   }
 
-  it('only warns of one old member, and stops for good when a quorum calls', () =>
+  it('warns when one member of its old cluster dials it, and exits when a quorum does', () =>
     withCluster({ ctl, flags: ['--strict-reconfig-check=false'] }, async (cluster) => {
       const { initialMember, go, ours } = await grown(cluster);
       await initialMember.wipe();
@@ -180,7 +180,7 @@ describe('a lone initial member with --ext-join-may-found, after an outage', () 
     }));
 });
 
-it('members that are restored from different backups say so', () =>
+it('members that are restored from different backups report that their data differs', () =>
   withCluster({ ctl }, async (cluster) => {
     await bootstrap(cluster, tested);
     for (const member of cluster.members) {
@@ -199,7 +199,7 @@ it('members that are restored from different backups say so', () =>
   }));
 
 it.each((await findBinaries()).restorers)(
-  'a member that the tool of $version has restored counts at once, also if it starts late',
+  'a member restored by the tool of $version completes a quorum, even if it starts late',
   ({ path, version }) =>
     withCluster({ ctl }, async (cluster) => {
       const program = must(

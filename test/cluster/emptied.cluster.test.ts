@@ -121,7 +121,7 @@ describe.each([tested, released, ...others])('beside $label, an emptied member',
 });
 
 it.each([tested, ...others.slice(-1)])(
-  'beside $label, it gets the keys of a restored backup',
+  'beside $label, an emptied member receives the keys of a restored backup',
   (peers) =>
     withCluster({ ctl }, async (cluster) => {
       const { leader, follower, emptied } = await bootstrap(cluster, peers);

@@ -109,7 +109,7 @@ describe.each([tested, released, ...others])('in a cluster of $label', (program)
       expect(added).toContain(`${await cluster.idOf(member)} added`);
     }));
 
-  it('a copy on which the name of its original leads to itself removes nobody', () =>
+  it("a clone that resolves its original's host name to itself removes no member", () =>
     withCluster({ ctl }, async (cluster) => {
       const initialMember = await cluster.newMember(program);
       const [original, copy] = [await cluster.newMember(tested), await cluster.newMember(tested)];
@@ -291,7 +291,7 @@ describe('a member with --ext-join', () => {
       await expectVoters(cluster);
     }));
 
-  it('fails on a disk that returns after the member was replaced', () =>
+  it('refuses to start on its old disk after the member was replaced', () =>
     withCluster({ ctl }, async (cluster) => {
       const [, , member] = await bootstrapThree(cluster);
       await member.stop();
@@ -341,7 +341,7 @@ describe('a member with --ext-join', () => {
       expect((await listed(cluster))[0]?.slice(1)).toEqual(['', 'true']);
     }));
 
-  it('gets in although it is killed after each step', () =>
+  it('joins although it is killed after each step', () =>
     withCluster({ ctl }, async (cluster) => {
       const [, , member] = await bootstrapThree(cluster);
       await member.kill();
@@ -397,7 +397,7 @@ describe('a member with --ext-join', () => {
       expect(await listed(cluster)).toEqual(before);
     }));
 
-  it('stays out after an operator has removed it, until its data is gone', () =>
+  it('does not rejoin after an operator has removed it, until its data is deleted', () =>
     withCluster({ ctl }, async (cluster) => {
       const [, , member] = await bootstrapThree(cluster);
       const id = await cluster.idOf(member);
@@ -419,7 +419,7 @@ describe('a member with --ext-join', () => {
       await expectVoters(cluster);
     }));
 
-  it('does not join another cluster than that of its damaged data', () =>
+  it('refuses to join if its damaged data belongs to another cluster', () =>
     withCluster({ ctl }, async (cluster) => {
       await cluster.bootstrap([tested]);
       const member = await cluster.newMember(tested);
@@ -472,7 +472,7 @@ describe('a member with --ext-join', () => {
       ]);
     }));
 
-  it('waits in a cluster of two, until the survivor is forced to be a cluster', () =>
+  it('waits in a cluster of two until the survivor starts with --force-new-cluster', () =>
     withCluster({ ctl }, async (cluster) => {
       await cluster.bootstrap([tested, tested]);
       const [survivor, member] = cluster.members as [Member, Member];

@@ -103,9 +103,9 @@ describe('the clients of followers', ALONE, () => {
       expect(failures).toEqual([`kv/put: ${UNKNOWN_OUTCOME}`]);
     });
 
-  it(`get an unknown outcome for writes that ${go.label} had`, () => expectUnknownOutcome(go));
+  it(`get an unknown outcome for writes forwarded to a lost ${go.label} leader`, () => expectUnknownOutcome(go));
 
-  it('get an unknown outcome for writes that 0.4.0 had', { tags: 'ci-long' }, async () => {
+  it('get an unknown outcome for writes forwarded to a lost 0.4.0 leader', { tags: 'ci-long' }, async () => {
     const command = [process.execPath, `${await builtRelease('6dedf14')}/dist/etcd.js`];
     await expectUnknownOutcome({ ...tested, label: 'etcd-node 0.4.0', command });
   });
@@ -124,7 +124,7 @@ from patroni.dcs.etcd3 import _raise_for_data
 try: _raise_for_data(json.loads(sys.argv[1]))
 except Exception as error: print(type(error).__name__)`;
 
-it("Go's client, ours and Patroni do not take an unknown outcome for a refusal", ALONE, () =>
+it("Go's client, ours and Patroni do not treat an unknown outcome as a rejected write", ALONE, () =>
   // Time for the clients to send their writes before the followers miss the leader.
   withCluster({ ctl, flags: ['--election-timeout=3000'] }, async (cluster) => {
     await cluster.bootstrap([go, tested, tested]);
@@ -178,7 +178,7 @@ describe('a silent host', () => {
     return { one, two, silent, initial: cluster.members.map(({ entry }) => entry).join() };
   }
 
-  it('is named in the log while there is no quorum, and does not keep a new one from serving', () =>
+  it('is named in the log while there is no quorum, and does not keep a quorum from forming', () =>
     withCluster({ ctl }, async (cluster) => {
       const { one, two, silent, initial } = await initialMembers(cluster);
       one.launch(initial, 'new');
@@ -201,7 +201,7 @@ describe('a silent host', () => {
       expect(one.log).not.toMatch(/timed out|i\/o timeout/);
     }));
 
-  it.each(['http', 'https'])('costs a joining member only the connect timeout, over %s', (scheme) =>
+  it.each(['http', 'https'])('delays a joining member only by the connect timeout, over %s', (scheme) =>
     withCluster({ ctl, flags: ['--peer-auto-tls'] }, async (cluster) => {
       const { one, silent } = await initialMembers(cluster);
       one.launch(`${one.entry},${silent.entry.replace('http', scheme)}`, 'existing');

@@ -98,7 +98,7 @@ it.each([
   ['ours beside Go, which is waited for', [tested, tested, go], false],
   ["Go's, which is waited for", [go, tested, tested], false],
 ])(
-  'a lease outlasts its last renewal by a leader behind a firewall: %s',
+  'a lease lasts a full TTL after its last renewal by a leader behind a firewall: %s',
   (_, programs, isForgotten) =>
     withCluster({ ctl }, async (cluster) => {
       await cluster.bootstrap(programs);

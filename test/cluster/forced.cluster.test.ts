@@ -30,7 +30,7 @@ async function force(cluster: Cluster, survivor: Member): Promise<void> {
   await survivor.ready();
 }
 
-it.each(['leader', 'follower'])('keeps what the %s acknowledged just before', OPTIONS, (role) =>
+it.each(['leader', 'follower'])('a forced new cluster keeps the last write that the %s acknowledged', OPTIONS, (role) =>
   withCluster({ ctl }, async (cluster) => {
     await cluster.bootstrap([tested, tested, tested]);
     const leader = await cluster.leader();
@@ -84,7 +84,7 @@ describe('after a log that ends with', () => {
 it.each([
   [tested.label, 'abandoned', tested],
   [go.label, 'committed', go],
-])('%s ends with the %s value if the majority overwrote an entry', OPTIONS, (_, value, program) =>
+])('a forced %s serves the %s value if the majority overwrote an entry', OPTIONS, (_, value, program) =>
   withCluster({ ctl }, async (cluster) => {
     await cluster.bootstrap([program, program, program]);
     const survivor = await cluster.leader();

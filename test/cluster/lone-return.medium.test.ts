@@ -9,7 +9,7 @@ import type { Server } from '../support/server.ts';
 const PATIENT = { timeout: 60_000 };
 
 it(
-  'a member that restarts without a quorum holds /health, and etcdctl says why',
+  'a member that restarts without a quorum leaves /health pending, and etcdctl says why',
   PATIENT,
   async () => {
     await using cluster = await ProcessCluster.of(await freeAddresses(2)).start();

@@ -49,7 +49,7 @@ async function underLoad(cluster: Cluster, story: (load: Load) => Promise<void>)
 }
 
 describe.each([tested, ...others])('with peers of $label', (other) => {
-  it('heals under load, then at startup with auth on and one peer down', SLOW, () =>
+  it('repairs its backend under load, then at startup with auth on and one peer down', SLOW, () =>
     withCluster(OPTIONS, async (cluster) => {
       await cluster.bootstrap([tested, other, other]);
       const [member, peer, third] = cluster.members as [Member, Member, Member];

@@ -39,7 +39,7 @@ async function churn(members: readonly Member[], prng: Prng, signal: AbortSignal
   return done;
 }
 
-it.each([tested, released, ...others])('beside $label', { timeout: RESTARTS * 30_000 }, (peers) =>
+it.each([tested, released, ...others])('restarts under load beside $label cause no false report of different data', { timeout: RESTARTS * 30_000 }, (peers) =>
   withCluster({ ctl }, async (cluster) => {
     await cluster.bootstrap([peers, peers, tested]);
     const [one, two, member] = cluster.members as [Member, Member, Member];

@@ -82,7 +82,7 @@ it('serves gateway calls beyond --max-concurrent-streams', async () => {
   await one.close();
 });
 
-it('counts the database in whole pages of logical bytes, from five pages on', async () => {
+it('reports dbSize as a multiple of the page size, above five pages', async () => {
   const text = await postText(url, 'maintenance/status', '{}');
   const { dbSize, dbSizeInUse } = JSON.parse(text) as { dbSize: string; dbSizeInUse: string };
   expect(Number(dbSize)).toBeGreaterThan(5 * 4096);

@@ -17,7 +17,7 @@ async function start(command: readonly string[]) {
   return { endpoint: server.endpoint, client };
 }
 
-it('finds the same keys and live bytes on etcd, but no history', async () => {
+it('du reports the same keys and live bytes on etcd, but no history size', async () => {
   const ours = await duOf((await start(node)).endpoint);
   expect(ours.total.history_bytes).toBeGreaterThan(0);
   const expected = {

@@ -12,7 +12,7 @@ import { startRelay } from '../support/relay.ts';
 const OURS = [process.execPath, fileURLToPath(new URL('../../dist/etcdctl.js', import.meta.url))];
 const GO = [await referenceProgram('etcdctl')];
 
-it('--dial-timeout and --command-timeout limit what they do in etcd', async () => {
+it("--dial-timeout and --command-timeout cover the same steps as in Go's etcdctl", async () => {
   await using etcd = await startEtcd();
   const lease = (await etcd.client.rpc.leaseGrant({ ttl: 600 })).id.toString(16);
   await etcd.client.compact((await etcd.client.put('a', '')).revision);

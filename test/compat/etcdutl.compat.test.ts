@@ -92,7 +92,7 @@ describe.runIf(reference !== undefined && ctl !== undefined)('etcdutl', () => {
     expect(JSON.parse(stdout).hash).toBe(theirs['hash']);
   });
 
-  it('restores what our server serves as etcd did', async () => {
+  it('restores an etcd snapshot with the same hash, keys, leases and alarms', async () => {
     const server = await restored(['snapshot', 'restore', snapshot]);
     try {
       const hash = await hashKv(server);

@@ -83,7 +83,7 @@ describe.runIf(hasKubernetes)('Kubernetes', { timeout: TEST_MS_MAX }, () => {
     return opened;
   }
 
-  it('kubectl and the controllers find a cluster that works', async () => {
+  it('kubectl and the controllers create and delete built-in and custom resources', async () => {
     const controllers = await first.startControllers();
     onTestFinished(() => controllers.close());
     const kubectl = (...args: readonly string[]) => first.kubectl(...args);

@@ -197,7 +197,7 @@ async function played(play: Play, started: Promise<Subject>, all: Promise<unknow
   return { ...result, watch: await nextEvent() };
 }
 
-it.each(Object.entries(PLAYS))("clients meet etcd's errors in a leader's %s", async (_, play) => {
+it.each(Object.entries(PLAYS))("with behaveAs 3.7, clients get etcd's errors during a leader's %s", async (_, play) => {
   const subjects = [
     processes(go),
     processes(node, '--ext-behave-as=3.7'),

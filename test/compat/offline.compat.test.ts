@@ -30,7 +30,7 @@ async function backup() {
   return { path, state: await stateOfMember(etcd.client).finally(() => etcd.close()) };
 }
 
-it.runIf(older !== undefined)('etcdctl snapshot status prints what that of 3.4 does', async () => {
+it.runIf(older !== undefined)('etcdctl snapshot status prints the same as etcdctl 3.4', async () => {
   const { path } = await backup();
   for (const format of ['simple', 'json', 'fields']) {
     const words = ['snapshot', 'status', path, '-w', format];

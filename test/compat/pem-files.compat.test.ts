@@ -168,7 +168,7 @@ async function presentedTo(socket: TLSSocket): Promise<string[] | null> {
   return chain;
 }
 
-it('trusts no other CAs than those as the option `ca` of a client', async () => {
+it("the client's `ca` option trusts no CA that Go would not read from the file", async () => {
   let context: SecureContext | null = null;
   const address = await serving(() => context ?? expect.fail('no context'));
   const contexts = cas.map(({ leaf }) => contextOf({ ...leaf, trustedCaFile: issuer.certFile }));

@@ -82,13 +82,13 @@ describe.each([
     },
   );
 
-  it.each(clusterNames)('for a cluster pass on one member of the kit: %s', async (name) => {
+  it.each(clusterNames)('that are written for a cluster pass on a single kit member: %s', async (name) => {
     await using etcd = await startEtcd({ behaveAs: '3.7', orderSeed });
     await expectVerdict(name, etcd.clientUrls.join(), 'pass');
   });
 });
 
-it('a wrong program can pass on a server that keeps its order', {
+it('a program that relies on the order of lease keys passes with behaveAs etcd-node', {
   timeout: RUN_MS_MAX,
 }, async () => {
   await using etcd = await startEtcd({ behaveAs: 'etcd-node' });

@@ -253,13 +253,13 @@ describe.runIf(prometheus !== undefined)('Prometheus', () => {
     expect(await withoutData([...panels.map(({ expr }) => expr), ...recorded])).toEqual([]);
   });
 
-  it('finds data for their alerts, and none is firing', async () => {
+  it("finds data for the alerts of Pigsty and of etcd's mixin, and none is firing", async () => {
     const { alerts } = expressions;
     expect(await withoutData(alerts.flatMap(({ operands }) => operands))).toEqual([]);
     expect(await raised(alerts)).toEqual([]);
   });
 
-  it('finds data for every panel of the dashboard here', async () => {
+  it('finds data for every panel of our dashboard', async () => {
     const text = await readFile(new URL('dashboard.json', MONITORING), 'utf8');
     const { panels } = JSON.parse(text) as Dashboard;
     expect(panels.length).toBeGreaterThan(20);
@@ -281,7 +281,7 @@ describe.runIf(prometheus !== undefined)('Prometheus', () => {
   });
 
   it.each(Object.entries(LATENCY_ALERTS))(
-    'raises the alerts about %s at 2 s, and the others not at 20 ms',
+    'raises only the alerts about %s when that latency is 2 s and the others are 20 ms',
     async (slow, alerts) => {
       const lines = await scrape(cluster.clientUrls);
       const test = {
@@ -311,7 +311,7 @@ describe.runIf(prometheus !== undefined)('Prometheus', () => {
     },
   );
 
-  it('gets the time of a slow sync, and of the call that waits for it, in seconds', async () => {
+  it('scrapes the duration of a slow sync, and of the call that waits for it, in seconds', async () => {
     await using etcd = await startEtcd({ time: 'manual', metrics: 'extensive' });
     const slowDisk = etcd.disturbDisk({ delay: '300ms' });
     const startedMs = performance.now();

@@ -26,7 +26,7 @@ async function expectOnlyV3(dataDir: string): Promise<void> {
   expect((await v2(etcd.clientUrls.join(), 'GET /keys/two')).status).toBe(404);
 }
 
-it("Go's etcd serves it, and its later snapshots do not bring old v2 keys back", async () => {
+it("Go's etcd serves a backup with v2 data, and its snapshots do not revive the v2 keys", async () => {
   const [file, dataDir, later, again] = [await backup(), newPath(), newPath(), newPath()];
   const etcdutl = await referenceProgram('etcdutl');
   const go = (...args: string[]) => String(execFileSync(etcdutl, args, { stdio: 'pipe' }));
@@ -52,13 +52,13 @@ async function restoredBy(commit: string): Promise<string> {
 
 const FIRST_WITH_V2 = RELEASES.indexOf('475e55d');
 
-it.each(RELEASES.slice(0, FIRST_WITH_V2))('%s restores it', { tags: 'ci-long' }, async (commit) => {
+it.each(RELEASES.slice(0, FIRST_WITH_V2))('%s restores only the v3 keys of a backup with v2 data', { tags: 'ci-long' }, async (commit) => {
   await expectOnlyV3(await restoredBy(commit));
 });
 
 for (const commit of RELEASES.slice(FIRST_WITH_V2)) {
   const tags = commit === NEWEST_RELEASE ? [] : ['ci-long'];
-  it(`${commit} restores it with the v2 data`, { tags }, async () => {
+  it(`${commit} restores a backup with its v2 data`, { tags }, async () => {
     await using etcd = await startEtcd({ enableV2: true, dataDir: await restoredBy(commit) });
     expect(await etcd.dump()).toEqual({ three: '3' });
     const { text } = await v2(etcd.clientUrls.join(), 'GET /keys/two');

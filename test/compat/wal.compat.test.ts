@@ -110,7 +110,7 @@ async function writeLog(dir: string, puts: number): Promise<Record<string, strin
 }
 
 describe.each(commands)('with %s', (command) => {
-  test('a new WAL is served, extended, read back and extended again', async () => {
+  test('etcd and this server read and append to the same WAL in turn', async () => {
     const dir = await dataDir();
     const expected = await writeLog(dir, 300);
     const walDir = `${dir}/member/wal`;
@@ -145,7 +145,7 @@ describe.each(commands)('with %s', (command) => {
   });
 
   test.each(['SIGTERM', 'SIGKILL'] as const)(
-    'its own WAL after %s holds every put',
+    'reads every put from the WAL that etcd leaves after %s',
     async (signal) => {
       const dir = await dataDir();
       const etcd = await startEtcd(command, dir);

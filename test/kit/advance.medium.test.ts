@@ -51,7 +51,7 @@ async function linkHeartbeatBytes({ clientUrls }: Etcd): Promise<number> {
 }
 
 describe('the links between members', () => {
-  it('stay up through the largest leaps without link heartbeats', async () => {
+  it('stay up through a 70-minute advance without link heartbeats', async () => {
     const { leader, warningsIn } = await idleCluster();
     const before = await linkHeartbeatBytes(leader);
     expect(await warningsIn('70m')).toEqual([]);
@@ -75,7 +75,7 @@ describe('the links between members', () => {
     expect(await warningsIn('1m')).toEqual([]);
   });
 
-  it('are reported while a member is down, and no longer once it is back', async () => {
+  it('are logged as unhealthy only while a member is down', async () => {
     const { cluster, follower, warningsIn } = await idleCluster();
     await cluster.crash(follower.name);
     expect(await warningsIn('35s')).toEqual(expect.arrayContaining([UNHEALTHY, NO_VERSION]));
@@ -84,7 +84,7 @@ describe('the links between members', () => {
     expect(await warningsIn('1m')).toEqual([]);
   });
 
-  it('carry no version poll through a partition', async () => {
+  it('fail version requests across a partition', async () => {
     const { cluster, follower, warningsIn } = await idleCluster();
     cluster.isolate(follower.name);
     expect(await warningsIn('5s')).toContain(NO_VERSION);
@@ -104,7 +104,7 @@ describe('the links between members', () => {
     expect(silence.hits).toBeGreaterThan(0);
   });
 
-  it('carry a version poll again once the member has applied an entry or restarted', async () => {
+  it('cache a version response until the member applies an entry or restarts', async () => {
     const newReplica = () => ({ applied: 1, stopping: new AbortController().signal });
     const running = { replica: newReplica() };
     const url = 'http://127.0.0.1:1';
@@ -155,7 +155,7 @@ describe('one large advance and many small ones', () => {
     };
   }
 
-  it.each(FAULTS)('elect and expire alike with %s', async (name, leader, strike) => {
+  it.each(FAULTS)('give the same leader and the same expired leases with %s', async (name, leader, strike) => {
     const random = seededRandom(SEED * FAULTS.length + FAULTS.findIndex(([at]) => at === name));
     const seconds = FAULT_MS / 1000;
     const short = seconds - 1 - (leader === 'new' ? MARGIN_S + random.below(20) : 0);

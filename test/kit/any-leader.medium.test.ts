@@ -30,7 +30,7 @@ describe.each(['m1', 'm2'])('with %s as the first leader', (leader) => {
   );
 });
 
-it("leaves a member's own client on that member", async () => {
+it("a member's own client does not fail over to another member", async () => {
   await using cluster = await startCluster(3, OPTIONS);
   const { client } = cluster.member('m1');
   await client.put('a', '1');

@@ -35,14 +35,14 @@ describe.each([false, true])('fail({ isCarriedOut: %s }) waits for the put', (is
   });
 });
 
-it('a login uses up only a fault that names it', async () => {
+it('a login triggers only a fault whose method is authenticate', async () => {
   await using etcd = await startEtcd({ auth: true, bcryptCost: 4 });
   const [any, login] = [etcd.fail(), etcd.fail({ method: 'authenticate' })];
   await expect(etcd.client.put('k', 'v')).rejects.toMatchObject({ method: 'KV/Put' });
   expect([any.hits, login.hits]).toEqual([1, 1]);
 });
 
-it('the checks after a broken watch stream use up no fault for reads or transactions', async () => {
+it('background checks after a broken watch trigger no fault for reads or transactions', async () => {
   await using etcd = await startEtcd();
   const { client } = etcd;
   const [lock, mirror] = [await client.lock('job', LONG), await client.mirror('a')];
@@ -63,7 +63,7 @@ it('a finished renewal does not use up the fault for the next one', async () => 
   await expect(lease.renew()).rejects.toMatchObject({ code: 'DATA_LOSS' });
 });
 
-it.each([Number.POSITIVE_INFINITY, 1000])('an outage of %d calls fails renewals', async (times) => {
+it.each([Number.POSITIVE_INFINITY, 1000])('a fault for %d calls also fails background renewals', async (times) => {
   await using etcd = await startEtcd({ time: 'manual', clientTime: 'manual' });
   const lease = await etcd.client.lease(3);
   etcd.fail({ times });
@@ -76,7 +76,7 @@ it.each<[string, (client: EtcdClient) => Promise<unknown>]>([
   ['leaderships', async (client) => (await client.campaign('e', 'a')).release()],
   ['mirrors', async (client) => (await client.mirror('a')).close()],
   ['watches', (client) => client.watch('a').close()],
-])('%s that are given up at once leave no stream open', async (_, round) => {
+])('%s that are closed at once leave no watch stream open', async (_, round) => {
   await using etcd = await startEtcd();
   await etcd.client.get('a');
   for (let i = 0; i < 10; i++) await round(etcd.client);

@@ -46,7 +46,7 @@ it('rejects other values, and a contradicting setting', async () => {
 });
 
 describe("as 3.7, when the leader is paused, a follower's", () => {
-  it('write and renewal wait out the request timeout, and its read fails at the election', async () => {
+  it('write and renewal time out, and its read fails at the election', async () => {
     const timing = { heartbeatInterval: 100, electionTimeout: 1000 };
     await using cluster = await startCluster(3, { behaveAs: '3.7', time: 'manual', ...timing });
     const { leader, follower } = await rolesOf(cluster);
@@ -66,7 +66,7 @@ describe("as 3.7, when the leader is paused, a follower's", () => {
     expect(await follower.client.get('k')).toBeNull();
   });
 
-  it('renewal goes on if the pause ends first', async () => {
+  it('renewal succeeds if the pause ends before the timeout', async () => {
     await using cluster = await startCluster(3, { behaveAs: '3.7', time: 'manual' });
     const { leader, follower } = await rolesOf(cluster);
     await postJson(leader, 'lease/grant', { ID: '1', TTL: 60 });
@@ -81,7 +81,7 @@ describe("as 3.7, when the leader is paused, a follower's", () => {
 describe("while only the leader's disk is slow", () => {
   const timing = { time: 'manual', heartbeatInterval: 100, electionTimeout: 1000 } as const;
 
-  it.each(BOTH)("as %s, a follower's write waits for it only in etcd", async (behaveAs) => {
+  it.each(BOTH)("as %s, a follower's write waits for that disk only with behaveAs 3.7", async (behaveAs) => {
     await using cluster = await startCluster(3, { behaveAs, ...timing });
     const { leader, follower } = await rolesOf(cluster);
     const slow = leader.disturbDisk({ delay: '60s' });
@@ -95,7 +95,7 @@ describe("while only the leader's disk is slow", () => {
     expect(await write).toHaveProperty('header');
   });
 
-  it('as 3.7, it falls silent, and renews no lease that its successor does not know of', async () => {
+  it('as 3.7, the leader is replaced, and then fails lease renewals', async () => {
     await using cluster = await startCluster(3, { behaveAs: '3.7', ...timing });
     const { leader, follower } = await rolesOf(cluster);
     await postJson(leader, 'lease/grant', { ID: '1', TTL: 60 });
@@ -153,7 +153,7 @@ describe.each(BOTH)('with auth, as %s', (behaveAs) => {
 });
 
 it.each(BOTH)(
-  'as %s, the gateway has the old field `error` only outside etcd',
+  'as %s, gateway errors have the old `error` field unless behaveAs is 3.7',
   async (behaveAs) => {
     await using etcd = await startEtcd({ behaveAs });
     const fields = behaveAs === '3.7' ? ['code', 'message'] : ['error', 'message', 'code'];
@@ -163,7 +163,7 @@ it.each(BOTH)(
 
 describe.each(['real', 'manual'] as const)('in %s time', (time) => {
   it.each(BOTH)(
-    'as %s, an event can follow the response to its write only in etcd',
+    'as %s, an event can arrive after the response to its write only with behaveAs 3.7',
     async (behaveAs) => {
       await using etcd = await startEtcd({ behaveAs, time, orderSeed: 1 });
       const watch = etcd.client.watch('k');
@@ -182,7 +182,7 @@ describe.each(['real', 'manual'] as const)('in %s time', (time) => {
   );
 });
 
-it('a fork and a restarted member keep the behavior', async () => {
+it('a fork and a restarted member keep the behaveAs setting', async () => {
   await using cluster = await startCluster(1, { behaveAs: '3.7' });
   const restarted = await cluster.restart('m1');
   await using fork = await restarted.fork();

@@ -39,7 +39,7 @@ describe('a check-then-act race', () => {
 });
 
 describe('hold', () => {
-  it('keeps several calls, which heal releases in order', async () => {
+  it('holds several calls, which heal() releases in order', async () => {
     await using etcd = await startEtcd(MANUAL);
     const hold = etcd.hold({ method: 'put', times: 2 });
     const puts = ['1', '2', '3'].map((value) => etcd.client.put('a', value));
@@ -65,7 +65,7 @@ describe('hold', () => {
     expect(await etcd.client.get('a')).toBe('old');
   });
 
-  it('keeps a renewal until the lease has expired', async () => {
+  it('can delay a renewal until the lease has expired', async () => {
     await using etcd = await startEtcd(MANUAL);
     await post(etcd, 'lease/grant', { ID: 7, TTL: 5 });
     const hold = etcd.hold({ method: 'leaseKeepAlive' });
@@ -78,7 +78,7 @@ describe('hold', () => {
     });
   });
 
-  it('slows the server down behind held events, and loses none', async () => {
+  it('applies backpressure while watch events are held, and loses none', async () => {
     await using etcd = await startEtcd();
     const watcher = etcd.client.watch('a');
     await watcher.ready();
@@ -94,7 +94,7 @@ describe('hold', () => {
     expect(version).toBe(20);
   });
 
-  it.each([false, true])('keeps a server stream, with isCarriedOut: %s', async (isCarriedOut) => {
+  it.each([false, true])('delays a server stream until release(), with isCarriedOut: %s', async (isCarriedOut) => {
     await using etcd = await startEtcd({ seed: { a: '1' } });
     const hold = etcd.hold({ method: 'rangeStream', key: 'a', isCarriedOut });
     const responses = etcd.client.rpc.rangeStream([{ key: 'a' }])[Symbol.asyncIterator]();
@@ -155,7 +155,7 @@ describe('fail', () => {
     await spared.body?.cancel();
   });
 
-  it("is cleared by its own link's heal only", async () => {
+  it("on a link is cleared by that link's heal(), which keeps other faults", async () => {
     await using etcd = await startEtcd(MANUAL);
     const [a, b] = [await etcd.link(), await etcd.link()];
     const faults = [a.fail(), b.fail(), etcd.fail()];
@@ -196,8 +196,8 @@ describe('a delay in manual time', () => {
   });
 });
 
-describe('faults that meet each other', () => {
-  it('fails a held write on reset with a status that clients do not retry', async () => {
+describe('overlapping faults', () => {
+  it('reset() fails a held write with a status that clients do not retry', async () => {
     await using etcd = await startEtcd(MANUAL);
     const hold = etcd.hold({ method: 'put' });
     const put = gatewayPut(etcd, 'a').then((response) => response.json());
@@ -206,14 +206,14 @@ describe('faults that meet each other', () => {
     expect(await put).toMatchObject({ code: 9, message: 'etcd was reset' });
   });
 
-  it('loses a response that is an error', async () => {
+  it('fail() with isCarriedOut also replaces an error response', async () => {
     await using etcd = await startEtcd(MANUAL);
     etcd.fail({ method: 'put', isCarriedOut: true });
     expect((await post(etcd, 'kv/put', { key: btoa('a'), lease: 5 })).status).toBe(503);
     expect(etcd.calls()).toMatchObject([{ fault: 'fail' }]);
   });
 
-  it('loses a response that is already held', async () => {
+  it('fail() with isCarriedOut replaces a response that is already held', async () => {
     await using etcd = await startEtcd(MANUAL);
     const hold = etcd.hold({ method: 'put', isCarriedOut: true });
     const put = gatewayPut(etcd, 'a');
@@ -223,7 +223,7 @@ describe('faults that meet each other', () => {
     expect((await put).status).toBe(503);
   });
 
-  it('knows the link of a call whose client left during a pause', async () => {
+  it('the call log names the link of a call whose client disconnected during a pause', async () => {
     await using etcd = await startEtcd(MANUAL);
     const link = await etcd.link();
     await link.client.get('a');

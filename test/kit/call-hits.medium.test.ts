@@ -15,7 +15,7 @@ async function withStaleToken(): Promise<Etcd> {
   return etcd;
 }
 
-describe('isCarriedOut', () => {
+describe('a fault with isCarriedOut', () => {
   it('loses the response of the retry after a stale token', async () => {
     await using etcd = await withStaleToken();
     const fault = etcd.fail({ method: 'put', ...LOST });
@@ -34,7 +34,7 @@ describe('isCarriedOut', () => {
     await put;
   });
 
-  it.each(['fail', 'hold'] as const)('lets a refused watch pass a %s', async (name) => {
+  it.each(['fail', 'hold'] as const)('is not triggered by a refused watch, with %s()', async (name) => {
     await using etcd = await startEtcd({ ...MANUAL, auth: true });
     const fault = etcd[name]({ method: 'watch', isCarriedOut: true });
     const refused = post(etcd, 'watch', { create_request: { key: btoa('a') } });
@@ -45,7 +45,7 @@ describe('isCarriedOut', () => {
     expect([fault.hits, fault.isActive]).toEqual([0, true]);
   });
 
-  it('lets an invalid request and a missing permission pass', async () => {
+  it('is not triggered by an invalid or unauthorized request', async () => {
     await using etcd = await startEtcd({ ...MANUAL, auth: true });
     await etcd.client.auth.addUser('app', 'secret');
     const { client } = await etcd.link({ username: 'app', password: 'secret' });
@@ -80,7 +80,7 @@ describe('isCarriedOut', () => {
     await expect(cluster.client.put('b', '1')).rejects.toMatchObject({ code: 'DATA_LOSS' });
   });
 
-  it('goes to the first of concurrent writes that is executed, and to no other', async () => {
+  it('hits only the first executed write among concurrent writes', async () => {
     await using etcd = await startEtcd(MANUAL);
     const together = etcd.hold({ method: 'put', times: 3 });
     const puts = ['', 'a', 'b'].map((key) => etcd.client.rpc.put({ key }).catch(String));
@@ -99,7 +99,7 @@ describe('a call whose client has left', () => {
     ['hold', 'put', true, 0],
     ['fail', 'range', false, 0],
     ['fail', 'put', false, 1],
-  ] as const)('%s of a %s, isCarriedOut %s: %d hits', async (name, method, isCarriedOut, hits) => {
+  ] as const)('gives %s() on a %s with isCarriedOut %s a count of %d hits', async (name, method, isCarriedOut, hits) => {
     await using etcd = await startEtcd(MANUAL);
     const [late, abort] = [etcd.hold({ method }), new AbortController()];
     const call = etcd.client.rpc[method]({ key: 'a' }, { signal: abort.signal }).catch(String);
@@ -115,7 +115,7 @@ describe('a call whose client has left', () => {
   });
 });
 
-it('counts a stream once, although a paused member has not closed it yet', async () => {
+it('only one fault hits a stream, even if a paused member has not closed it yet', async () => {
   await using etcd = await startEtcd(MANUAL);
   const watch = await post(etcd, 'watch', { create_request: { key: btoa('a') } });
   const pause = etcd.pause();
@@ -187,7 +187,7 @@ describe('unhitFaults', () => {
     expect([texts(etcd).length, texts(etcd)[0]]).toEqual([100, 'default.fail({"key":"2"})']);
   });
 
-  it('names the calls that differ in one respect, closest first', async () => {
+  it('lists the calls that almost matched a fault, closest first', async () => {
     await using etcd = await startEtcd(MANUAL);
     const link = await etcd.link();
     const { client } = link;
@@ -211,7 +211,7 @@ describe('unhitFaults', () => {
     expect(reasons(etcd)).toContain('put "a": OK revision 8 (it came after the fault was cleared)');
   });
 
-  it('says why a matching call was no hit', async () => {
+  it('explains why a matching call did not trigger a fault', async () => {
     await using etcd = await startEtcd(MANUAL);
     etcd.fail({ method: 'put' });
     etcd.fail({ method: 'put', isCarriedOut: true });

@@ -135,7 +135,7 @@ describe('waitForCall', () => {
     await expect(none).rejects.toThrow(/timed out after 1 ms.*put "b"/s);
   });
 
-  it('sees a call that blocks', async () => {
+  it('finds a call that is still pending', async () => {
     await using etcd = await startEtcd(MANUAL);
     for (const ID of [1, 2]) await post(etcd, 'lease/grant', { ID, TTL: 60 });
     await post(etcd, 'lock/lock', { name: btoa('job'), lease: 1 });
@@ -203,7 +203,7 @@ describe('the expiry of a lease', () => {
     expect(expiries(cluster)).toMatchObject([{ lease: '7' }]);
   });
 
-  it('pushes out no call, and is bounded too', async () => {
+  it('evicts no call from the log, which also limits the number of expiries', async () => {
     await using etcd = await startEtcd({ time: 'manual', callLogSize: 10 });
     for (let id = 1; id <= 30; id++) await grant(etcd, id, id <= 8 ? 5 : 60);
     const after = etcd.callLog().lastId - 9;

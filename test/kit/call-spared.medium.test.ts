@@ -54,7 +54,7 @@ async function sendAll(etcd: Etcd, protocol: keyof typeof SENDERS) {
 }
 
 describe.each(['gateway', 'grpc'] as const)('over %s', (protocol) => {
-  it('marks the calls that outlast a leader, and none before or after', async () => {
+  it('marks as spared only the calls that are in flight during a leader change', async () => {
     await using started = await withLease();
     const { cluster, leader, follower } = started;
     await Promise.all(SENDERS[protocol](follower));
@@ -70,7 +70,7 @@ describe.each(['gateway', 'grpc'] as const)('over %s', (protocol) => {
   });
 });
 
-it('marks only the renewal that was spared, among those of one stream', async () => {
+it('marks only the renewal of a stream that etcd would have failed', async () => {
   await using started = await withLease();
   const { cluster, leader, follower } = started;
   cluster.isolate(leader.name);
@@ -83,7 +83,7 @@ it('marks only the renewal that was spared, among those of one stream', async ()
 });
 
 it.each([{ behaveAs: 'etcd-node' }, { extBehaveAs: 'etcd-node' }] as const)(
-  'marks nothing with %j',
+  'marks no call as spared with %j',
   async (options) => {
     await using started = await withLease(options);
     const { cluster, leader, follower } = started;
@@ -95,7 +95,7 @@ it.each([{ behaveAs: 'etcd-node' }, { extBehaveAs: 'etcd-node' }] as const)(
   },
 );
 
-it('does not mark a write that waits for a transfer, and times out anyway', async () => {
+it('does not mark a write as spared if it times out during a leadership transfer', async () => {
   await using started = await withLease();
   const { cluster, leader, follower } = started;
   cluster.isolate(leader.name);
@@ -111,7 +111,7 @@ it('does not mark a write that waits for a transfer, and times out anyway', asyn
   expect(marks(leader)[1]).toEqual([expect.stringMatching(/UNAVAILABLE|DEADLINE/), undefined]);
 });
 
-it('marks a held call, but not one whose response a fault loses', async () => {
+it('marks a held call as spared, but not a call whose response a fault drops', async () => {
   await using started = await withLease();
   const { cluster, leader, follower } = started;
   follower.fail({ method: 'put', isCarriedOut: true });
@@ -128,7 +128,7 @@ it('marks a held call, but not one whose response a fault loses', async () => {
   ]);
 });
 
-describe('the warning', () => {
+describe('the warning about calls that etcd would have failed', () => {
   /** Runs the built package, and makes two calls at a follower. */
   async function warningsOf(options: EtcdOptions, method: string, isLeaderLost = true) {
     const script = `(async () => {
@@ -154,16 +154,16 @@ describe('the warning', () => {
     [{}, 'range', READ],
     [{ callLogSize: 0 }, 'put', WRITE],
     [{ callLogSize: 0 }, 'leaseKeepAlive', RENEWAL],
-  ])('comes once with %j for %s', async (options, method, outcome) => {
+  ])('is emitted once with %j for %s', async (options, method, outcome) => {
     const text = `a ${method} call would have ${outcome}`;
     expect(await warningsOf(options, method)).toEqual([expect.stringContaining(text)]);
   });
 
-  it.each(['etcd-node', '3.7'] as const)('does not come with behaveAs %s', async (behaveAs) => {
+  it.each(['etcd-node', '3.7'] as const)('is not emitted with behaveAs %s', async (behaveAs) => {
     expect(await warningsOf({ behaveAs }, 'range')).toEqual([]);
   });
 
-  it('does not come if nothing was spared', async () => {
+  it('is not emitted if there was no such call', async () => {
     expect(await warningsOf({}, 'range', false)).toEqual([]);
   });
 });

@@ -79,7 +79,7 @@ function collected(read: (keys: string[]) => Promise<void>): string[] {
 
 describe.each(Object.entries(KITS))('%s', (_, start) => {
   it.each(Object.entries(CLIENTS))(
-    'sees and steers a %s client',
+    'logs, fails and holds the calls of a %s client',
     async (protocol, open) => {
       await using etcd = await start();
       const link = await etcd.link({ name: 'app' });
@@ -128,7 +128,7 @@ describe.each(Object.entries(KITS))('%s', (_, start) => {
     120_000,
   );
 
-  it('matches writes, and explains a fault without a hit', async () => {
+  it('matches calls by isWrite, and lists near misses for a fault that was never hit', async () => {
     await using etcd = await start();
     const txn = async (operation: object) =>
       (await gateway(etcd, 'kv/txn', { success: [operation] })).status;

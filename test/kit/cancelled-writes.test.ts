@@ -16,7 +16,7 @@ const PUTS = {
 };
 
 it.each(Object.entries(PUTS))(
-  'a write over %s that is given up at a member without a leader does not replace a newer one',
+  'a write over %s that is cancelled at a leaderless member never overwrites a newer one',
   async (_, put) => {
     await using cluster = await startCluster(3, { time: 'manual' });
     const leader = await cluster.leader();
@@ -32,7 +32,7 @@ it.each(Object.entries(PUTS))(
   },
 );
 
-it.each(['hold', 'pause'])('a write that the kit delays by %s arrives late', async (kind) => {
+it.each(['hold', 'pause'])('a write that is delayed by %s() is applied even after its client has given up', async (kind) => {
   await using etcd = await startEtcd();
   await etcd.client.put('k', 'first');
   const fault = kind === 'hold' ? etcd.hold({ method: 'put' }) : etcd.pause();
@@ -43,7 +43,7 @@ it.each(['hold', 'pause'])('a write that the kit delays by %s arrives late', asy
   await expect.poll(() => etcd.client.get('k')).toBe('old');
 });
 
-it('a pause counts against a lease in full', async () => {
+it('a lease expires if the member is paused for longer than its TTL', async () => {
   await using etcd = await startEtcd({ time: 'manual' });
   const { id } = await etcd.client.rpc.leaseGrant({ ttl: 5 });
   const pause = etcd.pause();

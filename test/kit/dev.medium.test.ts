@@ -50,7 +50,7 @@ it('starts in memory, seeded from a file, and prints changes', async ({ skip }) 
   expect([program.log, await readdir(folder)]).toEqual(['', ['keys.json']]);
 });
 
-it('greets with the name and version of this package', async () => {
+it('prints the name and version of the package at startup', async () => {
   const { program } = await ready('--port=0');
   expect(program.output).toContain(`  etcd-node ${PACKAGE_VERSION}, data in memory.`);
 });
@@ -139,7 +139,7 @@ it('rejects cross-origin requests', async () => {
   expect(await ask('/v3/watch', other)).toBe('403');
 });
 
-it('counts the changes that it leaves out, and leads from its root to the UI', async () => {
+it('prints the number of omitted changes, and redirects / to the web UI', async () => {
   const keys = Array.from({ length: 50 }, (_, i) => [`k${i}`, 'v']);
   await writeFile(join(folder, 'keys.json'), JSON.stringify(Object.fromEntries(keys)));
   const { program, url } = await ready('--port=0', 'keys.json');

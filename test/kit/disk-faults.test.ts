@@ -32,7 +32,7 @@ describe.each([
     expect(await etcd.client.get('a')).toBe('3');
   });
 
-  it.each(['ENOSPC', 'EIO'] as const)('ends at its first write after %s', async (error) => {
+  it.each(['ENOSPC', 'EIO'] as const)('stops at its first write after %s', async (error) => {
     let hasEnded = (_: unknown): void => undefined;
     const ended = new Promise((resolve) => {
       hasEnded = resolve;
@@ -47,7 +47,7 @@ describe.each([
   });
 });
 
-it('is refused when it is none', async () => {
+it('disturbDisk() rejects invalid options', async () => {
   await using etcd = await startEtcd();
   expect(() => etcd.disturbDisk({ delay: 'long' })).toThrow(ValueError);
   expect(() => etcd.disturbDisk({ dely: '1s' } as DiskFault)).toThrow('has no option dely');
@@ -57,7 +57,7 @@ it('is refused when it is none', async () => {
 });
 
 describe('a cluster', () => {
-  it('goes on without the leader whose disk is full, and takes it back', async () => {
+  it('replaces a leader whose disk is full, which rejoins after heal()', async () => {
     await using cluster = await startCluster(3, { time: 'manual' });
     await cluster.client.put('a', '1');
     const first = await cluster.leader();

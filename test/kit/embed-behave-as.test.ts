@@ -30,7 +30,7 @@ async function leastTtlOf(server: Server): Promise<number> {
 }
 
 describe.each(['3.7', 'etcd-node'] as const)('behaveAs %s', (behaveAs) => {
-  it('holds in a thread, also after a restart or reset and in a fork', async () => {
+  it('applies in a thread, also after a restart or reset and in a fork', async () => {
     await using etcd = await built.startEtcdInThread({ behaveAs });
     await using fork = await etcd.fork();
     expect(await behaviorOf(fork)).toBe(behaveAs);
@@ -40,7 +40,7 @@ describe.each(['3.7', 'etcd-node'] as const)('behaveAs %s', (behaveAs) => {
     }
   });
 
-  it('holds for the stores, clusters and added members of the control API', async () => {
+  it('applies to the stores, clusters and added members of the control API', async () => {
     const store = await post('/stores', { behaveAs });
     const cluster = await post('/clusters', { size: 1, behaveAs, time: 'manual' });
     const added = await post(`${cluster.path}/addMember`);
@@ -49,7 +49,7 @@ describe.each(['3.7', 'etcd-node'] as const)('behaveAs %s', (behaveAs) => {
   });
 });
 
-it('is refused over the control API with another value, or as a number', async () => {
+it('the control API rejects an unknown or numeric behaveAs', async () => {
   for (const behaveAs of ['3.5', 3.7]) {
     expect(await send('POST', '/stores', { behaveAs })).toEqual({
       status: 400,
@@ -63,7 +63,7 @@ it.each([
   [{ behaveAs: '3.7' }, 2],
   [{ extBehaveAs: '3.7' }, 2],
   [{ behaveAs: '3.7', heartbeatInterval: 20, electionTimeout: 200 }, 1],
-] as const)('the election timeout with %j makes the least TTL %i s', async (options, ttl) => {
+] as const)('with %j, the election timeout gives a minimum lease TTL of %i s', async (options, ttl) => {
   await using cluster = await startCluster(1, options);
   expect(await leastTtlOf(cluster)).toBe(ttl);
 });

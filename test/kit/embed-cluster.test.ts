@@ -22,7 +22,7 @@ function others(cluster: EtcdCluster, etcd: Etcd): readonly string[] {
 }
 
 describe('a cluster of three in memory', () => {
-  it('answers on every member', async () => {
+  it('serves reads and writes on every member', async () => {
     await using cluster = await startCluster(3, FAST);
     let revision = 1;
     for (const name of cluster.names) {
@@ -36,7 +36,7 @@ describe('a cluster of three in memory', () => {
     expect(cluster.clientUrls).toHaveLength(3);
   });
 
-  it('goes on without its leader, which catches up when it comes back', async () => {
+  it('replaces a stopped leader, which catches up after a restart', async () => {
     await using cluster = await startCluster(3, { ...FAST, time: 'manual' });
     const first = await cluster.leader();
     await put(first, 'k/a');
@@ -53,7 +53,7 @@ describe('a cluster of three in memory', () => {
     expect(await count(back, 'k/')).toBe(2);
   });
 
-  it('writes only where there is a majority, and agrees after the partition', async () => {
+  it('commits only on the majority side of a partition, and converges afterwards', async () => {
     await using cluster = await startCluster(3, { time: 'manual' });
     const lonely = await cluster.leader();
     const [left = '', right = ''] = others(cluster, lonely);
@@ -73,8 +73,8 @@ describe('a cluster of three in memory', () => {
   });
 });
 
-describe('a cluster whose time is in the hands of a test', () => {
-  it('elects another leader, who ends leases in their time', async () => {
+describe('a cluster in manual time', () => {
+  it('elects a new leader, which expires a lease after a full TTL', async () => {
     await using cluster = await startCluster(3, { time: 'manual' });
     const first = await cluster.leader();
     const { id } = await cluster.client.rpc.leaseGrant({ ttl: 60 });
@@ -94,7 +94,7 @@ describe('a cluster whose time is in the hands of a test', () => {
 });
 
 describe('faults', () => {
-  it('crash a leader, and the cluster keeps what it has acknowledged', async () => {
+  it('crash() of the leader loses no acknowledged write', async () => {
     await using cluster = await startCluster(3, { time: 'manual' });
     const first = await cluster.leader();
     await cluster.client.put('a', 'b');
@@ -107,7 +107,7 @@ describe('faults', () => {
     expect(await back.client.get('a')).toBe('b');
   });
 
-  it('cut a member off from its clients as well', async () => {
+  it('isolate() with clients: true also cuts a member off from its clients', async () => {
     await using cluster = await startCluster(3, { time: 'manual' });
     const { name, client } = await cluster.leader();
     cluster.isolate(name, { clients: true });
@@ -121,7 +121,7 @@ describe('faults', () => {
     expect(await client.get('a')).toBe('b');
   });
 
-  it('cut one direction: who cannot be heard cannot lead', async () => {
+  it('a leader whose outgoing messages are all lost is replaced', async () => {
     await using cluster = await startCluster(3, { time: 'manual' });
     const first = await cluster.leader();
     expect(() => cluster.disturb(first.name, 'm1', { loss: 2 })).toThrow('must be from 0 to 1');
@@ -130,7 +130,7 @@ describe('faults', () => {
     expect((await cluster.leader()).name).not.toBe(first.name);
   });
 
-  it('delay messages, and writes wait for them', async () => {
+  it('a delay between members delays writes', async () => {
     await using cluster = await startCluster(3, { time: 'manual' });
     const first = await cluster.leader();
     for (const name of others(cluster, first))
@@ -146,8 +146,8 @@ describe('faults', () => {
   });
 });
 
-describe('several members at once', () => {
-  it('are exchanged in one step, and the new ones have everything', async () => {
+describe('changeMembers()', () => {
+  it('removes and adds a member in one step, and the new member catches up', async () => {
     await using cluster = await startCluster(3, { ...FAST, strictReconfigCheck: false });
     const leader = await cluster.leader();
     await put(leader, 'k/a');
@@ -174,7 +174,7 @@ describe('several members at once', () => {
 });
 
 describe('a follower that removes itself', () => {
-  it('is answered before it ends', async () => {
+  it('sends the response before it stops', async () => {
     await using cluster = await startCluster(3, { ...FAST, strictReconfigCheck: false });
     const leader = await cluster.leader();
     const name = cluster.names.find((one) => one !== leader.name) ?? '';

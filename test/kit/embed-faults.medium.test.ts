@@ -139,7 +139,7 @@ describe('an open stream', () => {
 });
 
 describe('manual time', () => {
-  it('tells a holder at once that its lease expired, also behind a cut', async () => {
+  it('aborts the signal of an expired lease at once, even if the client is cut off', async () => {
     await using etcd = await startEtcd(MANUAL);
     const link = await etcd.link();
     const leader = await link.client.campaign('e', 'a', { ttl: 60 });

@@ -44,7 +44,7 @@ it.each([
   ]);
 });
 
-it('works for another library, whose healthy instance stays', async () => {
+it('expires the lease of a cut-off etcd3 client, and keeps that of a healthy one', async () => {
   await using etcd = await startEtcd();
   const link = await etcd.link();
   for (const [key, { clientUrls }] of Object.entries({ frozen: link, healthy: etcd })) {
@@ -63,7 +63,7 @@ it('works for another library, whose healthy instance stays', async () => {
   expect(fault.hits).toBeGreaterThan(hits);
 });
 
-it('tells a paused client only when it resumes, and lets no manual time pass', async () => {
+it('notifies a paused client of the expiry when it resumes, and does not advance time', async () => {
   await using etcd = await startEtcd(MANUAL);
   const link = await etcd.link();
   const [lease, other] = [await register(link.client, 'a'), await register(etcd.client, 'b')];
@@ -80,7 +80,7 @@ it('tells a paused client only when it resumes, and lets no manual time pass', a
   ]);
 });
 
-it('follows a lease to the client that renews it, also across a restart', async () => {
+it('attributes a lease to the client that last renewed it, also across a restart', async () => {
   await using etcd = await startEtcd(MANUAL);
   const link = await etcd.link();
   const { id } = await register(etcd.client, 'a');
@@ -104,7 +104,7 @@ it('remembers a lease while thousands of others come and go', async () => {
   expect((await etcd.client.rpc.leaseLeases({})).leases).toEqual([]);
 });
 
-describe('fails, and expires nothing,', () => {
+describe('expireLeases() fails, and expires nothing,', () => {
   it('unless the client is cut off', async () => {
     await using etcd = await startEtcd(MANUAL);
     const [link, other] = [await etcd.link(), await etcd.link()];

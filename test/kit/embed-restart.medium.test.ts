@@ -115,7 +115,7 @@ describe('a cluster', () => {
     await expect(member.restart()).rejects.toThrow('m2 was removed from the cluster');
   });
 
-  it("disturbs a member's disk by name", async () => {
+  it('injects a disk fault into the member with a given name', async () => {
     await using cluster = await startCluster(3, MANUAL);
     const { name, client } = await cluster.leader();
     const fault = cluster.disturbDisk(name, { error: 'ENOSPC' });
@@ -216,7 +216,7 @@ describe('the next write works', () => {
   });
 });
 
-describe('an error that the test asked for stays', () => {
+describe('an injected fault still causes an error', () => {
   it('for a write in flight during a crash or a cut', async () => {
     await using etcd = await startEtcd();
     const link = await etcd.link();

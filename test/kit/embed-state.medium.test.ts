@@ -16,7 +16,7 @@ beforeEach(async () => {
 });
 afterEach(() => rm(dataDir, { recursive: true }));
 
-describe('state', () => {
+describe('the state of a store', () => {
   it('follows call order when operations are not awaited', async () => {
     await using etcd = await startEtcd({ seed: { a: '1' } });
     await etcd.client.put('a', '2');
@@ -69,7 +69,7 @@ describe('state', () => {
     expect(await (await fetch(url(fork))).json()).toMatchObject({ node: { value: '1' } });
   });
 
-  it('of a cluster on disk needs the same size and its member list', async () => {
+  it('cannot be reopened with another cluster size or without members.json', async () => {
     await (await startCluster(2, { dataDir })).close();
     await expect(startCluster(3, { dataDir })).rejects.toThrow('cluster of 2 members, not 3');
     await rm(join(dataDir, 'members.json'));
@@ -89,7 +89,7 @@ describe('state', () => {
 });
 
 describe('credentials', () => {
-  it('give each user its prefixes, over verified TLS', async () => {
+  it('limit each user to the configured prefixes, over verified TLS', async () => {
     const app = { password: 'secret', read: ['config/'], readWrite: ['app/'] };
     await using etcd = await startEtcd({ tls: true, auth: { users: { app } } });
     const { clientUrls, connectOptions, caFile } = etcd;
@@ -107,7 +107,7 @@ describe('credentials', () => {
     expect(existsSync(caFile ?? '')).toBe(false);
   });
 
-  it('in the settings make a cluster serve TLS', async () => {
+  it('from autoTls and peerAutoTls make a cluster serve TLS', async () => {
     await using cluster = await startCluster(2, { autoTls: true, peerAutoTls: true });
     const urls = [...cluster.clientUrls, ...cluster.member('m1').peerUrls];
     expect(urls.map((url) => new URL(url).protocol)).toEqual(['https:', 'https:', 'https:']);
@@ -116,7 +116,7 @@ describe('credentials', () => {
 });
 
 describe('programs for earlier versions', () => {
-  it('can call the services', async () => {
+  it('can still call etcd.services', async () => {
     await using etcd = await startEtcd({ logger: 'zap' });
     const { lease, auth, maintenance, watch } = etcd.services;
     const { id } = await lease.grant({ id: 7n as LeaseId, ttl: 60 });

@@ -40,8 +40,8 @@ async function withEtcd(options: EtcdOptions, use: (etcd: Etcd) => Promise<void>
   }
 }
 
-describe('in memory', () => {
-  it('is where a member lives that was given no folder', async () => {
+describe('a member in memory', () => {
+  it('is the default without a dataDir, and writes nothing to the working directory', async () => {
     const empty = await mkdtemp(join(folder, 'cwd-'));
     // Workers of vitest cannot change their folder, a process can.
     const script = `
@@ -60,7 +60,7 @@ describe('in memory', () => {
     });
   });
 
-  it('runs several times in one process, on ports of their own', async () => {
+  it('runs beside others in one process, each with its own port and data', async () => {
     const members = await Promise.all([1, 2, 3].map(() => startEtcd({ memory: true })));
     const urls = members.flatMap(({ clientUrls }) => clientUrls);
     expect(new Set(urls).size).toBe(3);
@@ -81,13 +81,13 @@ describe('in memory', () => {
     await expect(fetch(`${url}/version`)).rejects.toThrow();
   });
 
-  it('closes once and then refuses calls', async () => {
+  it('can be closed twice, and then refuses calls', async () => {
     const etcd = await startEtcd({ memory: true });
     await Promise.all([etcd.close(), etcd.close()]);
     await expect(etcd.client.put('a', 'b')).rejects.toThrow('the client is closed');
   });
 
-  it('answers what is under way before it closes', async () => {
+  it('leaves no request in flight hanging when it closes', async () => {
     const etcd = await startEtcd({ memory: true });
     const answers = Array.from({ length: 50 }, () => post(etcd, 'kv/put', { key: 'YQ==' }));
     const ended = Promise.allSettled(answers);
@@ -99,7 +99,7 @@ describe('in memory', () => {
     expect(settled.some(({ status }) => status === 'fulfilled')).toBe(true);
   });
 
-  it('ends watches and idle or silent connections at once', async () => {
+  it('closes without waiting for watches or for idle or silent connections', async () => {
     const etcd = await startEtcd({ memory: true });
     const { hostname, port } = new URL(must(etcd.clientUrls[0], 'a URL'));
     const agent = new Agent({ keepAlive: true });
@@ -123,8 +123,8 @@ describe('in memory', () => {
   });
 });
 
-describe('a test with timers of its own', () => {
-  it.each([undefined, 'dataDir'])('does not hold up the member (%s)', async (where) => {
+describe('a test with fake timers', () => {
+  it.each([undefined, 'dataDir'])('does not block the member (%s)', async (where) => {
     vi.useFakeTimers();
     try {
       const options = where === undefined ? {} : { dataDir: join(folder, 'fake-timers') };
@@ -138,8 +138,8 @@ describe('a test with timers of its own', () => {
   });
 });
 
-describe('on disk', () => {
-  it('keeps what it was given', async () => {
+describe('a member on disk', () => {
+  it('keeps its IDs, keys and revision across a restart', async () => {
     const dataDir = join(folder, 'kept');
     let ids: string[] = [];
     await withEtcd({ dataDir }, async (etcd) => {
@@ -153,7 +153,7 @@ describe('on disk', () => {
     });
   });
 
-  it('refuses a folder that is in use, and leaves nothing open', async () => {
+  it('refuses a data directory that is in use, and can open it once it is free', async () => {
     const dataDir = join(folder, 'locked');
     await withEtcd({ dataDir }, async () => {
       const error: unknown = await startEtcd({ dataDir }).catch((reason) => reason);
@@ -182,7 +182,7 @@ describe('on disk', () => {
   });
 });
 
-it.runIf(process.platform === 'linux')('says so where a file system takes no folders', async () => {
+it.runIf(process.platform === 'linux')('reports the mkdir error if the data directory cannot be created', async () => {
   await expect(startEtcd({ dataDir: '/proc/none' })).rejects.toThrow('mkdir /proc/none: ');
 });
 
@@ -212,18 +212,18 @@ describe('options', () => {
     [{ keepAlive: 'yes' }, /^option keepAlive must be a boolean, not a string$/],
     [{ maxRequestBytes: 0 }, /^--max-request-bytes is too small for the member to publish/],
     [{ onFatal: 5 }, /^option onFatal must be a function, not a number$/],
-  ])('%j is refused, with what to do', async (options, message) => {
+  ])('%j is rejected with a message that explains the mistake', async (options, message) => {
     // As a program without types would call it.
     const error: unknown = await startEtcd(options as EtcdOptions).catch((reason) => reason);
     expect(error).toBeInstanceOf(ValueError);
     expect((error as ValueError).message).toMatch(message);
   });
 
-  it.each([0, 2.5, '3', undefined])('%j is no size of a cluster', async (size) => {
+  it.each([0, 2.5, '3', undefined])('%j is rejected as a cluster size', async (size) => {
     await expect(startCluster(size as number)).rejects.toThrow(/^startCluster needs the number of/);
   });
 
-  it('may name a logger, which gets the lines', async () => {
+  it('accept a pino logger, which receives the log lines', async () => {
     const lines: string[] = [];
     const logger = pino({ level: 'info' }, { write: (line) => lines.push(line) });
     await expect(startEtcd({ logger, log: 'info' })).rejects.toThrow('exclude each other');
@@ -232,15 +232,15 @@ describe('options', () => {
     expect(ready).toMatchObject({ level: 30, msg: 'ready to serve client requests' });
   });
 
-  it('may be undefined', async () => {
+  it('take their default if they are undefined', async () => {
     await withEtcd({ name: undefined } as unknown as EtcdOptions, async (etcd) => {
       expect(etcd.name).toBe('default');
     });
   });
 });
 
-describe('calls that are made to fail', () => {
-  it('are as many as were asked for', async () => {
+describe('fail()', () => {
+  it('fails as many matching calls as `times` specifies', async () => {
     await using etcd = await startEtcd();
     etcd.fail({ method: 'put', code: 'RESOURCE_EXHAUSTED', times: 2 });
     await etcd.client.get('a');
@@ -252,7 +252,7 @@ describe('calls that are made to fail', () => {
     expect(() => etcd.fail({ method: 'putt' as 'put' })).toThrow('unknown method putt');
   });
 
-  it('may have been carried out', async () => {
+  it('with isCarriedOut applies the write but returns an error', async () => {
     await using etcd = await startEtcd();
     etcd.fail({ method: 'put', isCarriedOut: true });
     await expect(etcd.client.put('a', 'b')).rejects.toMatchObject({ isOutcomeUnknown: true });
@@ -260,8 +260,8 @@ describe('calls that are made to fail', () => {
   });
 });
 
-describe('the content', () => {
-  it('of a fork goes its own way', async () => {
+describe('a store', () => {
+  it("and its fork do not see each other's writes", async () => {
     await using etcd = await startEtcd({ seed: { a: '1', b: '2' } });
     await using fork = await etcd.fork();
     await fork.client.put('a', '3');
@@ -270,7 +270,7 @@ describe('the content', () => {
     expect(await fork.dump()).toEqual({ a: '3', b: '2' });
   });
 
-  it('of a fork has the same history, and the same hash after the same writes', async () => {
+  it('and its fork have the same history, and the same hash after the same writes', async () => {
     const seed = Object.fromEntries(Array.from({ length: 3000 }, (_, i) => [`k${i}`, `v${i}`]));
     await using etcd = await startEtcd({ seed });
     const { client } = etcd;
@@ -298,14 +298,14 @@ describe('the content', () => {
     expect(await second.client.get('leased')).toBeNull();
   });
 
-  it('is neither forked nor reset once it is closed', async () => {
+  it('rejects fork() and reset() once it is closed', async () => {
     const etcd = await startEtcd();
     await etcd.close();
     await expect(etcd.reset()).rejects.toThrow('this etcd is closed: start a new one');
     await expect(etcd.fork()).rejects.toThrow('this etcd is closed: start a new one');
   });
 
-  it('is as it was in the beginning after a reset', async () => {
+  it('returns to its initial keys and revision after a reset', async () => {
     for (const seed of [undefined, { a: '1' }]) {
       await using etcd = await startEtcd(seed === undefined ? {} : { seed });
       const { clientUrls } = etcd;
@@ -317,7 +317,7 @@ describe('the content', () => {
     }
   });
 
-  it('has a history, and differences between two revisions', async () => {
+  it('returns the history of a key, and the changes since a revision', async () => {
     await using etcd = await startEtcd();
     const { revision } = await etcd.client.put('a', '1');
     await etcd.client.put('a', '2');
@@ -336,7 +336,7 @@ describe('the content', () => {
     expect((await etcd.history('a')).map(({ type }) => type)).toEqual(['put', 'delete']);
   });
 
-  it('comes from files, and from snapshots', async () => {
+  it('can be seeded from a YAML file or a snapshot', async () => {
     const [yaml, snapshot] = [join(folder, 'seed.yaml'), join(folder, 'seed.db')];
     await writeFile(yaml, 'service/a: 10.0.0.1\nflag: "on"\n');
     await using first = await startEtcd({ seed: yaml });
@@ -354,7 +354,7 @@ describe('the content', () => {
 });
 
 describe('the process', () => {
-  it('is not kept alive by members that nobody has closed', async () => {
+  it('is not kept alive by members that were never closed', async () => {
     const script = `
       import { startCluster, startEtcd } from './dist/index.mjs';
       const etcd = await startEtcd();
@@ -368,7 +368,7 @@ describe('the process', () => {
     expect(stdout).toBe('started\n');
   });
 
-  it('ends by itself once the member is closed', async () => {
+  it('exits once the member is closed', async () => {
     const script = `
       import { startEtcd } from './dist/index.mjs';
       const etcd = await startEtcd({ memory: true });
@@ -386,8 +386,8 @@ describe('the process', () => {
   });
 });
 
-describe('time in the hands of a test', () => {
-  it('ends a lease of an hour at once, and not before', async () => {
+describe('advance()', () => {
+  it('expires a one-hour lease only once the hour has passed', async () => {
     await using etcd = await startEtcd({ time: 'manual' });
     const { id } = await etcd.client.rpc.leaseGrant({ ttl: 3600 });
     await etcd.client.put('a', 'b', { lease: id });
@@ -400,19 +400,19 @@ describe('time in the hands of a test', () => {
   it.each([
     ['soon', /^advance needs a duration such as '30s' or milliseconds, not "soon"$/],
     [-1, /^advance needs a duration/],
-  ])('does not pass by %j', async (duration, message) => {
+  ])('rejects the duration %j', async (duration, message) => {
     await using etcd = await startEtcd({ time: 'manual' });
     await expect(etcd.advance(duration)).rejects.toThrow(message);
   });
 
-  it('is not there where time passes by itself', async () => {
+  it('is rejected without manual time', async () => {
     await using etcd = await startEtcd();
     await expect(etcd.advance('1s')).rejects.toThrow("start with { time: 'manual' }");
   });
 });
 
 describe('a member in a thread of its own', () => {
-  it('answers while this one waits, and takes orders', async () => {
+  it('serves while the main thread blocks, and supports advance, fail and reset', async () => {
     const script = `
       import { execFileSync } from 'node:child_process';
       import { startEtcdInThread, ValueError } from './dist/index.mjs';

@@ -151,11 +151,11 @@ for (const { runner, own, tags } of CASES) {
       expect(result.output).not.toContain('test at node_modules');
     });
 
-    it('blames no slow disk for an advance', () => {
+    it('logs no slow-disk warning when time advances', () => {
       expect(result.output).not.toContain('slow disk');
     });
 
-    it('prints an assertion right after its calls', () => {
+    it("prints a failed assertion right after the test's call log", () => {
       expect(result.output).toMatch(
         /range "missing": OK.*\nThe test "bad: asserts" failed: the key is missing/,
       );
@@ -163,7 +163,7 @@ for (const { runner, own, tags } of CASES) {
   });
 }
 
-it('refuses options after the name where Vitest cannot carry them', {
+it('rejects etcd options after the test name on Vitest 3, and accepts etcdOptions', {
   tags: 'ci-long',
   timeout: TIMEOUT_MS,
 }, async () => {

@@ -114,7 +114,7 @@ it.each(['ENOSPC', 'EIO'] as const)('%s is not acknowledged', async (error) => {
 });
 
 describe('a link', () => {
-  it('is what its own clients discover, with isAdvertised', async () => {
+  it('with isAdvertised shows its own URLs in the member list, only to its clients', async () => {
     await using cluster = await startCluster(2, MANUAL);
     const [plain, link] = [await cluster.link(), await cluster.link({ isAdvertised: true })];
     const discovered = async (to: Pick<Etcd, 'clientUrls'>) =>

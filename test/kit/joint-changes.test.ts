@@ -15,7 +15,7 @@ it.each([
   ['both followers', 2, false],
   ['the leader and a follower', 1, true],
   ['all three voters', 2, true],
-])('replaces %s, which may then be switched off', async (_name, followerCount, withLeader) => {
+])('replaces %s in one change, and serves after the old members stop', async (_name, followerCount, withLeader) => {
   await using cluster = await startCluster(3, SETTINGS);
   const leader = await cluster.leader();
   await leader.client.put('k', 'before');

@@ -64,7 +64,7 @@ const OUTCOMES: Record<string, (roles: Roles, key: string) => Promise<boolean>> 
 describe.each(['real', 'manual'] as const)('in %s time', { timeout: 120_000 }, (time) => {
   const options = { behaveAs: '3.7', time, orderSeed: 1 } as const;
 
-  it.each(Object.entries(OUTCOMES))('it happens that %s', async (_, round) => {
+  it.each(Object.entries(OUTCOMES))('sometimes %s', async (_, round) => {
     await using cluster = await startCluster(3, options);
     const roles = await rolesOf(cluster);
     let seen = 0;
@@ -84,7 +84,7 @@ describe.each(['real', 'manual'] as const)('in %s time', { timeout: 120_000 }, (
     }
   });
 
-  it('the dump of a leader that is cut off has all that it has committed', async () => {
+  it('dump() on an isolated leader includes every committed write', async () => {
     await using cluster = await startCluster(3, options);
     for (let i = 0; i < 15; i++) {
       const { leader, follower } = await rolesOf(cluster);

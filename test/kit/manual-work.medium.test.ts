@@ -28,7 +28,7 @@ describe.each(['etcd-node', '3.7'] as const)('as %s, without an advance', (behav
     },
   );
 
-  it('a follower hands over a lock, logs in, and takes the leadership', async () => {
+  it('a follower serves logins and locks, and becomes the leader on request', async () => {
     await using cluster = await startCluster(3, { behaveAs, time: 'manual', auth: true });
     const leader = await cluster.leader();
     const follower = cluster.member(cluster.names.find((name) => name !== leader.name) ?? '');

@@ -115,7 +115,7 @@ describe.each(['etcd-node', '3.7'] as const)('as %s', (behaveAs) => {
 describe.each(['real', 'manual'] as const)('as 3.7 in %s time', (time) => {
   const options = { ...AS_ETCD, time };
 
-  it('a watch from the past gets later writes in the same response', async () => {
+  it('a watch from a past revision can get old and new events in one response', async () => {
     await using etcd = await startEtcd(options);
     const sizes: unknown[] = [];
     for (let i = 0; i < 40 && !sizes.includes(2); i++) {
@@ -127,7 +127,7 @@ describe.each(['real', 'manual'] as const)('as 3.7 in %s time', (time) => {
     expect(sizes).toContain(2);
   });
 
-  it('a compaction overtakes a watch from the past, but no current one', async () => {
+  it('a compaction can cancel a watch that is catching up, but not a synced watch', async () => {
     await using etcd = await startEtcd(options);
     let compacted: string | undefined;
     for (let i = 0; i < 40 && compacted === undefined; i++) {
@@ -218,7 +218,7 @@ it('A54: the gateway sends a message and its newline in one chunk', async () => 
   expect(String(chunk)).toMatch(/^\{.{4000,}\}\n$/);
 });
 
-describe('the seed', () => {
+describe('the order seed', () => {
   async function choices(orderSeed: number) {
     await using etcd = await startEtcd({ ...AS_ETCD, orderSeed });
     const results: unknown[] = [];
@@ -226,7 +226,7 @@ describe('the seed', () => {
     return results;
   }
 
-  it('repeats the choices', async () => {
+  it('gives the same choices in every run, and other choices than another seed', async () => {
     expect(await choices(5)).toEqual(await choices(5));
     expect(await choices(5)).not.toEqual(await choices(6));
   });

@@ -40,7 +40,7 @@ it.concurrent.for([
       const client = connect(link.clientUrls, { token });`,
     failure: /invalid auth token \(UNAUTHENTICATED in KV\/Put/,
   },
-])('$recipe', async ({ recipe, line, faulty, failure }, { expect }) => {
+])('the recipe $recipe fails with a faulty client', async ({ recipe, line, faulty, failure }, { expect }) => {
   const code = firstCode(PAGE, 'js', { after: `## ${recipe}` });
   const args = ['--input-type=module', '--eval', code.replace(line, faulty)];
   const run = promisify(execFile)(process.execPath, args, { timeout: 120_000 });

@@ -35,7 +35,7 @@ it.each([
   ['a thread', () => built.startEtcdInThread(OPTIONS)],
   ['a cluster', () => startCluster(3, OPTIONS)],
   ['a cluster on disk', () => startCluster(1, { seed, memory: false })],
-])('a watch on %s sees only what differed, in one new revision', async (_, start) => {
+])('a watch on %s sees a rewind as one revision with only the changed keys', async (_, start) => {
   await using etcd = await start();
   const { client } = etcd;
   const checkpoint = await etcd.checkpoint();
@@ -58,7 +58,7 @@ it.each([
   expect(events).toEqual(['put a=1 @4', 'put b=2 @4', 'delete d= @4']);
 });
 
-it('works over the control API', async () => {
+it('checkpoints and rewinds over the control API', async () => {
   await using control = await startControl({ defaults: OPTIONS });
   const { post, send } = controlCaller(control);
   for (const store of [await post('/stores'), await post('/clusters', { size: 2 })]) {
@@ -75,7 +75,7 @@ it('works over the control API', async () => {
   }
 });
 
-it.each([false, true])('agrees with a model (revisionPerKey: %s)', async (revisionPerKey) => {
+it.each([false, true])('random checkpoints and rewinds match a model (revisionPerKey: %s)', async (revisionPerKey) => {
   await using etcd = await startEtcd();
   const random = seededRandom(1);
   const text = (length: number) => Array.from({ length }, () => 'abc'[random.below(3)]).join('');
@@ -105,7 +105,7 @@ it.each([false, true])('agrees with a model (revisionPerKey: %s)', async (revisi
   }
 });
 
-it('is one exact revision while clients write through every member', async () => {
+it('restores the checkpoint in one revision while clients write through every member', async () => {
   await using cluster = await startCluster(3, { seed, electionTimeout: 5000 });
   const checkpoint = await cluster.checkpoint();
   let [isOver, writes, rewinds] = [false, 0, 0];
@@ -248,8 +248,8 @@ describe('size', () => {
   });
 });
 
-describe('what is not a key', () => {
-  it('leases stay as they are, and only a live one gets its keys back', async () => {
+describe('state other than keys in a rewind', () => {
+  it('leases are not rewound, and only keys of a live lease are restored', async () => {
     await using etcd = await startEtcd({ time: 'manual' });
     const { client } = etcd;
     const grant = (ttl: number) => client.lease(ttl, { keepAlive: false });
@@ -309,7 +309,7 @@ describe('what is not a key', () => {
     expect(etcd.callLog().text).toMatch(/checkpoint of.*put.*revision 4: 0 restored, 1 deleted/s);
   });
 
-  it('a NOSPACE alarm stays, and fails a rewind that puts', async () => {
+  it('a NOSPACE alarm stays active, and fails a rewind that must write keys', async () => {
     await using etcd = await startEtcd(OPTIONS);
     const checkpoint = await etcd.checkpoint();
     await etcd.client.delete('a');
@@ -318,7 +318,7 @@ describe('what is not a key', () => {
   });
 });
 
-it('outlives the leader that made the checkpoint, and needs a quorum', async () => {
+it('rewinds after the leader that made the checkpoint crashes, but not without a quorum', async () => {
   await using cluster = await startCluster(3, OPTIONS);
   const leader = await cluster.leader();
   const checkpoint = await leader.checkpoint();
@@ -341,7 +341,7 @@ it('keeps the 100 most recently used checkpoints', async () => {
   await expect(etcd.rewind(unused)).rejects.toThrow('100 most recently used');
 });
 
-it('names the cause of a refusal', async () => {
+it('explains why it rejects a rewind', async () => {
   await using etcd = await startEtcd(OPTIONS);
   await using fork = await etcd.fork();
   const checkpoint = await etcd.checkpoint({ prefixes: ['a'] });

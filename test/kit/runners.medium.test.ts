@@ -59,7 +59,7 @@ describe('node:test', () => {
     expect(stderr).toMatch(/The end of etcd's call log:.*became the leader.*range "k": OK/s);
   });
 
-  it('takes skip, only and timeouts, and closes after a timeout', async () => {
+  it('supports skip, only and timeouts, and closes the store after a timeout', async () => {
     const path = join(folder, 'options.mjs');
     const source = `import { test } from 'etcd-node/node-test';
       test('other', async () => console.log('must not run'));
@@ -75,7 +75,7 @@ describe('node:test', () => {
 
 describe('Jest', () => {
   // In its environment for browsers, all but what belongs to the language comes from outside.
-  it('may have globals of its own', async () => {
+  it('can run the library in a VM context with separate globals', async () => {
     const language = new Set(runInNewContext('Object.getOwnPropertyNames(globalThis)'));
     const others = Object.getOwnPropertyNames(globalThis).filter((name) => !language.has(name));
     const context = createContext(
@@ -285,7 +285,7 @@ it('import and require give the same copy of the library', async () => {
 describe('etcd-node run', () => {
   const etcdNode = (...words: string[]) => run('node', ['dist/etcd.js', 'run', ...words]);
 
-  it('gives a cluster to a program, and its exit code back', async () => {
+  it("runs a program against a cluster, and exits with the program's code", async () => {
     const script = `const urls = process.env.ETCD_ENDPOINTS.split(',');
       Promise.all(urls.map((url) => fetch(url + '/version'))).then((answers) => {
         console.log(answers.map(({ status }) => status).join());
@@ -295,7 +295,7 @@ describe('etcd-node run', () => {
     await expect(ended).rejects.toMatchObject({ code: 3, stdout: '200,200,200\n' });
   });
 
-  it('says how it is used', async () => {
+  it('prints its usage, and exits with 127 for a missing program', async () => {
     await expect(etcdNode('pytest')).rejects.toMatchObject({
       code: 2,
       stderr: expect.stringMatching(/^usage: /),

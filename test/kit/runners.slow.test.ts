@@ -121,7 +121,7 @@ it('passes skip, only and timeouts to Jest, and closes after a timeout', async (
   });
 });
 
-it('gives a cluster to a test of Jest that is an ES module', async () => {
+it('clusterTest works in a Jest test that is an ES module', async () => {
   const source = `import { clusterTest } from ${built('jest.mjs')};
     import { ValueError } from ${built('index.mjs')};
     clusterTest('throws', async ({ cluster }) => expect(() => cluster.member('')).toThrow(ValueError));`;

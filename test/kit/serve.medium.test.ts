@@ -119,7 +119,7 @@ describe('run and serve', { timeout: 120_000 }, () => {
   it.each([
     ['serve', []],
     ['run', ['--', process.execPath, '-e', PRINT_AND_WAIT]],
-  ])('%s ends with its stores when its parent is killed', async (command, rest) => {
+  ])('%s exits and closes its stores when its parent is killed', async (command, rest) => {
     const parent = `require('child_process').spawn(process.execPath, process.argv.slice(1),
       { stdio: ['ignore', 'inherit', 'inherit'] })`;
     const { child, closed, api } = await start('-e', parent, ETCD, command, '--control', ...rest);

@@ -83,7 +83,7 @@ it('warns of a start that waits for other members', async () => {
   await Promise.all(both.map((etcd) => etcd.close()));
 });
 
-it('warns by itself, from a thread whose test is blocked', async () => {
+it('a member in a thread warns of a stalled call while the main thread is blocked', async () => {
   const program = `const { startEtcdInThread } = require('./dist/index.js');
   startEtcdInThread({ time: 'manual', memory: true }).then(async (etcd) => {
     await etcd.disturbDisk({ delay: '1h' });

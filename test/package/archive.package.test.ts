@@ -136,7 +136,7 @@ describe('the archive', () => {
   });
 
   it.each(['amd64', 'arm64'])(
-    'for %s has the Node and the addons of that processor',
+    'for %s contains Node and addons built for that architecture',
     async (arch) => {
       const name = `etcd-v3.7.5-linux-${arch}`;
       await run(['tar', 'xzf', join(directory, `${name}.tar.gz`), `${name}/etcd`], data);
@@ -191,7 +191,7 @@ describe('on a host without Node', () => {
     expect(await outputOf('e', 'version')).toMatch(/^etcdctl version/);
   });
 
-  it('a member serves TLS and checks passwords, with addons that are in no directory', async () => {
+  it('a member serves TLS and checks passwords, with addons loaded from memory', async () => {
     address = { ...address, url: await freeUrl('https') };
     const authority = new Authority();
     const { cert, key } = authority.issue({ names: ['127.0.0.1'] });
@@ -211,7 +211,7 @@ describe('on a host without Node', () => {
     expect(await member.stop()).toEqual({ code: null, signal: 'SIGTERM' });
   });
 
-  it('a member loads nothing from the file that has replaced its own', async () => {
+  it('a member keeps working after its executable is replaced on disk', async () => {
     await mkdir(join(root, 'bin/old'));
     await link(join(root, 'bin/etcd'), join(root, 'bin/old/etcd'));
     await mkdir(join(data, 'backups'));
@@ -279,7 +279,7 @@ describe('on a host without Node', () => {
     [{ NODE_OPTIONS: OLD_SPACE }, 8, '1'],
     [{ NODE_OPTIONS: `${OLD_SPACE} --max-semi-space-size=64` }, 64, '1'],
     [{ NODE_OPTIONS: OLD_SPACE, MALLOC_ARENA_MAX: '4' }, 8, '4'],
-  ])('a member gets the memory settings that %o leaves open', async (env, semiSpace, arenas) => {
+  ])('a member applies its default memory settings unless %o overrides them', async (env, semiSpace, arenas) => {
     const { pid } = await startMember([], env);
     const metrics = await (await fetch(`${address.url}/metrics`)).text();
     const limit = Number(/^go_gc_gomemlimit_bytes (.+)$/m.exec(metrics)?.[1]);

@@ -7,7 +7,7 @@ import { freePort } from '../support/ports.ts';
 import { installedExample } from './examples.ts';
 import { run, TIMEOUT_MS } from './installation.ts';
 
-it('embedded passes, and fails once the registry watches from the present', async () => {
+it('the embedded example passes, and fails if its watch has no start revision', async () => {
   const project = await installedExample('embedded');
   expect(await run(['npm', 'test'], project)).toMatch(/ pass 3\b/);
   const code = join(project, 'registry.js');

@@ -149,7 +149,7 @@ it('serves the control API', async () => {
   await expectCleanStop('kit', kit);
 });
 
-it('forms the cluster of the Patroni compose file, and outlasts a member', async () => {
+it('forms the cluster of the Patroni compose file, which serves after a member stops', async () => {
   const text = await readFile('docs/patroni/compose.yaml', 'utf8');
   const { services } = parse(text, { merge: true });
   const names = ['etcd1', 'etcd2', 'etcd3'];

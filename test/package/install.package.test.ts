@@ -44,14 +44,14 @@ function install(): Promise<string> {
   return machine.sh('dpkg --install /tmp/etcd.deb </dev/null >/tmp/dpkg.log 2>&1');
 }
 
-it('asks for libraries but no Node, and takes the place of server and client', async () => {
+it('depends on libraries but not on Node, and provides etcd-client and etcd-server', async () => {
   const field = (name: string) => machine.sh(`dpkg-deb --field /tmp/etcd.deb ${name}`);
   expect(await field('Package')).toBe('etcd');
   expect(await field('Depends')).toBe('libatomic1, libc6 (>= 2.28), libgcc-s1, libstdc++6');
   expect(await field('Provides')).toBe('etcd-client, etcd-server');
 });
 
-it('has the version of Node in its own, so that a build with a newer Node is an upgrade', async () => {
+it('includes the Node version in the package version', async () => {
   expect(await machine.sh('dpkg-deb --field /tmp/etcd.deb Version')).toBe(VERSION);
   expect(await machine.sh(`rpm -qp --qf '%{EVR}' /tmp/etcd.rpm`)).toBe(VERSION);
 });
@@ -83,7 +83,7 @@ it('has an SBOM of the packages in the deb and in the web UI, Node, and no other
   expect(new Set(sbom.components.map(({ name }: { name: string }) => name))).toEqual(shipped);
 });
 
-it('puts program, account, unit and sample in place, and starts nothing', async () => {
+it('installs the programs, user, unit and sample configuration, and starts nothing', async () => {
   await forgetEtcd();
   await install();
   const paths = ['/usr/bin/etcd', '/etc/etcd/etcd.conf.yml', UNIT, '/var/lib/etcd'];
@@ -100,7 +100,7 @@ it('puts program, account, unit and sample in place, and starts nothing', async 
   expect(await machine.sh('cd / && md5sum --quiet -c /var/lib/dpkg/info/etcd.md5sums')).toBe('');
 });
 
-it('writes scheduled backups, which run in a thread with its own file', async () => {
+it('the installed server writes scheduled backups', async () => {
   await machine.sh('mkdir /tmp/backups');
   const flags = ['--data-dir=/tmp/data', '--ext-backup-dir=/tmp/backups'];
   const program = machine.start(['etcd', ...flags, '--ext-backup-interval=1s']);
@@ -110,7 +110,7 @@ it('writes scheduled backups, which run in a thread with its own file', async ()
   await expect.poll(() => machine.sh('ls /tmp/backups')).toMatch(/\.db$/m);
 });
 
-it('leaves data and a changed configuration when it goes, and takes its own', async () => {
+it('removal and purge delete the programs, but keep data and an edited configuration', async () => {
   await machine.sh(`mkdir /var/lib/etcd/default.etcd; echo '# mine' >>/etc/etcd/etcd.conf.yml`);
   await machine.sh('dpkg --remove etcd >/tmp/remove.log 2>&1');
   expect(await machine.sh('ls /usr/bin/etcd* 2>/dev/null || true')).toBe('');
@@ -121,7 +121,7 @@ it('leaves data and a changed configuration when it goes, and takes its own', as
   expect(await machine.sh('getent passwd etcd | cut -d: -f1')).toBe('etcd');
 });
 
-it('leaves alone what is there when it comes, also another package of etcd', async () => {
+it('keeps an existing user, directories and configuration when it replaces etcd-server', async () => {
   await forgetEtcd();
   await machine.sh(`
     groupadd --system etcd
@@ -151,7 +151,7 @@ it('leaves alone what is there when it comes, also another package of etcd', asy
   expect(await machine.sh('cat /etc/etcd/etcd.*')).toBe('name: mine\nsecret');
 });
 
-it('also makes an RPM of the same files', async () => {
+it('the RPM has the files of the deb, and can be installed and removed', async () => {
   await forgetEtcd();
   const list = 'rpm -qpl /tmp/etcd.rpm 2>/dev/null | sort';
   const files = (await machine.sh(list)).split('\n');
@@ -167,7 +167,7 @@ it('also makes an RPM of the same files', async () => {
   expect(await machine.sh('ls -d /var/lib/etcd')).toBe('/var/lib/etcd');
 });
 
-it('keeps a link at /var/lib/etcd when the RPM replaces its owner, and when it goes', async () => {
+it('keeps a symlink at /var/lib/etcd when the RPM replaces another package or is removed', async () => {
   await machine.copy(await buildStandInRpm(folder), '/tmp/go.rpm');
   const rpm = 'rpm --dbpath /tmp/rpmdb --nodeps';
   await machine.sh(`${rpm} -i /tmp/go.rpm
@@ -179,7 +179,7 @@ it('keeps a link at /var/lib/etcd when the RPM replaces its owner, and when it g
 describe.each([
   ['deb', 'dpkg-deb --info /tmp/etcd.deb preinst'],
   ['RPM', `rpm -qp --qf '%{PREIN}' /tmp/etcd.rpm`],
-])('the first script of the %s', (_, printScript) => {
+])('the pre-install script of the %s', (_, printScript) => {
   const CONFIG = '/etc/etcd/etcd.conf.yml';
   const DATA = { '/var/lib/etcd/s1/member/snap/db': '' };
 

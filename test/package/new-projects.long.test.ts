@@ -63,7 +63,7 @@ describe('a Python project', () => {
     await expect(active('etcd-node run -- sh -c "exit 7"')).rejects.toMatchObject({ code: 7 });
   });
 
-  it('is told how to get Node, and gets it from the extra', async () => {
+  it('reports a missing or old Node, and passes after installing the [node] extra', async () => {
     const missing = 'none is on the PATH. Install it from';
     await expect(withoutNode('etcdctl version')).rejects.toMatchObject(failure('stderr', missing));
     await expect(withoutNode('pytest')).rejects.toMatchObject(failure('stdout', missing));

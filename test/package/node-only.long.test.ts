@@ -28,7 +28,7 @@ async function inCopy(command: string): Promise<string[]> {
   return [...machine, `--volume=${copy}:/src`, '--workdir=/src', BASE, 'sh', '-c', command];
 }
 
-it('has no other toolchain', async () => {
+it('the test container has Node and no other toolchain', async () => {
   const script =
     'for name in node go python3 cc make git dpkg; do command -v $name; done; ls -d .g*';
   const found = await podman.run('run', ...(await inCopy(script)));

@@ -72,7 +72,7 @@ async function listen(address: string): Promise<NotifyReceiver> {
 }
 
 it.each(['path', 'abstract'])(
-  'comes from the main process, to a socket of kind %s',
+  'sends READY=1 from the main process to a socket of kind %s',
   async (kind) => {
     const address = kind === 'path' ? join(folder, 'notify') : `@etcd-notify-${process.pid}`;
     const receiver = await listen(address);
@@ -93,7 +93,7 @@ it.each(['path', 'abstract'])(
   },
 );
 
-it('comes through systemd-notify where nobody has opened the socket', async () => {
+it('sends READY=1 through systemd-notify if started without the launcher', async () => {
   const address = join(folder, 'notify');
   const receiver = await listen(address);
   const command = [
@@ -109,7 +109,7 @@ it('comes through systemd-notify where nobody has opened the socket', async () =
   await program.saw(READY);
 });
 
-it('changes nothing where nobody listens, or nobody asks', async () => {
+it('starts normally if NOTIFY_SOCKET is unset or has no listener', async () => {
   const alone = await start({});
   await alone.saw(READY);
   await alone.stop();
@@ -123,7 +123,7 @@ it('changes nothing where nobody listens, or nobody asks', async () => {
 it.each([
   [{}, true, '1'],
   [{ NODE_OPTIONS: '--max-semi-space-size=2', MALLOC_ARENA_MAX: '4' }, false, '4'],
-])('passes the memory settings that %o leaves open', async (env, hasFlag, arenas) => {
+])('applies the default memory settings unless %o overrides them', async (env, hasFlag, arenas) => {
   const program = await start({ env });
   await program.saw(READY);
   const words = (file: string) => readFileSync(`/proc/${program.pid}/${file}`, 'utf8').split('\0');
@@ -131,7 +131,7 @@ it.each([
   expect(words('environ')).toContain(`MALLOC_ARENA_MAX=${arenas}`);
 });
 
-it('makes /usr/bin/etcd one process, listed under its own name', async () => {
+it('/usr/bin/etcd runs as a single process named etcd', async () => {
   const program = await start({});
   await program.saw(READY);
   const proc = `/proc/${program.pid}`;
@@ -145,7 +145,7 @@ it.each([
   ['a member that serves', 'SIGTERM', 0],
   ['a member that serves', 'SIGINT', 0],
   ['a member that waits for others', 'SIGTERM', 2],
-] as const)('as process 1, %s ends on %s with %i', async (what, signal, code) => {
+] as const)('as PID 1, %s exits on %s with code %i', async (what, signal, code) => {
   const waits = what.endsWith('others');
   const unshare = ['unshare', '--pid', '--fork', '--kill-child', '--mount-proc'];
   const program = await start({

@@ -97,7 +97,7 @@ function base64(text: string): string {
   return Buffer.from(text).toString('base64');
 }
 
-step('1: comes as a package that leaves account and folders as it finds them', async () => {
+step('1: the package keeps the owners and modes of existing directories', async () => {
   const modes = await one.sh(`stat -c '%a %U:%G' /etc/etcd /var/lib/etcd /data/etcd`);
   expect(modes.split('\n')).toEqual(['750 etcd:etcd', '770 etcd:etcd', '700 etcd:etcd']);
   await one.sh('test -x /usr/bin/etcd && test -x /usr/bin/etcdutl && id etcd');
@@ -114,7 +114,7 @@ step('7, 9: waits for the others, and is ready with a quorum', async () => {
   await Promise.all([one, two].map(start));
 });
 
-step('2, 4, 10: is one process of user etcd that writes nowhere but to its folder', async () => {
+step('2, 4, 10: runs as one process of user etcd that writes only to its directories', async () => {
   const pid = await one.property('MainPID');
   expect((await one.sh(`cat /proc/${pid}/cmdline`)).split('\0').slice(-3, -1)).toEqual([
     '--config-file',
@@ -134,7 +134,7 @@ step('2, 4, 10: is one process of user etcd that writes nowhere but to its folde
   );
 });
 
-step('3, 24, 25: reads the file, and tells of it in one line of JSON each', async () => {
+step('3, 24, 25: reads the configuration file, and logs its settings in JSON lines', async () => {
   const log = await one.journal();
   const lines = log.trimEnd().split('\n');
   const records = lines.map((line) => JSON.parse(line) as Record<string, unknown>);
@@ -177,7 +177,7 @@ step('5: serves gRPC and HTTP on the same ports, over TLS with ALPN', async () =
 });
 
 step(
-  '6, 11: wants a certificate of its authority on both ports, survives who has none',
+  '6, 11: requires a certificate from its CA on both ports, and serves after rejections',
   async () => {
     const { ip } = one;
     const other = await Authority.create(join(folder, 'other'), 'other-ca');
@@ -217,7 +217,7 @@ step('8: has the ids that etcd derives from addresses and token', async () => {
   expect(list.clusterId).toBe(cluster.readBigUInt64BE().toString());
 });
 
-step('12, 13: tells whether users are checked, and gives root its role', async () => {
+step('12, 13: reports the auth status, and enables auth once root exists', async () => {
   const status = () => one.sh(asOperator('etcdctl auth status', null));
   expect(await status()).toMatch(/^Authentication Status: false$/m);
   const steps = `etcdctl auth enable 2>&1 || true
@@ -230,7 +230,7 @@ step('12, 13: tells whether users are checked, and gives root its role', async (
   expect(await operate('etcdctl user get root')).toMatch(/^Roles: root$/m);
 });
 
-step('14: lets only known users in', async () => {
+step('14: rejects requests without a user or with a wrong password', async () => {
   for (const command of ['member list', 'get a', 'put a b']) {
     const answer = await operate(`etcdctl ${command} 2>&1 || true`, one, null);
     expect(answer).toContain('etcdserver: user name is empty');
@@ -240,7 +240,7 @@ step('14: lets only known users in', async () => {
   expect(await operate('etcdctl role list && etcdctl user list')).toBe('root\nroot');
 });
 
-step('20: takes the commands of the roles for PostgreSQL', async () => {
+step('20: limits the user of a PostgreSQL cluster to its prefix', async () => {
   await operate(`
     etcdctl role add pg-test
     etcdctl role grant-permission pg-test --prefix=true readwrite /pg/pg-test/
@@ -255,7 +255,7 @@ step('20: takes the commands of the roles for PostgreSQL', async () => {
   expect(await operate('etcdctl del /pg/pg-test/ --prefix=true')).toBe('2');
 });
 
-step('21: speaks Patroni’s JSON', async () => {
+step('21: serves Patroni’s requests over the JSON gateway', async () => {
   const login = { name: 'pg-test', password: 'DBUser.Patroni' };
   const { token } = await post('/v3/auth/authenticate', login);
   const header = `-H 'authorization: ${String(token)}'`;
@@ -290,7 +290,7 @@ step('21: speaks Patroni’s JSON', async () => {
 });
 
 step(
-  '22: keeps a stream of gRPC that needs a leader, begun here and judged at the end',
+  '22: delivers an event to a gRPC watch, which stays open for the later steps',
   async () => {
     const script = asOperator(
       'exec etcdctl --keepalive-time=10s watch /pg/pg-test/leader',
@@ -306,7 +306,7 @@ step(
 );
 
 step(
-  '15, 16: takes in a third member',
+  '15, 16: adds a third member',
   async () => {
     const hosts = [one, two, three];
     const initialCluster = hosts.map(({ name, ip }) => `${name}=https://${ip}:2380`).join(',');
@@ -326,7 +326,7 @@ step(
   PREPARE_MS_MAX,
 );
 
-step('23: shows what the dashboards and alerts ask for, in time for a scrape', async () => {
+step('23: serves the metrics for dashboards and alerts within the scrape timeout', async () => {
   const text = await curl(`-m 8 https://${one.ip}:2379/metrics`);
   const names = new Set(text.split('\n').map((line) => /^[a-z_]+/.exec(line)?.[0] ?? ''));
   for (const name of METRICS) expect(names).toContain(name);
@@ -335,7 +335,7 @@ step('23: shows what the dashboards and alerts ask for, in time for a scrape', a
 });
 
 step(
-  '17, 18: hands over when stopped, and starts on what it has, whatever is written',
+  '17, 18: transfers leadership on stop, and ignores a changed initial-cluster on restart',
   async () => {
     const hosts = [one, two, three];
     const leads = async (host: Host): Promise<boolean> =>
@@ -359,7 +359,7 @@ step(
   },
 );
 
-step('19: ends with success when it has removed itself', async () => {
+step('19: exits with 0 after it has removed itself', async () => {
   const { members } = await machineMembers();
   const id = BigInt(members.find(({ name }) => name === 'etcd-3')?.ID ?? 0).toString(16);
   // The playbook takes any answer; the cluster refuses until it has been whole for some seconds.
@@ -373,7 +373,7 @@ step('19: ends with success when it has removed itself', async () => {
   expect(left.sort()).toEqual(['etcd-1', 'etcd-2']);
 });
 
-step('22, at the end: the stream has seen every event', async () => {
+step('22, at the end: the watch has received every event', async () => {
   const program = watch;
   if (program === null) throw new Error('the stream was not begun');
   for (let i = 0; i < COUNTED; i++) await operate(`etcdctl put /pg/pg-test/leader pg-test-${i}`);
@@ -384,7 +384,7 @@ step('22, at the end: the stream has seen every event', async () => {
   expect(program.log).toBe('');
 });
 
-step('26: ends at once with an error when it cannot start', async () => {
+step('26: exits with 1 when it cannot start', async () => {
   await three.sh('mv /etc/etcd/server.key /tmp/kept.key');
   await expect(start(three)).rejects.toThrow('exited with error code');
   expect(await three.ending()).toBe('exited 1');

@@ -62,7 +62,7 @@ beforeAll(async () => {
 afterAll(() => rm(folder, { recursive: true, force: true }));
 
 it.each(['module', 'commonjs'])(
-  'a program ends by itself (%s)',
+  'a plain program runs the sample tests and exits (%s)',
   async (kind) => {
     const options = { cwd: project(kind), timeout: RUN_MS_MAX };
     const { stdout, stderr } = await run(process.execPath, ['main.js'], options);
@@ -72,7 +72,7 @@ it.each(['module', 'commonjs'])(
 );
 
 it(
-  'node:test',
+  'the sample tests pass under node:test',
   async () => {
     const test = `import { test } from 'etcd-node/node-test';
     import { stories } from './stories.js';
@@ -87,7 +87,7 @@ it(
 );
 
 it(
-  'Vitest',
+  'the sample tests pass under Vitest',
   async () => {
     const test = `import { describe } from 'vitest';
     import { test } from 'etcd-node/vitest';
@@ -105,7 +105,7 @@ it(
 );
 
 it(
-  'Jest, in CommonJS',
+  'the sample tests pass under Jest, in CommonJS',
   async () => {
     const test = `const { test } = require('etcd-node/jest');
     const { stories } = require('./stories.js');

@@ -116,7 +116,7 @@ describe('a cluster of Debian’s etcd-server', () => {
     await Promise.all(hosts.map((host) => host.sh(`${LOGIN}; ${manual('confold etcd-server\n')}`)));
   }
 
-  it('loses nothing in a swap, a purge, a reboot, an upgrade and the way back', {
+  it('loses no data in a package swap, a purge, a reboot, an upgrade and a rollback', {
     timeout: STORY_MS_MAX,
   }, async () => {
     const hosts = [await boot(), await boot(), await boot()] as const;
@@ -242,7 +242,7 @@ describe('a single member of Debian’s etcd-server', () => {
     await expectMember(host);
   });
 
-  it('is not put in place of a store that 0.7.0 has begun beside it', async () => {
+  it('does not displace a second data directory that 0.7.0 created beside its own', async () => {
     const host = await bootMember();
     await provideNode(host);
     await host.sh(`${APT} install /srv/old.deb; systemctl start etcd; etcdctl put leader pg2`);
@@ -324,7 +324,7 @@ describe('another package named etcd, of version 3.7.6', () => {
     );
   });
 
-  it('is no upgrade of the deb', async () => {
+  it('counts as a downgrade from our deb', async () => {
     const host = await boot();
     const control =
       'Package: etcd\nVersion: 3.7.6-1\nArchitecture: all\nMaintainer: -\nDescription: -';

@@ -45,7 +45,7 @@ async function startPatroni({ endpoint }: Server): Promise<Program> {
   return patroni;
 }
 
-it('elects a primary without that member, and keeps it when the version rises', async () => {
+it('elects a primary while one etcd member has never run, and keeps it when that one starts', async () => {
   const cluster = ProcessCluster.of(await freeAddresses(3));
   onTestFinished(() => cluster.close());
   const [absent, first, second] = cluster.members as [Server, Server, Server];

@@ -95,13 +95,13 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     expect(advice, output).toMatchObject([{ recommendedFor: ['node-crash'], parts }]);
   });
 
-  it("a machine takes etcd's quorum along", async (test) => {
+  it('node-crash fails if the crashed machine hosts a majority of etcd', async (test) => {
     const both = { 'etcd3.hosts': `${A}:2379,${A}:2479,${B}:2379` };
     const { output } = await check(test, { both }, 'node-crash', 1);
     expect(output).toMatch(/etcd loses its quorum.*^FAIL +node-crash .*until repaired !/ms);
   });
 
-  it('standbys fall behind with etcd on each of three nodes', async (test) => {
+  it('standby-loss fails if too little WAL is kept, with etcd on each of three nodes', async (test) => {
     const both = {
       'etcd3.hosts': `${A},${B},10.0.0.3`,
       [PG]: { use_slots: false, parameters: { wal_keep_size: '32MB' } },
@@ -117,14 +117,14 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     });
   });
 
-  it("a watchdog resets a machine's member too", async (test) => {
+  it('a watchdog reset also hits the etcd member on that machine', async (test) => {
     const both = { 'etcd3.hosts': `${A},${B},witness`, 'watchdog.mode': 'required' };
     const { failures } = await check(test, { both }, 'patroni-hang', 0);
     const reset = failures[0]?.record?.faults.find(({ action }) => action === 'watchdog');
     expect(reset?.targets).toEqual(['pg1', 'etcd1']);
   });
 
-  it("Debian's commands create the cluster, whose ssl is a condition", async (test) => {
+  it("Debian's commands create the cluster, and ssl is reported as a condition", async (test) => {
     const version = readdirSync('/usr/lib/postgresql').at(-1);
     const command = (name: string) => ({ command: `/usr/share/patroni/${name}_patroni` });
     const both = {
@@ -143,7 +143,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     expect(readings.map(({ id }) => id)).toEqual(['ssl', 'config_dir']);
   });
 
-  it('a password that the lab invented fails nothing', async (test) => {
+  it('a login failure with a password that the lab generated is inconclusive', async (test) => {
     const b = { 'postgresql.authentication.replication.password': null };
     const { error } = await check(test, { b }, 'switchover', 2);
     expect(error).toMatch(/authentication failed.*the lab may have caused this/);
@@ -174,7 +174,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     expect(warnings).toMatchObject([{ id: 'pg_hba-pg_rewind' }]);
   });
 
-  it('a cluster that never takes a write is a finding', async (test) => {
+  it('a cluster that never accepts a write fails the check', async (test) => {
     const both = {
       'bootstrap.dcs.synchronous_mode': false,
       'postgresql.parameters.synchronous_standby_names': 'absent',
@@ -183,7 +183,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     expect(output).toMatch(/did not form: timed out.*on pg1, Patroni says/);
   });
 
-  it('a node that no failure promotes must admit the others', async (test) => {
+  it('a node that refuses replication fails the check, even if it is never promoted', async (test) => {
     const b = {
       'postgresql.pg_hba': ['host all all all md5', 'host replication all 127.0.0.1/32 md5'],
     };
@@ -191,13 +191,13 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     expect(output).toMatch(/^- db-b does not admit replication from db-a: .*no pg_hba.conf entry/m);
   });
 
-  it('a command that needs another host leaves the result open', async (test) => {
+  it('a command that needs an outside host makes the result inconclusive', async (test) => {
     const both = { 'postgresql.pre_promote': 'curl -sS --user a:secret-5 http://fence.invalid' };
     const { failures } = await check(test, { both }, 'node-crash', 2, '--allow-commands');
     expect(failures[0]?.checks[2]?.observed).toContain('outside the sandbox');
   });
 
-  it('a refused switchover fails', async (test) => {
+  it('the check fails if Patroni refuses the switchover', async (test) => {
     const both = {
       'restapi.certfile': '/tls/api',
       'restapi.verify_client': 'optional',
@@ -210,7 +210,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     expect(output).toContain('Patroni refused the switchover');
   });
 
-  it('strict access rules, TLS and etcd on the nodes pass, given their files', async (test) => {
+  it('a cluster with strict access rules, TLS and etcd on its nodes passes', async (test) => {
     const [cert, key, ca] = ['/etc/ssl/db.crt', '/etc/ssl/private/db.key', '/etc/ssl/ca.crt'];
     const both = {
       etcd3: {
@@ -264,14 +264,14 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     expect(failures[1]?.record?.faults[0]?.targets.join()).toMatch(/^pg(\d),etcd\1$/);
   });
 
-  it('a user for etcd does not fail an older Patroni', async (test) => {
+  it('a configuration with etcd credentials passes, also on an older Patroni', async (test) => {
     const both = { etcd3: { username: 'u', password: 'secret-3' } };
     const { readings, lab } = await check(test, { both }, 'dcs-outage', 0);
     const ids = needsOlderEtcd(lab?.versions.patroni ?? '') ? ['etcd-version'] : [];
     expect(readings.map(({ id }) => id)).toEqual([...ids, 'etcd-credentials']);
   });
 
-  it('a logical slot and an archive work', async (test) => {
+  it('a switchover with a logical slot and a WAL archive passes without warnings', async (test) => {
     const parameters = {
       archive_mode: 'on',
       archive_command: 'cp %p /wal/%f',
@@ -296,7 +296,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     },
   );
 
-  it('an error in each cycle is a finding', async (test) => {
+  it('an error that Patroni logs in every cycle is reported', async (test) => {
     const both = {
       [`${PG}.pg_hba`]: ['host all all all md5', 'host replication all 10.0.0.0/24 md5'],
       'bootstrap.dcs.slots.Bad-Name.type': 'physical',
@@ -305,7 +305,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     expect(warnings).toMatchObject([{ id: 'logged-error' }]);
   });
 
-  it('a node that loses its data is no plain rejoin', async (test) => {
+  it('a node that rejoins only after its data is deleted passes conditionally', async (test) => {
     const both = {
       postgresql: {
         remove_data_directory_on_rewind_failure: true,

@@ -7,7 +7,7 @@ import { patroniFile, startCheck } from '../support/patroni-scenario.ts';
 const only = (failure: string): string[] => ['--nodes', '2', '--only', failure];
 
 describe.runIf(isInstalled).concurrent('check', { timeout: LAB_MS_MAX }, () => {
-  it('recommends what it has run, with its price', async ({ expect, onTestFinished }) => {
+  it('verifies its recommended change in a rerun, and measures the downtime that it adds', async ({ expect, onTestFinished }) => {
     const file = patroniFile({ postgresql: {} });
     const run = startCheck(file, [...only('node-crash'), '--haproxy'], onTestFinished);
     await run.expectExit(1);
@@ -26,7 +26,7 @@ describe.runIf(isInstalled).concurrent('check', { timeout: LAB_MS_MAX }, () => {
     expect(run.program.output).toContain('a client that cancels slow commits lost acknowledged');
   });
 
-  it('recommends a third site', async ({ expect, onTestFinished }) => {
+  it('recommends a third site if the loss of one of two sites fails', async ({ expect, onTestFinished }) => {
     const file = patroniFile({ synchronous_mode: true });
     const run = startCheck(file, [...only('site-loss-dc1'), '--sites', '2'], onTestFinished);
     await run.expectExit(1);
@@ -35,7 +35,7 @@ describe.runIf(isInstalled).concurrent('check', { timeout: LAB_MS_MAX }, () => {
     ]);
   });
 
-  it('makes the failover safe that a third site allows', async ({ expect, onTestFinished }) => {
+  it('recommends synchronous mode along with a third site for an asynchronous cluster', async ({ expect, onTestFinished }) => {
     const flags = ['--only', 'site-loss-dc1', '--sites', '2'];
     const run = startCheck(patroniFile({ postgresql: {} }), flags, onTestFinished);
     await run.expectExit(1);
@@ -46,7 +46,7 @@ describe.runIf(isInstalled).concurrent('check', { timeout: LAB_MS_MAX }, () => {
   });
 
   it.for(['a=pg1,pg2,etcd1/b=pg3,etcd2/c=etcd3', 'a=pg1,pg3,etcd1/b=pg2,etcd2/c=etcd3'])(
-    'loses the synchronous standby with the primary in %s',
+    'fails if the primary and its synchronous standby are lost with one site of %s',
     async (sites, { expect, onTestFinished }) => {
       const flags = ['--only', 'site-loss-a', '--sites', sites, '--advice=false'];
       const run = startCheck(patroniFile({ synchronous_mode: true }), flags, onTestFinished);

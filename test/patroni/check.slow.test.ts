@@ -42,7 +42,7 @@ it.runIf(isInstalled)(
   },
 );
 
-it.runIf(isInstalled)('has each setting of the installed Patroni in its table', () => {
+it.runIf(isInstalled)('recognizes every setting of the installed Patroni', () => {
   const paths = schemaOf('patroni');
   expect(paths).toContain('postgresql.authentication.replication.username');
   expect(paths.filter(isUnknownSetting)).toEqual([]);
@@ -52,7 +52,7 @@ it.each([
   [{ connect_address: '127.0.0.1:5432' }, [], 1, 'no other machine can replicate'],
   [{ pre_promote: '/fence' }, [], 2, 'Only if pre_promote succeeds'],
   [{ pre_promote: '/fence' }, ['--fail-conditional'], 1, 'Only if pre_promote succeeds'],
-])('reads %j with %j and without PostgreSQL', async (postgresql, flags, code, text) => {
+])('reports on the setting %j with the flags %j, without running PostgreSQL', async (postgresql, flags, code, text) => {
   const all = [...flags, '--run=false', '--postgres-bin', '/absent'];
   const run = startCheck(patroniFile({}, { postgresql }), all);
   await run.expectExit(code);
@@ -85,7 +85,7 @@ it.each([
   [`${SEGMENT}.gz`, '', ['--sandbox=false'], /another cluster's WAL/],
   ['README', '/%f', [], /deprecated.*starting a lab/s],
 ])(
-  'looks at an archive with %s before commands run unconfined',
+  'checks an archive with %s for foreign WAL before it runs commands unconfined',
   async (name, target, flags, text) => {
     const all = [...flags, '--allow-commands', '--postgres-bin', '/absent'];
     const run = startCheck(withArchive(name, target).file, all);
@@ -94,7 +94,7 @@ it.each([
   },
 );
 
-it('does not stop for an archive_command that is turned off', async () => {
+it('ignores foreign WAL in the archive if archive_mode is off', async () => {
   const file = withArchive(SEGMENT).file.replace('"on"', '"off"');
   const run = startCheck(file, ['--allow-commands', '--postgres-bin', '/absent']);
   await run.expectExit(2);

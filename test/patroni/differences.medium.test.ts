@@ -123,7 +123,7 @@ describe.each(Object.entries(CASES))('the report on %s', (_, files) => {
   });
   const fileOf = (i: number): Settings => files[i] ?? files[0] ?? {};
 
-  it.each([false, true])('names what the sandbox changes (commands: %s)', (allowCommands) => {
+  it.each([false, true])('lists every setting that the sandbox changes (commands: %s)', (allowCommands) => {
     const layout = layoutOf(cluster, { nodes: 2, allowCommands }, false, host);
     expect(layout.readings.filter(({ id }) => id === 'unexplained')).toEqual([]);
     const report = reportOn(layout.changes);
@@ -147,7 +147,7 @@ describe.each(Object.entries(CASES))('the report on %s', (_, files) => {
     }
   });
 
-  it.each([false, true])('names what loopback changes (commands: %s)', (allowCommands) => {
+  it.each([false, true])('lists every setting that a run on loopback changes (commands: %s)', (allowCommands) => {
     const config = new UserConfig({ ...cluster.optionsFor(2), nodes: 2, allowCommands }, machine);
     const plan = { folder: dir, nodes: 2, members: 1, firstPort: 12_300, isTls: false };
     writeFiles({ ...plan, dcs: 'etcd3', binDir: '/bin', password: '0' }, dir, (text, node) =>
@@ -162,7 +162,7 @@ describe.each(Object.entries(CASES))('the report on %s', (_, files) => {
   });
 });
 
-it('reports a change that no stand-in explains, as a condition and without its value', () => {
+it('reports an unexplained change of a setting as a condition, without its value', () => {
   const given = soundFile('a', A);
   const running = withValues(given, { 'postgresql.parameters.fsync': 'secret', scope: null });
   const standIns = new StandIns(clusterOf(given));

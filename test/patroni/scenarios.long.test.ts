@@ -99,7 +99,7 @@ describe.runIf(isInstalled)('a run', { timeout: LAB_MS_MAX }, () => {
     expect(run.result.error).toContain(`interrupted by ${signal}`);
   });
 
-  it('that is killed leaves only a result that says so', async () => {
+  it('that is killed leaves nothing behind but a result marked as unfinished', async () => {
     const run = start(FROZEN);
     await run.untilPrinted(/wait 10m/);
     expect(run.leftovers.length).toBeGreaterThan(3);

@@ -19,7 +19,7 @@ const numberIn = (text: string, pattern: RegExp): number => Number(pattern.exec(
 const canWrite = (node: number): Promise<string> => sql('select true', node).catch(() => 'f');
 
 describe.runIf(isInstalled)('the verdict of the Patroni lab', { timeout: LAB_MS_MAX }, () => {
-  it('names two primaries and lost rows after a freeze that was not its own', async () => {
+  it('reports two primaries and lost rows after Patroni is frozen from outside the lab', async () => {
     await start('--nodes', '2', '--members', '1');
     const [patroni = Number.NaN] = pidsOf(/patroni .*pg1\.yml/);
     process.kill(patroni, 'SIGSTOP');
@@ -54,7 +54,7 @@ describe.runIf(isInstalled)('the verdict of the Patroni lab', { timeout: LAB_MS_
     );
   });
 
-  it('counts a frozen PostgreSQL as unavailable, and its own failure as unknown', async () => {
+  it("reports a stall for a frozen PostgreSQL, and unknown if the lab's table is dropped", async () => {
     await start('--nodes', '2', '--members', '1');
     const frozen = await ask('freeze-postgres', 'for', '5s');
     expect(frozen).toContain('STALL on pg1');

@@ -61,7 +61,7 @@ describe('the built package', () => {
     expect(compileExamples(api, directory)).toMatchObject({ stdout: '', stderr: '', status: 0 });
   });
 
-  it("opens the server's options with their list, and hides how their types are computed", () => {
+  it("documents the server's options as a list, without their computed types", () => {
     const text = pages().get('api/server-options.md');
     expect(text?.match(/^## .*/gm)).toEqual(['## Options', '## WithDurations']);
     expect(text).not.toMatch(/Computed|keyof/);

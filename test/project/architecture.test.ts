@@ -229,7 +229,7 @@ it.each([
   expect(violations(parse(path, text))).toHaveLength(1);
 });
 
-it('the source builds no literal only to take it apart again', () => {
+it('the source has no literal that is immediately destructured or spread', () => {
   const found = sources.flatMap(({ path, packed }) => packed.map((code) => `${path}: ${code}`));
   expect(found).toEqual([]);
 });

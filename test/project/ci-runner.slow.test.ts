@@ -80,7 +80,7 @@ it.each([
   ['docs/a.md', ['kit']],
   ['test/kit/helper.ts', ['build', 'leaks', 'kit']],
   ['src/a.ts', ['build', 'leaks', 'kit']],
-])('after a change of %s, repeats %j', async (path, ran) => {
+])('after a change of %s, reruns the stages %j', async (path, ran) => {
   sh(`sed -i '/phase c/d; s|a,b:1/2|leaks,kit|' .ci/long && ${COMMIT}`);
   await run();
   sh(`mkdir -p "$(dirname ${path})" && touch ${path} && ${COMMIT}`);
@@ -98,7 +98,7 @@ it.each([
   expect(await run(['b'], { B })).toMatchObject({ code, ran: ['build', 'b', 'last'] });
 });
 
-it('owes a stage that failed, even if it had passed before', async () => {
+it('reruns a stage that failed, even if it had passed before', async () => {
   await run();
   expect(await run(['b'], { AGAIN: '1', B: 'exit 1' })).toMatchObject({ code: 1, owed: 'b:1/2' });
   expect(await run()).toMatchObject({ code: 0, ran: ['b'] });
@@ -111,7 +111,7 @@ it.each([
   ['SIGKILL', 'group', ['b', 'c']],
   ['SIGKILL', 'runner', ['b', 'c']],
   ['SIGTERM', 'stage', ['b']],
-] as const)('after %s to the %s, repeats a stage that exited with 0', async (signal, to, ran) => {
+] as const)('after %s to the %s, reruns the interrupted stage although it exited with 0', async (signal, to, ran) => {
   const { pid, result } = start([], { B: WAIT });
   await expect.poll(() => existsSync(join(cwd, 'out/group'))).toBe(true);
   const stage = Number(read('out/group'));
@@ -124,7 +124,7 @@ it.each([
   expect(await run()).toMatchObject({ code: 0, ran, owed: 'nothing' });
 });
 
-it('owes a stage that exited with 0 at its time limit', async () => {
+it('does not pass a stage that reached its time limit, even if it exited with 0', async () => {
   await run(['a', 'c']);
   const result = await run([], { B: WAIT, STAGE_SECONDS_MAX: '1' });
   expect(result).toMatchObject({ code: 1, owed: 'b:1/2' });
@@ -147,7 +147,7 @@ it.each([
   ['an edit that is undone', 'sleep 0.1; echo second >source; git checkout source', 'b:1/2'],
   ['a commit', COMMIT, 'b:1/2 c'],
   ['another build', 'echo second >dist/source', 'build b:1/2 c'],
-])('does not count a stage that met %s', async (_, B, owed) => {
+])('does not pass a stage if %s happened while it ran', async (_, B, owed) => {
   expect(await run([], { B })).toMatchObject({ code: 1, ran: ALL, owed });
 });
 

@@ -72,7 +72,7 @@ it('runs every long test in some stage', () => {
   expect(TESTS.filter((test) => !run.includes(test))).toEqual([]);
 });
 
-it.each(SUBJECTS)('repeats %s after a change of a file that its tests use', (stage) => {
+it.each(SUBJECTS)('reruns the stage %s after a change of a file that its tests use', (stage) => {
   expect(ignoredBy(stage, usedBy(testsOf(stage)))).toEqual([]);
 });
 

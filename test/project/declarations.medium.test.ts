@@ -7,7 +7,7 @@ import { expect, it } from 'vitest';
 const ROOT = join(import.meta.dirname, '../..');
 
 // Users set skipLibCheck, which would turn a missing declaration into `any` without an error.
-it('compile without skipLibCheck', { timeout: 120_000 }, () => {
+it('the type declarations compile without skipLibCheck', { timeout: 120_000 }, () => {
   const flags = '--ignoreConfig --noEmit --strict --module nodenext --types node'.split(' ');
   const files = ['index', 'jest', 'node-test'].map((name) => `dist/esm/${name}.d.ts`);
   const args = ['node_modules/typescript/bin/tsc', ...flags, ...files];
@@ -19,7 +19,7 @@ it('compile without skipLibCheck', { timeout: 120_000 }, () => {
   expect(result).toMatchObject({ stdout: '', stderr: '', status: 0 });
 });
 
-it('leave out the internals of a member', () => {
+it('the type declarations leave out the internals of a member', () => {
   const modules = readdirSync(join(ROOT, 'dist/esm'));
   expect(modules).toContain('client');
   for (const name of ['raft', 'mvcc', 'wal', 'peer', 'h2']) expect(modules).not.toContain(name);

@@ -4,17 +4,17 @@ import { optionComment } from '../../scripts/option-comments.ts';
 import { flagNames, inertFlags, specOf } from '../../src/config/flags.ts';
 import { startEtcd } from '../../src/index.ts';
 
-it('say which options have no effect', () => {
+it('the comments mark exactly the options that have no effect', () => {
   const marked = flagNames.filter((name) => optionComment(name).includes('no effect'));
   expect(new Set(marked)).toEqual(inertFlags);
 });
 
-it('ask for comma-separated text only where the option is a string', () => {
+it('the comments ask for comma-separated text only where the option is a string', () => {
   const others = flagNames.filter((name) => typeof specOf(name).default !== 'string');
   expect(others.filter((name) => /comma-separated/i.test(optionComment(name)))).toEqual([]);
 });
 
-it('show a value of featureGates that takes effect', async () => {
+it('the sample value in the comment of featureGates takes effect', async () => {
   const [, sample] = optionComment('feature-gates').split('`');
   await using etcd = await startEtcd({ featureGates: new Function(`return ${sample}`)() });
   const metrics = await (await etcd.metricsRegistry()).metrics();

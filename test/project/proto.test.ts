@@ -128,7 +128,7 @@ function range(first: number, last: number): number[] {
 }
 
 describe('the protos', () => {
-  it('hold the packages of etcd, each in its syntax', () => {
+  it('declare the same packages as etcd, with the same syntax', () => {
     const pairs = (list: readonly (readonly [string, string])[]) =>
       list.map(([name, syntax]) => `${name} ${syntax}`).sort();
     const mine = files.map((path) => [packages.get(path) ?? '', syntaxes.get(path) ?? ''] as const);
@@ -137,7 +137,7 @@ describe('the protos', () => {
     );
   });
 
-  it('hold the messages of etcd, field for field', () => {
+  it('declare the same messages and fields as etcd', () => {
     const expected: Record<string, unknown> = {};
     for (const [name, { syntax, fields, reserved }] of Object.entries(etcd.messages)) {
       expected[name] = { syntax, fields, reserved: reserved ?? [] };
@@ -145,7 +145,7 @@ describe('the protos', () => {
     expect(messages()).toEqual(expected);
   });
 
-  it('hold the enums of etcd, value for value', () => {
+  it('declare the same enums and values as etcd', () => {
     const mine = ours
       .filter((type) => type instanceof protobuf.Enum)
       .map((type) => [nameOf(type), type.values] as const);
@@ -153,7 +153,7 @@ describe('the protos', () => {
     expect(Object.fromEntries(mine)).toEqual(Object.fromEntries(theirs));
   });
 
-  it('hold the services of etcd, method for method', () => {
+  it('declare the same services and methods as etcd', () => {
     const mine: Record<string, Record<string, Method>> = {};
     for (const service of ours) {
       if (!(service instanceof protobuf.Service)) continue;
@@ -174,7 +174,7 @@ describe('the protos', () => {
     expect(mine).toEqual(etcd.services);
   });
 
-  it('hold the extensions of etcd', () => {
+  it('declare the same extensions as etcd', () => {
     const mine = ours
       .filter((field) => field instanceof protobuf.Field)
       .map((field) => `${field.extend} ${nameOf(field)} ${field.id} ${field.type}`);
@@ -200,7 +200,7 @@ describe('the generated code', () => {
     expect(known.sort()).toEqual([...new Set(rpcs)].sort());
   });
 
-  it('is what the generator makes of the protos', () => {
+  it('is up to date with the protos', () => {
     const files = generate();
     expect(readdirSync(GENERATED).sort()).toEqual([...files.keys()].sort());
     for (const [name, text] of files) {

@@ -34,7 +34,7 @@ describe('broken gRPC requests', () => {
     });
   }
 
-  it('refuses a request above the limits in the two ways of etcd', async () => {
+  it("refuses an oversized request with etcd's error, or gRPC's above the transport limit", async () => {
     const client = new GrpcClient(server.endpoint);
     const put = (bytes: number) =>
       client.unary('KV/Put', { key: Buffer.from('k'), value: Buffer.alloc(bytes, 120) });

@@ -62,7 +62,7 @@ const BODIES: Readonly<Record<string, Buffer>> = {
   'a transaction 20 000 deep': nested(20_000),
 };
 
-it.each(Object.entries(BODIES))('%s', async (_what, message) => {
+it.each(Object.entries(BODIES))('every method handles %s without an unexpected error', async (_what, message) => {
   // Some methods answer when something happens, which is never.
   const headers = { 'grpc-timeout': '500m' };
   const answers = await Promise.all(
@@ -74,7 +74,7 @@ it.each(Object.entries(BODIES))('%s', async (_what, message) => {
   expect(takeUnexpected()).toEqual([]);
 });
 
-it('the member still accepts writes afterwards', async () => {
+it('the member still accepts writes after the malformed requests', async () => {
   const key = Buffer.from('k').toString('base64');
   const answer = await post(etcd, 'kv/put', { key, value: key });
   expect(answer.status).toBe(200);

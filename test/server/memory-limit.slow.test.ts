@@ -73,7 +73,7 @@ it.runIf(CAN_MOUNT)('a member holds only its budget of compressed requests', asy
   await expect.poll(() => counts).toMatchObject({ [RESOURCE_EXHAUSTED]: 40 - 16 });
 });
 
-it.runIf(CAN_MOUNT)('so does a proxy', async () => {
+it.runIf(CAN_MOUNT)('grpc-proxy refuses compressed requests beyond its memory budget', async () => {
   const server = await Server.start({ label: 'member', command: LIMITED.slice(-2) });
   onTestFinished(() => server.close());
   const port = await freePort();

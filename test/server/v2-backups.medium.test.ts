@@ -67,7 +67,7 @@ it('a snapshot, a scheduled backup and a backend each restore the v2 store', asy
   }
 });
 
-it('a member that was restored without the v2 store says so, also of its backups', async () => {
+it('a member restored with --skip-v2 refuses v2 reads, and logs that its backups lack v2', async () => {
   const { keys, file } = await saved();
   const [whole, lacking] = (await newNodes(2, 'restored')) as [Node, Node];
   await restore(file, whole);

@@ -23,7 +23,7 @@ const send = (etcd: Etcd, line: string, options?: V2Options) => v2(urlOf(etcd), 
 const json = async (etcd: Etcd, line: string, options?: V2Options) =>
   JSON.parse((await send(etcd, line, options)).text);
 
-it('names --enable-v2 and etcd3: while the API is off', async () => {
+it('responds with 404 and suggests --enable-v2 or etcd3: while the v2 API is off', async () => {
   await using etcd = await startEtcd();
   const { status, text } = await send(etcd, 'GET /machines');
   expect(status).toBe(404);
@@ -197,7 +197,7 @@ it('applies v3 auth to members, whatever v2 auth says', async () => {
   await expectRefused('root:v2');
 });
 
-it('times out without a quorum, and carries a long poll across a snapshot', async () => {
+it('times out without a quorum, and completes a long poll after a snapshot install', async () => {
   await using cluster = await startCluster(3, { ...V2, snapshotCatchupEntries: 1 });
   await cluster.advance('5s');
   const leader = await cluster.leader();

@@ -90,7 +90,7 @@ it('a member over its budget merges revisions for every kind of client', async (
   expect(await valuesOf(late, 1)).toEqual(['4']);
 });
 
-it('a member of the test kit holds no events, since its time may stand still', async () => {
+it('a member of the test kit never delays events, because its clock may be manual', async () => {
   const etcd = kept(await startEtcd({ memory: true, time: 'manual' }));
   await load(etcd.client, RESPONSES_BURST + 2 * LOAD_WATCHES);
 });

@@ -8,7 +8,7 @@ import { noise, scratch } from './rows.ts';
 it.each([
   { bytes: 200_000, perRequest: 1, requests: 800, quotaMib: 48 },
   { bytes: 500, perRequest: 100, requests: 1600, quotaMib: 24 },
-])('with values of $bytes bytes', async ({ bytes, perRequest, requests, quotaMib }) => {
+])('compaction keeps the store under its quota during writes of $bytes bytes', async ({ bytes, perRequest, requests, quotaMib }) => {
   const flags = [`--quota-backend-bytes=${quotaMib * 2 ** 20}`];
   const { client, stop } = await startMember(await scratch(onTestFinished), PROJECT, flags);
   const value = noise('value', bytes);

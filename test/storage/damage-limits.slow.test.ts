@@ -190,7 +190,7 @@ describe('three members', { timeout: 120_000 }, () => {
     }
   });
 
-  it('keep serving the rest if all have lost the same value', async () => {
+  it('keep serving other keys if all have lost the same value', async () => {
     const nodes = await restored();
     for (const node of nodes) damage(node, PAIRS[0]?.[1] ?? '');
     await Promise.all(nodes.map((node) => node.start(SCRUB)));
@@ -202,7 +202,7 @@ describe('three members', { timeout: 120_000 }, () => {
     }
   });
 
-  it('replace one value while another is lost on all', async () => {
+  it('repair one damaged value although another is lost on every member', async () => {
     const nodes = await restored();
     const [first] = nodes as [Node];
     const [key, value] = PAIRS[10] as [string, string];
@@ -229,7 +229,7 @@ describe('three members', { timeout: 120_000 }, () => {
   });
 
   it.each(Array.from({ length: SEEDS }, (_, i) => SEED + i))(
-    'heal disjoint damage, seed %i',
+    'repair each other if each has lost different values, seed %i',
     async (seed) => {
       const random = seededRandom(seed);
       const nodes = await restored();
@@ -282,7 +282,7 @@ describe('three members', { timeout: 120_000 }, () => {
     },
   );
 
-  it('discard a snapshot that differs from its sender, and take the next', async () => {
+  it("discard a snapshot that does not match its sender's hash, and install the next", async () => {
     const { follower, state } = await cluster(3, 'restored');
     await follower.etcd.close();
     await remove(follower.db);

@@ -133,7 +133,7 @@ describe('in tables with valid checksums', () => {
     return record;
   }
 
-  it('a lost record is found, also by reads of a part', async () => {
+  it('a lost record is detected, also by a partial scan', async () => {
     await write(rows);
     await tamper(key, undefined);
     const engine = await open();

@@ -72,7 +72,7 @@ it.each([
   expect(leader.lines.join()).toMatch(line);
 });
 
-it('so does one that is still starting', { timeout: 90_000 }, async () => {
+it('a leader that is still starting repairs a damaged value', { timeout: 90_000 }, async () => {
   const { leader, follower } = await withoutQuorum();
   await leader.etcd.close();
   damage(leader, VALUES.large);
@@ -92,7 +92,7 @@ async function withoutCopy(key: 'large' | 'small', advice: string) {
   return { ...cluster, program };
 }
 
-it('the advice to start the member that is down works', async () => {
+it('starting the stopped member, as the log advises, repairs the leader', async () => {
   const { leader, third, program } = await withoutCopy('large', 'start the members that are down');
   await third.start(OPTIONS);
   await expect.poll(() => leader.get('/health')).toContain('"true"');
@@ -100,7 +100,7 @@ it('the advice to start the member that is down works', async () => {
   await program.stop('SIGKILL');
 });
 
-it.each(['large', 'small'] as const)('the advice to salvage works for a %s value', async (key) => {
+it.each(['large', 'small'] as const)('a salvage, as the log advises, recovers all but the damaged %s value', async (key) => {
   const { nodes, leader, follower, program } = await withoutCopy(key, 'etcdutl salvage on each');
   await Promise.all([leader.etcd.close(), program.stop()]);
   let best = { revision: 0, file: '' };

@@ -66,7 +66,7 @@ it('a second process on the same data directory exits at once', async () => {
   expect(await first.stop()).toEqual({ code: null, signal: 'SIGTERM' });
 });
 
-it('is refused, at every start, if it holds only an unfinished restore', async () => {
+it('refuses every start on a data directory that holds only an unfinished restore', async () => {
   await mkdir(join(data, 'member.restoring'), { recursive: true });
   for (const _ of [1, 2]) {
     const program = server.spawn();

@@ -53,7 +53,7 @@ it('refuses a second member, and stays locked after each refusal', async () => {
   expect(await inProcess(attempt(false))).toBe('started');
 });
 
-it('is released when its thread is terminated', async () => {
+it("releases the lock when the member's thread is terminated", async () => {
   const { worker, result } = await inWorker();
   expect(result).toBe('started');
   await expect(startEtcd({ dataDir })).rejects.toMatchObject({ kind: 'locked' });

@@ -74,7 +74,7 @@ describe('a crash of the disk in memory', () => {
     );
   }
 
-  test('keeps what was synced and asks once for each other block', async () => {
+  test('keeps synced blocks, and lets a callback decide on each unsynced block', async () => {
     const { disk, file } = await started();
     file.write(BLOCK_BYTES - 1, Buffer.alloc(BLOCK_BYTES + 2, 2));
     file.write(3 * BLOCK_BYTES, Buffer.alloc(2 * BLOCK_BYTES, 3));
@@ -87,7 +87,7 @@ describe('a crash of the disk in memory', () => {
     expect(await blocksOf(disk)).toEqual([1, 2, 1]);
   });
 
-  test('a lost block before one that survived is zero', async () => {
+  test('fills a lost block with zeros if a later block survived', async () => {
     const { disk, file } = await started();
     file.write(3 * BLOCK_BYTES, Buffer.alloc(2 * BLOCK_BYTES, 3));
     disk.crash((what) => what.kind === 'block' && what.block === 4);
@@ -114,7 +114,7 @@ describe('a crash of the disk in memory', () => {
     expect(await disk.list('/d')).toEqual(['b']);
   });
 
-  test('what a failed sync has lost stays lost until it is written again', async () => {
+  test('loses the blocks of a failed sync, unless they were written again', async () => {
     const { disk, file } = await started();
     file.write(0, Buffer.alloc(2 * BLOCK_BYTES, 2));
     file.failSync();

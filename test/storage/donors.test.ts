@@ -78,7 +78,7 @@ it.each([
   });
 });
 
-it('does not vouch for values in a range without a content sum', async () => {
+it('reports only a match of keys for a range without a content checksum', async () => {
   const rows = rowsOf('k', 3, 100);
   const stretch = await stretchOf(rows, rows);
   const old = { ...stretch, digest: { ...stretch.digest, content: null } };

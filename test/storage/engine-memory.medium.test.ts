@@ -17,7 +17,7 @@ engineContract('memory engine', async () => under(new MemoryEngine()));
 const key = 'a' as RowKey;
 const value = Buffer.from('x');
 
-it('memory engine: a batch in flight at a crash is lost when it had not landed', async () => {
+it('memory engine: a crash before a batch is committed loses the batch', async () => {
   const lands: (() => void)[] = [];
   const engine = new MemoryEngine({
     commit: (land) => {
@@ -35,7 +35,7 @@ it('memory engine: a batch in flight at a crash is lost when it had not landed',
   expect(next.get(key)).toEqual(value);
 });
 
-it('memory engine: a batch in flight at a crash is whole when it had landed', () => {
+it('memory engine: a crash after a batch is committed keeps the whole batch', () => {
   const engine = new MemoryEngine({
     commit: (land) => {
       land();
@@ -57,7 +57,7 @@ it('memory engine: propagates an injected failure', async () => {
   expect(engine.get(key)).toBeNull();
 });
 
-it('memory engine: a crash at a switch leaves one state or the other', async () => {
+it('memory engine: a crash during a replacement leaves either the old or the new rows', async () => {
   for (const lands of [false, true]) {
     let isLast = false;
     const engine = new MemoryEngine({
@@ -81,7 +81,7 @@ it('memory engine: a crash at a switch leaves one state or the other', async () 
   }
 });
 
-it('memory engine: a commit that fails has switched nothing', async () => {
+it('memory engine: a replacement whose commit fails keeps the old rows', async () => {
   let fails = false;
   const engine = new MemoryEngine({
     commit: async (land) => {

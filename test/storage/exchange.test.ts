@@ -41,7 +41,7 @@ it.each(['db.next', 'db.damaged', 'db'])(
   },
 );
 
-it('does not take the empty directory that it leaves for a new backend', async () => {
+it('repairs again if an interrupted repair left an empty backend directory', async () => {
   const node = await stoppedNode();
   await Promise.all([remove(node.db), remove(`${node.db}.digest`)]);
   await startUntilRenameTo(node, 'db.damaged');

@@ -53,7 +53,7 @@ it('reports and drops a deleted record that came back without its value', async 
   });
 });
 
-it('reports records that do not add up, and counts them again', async () => {
+it('reports a wrong record count, and recounts the records', async () => {
   const path = await scratch(onTestFinished);
   await writeLegacy(path, ROWS);
   await withLevel(path, (db) => db.del(bytes(`${PREFIX}ks10003`)));

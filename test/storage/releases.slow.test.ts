@@ -100,7 +100,7 @@ it.each(RELEASES.slice(RELEASES.indexOf('eefdbee'), -1))(SHARES, OLD_BUILD, expe
 it.each([NEWEST_RELEASE])(SHARES, expectSharing);
 
 it(
-  'etcdutl leaves a directory of 50064bc to that release unless it writes',
+  'etcdutl migrates a directory of 50064bc only for a command that writes',
   OLD_BUILD,
   async () => {
     const release = await builtRelease('50064bc');

@@ -65,7 +65,7 @@ describe.each(['this server', 'etcd 3.4', 'etcd 3.7'] as const)(
     const outcomes: Record<string, number> = {};
     afterAll(() => console.info(`repairs of histories begun by ${first}:`, outcomes));
 
-    it.each(Array.from({ length: SEEDS }, (_, i) => SEED + i))('seed %i', async (seed) => {
+    it.each(Array.from({ length: SEEDS }, (_, i) => SEED + i))('is repaired exactly, or else reported as unverified or unrepairable, seed %i', async (seed) => {
       const random = seededRandom(seed);
       const node = await newNode();
       const flags = (): EtcdOptions => ({
@@ -198,7 +198,7 @@ describe('a bug in the replay', () => {
   });
 });
 
-it('replays the same whatever the flags are by then', async () => {
+it('replays the WAL to the same state after the flags have changed', async () => {
   const node = await newNode();
   await node.start({ maxLearners: 2, electionTimeout: 40_000 });
   const { rpc } = node.etcd.client;
@@ -244,7 +244,7 @@ it('refuses a WAL that ends before the recorded digest', async () => {
   await expect(node.start()).rejects.toThrow(/truncated or lost.*was applied/);
 });
 
-it('shares directories with eefdbee, and checks their repair against the backend', {
+it('verifies the repair of a directory that eefdbee wrote to against the damaged backend', {
   tags: 'ci-long',
 }, async () => {
   const node = await newNode();

@@ -92,7 +92,7 @@ describe('a single member', () => {
     expect(await node.state()).toEqual(state);
   });
 
-  it('repairs what the scrub finds, and gives up the fourth time', async () => {
+  it('repairs damage that the scrub finds three times, and stops at the fourth', async () => {
     const { leader: node, state } = await cluster(1, 'new', SCRUB);
     for (const count of [1, 2, 3]) {
       await damageValue(node);
@@ -104,7 +104,7 @@ describe('a single member', () => {
     await expect.poll(() => fatal.splice(0).join()).toContain('check the disk');
   });
 
-  it.each(['range', 'put'])('repairs damage that a %s meets', async (call) => {
+  it.each(['range', 'put'])('repairs damage that a %s request finds', async (call) => {
     const { leader: node } = await cluster(1, 'new');
     await node.etcd.close();
     await node.start();
@@ -178,7 +178,7 @@ describe('one of three members', { timeout: 60_000 }, () => {
     expect(await leader.state()).toEqual(await follower.state());
   });
 
-  it('waits for a peer under its lock, and keeps entries that the peer lacks', async () => {
+  it('keeps its directory locked while it waits for a peer, and keeps entries the peer lacks', async () => {
     const { leader, follower, third } = await cluster(3, 'restored');
     await follower.etcd.close();
     await follower.start({ snapshotCount: 10_000 });

@@ -116,7 +116,7 @@ describe('with the extensions', () => {
     await until('no warning', async () => (await warning(etcd)) === '0');
   });
 
-  it('does neither by default', async () => {
+  it('turned off, neither warns before the quota nor clears the NOSPACE alarm', async () => {
     const etcd = await start({ memory: true, quotaBackendBytes });
     await fill(etcd);
     await compactAll(etcd);

@@ -183,7 +183,7 @@ describe('a data directory that cannot be taken over', () => {
       'it has no bucket key',
       (dir: string) => writeFile(join(dir, 'member/snap/db'), emptyBbolt()),
     ],
-  ])('%s', async (_, reason, damage) => {
+  ])('is refused if it %s', async (_, reason, damage) => {
     const dataDir = await copyOf(theirs);
     await damage(dataDir);
     const before = await readdir(join(dataDir, 'member/snap'));
@@ -191,7 +191,7 @@ describe('a data directory that cannot be taken over', () => {
     expect(await readdir(join(dataDir, 'member/snap'))).toEqual(before);
   });
 
-  it.runIf(process.platform === 'linux')('is in use', async () => {
+  it.runIf(process.platform === 'linux')('is refused while another process has locked it', async () => {
     const dataDir = await copyOf(theirs);
     const holder = spawn('flock', [join(dataDir, 'member/snap/db'), 'sh', '-c', 'echo; exec cat']);
     try {

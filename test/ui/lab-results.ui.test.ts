@@ -107,7 +107,7 @@ it('shows text from logs, scenarios and configurations as text', async () => {
   expect(requests).toEqual([]);
 });
 
-it('JUnit is well-formed, and what did not run or was not observed is an error', async () => {
+it('the JUnit report is well-formed, and lists a failed run or unknown result as an error', async () => {
   const { checks, ...result } = splitBrain();
   const unknown = { line: 1, text: HOSTILE, status: 'unknown', observed: '\0\ud800' } as const;
   const xml = junitOf({ ...result, name: HOSTILE, error: HOSTILE, checks: [...checks, unknown] });

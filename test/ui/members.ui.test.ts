@@ -46,7 +46,7 @@ it('follows crashes, a restart and a partition', { timeout: 120_000 }, async () 
   await expectShown(page, /no (quorum|leader)/, 'This member cannot reach a quorum.', ['m2', 'm3']);
 });
 
-it('notices on a follower that the process of the other is frozen', async () => {
+it('the web UI of a follower shows the cluster as degraded when the other follower freezes', async () => {
   await using cluster = await ProcessCluster.of(await freeAddresses(3), {
     flags: ['--ext-ui'],
   }).start();
@@ -57,7 +57,7 @@ it('notices on a follower that the process of the other is frozen', async () => 
   await expectShown(page, /degraded/, 'No further failure is tolerated.', [other?.name]);
 });
 
-it('does not count a learner, and claims nothing without the metrics', async () => {
+it('ignores a learner in the fault tolerance, and shows "unknown" without metrics', async () => {
   await using cluster = await built.startCluster(3, { extUi: true, behaveAs: '3.7' });
   await cluster.crash((await cluster.addMember({ isLearner: true })).name);
   const page = await open(cluster.member('m1').clientUrls[0]);

@@ -154,7 +154,7 @@ it('shows a key that is written before the first status arrives', async () => {
   await page.getByRole('treeitem', { name: 'later' }).waitFor();
 });
 
-it('waits for changes only once its watch exists, and misses none in a reconnection', async () => {
+it('shows "Waiting for a change" only once it watches, and misses none when it reconnects', async () => {
   const page = await shown.open();
   const sockets: WebSocketRoute[] = [];
   const requests: string[] = [];

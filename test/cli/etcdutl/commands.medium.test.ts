@@ -112,7 +112,7 @@ describe('an unknown subcommand', () => {
     },
   );
 
-  it('leaves abbreviations as they were', async () => {
+  it('is not reported for an abbreviation of a known subcommand', async () => {
     expect((await utl('s', 's')).stderr).toContain('snapshot status requires');
     expect((await runCommand(etcdctl, ['snapshot', 's'])).stderr).toContain(
       'snapshot save expects',

@@ -26,7 +26,7 @@ async function forced(removed: 'survivor' | 'learner'): Promise<string> {
   return dataDir;
 }
 
-it.each(['survivor', 'learner'] as const)('reads it after the removal of the %s', async (who) => {
+it.each(['survivor', 'learner'] as const)("verifies, salvages and restores a forced member's data after the removal of the %s", async (who) => {
   const dataDir = await forced(who);
   expect((await utl('verify', dataDir)).code).toBe(0);
   const { losses, state } = await salvaged(dataDir);
@@ -42,7 +42,7 @@ it('rebuilds a lost backend from the WAL', async () => {
   expect(await keysAfterStart({ dataDir })).toEqual({ key: 'kept' });
 });
 
-it('does not rebuild it from a WAL in which the survivor is removed', async () => {
+it('does not rebuild the backend from a WAL in which the survivor is removed', async () => {
   const dataDir = await forced('survivor');
   rmSync(join(dataDir, DB), { recursive: true });
   await expect(keysAfterStart({ dataDir })).rejects.toThrow('It cannot be repaired');

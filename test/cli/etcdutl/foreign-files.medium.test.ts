@@ -42,7 +42,7 @@ function linkTo(target: string): string {
   return link;
 }
 
-it('a member keeps the files in and beside its directories', async () => {
+it('a member keeps unrelated files in and beside its directories', async () => {
   const [dataDir, walDir] = [newPath(), newPath()];
   const check = plant(
     ...['backup.db', 'notes.tmp', 'other.wal'].map((name) => join(walDir, name)),
@@ -58,7 +58,7 @@ it('the WAL can be in the data directory itself', async () => {
   await putAndRestart({ dataDir, walDir: dataDir });
 });
 
-it('a member writes through links', async () => {
+it('a member follows symlinks to its data and WAL directories', async () => {
   const [data, wal] = [newDirectory(), newDirectory()];
   const [dataDir, walDir] = [linkTo(data), linkTo(wal)];
   await putAndRestart({ dataDir, walDir });

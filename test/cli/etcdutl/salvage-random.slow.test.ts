@@ -152,7 +152,7 @@ it.each<Shape>([
   { compacts: false, isBehind: true, restoredKeys: 500 },
   // Enough for an index checkpoint.
   ...(CASES > 10 ? [{ compacts: false, isBehind: true, restoredKeys: 21_000 }] : []),
-])('reports all that differs: %o', { timeout: 300_000 + 2000 * CASES }, async (shape) => {
+])('salvage reports every difference that random damage causes: %o', { timeout: 300_000 + 2000 * CASES }, async (shape) => {
   const random = seededRandom(SEED);
   const { dataDir, expected } = await history(random, shape);
   // Reporting everything as lost would pass the comparison below.

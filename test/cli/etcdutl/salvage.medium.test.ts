@@ -73,7 +73,7 @@ function zero(dataDir: string, text: string | Buffer, bytes: number): void {
 }
 
 describe('a damaged value', () => {
-  it('costs its key, which does not get its older value', async () => {
+  it('is reported as a lost key, and is not replaced by an older value', async () => {
     const dataDir = await restoredAfter(fill);
     flipBit(join(dataDir, DB), CURRENT);
     const [before, path, target] = [stateOf(dataDir), newPath('out.db'), newPath()];
@@ -100,14 +100,14 @@ describe('a damaged value', () => {
     expect((await outcome(dataDir, '--keep-uncertain')).keys).toEqual({ before: '1', after: '2' });
   });
 
-  it('costs nothing if it was overwritten', async () => {
+  it('causes no loss if it was overwritten', async () => {
     const dataDir = await restoredAfter(fill);
     flipBit(join(dataDir, DB), OLD);
     const keys = { before: '1', large: CURRENT, after: '2' };
     expect(await outcome(dataDir)).toEqual({ keys, listed: [] });
   });
 
-  it('costs nothing if the WAL has every entry', async () => {
+  it('causes no loss if the WAL has every entry', async () => {
     const dataDir = newPath();
     await live(dataDir, fill);
     flipBit(join(dataDir, DB), CURRENT);
@@ -160,7 +160,7 @@ describe('a damaged table', () => {
     expect(await outcome(dataDir)).toEqual({ keys: { later: '1' }, listed });
   });
 
-  it('does not take the applied index of a restored backup for its own', async () => {
+  it('causes no unreported loss if only the tables of a restored backup remain', async () => {
     const dataDir = await restoredAfter(fill);
     const isData = (name: string): boolean => /\.(ldb|log)$/.test(name);
     const restored = [...filesIn(join(dataDir, DB))].filter(([name]) => name.endsWith('.ldb'));
@@ -238,7 +238,7 @@ describe('entries that the backend has not applied', () => {
     expect(await outcome(dataDir)).toEqual({ keys, listed: ['uncertain key after'] });
   });
 
-  it('are listed if they read a negative revision, which lost history would refuse', async () => {
+  it('make their keys uncertain if they read a negative revision and history is lost', async () => {
     const dataDir = await restoredAfter(fill);
     const key = Buffer.from('after');
     await onlyInWal(dataDir, ({ rpc }) =>

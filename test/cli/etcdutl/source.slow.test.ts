@@ -39,7 +39,7 @@ function readers(dataDir: string): string[][] {
   ];
 }
 
-it('readers change nothing', async () => {
+it('read-only commands leave the data directory unchanged', async () => {
   const dataDir = copyOf(origin);
   const before = stateOf(dataDir);
   for (const words of readers(dataDir)) {
@@ -48,7 +48,7 @@ it('readers change nothing', async () => {
   }
 });
 
-it('a reader keeps a member from starting, and rejects if the files change', async () => {
+it('an offline read keeps a member from starting, and fails if the files change', async () => {
   const dataDir = copyOf(origin);
   const source = {
     database: join(dataDir, DB),
@@ -93,7 +93,7 @@ describe.runIf(isRoot)('as root', () => {
   it.each([
     ['full', 'cat /dev/zero > "$V/filler" 2> /dev/null || true'],
     ['read-only', 'mount -o remount,ro "$V"'],
-  ])('readers work on a volume that is %s', { timeout: 120_000 }, (_, prepare) => {
+  ])('read-only commands work on a volume that is %s', { timeout: 120_000 }, (_, prepare) => {
     const volume = newDirectory();
     const commands = readers(join(volume, 'data')).map(
       // These two need no other space than at their destination.
@@ -103,7 +103,7 @@ describe.runIf(isRoot)('as root', () => {
     expect(inNamespace([...script, ...commands], volume)).toMatchObject({ status: 0 });
   });
 
-  it.each(['4k', '100k'])('verify does not call a TMPDIR of %s damage', (size) => {
+  it.each(['4k', '100k'])('verify reports a TMPDIR of %s as too small, and not as corruption', (size) => {
     const script = [
       `mount -t tmpfs -o size=${size} none "$V"`,
       `TMPDIR="$V" ${UTL} verify "${origin}"`,

@@ -30,7 +30,7 @@ describe('raft stories', () => {
     else expect(actual).toBe(text);
   });
 
-  test('are all in the table, and the table names no others', () => {
+  test("match the list in the README's table", () => {
     const table = readFileSync(new URL('README.md', folder), 'utf8');
     const cells = table.split('\n').filter((line) => line.startsWith('|'));
     const patterns = cells

@@ -64,7 +64,7 @@ describe('at a member without a leader', () => {
     expect(result).toMatchObject({ outcome: errors.contextCanceled, renewals: 0 });
   });
 
-  it('a cleanup goes ahead', async () => {
+  it('a cleanup write is still proposed after its call is cancelled', async () => {
     const result = await cancelled((at, caller, running) =>
       put(at, keepingWrites(caller), running),
     );

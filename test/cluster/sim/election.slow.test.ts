@@ -3,11 +3,11 @@
 import { expect, it } from 'vitest';
 import { outcomeOf } from './election/outcome.ts';
 
-it('fails over on a real member', async () => {
+it('the sample election fails over on a real member', async () => {
   expect(await outcomeOf('real')).toEqual({ leaders: [0, 1] });
 });
 
-it('has its planted bug found and shrunk to a schedule that the original passes', async () => {
+it('finds a bug planted in the election, and shrinks it to faults that correct code survives', async () => {
   const { seed, message, schedule: faults } = await outcomeOf('planted');
   expect(message).toMatch(/^seed \d+: w\d failed with an uncaught exception: two leaders\n/);
   expect(faults?.length).toBeOneOf([1, 2, 3]);

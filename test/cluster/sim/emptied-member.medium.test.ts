@@ -153,7 +153,7 @@ it('a power loss at any point of the recovery does no harm', async () => {
   expect(written(cluster)).toEqual(['acknowledged']);
 });
 
-it('an emptied member remembers its loss while no peer runs', async () => {
+it('an emptied member still waits for its peers after a power loss while none of them runs', async () => {
   const { cluster, lagging, emptied } = await withLaggingMember();
   restartEmpty(emptied, 'existing');
   await cluster.until(10_000);
@@ -163,7 +163,7 @@ it('an emptied member remembers its loss while no peer runs', async () => {
   expect(runningOn(emptied).replica.awaited?.members).toHaveLength(2);
 });
 
-it('at worst, two members that could serve wait for the third', async () => {
+it('an emptied member waits for the third member, even if the second has every entry', async () => {
   const { cluster, leader, followers } = await started(1);
   const [gone, emptied] = followers;
   expect(await put(cluster, leader, 'everywhere')).toHaveProperty('header');
@@ -228,7 +228,7 @@ describe('a member that has never run', () => {
   });
 });
 
-it('an emptied member that cannot dial the candidate learns of its loss from another peer', async () => {
+it('an emptied member that cannot dial the candidate learns of its lost WAL from a peer', async () => {
   const { cluster, leader, lagging, emptied } = await withLaggingMember();
   leader.boot();
   await cluster.until(1000, () => leader.running !== null);

@@ -30,7 +30,7 @@ async function failover({ cluster, leader, followers: [at] }: Started) {
 }
 
 describe('a dead leader', () => {
-  it.each([3, 5])('of %d is replaced within 250 ms and one term', async (size) => {
+  it.each([3, 5])('of %d members is replaced within 250 ms and one term', async (size) => {
     for (const seed of SEEDS) {
       const { ms, terms } = await failover(await started(seed, {}, size));
       expect(ms).toBeLessThan(250);
@@ -38,7 +38,7 @@ describe('a dead leader', () => {
     }
   });
 
-  it.each([3, 5])('of %d is replaced in one term in 20 of 20 kills under writes', async (size) => {
+  it.each([3, 5])('of %d members is replaced in one term in 20 of 20 kills under writes', async (size) => {
     const { cluster, members } = await started(1, {}, size);
     new Refusals(cluster);
     const terms: number[] = [];
@@ -74,7 +74,7 @@ describe('a dead leader', () => {
   });
 
   it.each([{ preVote: false }, { extDisableFastFailover: true }, { extBehaveAs: '3.7' }])(
-    'is waited for with %j',
+    'is not replaced early with %j',
     async (settings) => {
       const { cluster, leader, followers } = await started(1, settings);
       new Refusals(cluster);
@@ -86,7 +86,7 @@ describe('a dead leader', () => {
     },
   );
 
-  it('is waited for if a Go member could win', async () => {
+  it('is not replaced early if a Go member could win', async () => {
     const five = await started(1, {}, 5);
     const go = runningOn(five.followers[1]).replica.memberId;
     five.cluster.network.checksProposalTerms = (id) => id !== go;
@@ -103,14 +103,14 @@ describe('a dead leader', () => {
     expect((await failover(five)).ms).toBeLessThan(250);
   });
 
-  it('on a silent host is waited for', async () => {
+  it('is not replaced early if its host is silent', async () => {
     const three = await started(1);
     three.cluster.network.isSilent = true;
     expect((await failover(three)).ms).toBeGreaterThan(800);
   });
 });
 
-it.each([3, 5])('a minority of %d that is refused causes no election', async (size) => {
+it.each([3, 5])('no election starts if the leader of %d members refuses connections from a minority', async (size) => {
   const { cluster, members, leader, followers } = await started(1, {}, size);
   const term = termAt(leader);
   new Refusals(cluster).refuse(followers.slice(0, size >> 1), leader, 5000);
@@ -137,7 +137,7 @@ it.each([
   }
 });
 
-it("a replaced leader does not call its successor's lease missing", async () => {
+it('a replaced leader does not report a lease that its successor granted as missing', async () => {
   const { cluster, leader, followers } = await started(1);
   new Refusals(cluster).firewall([leader]);
   await cluster.until(300);
@@ -149,7 +149,7 @@ it("a replaced leader does not call its successor's lease missing", async () => 
   expect(responses).toMatchObject([{ ttl: 60 }, { grantedTtl: 60 }]);
 });
 
-it('a lease waits while the quorum responds without stamps, as a recovering member does', async () => {
+it("a renewal times out while heartbeat responses lack the leader's timestamp", async () => {
   const { cluster, leader } = await started(1);
   await outcomeOf(cluster, leader, ({ lease }) => lease.leaseGrant({ id: ID, ttl: 3 }));
   cluster.network.isIgnored = (message) => {

@@ -9,7 +9,7 @@ const TIMEOUT_MS = 600_000;
 const ANY_FAILURE = { mode: 'random', seed: 1, failure: /./ } as const;
 
 it.each(Object.keys(mutations).filter((rule) => !(rule in CI_MUTATIONS)))(
-  'when %s',
+  'the simulator finds the planted bug that %s',
   async (rule) => {
     console.info(`${rule}: seed ${await findBug(rule, LONG_MUTATIONS[rule] ?? ANY_FAILURE)}`);
   },

@@ -10,7 +10,7 @@ import { outcomeOf, runningOn, started } from './three-members.ts';
 
 const VALUE_BYTES = 40_000;
 
-it('a read waits for a paused client until the stall time, and only at its member', async () => {
+it('a paused client delays reads only at its own member, and only until the stall timeout', async () => {
   const { responseClasses } = limits;
   const small = responseClasses.map(([largest]) => [largest, VALUE_BYTES]);
   Object.assign(limits, { responseClasses: small });

@@ -129,7 +129,7 @@ it('a quorum serves while all other members keep their faults', {
   expect(expected.filter((name) => !seen.has(name))).toEqual([]);
 });
 
-it('aimed faults reach every rare state, and clusters survive', {
+it('targeted faults reach every rare state, and clusters survive', {
   tags: 'ci-long',
   timeout: TIMEOUT_MS,
 }, async () => {

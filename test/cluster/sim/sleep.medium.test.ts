@@ -25,7 +25,7 @@ async function pass(ms: number): Promise<void> {
   expect(cluster.failure).toBeNull();
 }
 
-describe('a leader stays', () => {
+describe('the leader does not change', () => {
   it.each([
     ['all sleep', () => running(), 60_000],
     ['one follower sleeps', () => followers().slice(0, 1), 60_000],

@@ -74,7 +74,7 @@ describe.each([800, 1300, 2000])('when every sync takes %d ms', (syncMs) => {
 });
 
 describe('when only the leader has a slow disk', () => {
-  it('it gives way once, no write at a follower fails, and the next ones are fast', async () => {
+  it('the leader steps down once, and writes at a follower all succeed quickly', async () => {
     const { cluster, leader, followers } = await started(1);
     const before = termAt(leader);
     leader.disk.syncMs = 1300;
@@ -85,7 +85,7 @@ describe('when only the leader has a slow disk', () => {
     expect(termAt(followers[0])).toBe(before + 1);
   });
 
-  it('it stays if a follower is down, because any quorum needs that disk', async () => {
+  it('the leader stays if a follower is down, because any quorum needs its disk', async () => {
     const { cluster, leader, followers } = await started(1);
     const before = termAt(leader);
     followers[1].bootstrapFlags = null;
@@ -95,7 +95,7 @@ describe('when only the leader has a slow disk', () => {
     expect(termAt(followers[0])).toBe(before);
   });
 
-  it('it gives way if its disk hangs and the others need its snapshot to commit', async () => {
+  it('the leader steps down if its disk hangs and a follower needs a snapshot', async () => {
     const { cluster, leader, followers } = await started(1, { snapshotCatchupEntries: 5 });
     const [current, lagging] = followers;
     cluster.downtimes.set(lagging, 60_000);
@@ -107,7 +107,7 @@ describe('when only the leader has a slow disk', () => {
     expect(runningOn(current).replica.isLeader).toBe(true);
   });
 
-  it('it gives way if its disk hangs and its link to one follower is down', async () => {
+  it("writes succeed if the leader's disk hangs and its link to one follower is down", async () => {
     const { cluster, leader, followers } = await started(1);
     const [near, far] = followers;
     cluster.network.change(leader.number, far.number, { isCut: true }, 60_000);
@@ -117,7 +117,7 @@ describe('when only the leader has a slow disk', () => {
   });
 
   // The worst case of giving way: the followers need the former leader's vote.
-  it('the cluster serves after giving way if the followers cannot reach each other', async () => {
+  it('the cluster resumes serving even if the followers cannot reach each other', async () => {
     const { cluster, leader, followers } = await started(1);
     const [one, other] = followers;
     cluster.network.link(one.number, other.number).isCut = true;

@@ -67,7 +67,7 @@ it('a checkpoint does not count a stall against a lease', async () => {
 });
 
 // The worst case: Go's etcd would expire it after the TTL.
-it('an abandoned lease expires late on a leader that hardly runs, but it does', async () => {
+it('an abandoned lease still expires, though late, on a leader that keeps stalling', async () => {
   const { cluster, members, leases } = await withLeases();
   let stalls = 0;
   for (; leases().length > 0 && stalls < 100; stalls++) {
@@ -92,7 +92,7 @@ it('a forwarded renewal counts while it waits for a slow leader to apply entries
   expect(leases()).toEqual([RENEWED]);
 });
 
-it('a deposed leader renews nothing after an old response has ended its overdue check', async () => {
+it('a deposed leader renews no lease after it receives a stale heartbeat response', async () => {
   const { cluster, leader, followers, ttls, keepRenewing } = await withLeases();
   const { proc, served, started, replica } = runningOn(leader);
   leader.disk.stallUntil(cluster.timeline.nowMs + 60_000);
@@ -112,7 +112,7 @@ it('a deposed leader renews nothing after an old response has ended its overdue 
   expect(ttls.filter((ttl) => typeof ttl === 'number')).toEqual([]);
 });
 
-it('an isolated leader that stays in office on a hung disk renews nothing', async () => {
+it('an isolated leader with a hung disk renews no lease, even before it steps down', async () => {
   const { cluster, leader, followers, ttls, keepRenewing } = await withLeases();
   leader.disk.stallUntil(cluster.timeline.nowMs + 60_000);
   for (const { number } of followers) {

@@ -19,7 +19,7 @@ it('a lock keeps its key and revision in JSON and in a copy', async () => {
 });
 
 it.each([1, Infinity])(
-  'a lock outlasts %d refused watches, and notices its loss',
+  'a lock stays held after %d refused watches, and notices when its key is deleted',
   async (times) => {
     await using etcd = await startEtcd();
     const lock = await etcd.client.lock('job', { ttl: 600 });
@@ -44,7 +44,7 @@ it('a lock is given up if its key can be neither watched nor read', async () => 
   await expect.poll(() => etcd.dump()).toEqual({});
 });
 
-it('a loop can delay all pairs of members', async () => {
+it('disturb() accepts every pair of members, including a member and itself', async () => {
   await using cluster = await startCluster(3);
   for (const from of cluster.names) {
     for (const to of cluster.names) cluster.disturb(from, to, { delay: 5 });
@@ -52,7 +52,7 @@ it('a loop can delay all pairs of members', async () => {
   expect(await cluster.client.put('a', '1')).toMatchObject({ revision: 2 });
 });
 
-it('a variable can hold a growing transaction', async () => {
+it('a transaction can be built step by step in a reassigned variable', async () => {
   await using etcd = await startEtcd();
   let txn = etcd.client.txn().do(op.put('a', '1')).else(op.get('a'));
   txn = txn.do(op.put('b', '2'));

@@ -57,7 +57,7 @@ it('keeps its programs and entry points', () => {
   expect(Object.keys(now.exports)).toEqual(expect.arrayContaining([...before.entryPoints]));
 });
 
-it.each(IMPORTS)('keeps %s', (expression) => {
+it.each(IMPORTS)('%s still has every released export', (expression) => {
   const released = before.exports[expression] ?? {};
   expect(released).toHaveProperty('startEtcd', 'function');
   expect(exportsOf(ROOT, expression)).toMatchObject(released);
@@ -69,7 +69,7 @@ it.each([
   `require('etcd-node/jest')`,
   `import('etcd-node/node-test')`,
   `require('etcd-node/node-test')`,
-])('keeps %s', (expression) => {
+])('%s still exports test()', (expression) => {
   expect(exportsOf(ROOT, expression)).toHaveProperty('test', 'function');
 });
 

@@ -61,7 +61,7 @@ it('reports a build that behaves or compiles differently', LONG, async ({ expect
 });
 
 it.for(Object.entries(CONTRADICTIONS))(
-  'replaces only texts on which %s and the next release disagree',
+  'patches the tests of %s only where the next release changed the same text',
   LONG,
   async ([commit, replacements], { expect }) => {
     const releases: readonly string[] = RELEASES;
@@ -77,7 +77,7 @@ it.for(Object.entries(CONTRADICTIONS))(
   },
 );
 
-it('allows only the listed failure, and only while it fails', ({ expect }) => {
+it('an exception excuses only its listed failure, and is reported if it is unused', ({ expect }) => {
   const exceptions = [{ commit: '', reason: '', tests: { a: 'reworded' } }];
   const after = (failure: string | null) => breaks([{ name: 'a', failure }], exceptions);
   const unused = 'the exception for "a" matches no failure';

@@ -104,7 +104,7 @@ function pack(name: string, cwd: string, files: readonly string[]): void {
   execFileSync('tar', [...flags, '-cJf', join(RECORDINGS, `${name}.tar.xz`), ...files], { cwd });
 }
 
-it('has the surface of every release', TIMEOUT, async () => {
+it('the recorded exports, commands and routes match the releases', TIMEOUT, async () => {
   const surface: Surface = {
     releases: RELEASES,
     bin: {},
@@ -129,7 +129,7 @@ it('has the surface of every release', TIMEOUT, async () => {
   expect(recordedSurface()).toEqual(surface);
 });
 
-it('has the declarations of 50064bc', TIMEOUT, async () => {
+it('the recorded type declarations match those of 50064bc', TIMEOUT, async () => {
   const release = await builtRelease('50064bc');
   const declarations = readdirSync(join(release, 'dist/esm'), { recursive: true })
     .map((path) => `dist/esm/${path}`)
@@ -155,7 +155,7 @@ async function recordData(): Promise<void> {
   pack('data', work, readdirSync(work));
 }
 
-it('has data directories that their releases read as recorded', TIMEOUT, async () => {
+it('each release reads the expected data from its recorded data directory', TIMEOUT, async () => {
   if (IS_UPDATE) await recordData();
   for (const commit of WITH_DATA) {
     const { dataDir, digest } = await recordedData(commit);

@@ -75,7 +75,7 @@ it('runs the slow tests of the newest release', () => {
 });
 
 it.for(RUN_PARTS)(
-  'keeps the $part of $commit',
+  'passes the tests of the $part of $commit',
   { timeout: 1_200_000 },
   async ({ commit, files, tests }) => {
     await using project = await projectOf(commit);

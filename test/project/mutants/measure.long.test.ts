@@ -43,7 +43,7 @@ async function measured(tests: string, changes: string[], more: Partial<Measurem
   return { code, lines };
 }
 
-it('tells caught mutants from timeouts, survivors and unreached ones, and fails on those', async () => {
+it('classifies mutants as caught, timed out, survived or unreached, and fails on the last two', async () => {
   const changes = ['n > 10 -> true', 'n-- -> n++', 'n > 10 -> n >= 10', `'text' -> ""`];
   const { code, lines } = await measured(TESTS, changes);
   expect(lines.slice(1, 5).map((line) => line.slice(0, 11).trim())).toEqual([
@@ -64,7 +64,7 @@ it('tells caught mutants from timeouts, survivors and unreached ones, and fails 
   ]);
 });
 
-it('refuses to judge by tests that fail without a mutant', async () => {
+it('refuses to run if a test fails without a mutant', async () => {
   const broken = `${TESTS} it('is broken', () => expect(1).toBe(2));`;
   await expect(measured(broken, ['n > 10 -> true'])).rejects.toThrow(
     'src/a.test.ts fails without a mutant: is broken',

@@ -188,7 +188,7 @@ describe.each(TRANSPORTS.map((one) => [one.name, one] as const))(
 describe.each(TRANSPORTS.filter(({ api, isHttp2 }) => api === 'gateway' && !isHttp2))(
   'over $name, a client that closes its side',
   (transport) => {
-    it('cancels a call that waits, and is told so', async () => {
+    it('cancels its pending call, and receives status 499', async () => {
       const name = btoa(transport.name);
       const holder = (await member.client(transport).connect()).rpc(Lock.Lock, {
         name,

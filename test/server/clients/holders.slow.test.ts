@@ -75,7 +75,7 @@ const CASES = (Object.keys(HOLDER_KINDS) as (keyof typeof HOLDER_KINDS)[]).flatM
   ),
 );
 
-it.each(CASES)('$count × $kind over $over, $state', async ({ kind, over, state, count }) => {
+it.each(CASES)('$count × $kind over $over, $state, delay only calls that need the same budget', async ({ kind, over, state, count }) => {
   const clients: Client[] = [];
   onTestFinished(() => clients.forEach((client) => void client.close()));
   const connect = (name: string): Promise<Client> => {

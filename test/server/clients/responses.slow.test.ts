@@ -111,7 +111,7 @@ const counted = async (member: Member) =>
 const pass = (ms: number) => laterFor(responseMemory, ms, () => responseMemory.tick());
 
 describe('a large read', () => {
-  on(listing, 'waits for room, and holds nothing meanwhile', async ({ connect }) => {
+  on(listing, 'waits for the response budget, and uses none meanwhile', async ({ connect }) => {
     const free = fill(LISTS);
     const filled = responseMemory.bytes;
     const [stays, leaves] = [await connect(), await connect()];
@@ -142,7 +142,7 @@ describe('a large read', () => {
     free();
   });
 
-  on(grpc, 'waits in each of its forms', async ({ connect }) => {
+  on(grpc, 'waits whether it is sorted, filtered, streamed or in a transaction', async ({ connect }) => {
     const free = fill(LISTS);
     const client = await connect();
     const points = Array.from({ length: 7 }, (_, i) => ({
@@ -171,7 +171,7 @@ describe('a large read', () => {
 describe('with real readers', () => {
   alone(
     grpc,
-    'a list beyond every budget holds up nobody, even on its connection',
+    'a list larger than every budget blocks no other call, even on its connection',
     async ({ member, connect, transport }) => {
       for (let i = 0; i < 40; i++) await member.put(transport, `large/${i}`, 'v'.repeat(1e6));
       const [lister, other] = [await connect(), await connect()];
@@ -253,7 +253,7 @@ describe('a write that returns pairs', () => {
   });
 });
 
-describe('while others fill every class', () => {
+describe('while other clients fill every response budget', () => {
   on(unary, 'a conditional update of a large value is served', async ({ connect }) => {
     const free = fill(SMALL, VALUES, LISTS, HUGE);
     const success = [{ request_put: { key: 'aw==' } }];
@@ -472,7 +472,7 @@ describe('a client that has stopped reading', () => {
   });
 });
 
-it('grpc-proxy lets reads and events wait too', async () => {
+it('grpc-proxy delays reads and events while its response budget is full', async () => {
   // In a process of its own, so that only the proxy is short of memory.
   const server = await testServer();
   await server.spawn().ready();

@@ -7,7 +7,7 @@ import { Messages, mutate } from './messages.ts';
 
 const messages = new Messages(fileURLToPath(new URL('../../..', import.meta.url)));
 
-describe('messages', () => {
+describe('fuzzed messages', () => {
   it('are the same for the same seed', () => {
     const make = (seed: number): string => {
       const random = new Prng(seed);
@@ -19,7 +19,7 @@ describe('messages', () => {
     expect(make(7)).not.toBe(make(8));
   });
 
-  it('can be decoded by another library when nothing about them is odd', () => {
+  it('can be decoded by another library if generated without anomalies', () => {
     const random = new Prng(1);
     for (const { path, request } of messages.methods) {
       const [, service = '', name = ''] = /\.(\w+)\/(\w+)$/.exec(path) ?? [];
@@ -29,13 +29,13 @@ describe('messages', () => {
     expect(messages.methods.length).toBeGreaterThan(30);
   });
 
-  it('are JSON when nothing about them is odd', () => {
+  it('are valid JSON if generated without anomalies', () => {
     const random = new Prng(2);
     for (const { request } of messages.routes) JSON.parse(messages.json(random, request, 0));
     expect(messages.routes.length).toBeGreaterThan(30);
   });
 
-  it('leave out what would rightly end the service', () => {
+  it('omit methods that would disable the service, such as MemberRemove', () => {
     const paths = messages.methods.map(({ path }) => path);
     expect(paths).not.toContain('/etcdserverpb.Cluster/MemberRemove');
     expect(paths).not.toContain('/etcdserverpb.Auth/AuthEnable');

@@ -69,17 +69,17 @@ async function expectWithinBudgets(
   expect(grown).toBeLessThan(FACTOR * counted + FIXED_BYTES);
 }
 
-it.for(Object.entries(KINDS))('%s pin only what the budgets count', async ([, kind]) => {
+it.for(Object.entries(KINDS))('%s retain only memory that the budgets count', async ([, kind]) => {
   const { targets } = await startMembers();
   await expectWithinBudgets(targets, [kind], STEPS);
 });
 
-it('a mix of all kinds pins only what the budgets count', async () => {
+it('a mix of all workloads retains only memory that the budgets count', async () => {
   const { targets } = await startMembers();
   await expectWithinBudgets(targets, Object.values(KINDS), 5 * STEPS);
 });
 
-it('a member with a data directory pins only what the budgets count', async () => {
+it('a member with a data directory retains only memory that the budgets count', async () => {
   const dataDir = mkdtempSync(join(tmpdir(), 'etcd-retention-'));
   onTestFinished(() => rmSync(dataDir, { recursive: true }));
   const member = await startEtcd({ dataDir, enableV2: true, unsafeNoFsync: true });

@@ -110,7 +110,7 @@ const HOLDERS: Record<string, (values: Values) => Promise<Values> | Values> = {
     }),
 };
 
-it.for(Object.entries(HOLDERS))('%s pins little more than it holds', async ([, keep]) => {
+it.for(Object.entries(HOLDERS))('%s retains little more memory than the bytes that it stores', async ([, keep]) => {
   const random = seededRandom(SEED);
   const values = Array.from({ length: 200 }, (_, i) => Buffer.alloc(valueSize(random, i), i));
   const kept = await keep(values.map(withinChunk));

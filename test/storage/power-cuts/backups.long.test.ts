@@ -41,7 +41,7 @@ async function restorable(hash: number): Promise<string[]> {
 }
 
 onEachFileSystem(() => {
-  it('a scheduled backup that replaces the only earlier one', async () => {
+  it('a power cut while a scheduled backup replaces the last one leaves a valid backup', async () => {
     const { node, keys, hash } = await filled();
     await node.etcd.close();
     const dir = `--ext-backup-dir=${volume.path}/backups`;
@@ -64,7 +64,7 @@ onEachFileSystem(() => {
     });
   });
 
-  it('snapshot save', async () => {
+  it('a power cut during snapshot save leaves a valid snapshot or none', async () => {
     const { hash, save } = await filled();
     await sweep({
       command: [...save, `${volume.path}/backups/saved.db`],
@@ -80,7 +80,7 @@ onEachFileSystem(() => {
     });
   });
 
-  it('snapshot restore', async () => {
+  it('a power cut during snapshot restore never leaves partial data that a member serves', async () => {
     const { node, keys, save } = await filled();
     const file = join(root, 'saved.db');
     await volume.run(...save, file);

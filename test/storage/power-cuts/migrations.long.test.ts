@@ -35,7 +35,7 @@ async function writtenBy(command: readonly string[]) {
 }
 
 onEachFileSystem(() => {
-  it.each(['bc62f5b', '50064bc'])('the migration of a directory of %s', async (commit) => {
+  it.each(['bc62f5b', '50064bc'])('survives a power cut while migrating a directory of %s', async (commit) => {
     const { node, template, isWhole } = await writtenBy(
       program('etcd', await builtRelease(commit)),
     );
@@ -56,7 +56,7 @@ onEachFileSystem(() => {
     });
   });
 
-  it("the takeover of a directory of Go's etcd", async () => {
+  it("survives a power cut while taking over a directory of Go's etcd", async () => {
     const { node, template, isWhole } = await writtenBy(await goEtcd());
     const begun = 'taking over the data directory';
     await sweep({
@@ -75,7 +75,7 @@ onEachFileSystem(() => {
     });
   });
 
-  it("the conversion for Go's etcd", async () => {
+  it('survives a power cut during migrate --to-etcd', async () => {
     const { node, template, isWhole } = await writtenBy(program('etcd'));
     const command = [...program('etcdutl'), 'migrate', '--to-etcd', volume.dataDir];
     await sweep({

@@ -19,7 +19,7 @@ onEachFileSystem(() => {
   });
 
   // Both targets are mounts of this test, so a broken guard could harm nothing else.
-  it('refuses any file system but that of its image', async () => {
+  it("refuses to cut the power of any file system but the test's own image", async () => {
     const other = join(volume.path, 'other');
     await volume.run('mount', '--mkdir', '-t', 'tmpfs', 'none', other);
     for (const [setting, target, reason] of [

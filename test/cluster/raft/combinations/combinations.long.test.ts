@@ -65,7 +65,7 @@ describe.each([false, true])('with refusals: %s, a working majority commits', LI
 });
 
 it.each([3, 5])(
-  'without pre-vote, %d voters are stuck where etcd-io/raft is',
+  'without pre-vote, %d voters fail to commit only in cases where etcd-io/raft does',
   LIMIT,
   async (members) => {
     const cases = casesOf({ members, preVote: false });
@@ -82,7 +82,7 @@ it.each<Shape>([
   { members: 3, preVote: true, refuses: true },
   { members: 3, preVote: true, last: 'lagging' },
   { members: 3, preVote: false, last: 'lagging' },
-])('%j recovers from every case, however long it lasted', LIMIT, (shape) => {
+])('%j recovers from every fault combination, whether short or long', LIMIT, (shape) => {
   const cases = everyCase(shape).filter(({ healths, cuts }) => {
     const dead = healths.flatMap((health, i) => (health === 'dead' ? String(i + 1) : []));
     // A cut makes no difference to a dead member.

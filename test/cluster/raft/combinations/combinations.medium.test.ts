@@ -34,7 +34,7 @@ describe('a working majority commits', { timeout: 120_000 }, () => {
     expect(stuck(sampledCases(shape, 40)).map(nameOf)).toEqual([]);
   });
 
-  it('although a hung follower keeps a healthy leader in office', () => {
+  it('although a hung follower keeps a partly cut off leader from stepping down', () => {
     const healths = ['healthy', 'hung', 'healthy', 'healthy', 'healthy'] as const;
     expect(stuck([{ members: 5, preVote, healths, cuts: ['1>4', '1>5'] }])).toEqual([]);
   });
@@ -47,7 +47,7 @@ it.each<[Case['healths']]>([
   [['healthy', 'hung', 'hung']],
   [['healthy', 'hung', 'dead']],
   [['hung', 'healthy']],
-])('%j is stuck, and keeps its leader, since no other could commit', (healths) => {
+])('%j cannot commit, and keeps its leader because no other leader could', (healths) => {
   const one = { members: healths.length, preVote, healths, cuts: [] };
   expect(stuck([one])).toEqual([one]);
   const group = new Group(one, 1);

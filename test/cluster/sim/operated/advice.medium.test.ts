@@ -50,7 +50,7 @@ describe('the warning that a member is a cluster of its own', () => {
     await checkServing(site, site.members);
   }
 
-  it('comes from members that ran alone and then got a list of three, until they join', async () => {
+  it('is logged by members that ran alone and now list three members, until they join', async () => {
     const site = new Site(1);
     const three = site.machines.slice(0, 3);
     for (const machine of three) {

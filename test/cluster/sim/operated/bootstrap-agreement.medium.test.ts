@@ -101,7 +101,7 @@ it('an emptied initial member forms no quorum with one that has never seen it ru
   await checkServing(site, site.members);
 });
 
-it('the loss of all disks bootstraps a cluster that an old disk cannot take part in', async () => {
+it('after the loss of all disks, a member on an old disk cannot vote in the new cluster', async () => {
   const { site, clusterIds, a, b, c } = await running();
   await site.empty(a, b, c);
   site.acknowledged.clear();

@@ -49,7 +49,7 @@ describe('the member from which a cluster grew loses its disk', () => {
     expect(stopped(site)).toEqual([a.name]);
   });
 
-  it('and only reports a peer that has no quorum', async () => {
+  it('and logs the conflict but keeps running if its only peer has no quorum', async () => {
     const { site, a, b } = await running(grow, 2);
     await site.empty(a);
     site.start(a);
@@ -58,7 +58,7 @@ describe('the member from which a cluster grew loses its disk', () => {
   });
 });
 
-it('a forced member does not stop for a leader that it has removed', async () => {
+it('a member with --force-new-cluster keeps serving beside the members that it removed', async () => {
   const { site, a } = await running();
   await MISTAKES['forced beside the others'](site, a);
   await STARTS['after an election'](site, [a]);
@@ -67,7 +67,7 @@ it('a forced member does not stop for a leader that it has removed', async () =>
   expect(stopped(site)).toEqual([]);
 });
 
-it('one of two voters recovers, although the leader has revealed its loss', async () => {
+it('an emptied member of two recovers after the leader reveals that it lost entries', async () => {
   const { site } = await running(bootstrapTogether, 2, { electionTimeout: 5000 });
   const [follower] = site.others(must(site.leader, 'there is a leader')) as [Machine];
   await MISTAKES['emptied, with the state existing'](site, follower);
@@ -146,7 +146,7 @@ describe('a member that is restored alone', () => {
 });
 
 describe('members that are restored from different backups', () => {
-  it.each([false, true])('all say so, and none stops (writes: %s)', async (isBusy) => {
+  it.each([false, true])('all report the difference, and keep serving (writes: %s)', async (isBusy) => {
     const { site } = await running();
     await restoreApart(site, [0, 1, 1]);
     site.isBusy = isBusy;
@@ -157,7 +157,7 @@ describe('members that are restored from different backups', () => {
     expect(stopped(site)).toEqual([]);
   });
 
-  it('lose the odd one when a quorum has started, and it replaces itself', async () => {
+  it('converge once a quorum agrees, because the differing member replaces itself', async () => {
     const { site, a, b, c, hasLogged } = await running();
     await restoreApart(site, [0, 1, 0]);
     site.addExtJoin(a);
@@ -206,7 +206,7 @@ describe('an ordinary restart', () => {
   it.each([
     ['at the current revision', 'k0', 0],
     ['in progress, with no key left', { prefix: '' }, 20_000],
-  ])('is confirmed after a compaction %s', async (_, target, compactionSleepInterval) => {
+  ])('passes the data check after a compaction %s', async (_, target, compactionSleepInterval) => {
     const { site, a, b, hasLogged } = await running(bootstrapTogether, 3, {
       compactionSleepInterval,
     });
@@ -237,7 +237,7 @@ describe('an ordinary restart', () => {
     expect(asked).toHaveBeenCalledTimes(2);
   });
 
-  it('does not take a peer that lags for one that differs', async () => {
+  it('does not report a lagging peer as having different data', async () => {
     const { site, a, b, c, hasLogged } = await running();
     await PROCEDURES['move the leader'](site, b);
     site.network.isIgnored = ({ to, type }) => to === c.memberId && type === 'app';

@@ -54,11 +54,11 @@ async function besideGo(size = 3, settings: Partial<Settings> = {}, bootstrap = 
 const gapsOf = (hashes: readonly Hash[]): number[] =>
   hashes.slice(1).map(({ atMs }, i) => atMs - must(hashes[i], 'the one before').atMs);
 
-describe('without a reason, no Go member is asked for a hash', () => {
+describe('without a sign of divergence, no Go member is asked for a hash', () => {
   it.each([
     ['rows', {}],
     ['bytes', { quickHashRowsMax: 100_000, quickHashBytesMax: 100 }],
-  ])('after a restart with many %s, which the member says once', async (_, sizes) => {
+  ])('after a restart with many %s, and the skipped check is logged once', async (_, sizes) => {
     const { site, a, info, hashes } = await besideGo();
     Object.assign(limits, sizes);
     await PROCEDURES['restart one'](site, a);
@@ -129,7 +129,7 @@ it('a large store is still compared with the members that run etcd-node', async 
   expect([hashes, hasLogged(CONFIRMED)]).toEqual([[], true]);
 });
 
-describe('with a reason', () => {
+describe('when the data may have diverged', () => {
   /** `a` is an initial member that has not started yet. */
   async function lateInitialMember(size: number) {
     const withoutFirst = async (site: Site): Promise<void> => {
@@ -162,7 +162,7 @@ describe('with a reason', () => {
     expect([hashes.map(({ at }) => at), hasLogged(CONFIRMED)]).toEqual([[b], true]);
   });
 
-  it('attempts that fail take turns, with a growing pause, and end', async () => {
+  it('failed hash requests alternate between peers, back off, and stop after ten attempts', async () => {
     const { site, a, b, c, hashes } = await lateInitialMember(3);
     for (const at of [b, c]) {
       vi.spyOn(apiOf(site, at), 'hashKv').mockImplementation(() => {
@@ -239,7 +239,7 @@ describe('with a reason', () => {
 describe.each([
   ['was bootstrapped together', bootstrapTogether],
   ['has grown from it', grow],
-])('in a cluster that %s, no member differs in silence', (_, bootstrap) => {
+])('in a cluster that %s, a member with different data is detected', (_, bootstrap) => {
   const cases = (
     ['emptied', 'emptied, with the state existing', 'restored alone'] as const
   ).flatMap((mistake) =>

@@ -64,7 +64,7 @@ const SETS = [1, 2, 3, 5].flatMap((size) =>
     .filter(({ leaders, followers }) => leaders + followers > 0),
 );
 
-describe.each([false, true])('the cluster serves or names its cure (--ext-join: %s)', (joins) => {
+describe.each([false, true])('the cluster serves or logs how to recover (--ext-join: %s)', (joins) => {
   it.each(SETS.filter(({ size }) => !joins || size === 3))(
     'after a revert of $leaders leader and $followers followers of $size members',
     async ({ size, leaders, followers }) => {

@@ -30,7 +30,7 @@ function neighbour(site: Site, peerUrls: readonly string[]) {
 
 const elsewhere = (n: number): string => `http://10.0.1.${n}:2380`;
 
-describe('a founder that a quorum of another cluster dials for a member of its name', () => {
+describe("an initial member that another cluster's quorum dials as its member of that name", () => {
   async function dialed(urlOf: (machine: Machine) => string) {
     const { site, a } = await running((empty, size) => {
       empty.mayBootstrap = true;
@@ -86,7 +86,7 @@ it('a member with other data stops again if its marker file is deleted', async (
   expect(await files(a)).toContain('diverged');
 });
 
-it('a new member is not taken for bootstrapped because its namesake has run', async () => {
+it('a new member starts although a member of that name has run in another cluster', async () => {
   const { site, a, b, c } = await running(async (empty) => {
     empty.members = empty.machines.slice(0, 3);
     for (const machine of empty.members) empty.configure(machine, 'new');
@@ -119,7 +119,7 @@ it('the successor at the address of a removed member keeps running', async () =>
   expect(a.proc === proc).toBe(true);
 });
 
-it('the leftover of a restore does not stop a member that has its data', async () => {
+it('a leftover member.restoring directory does not stop a member that has its data', async () => {
   const { site, a } = await running();
   await site.stop(a);
   await a.disk.contents.files.makeDir('data/member.restoring');
