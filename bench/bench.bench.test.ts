@@ -247,7 +247,10 @@ it.each([
   ['longestMs', [[121, 100]], false],
   ['cpuMs', [[121, 100]], false],
   ['cpuMs', [], false],
-])('the neighbour benchmark checks its goal for %s against the rounds %j', (figure, rounds, passed) => {
-  const at = NEIGHBOUR.lines?.findIndex((line) => line.figure === figure) ?? -1;
-  expect(goalsOf(NEIGHBOUR, resultOf(figure, rounds))[at]?.passed).toBe(passed);
-});
+])(
+  'the neighbour benchmark checks its goal for %s against the rounds %j',
+  (figure, rounds, passed) => {
+    const at = NEIGHBOUR.lines?.findIndex((line) => line.figure === figure) ?? -1;
+    expect(goalsOf(NEIGHBOUR, resultOf(figure, rounds))[at]?.passed).toBe(passed);
+  },
+);

@@ -211,16 +211,19 @@ describe('random messages of every type', () => {
     expect(codecs.length).toBeGreaterThan(110);
   });
 
-  it.each(codecs.map((codec) => [codec.name, codec] as const))('of %s decode and re-encode to the same bytes', (_name, codec) => {
-    const prng = new Prng(codec.name.length * 1000 + codec.type.fieldsArray.length);
-    for (let i = 0; i < 30; i++) {
-      const message = randomMessage(codec.type, prng, 0);
-      const bytes = bytesOf(codec.type, message);
-      const ours = decode(codec.decode, bytes);
-      expectSame(codec, ours, message, codec.name);
-      expect(Buffer.from(encode(codec.encode, ours)).toString('hex')).toBe(bytes.toString('hex'));
-    }
-  });
+  it.each(codecs.map((codec) => [codec.name, codec] as const))(
+    'of %s decode and re-encode to the same bytes',
+    (_name, codec) => {
+      const prng = new Prng(codec.name.length * 1000 + codec.type.fieldsArray.length);
+      for (let i = 0; i < 30; i++) {
+        const message = randomMessage(codec.type, prng, 0);
+        const bytes = bytesOf(codec.type, message);
+        const ours = decode(codec.decode, bytes);
+        expectSame(codec, ours, message, codec.name);
+        expect(Buffer.from(encode(codec.encode, ours)).toString('hex')).toBe(bytes.toString('hex'));
+      }
+    },
+  );
 });
 
 describe('non-canonical bytes', () => {

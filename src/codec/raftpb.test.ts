@@ -179,9 +179,12 @@ describe('messages', () => {
     { ...envelope, type: 'read-index-resp', term: 3, index: 9, context },
   ];
 
-  test.each(all.map((message) => [message.type, message] as const))('of type %s round-trip', (_, message) => {
-    expect(decodeMessage(encodeMessage(message))).toEqual(message);
-  });
+  test.each(all.map((message) => [message.type, message] as const))(
+    'of type %s round-trip',
+    (_, message) => {
+      expect(decodeMessage(encodeMessage(message))).toEqual(message);
+    },
+  );
 
   // Captured from 3.4.23, which writes every field, and an empty snapshot with them.
   const tail = '4a0a 1208 0a02 2800 1000 1800 5000 5800';

@@ -315,18 +315,21 @@ describe('a request is rejected with the message of grpc-go', () => {
       Code.UNIMPLEMENTED,
       'grpc: Decompressor is not installed for grpc-encoding "foo"',
     ],
-  ] as [[string, string][], number, Code, string][])('for the headers %j', async (fields, status, code, text) => {
-    const peer = await Http2Peer.greeted();
-    peer.send(request(1, fields, END_BOTH));
-    expect(peer.headers(await peer.frame(FrameType.HEADERS, 1, Flag.END_STREAM))).toEqual({
-      ':status': String(status),
-      'content-type': 'application/grpc',
-      'grpc-status': String(code),
-      'grpc-message': text,
-    });
-    expect(peer.calls).toEqual([]);
-    expect(peer.find(FrameType.RST_STREAM, 1)).toBeUndefined();
-  });
+  ] as [[string, string][], number, Code, string][])(
+    'for the headers %j',
+    async (fields, status, code, text) => {
+      const peer = await Http2Peer.greeted();
+      peer.send(request(1, fields, END_BOTH));
+      expect(peer.headers(await peer.frame(FrameType.HEADERS, 1, Flag.END_STREAM))).toEqual({
+        ':status': String(status),
+        'content-type': 'application/grpc',
+        'grpc-status': String(code),
+        'grpc-message': text,
+      });
+      expect(peer.calls).toEqual([]);
+      expect(peer.find(FrameType.RST_STREAM, 1)).toBeUndefined();
+    },
+  );
 
   const BYTES_MAX = 1000;
   const packed = (bytes: number): Buffer => grpcMessage(gzipSync(zeros(bytes)), 1);

@@ -574,12 +574,15 @@ describe('a peer is reported as unreachable by the time it no longer counts as c
     return { a, b, socket: response.socket as Socket, state };
   }
 
-  it.each(['destroy', 'resetAndDestroy'] as const)('when a read finds the socket closed by %s', async (close) => {
-    const { a, b, socket, state } = await stream();
-    socket[close]();
-    await eventually(() => !a.transport.checksProposalTerms(b.id));
-    expect(state()).toEqual([false, [b.id]]);
-  });
+  it.each(['destroy', 'resetAndDestroy'] as const)(
+    'when a read finds the socket closed by %s',
+    async (close) => {
+      const { a, b, socket, state } = await stream();
+      socket[close]();
+      await eventually(() => !a.transport.checksProposalTerms(b.id));
+      expect(state()).toEqual([false, [b.id]]);
+    },
+  );
 
   it('when a write fails in the same turn', async () => {
     const { a, b, socket, state } = await stream();

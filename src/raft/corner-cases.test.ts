@@ -308,22 +308,25 @@ describe('a leader', () => {
     expect(raft.requestRead(context)).toBe(false);
   });
 
-  test.each(['postponed', 'unconfirmed', 'confirmed'])('drops %s reads when its term ends', (kind) => {
-    const raft = kind === 'postponed' ? elected() : leader();
-    raft.requestRead(context);
-    const count = { context: Uint8Array.of(1, 0, 0, 0, 0, 0, 0, 0) };
-    if (kind === 'confirmed') hear(raft, 'heartbeat-resp', count);
-    hear(raft, 'heartbeat', { term: 3 });
-    expect(raft.status().readsPending).toBe(0);
-    raft.campaign();
-    drain(raft);
-    hear(raft, 'vote-resp');
-    drain(raft);
-    hear(raft, 'app-resp', { index: raft.lastIndex });
-    drain(raft);
-    raft.requestRead(context);
-    expect(raft.takeReady().send[0]).toMatchObject({ type: 'heartbeat', ...count });
-  });
+  test.each(['postponed', 'unconfirmed', 'confirmed'])(
+    'drops %s reads when its term ends',
+    (kind) => {
+      const raft = kind === 'postponed' ? elected() : leader();
+      raft.requestRead(context);
+      const count = { context: Uint8Array.of(1, 0, 0, 0, 0, 0, 0, 0) };
+      if (kind === 'confirmed') hear(raft, 'heartbeat-resp', count);
+      hear(raft, 'heartbeat', { term: 3 });
+      expect(raft.status().readsPending).toBe(0);
+      raft.campaign();
+      drain(raft);
+      hear(raft, 'vote-resp');
+      drain(raft);
+      hear(raft, 'app-resp', { index: raft.lastIndex });
+      drain(raft);
+      raft.requestRead(context);
+      expect(raft.takeReady().send[0]).toMatchObject({ type: 'heartbeat', ...count });
+    },
+  );
 
   test('starts its own match index at its last durable entry', () => {
     const raft = follower();
@@ -736,10 +739,13 @@ describe('a follower whose leader seems dead', () => {
     [THREE, 2, 1, 'pre-vote-resp', 'follower'],
     [THREE, 1, 1, 'pre-vote', 'pre-candidate'],
     [ONE, 0, 0, 'pre-vote', 'pre-candidate'],
-  ])('responds to a pre-vote of member %d (index %d, term %d) with a %s, and is then a %s', (from, index, logTerm, type, state) => {
-    const { raft, askedBy } = orphan();
-    expect([askedBy(from, index, logTerm), raft.state]).toEqual([[type], state]);
-  });
+  ])(
+    'responds to a pre-vote of member %d (index %d, term %d) with a %s, and is then a %s',
+    (from, index, logTerm, type, state) => {
+      const { raft, askedBy } = orphan();
+      expect([askedBy(from, index, logTerm), raft.state]).toEqual([[type], state]);
+    },
+  );
 
   test("grants pre-votes to only one candidate until the leader's lease would have expired", () => {
     const { raft, askedBy } = orphan();

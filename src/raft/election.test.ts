@@ -92,16 +92,19 @@ describe('vote counting', () => {
     [7, 3, 0, 'leader'],
     [7, 2, 3, 'candidate'],
     [7, 0, 4, 'follower'],
-  ])('with %i voters, %i grants and %i rejections leaves the member a %s', (size, granted, rejected, state) => {
-    const raft = memberOne(size);
-    raft.campaign();
-    const asked = settle(raft).filter((message) => message.type === 'vote');
-    expect(asked.map((message) => message.to)).toEqual(voters(size).slice(1));
-    const others = voters(size).slice(1);
-    for (const id of others.slice(0, granted)) raft.step(voteOf(id, 2));
-    for (const id of others.slice(granted, granted + rejected)) raft.step(voteOf(id, 2, true));
-    expect([raft.state, raft.term]).toEqual([state, 2]);
-  });
+  ])(
+    'with %i voters, %i grants and %i rejections leaves the member a %s',
+    (size, granted, rejected, state) => {
+      const raft = memberOne(size);
+      raft.campaign();
+      const asked = settle(raft).filter((message) => message.type === 'vote');
+      expect(asked.map((message) => message.to)).toEqual(voters(size).slice(1));
+      const others = voters(size).slice(1);
+      for (const id of others.slice(0, granted)) raft.step(voteOf(id, 2));
+      for (const id of others.slice(granted, granted + rejected)) raft.step(voteOf(id, 2, true));
+      expect([raft.state, raft.term]).toEqual([state, 2]);
+    },
+  );
 
   test('counts only the first response of each voter', () => {
     const raft = memberOne(5);

@@ -52,13 +52,16 @@ describe('probe', () => {
     [10, 9, 1, true, 4],
     [10, 8, 6, false, 10],
     [4, 3, 0, true, 4],
-  ])('moves next back from %i on a rejection of index %i with hint %i, unless it is stale', (next, rejected, hint, moved, after) => {
-    const progress = probing(3, next);
-    sent(progress, 1);
-    expect(maybeDecrease(progress, rejected, hint)).toBe(moved);
-    expect(progress.next).toBe(after);
-    expect(isPaused(progress)).toBe(!moved);
-  });
+  ])(
+    'moves next back from %i on a rejection of index %i with hint %i, unless it is stale',
+    (next, rejected, hint, moved, after) => {
+      const progress = probing(3, next);
+      sent(progress, 1);
+      expect(maybeDecrease(progress, rejected, hint)).toBe(moved);
+      expect(progress.next).toBe(after);
+      expect(isPaused(progress)).toBe(!moved);
+    },
+  );
 });
 
 describe('replicate', () => {

@@ -134,7 +134,10 @@ describe('jointVote', () => {
     ['only the new half for', ids(1, 2, 3), ids(4, 5, 6), [yes(1), yes(2)], 'pending'],
     ['the old half against', ids(1, 2, 3), ids(4, 5), [yes(1), yes(2), no(4)], 'lost'],
     ['the new half against', ids(1, 2), ids(3, 4), [no(1)], 'lost'],
-  ] as const)('returns won, lost or pending given %s', (_name, incoming, outgoing, votes, expected) => {
-    expect(jointVote(incoming, outgoing, new Map(votes))).toBe(expected);
-  });
+  ] as const)(
+    'returns won, lost or pending given %s',
+    (_name, incoming, outgoing, votes, expected) => {
+      expect(jointVote(incoming, outgoing, new Map(votes))).toBe(expected);
+    },
+  );
 });

@@ -41,11 +41,14 @@ describe('maybeAppend', () => {
     [[1, 1, 2], 0, 0, [], 0, [1, 1, 2]],
     [[], 0, 0, [1], 1, [1]],
     [[1, 2, 2, 2], 1, 1, [3], 2, [1, 3]],
-  ])('appends to the log %j only if index %i has term %i (new terms: %j)', (before, index, term, added, matched, after) => {
-    const log = logOf(before);
-    expect(log.maybeAppend(index, term, entries(index + 1, added))).toBe(matched);
-    expect(terms(log)).toEqual(after);
-  });
+  ])(
+    'appends to the log %j only if index %i has term %i (new terms: %j)',
+    (before, index, term, added, matched, after) => {
+      const log = logOf(before);
+      expect(log.maybeAppend(index, term, entries(index + 1, added))).toBe(matched);
+      expect(terms(log)).toEqual(after);
+    },
+  );
 
   test('throws instead of overwriting committed entries', () => {
     expect(() => logOf([1, 1, 2], 3).maybeAppend(2, 1, entries(3, [3]))).toThrow('committed');
@@ -64,9 +67,12 @@ describe('findConflictByTerm', () => {
     [[1, 1], 2, 1, { index: 2, term: 1 }],
     [[2, 2], 2, 1, { index: 0, term: 0 }],
     [[1, 1], 5, 1, { index: 5, term: 0 }],
-  ])('searches the log %j back from index %i for a term of at most %i', (before, index, term, expected) => {
-    expect(logOf(before).findConflictByTerm(index, term)).toEqual(expected);
-  });
+  ])(
+    'searches the log %j back from index %i for a term of at most %i',
+    (before, index, term, expected) => {
+      expect(logOf(before).findConflictByTerm(index, term)).toEqual(expected);
+    },
+  );
 
   test('stops at compacted entries', () => {
     const log = logOf([5, 5], 0, { index: 10, term: 4 });

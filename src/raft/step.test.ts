@@ -85,14 +85,17 @@ describe('votes', () => {
     ['voted for another member in an earlier term', { vote: THREE }, 6, same, 'yes'],
     ['a later term but a shorter log', {}, 6, shorter, 'no'],
     ['an earlier term', {}, 4, longer, 'silence'],
-  ] as const)('are decided by term, log and earlier vote: %s', (_name, options, term, log, expected) => {
-    const raft = memberOne(options);
-    raft.step(request('vote', term, log));
-    const [answer] = answers(raft);
-    if (expected === 'silence') expect(answer).toBeUndefined();
-    else expect(answer).toMatchObject({ type: 'vote-resp', term, reject: expected === 'no' });
-    expect(raft.vote === TWO).toBe(expected === 'yes');
-  });
+  ] as const)(
+    'are decided by term, log and earlier vote: %s',
+    (_name, options, term, log, expected) => {
+      const raft = memberOne(options);
+      raft.step(request('vote', term, log));
+      const [answer] = answers(raft);
+      if (expected === 'silence') expect(answer).toBeUndefined();
+      else expect(answer).toMatchObject({ type: 'vote-resp', term, reject: expected === 'no' });
+      expect(raft.vote === TWO).toBe(expected === 'yes');
+    },
+  );
 
   test.each([
     // name, options, term, log, term of the response, granted
@@ -101,15 +104,18 @@ describe('votes', () => {
     ['a shorter log', {}, 6, shorter, 5, false],
     ['the current term, already voted', { vote: THREE }, 5, same, 5, false],
     ['an earlier term', {}, 4, longer, 5, false],
-  ] as const)('a pre-vote is granted or rejected without changing the term or vote: %s', (_name, options, term, log, answerTerm, granted) => {
-    const raft = memberOne(options);
-    const vote = raft.vote;
-    raft.step(request('pre-vote', term, log));
-    expect(answers(raft)).toMatchObject([
-      { type: 'pre-vote-resp', term: answerTerm, reject: !granted },
-    ]);
-    expect([raft.term, raft.vote]).toEqual([5, vote]);
-  });
+  ] as const)(
+    'a pre-vote is granted or rejected without changing the term or vote: %s',
+    (_name, options, term, log, answerTerm, granted) => {
+      const raft = memberOne(options);
+      const vote = raft.vote;
+      raft.step(request('pre-vote', term, log));
+      expect(answers(raft)).toMatchObject([
+        { type: 'pre-vote-resp', term: answerTerm, reject: !granted },
+      ]);
+      expect([raft.term, raft.vote]).toEqual([5, vote]);
+    },
+  );
 });
 
 describe('the leader lease', () => {

@@ -194,14 +194,17 @@ describe('a snapshot record', () => {
   it.each([
     [true, limits.walBytesPerSnapshotAloneMax],
     [false, limits.walBytesPerSnapshotMax],
-  ])('is written once the WAL grows beyond its byte limit (single member: %s)', async (isSingleMember, bytesMax) => {
-    const { state, wal, advance } = setUp({ isSingleMember });
-    state.appliedIndex++;
-    wal.bytesSinceSnapshot = bytesMax;
-    expect(await advance(0)).toEqual([]);
-    wal.bytesSinceSnapshot++;
-    expect(await advance(0)).toEqual(['flush', 'record 11', 'release 11']);
-  });
+  ])(
+    'is written once the WAL grows beyond its byte limit (single member: %s)',
+    async (isSingleMember, bytesMax) => {
+      const { state, wal, advance } = setUp({ isSingleMember });
+      state.appliedIndex++;
+      wal.bytesSinceSnapshot = bytesMax;
+      expect(await advance(0)).toEqual([]);
+      wal.bytesSinceSnapshot++;
+      expect(await advance(0)).toEqual(['flush', 'record 11', 'release 11']);
+    },
+  );
 
   it('delays only the caller that requested it, and is written between appends', async () => {
     const { durability, events, take, hold } = setUp();

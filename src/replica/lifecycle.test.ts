@@ -59,19 +59,26 @@ describe('a start with --force-new-cluster', () => {
     ['other members, which it removes by entries', [added(B), added(C)].map(changeEntry), 6, 0],
     ['a joint change, which it leaves', [joint], 6, 6],
     ['an unreadable entry', [{ type: 'conf-change', data: garbage }], 4, 4],
-  ])('sets the commit and snapshot indexes for a log with %s', async (_, tail, commit, snapshotIndex) => {
-    const lone = await stoppedWith(() => tail);
-    let found = {};
-    await lone.open({
-      ...FORCED,
-      observer: {
-        bootstrapped({ raft, wal }) {
-          found = { commit: raft.commit, first: raft.firstIndex, snapshotIndex: wal.snapshotIndex };
+  ])(
+    'sets the commit and snapshot indexes for a log with %s',
+    async (_, tail, commit, snapshotIndex) => {
+      const lone = await stoppedWith(() => tail);
+      let found = {};
+      await lone.open({
+        ...FORCED,
+        observer: {
+          bootstrapped({ raft, wal }) {
+            found = {
+              commit: raft.commit,
+              first: raft.firstIndex,
+              snapshotIndex: wal.snapshotIndex,
+            };
+          },
         },
-      },
-    });
-    expect(found).toEqual({ commit, first: snapshotIndex + 1, snapshotIndex });
-  });
+      });
+      expect(found).toEqual({ commit, first: snapshotIndex + 1, snapshotIndex });
+    },
+  );
 
   it('counts neither committed nor skipped entries as uncertain', async () => {
     const tail = [

@@ -202,23 +202,26 @@ describe('a read', () => {
   it.each([
     [undefined, 'resolved', [ETCD_OUTCOMES.read]],
     [false, errors.leaderChanged, []],
-  ])('survives a leader change unless followsNewLeader is false (%s)', async (follows, expected, deviations) => {
-    const { reads, open } = newReads(follows);
-    const [early, late] = [newCaller(), newCaller()];
-    const confirmed = watched(reads.join(0, early));
-    reads.confirm(open(0), 5, 0);
-    const waiting = [late, { cancelled: false }, undefined].map((caller) =>
-      watched(reads.join(1, caller)),
-    );
-    open(1);
-    reads.leaderChanged();
-    reads.leaderChanged();
-    reads.confirm(open(2), 5, 2);
-    reads.release(5);
-    const outcomes = await Promise.all([confirmed, ...waiting].map((outcome) => outcome()));
-    expect(outcomes).toEqual(['resolved', expected, expected, 'resolved']);
-    expect([early.deviations, late.deviations]).toEqual([[], deviations]);
-  });
+  ])(
+    'survives a leader change unless followsNewLeader is false (%s)',
+    async (follows, expected, deviations) => {
+      const { reads, open } = newReads(follows);
+      const [early, late] = [newCaller(), newCaller()];
+      const confirmed = watched(reads.join(0, early));
+      reads.confirm(open(0), 5, 0);
+      const waiting = [late, { cancelled: false }, undefined].map((caller) =>
+        watched(reads.join(1, caller)),
+      );
+      open(1);
+      reads.leaderChanged();
+      reads.leaderChanged();
+      reads.confirm(open(2), 5, 2);
+      reads.release(5);
+      const outcomes = await Promise.all([confirmed, ...waiting].map((outcome) => outcome()));
+      expect(outcomes).toEqual(['resolved', expected, expected, 'resolved']);
+      expect([early.deviations, late.deviations]).toEqual([[], deviations]);
+    },
+  );
 
   it('is reported as failed by a new leader only if its request was sent', () => {
     const { reads, events, open } = newReads();

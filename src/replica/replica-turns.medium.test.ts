@@ -160,17 +160,25 @@ describe('a leadership transfer', () => {
   it.each([
     [{}, 2],
     [AS_ETCD, 0],
-  ])('with %j forwards %d of the proposals that arrive during it to the new leader', async (options, count) => {
-    const { replica, hear, taken, clock } = await leader(options);
-    outcomeOf(replica.transferLeadership(B));
-    await hear('prop', forwarded);
-    await hear('vote', { term: 4, index: 5, logTerm: 3, context: Buffer.from('CampaignTransfer') });
-    await hear('prop', forwarded);
-    expect(taken('prop')).toEqual([]);
-    await hear('heartbeat');
-    await clock.advance(TICK_MS);
-    expect(taken('prop')).toHaveLength(count);
-  });
+  ])(
+    'with %j forwards %d of the proposals that arrive during it to the new leader',
+    async (options, count) => {
+      const { replica, hear, taken, clock } = await leader(options);
+      outcomeOf(replica.transferLeadership(B));
+      await hear('prop', forwarded);
+      await hear('vote', {
+        term: 4,
+        index: 5,
+        logTerm: 3,
+        context: Buffer.from('CampaignTransfer'),
+      });
+      await hear('prop', forwarded);
+      expect(taken('prop')).toEqual([]);
+      await hear('heartbeat');
+      await clock.advance(TICK_MS);
+      expect(taken('prop')).toHaveLength(count);
+    },
+  );
 
   it('holds a limited number of proposals, and appends them if it is aborted', async () => {
     const { replica, hear, events, clock } = await leader();
@@ -267,16 +275,19 @@ describe('a proposal at a follower', () => {
 it.each([
   [0, errors.timeout],
   [null, errors.timeoutDueToConnectionLost],
-])('an uncommitted proposal at a leader whose peers have activeSince=%s fails with %s', async (activeSince, error) => {
-  const { lone, peers, hear, clock } = await leader();
-  peers.activeSince = activeSince;
-  const outcome = outcomeOf(lone.put('k'));
-  for (let i = 0; i < 14; i++) {
-    await clock.advance(500);
-    await hear('heartbeat-resp');
-  }
-  expect(outcome.value).toBe(error);
-});
+])(
+  'an uncommitted proposal at a leader whose peers have activeSince=%s fails with %s',
+  async (activeSince, error) => {
+    const { lone, peers, hear, clock } = await leader();
+    peers.activeSince = activeSince;
+    const outcome = outcomeOf(lone.put('k'));
+    for (let i = 0; i < 14; i++) {
+      await clock.advance(500);
+      await hear('heartbeat-resp');
+    }
+    expect(outcome.value).toBe(error);
+  },
+);
 
 describe('a follower', () => {
   it('tells its listeners of a new leader, and again of its first entry', async () => {
@@ -521,20 +532,23 @@ describe('a leader', () => {
   it.each([
     [true, 7],
     [false, 6],
-  ])('appends an entry only if a peer accepts its snapshot (accepted: %s, last index: %d)', async (takesSnapshots, last) => {
-    const { lone, replica, peers, hear, commit, clock } = await leader();
-    await commit(lone.put('k'));
-    lone.started.raft.compactLog(6);
-    peers.takesSnapshots = takesSnapshots;
-    await hear('heartbeat-resp', { from: C });
-    await expect
-      .poll(() => clock.settle().then(() => peers.snapshots))
-      .toMatchObject([{ to: C, term: 3 }]);
-    await clock.settle();
-    expect(peers.sent.filter(({ type }) => type === 'snap')).toEqual([]);
-    expect(replica.raftStatus().last).toBe(last);
-    expect(replica.raftStatus().progress.find(({ id }) => id === C)?.state).toBe('probe');
-  });
+  ])(
+    'appends an entry only if a peer accepts its snapshot (accepted: %s, last index: %d)',
+    async (takesSnapshots, last) => {
+      const { lone, replica, peers, hear, commit, clock } = await leader();
+      await commit(lone.put('k'));
+      lone.started.raft.compactLog(6);
+      peers.takesSnapshots = takesSnapshots;
+      await hear('heartbeat-resp', { from: C });
+      await expect
+        .poll(() => clock.settle().then(() => peers.snapshots))
+        .toMatchObject([{ to: C, term: 3 }]);
+      await clock.settle();
+      expect(peers.sent.filter(({ type }) => type === 'snap')).toEqual([]);
+      expect(replica.raftStatus().last).toBe(last);
+      expect(replica.raftStatus().progress.find(({ id }) => id === C)?.state).toBe('probe');
+    },
+  );
 });
 
 it('a turn without messages does not make the transport flush', async () => {

@@ -214,12 +214,15 @@ describe('an append', () => {
   test.each([
     [4, 'syncNow,syncNow'],
     [5, 'syncNow,sync'],
-  ])('moves to the thread pool after a slow sync under load (%d ms: %s)', async (syncMs, places) => {
-    const { disk, append } = await underLoad();
-    disk.syncMs = syncMs;
-    for (let i = 0; i < 2; i++) await append(1);
-    expect(await how(disk)).toBe(places);
-  });
+  ])(
+    'moves to the thread pool after a slow sync under load (%d ms: %s)',
+    async (syncMs, places) => {
+      const { disk, append } = await underLoad();
+      disk.syncMs = syncMs;
+      for (let i = 0; i < 2; i++) await append(1);
+      expect(await how(disk)).toBe(places);
+    },
+  );
 
   test('syncs on the event loop under load, even if a sync was slow before the load', async () => {
     const { disk, append } = await create();

@@ -3,4 +3,6 @@ import { it } from 'vitest';
 import { COMMANDS } from './command-examples.ts';
 import { checkPipesAndTimeouts } from './command-pipes.ts';
 
-it.each([...COMMANDS.keys()])('%s handles slow or closed pipes and extreme timeouts', (name) => checkPipesAndTimeouts(name));
+it.each([...COMMANDS.keys()])('%s handles slow or closed pipes and extreme timeouts', (name) =>
+  checkPipesAndTimeouts(name),
+);

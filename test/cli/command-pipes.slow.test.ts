@@ -12,8 +12,9 @@ it('has examples only for commands that exist', () => {
   expect(Object.keys(EXAMPLES).filter((name) => !COMMANDS.has(name))).toEqual([]);
 });
 
-it.each(['etcdctl user add', 'etcdctl snapshot save', 'etcdutl snapshot status'])('%s handles slow or closed pipes and extreme timeouts', (name) =>
-  checkPipesAndTimeouts(name),
+it.each(['etcdctl user add', 'etcdctl snapshot save', 'etcdutl snapshot status'])(
+  '%s handles slow or closed pipes and extreme timeouts',
+  (name) => checkPipesAndTimeouts(name),
 );
 
 it.each(['put k', 'txn'])('%s refuses an endless input', (command) => {

@@ -160,12 +160,15 @@ it.each([
   ],
   ['dev --port=0 --seed=DIR/none.yml', 1, /none.yml'\nHint: Correct the path/],
   ['run --seed=DIR/none.db -- true', 1, /none.db'\nHint: Correct the path/],
-])('etcd-node %s prints the requested text or a hint, with the right exit code', async (line, code, text) => {
-  const program = new Program([process.execPath, 'dist/etcd.js', ...wordsOf(line)]);
-  onTestFinished(() => program.close());
-  expect((await program.end()).code).toBe(code);
-  expect(program.output + program.log).toMatch(text);
-});
+])(
+  'etcd-node %s prints the requested text or a hint, with the right exit code',
+  async (line, code, text) => {
+    const program = new Program([process.execPath, 'dist/etcd.js', ...wordsOf(line)]);
+    onTestFinished(() => program.close());
+    expect((await program.end()).code).toBe(code);
+    expect(program.output + program.log).toMatch(text);
+  },
+);
 
 it.each(['/ui', '/ui/'])('%s names the flag that turns the web UI on', async (path) => {
   const response = await fetch(`${running.clientUrls[0]}${path}`);

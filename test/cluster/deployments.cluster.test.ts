@@ -118,48 +118,52 @@ class Observer {
 it.each([
   ['the compose file', composeService],
   ['the StatefulSet', pod],
-])('%s bootstraps a cluster that survives restarts and lost volumes, and grows', { timeout: 600_000 }, async (label, specOf) => {
-  const dir = await mkdtemp(join(tmpdir(), 'etcd-deployment-'));
-  const network = await Network.create();
-  expect(network.canCut, 'it needs npm run cluster').toBe(true);
-  const containers = new Containers(network, dir, tested.command, specOf);
-  const observer = new Observer(containers);
-  const ended = new AbortController();
-  const writers = [...INITIAL_MEMBERS, 3, 4].map((number) =>
-    observer.keepWriting(number, ended.signal),
-  );
-  onTestFinished(async ({ task }) => {
-    ended.abort();
-    await containers.kill(...containers.running.keys()).finally(() => network.close());
-    await Promise.all(writers);
-    if (task.result?.state === 'fail') console.error(`logs: ${dir}`);
-    else await rm(dir, { recursive: true });
-  });
+])(
+  '%s bootstraps a cluster that survives restarts and lost volumes, and grows',
+  { timeout: 600_000 },
+  async (label, specOf) => {
+    const dir = await mkdtemp(join(tmpdir(), 'etcd-deployment-'));
+    const network = await Network.create();
+    expect(network.canCut, 'it needs npm run cluster').toBe(true);
+    const containers = new Containers(network, dir, tested.command, specOf);
+    const observer = new Observer(containers);
+    const ended = new AbortController();
+    const writers = [...INITIAL_MEMBERS, 3, 4].map((number) =>
+      observer.keepWriting(number, ended.signal),
+    );
+    onTestFinished(async ({ task }) => {
+      ended.abort();
+      await containers.kill(...containers.running.keys()).finally(() => network.close());
+      await Promise.all(writers);
+      if (task.result?.state === 'fail') console.error(`logs: ${dir}`);
+      else await rm(dir, { recursive: true });
+    });
 
-  await containers.start(...INITIAL_MEMBERS);
-  await observer.expectWhole(3);
+    await containers.start(...INITIAL_MEMBERS);
+    await observer.expectWhole(3);
 
-  await containers.kill(...INITIAL_MEMBERS);
-  await containers.start(...INITIAL_MEMBERS);
-  await observer.expectWhole(3);
+    await containers.kill(...INITIAL_MEMBERS);
+    await containers.start(...INITIAL_MEMBERS);
+    await observer.expectWhole(3);
 
-  for (const number of INITIAL_MEMBERS) {
-    await containers.kill(number);
-    containers.loseVolume(number);
-    await containers.start(number);
-    await observer.expectWhole(4 + number);
-  }
+    for (const number of INITIAL_MEMBERS) {
+      await containers.kill(number);
+      containers.loseVolume(number);
+      await containers.start(number);
+      await observer.expectWhole(4 + number);
+    }
 
-  // The member without data comes back first. It is alive, but not ready.
-  await containers.kill(...INITIAL_MEMBERS);
-  containers.loseVolume(0);
-  await containers.start(0);
-  await containers.running.get(0)?.program.saw('not every founder is empty and waiting');
-  expect(await observer.probes(0)).toEqual([200, 200, 503]);
-  await containers.start(1, 2);
-  await observer.expectWhole(7);
+    // The member without data comes back first. It is alive, but not ready.
+    await containers.kill(...INITIAL_MEMBERS);
+    containers.loseVolume(0);
+    await containers.start(0);
+    await containers.running.get(0)?.program.saw('not every founder is empty and waiting');
+    expect(await observer.probes(0)).toEqual([200, 200, 503]);
+    await containers.start(1, 2);
+    await observer.expectWhole(7);
 
-  await containers.start(3, 4);
-  await observer.expectWhole(9);
-  console.info(`${label}: ${observer.acknowledged.length} acknowledged writes`);
-});
+    await containers.start(3, 4);
+    await observer.expectWhole(9);
+    console.info(`${label}: ${observer.acknowledged.length} acknowledged writes`);
+  },
+);

@@ -19,7 +19,9 @@ describe.each(sameLine)('with $label', (other) => {
     [tested, other],
     [other, tested],
   ] as const) {
-    it(`enables and cancels a downgrade while ${leads.label} leads`, { timeout: TEST_MS_MAX }, async () => {
+    it(`enables and cancels a downgrade while ${leads.label} leads`, {
+      timeout: TEST_MS_MAX,
+    }, async () => {
       await withCluster({ ctl, flags: FLAGS }, async (cluster) => {
         await cluster.bootstrap([leads, follows, follows]);
         await everywhere(cluster, '3.7.0', false);

@@ -103,9 +103,12 @@ describe('the clients of followers', ALONE, () => {
       expect(failures).toEqual([`kv/put: ${UNKNOWN_OUTCOME}`]);
     });
 
-  it(`get an unknown outcome for writes forwarded to a lost ${go.label} leader`, () => expectUnknownOutcome(go));
+  it(`get an unknown outcome for writes forwarded to a lost ${go.label} leader`, () =>
+    expectUnknownOutcome(go));
 
-  it('get an unknown outcome for writes forwarded to a lost 0.4.0 leader', { tags: 'ci-long' }, async () => {
+  it('get an unknown outcome for writes forwarded to a lost 0.4.0 leader', {
+    tags: 'ci-long',
+  }, async () => {
     const command = [process.execPath, `${await builtRelease('6dedf14')}/dist/etcd.js`];
     await expectUnknownOutcome({ ...tested, label: 'etcd-node 0.4.0', command });
   });
@@ -201,12 +204,14 @@ describe('a silent host', () => {
       expect(one.log).not.toMatch(/timed out|i\/o timeout/);
     }));
 
-  it.each(['http', 'https'])('delays a joining member only by the connect timeout, over %s', (scheme) =>
-    withCluster({ ctl, flags: ['--peer-auto-tls'] }, async (cluster) => {
-      const { one, silent } = await initialMembers(cluster);
-      one.launch(`${one.entry},${silent.entry.replace('http', scheme)}`, 'existing');
-      expect(await one.ended()).toMatchObject({ code: 1 });
-      expect(one.log).toMatch(/failed to get cluster response.*dial tcp: i\/o timeout/);
-    }),
+  it.each(['http', 'https'])(
+    'delays a joining member only by the connect timeout, over %s',
+    (scheme) =>
+      withCluster({ ctl, flags: ['--peer-auto-tls'] }, async (cluster) => {
+        const { one, silent } = await initialMembers(cluster);
+        one.launch(`${one.entry},${silent.entry.replace('http', scheme)}`, 'existing');
+        expect(await one.ended()).toMatchObject({ code: 1 });
+        expect(one.log).toMatch(/failed to get cluster response.*dial tcp: i\/o timeout/);
+      }),
   );
 });

@@ -30,16 +30,19 @@ async function force(cluster: Cluster, survivor: Member): Promise<void> {
   await survivor.ready();
 }
 
-it.each(['leader', 'follower'])('a forced new cluster keeps the last write that the %s acknowledged', OPTIONS, (role) =>
-  withCluster({ ctl }, async (cluster) => {
-    await cluster.bootstrap([tested, tested, tested]);
-    const leader = await cluster.leader();
-    const survivor = role === 'leader' ? leader : (cluster.followersOf(leader)[0] as Member);
-    for (const value of ['first', 'last']) expect((await put(survivor, value)).ok).toBe(true);
-    await killAll(cluster);
-    await force(cluster, survivor);
-    expect(await read(cluster, survivor)).toBe('last');
-  }),
+it.each(['leader', 'follower'])(
+  'a forced new cluster keeps the last write that the %s acknowledged',
+  OPTIONS,
+  (role) =>
+    withCluster({ ctl }, async (cluster) => {
+      await cluster.bootstrap([tested, tested, tested]);
+      const leader = await cluster.leader();
+      const survivor = role === 'leader' ? leader : (cluster.followersOf(leader)[0] as Member);
+      for (const value of ['first', 'last']) expect((await put(survivor, value)).ok).toBe(true);
+      await killAll(cluster);
+      await force(cluster, survivor);
+      expect(await read(cluster, survivor)).toBe('last');
+    }),
 );
 
 describe('after a log that ends with', () => {
@@ -84,19 +87,22 @@ describe('after a log that ends with', () => {
 it.each([
   [tested.label, 'abandoned', tested],
   [go.label, 'committed', go],
-])('a forced %s serves the %s value if the majority overwrote an entry', OPTIONS, (_, value, program) =>
-  withCluster({ ctl }, async (cluster) => {
-    await cluster.bootstrap([program, program, program]);
-    const survivor = await cluster.leader();
-    const majority = cluster.followersOf(survivor);
-    expect((await put(survivor, 'committed')).ok).toBe(true);
-    await Promise.all(majority.map((member) => member.kill()));
-    expect((await put(survivor, 'abandoned')).ok).toBe(false);
-    await survivor.kill();
-    await Promise.all(majority.map((member) => cluster.restart(member)));
-    expect(await read(cluster, await cluster.leader())).toBe('committed');
-    await killAll(cluster);
-    await force(cluster, survivor);
-    expect(await read(cluster, survivor)).toBe(value);
-  }),
+])(
+  'a forced %s serves the %s value if the majority overwrote an entry',
+  OPTIONS,
+  (_, value, program) =>
+    withCluster({ ctl }, async (cluster) => {
+      await cluster.bootstrap([program, program, program]);
+      const survivor = await cluster.leader();
+      const majority = cluster.followersOf(survivor);
+      expect((await put(survivor, 'committed')).ok).toBe(true);
+      await Promise.all(majority.map((member) => member.kill()));
+      expect((await put(survivor, 'abandoned')).ok).toBe(false);
+      await survivor.kill();
+      await Promise.all(majority.map((member) => cluster.restart(member)));
+      expect(await read(cluster, await cluster.leader())).toBe('committed');
+      await killAll(cluster);
+      await force(cluster, survivor);
+      expect(await read(cluster, survivor)).toBe(value);
+    }),
 );

@@ -39,33 +39,38 @@ async function churn(members: readonly Member[], prng: Prng, signal: AbortSignal
   return done;
 }
 
-it.each([tested, released, ...others])('restarts under load beside $label cause no false report of different data', { timeout: RESTARTS * 30_000 }, (peers) =>
-  withCluster({ ctl }, async (cluster) => {
-    await cluster.bootstrap([peers, peers, tested]);
-    const [one, two, member] = cluster.members as [Member, Member, Member];
-    const prng = new Prng(Number(process.env['SEED'] ?? 1));
-    const ended = new AbortController();
-    const load = churn(cluster.members, prng, ended.signal);
-    try {
-      for (let i = 0; i < RESTARTS; i++) {
-        await (i % 2 === 0 ? member.kill() : member.stop());
-        const restarted = i % 10 === 9 ? [member, prng.below(2) === 0 ? one : two] : [member];
-        await restarted[1]?.stop();
-        await Promise.all(restarted.map((each) => cluster.restart(each)));
-        await expect.poll(() => member.log, { timeout: 60_000 }).toContain('same keys as a quorum');
-        for (const { log } of cluster.members) {
-          expect(log).not.toMatch(/different data|not its cluster's|has run before|panic/);
+it.each([tested, released, ...others])(
+  'restarts under load beside $label cause no false report of different data',
+  { timeout: RESTARTS * 30_000 },
+  (peers) =>
+    withCluster({ ctl }, async (cluster) => {
+      await cluster.bootstrap([peers, peers, tested]);
+      const [one, two, member] = cluster.members as [Member, Member, Member];
+      const prng = new Prng(Number(process.env['SEED'] ?? 1));
+      const ended = new AbortController();
+      const load = churn(cluster.members, prng, ended.signal);
+      try {
+        for (let i = 0; i < RESTARTS; i++) {
+          await (i % 2 === 0 ? member.kill() : member.stop());
+          const restarted = i % 10 === 9 ? [member, prng.below(2) === 0 ? one : two] : [member];
+          await restarted[1]?.stop();
+          await Promise.all(restarted.map((each) => cluster.restart(each)));
+          await expect
+            .poll(() => member.log, { timeout: 60_000 })
+            .toContain('same keys as a quorum');
+          for (const { log } of cluster.members) {
+            expect(log).not.toMatch(/different data|not its cluster's|has run before|panic/);
+          }
         }
+      } finally {
+        ended.abort();
+        await load;
       }
-    } finally {
-      ended.abort();
-      await load;
-    }
-    const { writes, compactions } = await load;
-    console.info(
-      `${peers.label}: ${RESTARTS} restarts, ${writes} writes, ${compactions} compactions`,
-    );
-    expect(compactions).toBeGreaterThan(RESTARTS / 4);
-    expect(await cluster.ctl(['alarm', 'list'])).toBe('');
-  }),
+      const { writes, compactions } = await load;
+      console.info(
+        `${peers.label}: ${RESTARTS} restarts, ${writes} writes, ${compactions} compactions`,
+      );
+      expect(compactions).toBeGreaterThan(RESTARTS / 4);
+      expect(await cluster.ctl(['alarm', 'list'])).toBe('');
+    }),
 );

@@ -197,21 +197,24 @@ async function played(play: Play, started: Promise<Subject>, all: Promise<unknow
   return { ...result, watch: await nextEvent() };
 }
 
-it.each(Object.entries(PLAYS))("with behaveAs 3.7, clients get etcd's errors during a leader's %s", async (_, play) => {
-  const subjects = [
-    processes(go),
-    processes(node, '--ext-behave-as=3.7'),
-    kit('3.7'),
-    kit('etcd-node'),
-  ];
-  const all = Promise.allSettled(subjects);
-  const plays = subjects.map((subject) => played(play, subject, all));
-  await Promise.allSettled(plays);
-  const [etcd, server, strictKit, kindKit] = await Promise.all(plays);
-  expect(etcd).toMatchObject({ follower: { write: '14 etcdserver: request timed out' } });
-  expect(strictKit).toEqual(etcd);
-  expect(server).toEqual(etcd);
-  expect(kindKit).toMatchObject({
-    follower: { write: 'OK', lock: 'OK', read: 'OK', renewal: 'OK' },
-  });
-});
+it.each(Object.entries(PLAYS))(
+  "with behaveAs 3.7, clients get etcd's errors during a leader's %s",
+  async (_, play) => {
+    const subjects = [
+      processes(go),
+      processes(node, '--ext-behave-as=3.7'),
+      kit('3.7'),
+      kit('etcd-node'),
+    ];
+    const all = Promise.allSettled(subjects);
+    const plays = subjects.map((subject) => played(play, subject, all));
+    await Promise.allSettled(plays);
+    const [etcd, server, strictKit, kindKit] = await Promise.all(plays);
+    expect(etcd).toMatchObject({ follower: { write: '14 etcdserver: request timed out' } });
+    expect(strictKit).toEqual(etcd);
+    expect(server).toEqual(etcd);
+    expect(kindKit).toMatchObject({
+      follower: { write: 'OK', lock: 'OK', read: 'OK', renewal: 'OK' },
+    });
+  },
+);

@@ -30,14 +30,17 @@ async function backup() {
   return { path, state: await stateOfMember(etcd.client).finally(() => etcd.close()) };
 }
 
-it.runIf(older !== undefined)('etcdctl snapshot status prints the same as etcdctl 3.4', async () => {
-  const { path } = await backup();
-  for (const format of ['simple', 'json', 'fields']) {
-    const words = ['snapshot', 'status', path, '-w', format];
-    const { stdout } = await exec(older?.path ?? '', words, { env: childEnv() });
-    expect(await runCommand(etcdctl, words)).toEqual({ code: 0, stdout, stderr: '' });
-  }
-});
+it.runIf(older !== undefined)(
+  'etcdctl snapshot status prints the same as etcdctl 3.4',
+  async () => {
+    const { path } = await backup();
+    for (const format of ['simple', 'json', 'fields']) {
+      const words = ['snapshot', 'status', path, '-w', format];
+      const { stdout } = await exec(older?.path ?? '', words, { env: childEnv() });
+      expect(await runCommand(etcdctl, words)).toEqual({ code: 0, stdout, stderr: '' });
+    }
+  },
+);
 
 const reference = restorers.find(({ path }) => path.endsWith('etcdutl'));
 

@@ -82,10 +82,13 @@ describe.each([
     },
   );
 
-  it.each(clusterNames)('that are written for a cluster pass on a single kit member: %s', async (name) => {
-    await using etcd = await startEtcd({ behaveAs: '3.7', orderSeed });
-    await expectVerdict(name, etcd.clientUrls.join(), 'pass');
-  });
+  it.each(clusterNames)(
+    'that are written for a cluster pass on a single kit member: %s',
+    async (name) => {
+      await using etcd = await startEtcd({ behaveAs: '3.7', orderSeed });
+      await expectVerdict(name, etcd.clientUrls.join(), 'pass');
+    },
+  );
 });
 
 it('a program that relies on the order of lease keys passes with behaveAs etcd-node', {

@@ -52,9 +52,13 @@ async function restoredBy(commit: string): Promise<string> {
 
 const FIRST_WITH_V2 = RELEASES.indexOf('475e55d');
 
-it.each(RELEASES.slice(0, FIRST_WITH_V2))('%s restores only the v3 keys of a backup with v2 data', { tags: 'ci-long' }, async (commit) => {
-  await expectOnlyV3(await restoredBy(commit));
-});
+it.each(RELEASES.slice(0, FIRST_WITH_V2))(
+  '%s restores only the v3 keys of a backup with v2 data',
+  { tags: 'ci-long' },
+  async (commit) => {
+    await expectOnlyV3(await restoredBy(commit));
+  },
+);
 
 for (const commit of RELEASES.slice(FIRST_WITH_V2)) {
   const tags = commit === NEWEST_RELEASE ? [] : ['ci-long'];

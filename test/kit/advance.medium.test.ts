@@ -155,17 +155,20 @@ describe('one large advance and many small ones', () => {
     };
   }
 
-  it.each(FAULTS)('give the same leader and the same expired leases with %s', async (name, leader, strike) => {
-    const random = seededRandom(SEED * FAULTS.length + FAULTS.findIndex(([at]) => at === name));
-    const seconds = FAULT_MS / 1000;
-    const short = seconds - 1 - (leader === 'new' ? MARGIN_S + random.below(20) : 0);
-    const long = seconds + 1;
-    const steps: number[] = [];
-    for (let leftMs = FAULT_MS; leftMs > 0; leftMs -= must(steps.at(-1), 'a step')) {
-      steps.push(Math.min(leftMs, 1 + random.below(1000)));
-    }
-    const keys = ['renewed', ...(leader === 'none' ? [`ttl/${short}`] : []), `ttl/${long}`];
-    expect(await play(strike, [short, long], [FAULT_MS])).toEqual({ leader, keys });
-    expect(await play(strike, [short, long], steps)).toEqual({ leader, keys });
-  });
+  it.each(FAULTS)(
+    'give the same leader and the same expired leases with %s',
+    async (name, leader, strike) => {
+      const random = seededRandom(SEED * FAULTS.length + FAULTS.findIndex(([at]) => at === name));
+      const seconds = FAULT_MS / 1000;
+      const short = seconds - 1 - (leader === 'new' ? MARGIN_S + random.below(20) : 0);
+      const long = seconds + 1;
+      const steps: number[] = [];
+      for (let leftMs = FAULT_MS; leftMs > 0; leftMs -= must(steps.at(-1), 'a step')) {
+        steps.push(Math.min(leftMs, 1 + random.below(1000)));
+      }
+      const keys = ['renewed', ...(leader === 'none' ? [`ttl/${short}`] : []), `ttl/${long}`];
+      expect(await play(strike, [short, long], [FAULT_MS])).toEqual({ leader, keys });
+      expect(await play(strike, [short, long], steps)).toEqual({ leader, keys });
+    },
+  );
 });

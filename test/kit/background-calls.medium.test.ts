@@ -63,13 +63,16 @@ it('a finished renewal does not use up the fault for the next one', async () => 
   await expect(lease.renew()).rejects.toMatchObject({ code: 'DATA_LOSS' });
 });
 
-it.each([Number.POSITIVE_INFINITY, 1000])('a fault for %d calls also fails background renewals', async (times) => {
-  await using etcd = await startEtcd({ time: 'manual', clientTime: 'manual' });
-  const lease = await etcd.client.lease(3);
-  etcd.fail({ times });
-  await etcd.advance('5s');
-  expect(lease.signal.aborted).toBe(true);
-});
+it.each([Number.POSITIVE_INFINITY, 1000])(
+  'a fault for %d calls also fails background renewals',
+  async (times) => {
+    await using etcd = await startEtcd({ time: 'manual', clientTime: 'manual' });
+    const lease = await etcd.client.lease(3);
+    etcd.fail({ times });
+    await etcd.advance('5s');
+    expect(lease.signal.aborted).toBe(true);
+  },
+);
 
 it.each<[string, (client: EtcdClient) => Promise<unknown>]>([
   ['locks', async (client) => (await client.lock('job')).release()],

@@ -81,19 +81,22 @@ describe("as 3.7, when the leader is paused, a follower's", () => {
 describe("while only the leader's disk is slow", () => {
   const timing = { time: 'manual', heartbeatInterval: 100, electionTimeout: 1000 } as const;
 
-  it.each(BOTH)("as %s, a follower's write waits for that disk only with behaveAs 3.7", async (behaveAs) => {
-    await using cluster = await startCluster(3, { behaveAs, ...timing });
-    const { leader, follower } = await rolesOf(cluster);
-    const slow = leader.disturbDisk({ delay: '60s' });
-    const write = postJson(follower, 'kv/put', { key: KEY });
-    await expect.poll(() => slow.hits).toBeGreaterThan(0);
-    await cluster.advance('500ms');
-    const outcome = behaveAs === '3.7' ? 'PENDING' : 'OK';
-    expect(follower.calls({ method: 'put' })).toMatchObject([{ outcome }]);
-    slow.clear();
-    await cluster.advance('500ms');
-    expect(await write).toHaveProperty('header');
-  });
+  it.each(BOTH)(
+    "as %s, a follower's write waits for that disk only with behaveAs 3.7",
+    async (behaveAs) => {
+      await using cluster = await startCluster(3, { behaveAs, ...timing });
+      const { leader, follower } = await rolesOf(cluster);
+      const slow = leader.disturbDisk({ delay: '60s' });
+      const write = postJson(follower, 'kv/put', { key: KEY });
+      await expect.poll(() => slow.hits).toBeGreaterThan(0);
+      await cluster.advance('500ms');
+      const outcome = behaveAs === '3.7' ? 'PENDING' : 'OK';
+      expect(follower.calls({ method: 'put' })).toMatchObject([{ outcome }]);
+      slow.clear();
+      await cluster.advance('500ms');
+      expect(await write).toHaveProperty('header');
+    },
+  );
 
   it('as 3.7, the leader is replaced, and then fails lease renewals', async () => {
     await using cluster = await startCluster(3, { behaveAs: '3.7', ...timing });

@@ -94,17 +94,20 @@ describe('hold', () => {
     expect(version).toBe(20);
   });
 
-  it.each([false, true])('delays a server stream until release(), with isCarriedOut: %s', async (isCarriedOut) => {
-    await using etcd = await startEtcd({ seed: { a: '1' } });
-    const hold = etcd.hold({ method: 'rangeStream', key: 'a', isCarriedOut });
-    const responses = etcd.client.rpc.rangeStream([{ key: 'a' }])[Symbol.asyncIterator]();
-    const first = responses.next();
-    await hold.reached();
-    expect(await Promise.race([first, etcd.client.get('a')])).toBe('1');
-    hold.release();
-    expect([(await first).done, (await responses.next()).done]).toEqual([false, true]);
-    expect(etcd.calls({ method: 'rangeStream' })).toMatchObject([{ outcome: 'OK' }]);
-  });
+  it.each([false, true])(
+    'delays a server stream until release(), with isCarriedOut: %s',
+    async (isCarriedOut) => {
+      await using etcd = await startEtcd({ seed: { a: '1' } });
+      const hold = etcd.hold({ method: 'rangeStream', key: 'a', isCarriedOut });
+      const responses = etcd.client.rpc.rangeStream([{ key: 'a' }])[Symbol.asyncIterator]();
+      const first = responses.next();
+      await hold.reached();
+      expect(await Promise.race([first, etcd.client.get('a')])).toBe('1');
+      hold.release();
+      expect([(await first).done, (await responses.next()).done]).toEqual([false, true]);
+      expect(etcd.calls({ method: 'rangeStream' })).toMatchObject([{ outcome: 'OK' }]);
+    },
+  );
 
   it('says that it was not reached', async () => {
     await using etcd = await startEtcd(MANUAL);

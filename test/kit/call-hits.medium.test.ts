@@ -34,16 +34,19 @@ describe('a fault with isCarriedOut', () => {
     await put;
   });
 
-  it.each(['fail', 'hold'] as const)('is not triggered by a refused watch, with %s()', async (name) => {
-    await using etcd = await startEtcd({ ...MANUAL, auth: true });
-    const fault = etcd[name]({ method: 'watch', isCarriedOut: true });
-    const refused = post(etcd, 'watch', { create_request: { key: btoa('a') } });
-    await expect
-      .poll(() => outcomes(etcd.calls({ method: 'watch' })))
-      .toEqual(['INVALID_ARGUMENT']);
-    await (await refused).body?.cancel();
-    expect([fault.hits, fault.isActive]).toEqual([0, true]);
-  });
+  it.each(['fail', 'hold'] as const)(
+    'is not triggered by a refused watch, with %s()',
+    async (name) => {
+      await using etcd = await startEtcd({ ...MANUAL, auth: true });
+      const fault = etcd[name]({ method: 'watch', isCarriedOut: true });
+      const refused = post(etcd, 'watch', { create_request: { key: btoa('a') } });
+      await expect
+        .poll(() => outcomes(etcd.calls({ method: 'watch' })))
+        .toEqual(['INVALID_ARGUMENT']);
+      await (await refused).body?.cancel();
+      expect([fault.hits, fault.isActive]).toEqual([0, true]);
+    },
+  );
 
   it('is not triggered by an invalid or unauthorized request', async () => {
     await using etcd = await startEtcd({ ...MANUAL, auth: true });
@@ -99,20 +102,23 @@ describe('a call whose client has left', () => {
     ['hold', 'put', true, 0],
     ['fail', 'range', false, 0],
     ['fail', 'put', false, 1],
-  ] as const)('gives %s() on a %s with isCarriedOut %s a count of %d hits', async (name, method, isCarriedOut, hits) => {
-    await using etcd = await startEtcd(MANUAL);
-    const [late, abort] = [etcd.hold({ method }), new AbortController()];
-    const call = etcd.client.rpc[method]({ key: 'a' }, { signal: abort.signal }).catch(String);
-    await late.reached();
-    abort.abort();
-    await call;
-    // The second round trip on the connection is certain to follow the cancellation.
-    for (let i = 0; i < 2; i++) await etcd.client.rpc.status({});
-    const fault = etcd[name]({ method, isCarriedOut });
-    late.release();
-    expect(await etcd.waitForCall({ method })).toMatchObject({ isAbandoned: true });
-    expect(fault.hits).toBe(hits);
-  });
+  ] as const)(
+    'gives %s() on a %s with isCarriedOut %s a count of %d hits',
+    async (name, method, isCarriedOut, hits) => {
+      await using etcd = await startEtcd(MANUAL);
+      const [late, abort] = [etcd.hold({ method }), new AbortController()];
+      const call = etcd.client.rpc[method]({ key: 'a' }, { signal: abort.signal }).catch(String);
+      await late.reached();
+      abort.abort();
+      await call;
+      // The second round trip on the connection is certain to follow the cancellation.
+      for (let i = 0; i < 2; i++) await etcd.client.rpc.status({});
+      const fault = etcd[name]({ method, isCarriedOut });
+      late.release();
+      expect(await etcd.waitForCall({ method })).toMatchObject({ isAbandoned: true });
+      expect(fault.hits).toBe(hits);
+    },
+  );
 });
 
 it('only one fault hits a stream, even if a paused member has not closed it yet', async () => {

@@ -32,16 +32,19 @@ it.each(Object.entries(PUTS))(
   },
 );
 
-it.each(['hold', 'pause'])('a write that is delayed by %s() is applied even after its client has given up', async (kind) => {
-  await using etcd = await startEtcd();
-  await etcd.client.put('k', 'first');
-  const fault = kind === 'hold' ? etcd.hold({ method: 'put' }) : etcd.pause();
-  await expect(PUTS['the gateway'](etcd.clientUrls[0] ?? '')).rejects.toThrow();
-  // The member has seen the end of that connection by the time it responds on another.
-  if (kind === 'hold') await etcd.client.get('k');
-  fault.clear();
-  await expect.poll(() => etcd.client.get('k')).toBe('old');
-});
+it.each(['hold', 'pause'])(
+  'a write that is delayed by %s() is applied even after its client has given up',
+  async (kind) => {
+    await using etcd = await startEtcd();
+    await etcd.client.put('k', 'first');
+    const fault = kind === 'hold' ? etcd.hold({ method: 'put' }) : etcd.pause();
+    await expect(PUTS['the gateway'](etcd.clientUrls[0] ?? '')).rejects.toThrow();
+    // The member has seen the end of that connection by the time it responds on another.
+    if (kind === 'hold') await etcd.client.get('k');
+    fault.clear();
+    await expect.poll(() => etcd.client.get('k')).toBe('old');
+  },
+);
 
 it('a lease expires if the member is paused for longer than its TTL', async () => {
   await using etcd = await startEtcd({ time: 'manual' });

@@ -63,7 +63,10 @@ it.each([
   [{ behaveAs: '3.7' }, 2],
   [{ extBehaveAs: '3.7' }, 2],
   [{ behaveAs: '3.7', heartbeatInterval: 20, electionTimeout: 200 }, 1],
-] as const)('with %j, the election timeout gives a minimum lease TTL of %i s', async (options, ttl) => {
-  await using cluster = await startCluster(1, options);
-  expect(await leastTtlOf(cluster)).toBe(ttl);
-});
+] as const)(
+  'with %j, the election timeout gives a minimum lease TTL of %i s',
+  async (options, ttl) => {
+    await using cluster = await startCluster(1, options);
+    expect(await leastTtlOf(cluster)).toBe(ttl);
+  },
+);

@@ -7,6 +7,7 @@ import { COMBINATIONS, runKitModel } from '../support/kit-model.ts';
 const SEED = Number(process.env['SEED'] ?? 1);
 const OPS = Number(process.env['OPS'] ?? 20);
 
-it.each(COMBINATIONS)('random operations match a model: $shape, $storage, tls $tls, auth $auth', (combination) =>
-  runKitModel(combination, 100 * SEED + COMBINATIONS.indexOf(combination), OPS),
+it.each(COMBINATIONS)(
+  'random operations match a model: $shape, $storage, tls $tls, auth $auth',
+  (combination) => runKitModel(combination, 100 * SEED + COMBINATIONS.indexOf(combination), OPS),
 );

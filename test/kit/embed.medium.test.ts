@@ -182,9 +182,12 @@ describe('a member on disk', () => {
   });
 });
 
-it.runIf(process.platform === 'linux')('reports the mkdir error if the data directory cannot be created', async () => {
-  await expect(startEtcd({ dataDir: '/proc/none' })).rejects.toThrow('mkdir /proc/none: ');
-});
+it.runIf(process.platform === 'linux')(
+  'reports the mkdir error if the data directory cannot be created',
+  async () => {
+    await expect(startEtcd({ dataDir: '/proc/none' })).rejects.toThrow('mkdir /proc/none: ');
+  },
+);
 
 describe('options', () => {
   it.each([

@@ -40,9 +40,12 @@ it.concurrent.for([
       const client = connect(link.clientUrls, { token });`,
     failure: /invalid auth token \(UNAUTHENTICATED in KV\/Put/,
   },
-])('the recipe $recipe fails with a faulty client', async ({ recipe, line, faulty, failure }, { expect }) => {
-  const code = firstCode(PAGE, 'js', { after: `## ${recipe}` });
-  const args = ['--input-type=module', '--eval', code.replace(line, faulty)];
-  const run = promisify(execFile)(process.execPath, args, { timeout: 120_000 });
-  await expect(run).rejects.toMatchObject({ code: 1, stderr: expect.stringMatching(failure) });
-});
+])(
+  'the recipe $recipe fails with a faulty client',
+  async ({ recipe, line, faulty, failure }, { expect }) => {
+    const code = firstCode(PAGE, 'js', { after: `## ${recipe}` });
+    const args = ['--input-type=module', '--eval', code.replace(line, faulty)];
+    const run = promisify(execFile)(process.execPath, args, { timeout: 120_000 });
+    await expect(run).rejects.toMatchObject({ code: 1, stderr: expect.stringMatching(failure) });
+  },
+);

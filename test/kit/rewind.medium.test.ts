@@ -75,35 +75,38 @@ it('checkpoints and rewinds over the control API', async () => {
   }
 });
 
-it.each([false, true])('random checkpoints and rewinds match a model (revisionPerKey: %s)', async (revisionPerKey) => {
-  await using etcd = await startEtcd();
-  const random = seededRandom(1);
-  const text = (length: number) => Array.from({ length }, () => 'abc'[random.below(3)]).join('');
-  const saved = [{ checkpoint: await etcd.checkpoint(), keys: {}, left: 'none' }];
-  for (let round = 0; round < 120; round++) {
-    await etcd.client.put(text(3), text(1));
-    await etcd.client.put(text(3), text(1));
-    const { revision } = await etcd.client.delete({ prefix: text(2) });
-    if (random.below(6) === 0) await etcd.client.compact(revision);
-    if (random.below(40) === 0) await etcd.reset();
-    const [before, left] = [await etcd.dump(), text(2)];
-    const target = saved[random.below(saved.length + 2)];
-    if (target === undefined) {
-      saved.push({ checkpoint: await etcd.checkpoint({ exclude: [left] }), keys: before, left });
-      continue;
+it.each([false, true])(
+  'random checkpoints and rewinds match a model (revisionPerKey: %s)',
+  async (revisionPerKey) => {
+    await using etcd = await startEtcd();
+    const random = seededRandom(1);
+    const text = (length: number) => Array.from({ length }, () => 'abc'[random.below(3)]).join('');
+    const saved = [{ checkpoint: await etcd.checkpoint(), keys: {}, left: 'none' }];
+    for (let round = 0; round < 120; round++) {
+      await etcd.client.put(text(3), text(1));
+      await etcd.client.put(text(3), text(1));
+      const { revision } = await etcd.client.delete({ prefix: text(2) });
+      if (random.below(6) === 0) await etcd.client.compact(revision);
+      if (random.below(40) === 0) await etcd.reset();
+      const [before, left] = [await etcd.dump(), text(2)];
+      const target = saved[random.below(saved.length + 2)];
+      if (target === undefined) {
+        saved.push({ checkpoint: await etcd.checkpoint({ exclude: [left] }), keys: before, left });
+        continue;
+      }
+      const prefix = text(random.below(2));
+      const isCovered = ([key]: [string, unknown]) =>
+        key.startsWith(prefix) && !key.startsWith(left) && !key.startsWith(target.left);
+      await etcd.rewind(target.checkpoint, { prefixes: [prefix], exclude: [left], revisionPerKey });
+      expect(await etcd.dump(), `round ${round}`).toEqual(
+        Object.fromEntries([
+          ...Object.entries(before).filter((entry) => !isCovered(entry)),
+          ...Object.entries(target.keys).filter(isCovered),
+        ]),
+      );
     }
-    const prefix = text(random.below(2));
-    const isCovered = ([key]: [string, unknown]) =>
-      key.startsWith(prefix) && !key.startsWith(left) && !key.startsWith(target.left);
-    await etcd.rewind(target.checkpoint, { prefixes: [prefix], exclude: [left], revisionPerKey });
-    expect(await etcd.dump(), `round ${round}`).toEqual(
-      Object.fromEntries([
-        ...Object.entries(before).filter((entry) => !isCovered(entry)),
-        ...Object.entries(target.keys).filter(isCovered),
-      ]),
-    );
-  }
-});
+  },
+);
 
 it('restores the checkpoint in one revision while clients write through every member', async () => {
   await using cluster = await startCluster(3, { seed, electionTimeout: 5000 });

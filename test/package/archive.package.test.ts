@@ -279,15 +279,18 @@ describe('on a host without Node', () => {
     [{ NODE_OPTIONS: OLD_SPACE }, 8, '1'],
     [{ NODE_OPTIONS: `${OLD_SPACE} --max-semi-space-size=64` }, 64, '1'],
     [{ NODE_OPTIONS: OLD_SPACE, MALLOC_ARENA_MAX: '4' }, 8, '4'],
-  ])('a member applies its default memory settings unless %o overrides them', async (env, semiSpace, arenas) => {
-    const { pid } = await startMember([], env);
-    const metrics = await (await fetch(`${address.url}/metrics`)).text();
-    const limit = Number(/^go_gc_gomemlimit_bytes (.+)$/m.exec(metrics)?.[1]);
-    // The young generation is three times the size of a semi-space.
-    expect(limit / 2 ** 20).toBe(500 + 3 * semiSpace);
-    const variables = readFileSync(`/proc/${pid}/environ`, 'utf8').split('\0');
-    expect(variables).toContain(`MALLOC_ARENA_MAX=${arenas}`);
-  });
+  ])(
+    'a member applies its default memory settings unless %o overrides them',
+    async (env, semiSpace, arenas) => {
+      const { pid } = await startMember([], env);
+      const metrics = await (await fetch(`${address.url}/metrics`)).text();
+      const limit = Number(/^go_gc_gomemlimit_bytes (.+)$/m.exec(metrics)?.[1]);
+      // The young generation is three times the size of a semi-space.
+      expect(limit / 2 ** 20).toBe(500 + 3 * semiSpace);
+      const variables = readFileSync(`/proc/${pid}/environ`, 'utf8').split('\0');
+      expect(variables).toContain(`MALLOC_ARENA_MAX=${arenas}`);
+    },
+  );
 
   it('a member reads its configuration from an inherited descriptor', async () => {
     await writeFile(join(data, 'etcd.yml'), 'name: [');

@@ -289,21 +289,18 @@ step('21: serves Patroni’s requests over the JSON gateway', async () => {
   });
 });
 
-step(
-  '22: delivers an event to a gRPC watch, which stays open for the later steps',
-  async () => {
-    const script = asOperator(
-      'exec etcdctl --keepalive-time=10s watch /pg/pg-test/leader',
-      'pg-test:DBUser.Patroni',
-    );
-    watch = one.start(script);
-    const program = watch;
-    await until('an event', async () => {
-      await operate('etcdctl put /pg/pg-test/leader first');
-      return program.output.includes('first');
-    });
-  },
-);
+step('22: delivers an event to a gRPC watch, which stays open for the later steps', async () => {
+  const script = asOperator(
+    'exec etcdctl --keepalive-time=10s watch /pg/pg-test/leader',
+    'pg-test:DBUser.Patroni',
+  );
+  watch = one.start(script);
+  const program = watch;
+  await until('an event', async () => {
+    await operate('etcdctl put /pg/pg-test/leader first');
+    return program.output.includes('first');
+  });
+});
 
 step(
   '15, 16: adds a third member',

@@ -4,6 +4,8 @@ import { expectTutorial } from '../package/tutorial.ts';
 import { PAGE_MS_MAX } from '../support/page.ts';
 import { CHECK_FIGURES } from '../support/patroni-matrix.ts';
 
-it("the tutorial's check finds lost writes, and none once its advice is applied", { timeout: PAGE_MS_MAX }, async () => {
+it("the tutorial's check finds lost writes, and none once its advice is applied", {
+  timeout: PAGE_MS_MAX,
+}, async () => {
   await expectTutorial('check-patroni', CHECK_FIGURES);
 });

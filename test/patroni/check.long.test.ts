@@ -7,7 +7,10 @@ import { patroniFile, startCheck } from '../support/patroni-scenario.ts';
 const only = (failure: string): string[] => ['--nodes', '2', '--only', failure];
 
 describe.runIf(isInstalled).concurrent('check', { timeout: LAB_MS_MAX }, () => {
-  it('verifies its recommended change in a rerun, and measures the downtime that it adds', async ({ expect, onTestFinished }) => {
+  it('verifies its recommended change in a rerun, and measures the downtime that it adds', async ({
+    expect,
+    onTestFinished,
+  }) => {
     const file = patroniFile({ postgresql: {} });
     const run = startCheck(file, [...only('node-crash'), '--haproxy'], onTestFinished);
     await run.expectExit(1);
@@ -26,7 +29,10 @@ describe.runIf(isInstalled).concurrent('check', { timeout: LAB_MS_MAX }, () => {
     expect(run.program.output).toContain('a client that cancels slow commits lost acknowledged');
   });
 
-  it('recommends a third site if the loss of one of two sites fails', async ({ expect, onTestFinished }) => {
+  it('recommends a third site if the loss of one of two sites fails', async ({
+    expect,
+    onTestFinished,
+  }) => {
     const file = patroniFile({ synchronous_mode: true });
     const run = startCheck(file, [...only('site-loss-dc1'), '--sites', '2'], onTestFinished);
     await run.expectExit(1);
@@ -35,7 +41,10 @@ describe.runIf(isInstalled).concurrent('check', { timeout: LAB_MS_MAX }, () => {
     ]);
   });
 
-  it('recommends synchronous mode along with a third site for an asynchronous cluster', async ({ expect, onTestFinished }) => {
+  it('recommends synchronous mode along with a third site for an asynchronous cluster', async ({
+    expect,
+    onTestFinished,
+  }) => {
     const flags = ['--only', 'site-loss-dc1', '--sites', '2'];
     const run = startCheck(patroniFile({ postgresql: {} }), flags, onTestFinished);
     await run.expectExit(1);

@@ -52,14 +52,17 @@ it.each([
   [{ connect_address: '127.0.0.1:5432' }, [], 1, 'no other machine can replicate'],
   [{ pre_promote: '/fence' }, [], 2, 'Only if pre_promote succeeds'],
   [{ pre_promote: '/fence' }, ['--fail-conditional'], 1, 'Only if pre_promote succeeds'],
-])('reports on the setting %j with the flags %j, without running PostgreSQL', async (postgresql, flags, code, text) => {
-  const all = [...flags, '--run=false', '--postgres-bin', '/absent'];
-  const run = startCheck(patroniFile({}, { postgresql }), all);
-  await run.expectExit(code);
-  for (const result of [run.program.output, run.file('html')]) expect(result).toContain(text);
-  expect(run.result.readings).toHaveLength(1);
-  expect(run.file('xml')).toContain(`failures="${code === 1 ? 1 : 0}" errors="1"`);
-});
+])(
+  'reports on the setting %j with the flags %j, without running PostgreSQL',
+  async (postgresql, flags, code, text) => {
+    const all = [...flags, '--run=false', '--postgres-bin', '/absent'];
+    const run = startCheck(patroniFile({}, { postgresql }), all);
+    await run.expectExit(code);
+    for (const result of [run.program.output, run.file('html')]) expect(result).toContain(text);
+    expect(run.result.readings).toHaveLength(1);
+    expect(run.file('xml')).toContain(`failures="${code === 1 ? 1 : 0}" errors="1"`);
+  },
+);
 
 it('lists the commands and warns before --allow-commands runs them', async () => {
   const parameters = { archive_mode: 'on', archive_command: 'cp %p /archive/%f' };

@@ -123,43 +123,51 @@ describe.each(Object.entries(CASES))('the report on %s', (_, files) => {
   });
   const fileOf = (i: number): Settings => files[i] ?? files[0] ?? {};
 
-  it.each([false, true])('lists every setting that the sandbox changes (commands: %s)', (allowCommands) => {
-    const layout = layoutOf(cluster, { nodes: 2, allowCommands }, false, host);
-    expect(layout.readings.filter(({ id }) => id === 'unexplained')).toEqual([]);
-    const report = reportOn(layout.changes);
-    for (const [i, node] of layout.machines.entries()) {
-      const disk = new Disk(join(dir, node.node), host);
-      writeNodeFiles(node, disk, { host, layout, ca });
-      const read = (path: string): string => readFileSync(disk.outside(path), 'utf8');
-      expect(missingFrom(report, fileOf(i), parse(read(CONFIG_FILE), YAML))).toEqual([]);
-      const variables = [...read(ENV_FILE).matchAll(/(\w+)='(.*)'/g)].map((line) => line.slice(1));
-      expect(missingFrom(report, ENV, Object.fromEntries(variables))).toEqual([]);
+  it.each([false, true])(
+    'lists every setting that the sandbox changes (commands: %s)',
+    (allowCommands) => {
+      const layout = layoutOf(cluster, { nodes: 2, allowCommands }, false, host);
+      expect(layout.readings.filter(({ id }) => id === 'unexplained')).toEqual([]);
+      const report = reportOn(layout.changes);
+      for (const [i, node] of layout.machines.entries()) {
+        const disk = new Disk(join(dir, node.node), host);
+        writeNodeFiles(node, disk, { host, layout, ca });
+        const read = (path: string): string => readFileSync(disk.outside(path), 'utf8');
+        expect(missingFrom(report, fileOf(i), parse(read(CONFIG_FILE), YAML))).toEqual([]);
+        const variables = [...read(ENV_FILE).matchAll(/(\w+)='(.*)'/g)].map((line) =>
+          line.slice(1),
+        );
+        expect(missingFrom(report, ENV, Object.fromEntries(variables))).toEqual([]);
 
-      const certified = /certificates of the lab's CA\): (.*)/.exec(report)?.[1]?.split(', ');
-      const certificates = [...certificatesIn(node.settings)]
-        .filter(({ section }) => certified?.includes(section))
-        .flatMap(({ paths }) => paths);
-      const unnamed = readdirSync(disk.root, { recursive: true })
-        .map((path) => `/${path}`)
-        .filter((path) => statSync(disk.outside(path)).isFile() && !path.startsWith(LAB_DIR))
-        .filter((path) => !certificates.includes(path) && !report.includes(basename(path)));
-      expect(unnamed).toEqual([]);
-    }
-  });
+        const certified = /certificates of the lab's CA\): (.*)/.exec(report)?.[1]?.split(', ');
+        const certificates = [...certificatesIn(node.settings)]
+          .filter(({ section }) => certified?.includes(section))
+          .flatMap(({ paths }) => paths);
+        const unnamed = readdirSync(disk.root, { recursive: true })
+          .map((path) => `/${path}`)
+          .filter((path) => statSync(disk.outside(path)).isFile() && !path.startsWith(LAB_DIR))
+          .filter((path) => !certificates.includes(path) && !report.includes(basename(path)));
+        expect(unnamed).toEqual([]);
+      }
+    },
+  );
 
-  it.each([false, true])('lists every setting that a run on loopback changes (commands: %s)', (allowCommands) => {
-    const config = new UserConfig({ ...cluster.optionsFor(2), nodes: 2, allowCommands }, machine);
-    const plan = { folder: dir, nodes: 2, members: 1, firstPort: 12_300, isTls: false };
-    writeFiles({ ...plan, dcs: 'etcd3', binDir: '/bin', password: '0' }, dir, (text, node) =>
-      config.mergeOver(text, node),
-    );
-    const report = reportOn(config.changes, cluster.adaptedPaths);
-    for (const i of [0, 1]) {
-      const running = parse(readFileSync(join(dir, `pg${i + 1}.yml`), 'utf8'), YAML);
-      expect(missingFrom(report, fileOf(i), running)).toEqual([]);
-    }
-    expect(missingFrom(report, ENV, {})).toEqual([]);
-  });
+  it.each([false, true])(
+    'lists every setting that a run on loopback changes (commands: %s)',
+    (allowCommands) => {
+      const config = new UserConfig({ ...cluster.optionsFor(2), nodes: 2, allowCommands }, machine);
+      const plan = { folder: dir, nodes: 2, members: 1, firstPort: 12_300, isTls: false };
+      writeFiles({ ...plan, dcs: 'etcd3', binDir: '/bin', password: '0' }, dir, (text, node) =>
+        config.mergeOver(text, node),
+      );
+      const report = reportOn(config.changes, cluster.adaptedPaths);
+      for (const i of [0, 1]) {
+        const running = parse(readFileSync(join(dir, `pg${i + 1}.yml`), 'utf8'), YAML);
+        expect(missingFrom(report, fileOf(i), running)).toEqual([]);
+      }
+      expect(missingFrom(report, ENV, {})).toEqual([]);
+    },
+  );
 });
 
 it('reports an unexplained change of a setting as a condition, without its value', () => {

@@ -19,7 +19,10 @@ const statusesOf = ({ failures }: Report) =>
   failures.map(({ checks }) => Object.fromEntries(checks.map((one) => [one.text, one.status])));
 
 describe.runIf(isCurrent).concurrent('check', { timeout: LAB_MS_MAX }, () => {
-  it('records the same stall for its libpq client that psql sees', async ({ expect, onTestFinished }) => {
+  it('records the same stall for its libpq client that psql sees', async ({
+    expect,
+    onTestFinished,
+  }) => {
     const config = {
       bootstrap: { dcs: { ...QUICK, ...SYNC, postgresql: { use_pg_rewind: true } } },
     };
@@ -63,7 +66,10 @@ describe.runIf(isCurrent).concurrent('check', { timeout: LAB_MS_MAX }, () => {
     expect(writes.findLast(({ endMs }) => endMs !== null)?.outcome).toBe('acknowledged');
   });
 
-  it('reports the outage after etcd is wiped and restarted with the same cluster token', async ({ expect, onTestFinished }) => {
+  it('reports the outage after etcd is wiped and restarted with the same cluster token', async ({
+    expect,
+    onTestFinished,
+  }) => {
     const scenario = {
       lab: { nodes: 2, config: { bootstrap: { dcs: QUICK } } },
       steps: ['wipe-dcs same-token', 'wait 1s'],
@@ -77,7 +83,10 @@ describe.runIf(isCurrent).concurrent('check', { timeout: LAB_MS_MAX }, () => {
     expect(run.file('pg1.log')).toContain('Old known term');
   });
 
-  it('reports failures for a hung Patroni and for a node that lacks the WAL to rejoin', async ({ expect, onTestFinished }) => {
+  it('reports failures for a hung Patroni and for a node that lacks the WAL to rejoin', async ({
+    expect,
+    onTestFinished,
+  }) => {
     const run = startCheck(patroniFile(SYNC), only('patroni-hang,partition'), onTestFinished);
     await run.expectExit(1);
     const { output } = run.program;
@@ -96,7 +105,10 @@ describe.runIf(isCurrent).concurrent('check', { timeout: LAB_MS_MAX }, () => {
     expect(changed).toMatch(/wal_keep_size.*2048MB.*watchdog.*required/s);
   });
 
-  it('reports standbys that cannot rejoin because their WAL was removed', async ({ expect, onTestFinished }) => {
+  it('reports standbys that cannot rejoin because their WAL was removed', async ({
+    expect,
+    onTestFinished,
+  }) => {
     const file = patroniFile({ member_slots_ttl: 0 });
     const run = startCheck(file, [...only('standby-loss'), '--nodes', '2'], onTestFinished);
     await run.expectExit(1);
@@ -136,7 +148,10 @@ describe.runIf(isCurrent).concurrent('check', { timeout: LAB_MS_MAX }, () => {
     expect(statusesOf(run.result)).toMatchObject([{ 'replicas-rejoin': 'passed' }]);
   });
 
-  it('reports a slot that Patroni cannot create, and recommends wal_level: logical', async ({ expect, onTestFinished }) => {
+  it('reports a slot that Patroni cannot create, and recommends wal_level: logical', async ({
+    expect,
+    onTestFinished,
+  }) => {
     const file = patroniFile({ slots: { feed: { database: 'shop', plugin: 'pgoutput' } } });
     const run = startCheck(file, [...only('switchover'), '--nodes', '2'], onTestFinished);
     await run.expectExit(1);
@@ -149,7 +164,10 @@ describe.runIf(isCurrent).concurrent('check', { timeout: LAB_MS_MAX }, () => {
     ]);
   });
 
-  it('recommends a third node for two nodes in strict synchronous mode', async ({ expect, onTestFinished }) => {
+  it('recommends a third node for two nodes in strict synchronous mode', async ({
+    expect,
+    onTestFinished,
+  }) => {
     const file = patroniFile({ ...SYNC, synchronous_mode_strict: true });
     const run = startCheck(file, [...only('node-crash'), '--nodes', '2'], onTestFinished);
     await run.expectExit(1);

@@ -182,16 +182,22 @@ describe.runIf(isCurrent && process.getuid?.() === 0)('Patroni', { timeout: LAB_
     expect(paths.filter(isUnknownSetting)).toEqual([]);
   });
 
-  it.concurrent.for(Object.entries(ABILITIES))('passes the probe %s with a correct configuration', async ([name, ability]) => {
-    await using machines = new Machines();
-    await machines.start(name === 'hasSlot' ? { both: WITH_SLOT } : {});
-    expect(await ability(machines)).toBe(true);
-  });
+  it.concurrent.for(Object.entries(ABILITIES))(
+    'passes the probe %s with a correct configuration',
+    async ([name, ability]) => {
+      await using machines = new Machines();
+      await machines.start(name === 'hasSlot' ? { both: WITH_SLOT } : {});
+      expect(await ability(machines)).toBe(true);
+    },
+  );
 
-  it.concurrent.for(DEFECT_CASES)('fails the probe $prevents with a configuration that breaks $rule', async (defect) => {
-    await using machines = new Machines();
-    await machines.start(defect);
-    const isAble = await ABILITIES[defect.prevents](machines);
-    expect(isAble, machines.logOf(0) + machines.logOf(1)).toBe(false);
-  });
+  it.concurrent.for(DEFECT_CASES)(
+    'fails the probe $prevents with a configuration that breaks $rule',
+    async (defect) => {
+      await using machines = new Machines();
+      await machines.start(defect);
+      const isAble = await ABILITIES[defect.prevents](machines);
+      expect(isAble, machines.logOf(0) + machines.logOf(1)).toBe(false);
+    },
+  );
 });

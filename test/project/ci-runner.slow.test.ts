@@ -111,18 +111,21 @@ it.each([
   ['SIGKILL', 'group', ['b', 'c']],
   ['SIGKILL', 'runner', ['b', 'c']],
   ['SIGTERM', 'stage', ['b']],
-] as const)('after %s to the %s, reruns the interrupted stage although it exited with 0', async (signal, to, ran) => {
-  const { pid, result } = start([], { B: WAIT });
-  await expect.poll(() => existsSync(join(cwd, 'out/group'))).toBe(true);
-  const stage = Number(read('out/group'));
-  expect(stage).toBeGreaterThan(1);
-  process.kill({ runner: pid, group: -pid, stage: -stage }[to], signal);
-  await expect.poll(() => existsSync(join(cwd, 'out/ended'))).toBe(true);
-  const { code, owed } = await result;
-  expect(code).not.toBe(0);
-  if (signal !== 'SIGKILL') expect(owed).toMatch(/^b:1\/2/);
-  expect(await run()).toMatchObject({ code: 0, ran, owed: 'nothing' });
-});
+] as const)(
+  'after %s to the %s, reruns the interrupted stage although it exited with 0',
+  async (signal, to, ran) => {
+    const { pid, result } = start([], { B: WAIT });
+    await expect.poll(() => existsSync(join(cwd, 'out/group'))).toBe(true);
+    const stage = Number(read('out/group'));
+    expect(stage).toBeGreaterThan(1);
+    process.kill({ runner: pid, group: -pid, stage: -stage }[to], signal);
+    await expect.poll(() => existsSync(join(cwd, 'out/ended'))).toBe(true);
+    const { code, owed } = await result;
+    expect(code).not.toBe(0);
+    if (signal !== 'SIGKILL') expect(owed).toMatch(/^b:1\/2/);
+    expect(await run()).toMatchObject({ code: 0, ran, owed: 'nothing' });
+  },
+);
 
 it('does not pass a stage that reached its time limit, even if it exited with 0', async () => {
   await run(['a', 'c']);

@@ -62,17 +62,20 @@ const BODIES: Readonly<Record<string, Buffer>> = {
   'a transaction 20 000 deep': nested(20_000),
 };
 
-it.each(Object.entries(BODIES))('every method handles %s without an unexpected error', async (_what, message) => {
-  // Some methods answer when something happens, which is never.
-  const headers = { 'grpc-timeout': '500m' };
-  const answers = await Promise.all(
-    methodSchemas.map(({ service, name }) =>
-      rawCall(port, { path: `/${service}/${name}`, body: grpcFrame(message), headers }),
-    ),
-  );
-  expect(answers.filter((answer) => answer.startsWith('session'))).toEqual([]);
-  expect(takeUnexpected()).toEqual([]);
-});
+it.each(Object.entries(BODIES))(
+  'every method handles %s without an unexpected error',
+  async (_what, message) => {
+    // Some methods answer when something happens, which is never.
+    const headers = { 'grpc-timeout': '500m' };
+    const answers = await Promise.all(
+      methodSchemas.map(({ service, name }) =>
+        rawCall(port, { path: `/${service}/${name}`, body: grpcFrame(message), headers }),
+      ),
+    );
+    expect(answers.filter((answer) => answer.startsWith('session'))).toEqual([]);
+    expect(takeUnexpected()).toEqual([]);
+  },
+);
 
 it('the member still accepts writes after the malformed requests', async () => {
   const key = Buffer.from('k').toString('base64');

@@ -45,11 +45,15 @@ async function jsonOf(...words: string[]) {
 
 const ALL = Array(KEYS).fill(expect.objectContaining({ value: true }));
 
-it("etcdctl get prints JSON beyond V8's maximum string length", { timeout: TIMEOUT_MS }, async () => {
+it("etcdctl get prints JSON beyond V8's maximum string length", {
+  timeout: TIMEOUT_MS,
+}, async () => {
   expect(await jsonOf('get', 'key/', '--prefix')).toMatchObject({ kvs: ALL, count: KEYS });
 });
 
-it("etcdctl diff prints JSON beyond V8's maximum string length", { timeout: TIMEOUT_MS }, async () => {
+it("etcdctl diff prints JSON beyond V8's maximum string length", {
+  timeout: TIMEOUT_MS,
+}, async () => {
   const changes: { after: unknown }[] = await jsonOf('diff', '1', String(KEYS + 1));
   expect(changes.map(({ after }) => after)).toEqual(ALL);
 });
@@ -72,7 +76,9 @@ async function* deletionLines(fragment: boolean) {
   }
 }
 
-it('a JSON watch fails on an oversized response, unless it asks for fragments', { timeout: TIMEOUT_MS }, async () => {
+it('a JSON watch fails on an oversized response, unless it asks for fragments', {
+  timeout: TIMEOUT_MS,
+}, async () => {
   await cluster.client.delete({ prefix: 'key/' });
   const lines = [];
   for await (const line of deletionLines(false)) lines.push(line);

@@ -30,7 +30,9 @@ async function write(client: EtcdClient, count: number, pairOf: (i: number) => s
   await Promise.all(Array.from({ length: 8 }, writer));
 }
 
-it(`the store matches a model after each of ${ROUNDS} rounds of churn`, { timeout: ROUNDS * 300_000 }, async () => {
+it(`the store matches a model after each of ${ROUNDS} rounds of churn`, {
+  timeout: ROUNDS * 300_000,
+}, async () => {
   const work = await scratch(onTestFinished);
   const [dataDir, backup, restored] = [
     join(work, 'data'),

@@ -20,7 +20,9 @@ async function metric({ clientUrls }: Etcd, name: string): Promise<number> {
 
 const nth = <T>(items: readonly T[], n: number) => items[n % items.length] as T;
 
-it(`a member recovers from each of ${CASES} cases of backend damage`, { timeout: 120_000 + CASES * 30_000 }, async () => {
+it(`a member recovers from each of ${CASES} cases of backend damage`, {
+  timeout: 120_000 + CASES * 30_000,
+}, async () => {
   const work = await scratch(onTestFinished);
   const origin = join(work, 'origin');
   const first = await startEtcd({ dataDir: origin });

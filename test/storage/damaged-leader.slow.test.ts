@@ -100,20 +100,25 @@ it('starting the stopped member, as the log advises, repairs the leader', async 
   await program.stop('SIGKILL');
 });
 
-it.each(['large', 'small'] as const)('a salvage, as the log advises, recovers all but the damaged %s value', async (key) => {
-  const { nodes, leader, follower, program } = await withoutCopy(key, 'etcdutl salvage on each');
-  await Promise.all([leader.etcd.close(), program.stop()]);
-  let best = { revision: 0, file: '' };
-  for (const { name, dataDir } of [follower, leader]) {
-    const file = join(root, `${name}.db`);
-    const lines: unknown[] = [];
-    const print = (line: unknown) => void lines.push(line);
-    expect(await execute(etcdutl, ['salvage', dataDir, file], { out: print, err: print })).toBe(3);
-    const revision = Number(/keys at revision (\d+)/.exec(lines.join())?.[1]);
-    if (revision > best.revision) best = { revision, file };
-  }
-  for (const node of nodes) await remove(node.dataDir);
-  await restoreFrom(best.file, [leader, follower]);
-  await Promise.all([leader.start(OPTIONS), follower.start(OPTIONS)]);
-  await expectValues(follower.etcd.client, { ...VALUES, [key]: null, pad0: 'overwritten' });
-});
+it.each(['large', 'small'] as const)(
+  'a salvage, as the log advises, recovers all but the damaged %s value',
+  async (key) => {
+    const { nodes, leader, follower, program } = await withoutCopy(key, 'etcdutl salvage on each');
+    await Promise.all([leader.etcd.close(), program.stop()]);
+    let best = { revision: 0, file: '' };
+    for (const { name, dataDir } of [follower, leader]) {
+      const file = join(root, `${name}.db`);
+      const lines: unknown[] = [];
+      const print = (line: unknown) => void lines.push(line);
+      expect(await execute(etcdutl, ['salvage', dataDir, file], { out: print, err: print })).toBe(
+        3,
+      );
+      const revision = Number(/keys at revision (\d+)/.exec(lines.join())?.[1]);
+      if (revision > best.revision) best = { revision, file };
+    }
+    for (const node of nodes) await remove(node.dataDir);
+    await restoreFrom(best.file, [leader, follower]);
+    await Promise.all([leader.start(OPTIONS), follower.start(OPTIONS)]);
+    await expectValues(follower.etcd.client, { ...VALUES, [key]: null, pad0: 'overwritten' });
+  },
+);

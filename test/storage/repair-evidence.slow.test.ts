@@ -65,70 +65,74 @@ describe.each(['this server', 'etcd 3.4', 'etcd 3.7'] as const)(
     const outcomes: Record<string, number> = {};
     afterAll(() => console.info(`repairs of histories begun by ${first}:`, outcomes));
 
-    it.each(Array.from({ length: SEEDS }, (_, i) => SEED + i))('is repaired exactly, or else reported as unverified or unrepairable, seed %i', async (seed) => {
-      const random = seededRandom(seed);
-      const node = await newNode();
-      const flags = (): EtcdOptions => ({
-        maxLearners: 1 + random.below(3),
-        electionTimeout: pick([1000, 4000], random),
-        bcryptCost: 4 + random.below(2),
-        snapshotCount: pick([10, 10_000], random),
-      });
-      if (first !== 'this server') {
-        const program = await runOther(node, first, [
-          `--snapshot-count=${pick([10, 10_000], random)}`,
-        ]);
-        const client = clientOf(node);
-        await live(client, random, 40);
-        await client.close();
-        await program.stop();
-      }
-      let before: unknown;
-      const hasAuth = random.below(2) === 0;
-      for (let life = 0; life < 3; life++) {
-        await node.start(flags());
-        if (hasAuth && life === 0) await enableAuth(node.etcd.client);
-        const client = clientOf(node, hasAuth ? ROOT : {});
-        await live(client, random, 30);
-        if (life === 2) await removeLearners(client);
-        before = await wholeState(client);
-        await client.close();
-        await node.etcd.close();
-      }
-
-      const files = [...(await filesIn(node.dataDir))].filter(
-        ([name, { length }]) =>
-          length > 0 && Object.values(KINDS).some((kind) => kind !== KINDS.WAL && kind.test(name)),
-      );
-      const [name, content] = pick(files, random);
-      const how = pick(['flip', 'truncate', 'delete', 'all', 'all'], random);
-      const damaged = DAMAGES[how]?.(content, random, []);
-      if (damaged === undefined) await remove(node.db);
-      else
-        await (damaged
-          ? writeFile(join(node.dataDir, name), damaged)
-          : rm(join(node.dataDir, name)));
-
-      const failure = await node.start({ ...flags(), ...SCRUB }).catch((error: Error) => error);
-      let outcome = 'refused';
-      if (failure instanceof Error) expect(failure.message).toContain('cannot be repaired');
-      else {
-        const isClean = async () => (await node.metric('last_scrub_timestamp_seconds')) > 0;
-        const hasGivenUp = () => logOf(node, 'cannot be repaired') !== '';
-        await expect.poll(async () => hasGivenUp() || (await isClean())).toBe(true);
-        if (hasGivenUp()) expect(await node.get('/health')).toContain('STORAGE DAMAGED');
-        else if ((await node.metric(UNVERIFIED)) > 0) outcome = 'unverified';
-        else {
-          expect(await wholeState(clientOf(node, hasAuth ? ROOT : {})), `${how} ${name}`).toEqual(
-            before,
-          );
-          outcome = (await node.metric(FROM_WAL)) > 0 ? 'verified' : 'no repair needed';
+    it.each(Array.from({ length: SEEDS }, (_, i) => SEED + i))(
+      'is repaired exactly, or else reported as unverified or unrepairable, seed %i',
+      async (seed) => {
+        const random = seededRandom(seed);
+        const node = await newNode();
+        const flags = (): EtcdOptions => ({
+          maxLearners: 1 + random.below(3),
+          electionTimeout: pick([1000, 4000], random),
+          bcryptCost: 4 + random.below(2),
+          snapshotCount: pick([10, 10_000], random),
+        });
+        if (first !== 'this server') {
+          const program = await runOther(node, first, [
+            `--snapshot-count=${pick([10, 10_000], random)}`,
+          ]);
+          const client = clientOf(node);
+          await live(client, random, 40);
+          await client.close();
+          await program.stop();
         }
-      }
-      outcomes[outcome] = (outcomes[outcome] ?? 0) + 1;
-      if (first === 'this server')
-        expect(outcome, logOf(node, '"level":50')).toMatch(/^verified|no repair/);
-    });
+        let before: unknown;
+        const hasAuth = random.below(2) === 0;
+        for (let life = 0; life < 3; life++) {
+          await node.start(flags());
+          if (hasAuth && life === 0) await enableAuth(node.etcd.client);
+          const client = clientOf(node, hasAuth ? ROOT : {});
+          await live(client, random, 30);
+          if (life === 2) await removeLearners(client);
+          before = await wholeState(client);
+          await client.close();
+          await node.etcd.close();
+        }
+
+        const files = [...(await filesIn(node.dataDir))].filter(
+          ([name, { length }]) =>
+            length > 0 &&
+            Object.values(KINDS).some((kind) => kind !== KINDS.WAL && kind.test(name)),
+        );
+        const [name, content] = pick(files, random);
+        const how = pick(['flip', 'truncate', 'delete', 'all', 'all'], random);
+        const damaged = DAMAGES[how]?.(content, random, []);
+        if (damaged === undefined) await remove(node.db);
+        else
+          await (damaged
+            ? writeFile(join(node.dataDir, name), damaged)
+            : rm(join(node.dataDir, name)));
+
+        const failure = await node.start({ ...flags(), ...SCRUB }).catch((error: Error) => error);
+        let outcome = 'refused';
+        if (failure instanceof Error) expect(failure.message).toContain('cannot be repaired');
+        else {
+          const isClean = async () => (await node.metric('last_scrub_timestamp_seconds')) > 0;
+          const hasGivenUp = () => logOf(node, 'cannot be repaired') !== '';
+          await expect.poll(async () => hasGivenUp() || (await isClean())).toBe(true);
+          if (hasGivenUp()) expect(await node.get('/health')).toContain('STORAGE DAMAGED');
+          else if ((await node.metric(UNVERIFIED)) > 0) outcome = 'unverified';
+          else {
+            expect(await wholeState(clientOf(node, hasAuth ? ROOT : {})), `${how} ${name}`).toEqual(
+              before,
+            );
+            outcome = (await node.metric(FROM_WAL)) > 0 ? 'verified' : 'no repair needed';
+          }
+        }
+        outcomes[outcome] = (outcomes[outcome] ?? 0) + 1;
+        if (first === 'this server')
+          expect(outcome, logOf(node, '"level":50')).toMatch(/^verified|no repair/);
+      },
+    );
   },
 );
 

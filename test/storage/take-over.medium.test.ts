@@ -191,16 +191,24 @@ describe('a data directory that cannot be taken over', () => {
     expect(await readdir(join(dataDir, 'member/snap'))).toEqual(before);
   });
 
-  it.runIf(process.platform === 'linux')('is refused while another process has locked it', async () => {
-    const dataDir = await copyOf(theirs);
-    const holder = spawn('flock', [join(dataDir, 'member/snap/db'), 'sh', '-c', 'echo; exec cat']);
-    try {
-      await once(holder.stdout, 'data');
-      await expect(startEtcd({ dataDir })).rejects.toThrow('an etcd is running on it');
-    } finally {
-      holder.stdin.end();
-      await once(holder, 'close');
-    }
-    expect(await serving(dataDir)).toEqual(expected);
-  });
+  it.runIf(process.platform === 'linux')(
+    'is refused while another process has locked it',
+    async () => {
+      const dataDir = await copyOf(theirs);
+      const holder = spawn('flock', [
+        join(dataDir, 'member/snap/db'),
+        'sh',
+        '-c',
+        'echo; exec cat',
+      ]);
+      try {
+        await once(holder.stdout, 'data');
+        await expect(startEtcd({ dataDir })).rejects.toThrow('an etcd is running on it');
+      } finally {
+        holder.stdin.end();
+        await once(holder, 'close');
+      }
+      expect(await serving(dataDir)).toEqual(expected);
+    },
+  );
 });

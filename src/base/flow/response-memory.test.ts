@@ -171,32 +171,38 @@ it('keeps the responses of a client that reads them one after the other', () => 
   expect(lost).toEqual([]);
 });
 
-it.each(['new requests', 'a watch'])('resets an unread stream although its connection is busy with %s', (beside) => {
-  const client = connect();
-  const watch = Object.assign(callOn(client), { kind: 'watch' });
-  callOn(client, 'forgotten', true).hold(piece(16 * MIB));
-  void callOn().wait(3 * MIB);
-  for (let i = 0; i < 9; i++) {
-    (beside === 'a watch' ? watch : callOn(client)).noteProgress();
-    pass(limits.responseStallMs / 3);
-  }
-  expect(lost).toEqual(['forgotten']);
-});
+it.each(['new requests', 'a watch'])(
+  'resets an unread stream although its connection is busy with %s',
+  (beside) => {
+    const client = connect();
+    const watch = Object.assign(callOn(client), { kind: 'watch' });
+    callOn(client, 'forgotten', true).hold(piece(16 * MIB));
+    void callOn().wait(3 * MIB);
+    for (let i = 0; i < 9; i++) {
+      (beside === 'a watch' ? watch : callOn(client)).noteProgress();
+      pass(limits.responseStallMs / 3);
+    }
+    expect(lost).toEqual(['forgotten']);
+  },
+);
 
 it.each([
   ['a paused client', false, []],
   ['a client that still sends', true, ['unread']],
-])('eventually resets the unread response of %s, whose next call waits for memory', (_, isAlive, expected) => {
-  const client = connect();
-  callOn(client, 'unread', true).hold(piece(10 * MIB));
-  void callOn(client).wait(3 * MIB);
-  pass(limits.responseStallMs / 2);
-  if (isAlive) client.noteInput();
-  pass(limits.responseStallMs);
-  expect(lost).toEqual(expected);
-  pass(limits.responseAbandonedMs);
-  expect(lost).toEqual(['unread']);
-});
+])(
+  'eventually resets the unread response of %s, whose next call waits for memory',
+  (_, isAlive, expected) => {
+    const client = connect();
+    callOn(client, 'unread', true).hold(piece(10 * MIB));
+    void callOn(client).wait(3 * MIB);
+    pass(limits.responseStallMs / 2);
+    if (isAlive) client.noteInput();
+    pass(limits.responseStallMs);
+    expect(lost).toEqual(expected);
+    pass(limits.responseAbandonedMs);
+    expect(lost).toEqual(['unread']);
+  },
+);
 
 it('shares nothing between the members of a process', () => {
   callOn().reserve(10 * MIB);

@@ -788,18 +788,21 @@ describe('a takeover from etcd', () => {
     ['what is still allowed', '3.5.0', 'root', withPrevKv, false],
     ['a txn without a user', '3.5.0', '', withPrevKv, false],
     ['a plain put', '3.5.0', 'w', put('a', { prevKv: true }), false],
-  ])('decides whether the authorization of %s is ambiguous at cluster version %s', async (_, ver, user, each, isAmbiguous) => {
-    const { state, options, rows } = await imported(ver, ...WITH_AUTH.slice(0, -1));
-    const before = [
-      normal(EMPTY_BYTES),
-      changeEntry(added(A)),
-      payloadOf(command('authEnable', {})),
-    ];
-    const entries = entriesOf([...before, payloadOf(each, user, 1000)], state.appliedIndex);
-    expect(await ambiguousEntry(options, rows, entries)).toBe(
-      isAmbiguous ? state.appliedIndex + 4 : null,
-    );
-  });
+  ])(
+    'decides whether the authorization of %s is ambiguous at cluster version %s',
+    async (_, ver, user, each, isAmbiguous) => {
+      const { state, options, rows } = await imported(ver, ...WITH_AUTH.slice(0, -1));
+      const before = [
+        normal(EMPTY_BYTES),
+        changeEntry(added(A)),
+        payloadOf(command('authEnable', {})),
+      ];
+      const entries = entriesOf([...before, payloadOf(each, user, 1000)], state.appliedIndex);
+      expect(await ambiguousEntry(options, rows, entries)).toBe(
+        isAmbiguous ? state.appliedIndex + 4 : null,
+      );
+    },
+  );
 
   it('finds an ambiguous entry after a login', async () => {
     const { state, options, rows } = await imported('3.5.0', ...WITH_AUTH);

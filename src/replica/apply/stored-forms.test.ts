@@ -217,14 +217,17 @@ describe('the digest', () => {
   it.each([
     [7, 3, 9],
     [8, 8, 0],
-  ])('of index 7 makes a backend at index %d count its write sums from index %d', (index, since, keys) => {
-    const writes = new WriteSums();
-    const line = JSON.stringify({ index: 7, since: 3, sums: { ...writes.sums, keys: 9 } });
-    const digest = row('!digest', `${line}\n${crc32c(Buffer.from(line)).toString(16)}\n`);
-    const position = positionRows({ index, term: 2, confState: EMPTY_CONF_STATE });
-    resumeSums({ writes, get: getIn([digest, ...position]) } as never);
-    expect(writes).toMatchObject({ since, sums: { keys } });
-  });
+  ])(
+    'of index 7 makes a backend at index %d count its write sums from index %d',
+    (index, since, keys) => {
+      const writes = new WriteSums();
+      const line = JSON.stringify({ index: 7, since: 3, sums: { ...writes.sums, keys: 9 } });
+      const digest = row('!digest', `${line}\n${crc32c(Buffer.from(line)).toString(16)}\n`);
+      const position = positionRows({ index, term: 2, confState: EMPTY_CONF_STATE });
+      resumeSums({ writes, get: getIn([digest, ...position]) } as never);
+      expect(writes).toMatchObject({ since, sums: { keys } });
+    },
+  );
 });
 
 it('a request for a snapshot is a heartbeat response of term 1', () => {

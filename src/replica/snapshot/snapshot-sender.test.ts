@@ -105,17 +105,20 @@ describe('sending', () => {
   it.each([
     [60_000, 6],
     [60_001, 7],
-  ])('resets its backoff a minute after five failures (%d ms later: %d attempts in total)', async (ms, attempts) => {
-    const { clock, world, send } = await sender();
-    world.isTaken = false;
-    clock.stall(100_000);
-    for (let i = 0; i < 7; i++) {
-      if (i === 5) clock.stall(ms);
-      expect(await send()).toBe(false);
-      await settle();
-    }
-    expect(world.sent).toHaveLength(attempts);
-  });
+  ])(
+    'resets its backoff a minute after five failures (%d ms later: %d attempts in total)',
+    async (ms, attempts) => {
+      const { clock, world, send } = await sender();
+      world.isTaken = false;
+      clock.stall(100_000);
+      for (let i = 0; i < 7; i++) {
+        if (i === 5) clock.stall(ms);
+        expect(await send()).toBe(false);
+        await settle();
+      }
+      expect(world.sent).toHaveLength(attempts);
+    },
+  );
 
   it('adds the hash of the backend only to a snapshot that was requested', async () => {
     const { leader, world, send } = await sender();

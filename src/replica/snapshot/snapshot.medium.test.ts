@@ -616,35 +616,38 @@ it('parses the v2 membership store of etcd 3.4.23', () => {
 it.each([
   ['of its own term', 5, true],
   ['of a later leader, whose entries it has applied meanwhile', 6, false],
-])('a leader decides by the term whether to send a snapshot %s (sent: %s)', async (_whose, term, isSent) => {
-  const [from, to] = [1n as MemberId, 2n as MemberId];
-  const metadata = { index: 9, term: 5, confState: EMPTY_CONF_STATE };
-  const message: SnapMessage = {
-    type: 'snap',
-    from,
-    to,
-    term: 5,
-    snapshot: { metadata, data: NOTHING },
-  };
-  let closed = 0;
-  const engine = new MemoryEngine();
-  await engine.write(positionRows({ ...metadata, index: 10, term }));
-  const snapshot = engine.snapshot.bind(engine);
-  engine.snapshot = () => {
-    const view = snapshot();
-    const close = async (): Promise<void> => void closed++;
-    return { scan: view.scan, walk: view.walk, close };
-  };
-  const { options, lone } = await Follower.start(await startLeader());
-  const sent: SnapMessage[] = [];
-  const snapshots = new Snapshots(
-    { ...options, engine },
-    { sendSnapshot: async (given) => sent.push(given) > 0 },
-    { state: lone.state, flush: async () => {} },
-    never,
-  );
-  expect(await snapshots.send(message)).toBe(isSent);
-  expect(sent.map(({ snapshot: { metadata } }) => metadata.index)).toEqual(isSent ? [10] : []);
-  expect(closed).toBe(isSent ? 0 : 1);
-  await lone.close();
-});
+])(
+  'a leader decides by the term whether to send a snapshot %s (sent: %s)',
+  async (_whose, term, isSent) => {
+    const [from, to] = [1n as MemberId, 2n as MemberId];
+    const metadata = { index: 9, term: 5, confState: EMPTY_CONF_STATE };
+    const message: SnapMessage = {
+      type: 'snap',
+      from,
+      to,
+      term: 5,
+      snapshot: { metadata, data: NOTHING },
+    };
+    let closed = 0;
+    const engine = new MemoryEngine();
+    await engine.write(positionRows({ ...metadata, index: 10, term }));
+    const snapshot = engine.snapshot.bind(engine);
+    engine.snapshot = () => {
+      const view = snapshot();
+      const close = async (): Promise<void> => void closed++;
+      return { scan: view.scan, walk: view.walk, close };
+    };
+    const { options, lone } = await Follower.start(await startLeader());
+    const sent: SnapMessage[] = [];
+    const snapshots = new Snapshots(
+      { ...options, engine },
+      { sendSnapshot: async (given) => sent.push(given) > 0 },
+      { state: lone.state, flush: async () => {} },
+      never,
+    );
+    expect(await snapshots.send(message)).toBe(isSent);
+    expect(sent.map(({ snapshot: { metadata } }) => metadata.index)).toEqual(isSent ? [10] : []);
+    expect(closed).toBe(isSent ? 0 : 1);
+    await lone.close();
+  },
+);

@@ -19,7 +19,9 @@ function open(path: string) {
   return { file: must(openAuditFile(path, 'm1', log), 'a path is given'), logged };
 }
 
-it('delays responses until a slow reader of the pipe has made room for their lines', async ({ skip }) => {
+it('delays responses until a slow reader of the pipe has made room for their lines', async ({
+  skip,
+}) => {
   skip(!IS_POSIX);
   using fifo = new Fifo();
   const { file } = open(fifo.path);

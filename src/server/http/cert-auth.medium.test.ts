@@ -153,21 +153,24 @@ describe('the common name', () => {
     ['idle', '/app/', 'PERMISSION_DENIED'],
     ['unknown', '/app/', 'PERMISSION_DENIED'],
     ['', '/app/', 'INVALID_ARGUMENT'],
-  ])('"%s" gets the same result and audit line as over gRPC for a put under %s', async (user, prefix, code) => {
-    const client = connect(member.url, { tls: tlsOf(user) });
-    const failure = await client.put(`${prefix}grpc-${user}`, 'v').then(() => null, String);
-    await client.close();
-    const expected = await lastAudited(`${prefix}grpc-${user}`);
-    expect(expected).toMatchObject({ user, code });
-    for (const protocol of PROTOCOLS) {
-      const key = `${prefix}${protocol}-${user}`;
-      const { status, body } = await member[protocol]('/v3/kv/put', { user, body: put(key) });
-      expect(await lastAudited(key)).toEqual(expected);
-      if (failure === null) expect(status).toBe(200);
-      else expect(failure).toContain(JSON.parse(body).message);
-      expect((await member.root.get(key)) !== null).toBe(code === 'OK');
-    }
-  });
+  ])(
+    '"%s" gets the same result and audit line as over gRPC for a put under %s',
+    async (user, prefix, code) => {
+      const client = connect(member.url, { tls: tlsOf(user) });
+      const failure = await client.put(`${prefix}grpc-${user}`, 'v').then(() => null, String);
+      await client.close();
+      const expected = await lastAudited(`${prefix}grpc-${user}`);
+      expect(expected).toMatchObject({ user, code });
+      for (const protocol of PROTOCOLS) {
+        const key = `${prefix}${protocol}-${user}`;
+        const { status, body } = await member[protocol]('/v3/kv/put', { user, body: put(key) });
+        expect(await lastAudited(key)).toEqual(expected);
+        if (failure === null) expect(status).toBe(200);
+        else expect(failure).toContain(JSON.parse(body).message);
+        expect((await member.root.get(key)) !== null).toBe(code === 'OK');
+      }
+    },
+  );
 
   it('is the user of streams, and of WebSockets', async () => {
     expect(await member.webSocket('/app/k')).toMatch(WATCHING);

@@ -179,22 +179,27 @@ describe('MemberList', () => {
     ['moves to another member after each refusal', 300_000, null, 0],
     ['keeps being refused', 5000, null, 1],
     ['keeps being refused while another host logs in', 5000, '10.0.0.2:2', 1],
-  ])('suggests --ext-open-member-list only where it is needed: a client %s', async (_, ms, loggedIn, count) => {
-    auth.addUser({ name: 'root', password: '', options: null, hashedPassword: 'c2VjcmV0' });
-    auth.grantRole('root', 'root');
-    auth.enable();
-    const ask = (address: string, commonName: string) =>
-      service.memberList(
-        { linearizable: false },
-        Object.assign(new FakeCaller(), { overGateway: true, address, commonName }),
+  ])(
+    'suggests --ext-open-member-list only where it is needed: a client %s',
+    async (_, ms, loggedIn, count) => {
+      auth.addUser({ name: 'root', password: '', options: null, hashedPassword: 'c2VjcmV0' });
+      auth.grantRole('root', 'root');
+      auth.enable();
+      const ask = (address: string, commonName: string) =>
+        service.memberList(
+          { linearizable: false },
+          Object.assign(new FakeCaller(), { overGateway: true, address, commonName }),
+        );
+      for (let port = 10; port < 15; port++) {
+        await expect(ask(`10.0.0.1:${port}`, '')).rejects.toBe(errors.userEmpty);
+        if (loggedIn !== null) await ask(loggedIn, 'root');
+        await clock.advance(ms);
+      }
+      expect(lines.filter(({ msg }) => /--ext-open-member-list/.test(`${msg}`))).toHaveLength(
+        count,
       );
-    for (let port = 10; port < 15; port++) {
-      await expect(ask(`10.0.0.1:${port}`, '')).rejects.toBe(errors.userEmpty);
-      if (loggedIn !== null) await ask(loggedIn, 'root');
-      await clock.advance(ms);
-    }
-    expect(lines.filter(({ msg }) => /--ext-open-member-list/.test(`${msg}`))).toHaveLength(count);
-  });
+    },
+  );
 });
 
 describe('a promotion', () => {

@@ -87,9 +87,12 @@ describe('a range', () => {
     ['max create', { maxCreateRevision: -1 }, errors.rangeStreamFilter],
     ['ascending by key', { sortOrder: SortOrder.ASCEND }, null],
     ['no order with a target slips through', { sortTarget: SortTarget.VALUE }, null],
-  ] as const)('stream is checked for unsupported sorting and filters: %s', (_name, more, expected) => {
-    expect(refusal(() => checkRangeStream(rangeOf(more)))).toBe(expected);
-  });
+  ] as const)(
+    'stream is checked for unsupported sorting and filters: %s',
+    (_name, more, expected) => {
+      expect(refusal(() => checkRangeStream(rangeOf(more)))).toBe(expected);
+    },
+  );
 });
 
 describe('a put and a deletion', () => {

@@ -254,12 +254,15 @@ describe('range streams', () => {
     ['a negative limit', 'k', { ...all, limit: -1 }, [25], 25],
     ['one key', 'k000003', {}, [1], 1],
     ['a target without an order', 'k', { ...all, sortTarget: SortTarget.MOD }, [10, 15], 25],
-  ] as const)('return the chunks and total count for a request for %s', async (_name, key, more, sizes, count) => {
-    await fill(25);
-    const chunks = await read(key, more);
-    expect(chunks.map(({ kvs }) => kvs.length)).toEqual(sizes);
-    expect(chunks.at(-1)).toMatchObject({ header: { revision: 26 }, count, more: false });
-  });
+  ] as const)(
+    'return the chunks and total count for a request for %s',
+    async (_name, key, more, sizes, count) => {
+      await fill(25);
+      const chunks = await read(key, more);
+      expect(chunks.map(({ kvs }) => kvs.length)).toEqual(sizes);
+      expect(chunks.at(-1)).toMatchObject({ header: { revision: 26 }, count, more: false });
+    },
+  );
 
   it.each([0, -3, 40])('at revision %d are isolated from writes', async (revision) => {
     await fill(50);

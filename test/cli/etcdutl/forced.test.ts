@@ -26,15 +26,18 @@ async function forced(removed: 'survivor' | 'learner'): Promise<string> {
   return dataDir;
 }
 
-it.each(['survivor', 'learner'] as const)("verifies, salvages and restores a forced member's data after the removal of the %s", async (who) => {
-  const dataDir = await forced(who);
-  expect((await utl('verify', dataDir)).code).toBe(0);
-  const { losses, state } = await salvaged(dataDir);
-  expect([losses, [...state.keys.keys()]]).toEqual([[], ['key']]);
-  const restored = newPath();
-  expect((await utl('snapshot', 'restore', dataDir, '--data-dir', restored)).code).toBe(0);
-  expect(await keysAfterStart({ dataDir: restored })).toEqual({ key: 'kept' });
-});
+it.each(['survivor', 'learner'] as const)(
+  "verifies, salvages and restores a forced member's data after the removal of the %s",
+  async (who) => {
+    const dataDir = await forced(who);
+    expect((await utl('verify', dataDir)).code).toBe(0);
+    const { losses, state } = await salvaged(dataDir);
+    expect([losses, [...state.keys.keys()]]).toEqual([[], ['key']]);
+    const restored = newPath();
+    expect((await utl('snapshot', 'restore', dataDir, '--data-dir', restored)).code).toBe(0);
+    expect(await keysAfterStart({ dataDir: restored })).toEqual({ key: 'kept' });
+  },
+);
 
 it('rebuilds a lost backend from the WAL', async () => {
   const dataDir = await forced('learner');

@@ -152,27 +152,31 @@ it.each<Shape>([
   { compacts: false, isBehind: true, restoredKeys: 500 },
   // Enough for an index checkpoint.
   ...(CASES > 10 ? [{ compacts: false, isBehind: true, restoredKeys: 21_000 }] : []),
-])('salvage reports every difference that random damage causes: %o', { timeout: 300_000 + 2000 * CASES }, async (shape) => {
-  const random = seededRandom(SEED);
-  const { dataDir, expected } = await history(random, shape);
-  // Reporting everything as lost would pass the comparison below.
-  const intact = await salvaged(dataDir);
-  expect([intact.losses, unreported(expected, intact)]).toEqual([[], []]);
-  const cases = shape.restoredKeys > 1000 ? Math.ceil(CASES / 4) : CASES;
-  for (let i = 0; i < cases; i++) {
-    const copy = copyOf(dataDir);
-    const harms = Array.from({ length: 1 + (i % 3 === 0 ? 1 : 0) }, () =>
-      damage(copy, [...filesIn(copy).keys()].sort(), random),
-    );
-    const result = await salvaged(copy).catch((error: Error) => {
-      expect(error.message, harms.join()).toContain('matches its checksum');
-      return null;
-    });
-    rmSync(copy, { recursive: true });
-    if (result === null) continue;
-    // The end of a WAL that is cut off looks like an interrupted append, which the report says.
-    const isCut = harms.some((harm) => /^(truncate|zero).*wal$/.test(harm));
-    if (isCut && result.losses.some(({ reason }) => reason.includes('incomplete'))) continue;
-    expect(unreported(expected, result), `case ${i}: ${harms.join(', ')}`).toEqual([]);
-  }
-});
+])(
+  'salvage reports every difference that random damage causes: %o',
+  { timeout: 300_000 + 2000 * CASES },
+  async (shape) => {
+    const random = seededRandom(SEED);
+    const { dataDir, expected } = await history(random, shape);
+    // Reporting everything as lost would pass the comparison below.
+    const intact = await salvaged(dataDir);
+    expect([intact.losses, unreported(expected, intact)]).toEqual([[], []]);
+    const cases = shape.restoredKeys > 1000 ? Math.ceil(CASES / 4) : CASES;
+    for (let i = 0; i < cases; i++) {
+      const copy = copyOf(dataDir);
+      const harms = Array.from({ length: 1 + (i % 3 === 0 ? 1 : 0) }, () =>
+        damage(copy, [...filesIn(copy).keys()].sort(), random),
+      );
+      const result = await salvaged(copy).catch((error: Error) => {
+        expect(error.message, harms.join()).toContain('matches its checksum');
+        return null;
+      });
+      rmSync(copy, { recursive: true });
+      if (result === null) continue;
+      // The end of a WAL that is cut off looks like an interrupted append, which the report says.
+      const isCut = harms.some((harm) => /^(truncate|zero).*wal$/.test(harm));
+      if (isCut && result.losses.some(({ reason }) => reason.includes('incomplete'))) continue;
+      expect(unreported(expected, result), `case ${i}: ${harms.join(', ')}`).toEqual([]);
+    }
+  },
+);

@@ -103,15 +103,18 @@ describe.runIf(isRoot)('as root', () => {
     expect(inNamespace([...script, ...commands], volume)).toMatchObject({ status: 0 });
   });
 
-  it.each(['4k', '100k'])('verify reports a TMPDIR of %s as too small, and not as corruption', (size) => {
-    const script = [
-      `mount -t tmpfs -o size=${size} none "$V"`,
-      `TMPDIR="$V" ${UTL} verify "${origin}"`,
-    ];
-    const { status, output } = inNamespace(script, newDirectory());
-    expect([status, output]).toEqual([2, expect.stringContaining('set TMPDIR')]);
-    expect(output).not.toMatch(/FAILED|corrupt/);
-  });
+  it.each(['4k', '100k'])(
+    'verify reports a TMPDIR of %s as too small, and not as corruption',
+    (size) => {
+      const script = [
+        `mount -t tmpfs -o size=${size} none "$V"`,
+        `TMPDIR="$V" ${UTL} verify "${origin}"`,
+      ];
+      const { status, output } = inNamespace(script, newDirectory());
+      expect([status, output]).toEqual([2, expect.stringContaining('set TMPDIR')]);
+      expect(output).not.toMatch(/FAILED|corrupt/);
+    },
+  );
 
   it('restore accepts mount points', { timeout: 120_000 }, () => {
     const volume = newDirectory();

@@ -38,40 +38,43 @@ describe('a dead leader', () => {
     }
   });
 
-  it.each([3, 5])('of %d members is replaced in one term in 20 of 20 kills under writes', async (size) => {
-    const { cluster, members } = await started(1, {}, size);
-    new Refusals(cluster);
-    const terms: number[] = [];
-    while (terms.length < 20) {
-      const leader = must(cluster.leader, 'there is a leader');
-      const followers = members.filter((one) => one !== leader);
-      const before = termAt(leader);
-      let isKilled = false;
-      let writing = followers.length;
-      for (const { proc, served } of followers.map(runningOn)) {
-        const write = async () => served.services.kv.put(putRequest('k', 'v', {}), LOCAL_CALLER);
-        const keepWriting = async (): Promise<void> => {
-          while (!isKilled) await write();
-          await write();
-          writing--;
-        };
-        proc.run(() => void keepWriting().catch((error: unknown) => cluster.failed(error)));
+  it.each([3, 5])(
+    'of %d members is replaced in one term in 20 of 20 kills under writes',
+    async (size) => {
+      const { cluster, members } = await started(1, {}, size);
+      new Refusals(cluster);
+      const terms: number[] = [];
+      while (terms.length < 20) {
+        const leader = must(cluster.leader, 'there is a leader');
+        const followers = members.filter((one) => one !== leader);
+        const before = termAt(leader);
+        let isKilled = false;
+        let writing = followers.length;
+        for (const { proc, served } of followers.map(runningOn)) {
+          const write = async () => served.services.kv.put(putRequest('k', 'v', {}), LOCAL_CALLER);
+          const keepWriting = async (): Promise<void> => {
+            while (!isKilled) await write();
+            await write();
+            writing--;
+          };
+          proc.run(() => void keepWriting().catch((error: unknown) => cluster.failed(error)));
+        }
+        // Each kill comes at another point of the writes, so the followers' logs may differ.
+        await cluster.until(50 + 7 * terms.length);
+        const { bootstrapFlags } = leader;
+        leader.bootstrapFlags = null;
+        leader.kill();
+        isKilled = true;
+        // This is less than the election timeout, so only an early election is in time.
+        expect(await cluster.until(500, () => writing === 0)).toBe(true);
+        terms.push(Math.max(...followers.map(termAt)) - before);
+        leader.bootstrapFlags = bootstrapFlags;
+        leader.boot();
+        await cluster.until(1000);
       }
-      // Each kill comes at another point of the writes, so the followers' logs may differ.
-      await cluster.until(50 + 7 * terms.length);
-      const { bootstrapFlags } = leader;
-      leader.bootstrapFlags = null;
-      leader.kill();
-      isKilled = true;
-      // This is less than the election timeout, so only an early election is in time.
-      expect(await cluster.until(500, () => writing === 0)).toBe(true);
-      terms.push(Math.max(...followers.map(termAt)) - before);
-      leader.bootstrapFlags = bootstrapFlags;
-      leader.boot();
-      await cluster.until(1000);
-    }
-    expect(terms).toEqual(Array(20).fill(1));
-  });
+      expect(terms).toEqual(Array(20).fill(1));
+    },
+  );
 
   it.each([{ preVote: false }, { extDisableFastFailover: true }, { extBehaveAs: '3.7' }])(
     'is not replaced early with %j',
@@ -110,16 +113,19 @@ describe('a dead leader', () => {
   });
 });
 
-it.each([3, 5])('no election starts if the leader of %d members refuses connections from a minority', async (size) => {
-  const { cluster, members, leader, followers } = await started(1, {}, size);
-  const term = termAt(leader);
-  new Refusals(cluster).refuse(followers.slice(0, size >> 1), leader, 5000);
-  await cluster.until(200);
-  expect(runningOn(followers[0]).replica.lead).toBeNull();
-  await cluster.until(5000);
-  expect(await put(cluster, followers[0])).toHaveProperty('header');
-  expect(new Set(members.map(termAt))).toEqual(new Set([term]));
-});
+it.each([3, 5])(
+  'no election starts if the leader of %d members refuses connections from a minority',
+  async (size) => {
+    const { cluster, members, leader, followers } = await started(1, {}, size);
+    const term = termAt(leader);
+    new Refusals(cluster).refuse(followers.slice(0, size >> 1), leader, 5000);
+    await cluster.until(200);
+    expect(runningOn(followers[0]).replica.lead).toBeNull();
+    await cluster.until(5000);
+    expect(await put(cluster, followers[0])).toHaveProperty('header');
+    expect(new Set(members.map(termAt))).toEqual(new Set([term]));
+  },
+);
 
 // The judge fails the run if a lease expires early.
 it.each([

@@ -15,7 +15,11 @@ it('shrinks a failure to the schedule that the page shows', async () => {
   }
 });
 
-it.each(BUGS)('$title: the fixed example passes every seed', { timeout: 3_600_000 }, async ({ fixed }) => {
-  const { faults } = await simulate({ ...optionsOf(fixed), seeds: SEEDS });
-  expect(Math.min(...Object.values(faults))).toBeGreaterThan(SEEDS / 10);
-});
+it.each(BUGS)(
+  '$title: the fixed example passes every seed',
+  { timeout: 3_600_000 },
+  async ({ fixed }) => {
+    const { faults } = await simulate({ ...optionsOf(fixed), seeds: SEEDS });
+    expect(Math.min(...Object.values(faults))).toBeGreaterThan(SEEDS / 10);
+  },
+);

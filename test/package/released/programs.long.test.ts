@@ -77,7 +77,9 @@ it.for(Object.entries(CONTRADICTIONS))(
   },
 );
 
-it('an exception excuses only its listed failure, and is reported if it is unused', ({ expect }) => {
+it('an exception excuses only its listed failure, and is reported if it is unused', ({
+  expect,
+}) => {
   const exceptions = [{ commit: '', reason: '', tests: { a: 'reworded' } }];
   const after = (failure: string | null) => breaks([{ name: 'a', failure }], exceptions);
   const unused = 'the exception for "a" matches no failure';

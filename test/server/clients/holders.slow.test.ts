@@ -75,87 +75,90 @@ const CASES = (Object.keys(HOLDER_KINDS) as (keyof typeof HOLDER_KINDS)[]).flatM
   ),
 );
 
-it.each(CASES)('$count × $kind over $over, $state, delay only calls that need the same budget', async ({ kind, over, state, count }) => {
-  const clients: Client[] = [];
-  onTestFinished(() => clients.forEach((client) => void client.close()));
-  const connect = (name: string): Promise<Client> => {
-    clients.push(new Client(socket, named(name)));
-    return (clients.at(-1) as Client).connect();
-  };
-  const traffic = () =>
-    clients.reduce((sum, { wire: { tcp } }) => sum + tcp.bytesRead + tcp.bytesWritten, 0);
-  /** The member and its clients all run in this event loop. So if that is idle, they all wait. */
-  const settle = async (): Promise<void> => {
-    for (let idleTurns = 0; idleTurns < 20; ) {
-      const [bytes, tasks] = [traffic(), pendingImmediates()];
-      await nextTurn();
-      idleTurns = tasks === 0 && traffic() === bytes ? idleTurns + 1 : 0;
-    }
-  };
-  const shared = await connect('gRPC');
-  const isShared = over === SHARED;
-  const holders = await Promise.all(
-    Array.from({ length: count }, async () =>
-      isShared ? holdStream(kind, shared) : holdConnection(kind, await connect(over)),
-    ),
-  );
-  await settle();
-  if (state === 'gone') for (const holder of holders) holder.leave();
-  // The bystanders arrive later, and at first nobody has waited for the holders.
-  else await member.etcd.advance(STEP_MS);
-
-  const reads = vi.spyOn(KvStore.prototype, 'eventsBetween');
-  onTestFinished(() => reads.mockRestore());
-  const next = (await member.etcd.client.put('last', '')).revision + 1;
-  const unfinished = new Map<string, Work>();
-  for (const [name, start] of Object.entries(bystanderKinds(lease, next))) {
-    unfinished.set(name, start(isShared ? shared : await connect('gRPC')));
-  }
-  const waitedMs = new Map<string, number>();
-  for (let ms = 0; ; ms += STEP_MS) {
-    await settle();
-    for (const [name, { call, isWhole }] of unfinished) {
-      if (isWhole()) unfinished.delete(name);
-      else {
-        expect(call.outcome, name).toBeNull();
-        waitedMs.set(name, ms + STEP_MS);
+it.each(CASES)(
+  '$count × $kind over $over, $state, delay only calls that need the same budget',
+  async ({ kind, over, state, count }) => {
+    const clients: Client[] = [];
+    onTestFinished(() => clients.forEach((client) => void client.close()));
+    const connect = (name: string): Promise<Client> => {
+      clients.push(new Client(socket, named(name)));
+      return (clients.at(-1) as Client).connect();
+    };
+    const traffic = () =>
+      clients.reduce((sum, { wire: { tcp } }) => sum + tcp.bytesRead + tcp.bytesWritten, 0);
+    /** The member and its clients all run in this event loop. So if that is idle, they all wait. */
+    const settle = async (): Promise<void> => {
+      for (let idleTurns = 0; idleTurns < 20; ) {
+        const [bytes, tasks] = [traffic(), pendingImmediates()];
+        await nextTurn();
+        idleTurns = tasks === 0 && traffic() === bytes ? idleTurns + 1 : 0;
       }
-    }
-    if (unfinished.size === 0) break;
-    const names = `${[...unfinished.keys()]}`;
-    expect(await metric('etcd_ext_responses_waiting'), names).toBeGreaterThan(0);
-    expect(ms, names).toBeLessThan(3 * limits.responseStallMs);
-    if (state === 'slow') for (const holder of holders) holder.sip();
+    };
+    const shared = await connect('gRPC');
+    const isShared = over === SHARED;
+    const holders = await Promise.all(
+      Array.from({ length: count }, async () =>
+        isShared ? holdStream(kind, shared) : holdConnection(kind, await connect(over)),
+      ),
+    );
     await settle();
-    await member.etcd.advance(STEP_MS);
-  }
+    if (state === 'gone') for (const holder of holders) holder.leave();
+    // The bystanders arrive later, and at first nobody has waited for the holders.
+    else await member.etcd.advance(STEP_MS);
 
-  // A bystander waits only if many clients have used up just what it needs.
-  const rivals = { list: ['list'], watch: ['list'], backup: ['backup'] }[kind as string] ?? [];
-  const mayWait = count > 1 && state !== 'gone' ? rivals : [];
-  expect([...waitedMs.keys()].filter((name) => !mayWait.includes(name))).toEqual([]);
-  const isOfHistory = (i: number) => (reads.mock.calls[i]?.[0] ?? 0) <= HISTORY_REVISIONS + 1;
-  const eventsRead = reads.mock.settledResults
-    .filter((_, i) => isOfHistory(i))
-    .reduce((sum, { value }) => sum + value.events.length, 0);
-  expect(eventsRead).toBeLessThan(4 * HISTORY_REVISIONS);
+    const reads = vi.spyOn(KvStore.prototype, 'eventsBetween');
+    onTestFinished(() => reads.mockRestore());
+    const next = (await member.etcd.client.put('last', '')).revision + 1;
+    const unfinished = new Map<string, Work>();
+    for (const [name, start] of Object.entries(bystanderKinds(lease, next))) {
+      unfinished.set(name, start(isShared ? shared : await connect('gRPC')));
+    }
+    const waitedMs = new Map<string, number>();
+    for (let ms = 0; ; ms += STEP_MS) {
+      await settle();
+      for (const [name, { call, isWhole }] of unfinished) {
+        if (isWhole()) unfinished.delete(name);
+        else {
+          expect(call.outcome, name).toBeNull();
+          waitedMs.set(name, ms + STEP_MS);
+        }
+      }
+      if (unfinished.size === 0) break;
+      const names = `${[...unfinished.keys()]}`;
+      expect(await metric('etcd_ext_responses_waiting'), names).toBeGreaterThan(0);
+      expect(ms, names).toBeLessThan(3 * limits.responseStallMs);
+      if (state === 'slow') for (const holder of holders) holder.sip();
+      await settle();
+      await member.etcd.advance(STEP_MS);
+    }
 
-  // A holder keeps its call, unless it was paused and a bystander has waited for the stall time.
-  const resetCount = await resets();
-  const hasStarved = Math.max(0, ...waitedMs.values()) >= limits.responseStallMs - STEP_MS;
-  expect(resetCount > 0).toBe(state === 'paused' && hasStarved);
-  if (state !== 'gone') {
-    for (const holder of holders) holder.resume();
-    await until(() => holders.every(({ call, isWhole }) => isWhole() || hasFailed(call)));
-    const failed = holders.filter(({ isWhole }) => !isWhole()).map(({ call }) => call);
-    // Uploads make nobody wait: when they fill their budget, the oldest fails as overloaded.
-    const isEvicted = kind === 'upload' && count > 1;
-    if (!isEvicted) expect(failed.length).toBe(resetCount);
-  }
-  for (const client of clients) client.close();
-  await until(async () => (await metric('etcd_ext_responses_unread_bytes')) === 0);
-  expect(await metric('etcd_ext_responses_waiting')).toBe(0);
-});
+    // A bystander waits only if many clients have used up just what it needs.
+    const rivals = { list: ['list'], watch: ['list'], backup: ['backup'] }[kind as string] ?? [];
+    const mayWait = count > 1 && state !== 'gone' ? rivals : [];
+    expect([...waitedMs.keys()].filter((name) => !mayWait.includes(name))).toEqual([]);
+    const isOfHistory = (i: number) => (reads.mock.calls[i]?.[0] ?? 0) <= HISTORY_REVISIONS + 1;
+    const eventsRead = reads.mock.settledResults
+      .filter((_, i) => isOfHistory(i))
+      .reduce((sum, { value }) => sum + value.events.length, 0);
+    expect(eventsRead).toBeLessThan(4 * HISTORY_REVISIONS);
+
+    // A holder keeps its call, unless it was paused and a bystander has waited for the stall time.
+    const resetCount = await resets();
+    const hasStarved = Math.max(0, ...waitedMs.values()) >= limits.responseStallMs - STEP_MS;
+    expect(resetCount > 0).toBe(state === 'paused' && hasStarved);
+    if (state !== 'gone') {
+      for (const holder of holders) holder.resume();
+      await until(() => holders.every(({ call, isWhole }) => isWhole() || hasFailed(call)));
+      const failed = holders.filter(({ isWhole }) => !isWhole()).map(({ call }) => call);
+      // Uploads make nobody wait: when they fill their budget, the oldest fails as overloaded.
+      const isEvicted = kind === 'upload' && count > 1;
+      if (!isEvicted) expect(failed.length).toBe(resetCount);
+    }
+    for (const client of clients) client.close();
+    await until(async () => (await metric('etcd_ext_responses_unread_bytes')) === 0);
+    expect(await metric('etcd_ext_responses_waiting')).toBe(0);
+  },
+);
 
 function hasFailed({ outcome, text }: Work['call']): boolean {
   return outcome !== null || text.includes('"error"');

@@ -142,24 +142,28 @@ describe('a large read', () => {
     free();
   });
 
-  on(grpc, 'waits whether it is sorted, filtered, streamed or in a transaction', async ({ connect }) => {
-    const free = fill(LISTS);
-    const client = await connect();
-    const points = Array.from({ length: 7 }, (_, i) => ({
-      request_range: { key: btoa(`large/${i}`) },
-    }));
-    const calls = [
-      client.rpc(KV.Range, { ...LARGE, sort_target: 'VALUE', sort_order: 'DESCEND' }),
-      client.rpc(KV.Range, { ...LARGE, min_mod_revision: 1, limit: 100 }),
-      client.rpc(KV.RangeStream, { ...LARGE, limit: -1 }),
-      client.rpc(KV.Txn, { success: [{ request_range: LARGE }] }),
-      client.rpc(KV.Txn, { success: points }),
-      client.rpc(KV.Txn, { success: [{ request_txn: { success: points } }] }),
-    ];
-    await waiting(calls.length);
-    free();
-    for (const call of calls) await expectWhole(call, LARGE_BYTES);
-  });
+  on(
+    grpc,
+    'waits whether it is sorted, filtered, streamed or in a transaction',
+    async ({ connect }) => {
+      const free = fill(LISTS);
+      const client = await connect();
+      const points = Array.from({ length: 7 }, (_, i) => ({
+        request_range: { key: btoa(`large/${i}`) },
+      }));
+      const calls = [
+        client.rpc(KV.Range, { ...LARGE, sort_target: 'VALUE', sort_order: 'DESCEND' }),
+        client.rpc(KV.Range, { ...LARGE, min_mod_revision: 1, limit: 100 }),
+        client.rpc(KV.RangeStream, { ...LARGE, limit: -1 }),
+        client.rpc(KV.Txn, { success: [{ request_range: LARGE }] }),
+        client.rpc(KV.Txn, { success: points }),
+        client.rpc(KV.Txn, { success: [{ request_txn: { success: points } }] }),
+      ];
+      await waiting(calls.length);
+      free();
+      for (const call of calls) await expectWhole(call, LARGE_BYTES);
+    },
+  );
 
   on(listing, 'does not wait behind much larger or smaller ones', async ({ connect }) => {
     const free = fill(SMALL, VALUES, HUGE);

@@ -110,11 +110,14 @@ const HOLDERS: Record<string, (values: Values) => Promise<Values> | Values> = {
     }),
 };
 
-it.for(Object.entries(HOLDERS))('%s retains little more memory than the bytes that it stores', async ([, keep]) => {
-  const random = seededRandom(SEED);
-  const values = Array.from({ length: 200 }, (_, i) => Buffer.alloc(valueSize(random, i), i));
-  const kept = await keep(values.map(withinChunk));
-  const pinned = [...new Set(kept.map(({ buffer }) => buffer))];
-  const pinnedBytes = pinned.reduce((sum, { byteLength }) => sum + byteLength, 0);
-  expect(pinnedBytes).toBeLessThan(FACTOR * Buffer.concat(kept).length);
-});
+it.for(Object.entries(HOLDERS))(
+  '%s retains little more memory than the bytes that it stores',
+  async ([, keep]) => {
+    const random = seededRandom(SEED);
+    const values = Array.from({ length: 200 }, (_, i) => Buffer.alloc(valueSize(random, i), i));
+    const kept = await keep(values.map(withinChunk));
+    const pinned = [...new Set(kept.map(({ buffer }) => buffer))];
+    const pinnedBytes = pinned.reduce((sum, { byteLength }) => sum + byteLength, 0);
+    expect(pinnedBytes).toBeLessThan(FACTOR * Buffer.concat(kept).length);
+  },
+);

@@ -35,26 +35,29 @@ async function writtenBy(command: readonly string[]) {
 }
 
 onEachFileSystem(() => {
-  it.each(['bc62f5b', '50064bc'])('survives a power cut while migrating a directory of %s', async (commit) => {
-    const { node, template, isWhole } = await writtenBy(
-      program('etcd', await builtRelease(commit)),
-    );
-    const begun = 'migrating the backend';
-    await sweep({
-      template,
-      command: member(node),
-      begun,
-      from: '/db/1/',
-      until: '/wal',
-      needs: '/db/1/.*ldb',
-      commits: ['rename .*/FORMAT$', 'rename .*/db/CURRENT$'],
-      perform: (server) => server.ready(),
-      async check({ log }) {
-        const next = await expectRecovery(node, isWhole);
-        if (log.includes('migrated the backend')) expect(next).not.toContain(begun);
-      },
-    });
-  });
+  it.each(['bc62f5b', '50064bc'])(
+    'survives a power cut while migrating a directory of %s',
+    async (commit) => {
+      const { node, template, isWhole } = await writtenBy(
+        program('etcd', await builtRelease(commit)),
+      );
+      const begun = 'migrating the backend';
+      await sweep({
+        template,
+        command: member(node),
+        begun,
+        from: '/db/1/',
+        until: '/wal',
+        needs: '/db/1/.*ldb',
+        commits: ['rename .*/FORMAT$', 'rename .*/db/CURRENT$'],
+        perform: (server) => server.ready(),
+        async check({ log }) {
+          const next = await expectRecovery(node, isWhole);
+          if (log.includes('migrated the backend')) expect(next).not.toContain(begun);
+        },
+      });
+    },
+  );
 
   it("survives a power cut while taking over a directory of Go's etcd", async () => {
     const { node, template, isWhole } = await writtenBy(await goEtcd());

@@ -146,16 +146,19 @@ describe('a member that is restored alone', () => {
 });
 
 describe('members that are restored from different backups', () => {
-  it.each([false, true])('all report the difference, and keep serving (writes: %s)', async (isBusy) => {
-    const { site } = await running();
-    await restoreApart(site, [0, 1, 1]);
-    site.isBusy = isBusy;
-    await site.startInAnyOrder();
-    await site.until(30_000);
-    expect(site.members.map((one) => saysSo(site, one))).toEqual([true, true, true]);
-    await checkServing(site, site.members);
-    expect(stopped(site)).toEqual([]);
-  });
+  it.each([false, true])(
+    'all report the difference, and keep serving (writes: %s)',
+    async (isBusy) => {
+      const { site } = await running();
+      await restoreApart(site, [0, 1, 1]);
+      site.isBusy = isBusy;
+      await site.startInAnyOrder();
+      await site.until(30_000);
+      expect(site.members.map((one) => saysSo(site, one))).toEqual([true, true, true]);
+      await checkServing(site, site.members);
+      expect(stopped(site)).toEqual([]);
+    },
+  );
 
   it('converge once a quorum agrees, because the differing member replaces itself', async () => {
     const { site, a, b, c, hasLogged } = await running();

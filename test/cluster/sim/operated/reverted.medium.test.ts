@@ -64,37 +64,40 @@ const SETS = [1, 2, 3, 5].flatMap((size) =>
     .filter(({ leaders, followers }) => leaders + followers > 0),
 );
 
-describe.each([false, true])('the cluster serves or logs how to recover (--ext-join: %s)', (joins) => {
-  it.each(SETS.filter(({ size }) => !joins || size === 3))(
-    'after a revert of $leaders leader and $followers followers of $size members',
-    async ({ size, leaders, followers }) => {
-      const site = new Site(100 * SEED + 2 * followers + leaders);
-      site.mayBootstrap = joins;
-      await bootstrapTogether(site, size);
-      site.isBusy = site.random.below(2) === 0;
-      await site.until(2000);
-      const leader = leaderOf(site);
-      const reverted = site.others(leader).slice(0, followers);
-      if (leaders > 0) reverted.push(leader);
-      const before = new Map(site.acknowledged);
-      const revert = await saveAndWrite(site, reverted);
-      revert();
-      // As in etcd, a reverted majority can elect a leader that lacks the later writes.
-      if (reverted.length > size / 2) site.acknowledged = before;
-      await site.until(10_000);
-      // Such a leader can reuse a term and overtake the intact logs, which only a restart reveals.
-      if (site.isBusy && reverted.length > size / 2) {
-        const intact = site.members.filter((one) => !reverted.includes(one));
-        for (const one of intact) await PROCEDURES['restart one'](site, one);
-      }
-      site.isBusy = false;
-      await site.until(15_000);
-      await followAdvice(site);
-      await checkServing(site, site.members);
-      await checkSameData(site, false);
-    },
-  );
-});
+describe.each([false, true])(
+  'the cluster serves or logs how to recover (--ext-join: %s)',
+  (joins) => {
+    it.each(SETS.filter(({ size }) => !joins || size === 3))(
+      'after a revert of $leaders leader and $followers followers of $size members',
+      async ({ size, leaders, followers }) => {
+        const site = new Site(100 * SEED + 2 * followers + leaders);
+        site.mayBootstrap = joins;
+        await bootstrapTogether(site, size);
+        site.isBusy = site.random.below(2) === 0;
+        await site.until(2000);
+        const leader = leaderOf(site);
+        const reverted = site.others(leader).slice(0, followers);
+        if (leaders > 0) reverted.push(leader);
+        const before = new Map(site.acknowledged);
+        const revert = await saveAndWrite(site, reverted);
+        revert();
+        // As in etcd, a reverted majority can elect a leader that lacks the later writes.
+        if (reverted.length > size / 2) site.acknowledged = before;
+        await site.until(10_000);
+        // Such a leader can reuse a term and overtake the intact logs, which only a restart reveals.
+        if (site.isBusy && reverted.length > size / 2) {
+          const intact = site.members.filter((one) => !reverted.includes(one));
+          for (const one of intact) await PROCEDURES['restart one'](site, one);
+        }
+        site.isBusy = false;
+        await site.until(15_000);
+        await followAdvice(site);
+        await checkServing(site, site.members);
+        await checkSameData(site, false);
+      },
+    );
+  },
+);
 
 describe('a reverted follower', () => {
   it.each([
