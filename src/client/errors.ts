@@ -176,7 +176,7 @@ export function closedError(): ClientError {
   return new ClientError({ code: 'CANCELED', text: 'the client is closed' });
 }
 
-/** A mistake in the `tls` option, which no retry corrects. */
+/** Returns the error for an invalid `tls` option, which retrying cannot fix. */
 export function tlsOptionError(text: string): ClientError {
   return new ClientError({ code: 'INVALID_ARGUMENT', text, isUnsent: true });
 }

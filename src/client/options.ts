@@ -20,8 +20,8 @@ export interface ConnectOptions {
   readonly token?: string;
   /**
    * The CA and client certificate. With this option, `unix:` URLs and endpoints without a scheme
-   * use TLS too. By default Node's bundled CAs are trusted. If `ca`, `cert` or `key` cannot be used,
-   * calls fail at once with the code `INVALID_ARGUMENT` and a message that names the option.
+   * use TLS too. By default Node's bundled CAs are trusted. If `ca`, `cert` or `key` cannot be
+   * used, calls fail at once with the code `INVALID_ARGUMENT` and a message that names the option.
    */
   readonly tls?: TlsOptions | undefined;
   /** How dead connections are detected. Default: a ping every 10 s, with a timeout of 5 s. */
@@ -88,7 +88,7 @@ export function checkTimeout(ms: unknown): void {
   throw new TypeError(`timeoutMs must be a number of milliseconds, not ${inspect(ms)}`);
 }
 
-/** Also accepts decimal strings, as revisions are in files and etcd's JSON, and null as 0. */
+/** Converts null to 0, and parses decimal strings, such as revisions from files or etcd's JSON. */
 function numberOf(given: number | string | null): number {
   if (typeof given !== 'string') return given === null ? 0 : given;
   return /^-?\d+$/.test(given) ? Number(given) : Number.NaN;

@@ -71,7 +71,7 @@ type Shape = string | number | bigint | Uint8Array | ((reader: Reader) => object
 
 const EMPTY = new Uint8Array(0);
 
-/** Fields whose default, null or an empty list, does not reveal their type. */
+/** The types of the fields whose default value (null or an empty list) does not reveal the type. */
 const NESTED: Readonly<Record<string, Shape>> = {
   compare: pb.decodeCompare,
   success: pb.decodeRequestOp,
@@ -105,7 +105,7 @@ function checkedMessage(path: string, given: unknown, defaults: object): object 
   const message: Record<string, unknown> = { ...defaults };
   for (const [name, value] of Object.entries(given)) {
     if (value === undefined || value === null) continue;
-    // A response may be passed on as a request, so only a misspelt field is an error.
+    // Unknown fields are skipped unless misspelt, so that a response can be reused as a request.
     if (!Object.hasOwn(message, name) && !isMisspelt(name, message)) continue;
     const fallback = oneOf(`a field of rpc.${path}`, name, message);
     const at = `${path}.${name}`;

@@ -1,4 +1,4 @@
-/** The interface that keys, watches, leases and locks use, to a connection or to a namespace. */
+/** The interface through which keys, watches, leases and locks use a connection or a namespace. */
 
 import type { Stop } from '../base/ports.ts';
 import type { WatchCreateRequest, WatchResponse } from '../codec/gen/etcdserverpb.ts';
@@ -41,8 +41,8 @@ export interface Streamer extends Requester {
 
 export interface WatchMessage extends WatchResponse {
   /**
-   * With `reportsResume`, an extra message has this field when the watch is created after an
-   * outage, since the store may have been replaced. Events up to this revision were delivered.
+   * The last revision delivered before an outage. With `reportsResume`, an extra message carries it
+   * when the watch resumes, so that the reader can check whether the store was replaced.
    */
   readonly resumedAfter?: number;
 }
@@ -71,7 +71,7 @@ export interface Subscription {
 }
 
 export interface SendOptions extends CallOptions {
-  /** Sent instead of the client's own token. The gRPC proxy forwards its caller's token with it. */
+  /** Metadata to send instead of the client's token. The gRPC proxy forwards its caller's here. */
   readonly metadata?: Metadata | undefined;
   /** Called before each attempt is sent. */
   readonly onSend?: () => void;
@@ -89,7 +89,7 @@ export interface StreamOptions extends SendOptions {
 
 export interface StreamHandler<Res> {
   message(response: Res): void;
-  /** Called once, unless the stream was cancelled. Null means OK. */
+  /** Called once when the stream ends, unless it was cancelled. `error` is null on success. */
   end(error: unknown): void;
   /** Whether to fail the stream when its endpoint stalls, because it can be reopened elsewhere. */
   canMove(): boolean;

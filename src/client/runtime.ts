@@ -60,7 +60,7 @@ export interface Channel {
   readonly isConnected: boolean;
   /** The connection's addresses, for error reports. */
   readonly peer?: Peer | null;
-  /** On failure, rejects with a `ClientError` with `isUnsent`. May stay pending until `close`. */
+  /** Connects, or rejects with a `ClientError` with `isUnsent`. It may hang until `close`. */
   connect(): Promise<void>;
   /** Sends one request and half-closes. Returns a function that cancels the call. */
   unary(
@@ -85,7 +85,7 @@ export interface ChannelStream<Req = Uint8Array> {
   send(request: Req, onSent?: () => void): void;
   halfClose(): void;
   cancel(): void;
-  /** Backpressure on responses. An in-process channel may ignore it. */
+  /** Stops reading responses, for backpressure. An in-process channel may ignore it. */
   pause(): void;
   resume(): void;
 }

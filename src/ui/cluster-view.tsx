@@ -24,7 +24,7 @@ export const SAMPLES_MAX = 120;
 interface ClusterViewProps {
   readonly gateway: Gateway;
   readonly samples: readonly Sample[];
-  /** Whether the member that serves the page answers. If not, the rest is out of date. */
+  /** Whether the member that serves the web UI responds. If not, the other props are stale. */
   readonly isReachable: boolean;
   readonly members: readonly ReachedMember[] | null;
   /** Why `members` is missing or out of date. */
@@ -116,7 +116,7 @@ function Role({ member, leader }: { member: ReachedMember; leader: string }) {
   return <>{member.isLearner ? 'learner' : 'follower'}</>;
 }
 
-/** The page learns about the other members only through its own. */
+/** The role shown while the web UI's own member is unreachable, which leaves the others unknown. */
 function LostRole({ isOwn }: { isOwn: boolean }) {
   return isOwn ? <b class="bad">unreachable</b> : <span class="dim">unknown</span>;
 }

@@ -282,7 +282,7 @@ export class Gateway {
       if (result.canceled === true) return end(result.cancel_reason ?? 'the watch was canceled');
       const { events = [] } = result;
       if (events.length === 0) return;
-      // While a watch catches up, the header is ahead of the events.
+      // Resume after the last event, because the header is ahead while a watch catches up.
       next = Number(events.at(-1)?.kv.mod_revision) + 1;
       listener.changes(
         events.map(({ type, kv }) => ({
@@ -319,7 +319,7 @@ export class Gateway {
     const user = response.headers.get('Etcd-Certificate-User');
     this.#certificateUser = user === null ? null : decodeURIComponent(user);
     if (response.ok) return response.json();
-    // A proxy in front of a dead member does not answer in JSON.
+    // The error may not be JSON, for example from a proxy in front of a dead member.
     const answer = await response
       .json()
       .catch(() => ({ message: `HTTP status ${response.status}` }));
@@ -327,7 +327,7 @@ export class Gateway {
     // A request without a token gets "user name is empty" once authentication is enabled.
     const isRefused =
       gatewayError.code === UNAUTHENTICATED || gatewayError.message === 'user name is empty';
-    // The late refusal of a request from before the login must not end it.
+    // Log out only if the current token was refused, and not for a request from before the login.
     if (isRefused && token === this.#token) this.logout();
     throw gatewayError;
   }

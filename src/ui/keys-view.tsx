@@ -37,7 +37,7 @@ function Keys({
   const [readAt, setReadAt] = useState(revision);
   const readKeys: ReadKeys = async (span, limit) => {
     const read = await gateway.keys(span, limit);
-    // The tree is as old as its oldest read, which may precede the first status.
+    // `readAt` is the revision of the tree's oldest read, which may precede the first status.
     setReadAt((last) => Math.min(last || read.revision, read.revision));
     return read;
   };

@@ -61,13 +61,13 @@ function App({ gateway }: { gateway: Gateway }) {
   if (isLoggedOut ?? needsLogin) {
     return <Login gateway={gateway} onDone={() => setLoggedOut(false)} />;
   }
-  // Only a quorum can say whether authentication is on, so the page opens before the answer.
+  // The web UI renders before `needsLogin` is known, because that request needs a quorum.
   return <Cluster gateway={gateway} isUserKnown={needsLogin !== null} userErrorText={errorText} />;
 }
 
 interface ClusterProps {
   readonly gateway: Gateway;
-  /** The views of keys wait for this, because the user determines which ranges they read. */
+  /** Whether the user is known. The keys and watch views need that to choose readable ranges. */
   readonly isUserKnown: boolean;
   readonly userErrorText: string | null;
 }

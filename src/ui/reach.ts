@@ -1,4 +1,4 @@
-/** Which members the member that serves the page can reach, and what that means for the quorum. */
+/** Summarizes which members the web UI's own member can reach, and whether they are a quorum. */
 
 import type { Member } from './gateway.ts';
 

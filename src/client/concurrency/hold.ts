@@ -44,7 +44,7 @@ export interface HoldOptions {
 }
 
 const TTL = 10;
-/** How long a caller that gave up waits for its key to be removed. Removal continues after it. */
+/** How long a failed acquisition waits for its key's removal, which continues afterwards. */
 const CLEANUP_MS = 500;
 /** The interval at which a holder polls its key while its watch keeps failing. */
 const REWATCH_MS = 250;
@@ -171,10 +171,10 @@ export class Hold implements AsyncDisposable {
     await this.#leave(this.#requester.timeoutMs);
   }
 
-  /** Returns a revision at which this is the holder, or null if it must wait but may not. */
+  /** Returns a revision at which the lock is held. Without `mayWait`, null means it is taken. */
   async #acquire(prefix: string, value: Text | null, mayWait: boolean): Promise<number | null> {
     const { signal } = this;
-    // A retry finds its own key and keeps its place.
+    // If the request is retried, it finds the key that it created and keeps its place in the queue.
     const entered = await this.#entry.enter(value ?? '', !mayWait, signal);
     if (entered === 'refused') return null;
     // `revision` is an own property, because JSON and object spread would omit a getter.

@@ -136,7 +136,7 @@ export class Lease implements AsyncDisposable {
       this.#renewalAbort ??= new AbortController();
       const timeoutMs = (retryMs * RETRIES_PER_TTL) / 2;
       const options = { signal: this.#renewalAbort.signal, timeoutMs, isBackground: true };
-      // If no attempt succeeds, the expiry timer reports it.
+      // A failed renewal is ignored: if no attempt succeeds, the expiry timer aborts `signal`.
       this.renew(options).catch(() => undefined);
     });
   }

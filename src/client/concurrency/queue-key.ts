@@ -26,7 +26,7 @@ const SWEEP_RETRY_MS = 1000;
 /** State shared by all contenders that use the same key. */
 class SharedKeyState {
   readonly users = new Set<QueueKey>();
-  /** 0 if the key is not known to exist. */
+  /** The key's create revision, or 0 if the key is not known to exist. */
   createRevision = 0;
   modRevision = 0;
   /** The create revision of the last key for which a deletion was sent. */
@@ -39,7 +39,7 @@ class SharedKeyState {
   sweep: AbortController | null = null;
 }
 
-/** Indexed by lease, then by the full key including its namespace prefix. */
+/** The shared state of each key, by lease and then by the key with its namespace prefix. */
 const sharedByLease = new WeakMap<Lease, Map<string, SharedKeyState>>();
 
 export class QueueKey {
@@ -66,7 +66,10 @@ export class QueueKey {
     this.#stopSweep();
   }
 
-  /** Creates the key or adopts an existing one. `onlyIfEmpty` creates it only if the queue is empty. */
+  /**
+   * Creates the key or adopts an existing one. With `onlyIfEmpty`, creating it requires an empty
+   * queue.
+   */
   enter(
     value: Text,
     onlyIfEmpty: boolean,
@@ -141,7 +144,7 @@ export class QueueKey {
     return this.#shared.users.size > 0;
   }
 
-  /** Notifies every contender that has the same place in the queue. */
+  /** Calls `onRelease` of every contender that shares this key and create revision. */
   announceRelease(): void {
     for (const user of [...this.#shared.users]) {
       if (user.revision === this.revision) user.#onRelease();
@@ -191,7 +194,7 @@ export class QueueKey {
     this.#forgetIfGone();
   }
 
-  /** Deletes the key if these contenders created it. Returns a revision at which theirs is gone. */
+  /** Deletes the key if this client created it. Returns a revision at which that key is gone. */
   async #clear(options: SendOptions): Promise<number> {
     const shared = this.#shared;
     for (;;) {

@@ -6,7 +6,7 @@ import type { EtcdClient } from '../client.ts';
 import { ClientError } from '../errors.ts';
 import { op } from './txn.ts';
 
-/** These fit etcd's default --max-txn-ops and --max-request-bytes. */
+/** The batch limits fit within etcd's default --max-txn-ops and --max-request-bytes. */
 const BATCH_OPS_MAX = 128;
 const BATCH_BYTES_MAX = 1024 * 1024;
 

@@ -110,7 +110,7 @@ export function rangeOf(target: Target): KeyRange {
   if ('limit' in target && target.limit !== undefined)
     throw new TypeError('pass limit in the options, not in the target');
   if ('prefix' in target) {
-    // Ignoring these would read or delete more keys, or start a watch at the wrong revision.
+    // Ignoring `from` or `to` would select too many keys, or start a watch at the wrong revision.
     const { from, to } = target as { readonly from?: unknown; readonly to?: unknown };
     if (from !== undefined || to !== undefined) {
       throw new TypeError(
@@ -123,7 +123,7 @@ export function rangeOf(target: Target): KeyRange {
   const from = keyOf(target.from);
   const key = from === '' ? NO_END : from;
   if (target.to === undefined) {
-    // A misspelt `to` would extend the range to the last key.
+    // Unknown fields are refused, because a misspelt `to` would extend the range to the last key.
     const unknown = Object.keys(target).find((name) => !['from', 'to', 'limit'].includes(name));
     if (unknown === undefined) return { key, rangeEnd: NO_END };
     throw new TypeError(`a range has no field ${unknown}: its end is \`to\``);

@@ -25,7 +25,7 @@ type OpenChannel = (url: string) => Channel | Promise<Channel>;
 export class Endpoints {
   readonly #waits: Waits;
   readonly #openChannel: OpenChannel;
-  /** In order of preference. */
+  /** The endpoint URLs, in order of preference. */
   #urls: readonly string[];
   readonly #links = new Map<string, Link>();
   /** All open channels, including those of retired links that still have calls in flight. */

@@ -7,10 +7,13 @@ import { handshakeError } from '../../tls/go-errors.ts';
 import type { TlsOptions } from '../runtime.ts';
 import { HANDSHAKE } from './address.ts';
 
-/** How OpenSSL and Go refuse a client without a certificate, in TLS 1.3 and 1.2. */
+/** The errors with which OpenSSL and Go refuse a client without a certificate (TLS 1.3 and 1.2). */
 const REFUSAL = /^remote error: tls: (certificate required|handshake failure|bad certificate)$/;
 
-/** In TLS 1.3, `onRefused` runs after the promise has resolved, and gRPC sees only an EOF. */
+/**
+ * Runs the handshake, and calls `onRefused` if the server rejects the client. In TLS 1.3 that
+ * happens after the promise has resolved, and gRPC sees only an EOF.
+ */
 export function tlsHandshake(
   plain: Socket,
   host: string,

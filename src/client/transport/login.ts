@@ -38,7 +38,7 @@ export class Login {
     try {
       return await this.#waits.join(bounds, pending);
     } finally {
-      // Clear it after a timeout too, so that later calls do not wait for a stuck login.
+      // `#pending` is cleared on a timeout too, so that later calls do not wait for a stuck login.
       if (this.#pending === pending) this.#pending = null;
     }
   }

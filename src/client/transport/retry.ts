@@ -43,7 +43,7 @@ export class LateRequests {
   }
 }
 
-/** Go's etcd and its proxy report these without UNAVAILABLE during shutdown or an election. */
+/** Errors of a shutdown or election that Go's etcd and its proxy do not report as UNAVAILABLE. */
 const TRANSIENT_TEXTS = [
   'stream terminated by RST_STREAM',
   'raft: stopped',
@@ -52,7 +52,7 @@ const TRANSIENT_TEXTS = [
   'context canceled',
   'client connection is closing',
   'Call cancelled',
-  // The proxy turns the code of most errors into UNKNOWN.
+  // UNAVAILABLE errors are matched by text too, because the proxy turns most codes into UNKNOWN.
   ...Object.values(errors).flatMap(({ code, message }) =>
     code === Code.UNAVAILABLE ? [message] : [],
   ),

@@ -30,7 +30,7 @@ import { backoffMs, isInconclusive } from '../transport/retry.ts';
 import { cancellationOf, eventRevision, WATCH_DEFAULTS } from './events.ts';
 import { WatchProgress } from './watch-progress.ts';
 
-/** The maximum open streams. One whose token expired keeps its watches but gets no new ones. */
+/** The maximum number of streams. A stream whose token expired stays open for its watches. */
 const STREAMS_MAX = 8;
 /** etcd: the watch ID of a response that applies to the whole stream. */
 export const NO_WATCH_ID = -1;
@@ -116,7 +116,7 @@ export class WatchMux {
     return new WatchMux.#Handle(this, watch);
   }
 
-  /** A class, because four closures per watch take much more heap. */
+  /** `Subscription` is a class, because four closures per watch would take much more heap. */
   static readonly #Handle = class implements Subscription {
     readonly #mux: WatchMux;
     readonly #watch: Watch;
@@ -264,7 +264,7 @@ export class WatchMux {
 
   #receive(stream: Stream, response: WatchResponse): void {
     const { watchId, created, canceled, cancelReason, compactRevision } = response;
-    // etcd 3.4 rejects a create request with the requested ID, 0, which another watch may have.
+    // A refusal is not looked up by ID: etcd 3.4 sends it with ID 0, which another watch may have.
     const isRefusal = created && canceled && cancelReason !== '';
     const watch = isRefusal ? undefined : stream.watches.get(watchId);
     if (watch !== undefined) {

@@ -17,7 +17,7 @@ import type { OpenStream, Streamer } from '../requester.ts';
 import { streamMethods } from '../rpc.ts';
 import { WATCH_DEFAULTS } from './events.ts';
 
-/** Longer than the 100 ms interval at which etcd syncs its unsynced watchers. */
+/** The wait between checks for pending events. etcd syncs its unsynced watchers every 100 ms. */
 const ROUND_MS = 150;
 const QUIET_ROUNDS = 2;
 /** Caps the count of outstanding requests, because the server ignores some and never responds. */
@@ -60,7 +60,10 @@ export class WatchProgress<W extends Watch> {
     }
   }
 
-  /** etcd: in every release, `created` can overtake the response to an earlier progress request. */
+  /**
+   * Makes a new watch skip the responses to earlier progress requests. etcd: in every release,
+   * `created` can overtake those responses.
+   */
   created(watch: W): void {
     if (this.#unanswered > 0) this.#staleResponses.set(watch, this.#unanswered);
   }
@@ -124,8 +127,9 @@ export class WatchProgress<W extends Watch> {
   }
 
   /**
-   * Returns whether the server responds early: only such a server reports progress on an empty
-   * stream. Then waits for a new watch, which etcd does not create while it is syncing watchers.
+   * Returns whether the server sends progress ahead of pending events, which shows in its
+   * responding on a stream without watches. The probe also creates a watch, so it waits while etcd
+   * is syncing watchers.
    */
   #probe({ request }: W): Promise<boolean> {
     const { waits, timeoutMs } = this.#connection;

@@ -163,7 +163,7 @@ export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposab
       });
   }
 
-  /** A restored store can keep its cluster ID, so this also checks that it has the last event. */
+  /** Detects a replaced store. A restore can keep the cluster ID, so the last event is reread. */
   async #isReplaced(seen: number, isOtherCluster: boolean): Promise<boolean> {
     const last = this.#last;
     if (last !== null) {

@@ -1,6 +1,6 @@
 /**
- * Refuses operations that would have no effect. The kit tolerates these, but over HTTP a 200 is all
- * that a test sees of them.
+ * Refuses operations that would have no effect. The kit tolerates them, but over HTTP a test would
+ * see only a 200 and miss its mistake.
  */
 
 import type { Fault } from '../../base/fault.ts';
@@ -29,7 +29,7 @@ const ADVANCE_HOURS_MAX = 48;
 /** A wait must time out before its HTTP request does. */
 const WAIT_MINUTES_MAX = 4;
 
-/** `faults` are those that `heal` or `clear` would clear. */
+/** Throws if the operation would have no effect. `faults` lists what `heal` or `clear` ends. */
 export function checkEffect(
   name: string,
   object: object,

@@ -3,7 +3,7 @@
 import type { ClusterOptions } from '../embed/cluster.ts';
 import { about, allOf, type Schema, TEXT } from '../embed/remote/schemas.ts';
 
-/** Later warnings are only printed, until these are taken. */
+/** The number of warnings kept until `takeWarnings`. Further ones are only printed. */
 const WARNINGS_MAX = 100;
 
 export class ProcessState implements Disposable {
@@ -35,7 +35,7 @@ export class ProcessState implements Disposable {
 
 interface ProcessRoute {
   readonly method: 'GET' | 'POST';
-  /** The method of `ProcessState`, and the path. */
+  /** The name of the `ProcessState` method to call, which is also the route's path. */
   readonly name: 'defaults' | 'takeWarnings';
   readonly summary: string;
   readonly response: Schema;

@@ -24,7 +24,7 @@ interface Entry {
   readonly path: string;
   readonly object: object;
   readonly owner: Owner;
-  /** The request that created it. */
+  /** The request that created this link or fault. It is empty for a store or cluster. */
   readonly cause: string;
 }
 
@@ -131,7 +131,7 @@ export class Registry {
     const isOwner = entry.object === owner.etcd;
     owner.isClosed ||= isOwner;
     this.#forget(entry);
-    // Keep them in `owner.owned`, because the response lists the faults that were never hit.
+    // The links and faults stay in `owner.owned`, because the response lists the unhit faults.
     if (isOwner) for (const { path } of owner.owned) this.#entries.delete(path);
     await close().finally(() => {
       if (isOwner) this.#stores--;
@@ -170,7 +170,7 @@ function memberOf(cluster: Entry, member: Etcd): Entry {
   return { ...cluster, resource: 'member', path, object: member };
 }
 
-/** A hold is a fault with further operations. */
+/** Returns the kind whose limit applies to `resource`. A hold counts as a fault. */
 function countedAs<R extends Resource>(resource: R | 'hold'): R | 'fault' {
   return resource === 'hold' ? 'fault' : resource;
 }
@@ -183,7 +183,7 @@ function isSpent(entry: Entry): boolean {
   );
 }
 
-/** The fault itself, those of a link, or all of a store or cluster. */
+/** Returns the faults of a link, store or cluster, or `entry` itself if it is a fault. */
 function faultsUnder(entry: Entry): Entry[] {
   if (countedAs(entry.resource) === 'fault') return [entry];
   const prefix = entry.resource === 'link' ? `${entry.path}/` : '';

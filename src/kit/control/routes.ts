@@ -26,7 +26,10 @@ export const RESOURCES = {
 
 export type Resource = keyof typeof RESOURCES;
 
-/** Not offered on a cluster's member: they affect all members, and a stopped one has no path. */
+/**
+ * Operations offered only on the cluster, not on its members. They either affect all members, or
+ * involve a stopped member, which has no URL path.
+ */
 const CLUSTER_WIDE = [
   'advance',
   'heal',
@@ -87,13 +90,13 @@ export const DESCRIPTIONS: Readonly<Record<Resource, Schema>> = {
 export interface Route {
   readonly method: 'GET' | 'POST' | 'DELETE';
   readonly path: string;
-  /** Null for the kit itself. */
+  /** The resource that the route acts on. Null for the routes that start a store or cluster. */
   readonly resource: Resource | null;
   /** The operation's name, or `get`. */
   readonly name: string;
   readonly operation: Operation;
   readonly request: Schema;
-  /** The new resource, or else the route's own, unless the operation returns a value. */
+  /** The resource that the response describes, unless the operation returns a value. */
   readonly result: Resource;
 }
 

@@ -53,7 +53,8 @@ export async function startControl(options: ControlOptions = {}): Promise<Contro
     },
     { store: storesMax, link: LINKS_MAX, fault: faultsMax },
   );
-  // A client that reuses a connection just as it times out would fail, and cannot safely retry.
+  // Idle connections never time out, because a request that raced with the timeout would fail, and
+  // could not safely be retried.
   const server = createServer({ keepAliveTimeout: 0 }, (request, response) => {
     const late = new ControlError(504, `no result after ${RESPONSE_SECONDS_MAX} s`);
     const stop = after(systemClock, RESPONSE_SECONDS_MAX * 1000, () => refuse(response, late));
@@ -65,7 +66,7 @@ export async function startControl(options: ControlOptions = {}): Promise<Contro
   server.maxConnections = CONNECTIONS_MAX;
   await once(server.listen(port, host), 'listening');
   const state = new ProcessState(defaults);
-  // A failed accept affects one connection.
+  // A failed accept is ignored, because it affects only one connection.
   server.on('error', () => undefined);
   return {
     url: `http://${defaults.advertiseHost ?? host}:${(server.address() as AddressInfo).port}`,
@@ -99,7 +100,10 @@ async function handle(
   return registry.call(route, names, body as Record<string, unknown>);
 }
 
-/** Browsers add one of these headers to every request that could carry the token or a body. */
+/**
+ * Checks the token, and refuses web pages. Browsers add one of the headers below to every request
+ * that could carry the token or a body.
+ */
 function checkCaller({ headers }: IncomingMessage, token: string): void {
   const header = ['origin', 'referer', 'sec-fetch-site'].find((name) => name in headers);
   if (header !== undefined) {

@@ -69,7 +69,7 @@ export function dropNulls(schema: Schema, value: unknown): void {
   }
 }
 
-/** The schema of what is valid after `dropNulls`. */
+/** Returns `schema` with its optional fields nullable, since `dropNulls` accepts null for them. */
 export function allowingNulls(schema: Schema): Schema {
   const { properties, required = [], additionalProperties: others } = schema;
   const declared = Object.entries(properties ?? {}).map(([name, field]) => [

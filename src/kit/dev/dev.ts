@@ -52,7 +52,7 @@ export function dev(words: readonly string[]): Promise<number> {
     });
     const etcd = await start(given);
     const changes = etcd.client.watch({ prefix: '' });
-    // Every change after the greeting is printed. A failure is reported by the loop.
+    // The watch must exist before the greeting, to miss no change. `tellChanges` reports a failure.
     await changes.ready().catch(() => {});
     const telling = tellChanges(changes, stopping.signal);
     greet(etcd, given);
@@ -64,7 +64,7 @@ export function dev(words: readonly string[]): Promise<number> {
   });
 }
 
-/** Without --port it takes etcd's port, or a free one if that is in use. */
+/** Starts the member. Without --port it uses 2379, or a free port if that is in use. */
 async function start({ own, options, positionals }: Arguments<Own>): Promise<Etcd> {
   const { port } = own;
   const [seed, extra] = own.seed === undefined ? positionals : [own.seed, ...positionals];
@@ -74,7 +74,7 @@ async function start({ own, options, positionals }: Arguments<Own>): Promise<Etc
       listenClientUrls: [`http://127.0.0.1:${chosen}`],
       memory: !options.dataDir && !options.walDir,
       extUi: true,
-      // Keeps out other sites that are open in the user's browser.
+      // The host and CORS lists keep out other sites that are open in the user's browser.
       hostWhitelist: ['127.0.0.1', 'localhost'],
       cors: [`http://localhost:${PORT}`],
       keepAlive: true,
@@ -119,7 +119,7 @@ async function tellChanges(changes: Watcher, stopping: AbortSignal): Promise<voi
     }
   } catch (error) {
     if (stopping.aborted) return;
-    // For example, authentication was enabled.
+    // The watch can fail while the member runs, for example when authentication is enabled.
     write(new Date(), 'yellow', `stopped printing changes: ${(error as Error).message}`);
   } finally {
     endSecond();
@@ -146,8 +146,8 @@ function write(now: Date, style: Style, text: string): void {
 }
 
 /**
- * The output is a log: a reader that stalls or goes away must not stop the member. A Windows
- * console needs Node's stream, which converts the text.
+ * Prints like a log, dropping lines so that a stalled or closed reader cannot stop the member. A
+ * Windows console needs Node's stream instead, which converts the text.
  */
 const print =
   process.platform === 'win32'

@@ -28,7 +28,7 @@ export function run(words: readonly string[]): Promise<number> {
       if (orphaned.aborted) return stopped;
       const env = { ...process.env, ...variables };
       const code = await Promise.race([runChild(program, args, env, orphaned), stopped]);
-      // Stores that the program has started through the control API have seeds of their own.
+      // An unused cluster's order seed is not printed: stores from the control API have their own.
       const wasUsed = !given.own.control || cluster.calls().length > 0;
       if (code !== 0 && wasUsed) stdio.err(orderSeedLine(cluster.orderSeed));
       return code;

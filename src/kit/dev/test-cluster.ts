@@ -174,7 +174,7 @@ export async function withCluster(
   return await use(variablesOf(cluster, reached, { env, omitted }), cluster);
 }
 
-/** A `port` of 0 is any free one. */
+/** Starts the cluster with its first member on `port`, or on any free port if that is 0. */
 async function startAt(port: number, size: number, options: ClusterOptions): Promise<EtcdCluster> {
   if (port === 0) return startCluster(size, options);
   if (options.ports !== undefined) throw new UsageError('--port and --ports exclude each other');
@@ -185,7 +185,7 @@ async function startAt(port: number, size: number, options: ClusterOptions): Pro
   throw new Error(`port ${port} is in use: stop the program that has it, or choose another --port`);
 }
 
-/** The control API takes the first port of a range, unless it has one outside of it. */
+/** Gives the control API the first port of --ports, unless --control-port is outside that range. */
 function withControlPort(own: Partial<ClusterFlags>): Partial<ClusterFlags> {
   if (!own.control || own.ports === undefined) return own;
   const [first, last] = parsePortRange(own.ports);

@@ -29,7 +29,7 @@ export const ENV: OwnFlag<Readonly<Record<string, string>>> = {
   },
 };
 
-/** `--omit-env PATTERNS`, whose value is the names that match. */
+/** Parses `--omit-env PATTERNS` into the names of the variables that match. */
 export const OMIT_ENV: OwnFlag<readonly string[]> = {
   parse(text, flag, earlier = []) {
     const names = text.split(',').flatMap((pattern) => {
@@ -42,7 +42,7 @@ export const OMIT_ENV: OwnFlag<readonly string[]> = {
   },
 };
 
-/** `control` is the control API, with the cluster's path in it. */
+/** Returns the program's environment variables. `control` is null without the control API. */
 export function variablesOf(
   { clientUrls, caFile, connectOptions }: EtcdCluster,
   control: Readonly<Record<'url' | 'token' | 'path', string>> | null,
@@ -66,12 +66,12 @@ export function variablesOf(
       ETCD_CONTROL_CLUSTER: control.path,
     }),
   };
-  // `URL.port` would be empty for 80 and 443.
+  // A regular expression splits the URL, because `URL.port` would be empty for 80 and 443.
   const [url = '', host = '', port = ''] = /^.*\/(.*):(.*)$/.exec(clientUrls[0] ?? '') ?? [];
   const placeholders = new Map(Object.entries({ url, host, port, ...standard }));
   return {
     ...standard,
-    // An inherited value would point the program at some other etcd.
+    // Omitted variables are unset, because an inherited value would point at some other etcd.
     ...Object.fromEntries(omitted.map((name) => [name, undefined])),
     ...Object.fromEntries(
       Object.entries(env).map(([name, value]) => [name, expand(value, placeholders)]),

@@ -13,7 +13,7 @@ const taken = new Set<number>();
  */
 let turn = 0;
 
-/** `url` with another host. The URL of a Unix socket stays as it is. */
+/** Returns `url` with its host replaced. The URL of a Unix socket is unchanged. */
 export function advertised(url: string, host: string | undefined): string {
   return host === undefined ? url : url.replace(/^(https?):\/\/.*:/, `$1://${host}:`);
 }
@@ -30,7 +30,7 @@ export class Ports {
     this.#host = host;
   }
 
-  /** A free port of the range. Without a range it is 0, which lets the operating system choose. */
+  /** Takes a free port of the range. Without a range it returns 0, so that the OS chooses. */
   async take(): Promise<number> {
     if (this.#range === undefined) return 0;
     const [first, last] = parsePortRange(this.#range);
@@ -51,7 +51,7 @@ export class Ports {
     );
   }
 
-  /** `urls` with a port of the range in place of each port 0. */
+  /** Returns `urls` with each port 0 replaced by a free port of the range. */
   async assign(urls: readonly string[]): Promise<string[]> {
     const assigned: string[] = [];
     for (const url of urls) {
@@ -60,7 +60,7 @@ export class Ports {
     return assigned;
   }
 
-  /** `urls` with a reserved port in place of port 0, if it is a single URL that can have one. */
+  /** Replaces port 0 with a reserved port, if `urls` is a single URL that `isReservable`. */
   async reserve(urls: readonly string[]): Promise<readonly string[]> {
     const [url = ''] = urls;
     const reservation = urls.length === 1 && isReservable(url) ? await reservePort() : null;

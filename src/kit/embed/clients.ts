@@ -17,20 +17,20 @@ import type { Time } from './time/time.ts';
 
 type OpenChannel = ClientRuntime['openChannel'];
 
-/** What a link adds to its client. */
+/** The pause and the URL mapping that a link applies to its client. */
 export interface Detour {
   readonly pause?: Pause;
   /** The link's URL for a member's own URL, which the client may learn from the member list. */
   route(url: string): string | undefined;
 }
 
-/** A close takes a few turns of the event loop to reach a client, and as many again through a link. */
+/** A client notices a closed connection within this many event loop turns, even through a link. */
 const DISCONNECT_TURNS = 16;
 
 /**
- * Resolves when the clients in this thread, of any library, have seen the connections end that were
- * just closed. Members restart so quickly that a write could otherwise be sent on one of them, and
- * fail with an unknown outcome. A link's fault still keeps its client from noticing.
+ * Resolves when the clients in this thread, of any library, have noticed the connections that were
+ * just closed. Members restart so quickly that a write could otherwise be sent on a dead
+ * connection, and fail with an unknown outcome. A link's fault can still hide the close.
  */
 export async function disconnectsNoticed(): Promise<void> {
   for (let turn = 0; turn < DISCONNECT_TURNS; turn++) {
@@ -42,10 +42,10 @@ export class Clients {
   readonly #leases = new Set<{ readonly id: bigint; readonly expire: () => void }>();
   readonly #resets = new Set<(error: ClientError) => void>();
   readonly #avoiders = new Set<(urls: readonly string[]) => void>();
-  /** While this is pending, a channel that seems to be connected may not be. */
+  /** Pending while clients may not yet have noticed that their connections were closed. */
   #doubt: Promise<void> | null = null;
 
-  /** With `shared`, the client runs on that time, and advancing it waits for the client's calls. */
+  /** Creates a client. With `shared`, it runs on that time, and `advance` waits for its calls. */
   connect(
     urls: readonly string[],
     options: ConnectOptions,
@@ -69,12 +69,12 @@ export class Clients {
     });
   }
 
-  /** Makes the clients leave the members with these URLs, as they would after a call had stalled. */
+  /** Moves the clients away from the members with these URLs, as a stalled call would. */
   avoid(urls: readonly string[]): void {
     if (urls.length > 0) for (const avoid of [...this.#avoiders]) avoid(urls);
   }
 
-  /** Makes new calls wait for `disconnectsNoticed`, where a synchronous method cannot wait itself. */
+  /** Delays new calls until `disconnectsNoticed` resolves, for callers that cannot await it. */
   expectDisconnects(): void {
     const doubt = disconnectsNoticed().then(() => {
       if (this.#doubt === doubt) this.#doubt = null;
@@ -101,7 +101,7 @@ export class Clients {
   }
 }
 
-/** `own` wins: a token replaces the default login, and a CA replaces the default trust. */
+/** Merges `own` over `defaults`. A token replaces the default login, and a CA the TLS defaults. */
 export function mergeOptions(defaults: ConnectOptions, own: ConnectOptions): ConnectOptions {
   const { tls, ...login } = defaults;
   const { username: _username, password: _password, ...anonymous } = login;
@@ -115,7 +115,7 @@ function register<T>(set: Set<T>, item: T): Stop {
   return () => void set.delete(item);
 }
 
-/** Reports no connection while there is a `doubt`, so that the client sends nothing until it ends. */
+/** Wraps a channel to appear disconnected while `doubt()` is pending, so that nothing is sent. */
 function doubting(inner: Channel, doubt: () => Promise<void> | null): Channel {
   return {
     get isConnected() {
@@ -138,7 +138,7 @@ function reportingTo(activity: Activity, open: OpenChannel): OpenChannel {
   };
 }
 
-/** Reports each request to `activity`, and its response. */
+/** Wraps a channel so that `activity` tracks each request until its response arrives. */
 function reporting(inner: Channel, url: string, activity: Activity): Channel {
   return {
     get isConnected() {

@@ -62,7 +62,10 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
   readonly connectOptions: ConnectOptions;
   /** The path of the CA certificate that `tls: true` generated, for `--cacert`; otherwise null. */
   readonly caFile: string | null;
-  /** The seed in use, which the option `orderSeed` repeats. Null without `behaveAs: '3.7'`. */
+  /**
+   * The seed in use. Pass it as the option `orderSeed` to repeat the orders that it chose. Null
+   * without `behaveAs: '3.7'`.
+   */
   readonly orderSeed: number | null;
   /**
    * Returns a running member.
@@ -215,7 +218,7 @@ export async function startCluster(
     throw new ValueError(`startCluster needs the number of members, such as 3, not ${given}`);
   }
   const plan = planOf(options);
-  // A faster election would end before a client's own timeout, which it outlasts on etcd.
+  // `behaveAs: '3.7'` keeps etcd's timing, because fast elections would hide client timeouts.
   const isFast = plan.kit.time !== 'manual' && plan.settings.extBehaveAs !== '3.7';
   const pace = plan.isInMemory && isFast ? FAST : {};
   return EmbeddedCluster.start(size, { ...plan, settings: { ...pace, ...plan.settings } });
@@ -226,7 +229,7 @@ const CUT = { loss: 1, delayMs: 0 } as const;
 export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
   readonly #group: Group;
   readonly #handles = new Map<Host, EmbeddedEtcd>();
-  /** Faults that the next one with the same key replaces. */
+  /** The latest fault for each key. A new fault with the same key replaces it. */
   readonly #replaceable = new Map<string, Fault>();
   #client: EtcdClient | null = null;
   #lastNumber = 0;
@@ -301,7 +304,7 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
     };
     const followed = async (): Promise<Host> => {
       await this.#leader();
-      // One heartbeat is enough, unless a slow disk holds the member back.
+      // Wait at most one election timeout. Rejoining takes one heartbeat unless a disk is slow.
       await group.poll(haveRejoined, 1);
       return this.#leader();
     };

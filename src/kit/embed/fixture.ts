@@ -50,7 +50,7 @@ export interface ClusterFixtureOptions extends ClusterOptions, Pick<FixtureOptio
 /** The running member or cluster of one test. */
 export interface Started<Server extends Etcd | EtcdCluster> {
   readonly etcd: Server;
-  /** For a failed test: the server's log, the order seed, the unhit faults and the call log. */
+  /** Returns a failed test's report: server log, order seed, unhit faults and call log. */
   logs(): string;
   /** For a test that has passed: warns or throws if one of its faults was never hit. */
   checkFaults(testName: string): void;
@@ -111,14 +111,14 @@ async function withReports<Server extends Etcd | EtcdCluster>(
   };
 }
 
-/** Prints a failure right after its calls, because runners print it only at the end of a file. */
+/** Prints a test's logs and then its error, which runners print only at the end of a file. */
 export function printFailure(logs: string, testName: string, error: unknown): void {
   const { message = typeof error === 'string' ? error : inspect(error) } = Object(error);
   const summary = String(message).slice(0, MESSAGE_LENGTH_MAX).trimEnd();
   process.stderr.write(`${logs}The test "${testName}" failed: ${summary}\n\n`);
 }
 
-/** The end of the server's log. Of the start, it has only the line that says that all is ready. */
+/** Returns the end of the server's log. Of the startup lines, only "ready to serve" is kept. */
 function logSince(atStart: ServerLog, now: ServerLog, isManual: boolean): string {
   const startLines = Math.max(0, atStart.dropped + atStart.lines.length - now.dropped);
   const ready = now.lines

@@ -4,7 +4,7 @@ import { flagNames, inertFlags, settingName, specOf } from '../../config/flags.t
 import { LOG_SETTINGS, type Plan } from './options.ts';
 import { warn } from './warnings.ts';
 
-/** Flags that select between behaviours of which only one is left. */
+/** Flags that have no effect, because only one of their alternatives still exists. */
 const OBSOLETE = ['discovery-fallback', 'v2-deprecation', 'logger'] as const;
 
 const CHOSEN_BY_CLUSTER = ['name', 'initialCluster', 'initialClusterState'] as const;
@@ -18,7 +18,7 @@ export function warnOfIgnoredOptions(given: CallerOptions): void {
   warnOnce(given, (name, reason) => `option ${name} has no effect ${reason}`);
 }
 
-/** For a command, whose user gave flags. The members that it starts do not warn again. */
+/** Like `warnOfIgnoredOptions`, but names command-line flags. Members do not warn again. */
 export function warnOfIgnoredFlags(settings: Plan['settings']): void {
   const asFlag = (word: string): string => {
     const flag = flagNames.find((name) => settingName(name) === word);

@@ -36,7 +36,7 @@ interface Use {
   readonly renewedMs: Map<Holder, number>;
 }
 
-/** Revoked leases are forgotten whenever the number of known ones has doubled, plus this many. */
+/** Revoked leases are swept when the map reaches twice its size after the last sweep, plus this. */
 const STALE_MAX = 1024;
 const REVOKES_AT_ONCE = 100;
 
@@ -117,7 +117,7 @@ export class LeaseHolders {
         replica.onLeaseExpiry?.(id, revoked);
         await revoked;
       } catch (error) {
-        // It has expired by itself in the meantime.
+        // `leaseNotFound` means that the lease has expired by itself in the meantime.
         if (error !== errors.leaseNotFound) throw error;
       }
       return { id: String(id), keys };

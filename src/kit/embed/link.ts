@@ -43,7 +43,7 @@ export interface LinkOptions extends ConnectOptions {
  * ```
  */
 export interface ClientLink extends AsyncDisposable, CallControls {
-  /** Its name in the call log. */
+  /** The link's name in the call log. */
   readonly name: string;
   /** One URL for each client URL of the members. */
   readonly clientUrls: readonly string[];
@@ -95,7 +95,7 @@ interface LinkParts {
   forward(target: string): Promise<string>;
   connect(urls: readonly string[], detour: Detour): EtcdClient;
   expireLeases(): Promise<readonly ExpiredLease[]>;
-  /** A fault has ended, which may have closed connections or held back their end. */
+  /** Called when a fault is cleared, after which clients may find their connections closed. */
   onFaultEnd(): void;
   onClose(): void;
 }
@@ -105,7 +105,7 @@ export class Link extends ScopedCalls implements ClientLink {
   readonly #parts: LinkParts;
   readonly #proxy: FaultProxy;
   readonly #pause = new Pause();
-  /** The active faults that let no renewal through, not even on a new connection. */
+  /** The active faults that block all lease renewals, even on a new connection. */
   readonly #outages = new Set<InjectedFault<unknown>>();
   /** Proxy URLs by their targets. */
   #routes = new Map<string, string>();
@@ -125,7 +125,7 @@ export class Link extends ScopedCalls implements ClientLink {
     throw new ValueError("a link's calls cannot be told apart on a Unix socket: use a TCP URL");
   }
 
-  /** Opens a proxy URL for each new target, also after a membership change. Others keep theirs. */
+  /** Sets the member URLs to proxy. New targets get a proxy URL, and known ones keep theirs. */
   async route(targets: readonly string[]): Promise<void> {
     const routes = new Map<string, string>();
     for (const target of targets) {
@@ -231,7 +231,7 @@ export class Link extends ScopedCalls implements ClientLink {
     return fault;
   }
 
-  /** Closes the connections first, so that a held request cannot reach the new store. */
+  /** Closes connections before clearing faults, so that no held request reaches the new store. */
   reset(): void {
     this.#proxy.cut();
     this.heal();

@@ -49,7 +49,10 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
   readonly connectOptions: ConnectOptions;
   /** The path of the CA certificate that `tls: true` generated, for `--cacert`; otherwise null. */
   readonly caFile: string | null;
-  /** The seed in use, which the option `orderSeed` repeats. Null without `behaveAs: '3.7'`. */
+  /**
+   * The seed in use. Pass it as the option `orderSeed` to repeat the orders that it chose. Null
+   * without `behaveAs: '3.7'`.
+   */
   readonly orderSeed: number | null;
   /**
    * Calls the server's services directly.
@@ -60,8 +63,8 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
   /**
    * Advances manual time by a duration such as '30s', or by milliseconds. Resolves when everything
    * that became due has happened. A lease of `client` that expired has its signal aborted by then.
-   * Clients that run in real time renew nothing meanwhile, so healthy ones lose their leases too. To
-   * expire only those of a client that is cut off, use `ClientLink.expireLeases`.
+   * Clients that run in real time renew nothing meanwhile, so healthy ones lose their leases too.
+   * To expire only those of a client that is cut off, use `ClientLink.expireLeases`.
    *
    * @throws `ValueError` unless the member was started with `time: 'manual'`.
    * @example
@@ -79,7 +82,7 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
   disturbDisk(fault?: DiskFault): Fault;
   /** Freezes the member like SIGSTOP: connections stay open, and requests wait. */
   pause(): Fault;
-  /** Shuts the member down until `restart`. It keeps its data and ports, and `client` stays open. */
+  /** Shuts the member down until `restart`. It keeps its data and ports; `client` stays open. */
   stop(): Promise<void>;
   /**
    * Like `stop`, but kills the member without warning. In memory it also loses unsynced data, as in
@@ -206,7 +209,7 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
   readonly name: string;
   readonly #group: Group;
   readonly #host: Host;
-  /** Created on first use, which keeps it out of the start time. */
+  /** The client is created on first use, so that it does not slow down the start. */
   #client: EtcdClient | null = null;
   /** The member instance at the time the client was closed. A restarted one gets a new client. */
   #closedWith: Member | null = null;

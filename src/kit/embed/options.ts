@@ -159,10 +159,10 @@ const LISTEN_OPTIONS = ['listenClientUrls', 'listenPeerUrls'] as const;
 export const LOG_SETTINGS = ['logLevel', 'logOutputs', 'logFormat', 'enableLogRotation'] as const;
 
 const PATH_SETTING = /(Dir|File|Path)$|^discovery(Cert|Key|Cacert)$/;
-/** The lowest that bcrypt allows. etcd's default would add about 60 ms to every login. */
+/** The lowest cost that bcrypt allows. etcd's default would add about 60 ms to every login. */
 const BCRYPT_COST = 4;
 
-/** Throws a `ValueError`. etcd's own settings are validated when a member opens. */
+/** Validates the kit's options, or throws a `ValueError`. Members check etcd's when they open. */
 export function planOf(options: WithDurations<EtcdOptions>): Plan {
   if (shapeOf(options) !== 'an object') {
     throw new ValueError(

@@ -1,8 +1,8 @@
 /**
- * Keeps a member's port from being given to another socket during a stop or reset. Linux does not
- * choose a port that an accepted connection still uses (see `ip_autobind_reuse` in its ip-sysctl
- * documentation). A server can still listen on it explicitly, and without one it refuses
- * connections, as the port of a stopped member must.
+ * Keeps a member's port from being given to another socket during a stop or reset, by holding a
+ * connection to it open. Linux does not choose a port that an accepted connection still uses (see
+ * `ip_autobind_reuse` in its ip-sysctl documentation). A server can still listen on the port
+ * explicitly. While none does, the port refuses connections, as that of a stopped member must.
  */
 
 import { once } from 'node:events';
@@ -42,13 +42,13 @@ export async function reservePort(): Promise<Reservation | null> {
     return {
       port,
       release() {
-        // A reset leaves no port in TIME_WAIT.
+        // Closing with a TCP reset leaves no port in TIME_WAIT.
         if (!client.destroyed) client.resetAndDestroy();
         for (const socket of sockets) socket.destroy();
       },
     };
   } catch {
-    // The member then listens on port 0, and its listener reports any error that persists.
+    // Without a reservation the member listens on port 0, which reports any error that persists.
     for (const socket of sockets) socket.destroy();
     return null;
   } finally {

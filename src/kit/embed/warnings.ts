@@ -3,7 +3,7 @@
 import { isMainThread } from 'node:worker_threads';
 import { STDERR, standardQueue } from '../../log/streams.ts';
 
-/** A worker writes to stderr itself: Node's warning would wait for a blocked main thread. */
+/** Emits a warning. A worker thread writes to stderr itself, as the main thread may be blocked. */
 export function warn(code: string, text: string): void {
   if (isMainThread) process.emitWarning(text, { code });
   else standardQueue(STDERR).write(Buffer.from(`[${code}] Warning: ${text}\n`), () => undefined);
@@ -11,9 +11,7 @@ export function warn(code: string, text: string): void {
 
 let hasWarnedOfDeviation = false;
 
-/**
- * Warns once per thread that a call fared better than on etcd. `outcome` is one of `ETCD_OUTCOMES`.
- */
+/** Warns once per thread that on etcd a call would have had `outcome`, one of `ETCD_OUTCOMES`. */
 export function warnOfDeviation(method: string, outcome: string): void {
   if (hasWarnedOfDeviation) return;
   hasWarnedOfDeviation = true;

@@ -42,7 +42,10 @@ const WRITES_PER_COPY = 8;
 export class SimulatedBackends {
   readonly #files: MemoryDisk;
   readonly #snapDir: string;
-  /** Row damage needs the scrub, which is opt-in: its timers would change how users' seeds run. */
+  /**
+   * Whether rows can be damaged. That needs the scrub, which is off by default, because its timers
+   * would change what existing seeds do.
+   */
   readonly #hasRowFaults: boolean;
   readonly #stored: Stored[] = [];
   /** The backend that a member most recently opened for serving. */
@@ -53,7 +56,7 @@ export class SimulatedBackends {
   /** How many times a rebuilt backend has replaced the serving one. */
   replacements = 0;
 
-  /** With `original`, `files` must be a copy of its files. */
+  /** If `original` is given, its backends are copied, and `files` must be a copy of its files. */
   constructor(files: MemoryDisk, config: Settings, original?: SimulatedBackends) {
     this.#files = files;
     this.#snapDir = effective(config).snapDir;
@@ -72,7 +75,7 @@ export class SimulatedBackends {
     reportDamage();
   }
 
-  /** What a backup of the member would hold. */
+  /** Returns a copy of the serving backend, as a backup would contain it. */
   copyOfServing(): MemoryEngine {
     return must(this.#serving, 'a backend has been opened').stored.engine.copy();
   }
@@ -106,7 +109,7 @@ export class SimulatedBackends {
     return {
       open: (path, onDamage) => this.#open(access, path, onDamage),
       async isMissing() {
-        // Do exactly one slow disk operation. Any other count would change how users' seeds run.
+        // Only this disk operation takes simulated time. More or fewer would change existing seeds.
         await disk.list(snapDir);
         return isDatabaseMissing(files, snapDir);
       },

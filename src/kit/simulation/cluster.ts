@@ -47,7 +47,7 @@ export class SimulatedCluster implements Environment {
   readonly machines: readonly Machine[];
   readonly frontends: Map<string, Frontend> = new Map();
   readonly peerPorts: Map<string, PeerPort> = new Map();
-  /** How long a machine stays down after its next exit, if no fault says. Random without an entry. */
+  /** Each machine's downtime after its next exit, unless a fault sets one. Default: random. */
   readonly downtimes: Map<Machine, number> = new Map();
   readonly #faults: ReadonlyMap<Machine, MachineFaults>;
   monitor: Monitor | null = null;
@@ -96,7 +96,7 @@ export class SimulatedCluster implements Environment {
     return this.machines.map(({ running }) => running).filter((running) => running !== null);
   }
 
-  /** The leader of the latest term. One that is paused or cut off may not know its successor. */
+  /** The leader of the highest term. A paused or cut-off former leader may still claim to lead. */
   get leader(): Machine | undefined {
     const termOf = ({ running }: Machine): number => running?.replica.term ?? 0;
     const leaders = this.machines.filter(({ running }) => running?.replica.isLeader);
@@ -107,7 +107,10 @@ export class SimulatedCluster implements Environment {
     return must(this.#faults.get(machine), 'the machine is of this cluster');
   }
 
-  /** How late a timer fires. There is always jitter: coinciding timers cost two events each. */
+  /**
+   * Returns how late a timer fires. Some jitter is always added, because timers that are due at the
+   * same instant cost two simulator events each.
+   */
   timerLateMs(): number {
     const { random, lateMsMax } = this.plan;
     return random.below((this.isInjectingFaults ? lateMsMax * 1000 : 0) + 10) / 1000;

@@ -41,7 +41,7 @@ export interface Origin {
   onProgress(progress: Progress, rpc: string): void;
   /** Called when a call starts, or dials in order to start. */
   onCall(): void;
-  /** Called in the member's process, with what the call would have met on etcd. */
+  /** Called in the member's process if a call avoided the `outcome` that etcd would give it. */
   onDeviation(rpc: string, outcome: string): void;
 }
 
@@ -161,7 +161,7 @@ export class Connection {
     };
   }
 
-  /** Runs in the member's process. */
+  /** Starts the server side of a call. It runs in the member's process. */
   #serve(method: Method, caller: Caller, receiver: StreamListener): UnaryCall | StreamCall {
     const { proc, calls } = this.#frontend;
     const send = (response: Message): void => {

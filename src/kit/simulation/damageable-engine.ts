@@ -59,7 +59,7 @@ export class DamageableEngine implements RepairableEngine {
     this.#engine = stored.engine;
     this.#report = (key, kind, foundIn) => {
       const error = corrupt(kind === 'value' ? valueFilePath(path, 1) : path, 'injected damage');
-      // A view can outlive the replacement of all rows.
+      // Damage is not reported if an old view finds it in rows that have since been replaced.
       if (foundIn !== stored.damages) return error;
       const isFirst = this.#findings.size === 0;
       this.#findings.set(key, error);

@@ -44,7 +44,7 @@ export class MachineDisk {
   #nextSyncFails = false;
   /** The maximum latency of an operation, not counting stalls. */
   latencyMs = 2;
-  /** The time that every sync of a file takes in addition. */
+  /** The extra latency of every file sync. */
   syncMs = 0;
   /** The size of the writes that a power loss cannot tear. */
   sectorBytes: number = BLOCK_BYTES;
@@ -102,8 +102,8 @@ export class MachineDisk {
   }
 
   /**
-   * Leaves the contents to a paused process, and continues on a copy of them. The returned function
-   * discards the copy, and puts the original back.
+   * Switches to a copy of the disk's contents, while a paused process keeps the original. The
+   * returned function discards the copy, and puts the original back.
    */
   fork(): () => void {
     const original = this.contents;

@@ -49,7 +49,7 @@ export function trapGlobals(report: Report): Stop {
   trap(process, 'process.hrtime', USE_NOW);
   trap(process, 'process.uptime', USE_NOW);
 
-  // The real Date is left unchanged: test runners keep it to timestamp console output.
+  // `Date` is proxied, not patched: test runners keep the original to timestamp console output.
   const date = new Proxy(Date, {
     apply(real) {
       used('Date()', USE_NOW);

@@ -53,7 +53,7 @@ export function simulateEtcd3(module: object): Stop {
 }
 
 function poolPrototypeOf(library: Library): object {
-  // A client connects only on its first call.
+  // This throwaway client opens no connection, because etcd3 connects only on the first call.
   const { pool } = new library.Etcd3({ hosts: 'unused.invalid' });
   const needed = [
     library.castGrpcError,
@@ -91,7 +91,7 @@ function adopt(library: Library, pool: Pool, globals: Globals): void {
   const channelFactoryOverride = (address: string): object =>
     grpcChannel(address, must(connections[indexOf(address)], address), globals.timers.proc);
   pool.options = { ...pool.options, grpcOptions: { ...grpcOptions, channelFactoryOverride } };
-  // The library logs in on a channel that ignores `grpcOptions`.
+  // The library's login ignores `grpcOptions`, so it is redirected to the simulated channel.
   pool.authenticator.getCredentialsFromHost = (address, name, password, options = {}) =>
     new Promise((resolve, reject) => {
       const auth = must(pool.hosts[indexOf(address)], address).getServiceClient('Auth');

@@ -137,7 +137,7 @@ function routeClocks(): void {
     return [Math.floor(since / 1e9), since % 1e9];
   });
 
-  // The real Date is left unchanged: test runners keep it to timestamp console output.
+  // `Date` is proxied, not patched: test runners keep the original to timestamp console output.
   const RealDate = Date;
   const realNow = RealDate.now;
   const now = (): number => {
@@ -189,7 +189,7 @@ function routeOthers(): void {
   for (const name of ['instant', 'plainDateTimeISO', 'plainTimeISO', 'zonedDateTimeISO']) {
     report(Reflect.get(globalThis, 'Temporal')?.Now, `Temporal.Now.${name}`, 'use Date.now()');
   }
-  // For `import { exit }`, which `trapExit` does not reach.
+  // This covers `import { exit } from 'node:process'`, which `trapExit` cannot patch.
   route(process, 'exit', ({ fail }, [code]) => refuseExit(code, fail));
   // A test runner's console may use timers or randomness, which must not change the run.
   for (const name of CONSOLE_METHODS) {

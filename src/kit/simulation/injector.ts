@@ -18,13 +18,13 @@ const DURATION_MS = 5000;
 const LATENCY_MS = 250;
 /** How often a fault polls for its target while there is no leader or follower. */
 const POLL_MS = 10;
-/** Offsets faults from timers. On a tie, the order in which they were scheduled would matter. */
+/** Added to each fault's time to avoid ties with timers, which scheduling order would decide. */
 const OFFSET_MS = 0.000_37;
 
 /** The fault kinds that have an effect even with a duration of 0. */
 const INSTANT_KINDS = ['member-crash', 'worker-crash', 'connection-reset', 'compaction'];
 
-/** What happens to a worker's call: a write is sent, or any call progresses. */
+/** A point in a worker's call that can trigger a fault: sending a write, or any `Progress`. */
 export type Moment = 'request' | Progress;
 
 export class Injector {
@@ -33,7 +33,7 @@ export class Injector {
   readonly durationMs: number;
   /** The faults injected so far, in order. */
   readonly injected: Fault[] = [];
-  /** Those of them that have had an effect. */
+  /** The injected faults that have had an effect. */
   readonly effective = new Set<Fault>();
   /** Called before waiting faults are matched, so it can add one that triggers immediately. */
   onMoment: (worker: Worker, moment: Moment, rpc: string) => void = () => {};

@@ -9,7 +9,7 @@ import type { SimProcess } from './process.ts';
 /** Called when a fault has held, delayed, dropped or killed something. It may be called again. */
 export type OnEffect = () => void;
 
-/** A fault ends this much late, so that rounding leaves no gap before one that starts then. */
+/** Extends each fault slightly, so that rounding leaves no gap between back-to-back faults. */
 export const OVERLAP_MS = 1e-6;
 
 interface Lifetime<T> {
@@ -42,7 +42,7 @@ export class Lifetimes<T> {
     });
   }
 
-  /** Reports an effect of the faults in force, or of those whose value `isCause`. */
+  /** Calls `onEffect` of each active fault, or only of those whose value satisfies `isCause`. */
   reportEffect(isCause?: (value: T) => boolean): void {
     if (this.#active.size === 0) return;
     for (const { value, onEffect } of this.#active) if (isCause?.(value) ?? true) onEffect();
@@ -94,7 +94,7 @@ export class Pauses {
     for (const { how, untilMs } of freezes) if (how === 'block') proc.blockUntil(untilMs);
     if (freezes.some(({ how }) => how === 'pause')) proc.pause();
     else proc.resume();
-    // A pause may hold only the events that an earlier one has left waiting.
+    // Holding back events that an earlier pause left waiting counts as an effect too.
     if (proc.hasBacklog) this.#freezes.reportEffect();
   }
 }

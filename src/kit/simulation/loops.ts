@@ -41,14 +41,17 @@ export function trapLoops(timeline: Timeline, report: Counter['report']): Stop {
   };
 }
 
-/** Counts calls of `fn`. Past the limit its promise hangs, since the loop would catch an error. */
+/**
+ * Wraps `fn` to count its calls. Past the limit, it returns a promise that never settles, because a
+ * retry loop would catch a rejection and continue.
+ */
 export function guarded<Fn extends (...args: never[]) => unknown>(fn: Fn): Fn {
   return new Proxy(fn, {
     apply(_, self, args) {
       const isLooping = countCall();
       const result: unknown = Reflect.apply(fn, self, args);
       if (!isLooping || !types.isPromise(result)) return result;
-      // The seed has already failed.
+      // The rejection is ignored, because `countCall` has already failed the seed.
       result.catch(() => {});
       return new Promise(() => {});
     },

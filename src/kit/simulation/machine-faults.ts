@@ -23,9 +23,9 @@ export class MachineFaults {
   readonly #latencies: Lifetimes<number>;
   readonly #errorRates: Lifetimes<number>;
   #failedSyncs: OnEffect[] = [];
-  /** The crashes that wait for the process to exit. The last one is taken as the cause. */
+  /** The injected crashes whose process has not exited yet. The last one counts as the cause. */
   #crashes: Crash[] = [];
-  /** Arms the interruptions that were injected while the machine was down. */
+  /** Callbacks for the next boot. They arm the crashes injected while the machine was down. */
   #onBoot: (() => void)[] = [];
   /** The crashes that keep the machine down, even if something else would restart it. */
   #holds: { readonly untilMs: number; readonly onEffect: OnEffect }[] = [];
@@ -59,7 +59,7 @@ export class MachineFaults {
     end();
   }
 
-  /** Crashes the process after more disk operations, or the next one if the machine is down. */
+  /** Crashes the process after `operations` disk operations, counted from boot if it is down. */
   interrupt(operations: number, how: 'kill' | 'power loss', { ms, onEffect }: Crash): void {
     const machine = this.#machine;
     const arm = (): void => this.crash(() => machine.interruptAfter(operations, how), ms, onEffect);
@@ -94,11 +94,11 @@ export class MachineFaults {
     this.#failedSyncs.push(onEffect);
   }
 
-  /** Plans the restart of a process that has exited: after `otherwiseMs`, unless a crash says. */
+  /** Schedules the restart after an exit. The downtime is the crash's, or else `otherwiseMs()`. */
   wentDown(otherwiseMs: () => number): void {
     const crashes = this.#crashes.splice(0).reverse();
     if (crashes.length === 0) {
-      // A member exits by itself when its disk fails.
+      // No crash was injected, so the exit counts as an effect of any disk errors.
       this.#errorRates.reportEffect();
       for (const onEffect of this.#failedSyncs.splice(0)) onEffect();
     }
@@ -155,7 +155,7 @@ export class MachineFaults {
     const { proc, disk } = this.#machine;
     if (proc === null) return;
     this.#pauses.attach(proc);
-    // A member's process waits only for its disk, or for a snapshot that it writes to the disk.
+    // A member waits only on disk I/O, including snapshots, so each wait is a disk fault's effect.
     proc.onWait = () => {
       this.#stalls.reportEffect();
       this.#latencies.reportEffect((latencyMs) => latencyMs === disk.latencyMs);

@@ -181,9 +181,9 @@ export class Machine {
   }
 
   /**
-   * Takes a snapshot of a serving machine with its memory, and returns a function that reverts to it
-   * once. A process cannot be copied, so the snapshot keeps this one paused, and the machine
-   * continues with a new process on a copy of the disk.
+   * Saves a serving machine with its memory, like a VM snapshot, and returns a function that
+   * reverts to it once. A process cannot be copied, so the current one is kept paused, and the
+   * machine continues with a new process on a copy of the disk.
    */
   saveWithMemory(): () => void {
     const { network, frontends, peerPorts } = this.#env;
@@ -380,7 +380,8 @@ export class Machine {
         running = { ...run, proc, started: must(found, 'the replica has read its disk') };
         if (!proc.hasExited) this.#running = running;
       },
-      // Fail the run here: the supervisor would repair after an assertion, or just log if closing.
+      // Bugs fail the run here, because the supervisor would hide them: it repairs the member after
+      // a failed assertion, and only logs an error during shutdown.
       failed: (error) => {
         const isExpected = error instanceof InjectedFault || error instanceof BootstrapError;
         if (isDamage(error)) return;

@@ -10,7 +10,7 @@ import type { LinkFault, Quality } from './network.ts';
 
 type Variant = readonly [kind: SimulationFault, inject: (by: MemberFaults, at: Machine) => void];
 
-/** The variants that have no effect unless the target has a process before they end. */
+/** The variants that have no effect if the target is down for their whole duration. */
 const PROCESS_VARIANTS = ['power loss', 'kill', 'stop', 'pause', 'blocked event loop'];
 
 export class MemberFaults {
@@ -23,7 +23,7 @@ export class MemberFaults {
     // A member that is still starting, or already stopping, cannot be stopped gracefully.
     stop: ['member-crash', (by, at) => by.#crash(at, at.running === null ? 'kill' : 'stop')],
     pause: ['member-pause', (by, at) => by.#pause([at])],
-    // As if their shared host were suspended.
+    // All members pause together, as if their shared host were suspended.
     'pause of all members': ['member-pause', (by) => by.#pause(by.#cluster.machines)],
     'blocked event loop': ['member-pause', (by, at) => by.#block(at)],
     isolation: ['member-partition', (by, at) => by.#isolate(at)],
@@ -85,7 +85,7 @@ export class MemberFaults {
     }
   }
 
-  /** A random duration that suits the kind. */
+  /** Returns a random duration that is typical for this kind of fault. */
   typicalMs(kind: SimulationFault): number {
     const { below } = this.#random;
     if (kind === 'member-crash') return 10 + below(below(2) === 0 ? 300 : 6000);
@@ -253,7 +253,7 @@ export class MemberFaults {
     const faults = this.#cluster.faultsOf(machine);
     faults.failNextSync(this.#onEffect);
     this.#cluster.timeline.after(100 + this.#random.below(2000), () => {
-      // The power loss alone is not the effect of a failed fsync.
+      // No `onEffect` is passed, because the fault counts only if an fsync actually failed.
       if (this.#cluster.isInjectingFaults) faults.crash(() => machine.losePower(), this.#ms);
     });
   }

@@ -70,13 +70,13 @@ export class Link implements Quality {
     else this.#slowdowns.add(how, ms, onEffect);
   }
 
-  /** Whether a cut stops the message at hand, which is then that fault's effect. */
+  /** Whether a cut stops the message being sent. If so, the cut counts as having had an effect. */
   stops(): boolean {
     if (this.isCut) this.#cuts.reportEffect();
     return this.isCut;
   }
 
-  /** Notes that a message is under way, which is the effect of the faults that slow it. */
+  /** Records that a message crosses the link, so the faults that degrade it have had an effect. */
   carries(): void {
     if (!this.isCut) this.#slowdowns.reportEffect(this.#isInForce);
   }
@@ -102,7 +102,7 @@ export class Network {
   onVote: (machine: number) => void = () => {};
   /** The chance per 1000 that a snapshot stream breaks at each chunk. */
   streamBreaksPer1000 = 0;
-  /** If false, the member gets proposals not bound to a term, and forwards them as etcd does. */
+  /** Whether a member supports term-bound proposals. If not, it forwards them as etcd does. */
   checksProposalTerms: (id: MemberId) => boolean = () => true;
   /** The extra delay of the next forwarded proposal, as when its stream is stuck. */
   proposalDelayMs: () => number = () => 0;
@@ -234,7 +234,7 @@ export class SimPeers implements Peers {
     });
   }
 
-  /** A member of another cluster refuses all traffic, even if it has the ID. */
+  /** Returns the transport of member `id`, or null if it is down or belongs to another cluster. */
   #listener(id: MemberId): SimPeers | null {
     const peers = this.#network.listener(id);
     return peers !== null && peers.#options.clusterId === this.#options.clusterId ? peers : null;
@@ -329,7 +329,7 @@ export class SimPeers implements Peers {
     }
   }
 
-  /** Shows a heartbeat to the member of this cluster that has taken over the receiver's address. */
+  /** Reports a heartbeat as misaddressed to the member that now has the receiver's peer URL. */
   #misdeliver(message: Message): void {
     if (message.type !== 'heartbeat') return;
     const other = this.#network.listenerAt(this.#urls.get(message.to));

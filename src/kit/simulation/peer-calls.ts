@@ -25,7 +25,7 @@ interface Routes {
 export function peerCalls(routes: Routes, from: number, proc: SimProcess): PeerRequester {
   const { network } = routes;
 
-  /** A request that `waits` outlasts a cut link, as on TCP. Any other one fails. */
+  /** Sends a request. On a cut link it fails, or with `waits` is retransmitted as on TCP. */
   function request<T>(
     url: string,
     signal: AbortSignal,
@@ -69,7 +69,7 @@ export function peerCalls(routes: Routes, from: number, proc: SimProcess): PeerR
     });
   }
 
-  /** A client's call to the leader. It hangs while the leader is silent, until `signal` ends it. */
+  /** Forwards a client's call to the leader. On a cut link it hangs until `signal` aborts. */
   function forward<T>(url: string, signal: AbortSignal, handle: (api: PeerApi) => Promise<T>) {
     return request(url, signal, true, handle);
   }
@@ -95,7 +95,7 @@ export function peerCalls(routes: Routes, from: number, proc: SimProcess): PeerR
     version: (url, ms) =>
       within(url, ms, async (api) => {
         const { etcdserver: server, etcdcluster: cluster } = JSON.parse(api.version());
-        // Without its member ID, a peer port looks like that of Go's etcd.
+        // A peer without a member ID simulates Go's etcd, which has no joint membership changes.
         const jointChanges = api.memberId !== undefined;
         return { server, cluster, jointChanges, v2Store: api.v2Store?.() };
       }),

@@ -1,7 +1,7 @@
 /**
  * Chooses a seed's faults. Each seed leaves some kinds out, so that the others occur more often and
- * have time to take effect. Recovery code runs rarely and briefly, so some faults aim at the
- * recovery from the one before.
+ * have time to take effect. Recovery code runs rarely and briefly, so some faults are timed to hit
+ * the recovery from the previous fault.
  */
 
 import type { Random } from '../../base/ports.ts';
@@ -31,7 +31,7 @@ const ARMED_MS_MAX = 8000;
 const WRITES_MAX = 4;
 /** The most by which a recorded fault's `at` precedes the request or response that triggers it. */
 const LEAD_MS_MAX = 100;
-/** A worker's recovery consists of this many messages of each RPC. */
+/** The first this many messages of each RPC after a fault count as the worker's recovery. */
 const RECOVERY_MESSAGES = 2;
 /** A call that fails within this time of the last fault or failure belongs to the same recovery. */
 const RECOVERY_MS = 2000;
@@ -87,7 +87,7 @@ function startMemberFaults(injector: Injector, allowed: readonly string[], rando
     const at = Math.ceil(fromMs) + random.below(oneOf(random, MEMBER_RECOVERY_MS));
     injector.at(at, () => strike(at));
   };
-  // The cluster recovers when a fault ends, and before that when it elects a new leader.
+  // An election after a fault is also a recovery, so the next fault may be timed to hit it.
   cluster.onElected = () => {
     if (hasStruck) strikeDuringRecovery(injector.nowMs);
     hasStruck = false;
@@ -103,7 +103,7 @@ function startCompactions(injector: Injector, random: Random): void {
   });
 }
 
-/** A fault that waits for a moment of a call. */
+/** A planned fault: its kind, and the point in a call that triggers it. */
 interface Aim {
   readonly kind: SimulationFault;
   readonly moment: Moment;
@@ -124,9 +124,9 @@ class WorkerFaults {
   readonly #kinds: readonly SimulationFault[];
   /** When each moment of each RPC last occurred. */
   readonly #lastMs = new Map<string, number>();
-  /** The next fault after a quiet time. It lets `left` more moments pass. */
+  /** The next ordinary fault. It triggers after skipping `left` matching moments. */
   #armed: (Aim & { left: number }) | undefined;
-  /** The next fault if the recovery gives it a chance, and the messages of each RPC so far. */
+  /** The fault planned for the current recovery, with the number of messages seen for each RPC. */
   #recovery: (Aim & { readonly messages: Map<string, number> }) | undefined;
   #latest: Fault | undefined;
   #recoveringUntilMs = 0;
@@ -149,7 +149,7 @@ class WorkerFaults {
     const { nowMs } = this.#injector;
     const previousMs = this.#lastMs.get(`${moment} ${rpc}`) ?? -nowMs - 1;
     this.#lastMs.set(`${moment} ${rpc}`, nowMs);
-    // A schedule cannot name the second of two moments that coincide.
+    // A second such message at the same instant is skipped, as a schedule could not replay it.
     const kind = previousMs === nowMs ? undefined : this.#kindDue(moment, rpc);
     if (kind === undefined) return;
     // Set `at` between the previous such call and this one, so a shrunk run still hits this one.
@@ -180,7 +180,7 @@ class WorkerFaults {
     const random = this.#random;
     this.#recovery = undefined;
     if (random.below(2) === 0) return;
-    // Recovery code is most often wrong about a repeat of the fault that it recovers from.
+    // The last kind is favoured, because recovery code most often fails when its fault recurs.
     const kind = (random.below(2) === 0 && this.#latest?.kind) || oneOf(random, this.#kinds);
     const atResponse = oneOf(random, ['response', 'arrival', 'arrival'] as const);
     const moment = kind === 'late-delivery' ? 'request' : atResponse;
@@ -223,7 +223,7 @@ class WorkerFaults {
     this.#armed = undefined;
     this.#recovery = undefined;
     this.#recoveringUntilMs = endMs + RECOVERY_MS;
-    // Early by a millisecond, because the responses that a pause has held arrive as it ends.
+    // Recovery begins 1 ms early, to include the held responses that arrive as a pause ends.
     injector.at(endMs - 1, () => this.#beginRecovery());
     injector.at(endMs + random.below(QUIET_MS_MAX), () => {
       if (this.#latest === fault) this.#arm();

@@ -38,7 +38,7 @@ export interface Outcome {
   readonly effective: ReadonlySet<Fault>;
   /** Whether any worker made a call while faults could strike. */
   readonly hasCalls: boolean;
-  /** A call that fared better than it would have on etcd, if there was one. */
+  /** A call that avoided an error or wait that it would have met on etcd, if there was one. */
   readonly deviation: Deviation | undefined;
   /** Whether real timers were started during the run. A replay then finds their source. */
   readonly isSuspect: boolean;
@@ -74,7 +74,7 @@ export class Run<State> {
         ...oneOf(this.#random, [{}, { snapshotCount: 100, snapshotCatchupEntries: 20 }]),
         extBehaveAs: plan.behaveAs ?? 'etcd-node',
         extOrderSeed: seed,
-        // No fault of a user's simulation gives a member another history.
+        // The check is not needed: no fault of `simulate` makes members' histories diverge.
         extSkipDataCheck: true,
       },
       flushMs: 0,
@@ -121,7 +121,7 @@ export class Run<State> {
       };
       await this.#join([this.#spawn('check', program)]);
     }
-    // An assertion after a call that lacks its `await` must still run.
+    // Let pending calls finish, so that assertions that follow an unawaited call still run.
     await this.#until(LINGER_MS, () => !this.#processes.some(({ proc }) => proc.hasRefs));
   }
 
@@ -143,7 +143,7 @@ export class Run<State> {
     cluster.trace.note(cluster.timeline.nowMs, 'all faults are healed');
     cluster.heal();
     for (const worker of workers) worker.stop();
-    // Programs that have returned may still listen to the signal.
+    // Run for 1 ms to deliver the abort, because a program that has returned may still listen.
     await this.#until(1, () => false);
     await this.#join(workers);
   }
@@ -236,7 +236,10 @@ export class Run<State> {
     else this.#cluster.failed(new Error('the simulation failed outside the workers', { cause }));
   }
 
-  /** `scheduled` is the timeline's event count after the last slice. Any change is an escape. */
+  /**
+   * Installs a slice's traps. `scheduled` is the timeline's event count after the last slice: if it
+   * has changed, code ran outside the simulation.
+   */
   #setTraps(scheduled: number): Stop[] {
     const cluster = this.#cluster;
     const { simulatesGlobals } = this.#plan;

@@ -7,9 +7,9 @@ import type { SimProcess } from './process.ts';
 
 /** As in Node, a longer timer fires after 1 ms. */
 const TIMER_MS_MAX = 2 ** 31 - 1;
-/** Not zero, so that polling with `setImmediate` lets time pass. */
+/** The delay of `setImmediate`. It is not zero, so that a polling loop lets time pass. */
 const IMMEDIATE_MS = 0.1;
-/** Far above the ids of real timers, which `clearTimeout` receives too. */
+/** Simulated timer IDs start far above real ones, because `clearTimeout` receives both kinds. */
 const FIRST_ID = 2 ** 40;
 
 type TimerKind = 'timeout' | 'interval' | 'immediate';
@@ -94,7 +94,7 @@ export class Timers {
     }
   }
 
-  /** `AbortSignal.timeout`. */
+  /** Simulates `AbortSignal.timeout`. */
   timeoutSignal(ms: number): AbortSignal {
     if (!Number.isInteger(ms) || ms < 0 || ms >= 2 ** 32) {
       throw new RangeError(`AbortSignal.timeout needs whole milliseconds, not ${inspect(ms)}`);

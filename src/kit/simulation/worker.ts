@@ -50,7 +50,7 @@ export class Worker {
   proc: SimProcess;
   isDone = false;
   hasCalled = false;
-  /** The first call that fared better than it would have on etcd. */
+  /** The first call that avoided an error or wait that it would have met on etcd. */
   deviation: Deviation | undefined;
   onRequest: Origin['onRequest'] = () => false;
   onProgress: Origin['onProgress'] = () => {};
@@ -159,7 +159,7 @@ export class Worker {
       log: (text) => this.note(String(text).slice(0, LOG_CHARACTERS_MAX)),
       fail: (reason = 'it called fail()') => {
         const error = typeof reason === 'string' ? new Error(reason) : reason;
-        // Shrinking tells failures apart by where they were raised.
+        // The stack starts at the caller, because shrinking tells failures apart by throw site.
         if (error !== reason) Error.captureStackTrace(error as Error, context.fail);
         this.fail(error);
         throw error;
@@ -250,7 +250,7 @@ export class Worker {
   }
 }
 
-/** Node's own functions reject with an `AbortError` whose cause is the signal's reason. */
+/** Whether `error` is the signal's reason, or a Node `AbortError` that has it as its cause. */
 function isAbortBy(signal: AbortSignal, error: unknown): boolean {
   if (!signal.aborted) return false;
   const { code, cause } = Object(error);

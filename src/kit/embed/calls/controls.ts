@@ -28,7 +28,7 @@ const BLOCKING_DELAY_MS = 10_000;
 export abstract class ScopedCalls implements CallControls {
   readonly #calls: Interceptor;
   readonly #scope: Scope;
-  /** Entries up to this ID belong to an earlier link, which may have had the same name. */
+  /** Log entries up to this ID are ignored: an earlier link may have had the same name. */
   readonly #after: number;
 
   constructor(calls: Interceptor, scope: Scope) {
@@ -37,13 +37,13 @@ export abstract class ScopedCalls implements CallControls {
     this.#after = scope.link === undefined ? 0 : calls.log.lastId;
   }
 
-  /** `callLog().unhitFaults`, which the fixtures need even if the log is off. */
+  /** Returns `callLog().unhitFaults`, but also works if the log is off, as the fixtures need. */
   static unhitFaultsOf(controls: CallControls): UnhitFault[] {
     assert(#calls in controls, 'the controls are in this thread');
     return controls.#calls.unhit.list();
   }
 
-  /** Throws if this object cannot be used in that way, for example because it is closed. */
+  /** Throws if `use` is not possible now, for example because this object is closed. */
   protected abstract checkCan(use: 'inject' | 'wait' | 'read'): void;
 
   fail(fault: CallFault = {}): Fault {
@@ -100,16 +100,17 @@ export abstract class ScopedCalls implements CallControls {
   protected logged(fault: Fault, name: string, ...args: readonly unknown[]): Fault {
     const text = operationText(this.#scope, name, ...args);
     this.#calls.logged(fault, text, BLOCKING.includes(name));
-    // The hits of a link's pause include the client's timers, which this fault does not count.
+    // A link's pause may delay only the client's timers. `fault` counts only traffic, so it would
+    // wrongly be reported as never hit.
     if (name === 'pause' && this.#scope.link !== undefined) this.#calls.unhit.forget(fault);
     return fault;
   }
 
-  /** `logged` for a fault that delays traffic. */
+  /** Like `logged`, for a delay fault, which counts as blocking if the delay is long. */
   protected loggedDelay(fault: Fault, name: string, given: unknown, delay: string | number): Fault {
     const text = operationText(this.#scope, name, given);
     this.#calls.logged(fault, text, delayOf(delay) >= BLOCKING_DELAY_MS);
-    // Without options, `disturbDisk` only clears the previous fault.
+    // Without options, `disturbDisk` only clears the previous fault, so no hit is expected.
     if (JSON.stringify(given) === '{}') this.#calls.unhit.forget(fault);
     return fault;
   }

@@ -1,8 +1,8 @@
 /**
- * Marks and warns of the calls that fared better than they would on etcd (`config/behavior.ts`).
+ * Marks calls that would have failed or waited on etcd (`config/behavior.ts`), and warns of them.
  *
- * A member reports when it rescues a call, which is before the outcome is known. If the call then
- * fails for an outage anyway, or its client gives up, the client has seen no deviation from etcd.
+ * A member reports a deviation before the call's outcome is known. If the call then fails in an
+ * outage anyway, or its client cancels it, the client has seen no deviation, so none is reported.
  */
 
 import { Code, codeOf } from '../../../base/errors.ts';
@@ -11,7 +11,7 @@ import { ETCD_OUTCOMES } from '../../../config/behavior.ts';
 import { warnOfDeviation } from '../warnings.ts';
 import type { CallRecord } from './record.ts';
 
-/** To be called with each outcome of a call or stream. `error` is null for a response. */
+/** Receives each outcome of a call or stream. `error` is null for a successful response. */
 export type NoteOutcome = (call: CallRecord | null, error: unknown) => void;
 
 const OUTAGES: readonly Code[] = [Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED];
@@ -25,7 +25,7 @@ export function noticingDeviations(caller: Cancellable, method: string): NoteOut
     const outcome = rescue;
     rescue = null;
     if (outcome === null) return;
-    // The removal of a lock's key unblocks the clients behind it, however this call ends.
+    // Removing a lock's key unblocks other waiters, so it is reported even if this call failed.
     const hasFailed = caller.cancelled || OUTAGES.includes(codeOf(error));
     if (hasFailed && outcome !== ETCD_OUTCOMES.lockKey) return;
     if (call !== null) call.spared = outcome;

@@ -174,7 +174,7 @@ export class Interceptor {
       call.fault = 'fail';
       throw failure.strike();
     };
-    // A fault makes no difference to a read whose client has left.
+    // A read that its client has cancelled does not use up a fault, which would have no effect.
     const isMoot = (): boolean =>
       caller.cancelled && !call.isWrite && (method.repeatable || call.method === 'txn');
     const early = isMoot() ? undefined : rules.hold(call, false);
@@ -183,10 +183,11 @@ export class Interceptor {
     let failure = isMoot() ? undefined : rules.failure(call);
     if (failure?.rule.isCarriedOut === false) fail(failure);
 
-    // Faults are reserved in order of arrival. Whether they apply is known only after the execution.
+    // A hold on the response is reserved now, so that calls get it in order of arrival. Whether it
+    // applies is known only after the call has executed.
     let hold = rules.hold(call, true);
     let candidates = rules.active;
-    // A held request stands for one that is late, so it is executed even if its client has left.
+    // A held request simulates a delayed one, so it is executed even if its client has left.
     const executing =
       early === undefined ? caller : Object.assign(keepingWrites(caller), { keepsOrder: true });
     const executed = (async () => gate.unary(method, kept, executing))();
@@ -201,7 +202,7 @@ export class Interceptor {
       const canApply = wasExecuted && !caller.cancelled;
       if (canApply && reserved?.rule.matches(call)) return reserved;
       reserved?.giveBack();
-      // An earlier call may have given a fault back in the meantime.
+      // Look again, because an earlier call may have released its reservation of a fault meanwhile.
       return canApply ? take() : undefined;
     };
     hold = confirmed(hold, () => rules.hold(call, true, candidates));
@@ -233,7 +234,7 @@ export class Interceptor {
       if (caller.metadata(SINGLE_REQUEST_HEADER) === null) this.#streams.add(stream);
       return stream.before(input, () => this.#streams.delete(stream));
     } catch (error) {
-      // Only a refused opening is logged. Otherwise the stream's requests are.
+      // Opening a stream is logged only if it fails. An open stream logs each request instead.
       log.finish(log.begin(opening), error);
       throw error;
     }

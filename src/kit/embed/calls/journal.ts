@@ -29,14 +29,14 @@ const ENTRIES_IN_ERROR = 20;
 
 export class Journal {
   readonly isEnabled: boolean;
-  /** Expiries do not count towards it, so that they do not push out calls. */
+  /** The maximum number of entries. Lease expiries are not counted, so as not to evict calls. */
   readonly #size: number;
-  /** The limit for all entries. */
+  /** The maximum number of entries, including lease expiries. */
   readonly #capacity: number;
   readonly #clock: Clock;
   readonly #startMs: number;
   readonly #waiters = new Set<Waiter>();
-  /** Invariant: the entries from `#firstId` to `#lastId` are each at their ID modulo the capacity. */
+  /** Invariant: each entry from `#firstId` to `#lastId` is at its ID modulo the capacity. */
   readonly #ring: (Entry | undefined)[] = [];
   #firstId = 1;
   #lastId = 0;
@@ -65,7 +65,7 @@ export class Journal {
     return call;
   }
 
-  /** `error` is null for a success. Only the first outcome counts. */
+  /** Records a call's outcome, unless it already has one. `error` is null for a success. */
   finish(call: CallRecord, error: unknown): void {
     if (call.isFinished) return;
     call.outcome = error === null ? 'OK' : codeName(codeOf(error));
@@ -84,7 +84,7 @@ export class Journal {
     revoked: Promise<{ revision: number }>,
   ): void {
     if (!this.isEnabled || lease === null) return;
-    // The revocation removes the lease's keys.
+    // The text is built now, because the revocation will empty `lease.keys`.
     const start = expiryText(member, lease);
     const hasKeys = lease.keys.size > 0;
     const append = ({ revision }: { revision: number }): void => {
@@ -92,7 +92,7 @@ export class Journal {
       const id = this.#lastId + 1;
       this.#append({ type: 'lease', id, timeMs: this.#timeMs(), text, lease: String(lease.id) });
     };
-    // The leader retries a failed revocation.
+    // A failed revocation is not logged, because the leader retries it.
     revoked.then(append, () => undefined);
   }
 

@@ -10,7 +10,7 @@ import { shapeOf } from '../../../config/options.ts';
 import { type CallRecord, type Origin, type Span, WRITE_METHODS } from './record.ts';
 import type { CallFilter, KeyFilter } from './types.ts';
 
-/** The calls of one member or link, by its name. Without either, all calls. */
+/** Selects the calls of one member or link by name. An empty scope selects all calls. */
 export interface Scope {
   readonly member?: string;
   readonly link?: string;
@@ -68,7 +68,7 @@ export function hasKeys(method: string): boolean {
   return WITH_KEYS.test(method);
 }
 
-/** Refuses a combination that no call matches. */
+/** Throws if `isWrite` contradicts `method`, because no call could match both. */
 export function checkIsWrite(isWrite: boolean | undefined, method: string | null): void {
   if (isWrite === undefined || method === null || method === 'txn') return;
   if (isWrite === WRITE_METHODS.has(method)) return;

@@ -40,10 +40,10 @@ const SERVICES_READ = new Set([
 export const WRITE_METHODS: ReadonlySet<string> = new Set(
   'put deleteRange leaseRevoke lock unlock campaign proclaim resign'.split(' '),
 );
-/** Field 1 as a message, and field 2 as a varint. */
+/** The protobuf tags of a response's field 1 (the header) and field 2 (if it is a varint). */
 const TAG_HEADER = 10;
 const TAG_SECOND = 16;
-/** Decoding the rest of a header would allocate two bigints for each call. */
+/** The tag of `header.revision`. Decoding the whole header would allocate two bigints per call. */
 const TAG_REVISION = 24;
 const NO_SPANS: readonly Span[] = [];
 
@@ -66,7 +66,7 @@ export class CallRecord {
   spared: string | null = null;
   /** Whether the request can change keys. */
   isWrite: boolean;
-  /** A write was executed, but failed or took a branch of its transaction that only reads. */
+  /** Whether the executed call failed, or was a transaction that took a read-only branch. */
   wroteNothing = false;
   #branchWrites: { readonly success: boolean; readonly failure: boolean } | null = null;
 
@@ -99,9 +99,9 @@ export class CallRecord {
     return this;
   }
 
-  /** Reads only the first fields, however long the response is. */
+  /** Records the revision, and a txn's result or a granted lease, without decoding the rest. */
   readResponse(response: Message): void {
-    // The fields of interest precede any long value.
+    // The first chunk is enough, because the recorded fields precede any long value.
     const [bytes = new Uint8Array()] = partsOf(response);
     // The first field of a streamed range is not a header.
     if (bytes[0] !== TAG_HEADER || this.method === 'rangeStream' || this.method === 'list') return;
@@ -144,7 +144,7 @@ export class CallRecord {
   }
 }
 
-/** A malformed request is left to the server, which refuses it with etcd's error. */
+/** Returns null for a malformed request, which the server then refuses with etcd's error. */
 export function decodeOrNull<T>(decoder: (reader: Reader) => T, bytes: Uint8Array): T | null {
   try {
     return decode(decoder, bytes);
@@ -155,7 +155,7 @@ export function decodeOrNull<T>(decoder: (reader: Reader) => T, bytes: Uint8Arra
 }
 
 function hasWrite(branch: readonly RequestOp[] = []): boolean {
-  // A loop, because the client controls how deeply transactions nest.
+  // Recursion could overflow the stack, because the client controls how deeply transactions nest.
   const branches = [branch];
   for (const operations of branches) {
     for (const { request } of operations) {
@@ -178,7 +178,7 @@ function spansOf(request: Request): readonly Span[] {
   }
   const key = request.key ?? request.leader?.key;
   if (key !== undefined) return [{ key, rangeEnd: request.rangeEnd ?? EMPTY_KEY }];
-  // A loop, because the client controls how deeply transactions nest.
+  // Recursion could overflow the stack, because the client controls how deeply transactions nest.
   const spans: Span[] = [];
   const parts = [request];
   for (const part of parts) {

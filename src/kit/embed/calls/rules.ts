@@ -62,7 +62,7 @@ function ruleOf(kind: 'fail' | 'hold', given: CallHoldOptions, scope: Scope): Ru
   checkIsWrite(isWrite, method);
   const isCarriedOut = isForEvents || given.isCarriedOut === true;
   const sparesBackground = times < OUTAGE_TIMES_MIN && FOREGROUND_METHODS.includes(method);
-  // For `fail`, events are also responses of `watch`. A hold takes them only as `watchEvent`.
+  // A `fail` on the responses of `watch` also matches events. A `hold` must name `watchEvent`.
   const takesEvents =
     isForEvents || (kind === 'fail' && isCarriedOut && (method ?? 'watch') === 'watch');
   const conditions: Rule['conditions'] = {
@@ -86,11 +86,11 @@ function ruleOf(kind: 'fail' | 'hold', given: CallHoldOptions, scope: Scope): Ru
 }
 
 /**
- * Invariant: a call that takes the fault either becomes a hit or gives the fault back, so `times`
- * is spent only on calls that were affected.
+ * Invariant: each successful `take` ends in a hit or in `giveBack`, so only calls that the fault
+ * affected count towards `times`.
  */
 export class RuleFault extends InjectedFault<Rule> {
-  /** Includes calls that are being executed, and whose response is to be lost or held. */
+  /** The number of hits, plus the uses reserved by calls that are still executing. */
   #taken = 0;
 
   /** Reserves one use of the fault if it matches. */
@@ -140,7 +140,7 @@ export class Holding extends RuleFault implements CallHold {
     });
   }
 
-  /** Holds a call after `take`. */
+  /** Holds `call` until the hold is released. The caller has reserved a use with `take`. */
   keep(call: CallRecord, bytes: number, resume: Resume): void {
     if (!this.isActive) return resume(null);
     if (this.#bytes > HELD_BYTES_MAX) {
@@ -204,7 +204,7 @@ export class Rules {
     });
   }
 
-  /** Takes the oldest matching `fail`. Without `isCarriedOut`, either kind matches. */
+  /** Reserves the oldest matching `fail` fault. `isCarriedOut`, if given, must match too. */
   failure(
     message: Message,
     isCarriedOut?: boolean,
@@ -218,7 +218,7 @@ export class Rules {
     );
   }
 
-  /** Takes the oldest matching `hold`. */
+  /** Reserves the oldest matching `hold` fault. */
   hold(
     message: Message,
     isCarriedOut: boolean,

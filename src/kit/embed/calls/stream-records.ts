@@ -26,7 +26,7 @@ export class StreamRecords {
   readonly #method: MethodSchema;
   readonly #origin: Origin;
   readonly #log: Journal;
-  /** Invariant: the server responds to these in order. */
+  /** The requests that await a response. Invariant: the server responds to them in order. */
   readonly #requests = new Set<CallRecord>();
   readonly #unfinished = new Set<CallRecord>();
   /** The request of each open watch, by watch ID. A server stream's only request has the ID 0. */

@@ -18,7 +18,7 @@ import {
 import type { StreamRecords } from './stream-records.ts';
 
 interface StreamParts {
-  /** The opening of the stream, which has no keys. */
+  /** The message that represents opening the stream when rules are matched. It has no keys. */
   readonly opening: Message;
   readonly records: StreamRecords;
   readonly rules: Rules;
@@ -35,7 +35,7 @@ interface Waiting {
   isHeld: boolean;
 }
 
-/** A message that a hold may take, with its record. */
+/** A message that a `hold` fault may match, with its record in the call log. */
 interface Holdable {
   readonly call: CallRecord;
   readonly message: Message;
@@ -53,7 +53,7 @@ export class InterceptedStream implements Output<Encoded> {
   readonly #parts: StreamParts;
   readonly #requests: Lane = { queue: [], bytes: 0 };
   readonly #responses: Lane = { queue: [], bytes: 0 };
-  /** A caller is waiting for the next response. */
+  /** Whether the application awaits the next response. If not, it counts as background traffic. */
   #isAwaited: boolean;
   #isOver = false;
   #onDrain: (() => void) | null = null;
@@ -102,7 +102,7 @@ export class InterceptedStream implements Output<Encoded> {
     const { call = null, error = null } = records.response(response) ?? {};
     const message = this.#messageOf(call, !this.#isAwaited);
     this.#isAwaited = !opening.isBackground;
-    // A watch that is refused, for example for a stale token, was not executed.
+    // A refused watch (for a stale token, say) was not executed, so response faults skip it.
     const isRefused = call?.method === 'watch' && error !== null;
     const deliver: Deliver = () => {
       const failure = isRefused ? undefined : rules.failure(message, true);
@@ -140,7 +140,8 @@ export class InterceptedStream implements Output<Encoded> {
     try {
       this.#pass(this.#requests, request, deliver, call && { call, message });
     } catch (error) {
-      // The transport ends the stream, and counts a malformed request.
+      // Only the records are finished here. The transport catches the error, ends the stream and
+      // counts a malformed request.
       this.#forget(error, false);
       throw error;
     }

@@ -74,9 +74,9 @@ export interface KeyFilter {
    */
   readonly prefix?: Text;
   /**
-   * True matches only calls that can change keys: `put`, `deleteRange`, `leaseRevoke`, the RPCs that
-   * write locks and elections, and a `txn` with a put or delete in either branch. False matches all
-   * others. Default: both kinds.
+   * True matches only calls that can change keys: `put`, `deleteRange`, `leaseRevoke`, the RPCs
+   * that write locks and elections, and a `txn` with a put or delete in either branch. False
+   * matches all others. Default: both kinds.
    */
   readonly isWrite?: boolean;
 }
@@ -183,31 +183,31 @@ export interface Call {
    * response with events, `watchProgress` a progress request, and `watchEnd` the end of a watch.
    */
   readonly method: string;
-  /** Its keys, the first keys of its ranges, or the name of its lock or election. */
+  /** The call's keys, the first keys of its ranges, or the name of its lock or election. */
   readonly keys: readonly string[];
   /** For each of `keys`, etcd's `range_end`: empty for a single key. */
   readonly rangeEnds: readonly string[];
-  /** The lease that it names or was granted, in decimal. */
+  /** The ID of the lease that the call names or was granted, in decimal. */
   readonly lease: string | null;
-  /** The revision at which it asked to read, compact or start watching. */
+  /** The revision at which the call asked to read, compact or start watching. */
   readonly requestedRevision: number | null;
   /** `OK` or another gRPC status, or `PENDING` or `HELD` while there is no response. */
   readonly outcome: CodeName | 'PENDING' | 'HELD';
   /** The text of the error, or null if there is none. */
   readonly error: string | null;
-  /** The revision in its response, even if that was lost or is held, or of its last event. */
+  /** The revision of the response, even a lost or held one. For events, that of the last event. */
   readonly revision: number | null;
   /** Whether the conditions of a transaction held. It is null for other calls. */
   readonly succeeded: boolean | null;
   /** The kind of fault that affected the call, or null if none did. */
   readonly fault: 'fail' | 'hold' | null;
-  /** The client had cancelled it, timed out or disconnected before the response. */
+  /** Whether the client had cancelled the call, timed out or disconnected before the response. */
   readonly isAbandoned: boolean;
-  /** This package's client sent it by itself, for example to renew a lease. */
+  /** Whether this package's client sent the call by itself, for example to renew a lease. */
   readonly isBackground: boolean;
   /**
-   * What the call would have done on etcd, such as `failed with "leader changed"`, if this
-   * server spared the client that and the option `behaveAs` was not given. Default: absent.
+   * What the call would have done on etcd, such as `failed with "leader changed"`. It is set if
+   * this server avoided that outcome and the option `behaveAs` was not given. Default: absent.
    */
   readonly spared?: string;
 }
@@ -225,7 +225,7 @@ export interface CallLogEvent {
   readonly timeMs: number;
   /** A description of the event. */
   readonly text: string;
-  /** For a `lease` event, the lease that expired, in decimal as in `Call.lease`. Default: absent. */
+  /** For a `lease` event, the expired lease, in decimal as in `Call.lease`. Default: absent. */
   readonly lease?: string;
 }
 
@@ -235,7 +235,7 @@ export interface CallLog {
   readonly entries: readonly (Call | CallLogEvent)[];
   /** How many older entries were dropped to keep the log within its limits. */
   readonly dropped: number;
-  /** The `id` of the newest entry, for `after`. */
+  /** The `id` of the newest entry. Pass it as `CallFilter.after` to select only later calls. */
   readonly lastId: number;
   /** The entries for printing, one on each line. */
   readonly text: string;
@@ -250,7 +250,7 @@ export interface CallLog {
 export interface UnhitFault {
   /** The `id` of the log entry of its injection. */
   readonly id: number;
-  /** How it was injected, as in the log. */
+  /** The operation that injected the fault, as the log shows it. */
   readonly text: string;
   /**
    * For `fail` and `hold`, up to five logged calls that almost matched. Each is a line of the log,

@@ -31,7 +31,7 @@ const REASONS = {
 
 type Reason = keyof typeof REASONS;
 
-/** A fault was active between these two log entries. */
+/** A fault's description, and the IDs of the log entries between which it was active. */
 interface Injection {
   readonly text: string;
   readonly id: number;
@@ -46,7 +46,7 @@ export class UnhitFaults {
     this.#log = log;
   }
 
-  /** Call it right after the injection was logged. */
+  /** Starts tracking `fault`. The newest log entry must be that of its injection. */
   add(fault: Fault, text: string): void {
     for (const other of this.#faults.keys()) if (other.hits > 0) this.forget(other);
     const [oldest] = this.#faults.keys();
@@ -74,7 +74,7 @@ export class UnhitFaults {
   }
 }
 
-/** One line for each reason and method, with the first such call. */
+/** Describes the calls that almost matched: the first one for each reason and method. */
 function nearMisses(rule: Rule, injection: Injection, calls: readonly CallRecord[]): string[] {
   const groups = new Map<string, { call: CallRecord; reason: Reason; others: number }>();
   for (const call of calls) {
@@ -95,7 +95,7 @@ function nearMisses(rule: Rule, injection: Injection, calls: readonly CallRecord
     });
 }
 
-/** Null unless the call differs from the fault in at most one respect. */
+/** Returns why `call` missed the fault, or null if it differs in more than one respect. */
 function reasonOf(rule: Rule, { id, endId }: Injection, call: CallRecord): Reason | null {
   if (!FAULT_METHODS.includes(call.method)) return null;
   let reason: Reason | null = call.id < id ? 'early' : call.id > endId ? 'late' : null;
@@ -112,7 +112,7 @@ function reasonOf(rule: Rule, { id, endId }: Injection, call: CallRecord): Reaso
   return call.outcome === 'OK' ? 'reserved' : 'refused';
 }
 
-/** Two methods are close only if both work on keys. */
+/** A call of another method is a near miss only if both methods work on keys. */
 function methodReasonOf(method: string | null, call: CallRecord): Reason | null {
   if (method === null || !hasKeys(method) || call.spans.length === 0) return null;
   return call.isWrite && (method === 'txn' || WRITE_METHODS.has(method)) ? 'writeMethod' : 'method';

@@ -1,7 +1,7 @@
 /**
- * Lets followers receive entries, and learn of their commit, a little late. In one thread they
- * would know of a commit no later than the client does. `LaggingApplier` adds the lag between
- * knowing of a commit and applying it.
+ * Delays the entries and commit notices that followers receive. Without this, a follower in the
+ * same thread would learn of a commit no later than the client. `LaggingApplier` adds the lag
+ * between learning of a commit and applying it.
  */
 
 import { Lane, type OrderPolicy } from '../../../base/order-policy.ts';
@@ -17,14 +17,14 @@ export function lagging(peers: Peers, orderPolicy: OrderPolicy | undefined): Pee
   const lane = new Lane(orderPolicy, 'peer');
   /** Delivers the commit notice that is late, if there is one. */
   let late: (() => void) | null = null;
-  /** A new member starts within milliseconds of being added, so its peers must know at once. */
+  /** Commits of membership changes are not delayed: a new member contacts its peers at once. */
   let isChangingMembers = false;
   const release = (): void => {
     if (late !== null) lane.add(late, false);
     late = null;
   };
   const receive = (message: Message, deliver: () => void): void => {
-    // No message overtakes another, so each one ends the wait of the commit notice before it.
+    // A delayed commit notice is delivered first, so that messages stay in order.
     release();
     if (message.type !== 'app') return lane.add(deliver, false);
     if (message.entries.length > 0) {

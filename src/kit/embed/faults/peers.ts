@@ -2,9 +2,8 @@
  * Fault injection between embedded members. One list of rules applies to all peer traffic: Raft
  * messages, snapshots, and requests such as forwarded lease renewals.
  *
- * In manual time, members that run in this process do not ask each other what is already known
- * here: link heartbeats, probes and version polls would take most of the CPU time of a long advance.
- * Raft's own heartbeats are always sent.
+ * In manual time, members in this process skip link heartbeats, probes and repeated version polls,
+ * which would take most of the CPU time of a long advance. Raft's own heartbeats are always sent.
  */
 
 import { FaultSet } from '../../../base/fault.ts';
@@ -36,7 +35,7 @@ interface NetworkNode {
   readonly memberId: MemberId | null;
   readonly peerUrls: readonly string[];
   readonly pause: Pause;
-  /** Running and not paused. */
+  /** Whether the member is running and not paused. */
   readonly isActive: boolean;
   readonly running: { readonly replica: Pick<ReplicaStatus, 'stopping' | 'applied'> } | null;
 }
@@ -57,7 +56,7 @@ export class PeerNetwork {
   readonly #nodes: readonly NetworkNode[];
   readonly #clock: DelayClock;
   readonly #activity: Activity;
-  /** Ends the wait of manual time for a message that is on its way, by `routeOf`. */
+  /** The messages in flight, by `routeOf`. Manual time waits until each `Stop` is called. */
   readonly #inFlight = new Map<string, Stop>();
   /** Each replica's last response to `/version`, which depends only on what it has applied. */
   readonly #versions = new WeakMap<object, { applied: Index; response: PeerResponse }>();
@@ -65,7 +64,7 @@ export class PeerNetwork {
   #isRerouted = false;
   #delayed = 0;
 
-  /** `nodes` is the cluster's live list. */
+  /** `nodes` is the cluster's own array, which changes as members are added and removed. */
   constructor(nodes: readonly NetworkNode[], time: Time, onChange: () => void) {
     this.#nodes = nodes;
     this.#clock = time.delayClock;
@@ -82,8 +81,8 @@ export class PeerNetwork {
   peers(self: NetworkNode, inner: Peers): Peers {
     const isCut = (from: MemberId): boolean =>
       this.faults.hit(cuts(this.#node(from), self)).length > 0;
-    // A member that joins refuses appends until it has started. The leader would try again after a
-    // heartbeat, but manual time sends none, and a separately started member cannot advance it.
+    // The last append to each separately started member, kept for resending. Such a member refuses
+    // appends while it joins, and manual time sends no heartbeat that would make the leader retry.
     const appends = new Map<MemberId, { readonly message: Message; left: number; stop?: Stop }>();
     const resendTo = (id: MemberId): void => {
       const last = appends.get(id);
@@ -122,7 +121,7 @@ export class PeerNetwork {
             events.unreachable(id);
             resendTo(id);
           },
-          // The rules drop messages, and leave the connections open.
+          // Faults do not matter here, because they drop messages but leave connections open.
           isLinkSound: (id) => this.#isDirect(self) && this.#isDirect(this.#node(id)),
         }),
       send: (messages) =>
@@ -185,7 +184,10 @@ export class PeerNetwork {
     };
   }
 
-  /** If time leapt while heartbeats were in a socket, an election would extend every lease. */
+  /**
+   * Makes manual time wait until a message arrives. If time jumped while heartbeats were in flight,
+   * an election would follow and extend every lease.
+   */
   #expect(route: string): void {
     if (!this.#inFlight.has(route)) this.#inFlight.set(route, this.#activity.expect(route));
   }

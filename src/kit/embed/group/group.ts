@@ -71,7 +71,7 @@ export class Group {
   #linksOpened = 0;
   #tempDir: string | null = null;
   #seed: readonly Pair[] = [];
-  /** What a single member in memory resets to. Other groups are provisioned again. */
+  /** The data that `reset` restores for a single in-memory member. Others are seeded again. */
   #baseline: MemoryDataDir | null = null;
   /** Whether this group created its data, so that it may delete it. */
   #ownsData = false;
@@ -95,7 +95,8 @@ export class Group {
     if (kit.tls === true && settings.certFile === undefined) {
       this.certificate = writeCertificate(this.tempDir(), kit.advertiseHost ?? kit.host);
     }
-    // Any other certificate may be for any name, but the listener is known to be ours.
+    // A certificate that the kit did not generate may be for any name, so it is not verified. The
+    // listener is known to be ours.
     const tls = this.certificate ? { ca: this.certificate.ca } : { rejectUnauthorized: false };
     this.connectOptions = {
       ...(isSecure(settings.listenClientUrls) ? { tls } : {}),
@@ -135,7 +136,7 @@ export class Group {
       await this.time.during(this.#provision());
     } catch (error) {
       await this.close();
-      // Otherwise the next start would mistake a partly written seed for existing data.
+      // Delete the data, so that the next start does not mistake a partial seed for existing data.
       if (this.#ownsData && !this.#hasOutsiders()) await this.#wipe();
       throw error;
     }
@@ -154,7 +155,7 @@ export class Group {
     }
     await allSettled(hosts.map((host) => host.start()));
     await Promise.all(hosts.map((host) => host.ready));
-    // No member can join before the version is decided.
+    // Wait for the cluster version, because no member can join before it is decided.
     const hasVersion = ({ running }: Host) => Boolean(running?.replica.view().clusterVersion);
     if (this.isCluster && !(await this.poll(() => hosts.every(hasVersion)))) {
       throw new Error('timed out waiting for the cluster version');
@@ -188,7 +189,7 @@ export class Group {
     return this.#enqueue(async () => work(await this.time.during(this.catchUp(host))));
   }
 
-  /** Like `read`, with the member that `current` returns. */
+  /** Like `read`, but chooses a member that has every acknowledged write. */
   readCurrent<T>(what: string, work: (member: Member) => Promise<T>): Promise<T> {
     return this.#enqueue(async () => work(await this.current(what)));
   }
@@ -207,7 +208,10 @@ export class Group {
       : this.exclusively(work);
   }
 
-  /** Keeps the next call off the connections that `operation` closed, if a member could serve it. */
+  /**
+   * Awaits `operation`. If a member is still ready, it then waits until clients have noticed closed
+   * connections, so that their next call does not use one.
+   */
   async #whenUsable<T>(operation: Promise<T>): Promise<T> {
     const result = await operation;
     if (this.hosts.some(({ isReady }) => isReady)) await disconnectsNoticed();
@@ -224,9 +228,9 @@ export class Group {
     await this.startHost(host);
   }
 
-  /** Waits for every member that can now become ready, since this one may complete a quorum. */
+  /** Starts `host`, which may complete a quorum, and awaits all members that can become ready. */
   async startHost(host: Host): Promise<void> {
-    // The members that were added since the first start must stay.
+    // Repeating `forceNewCluster` would remove the members added since the first start.
     await host.start({ forceNewCluster: false });
     await this.poll(() => this.hosts.every((each) => each.isReady || !hasQuorum(this, each)));
     if (host.running === null) await host.ready;
@@ -262,7 +266,7 @@ export class Group {
     return member;
   }
 
-  /** Returns a member that has every acknowledged write. Throws, naming `what`, without a quorum. */
+  /** Returns a member with every acknowledged write. Throws, naming `what`, without a quorum. */
   async current(what: string): Promise<Member> {
     // A single member needs no quorum check: `catchUp` rejects if it is stopped or paused.
     const host =
@@ -285,7 +289,7 @@ export class Group {
     await this.poll(() => !this.hosts.some(lags));
   }
 
-  /** The first truthy result of `look`, or its last one after `elections` election timeouts. */
+  /** Polls `look` until its result is truthy or `elections` election timeouts have passed. */
   async poll<T>(look: () => T, elections = ELECTIONS_WAITED): Promise<T> {
     const { electionTimeout = 1000 } = this.plan.settings;
     let triesLeft = (elections * electionTimeout) / POLL_MS;
@@ -370,7 +374,7 @@ export class Group {
 
   expiredLeases(ids: readonly bigint[]): readonly bigint[] {
     const replica = leaderOf(this)?.running?.replica;
-    // Any other member may simply not have applied the grant yet.
+    // Only an up-to-date leader can tell an expired lease from a grant that is not yet applied.
     if (replica === undefined || replica.view().appliedTerm !== replica.term) return [];
     return ids.filter((id) => replica.view().lessor.get(id as LeaseId) === null);
   }
@@ -465,7 +469,7 @@ export class Group {
 
   close(): Promise<void> {
     this.#abortCalls('etcd was closed');
-    // A pending operation may be waiting behind a fault.
+    // Clear the faults, because one may be blocking an operation that `close` must wait for.
     if (this.#pending > 0) this.heal();
     this.#closed ??= this.exclusively(async () => {
       try {
@@ -492,7 +496,7 @@ export class Group {
   }
 }
 
-/** An election may fail a client's read, but must not fail an operation of the kit. */
+/** Retries the read barrier after a leader change, which must not fail an operation of the kit. */
 async function readBarrier({ replica }: Member): Promise<void> {
   for (let elections = 1; ; elections++) {
     try {

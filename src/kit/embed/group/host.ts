@@ -61,9 +61,9 @@ export class Host {
   readonly disk: DiskFaults;
   readonly ports: Ports;
   readonly writes: WriteBarrier = new WriteBarrier();
-  /** Includes the chosen ports once it has listened. */
+  /** The member's settings. After `listen`, they include the chosen ports. */
   settings: Options;
-  /** Null for a member on disk. */
+  /** The in-memory data directory, or null for a member on disk. */
   directory: MemoryDataDir | null;
   /** The most recent member, running or not. */
   latest: Member | null = null;
@@ -86,7 +86,7 @@ export class Host {
     return this.#run?.member ?? null;
   }
 
-  /** Running and not paused. */
+  /** Whether the member is running and not paused. */
   get isActive(): boolean {
     return this.running !== null && !this.pause.isPaused;
   }
@@ -111,7 +111,7 @@ export class Host {
     return this.settings.listenPeerUrls ?? [];
   }
 
-  /** Binds the ports. The members of a new cluster need each other's before they can start. */
+  /** Binds the ports ahead of `start`, because a new cluster's members need each other's URLs. */
   async listen(): Promise<void> {
     await this.#stopped;
     const { plan, time, network, isCluster, logs } = this.#around;
@@ -160,10 +160,10 @@ export class Host {
     const { name, pause } = this;
     const linkOf = (address: string): Link | undefined =>
       this.#around.linkOf(address, this.listenUrls);
-    // All clients of a Unix socket have the same address, which has no port.
+    // Clients of a Unix socket share one address without a port, so their link is unknown.
     const callersLink = ({ address }: Caller): Link | null =>
       address?.includes(':') ? (linkOf(address) ?? null) : null;
-    // The connection that identifies a call's link may be closed by the time a pause ends.
+    // Each paused call's link is saved, because the connection that identifies it may close.
     const linksAtPause = new WeakMap<Caller, Link | null>();
     const holderOf = (caller: Caller): Link | null =>
       linksAtPause.get(caller) ?? callersLink(caller);
@@ -198,7 +198,7 @@ export class Host {
     this.settings = { ...this.settings, ...settings };
   }
 
-  /** Resolves when the member runs, without waiting for `ready`. `once` applies to this run only. */
+  /** Starts the member, without waiting for `ready`. The settings in `once` are not kept. */
   start(once: Options = {}): Promise<void> {
     const run = must(this.#run, 'the host listens');
     return new Promise((resolve, reject) => {
@@ -235,7 +235,7 @@ export class Host {
     const { calls } = this.#around;
     calls.log.note('member', `${this.name} ${ending === 'killed' ? 'crashed' : 'stopped'}`);
     const stopped = run.member?.close(ending) ?? run.opened.close();
-    // The caller gets the error. It must not prevent a later start.
+    // Only the caller sees a failure to stop, so that it does not prevent a later start.
     this.#stopped = stopped.catch(() => undefined);
     calls.stopped(this.name, errors.stopped);
     this.pause.clear();
@@ -243,7 +243,7 @@ export class Host {
   }
 
   crash(): Promise<void> {
-    // Whatever the member writes from now on goes to the old copy.
+    // The next start uses a copy of the synced data, which the dying member cannot write to.
     this.directory = this.directory?.afterPowerLoss() ?? null;
     return this.stop('killed');
   }

@@ -30,7 +30,7 @@ export function hasQuorum(topology: Topology, host: Host): boolean {
   return host.isActive && (leader === undefined ? topology.hosts : [leader]).some(reaches);
 }
 
-/** Whether `host` does not serve under `leader` or lacks `commit`, although no fault is between them. */
+/** Whether `host` has yet to serve under `leader` and reach `commit`, with no fault in the way. */
 export function isRejoining(
   { network }: Topology,
   host: Host,

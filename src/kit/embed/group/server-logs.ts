@@ -24,14 +24,17 @@ export class ServerLogs {
   readonly #lines: string[] = [];
   readonly #closers: (() => void)[] = [];
   #dropped = 0;
-  /** Shared by all members and kept across restarts, so that only one writer rotates a file. */
+  /** The log writer. All members share it across restarts, so that only one rotates a file. */
   #output: ((line: string) => void) | null = null;
 
   constructor(plan: Plan) {
     this.#plan = plan;
   }
 
-  /** `prefix` begins each kept line. Rejects with a `ValueError` for an unusable output. */
+  /**
+   * Opens a member's log. `prefix` begins each line that `keepLog` keeps. Rejects with a
+   * `ValueError` for an unusable output.
+   */
   async open(config: Settings, prefix: string): Promise<Log> {
     const { kit, settings } = this.#plan;
     if (typeof kit.logger === 'object') return logOn(kit.logger);

@@ -7,7 +7,7 @@ import type { CallRecord } from '../calls/record.ts';
 import type { Host, Surroundings } from './host.ts';
 import { hasQuorum } from './quorum.ts';
 
-/** A call that waits for manual time is a mistake. Test runners commonly give up after 5 s. */
+/** The warning threshold for a call stuck in manual time. Test runners often time out at 5 s. */
 const MISTAKE_SECONDS = 3;
 /** The warning threshold for waits that the test may have intended. */
 const PATIENCE_SECONDS = 10;
@@ -19,7 +19,7 @@ type Watched = Surroundings & {
   readonly hosts: readonly Host[];
   warn(code: string, text: string): void;
 };
-/** What is waiting, after how many seconds that is reported, and the report. */
+/** Something that is waiting, the seconds before a warning, and the warning's text. */
 type Wait = readonly [subject: unknown, seconds: number, text: () => string];
 
 export class Stalls {

@@ -1,4 +1,4 @@
-/** Keeps the kit's objects in a thread by number, and executes operations on them. */
+/** Runs operations on the kit's objects in a worker thread. Callers name the objects by number. */
 
 import { ValueError } from '../../../config/go-text.ts';
 import { startCluster } from '../cluster.ts';

@@ -235,7 +235,7 @@ function faultIn(thread: ThreadChannel, fault: Stub<'fault'>): ThreadFault {
   return { ...fault, clear, [Symbol.asyncDispose]: clear };
 }
 
-/** The response to these can overtake the end of a connection on its way to the test's thread. */
+/** These operations can return before clients in the test's thread notice closed connections. */
 const ENDS_OUTAGE = new Set(['restart', 'reset', 'heal', 'clear']);
 
 type Operations = typeof OPERATIONS;
@@ -261,7 +261,8 @@ function stubOf<K extends Kind>(thread: ThreadChannel, kind: K, reference: Refer
     const { params = {}, creates } = operation;
     const count = Object.keys(params).length;
     const method = async (...args: readonly unknown[]): Promise<unknown> => {
-      // A test runner passes its context to a hook such as `etcd.heal`, and that cannot be sent.
+      // Extra arguments are dropped, because they may not be cloneable: a test runner passes its
+      // context to `etcd.heal` if that is used as a hook.
       const result = await thread.call(reference.target, name, args.slice(0, count));
       if (ENDS_OUTAGE.has(name)) await disconnectsNoticed();
       if (creates !== 'fault' && creates !== 'hold') return result;

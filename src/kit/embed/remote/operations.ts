@@ -61,15 +61,15 @@ export interface Objects {
 
 export type Kind = keyof Objects;
 
-/** Calls the method, or reads the property, of the same name. */
+/** Describes remote access to the method or property that has the operation's name. */
 export interface Operation {
-  /** The control API offers the operations that have a summary. */
+  /** A one-line description. The control API offers only the operations that have one. */
   readonly summary?: string;
   /** The arguments that a caller sends, in order. Null marks one that has no JSON form. */
   readonly params?: Readonly<Record<string, Schema | null>>;
-  /** The only argument is an array, whose items are the method's arguments. */
+  /** Whether the caller sends a single array, which is spread into the method's arguments. */
   readonly isVariadic?: boolean;
-  /** The result stays where it is, and the caller gets a reference. Other results are copied. */
+  /** The kind of object returned, if the caller gets a reference to it instead of a copy. */
   readonly creates?: Kind;
   /** The name and schema of a copied result. */
   readonly returns?: readonly [string, Schema];
@@ -179,7 +179,7 @@ export const OPERATIONS = {
     ...reads,
     ...testBounds,
     close,
-    // For the kit's clients on the caller's side, which must notice an advance or a reset.
+    // `startEtcdInThread` uses these two to notify its clients of expired leases and resets.
     expiredLeases: { params: { ids: null } },
     checkResettable: {},
   },
@@ -291,7 +291,7 @@ export function execute(kind: Kind, object: object, name: string, args: readonly
   return typeof value === 'function' ? value.apply(object, isVariadic ? args[0] : args) : value;
 }
 
-/** Copied into the reference when the object is created. */
+/** The properties of each kind of object that are copied into its `Reference` on creation. */
 export const PROPERTIES = {
   kit: [],
   member: ['clientUrls', 'connectOptions', 'caFile', 'orderSeed'],
@@ -302,10 +302,10 @@ export const PROPERTIES = {
 } as const satisfies { [K in Kind]: readonly (keyof Objects[K])[] };
 
 export interface Reference<K extends Kind = Kind> {
-  /** The object's number in calls. */
+  /** The number that identifies the object in calls to its thread. */
   readonly target: number;
   readonly properties: Pick<Objects[K], (typeof PROPERTIES)[K][number] & keyof Objects[K]>;
 }
 
-/** The only object that exists before the first call. */
+/** The reference to the kit itself, the only object that exists before the first call. */
 export const KIT: Reference<'kit'> = { target: 0, properties: {} };

@@ -145,7 +145,7 @@ export const OPTIONS = fields({
   electionTimeout: about(MILLISECONDS, 'the time without a heartbeat before an election'),
   enableV2: about(BOOLEAN, 'whether to serve the v2 API'),
   heartbeatInterval: about(MILLISECONDS, "the time between the leader's heartbeats"),
-  // With much less, a member cannot publish its own URLs and fails to start.
+  // Far below this minimum, a member cannot publish its own URLs and fails to start.
   maxRequestBytes: about({ type: 'integer', minimum: 1024 }, 'the maximum size of a request'),
   maxTxnOps: about(COUNT, 'the maximum number of operations in a branch of a transaction'),
   quotaBackendBytes: about(COUNT, 'the database size that raises the NOSPACE alarm'),

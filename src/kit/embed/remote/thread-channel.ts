@@ -21,7 +21,7 @@ export interface ThreadResponse {
 
 /** Owns the worker thread, which keeps the process alive only while a call is pending. */
 export class ThreadChannel {
-  // The flags for the test's own files, such as loaders, do not apply to this one.
+  // `execArgv` is empty, so that the worker does not inherit the test's flags, such as loaders.
   readonly #worker = new Worker(new URL('./thread.cjs', import.meta.url), { execArgv: [] });
   readonly #waiting = new Map<number, (response: ThreadResponse | null) => void>();
   #lastId = 0;
@@ -57,7 +57,7 @@ export class ThreadChannel {
     return response.result;
   }
 
-  /** For `close` and `clear`, which have nothing left to do once the thread has exited. */
+  /** Awaits a `close` or `clear` call, and treats the thread's exit as success. */
   async cleanUp(call: Promise<void>): Promise<void> {
     await call.catch((error: unknown) => {
       if (error !== this.#ended) throw error;

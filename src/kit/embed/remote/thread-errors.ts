@@ -1,4 +1,4 @@
-/** Carries an error between threads with its class and fields, which a message would lose. */
+/** Carries an error between threads with its class and fields, which `postMessage` would lose. */
 
 import { EtcdError } from '../../../base/errors.ts';
 import { ClientError, CompactedError } from '../../../client/errors.ts';
@@ -8,7 +8,7 @@ import { ListenError } from '../../../server/front/listener.ts';
 import { EngineError } from '../../../storage/errors.ts';
 import { TlsError } from '../../../tls/material.ts';
 
-/** Subclasses come first. */
+/** Subclasses precede their base classes, because the first `instanceof` match is used. */
 const CLASSES = [
   ValueError,
   ListenError,

@@ -47,7 +47,7 @@ export function checkSetUp(hook: unknown, timeout: unknown): void {
   throw new ValueError("beforeEach() takes only a function, which shares the test's timeout");
 }
 
-/** Runs a step of the fixture. Its error would have no line of the user's, so it gets `origin`'s. */
+/** Runs a fixture step. An error gets `origin`'s stack appended, to point to the user's test. */
 export async function attributedTo<T>(
   origin: Error | undefined,
   step: () => T | Promise<T>,

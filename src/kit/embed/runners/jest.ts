@@ -26,9 +26,9 @@ interface Globals extends Partial<Record<'beforeEach' | 'afterEach' | 'afterAll'
   readonly test: NativeTest;
 }
 
-/** The latest test that is not concurrent, until its etcd is closed. */
+/** The latest non-concurrent test, or undefined once its etcd is closed. */
 let current: TestRun | undefined;
-/** The `beforeEach` hooks that wait for the etcd of the test that is beginning. */
+/** The `beforeEach` hooks to run once the next test's etcd has started. */
 const setUps: Callback[] = [];
 
 export function jestTest<Fixtures, Settings>(start: Start<Fixtures>): JestTest<Fixtures, Settings> {
@@ -85,7 +85,7 @@ function closeCurrent(): Promise<void> | undefined {
   return closed;
 }
 
-/** Jest runs no `beforeEach` or `afterEach` for a concurrent test. */
+/** Wraps a concurrent test to close its own etcd, because Jest runs no per-test hooks for it. */
 function concurrently(start: Start, test: Declaration): Callback {
   const unfinished = new Set<TestRun>();
   globals().afterAll?.(() => Promise.all([...unfinished].map((run) => run.close())));
@@ -104,7 +104,7 @@ function concurrently(start: Start, test: Declaration): Callback {
 function beforeEach(hook: Callback, timeout?: unknown): void {
   checkSetUp(hook, timeout);
   globals().beforeEach?.(() => void setUps.push(hook));
-  // A test without fixtures leaves the hooks unused.
+  // A test without fixtures does not consume the queued hooks, so they are discarded after it.
   globals().afterEach?.(() => void setUps.splice(0));
 }
 

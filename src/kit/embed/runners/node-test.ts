@@ -18,7 +18,7 @@ const OPTIONS = [
   'todo',
 ];
 
-/** These maps have an entry for the context of each test, which its hooks receive too. */
+/** Both maps are keyed by a test's context object, which its hooks receive too. */
 const runs = new WeakMap<object, TestRun>();
 const setUps = new WeakMap<object, readonly Callback[]>();
 
@@ -49,7 +49,7 @@ async function execute(
   const run = new TestRun(start, test, context);
   runs.set(context, run);
   const close = (): Promise<void> => run.close(Reflect.get(context, 'error'));
-  // Hooks run in order, so the one that closes is added last: when the test ends or times out.
+  // `after` hooks run in order, so `close` is registered last: when the test ends or times out.
   const closeLast = (): void => context.after(close);
   context.signal.addEventListener('abort', closeLast);
   try {
@@ -71,7 +71,7 @@ function afterEach(hook: Callback, timeout?: number): void {
   native.afterEach((context) => runs.get(context)?.tearDown(hook), { timeout });
 }
 
-/** Node locates a test at the caller of `test`, so this compiles a caller at the user's position. */
+/** Returns a `test` that appears to be called from `site`, which Node reports as its location. */
 function registerAt(site: NodeJS.CallSite | undefined): typeof native.test {
   const filename = site?.getFileName();
   if (!site || !filename) return native.test;

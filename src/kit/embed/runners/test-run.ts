@@ -30,7 +30,7 @@ export async function clusterFixtures(options: object): Promise<Running<ClusterF
   return { ...started, fixtures: { cluster: started.etcd, client: started.etcd.client } };
 }
 
-/** A set-up that only says that a hook needs the fixtures after the test. */
+/** A no-op `beforeEach` hook. Its presence keeps etcd open for an `afterEach` hook. */
 export function keepOpen(): void {}
 
 export class TestRun {
@@ -61,7 +61,7 @@ export class TestRun {
       this.#report(running, error);
       throw error;
     } finally {
-      // The runner's hooks may delete or read a data directory, which must then be closed.
+      // etcd on disk closes early, because the runner's hooks may read or delete its directory.
       if (!planOf(etcdOptions).isInMemory && setUps.length === 0) await running.etcd.close();
     }
   }
@@ -78,7 +78,7 @@ export class TestRun {
     }
   }
 
-  /** `failure` is what the runner has recorded for the test, if it says so. */
+  /** Closes etcd. `failure` is the test's error, if the runner exposes it. */
   async close(failure?: unknown): Promise<void> {
     await (await this.#end(failure))?.etcd.close();
   }

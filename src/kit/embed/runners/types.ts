@@ -26,7 +26,8 @@ type Declare<Args extends readonly unknown[], Settings> = (
 ) => void;
 
 /**
- * Hooks that receive the fixtures. They run for each `test` and `clusterTest` of their file or suite.
+ * Hooks that receive the fixtures. They run for each `test` and `clusterTest` of their file or
+ * suite.
  */
 interface FixtureHooks<Args extends readonly unknown[]> {
   /** Runs `hook` once etcd has started: after the runner's own hooks, within the test's timeout. */

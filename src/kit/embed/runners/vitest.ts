@@ -1,4 +1,7 @@
-/** Gives Vitest's `test` the forms of the other runners: options after the name, and fixtures in `each`. */
+/**
+ * Extends Vitest's `test` to match the other runners: etcd options after the name, and fixtures in
+ * `each`.
+ */
 
 import type { TestAPI, TestContext, TestFunction, TestOptions } from 'vitest';
 import type { WithDurations } from '../../../config/duration-options.ts';
@@ -33,7 +36,7 @@ const FACTORIES = ['each', 'extend', 'for', 'override', 'runIf', 'scoped', 'skip
 /** A test's metadata must be serializable, so it holds only an index of this list. */
 const declared: Pick<Declaration, 'etcdOptions' | 'origin'>[] = [];
 
-/** Vitest finds a function's fixtures in its source, so each `test` has to name its own. */
+/** Wraps `body` in a function that destructures the fixtures, which Vitest finds by parsing it. */
 type NameFixtures<Context> = (body: Callback) => (row: unknown, context: Context) => unknown;
 
 type Definitions<Context> = {
@@ -65,7 +68,8 @@ export function vitestTest<Context, Settings>(
           if (key === 'each') return wrap(each(target as Tables, args, nameFixtures), fixtures);
           const added = key === 'extend' && !hasMeta ? Object(args[0]) : {};
           const all = { ...fixtures, ...added };
-          // Vitest 3 binds a fixture to its first dependencies, and would ignore the new options.
+          // Vitest 3 binds fixtures to their original dependencies, and so would ignore new options
+          // unless all fixtures are defined again.
           const result = 'etcdOptions' in added ? base.extend(all) : value.apply(target, args);
           return result && wrap(result, all);
         };
@@ -74,7 +78,10 @@ export function vitestTest<Context, Settings>(
   return wrap(base.extend(definitions as object), definitions) as VitestTest<Context, Settings>;
 }
 
-/** Vitest itself would ignore a `timeout` that follows both options and a function. */
+/**
+ * Moves etcd's options from a test's options to its `meta`. A trailing `timeout` argument, which
+ * Vitest would ignore, becomes an option.
+ */
 function moveToMeta(argument: unknown, timeout: unknown, hasMeta: boolean): unknown {
   if (typeof argument !== 'object' || argument === null) return argument;
   const { runnerOptions, etcdOptions } = splitOptions(argument, OPTIONS);
@@ -90,7 +97,7 @@ function moveToMeta(argument: unknown, timeout: unknown, hasMeta: boolean): unkn
 
 type Tables = Record<'each' | 'for', (...table: unknown[]) => Callback>;
 
-/** Vitest's `each` has no fixtures, so a function that takes more than a row goes to `for`. */
+/** Vitest's `each` passes no fixtures, so `for` runs a body that has a parameter for them. */
 function each<Context>(
   test: Tables,
   table: unknown[],
@@ -119,7 +126,7 @@ export async function provide<Server extends Etcd | EtcdCluster>(
   const own = declared[Reflect.get(task.meta, 'etcdOptions')];
   const options = { ...defaults, ...own?.etcdOptions };
   const { etcd, logs, checkFaults } = await attributedTo(own?.origin, () => start(options));
-  // Vitest reports a failure after the teardown, which would fill the end of the logs.
+  // The logs are saved before the teardown adds to them, because Vitest reports failures later.
   let atEnd: string | undefined;
   onTestFailed(() => printFailure(atEnd ?? logs(), task.name, task.result?.errors?.[0]));
   await use(etcd);

@@ -88,7 +88,7 @@ export async function differences(
     throw new ValueError(`diff needs the revision to compare with, not ${String(from)}`);
   }
   const found: [Uint8Array, Difference][] = [];
-  // A range reads revision 0 as the current one, which would show no difference.
+  // `from` is at least 1, because a range request treats revision 0 as the current revision.
   for await (const [old, now] of changesOf(client, '', Math.max(from, 1), to)) {
     const { keyBytes } = must(now ?? old, 'a change has a side');
     found.push([keyBytes, { from: old && shown(old.bytes), to: now && shown(now.bytes) }]);

@@ -82,7 +82,10 @@ export class SavedKeys {
     }
   }
 
-  /** Adds keys written since `#revision`. False if compacted, or if `store` is another instance. */
+  /**
+   * Marks the keys written since `#revision` as dirty. Returns false if that history is compacted,
+   * or if the store has been replaced.
+   */
   async #markWrittenDirty(store: StoreView, revision: Revision): Promise<boolean> {
     if (this.#store.deref() !== store) return false;
     for (let from = this.#revision + 1; from <= revision; ) {

@@ -5,7 +5,7 @@ import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
 import { Pause } from '../faults/pause.ts';
 
 const WRITES = new Set('Put DeleteRange Txn LeaseRevoke Unlock Proclaim Resign'.split(' '));
-/** These write first and may then wait indefinitely, so they do not count as in flight. */
+/** These methods write and may then block indefinitely, so a rewind does not wait for them. */
 const BLOCKING_WRITES = new Set(['Lock', 'Campaign']);
 
 export class WriteBarrier {

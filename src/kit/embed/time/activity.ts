@@ -6,7 +6,7 @@
 import type { Stop } from '../../../base/ports.ts';
 import { systemClock } from '../../../platform/clock.ts';
 
-/** Loopback data arrives in the next turn of the event loop, and a connection within a few. */
+/** This many event loop turns without activity count as idle. Loopback I/O needs only a few. */
 const QUIET_TURNS = 8;
 /** The real time to wait for a response, which may include hashing a password on another thread. */
 const RESPONSE_MS_MAX = 500;

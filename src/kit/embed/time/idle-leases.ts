@@ -8,7 +8,7 @@ import type { LeaseId } from '../../../base/types.ts';
 import type { LeaseView } from '../../../lease/lessor.ts';
 import { memberClock } from '../../../platform/clock.ts';
 
-/** etcd takes about this long to revoke an expired lease. */
+/** The interval between checks. etcd takes about this long to revoke an expired lease. */
 export const CHECK_MS = 250;
 
 export class IdleLeases {
@@ -19,13 +19,13 @@ export class IdleLeases {
   #advances = 0;
   #stop: Stop | undefined;
   #hasWarned = false;
-  /** How many tests of a shared store are running, and the leases that are older than all of them. */
+  /** The number of running tests that share the store. `#beforeTests` has the older leases. */
   #tests = 0;
   #beforeTests = new Set<LeaseId>();
   /** The leases that finished tests have left behind, and that nobody has renewed since. */
   #abandoned = new Set<LeaseId>();
 
-  /** `leases` are those that the leader times. `ids` are known even while there is no leader. */
+  /** `leases` lists the leader's leases. `ids` lists lease IDs, and works without a leader too. */
   constructor(
     leases: () => Iterable<LeaseView>,
     ids: () => readonly LeaseId[],
@@ -36,7 +36,7 @@ export class IdleLeases {
     this.#warn = warn;
   }
 
-  /** It warns at most once after each start, and after each test. */
+  /** Starts the periodic check. It stops after one warning, until the next `start` or `endTest`. */
   start(): void {
     this.stop();
     this.#hasWarned = false;
@@ -70,14 +70,14 @@ export class IdleLeases {
     if (this.#hasWarned) this.start();
   }
 
-  /** The count begins again when `advance` has ended. */
+  /** Suspends the check until `advance` settles, and resets the idle time of every lease. */
   async during(advance: Promise<void>): Promise<void> {
     this.#advances++;
     this.#idleMs.clear();
     await advance.finally(() => this.#advances--);
   }
 
-  /** It counts its runs, so time spent blocked or in a debugger is ignored. */
+  /** Warns of a lease idle for its TTL. Time is counted in checks, to ignore debugger pauses. */
   #check(): void {
     if (this.#advances > 0) return;
     const earlier = this.#idleMs;

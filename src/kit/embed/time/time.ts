@@ -20,7 +20,7 @@ export interface Time {
   readonly delayClock: DelayClock;
   /** The clock for link delays: `clientClock`, but its timers do not keep the process alive. */
   readonly linkClock: Clock;
-  /** Advances with `clock`, and in real time in between, so that retries and timeouts work. */
+  /** The clients' clock. It follows `clock`, and real time between advances, so retries work. */
   readonly clientClock: Clock;
   /** Manual time waits for the work reported here. */
   readonly activity: Activity;
@@ -46,17 +46,20 @@ const realTime: Time = {
   },
 };
 
-/** The smallest leap: half the default election timeout, the most that Raft ticks at once. */
+/**
+ * A leap is one jump of manual time, whose timers fire as a batch. The smallest is half the default
+ * election timeout, which is the most that Raft ticks at once.
+ */
 const LEAP_MS_MIN = 500;
 /** The largest leap. It is below the timeout after which an idle peer connection is dropped. */
 const LEAP_MS_MAX = 4000;
-/** The target number of leaps (batches of timers) per advance, within the two limits above. */
+/** The target number of leaps per advance, within the two limits above. */
 const LEAPS = 1000;
 /** While `during` waits, manual time advances in steps of this size, a real millisecond apart. */
 const AUTO_ADVANCE_MS = 50;
 /** A delay polls real time this many times per period, so it fires at most a tenth late. */
 const IDLE_CHECKS = 10;
-/** An advance cuts short the waits within a member's work, if they are at most this long. */
+/** An `everyAtWork` timer of at most this length fires immediately during an advance. */
 const WORK_WAIT_MS_MAX = 100;
 
 interface ExactTimer {
@@ -74,10 +77,13 @@ class ManualTime implements Time {
   readonly #timeline = new Timeline(() => this.activity.settled());
   readonly #exactTimers = new Set<ExactTimer>();
   readonly #workTimers = new Set<() => void>();
-  /** False again once the work of `during` is done, although `#advanceBy` still waits for quiet. */
+  /**
+   * Whether `#advanceBy` is running and still has to move time. For `during`, it is false as soon
+   * as the awaited work settles, even if `#advanceBy` has not returned yet.
+   */
   #isAdvancing = (): boolean => false;
   readonly #driver = new Exclusive();
-  /** Real time spent outside `#advanceBy`, up to `#idleSinceMs`. That field is null during `#advanceBy`. */
+  /** The real time spent outside `#advanceBy` up to `#idleSinceMs`, which is null while it runs. */
   #idleMs = 0;
   #idleSinceMs: number | null = systemClock.monotonic();
 
@@ -180,7 +186,10 @@ class ManualTime implements Time {
     };
   }
 
-  /** Fires in real time, and at once in an advance: a leap would stretch the wait to seconds. */
+  /**
+   * Starts a timer for a wait within a member's work. A short one fires in real time, or at once
+   * during an advance, where a leap would stretch the wait to seconds.
+   */
   #everyAtWork(ms: number, fn: () => void): Stop {
     if (ms > WORK_WAIT_MS_MAX) return this.#everyOrIdle(ms, fn);
     const fire = (): void => {
@@ -212,7 +221,10 @@ class ManualTime implements Time {
     };
   }
 
-  /** Starts a timer that leaps never overshoot. `real` polls it, as `nowMs` also has real time. */
+  /**
+   * Starts a timer that no leap jumps past. `nowMs` also moves in real time, so a timer on `real`
+   * checks whether it is due.
+   */
   #startExactTimer(ms: number, fn: () => void, nowMs: () => number, real: Clock): Stop {
     const periodMs = Math.max(1, ms);
     let dueMs = nowMs() + periodMs;
