@@ -28,7 +28,7 @@ import {
 import { runCommand } from './scenario/command.ts';
 import { openLab } from './session.ts';
 
-/** Only these may be abbreviated, so that further commands make no abbreviation ambiguous. */
+/** Only these commands may be abbreviated, so that new ones make no abbreviation ambiguous. */
 const SHORTENED =
   /^(list|switchover|fail\w+|kill|start|cut|lose-quorum|latency|fill-quota|heal|stop)$/;
 

@@ -27,7 +27,7 @@ import { lineOf, Timeline } from './observe/timeline.ts';
 import { clientsOf, isUnknown, type Verdict, verdictOf } from './observe/verdict.ts';
 
 interface VerdictOptions {
-  /** The start of the window, by default that of the record. */
+  /** The start of the verdict's window. The default is the start of the record. */
   readonly fromMs?: number;
   /** First wait up to this long for one writable primary that all running nodes follow. */
   readonly settleMs?: number;
@@ -47,7 +47,7 @@ export class Session {
   readonly folder: string;
   readonly nodes: readonly string[];
   readonly members: readonly string[];
-  /** What became of the user's configuration. */
+  /** The user's settings that were replaced, left out or ignored, and those that the lab added. */
   readonly changes: ConfigChange[];
   readonly versions: Prepared['versions'];
   readonly record: LabRecord;
@@ -125,7 +125,7 @@ export class Session {
     return this.lab.timeline.now();
   }
 
-  /** How much longer it may take until the active and irreversible faults lead to a failover. */
+  /** The time left in which the latest active or irreversible fault could cause a failover. */
   unwatchedMs(): number {
     const span = this.record.faults.findLast(
       ({ action, toMs }) =>
@@ -184,7 +184,7 @@ export class Session {
     const stop = async (): Promise<void> => {
       await this.faults.idle();
       links.heal();
-      // One file that has become unreadable must not keep the other programs running.
+      // If one stop fails, say on an unreadable file, the other programs must still be stopped.
       for (const names of [[HAPROXY, ...lab.nodes], lab.members]) {
         await Promise.allSettled(names.map((name) => stopProgram(lab, name, 'SIGTERM')));
       }

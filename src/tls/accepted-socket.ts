@@ -11,7 +11,7 @@ import type { Socket } from 'node:net';
 import { TLSSocket, type TLSSocketOptions } from 'node:tls';
 import { withinMemory } from '../base/memory-limit.ts';
 
-/** What the pieces of all connections may add up to. */
+/** The memory budget for the write buffers of all connections together. */
 const PIECES_BYTES_MAX = withinMemory(Number.POSITIVE_INFINITY, 1 / 16);
 /** The size of a TLS record. */
 const PIECE_BYTES_MIN = 16 * 1024;
@@ -39,7 +39,7 @@ export class AcceptedSocket extends TLSSocket {
   }
 
   #writePieces(chunks: readonly Chunk[], done: Done): void {
-    // In reverse order, so that the next is at the end.
+    // The unsent chunks, reversed so that `pop` returns the next one.
     const left = chunks
       .map(({ chunk, encoding }) =>
         typeof chunk === 'string' ? Buffer.from(chunk, encoding) : chunk,

@@ -30,7 +30,7 @@ export function isValidSubtree(subtree: DerItem): boolean {
   return !(tag === NameTag.URI && isIP(text) !== 0) && isDomain(text.replace(/^\.(?=.)/, ''));
 }
 
-/** Empty, or labels of visible ASCII. */
+/** Whether `text` is empty, or consists of dot-separated labels of visible ASCII. */
 export function isDomain(text: string): boolean {
   return text === '' || text.split('.').every((label) => /^[!-~]+$/.test(label));
 }
@@ -67,7 +67,7 @@ function isHost(host: string, scheme: string): boolean {
   if (host.startsWith('[')) {
     return isIPv6(/^\[([^%]*)(?:%25.+)?\](?::\d*)?$/.exec(host)?.[1] ?? '');
   }
-  // Other schemes may list several hosts.
+  // Schemes other than HTTP may list several hosts, so their port follows the last colon.
   const colon = /^https?$/i.test(scheme) ? host.indexOf(':') : host.lastIndexOf(':');
   return colon < 0 || /^\d*$/.test(host.slice(colon + 1));
 }

@@ -82,7 +82,7 @@ export class ClientTls {
     socket.once('secureConnect', () => {
       const problem = this.#problem(socket, host, secureContext);
       if (problem !== null) return fail(new TlsError(problem));
-      // The listener would also act on a later timeout, such as a pool's limit on idle time.
+      // Remove the listener, or it would fire on a later timeout, such as a pool's idle timeout.
       socket.setTimeout(0).off('timeout', onTimeout);
       end(null, socket);
     });

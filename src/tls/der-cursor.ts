@@ -2,7 +2,7 @@
 
 import { DerError, type DerItem, derOid, readItem, Tag } from './x509.ts';
 
-/** An object identifier, encoded, in hex. */
+/** Returns the DER encoding of a dotted object identifier, in hex. */
 export const oid = (dotted: string): string => derOid(dotted).toString('hex');
 
 /** The read methods throw `DerError` unless the next element has the expected type. */

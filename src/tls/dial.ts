@@ -85,7 +85,10 @@ export function verifyingAgent(): Agent {
   return Object.assign(new Agent(), { createConnection });
 }
 
-/** `trust` is null if only Node knows the trusted CAs; then OpenSSL alone decides on the chain. */
+/**
+ * Returns why the server's certificate is rejected, or null. `trust` is null if only Node knows the
+ * trusted CAs, and OpenSSL then validates the chain.
+ */
 export function serverProblem(
   socket: TLSSocket,
   presented: Presented,

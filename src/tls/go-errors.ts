@@ -55,7 +55,7 @@ export function chainError(
   const { code, message } = verifyFailure;
   const validityError = timeProblem(nowMs, Date.parse(cert.validFrom), Date.parse(cert.validTo));
   if (validityError !== null) return VERIFY_FAILED + validityError;
-  // OpenSSL takes it for self-signed without checking the signature, and never looks for the CA.
+  // OpenSSL treats the certificate as self-signed without checking, and never looks for its CA.
   if (code === 'DEPTH_ZERO_SELF_SIGNED_CERT' && !isSelfSigned(cert)) {
     const advice = 'it has the same subject as its issuer; reissue it with a different subject';
     return `${VERIFY_FAILED}${UNKNOWN_AUTHORITY} (${advice})`;

@@ -24,7 +24,7 @@ const SUITES: Readonly<Record<string, Suite>> = {
   TLS_AES_256_GCM_SHA384: ['aes-256-gcm', 32, 'sha384'],
   TLS_CHACHA20_POLY1305_SHA256: ['chacha20-poly1305', 32, 'sha256'],
 };
-/** RFC 8879. A Node that uses the system's OpenSSL may negotiate it. */
+/** Certificate decompressors by RFC 8879 ID. Node may negotiate them with the system's OpenSSL. */
 const DECOMPRESSORS = [undefined, inflateSync, brotliDecompressSync];
 
 export class HandshakeRecording {
@@ -127,7 +127,7 @@ function decrypter([cipher, keyBytes, hash]: Suite, secret: Buffer): typeof plai
     try {
       decipher.final();
     } catch {
-      // Early data, which OpenSSL has skipped too.
+      // A record that fails to decrypt is 0-RTT early data, which OpenSSL has skipped too.
       return NOTHING;
     }
     sequence++;

@@ -120,7 +120,7 @@ export class Material {
     // As in etcd, a failure at startup is not logged here. The caller reports it.
     this.#pair?.get();
     this.#trusted = this.#caFile?.get() ?? null;
-    // Without a certificate, defer this: it may never be needed, and loading system CAs is slow.
+    // Without a certificate, defer the context: it may go unused, and system CAs load slowly.
     if (hasCertificate(info)) this.context();
   }
 
@@ -187,7 +187,10 @@ export class Material {
   }
 }
 
-/** Earlier releases loaded whatever OpenSSL does, so such files only cause a warning. */
+/**
+ * Loads a key pair. Files that OpenSSL accepts and Go rejects only cause a warning, because earlier
+ * releases loaded them.
+ */
 function lenientKeyPair(
   files: readonly [string, string],
   contents: readonly Buffer[],
@@ -254,11 +257,12 @@ function keyPair(
   if (keyProblem !== null) {
     throw new RejectedFileError(`cannot use the key file ${keyFile}: ${keyProblem}; ${KEY_KINDS}`);
   }
-  // A context would take a key of another type, and then fail every handshake.
+  // OpenSSL would accept a key of a different type than the certificate, and fail every handshake.
   if (!new X509Certificate(certPem).checkPrivateKey(privateKey)) {
     throw new TlsError('tls: private key does not match public key');
   }
-  // As in etcd, such a certificate still loads. Warn, as peers will not say why they reject it.
+  // As in etcd, a malformed or weakly signed certificate still loads. Warn, because peers will not
+  // say why they reject it.
   const { certificates, malformed } = new Trust(chain);
   const errors = [
     ...malformed.map(({ error }) => error),
@@ -281,7 +285,7 @@ function chainFileProblem(chain: string, blocks: readonly PemBlock[]): string | 
 
 const KEY_KINDS = 'it must be an RSA, ECDSA or Ed25519 private key in PEM';
 
-/** As in Go, only the first key counts, whatever form its label names. Returns it or an error. */
+/** Returns the first private key or an error message. As in Go, every format is tried. */
 function privateKeyIn(blocks: readonly PemBlock[]): KeyObject | string {
   const block = blocks.find(({ label }) => /(^| )PRIVATE KEY$/.test(label));
   if (block === undefined) return `${lacks('PRIVATE KEY', blocks)}; ${KEY_KINDS}`;
@@ -298,7 +302,10 @@ function privateKeyIn(blocks: readonly PemBlock[]): KeyObject | string {
     : `its first key cannot be parsed; ${KEY_KINDS}`;
 }
 
-/** Go allows data after a key in the other forms. Only PKCS #1 has an integer after its version. */
+/**
+ * Whether `der` is a PKCS #1 key with trailing data, which Go allows only in the other formats.
+ * Only PKCS #1 has an integer after its version.
+ */
 function isPaddedPkcs1(der: Buffer): boolean {
   const key = readItem(der, 0);
   return key.encoded.length < der.length && sequenceOf(key)[1]?.tag === Tag.INTEGER;

@@ -20,7 +20,10 @@ export function permitsNames(ca: ParsedCertificate, { altNames }: ParsedCertific
 
 type Matcher = (subtree: Buffer, isExclusion: boolean) => boolean;
 
-/** Null for a name that cannot be compared, which no constrained CA may sign. */
+/**
+ * Returns a test of a name against a subtree. Null if the name cannot be compared, in which case no
+ * constrained CA may sign it.
+ */
 function matcherOf({ tag, content }: DerItem): Matcher | null {
   const text = content.toString('latin1');
   if (tag === NameTag.IP) {

@@ -8,7 +8,7 @@ import { weakness } from './go-errors.ts';
 import { openSslProblem } from './material.ts';
 
 export interface Mistake {
-  /** Safety: it never quotes an option, which may hold a private key. */
+  /** The error message. Safety: it never quotes an option, which may hold a private key. */
   readonly text: string;
   /** If false, a server that asks for no client certificate still accepts the connection. */
   readonly isFatal: boolean;
@@ -16,7 +16,7 @@ export interface Mistake {
 
 /** A mistake is fatal only if no server could be reached with these options. */
 export function mistakeIn(given: ConnectionOptions): Mistake | null {
-  // Node ignores the other options then.
+  // With a `secureContext`, Node ignores `ca`, `cert` and `key`.
   if (given.secureContext) return null;
   const options = withNormalPem(given);
   const fatal = loadProblem(options) ?? trustProblem(options);

@@ -19,15 +19,15 @@ export interface ParsedCertificate extends Extensions {
   /** Milliseconds since the epoch. */
   readonly notBefore: number;
   readonly notAfter: number;
-  /** Earlier versions have no extensions. */
+  /** Whether this is an X.509 v3 certificate. Earlier versions have no extensions. */
   readonly isVersion3: boolean;
-  /** '' if there is none; Go takes the last of several. */
+  /** The subject's common name, or ''. As in Go, the last one is used if there are several. */
   readonly commonName: string;
 }
 
 const COMMON_NAME = oid('2.5.4.3');
 
-/** Throws `DerError` if Go cannot parse it. Signatures are left to OpenSSL. */
+/** Parses a DER certificate, or throws `DerError` if Go could not. OpenSSL checks signatures. */
 export function parseCertificate(raw: Buffer): ParsedCertificate {
   const [certificate, trailing] = readDer(raw);
   if (trailing !== undefined) throw new DerError('trailing data');

@@ -19,13 +19,13 @@ import { loadCertificate } from './x509.ts';
 /** The peer's certificates. Safety: the handshake proves only that it holds the first one's key. */
 export type Presented = readonly [X509Certificate, ...X509Certificate[]];
 
-/** Whether this Node has the leak. Null until a peer sends a chain. Tests set it to pick a path. */
+/** Whether this Node leaks certificate chains. Null until a peer sends one. Tests override it. */
 export const thisNode: { leaksChains: boolean | null } = { leaksChains: null };
 
 /** For each socket, a function that stops its recording and returns it. */
 const recordings = new WeakMap<TLSSocket, () => HandshakeRecording>();
 
-/** The server's end of a connection. With `requestCert`, `takePresented` must follow. */
+/** Starts TLS as the server. With `requestCert`, the caller must later call `takePresented`. */
 export function acceptTls(raw: Socket, options: TLSSocketOptions): TLSSocket {
   const own = { ...options, isServer: true, highWaterMark: raw.writableHighWaterMark };
   const secure = (transport: Duplex): TLSSocket => new AcceptedSocket(transport as Socket, own);
@@ -70,7 +70,7 @@ function recorded(
   return socket;
 }
 
-/** To be called once, when the handshake is complete. Null if the peer presented nothing. */
+/** Returns the peer's certificates, or null if it sent none. Call it once, after the handshake. */
 export function takePresented(socket: TLSSocket): Presented | null {
   const recording = recordings.get(socket)?.();
   // Safety: a resumed session remembers the leaf, but not what was sent with it.
@@ -78,7 +78,7 @@ export function takePresented(socket: TLSSocket): Presented | null {
   const sent = recording?.certificates(socket.getCipher().standardName) ?? null;
   if (sent === null) return fromNode(socket);
   const [leaf, ...rest] = sent.map(loadCertificate);
-  // Safety: only OpenSSL knows whose key signed the handshake.
+  // Safety: the recorded leaf must be the one that OpenSSL verified the handshake's signature with.
   const proven: Buffer | undefined = socket.getPeerCertificate().raw;
   return leaf !== undefined && proven?.equals(leaf.raw) ? [leaf, ...rest] : null;
 }

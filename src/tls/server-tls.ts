@@ -109,7 +109,7 @@ export class ServerTls {
       });
       if (this.#hellos.length === 1) fairQueue.waitForHandshake(this.#serveHello);
     };
-    // If the client has already left, the end of its connection is read in the next poll.
+    // Wait for one I/O poll first, which reveals whether the client has already disconnected.
     handshake.awaitHello(handshakeMsMax, () => fairQueue.afterPoll(enqueue));
   }
 
@@ -165,8 +165,8 @@ export class ServerTls {
     const [cert] = presented;
     const invalid = chainProblem(presented, { trust, role: 'client', nowMs: now() });
     if (invalid !== null) return invalid;
-    // After OpenSSL has tried a wrong issuer, Node fails the handshake unless its remainder has
-    // already arrived. Always refusing is better than refusing at random.
+    // Once OpenSSL has tried a wrong issuer, Node fails the handshake or not, depending on whether
+    // its last messages have already arrived. Refuse consistently instead.
     if (openSslVerifyError(socket)?.code === 'CERT_SIGNATURE_FAILURE') return WRONG_ISSUER;
     const notAllowed = allowedProblem(info, cert);
     if (notAllowed !== null) return notAllowed;

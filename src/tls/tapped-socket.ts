@@ -32,7 +32,7 @@ for (const name of ['ref', 'unref', 'setNoDelay', 'setKeepAlive'] as const) {
 /** Behaves as `secure(raw)` would, except that `raw` goes on emitting `data`. */
 export function tapped(raw: Socket, secure: (transport: Duplex) => TLSSocket): TLSSocket {
   const transport = new Duplex({
-    // Closing it would discard what the TLS socket has decrypted and not yet delivered.
+    // Destroying the transport would discard data that is decrypted but not yet delivered.
     autoDestroy: false,
     read: () => void raw.resume(),
     // A failed write is reported by the `error` event of `raw`.

@@ -334,7 +334,7 @@ function addressBytes(address: string): Buffer {
   return Buffer.from(all.join(''), 'hex');
 }
 
-/** Safety: given DER, Node looks for PEM first, and would find it inside an extension. */
+/** Safety: converts DER to PEM first, or Node could load a PEM block embedded in an extension. */
 export function loadCertificate(raw: Buffer): X509Certificate {
   return new X509Certificate(writePem({ label: 'CERTIFICATE', bytes: raw }));
 }

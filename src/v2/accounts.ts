@@ -182,7 +182,7 @@ export class Accounts {
     return this.#tryWrite({ path, value: toJson(value), prevExist: false }, 'keyExists');
   }
 
-  /** Call it in the turn that read the old value, so a concurrent change is not overwritten. */
+  /** Call this with no await after reading the old value, or a concurrent change could be lost. */
   async #update(path: string, value: unknown): Promise<void> {
     const request = { path, value: toJson(value), prevValue: this.#stored(path), prevExist: true };
     if (!(await this.#tryWrite(request, 'compareFailed'))) {

@@ -34,7 +34,10 @@ export const v2Backend: V2Backend = {
   },
 };
 
-/** Rows without a store come from a backup, or from a server that skipped v2 entries. */
+/**
+ * Loads the store. If entries were applied but the rows have no store, it is marked incomplete: the
+ * rows come from a backup, or from a server that skipped v2 entries.
+ */
 async function load(
   rows: Pick<Rows, 'walk'>,
   applied: Index,

@@ -7,7 +7,7 @@ const MIB = 1024 * 1024;
 export const v2Limits = {
   /** Size of the store as JSON. With the history it must fit a 64 MiB Raft snapshot message. */
   storeBytesMax: 32 * MIB,
-  /** etcd: indexes that `waitIndex` can go back. */
+  /** etcd: how many indexes back `waitIndex` can reach. */
   historyEventsMax: 1000,
   historyBytesMax: 8 * MIB,
   keyBytesMax: 4096,

@@ -64,7 +64,7 @@ export class PeerSupport {
       if (v2Store === 'data' || v2Store === 'empty' || v2Store === 'incomplete') return v2Store;
       return lacksV2(server) ? 'none' : 'go';
     }
-    // An unreachable member is still the same program, but its store may not be empty any more.
+    // An unreachable member keeps its last status, except `empty`: it may have data by now.
     const last = this.of(peer.id);
     return last === 'empty' ? 'unknown' : last;
   }

@@ -19,7 +19,7 @@ import { type KeyEvent, NS_PER_MS, parentOf } from './store/node.ts';
 import { type Outcome, Store } from './store/store.ts';
 import { sizeOf } from './store/tree.ts';
 
-/** How often other members are asked again while v2 is in use. */
+/** How often the other members' v2 support is polled while v2 is in use. */
 const REFRESH_MS = 1000;
 const INCOMPLETE =
   'this member missed v2 entries while it, or the leader that sent it a snapshot, ran without ' +
@@ -32,7 +32,7 @@ export class Replication {
   readonly #pending = { writes: 0, bytes: 0, growth: 0 };
   #refreshedMs = Number.NEGATIVE_INFINITY;
   #preparing: Promise<void> | null = null;
-  /** Whether this process has made sure that all members start from the same index. */
+  /** Whether this process has made sure that all members count the v2 index from the same value. */
   #isAligned = false;
   #isExpiring = false;
   #lastTimestamp = 0n;
@@ -54,7 +54,7 @@ export class Replication {
     return v2;
   }
 
-  /** The store, for requests that must not mistake an incomplete one for an empty one. */
+  /** Returns the store, but throws if it is incomplete, which would otherwise look empty. */
   get completeStore(): Store {
     if (this.store.missedUpTo > 0) throw unavailable(INCOMPLETE);
     return this.store;
@@ -84,7 +84,8 @@ export class Replication {
 
   /**
    * Resolves when the write is applied here. Rejects with a `KeyError` or an `EtcdError`. A write
-   * that waits for a leader is dropped if `caller` gives up, since it would bring back an old expiry.
+   * that waits for a leader is dropped if `caller` cancels, or it could later set an outdated
+   * expiry.
    */
   async write(request: V2Request, caller?: Cancellable): Promise<KeyEvent> {
     const pending = this.#pending;
@@ -118,7 +119,10 @@ export class Replication {
     }
   }
 
-  /** Called on every tick. The leader's clock decides, unless the leader has no store. */
+  /**
+   * Called on every tick to propose a SYNC entry for expired keys. Only the leader proposes it,
+   * unless the leader's store is incomplete.
+   */
   async expire(): Promise<void> {
     const { lead, isLeader } = this.#replica;
     const next = this.store.tree.nextToExpire;
@@ -127,13 +131,13 @@ export class Replication {
     if (next.expires > time) return;
     this.#refreshInBackground();
     if (!isLeader && this.#support.of(lead) !== 'incomplete') return;
-    // A nested entry would crash a member of etcd 3.6.
+    // An entry in etcd 3.4's v2 format would crash an etcd 3.6 member, so rule those out first.
     if (!this.#isPrivate && (!this.#support.isCurrent || this.#obstacle() !== null)) return;
     this.#isExpiring = true;
     try {
       await this.#propose({ ...EMPTY_V2_REQUEST, method: 'SYNC', time });
     } catch (error) {
-      // The next tick proposes it again.
+      // If the proposal fails, the next tick retries it.
       if (!(error instanceof EtcdError)) throw error;
     } finally {
       this.#isExpiring = false;
@@ -158,7 +162,7 @@ export class Replication {
     return lacksV2(this.#replica.view().clusterVersion);
   }
 
-  /** Why nothing may be written now; `null` if it may. */
+  /** Returns why v2 writes must be refused now, or `null` if they are allowed. */
   #obstacle(): string | null {
     const without = this.#support.find('none');
     if (without !== undefined) {
@@ -193,7 +197,7 @@ export class Replication {
       const unseen = support.find('unknown');
       if (unseen !== undefined) throw unavailable(notSeen(unseen));
     }
-    // Go members would not follow the new index.
+    // Go members do not apply ALIGN, so their v2 index would diverge from ours.
     const mayAlign = this.#isPrivate || support.find('go', 'unknown') === undefined;
     const isNeeded = isIncomplete || support.find('incomplete', 'unknown') !== undefined;
     if (emptyAt !== null && mayAlign && isNeeded) {

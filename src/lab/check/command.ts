@@ -38,7 +38,7 @@ import { Runner } from './trials/runner.ts';
 import type { Trial } from './trials/trial.ts';
 import { MB, walBytesOf } from './trials/wal.ts';
 
-/** A lab mostly waits for Patroni's timeouts. */
+/** Several labs share a core, because a lab mostly waits for Patroni's timeouts. */
 const LABS_PER_CORE = 3;
 const LABS_MAX = 12;
 
@@ -93,7 +93,7 @@ not run or judge one.`,
   run: (call) => exitWith(checkAndReport(call)),
 };
 
-/** What the reading and the runs fill in. */
+/** The parts of the report, filled in as the files are analyzed and the failures run. */
 interface Progress {
   sandbox: Mode | null;
   readonly warnings: Warning[];
@@ -153,7 +153,7 @@ async function checkAndReport(call: Call): Promise<Report['status']> {
     writeFileSync(`${base}.html`, pageOf(report));
     return report;
   };
-  // Safety: however this process exits, the results of an earlier check do not stand for this one.
+  // Safety: overwrite earlier results first, so that a crash cannot leave them looking current.
   mkdirSync(call.flag('out'), { recursive: true });
   write('the check did not finish');
   removeLogs(base);
@@ -204,7 +204,7 @@ async function check(call: Call, base: string, into: Progress, signal: AbortSign
   };
   const first = jobsFor(subject, chosen, () => into.failures);
   await runner.run(first, onRefusal);
-  // A run lists the lab's changes only if it gets to its end.
+  // Only a completed run lists the settings that the lab changed, so list them here otherwise.
   if (into.failures.every(({ lab }) => lab === null)) {
     into.notTested.push(...linesOn(first[0]?.blueprint?.layout.changes ?? []));
   }
@@ -225,7 +225,7 @@ async function check(call: Call, base: string, into: Progress, signal: AbortSign
   for (const [i, source] of changed.sources.entries()) {
     if (cluster.sources.includes(source)) continue;
     const file = `${base}.changed${changed.sources.length > 1 ? i + 1 : ''}.yml`;
-    // It has the passwords of the original.
+    // The copy is private, because it contains the original's passwords.
     writeFileSync(file, source.text, { mode: 0o600, flag: 'wx' });
     advice.files.push({ original: source.path, changed: file });
   }
@@ -260,7 +260,7 @@ function read(call: Call, subject: Subject, chosen: readonly Failure[], into: Pr
     call.out(`${HOW_TO_RUN_COMMANDS}\n`);
 }
 
-/** Those of an earlier check must not stand for this one. */
+/** Removes the changed files of an earlier check, which could be mistaken for current advice. */
 function removeChangedFiles(base: string, inputs: readonly string[]): void {
   const files = readdirSync(dirname(base))
     .filter((name) => /^(.*)\.changed\d*\.yml$/.exec(name)?.[1] === basename(base))
@@ -291,7 +291,7 @@ function subjectOf(call: Call): Subject {
 function optionsFor(call: Call, cluster: ClusterFiles): Options {
   const given = optionsOf(call, FLAGS);
   const sites = given.sites && cluster.withLabNames(given.sites);
-  // A layout names all nodes and members.
+  // `--sites` names every node and member, so it determines their numbers.
   const count = (name: RegExp): number => sites?.match(name)?.length ?? 3;
   const { length } = cluster.nodes;
   const options = {

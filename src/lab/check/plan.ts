@@ -17,15 +17,15 @@ import { MB } from './trials/wal.ts';
 export interface Subject
   extends Pick<Demands, 'walBytes' | 'maxDowntimeMs' | 'failsConditional' | 'accepted'> {
   readonly cluster: ClusterFiles;
-  /** Those of the lab, without the cluster's settings. `members` is absent unless it was chosen. */
+  /** The lab's options, without the cluster's settings. `members` is set only if it was chosen. */
   readonly options: Options;
-  /** Absent without the sandbox. */
+  /** The machine that hosts the sandbox. Absent if no sandbox is used. */
   readonly host?: Host;
-  /** The last node is one that the advice adds. */
+  /** Whether the last node is added by the recommended change. */
   readonly addsNode?: boolean;
 }
 
-/** The lab for a subject, and the findings by reading on what that lab does not run. */
+/** Returns the lab to run for a subject, and the static findings on settings that it cannot run. */
 export function planned({ cluster, options: given, host, addsNode }: Subject) {
   const blueprint = host && { host, layout: layoutOf(cluster, given, addsNode, host) };
   const options: Options = blueprint
@@ -38,7 +38,7 @@ export function planned({ cluster, options: given, host, addsNode }: Subject) {
 /** PostgreSQL's default for shared_buffers, and the most that a node of a check gets. */
 export const BUFFERS_BYTES = 128 * MB;
 
-/** Limit: the shared memory of all labs stays within a quarter of the memory, unless one exceeds it. */
+/** Limit: as many labs as fit their shared memory into a quarter of the memory, but at least 1. */
 export function labsThatFit({ cluster: { nodes }, options }: Subject, memoryBytes: number): number {
   const count = (name: string, min: number) =>
     Math.max(Number(parameterOf(nodes[0], name)) || 0, min);
@@ -55,7 +55,10 @@ export function failuresFor(subject: Subject): Failure[] {
   return failuresOf(namesOf(planned(subject).options), isStrict);
 }
 
-/** Appends an error for each failure to the list `into` gives, which its job then replaces. */
+/**
+ * Returns a job for each failure. Appends a "has not run" result to `into(name)` for each, which
+ * the job replaces when it has run.
+ */
 export function jobsFor(
   subject: Subject,
   failures: readonly Failure[],
@@ -64,7 +67,8 @@ export function jobsFor(
 ): Job[] {
   const { cluster, options: given, host: _host, ...limits } = subject;
   const { options, blueprint, readings } = planned(subject);
-  // An archive would supply the WAL. The lab has none, so that is a condition and not a failure.
+  // With restore_command, an archive would supply missing WAL. The lab has no archive, so it writes
+  // no extra WAL, and the result is conditional instead of failed.
   const lacksArchive =
     !given.allowCommands && cluster.nodes.every((file) => parameterOf(file, 'restore_command'));
   const common: Demands = {

@@ -8,7 +8,7 @@ export interface Shape {
   readonly bytesPerSecond: number;
 }
 
-/** Limit: beyond either, the sender is not read until the queue has shrunk. */
+/** Limit: if the queue exceeds either size, reading from the sender pauses until it shrinks. */
 const QUEUED_BYTES_MAX = 4 * 1024 * 1024;
 const QUEUED_CHUNKS_MAX = 4096;
 const SLICES_PER_SECOND = 10;
@@ -19,7 +19,7 @@ export class Flow {
   readonly #shapeOf: () => Shape;
   readonly #queue: { data: Buffer; readonly sentMs: number }[] = [];
   #queuedBytes = 0;
-  /** When the rate allows the next slice. */
+  /** The time at which the bandwidth limit allows the next write. */
   #freeMs = 0;
   #isDiscarding = false;
   #timer: NodeJS.Timeout | undefined;
@@ -45,7 +45,7 @@ export class Flow {
     this.flush();
   }
 
-  /** Delivers what the current shape allows, and after the last data the close. */
+  /** Forwards queued data as far as the faults allow. Passes on a close once the queue is empty. */
   flush(): void {
     clearTimeout(this.#timer);
     const shape = this.#shapeOf();

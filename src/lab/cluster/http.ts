@@ -19,7 +19,7 @@ export async function getJson<Body>(
     signal,
   });
   const timer = setTimeout(() => request.destroy(new Error('no response in time')), ms);
-  // An error after the headers also fails the reading of the body.
+  // An error after the headers can be ignored here, because reading the body fails too.
   request.on('error', () => {});
   try {
     const [response] = await once(request, 'response');

@@ -1,4 +1,4 @@
-/** A running Patroni lab, and how it waits. */
+/** The types of a running Patroni lab, and helpers that wait for conditions in it. */
 
 import { setTimeout } from 'node:timers/promises';
 import { CommandError, Exit } from '../../cli/commands/command.ts';
@@ -35,18 +35,21 @@ export interface Excuse {
   readonly affects: Readonly<Record<string, readonly string[]>>;
 }
 
-/** What differs in a lab whose nodes have machines of their own. */
+/** The extra operations of a sandboxed lab, in which each node has a machine of its own. */
 export interface Sandbox {
   /** The path of Patroni's file on each machine. */
   readonly configFile: string;
   readonly excuses: readonly Excuse[];
-  /** With `tellsPid`, it writes the program's PID to descriptor 3, as `Processes.start` reads it. */
+  /**
+   * Wraps `command` to run on the node's machine. With `tellsPid`, the wrapper writes the program's
+   * PID to descriptor 3, for `Processes.start`.
+   */
   commandOn(node: string, command: readonly string[], tellsPid?: boolean): CommandLine;
   /** The members that fail with the node's machine. */
   membersOn(node: string): readonly string[];
   /** The client URLs that a member advertises. */
   urlsOf(member: string): readonly string[];
-  /** Connects the machines and prepares etcd for them, once it runs. */
+  /** Connects the machines and prepares etcd for the nodes. etcd must already be running. */
   open(lab: Lab): Promise<void>;
 }
 
@@ -59,7 +62,7 @@ export interface Lab extends Directory, Programs {
   readonly clients: Clients;
   readonly watchdogs: Watchdogs;
   readonly sites: Sites;
-  /** `etcd` says which server the members are. */
+  /** The programs' versions. `etcd` also names the implementation that the members run. */
   readonly versions: { readonly patroni: string; readonly postgres: string; readonly etcd: string };
   /** Aborted to stop the lab, with a `CommandError` if it has failed. */
   readonly end: AbortController;
@@ -85,16 +88,16 @@ export async function sleep({ end: { signal } }: Pick<Lab, 'end'>, ms: number): 
   await setTimeout(Math.max(ms, 0), undefined, { signal }).catch(() => signal.throwIfAborted());
 }
 
-/** Says every ten seconds what the lab is waiting for. */
+/** Awaits `work`, and prints every ten seconds what the lab is waiting for. */
 export async function waitingFor<T>(print: Print, what: () => string, work: Promise<T>) {
   const timer = setInterval(() => print(`Waiting for ${what()}\n`), REPORT_MS);
   return work.finally(() => clearInterval(timer));
 }
 
-/** Null if the condition holds, and otherwise the reason. An error counts as a reason. */
+/** Returns why a wait must go on, or null once it is over. A thrown error counts as a reason. */
 export type Obstacle = () => Promise<string | null> | string | null;
 
-/** Returns the last reason if the time runs out, and otherwise null. */
+/** Polls until `obstacle` returns null. After `ms`, gives up and returns its last reason. */
 export function poll(
   lab: Pick<Lab, 'end'>,
   print: Print,

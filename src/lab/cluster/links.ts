@@ -1,6 +1,7 @@
 /**
- * The proxies between a lab's programs. Patroni is sent through them by its environment and a
- * member by a copy of its file, so the lab's own files stay fit for copying, and for patronictl.
+ * The proxies between a lab's programs. Environment variables route Patroni through them, and a
+ * member gets a changed copy of its file. So the lab's own files can still be copied, and used with
+ * patronictl.
  */
 
 import { writeFileSync } from 'node:fs';
@@ -38,7 +39,7 @@ interface Sandbox {
   urlsOf(member: string): readonly string[];
 }
 
-/** Faults on a link outlast restarts of its programs. */
+/** Owns the proxies, so that a fault on a link survives restarts of the programs at its ends. */
 export class Links {
   readonly peers = new PeerProxy();
   readonly #lab: Directory;
@@ -124,11 +125,11 @@ export class Links {
     };
   }
 
-  /** The node advertises the proxies' ports. Clients keep using its own. */
+  /** Proxies the node's PostgreSQL and REST ports for other nodes. Clients connect directly. */
   async #openNode(node: string): Promise<Record<string, string>> {
     const config = configOf(this.#lab, node);
     const env: Record<string, string> = {};
-    // TLS would hide who calls.
+    // With TLS, the proxy could not tell which node is calling.
     if (config.restapi.certfile !== undefined) return env;
     for (const section of ['postgresql', 'restapi'] as const) {
       const [, host, target] = LOOPBACK.exec(config[section].connect_address) ?? [];
@@ -141,7 +142,10 @@ export class Links {
     return env;
   }
 
-  /** Advertised peer URLs are part of the cluster's data, so the member moves to another port. */
+  /**
+   * Proxies the peer ports. Advertised peer URLs are stored in the cluster's data, so the proxy
+   * takes the advertised port and the member listens on another.
+   */
   async #openMembers(): Promise<void> {
     const ports = new Map(this.#lab.members.map((member) => [this.#peerPortOf(member), member]));
     if (ports.has(Number.NaN)) return;
@@ -153,7 +157,7 @@ export class Links {
     }
   }
 
-  /** NaN unless the member listens at the one plain loopback URL that it advertises. */
+  /** The member's peer port. NaN unless it listens at the one HTTP loopback URL it advertises. */
   #peerPortOf(member: string): number {
     const config = memberConfigOf(this.#lab, member);
     const url = config['listen-peer-urls'];

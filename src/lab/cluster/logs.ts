@@ -23,7 +23,7 @@ const OTHER_ERROR =
 /** These errors accompany every start, shutdown and client that disconnects. */
 const ROUTINE = /^(the database system is|terminating |connection to client lost)/;
 
-/** The lines from the offset `from` on, within the last `bytesMax`. */
+/** Returns the file's lines from byte offset `from`, reading at most the last `bytesMax` bytes. */
 function linesOf(path: string, from: number, bytesMax: number): string[] {
   if (!existsSync(path)) return [];
   const file = openSync(path, 'r');
@@ -37,7 +37,7 @@ function linesOf(path: string, from: number, bytesMax: number): string[] {
 
 const tail = (path: string): string[] => linesOf(path, 0, TAIL_BYTES).slice(-LOG_LINES_SEARCHED);
 
-/** The returned function reads what the node has logged from the offset `from`, or from now, on. */
+/** Returns a function that reads the node's log from offset `from`, by default its current end. */
 export function followLog(lab: Directory, node: string, from?: number): () => string[] {
   const logs = logsOf(lab, node).map((path) => {
     return { path, offset: from ?? statSync(path, { throwIfNoEntry: false })?.size ?? 0 };
@@ -45,7 +45,10 @@ export function followLog(lab: Directory, node: string, from?: number): () => st
   return () => logs.flatMap(({ path, offset }) => linesOf(path, offset, FOLLOWED_BYTES_MAX));
 }
 
-/** The errors of Patroni, PostgreSQL and their tools, with the latest last. Numbers are ignored. */
+/**
+ * Returns the distinct errors in a node's log, the latest last. Errors that differ only in numbers
+ * count as one.
+ */
 export function errorsIn(lines: readonly string[]) {
   const errors = new Map<string, { kind: string; text: string; count: number }>();
   for (const line of lines) {
@@ -71,13 +74,13 @@ export function postgresErrorIn(lines: readonly string[]): string | undefined {
   const errors = recent.map((line) => ERROR.exec(line)?.slice(1).find(Boolean));
   const error = errors.findLast((text) => text !== undefined && !ROUTINE.test(text));
   if (!/contains errors$|^could not (load \S*hba|create any)/.test(error ?? '')) return error;
-  // The line before it names the setting.
+  // These errors are generic. The preceding LOG line names the bad setting.
   const details = recent.slice(0, errors.lastIndexOf(error));
   const detail = details.map((line) => /LOG: {2}(.*)/.exec(line)?.[1]).findLast(Boolean);
   return error?.startsWith('could not') && detail ? `${error}: ${detail}` : (detail ?? error);
 }
 
-/** PostgreSQL's own reason if it gave one, and otherwise the end of the log. */
+/** Explains a program's exit with PostgreSQL's last error, or else with the end of the log. */
 export function whyExited(lab: Directory, name: string): string {
   const logs = logsOf(lab, name);
   const error = postgresErrorIn(logs.flatMap(tail));

@@ -37,7 +37,7 @@ const RESPONSE_MS_MAX = 10_000;
 
 export const REFUSED = 'Patroni refused the switchover';
 
-/** Names that are resolved when an action runs. */
+/** Roles that an action accepts in place of a node's name. They are resolved when it runs. */
 export const ROLE_NAMES = ['leader', 'replica', 'sync'];
 
 /** A node in the response to GET /cluster. */
@@ -114,7 +114,7 @@ export async function list(lab: Lab, print: Print): Promise<void> {
   print(await patronictl(lab, print, 'list'));
 }
 
-/** Of several primaries, the one that was promoted last. It needs no etcd. */
+/** Returns the primary, without asking etcd. If there are several, returns the last promoted. */
 export function leaderOf({ probes, timeline }: Lab): string {
   const primaries = probes.nodesThatAre('primary');
   const newest = timeline.record.roles.findLast(({ node }) => primaries.includes(node));
@@ -123,7 +123,7 @@ export function leaderOf({ probes, timeline }: Lab): string {
   return leader;
 }
 
-/** `replica` is an asynchronous one if there is any. */
+/** Resolves a role to a node's name. `replica` prefers an asynchronous standby. */
 export async function resolveName(lab: Lab, name: string): Promise<string> {
   if (!ROLE_NAMES.includes(name)) return name;
   if (name === 'leader') return leaderOf(lab);
@@ -144,7 +144,7 @@ export async function resolveName(lab: Lab, name: string): Promise<string> {
   return found;
 }
 
-/** In synchronous mode Patroni accepts only a synchronous standby. */
+/** Picks a switchover's target. In synchronous mode, Patroni accepts only a synchronous standby. */
 async function candidateOf(lab: Lab, print: Print): Promise<string> {
   const leader = leaderOf(lab);
   const streaming = lab.probes.nodesThatAre('replica');
@@ -164,10 +164,10 @@ export async function switchover(lab: Lab, print: Print, name?: string): Promise
   const readLog = followLog(lab, lab.probes.nodesThatAre('primary')[0] ?? candidate);
   const flags = ['--candidate', nameOf(lab, candidate), '--force'];
   const output = await patronictl(lab, print, 'switchover', ...flags);
-  // patronictl exits with 0 after a refusal. "Status unknown" only means that it takes longer.
+  // patronictl exits with 0 even if refused. "Status unknown" only means a slow switchover.
   let refusal = /failed, details: (?!.*status unknown)(.*)/.exec(output)?.[1];
   await untilNodes(lab, print, `${candidate} to become the leader`, () => {
-    // If patronictl cannot call the leader it asks through etcd, and only the log has the answer.
+    // If patronictl cannot reach the leader it goes through etcd, and a refusal is only logged.
     refusal ??= /no healthy members found.*/.exec(readLog().join('\n'))?.[0];
     return refusal === undefined ? whyNotLeader(lab, candidate) : null;
   });
@@ -244,7 +244,7 @@ async function checkParameter(lab: Lab, name: string): Promise<void> {
   if (row?.context === 'postmaster') throw refuse('it needs a restart');
 }
 
-/** Patroni needs another cycle or two until these modes protect anything. */
+/** Waits until failsafe and synchronous mode, if on, take effect: one or two Patroni cycles. */
 export async function untilModesApply(
   lab: Lab,
   print: Print,

@@ -9,10 +9,13 @@ import { type Fault, FaultSet } from '../../base/fault.ts';
 import { Flow, type Shape } from './flow.ts';
 
 const HEAD_BYTES_MAX = 4096;
-/** Limit: callers keep opening connections. TCP would also give up on them. */
+/** Limit: held connections are dropped after this time, as in TCP, so that they do not pile up. */
 const HELD_MS_MAX = 60_000;
 
-/** An SSLRequest and then a handshake, or a direct one. Such a connection may be for replication. */
+/**
+ * The bytes that start TLS to PostgreSQL: after an SSLRequest, or directly with ALPN. An encrypted
+ * connection may be for replication, so it is treated as such.
+ */
 const POSTGRES_TLS = '\0\0\0\x08\x04\xd2\x16\x2f\x16';
 const POSTGRES_ALPN = '\0\x0b\x0apostgresql';
 
@@ -29,7 +32,7 @@ interface Route {
   from: string | undefined;
   readonly to: string;
   isReplication: boolean;
-  /** When the caller's keepalives would end a silent connection. The proxy's kernel responds to them. */
+  /** The caller's TCP keepalive timeout, emulated because the proxy's kernel answers probes. */
   readonly silentMsMax?: number | undefined;
 }
 
@@ -44,7 +47,7 @@ interface Connection extends Route {
   readonly responses: Flow;
   readonly client: Socket;
   readonly server: Socket;
-  /** The faults at the time it was opened. One that holds it would have prevented that. */
+  /** The faults active at connect time. A connection opened during a hold is closed after it. */
   readonly initialRules: readonly Rule[];
   heldTimer: NodeJS.Timeout | null;
 }
@@ -63,7 +66,7 @@ export class PeerProxy {
     });
   }
 
-  /** For callers with addresses of their own. `dial` names the caller and says how to go on. */
+  /** Proxies `at` for callers with distinct IPs. `dial` maps an IP to a name and a target. */
   intercept(
     to: string,
     at: Address,
@@ -94,7 +97,7 @@ export class PeerProxy {
     return [...this.#connections].find((one) => one.to === to && one.server.localPort === port);
   }
 
-  /** WAL that a fault has kept back counts as unsent, so it dies with its sender. */
+  /** Drops the WAL from `node` that a fault has held back, as if it had never been sent. */
   discardWalOf(node: string): void {
     for (const { to, isReplication, responses } of this.#connections) {
       if (to === node && isReplication) responses.discard();
@@ -119,7 +122,7 @@ export class PeerProxy {
 
   #join(route: Omit<Route, 'isReplication'>, client: Socket, server: Socket, callerOf: CallerOf) {
     let head = '';
-    // This listener precedes that of the flow, which needs the route.
+    // Added before the `Flow`'s listener, so that the route is known before data is forwarded.
     client.on('data', (chunk: Buffer) => {
       if (connection.isReplication || head.length >= HEAD_BYTES_MAX) return;
       head += chunk.toString('latin1', 0, HEAD_BYTES_MAX);

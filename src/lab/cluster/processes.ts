@@ -18,10 +18,10 @@ export interface User {
   readonly home: string;
 }
 
-/** Patroni stops PostgreSQL first, which writes a checkpoint. */
+/** The time allowed for a clean stop, in which Patroni waits for PostgreSQL's last checkpoint. */
 const STOP_MS_MAX = 30_000;
 
-/** When its input closes, it sends SIGTERM and later SIGKILL to the PIDs on the last line. */
+/** The guard script. When stdin closes, it sends SIGTERM, then SIGKILL, to the last line's PIDs. */
 const GUARD = `while read -r line; do pids=$line; done
 kill $pids; kill -CONT $pids
 for second in $(seq ${STOP_MS_MAX / 1000}); do
@@ -73,13 +73,13 @@ export class Processes {
     return child && (this.#wrapped.get(child) ?? child.pid);
   }
 
-  /** Whether it runs and is not frozen. */
+  /** Whether the program is running and not frozen. */
   isActive(name: string): boolean {
     const pid = this.pidOf(name);
     return pid !== undefined && !this.frozenOf(name).includes(pid);
   }
 
-  /** With `isWrapped`, the command is bubblewrap, whose child is the program that gets signals. */
+  /** Starts a program. With `isWrapped`, the command is bubblewrap, and signals go to its child. */
   async start(
     name: string,
     [file, ...args]: readonly [string, ...string[]],
@@ -90,7 +90,7 @@ export class Processes {
     const log = openSync(join(this.#folder, `${name}.log`), 'a', 0o600);
     const account = asUser(user);
     const child = spawn(file, args, {
-      // A terminal's Ctrl-C is for the lab, which stops its programs in order.
+      // Keeps Ctrl-C from reaching the child, so that the lab can stop its programs in order.
       detached: true,
       cwd: this.#folder,
       stdio: ['ignore', log, log, isWrapped ? 'pipe' : 'ignore'],
@@ -104,7 +104,7 @@ export class Processes {
     this.#tellGuard();
     child.once('exit', () => {
       this.#running.delete(name);
-      // Its helpers, such as initdb, are in its process group. PostgreSQL is not.
+      // Kill the child's process group, which has helpers such as initdb, but not PostgreSQL.
       if (child.pid !== undefined) signalAll([-child.pid], 'SIGKILL');
       this.#tellGuard();
       if (!this.#expected.has(child)) this.#onLost(name);
@@ -181,7 +181,7 @@ export function signalAll(pids: readonly number[], signal: NodeJS.Signals): void
     try {
       process.kill(pid, signal);
     } catch {
-      // It has exited. A fault checks its effect afterwards.
+      // The process has already exited. Each fault verifies its own effect afterwards.
     }
   }
 }

@@ -56,7 +56,7 @@ export async function stopProgram(
   else if (lab.nodes.includes(name) && postmasterOf(lab, name) !== null) {
     const args = ['stop', '-m', 'immediate', '-D', dataDirOf(lab, name)];
     const options = { cwd: lab.folder, ...asUser(lab.user) };
-    // It fails if PostgreSQL has crashed and left its PID file.
+    // pg_ctl fails if PostgreSQL has crashed and left its PID file, which is harmless.
     await run(join(lab.binDir, 'pg_ctl'), args, options).catch(() => undefined);
   }
   lab.links.peers.discardWalOf(name);
@@ -72,7 +72,7 @@ async function killMachine(lab: Lab, name: string): Promise<void> {
       const root = statSync(`/proc/${pid}/root`);
       return root.ino === disk.ino && root.dev === disk.dev;
     } catch {
-      // It has exited.
+      // The process has exited.
       return false;
     }
   };
@@ -117,11 +117,12 @@ export async function processTable(): Promise<Process[]> {
   );
 }
 
-/** The postmaster and then its children. Empty if it is not running. */
+/** Returns the PIDs of the postmaster and then its children, or none if it is not running. */
 export async function postgresPids(lab: Lab, node: string): Promise<number[]> {
   const postmaster = postmasterOf(lab, node);
   const table = await processTable();
-  // A sandbox has no foreign process that could have a stale PID, and the path differs inside it.
+  // Matching the data directory guards against a reused PID. A sandbox skips that: it has no
+  // foreign processes, and the path differs inside it.
   const dataDir = lab.sandbox ? '' : configOf(lab, node).postgresql.data_dir;
   const own = table.find(({ pid, command }) => pid === postmaster && command.includes(dataDir));
   if (own === undefined) return [];

@@ -11,7 +11,7 @@ const MIB = 1024 * 1024;
 /** Limit: each member stores the filler twice, in its WAL and its backend. */
 const QUOTA_BYTES_MAX = 256 * MIB;
 const FILLER = '/lab-filler';
-/** The alarm survives a restart of the lab, and so does this file. */
+/** A marker file records that the quota was filled, since the alarm survives a lab's restart. */
 const markerOf = ({ folder }: Directory): string => join(folder, 'quota-filled');
 
 export const isQuotaFilled = (lab: Directory): boolean => existsSync(markerOf(lab));
@@ -44,7 +44,7 @@ export async function fillQuota(lab: Directory): Promise<void> {
   throw labError('etcd still accepts writes: restart the lab after changing its quota');
 }
 
-/** Needs all members. */
+/** Deletes the filler, compacts, defragments and clears the alarm. All members must be running. */
 export async function freeQuota(lab: Directory): Promise<void> {
   await using client = openClient(lab);
   const { revision } = await client.delete(FILLER, { repeatable: true });

@@ -38,11 +38,11 @@ import { asUser, type User } from './processes.ts';
 import { run } from './programs.ts';
 
 export const DEFAULT_DIR = 'patroni-lab';
-/** Ranges of ports. All end below those that the system hands out. */
+/** The port ranges for labs. All are below the system's ephemeral ports. */
 const USUAL = { first: 12_300, count: 20 };
 const SPREAD = { first: 24_000, count: 87 };
 const PORTS_STEP = 100;
-/** A hash of the user's configuration that the lab was created from. */
+/** The file that holds a hash of the user's configuration from which the lab was created. */
 const DIGEST = 'config.sha256';
 
 type Options = Omit<LabOptions, 'dir'>;
@@ -61,7 +61,7 @@ export interface Prepared {
 export async function prepare(options: LabOptions, print: Print): Promise<Prepared> {
   const folder = resolve(options.dir);
   const isNew = !isLab(folder);
-  // As the size of an existing lab is in its files, `--nodes` is not checked for it.
+  // An existing lab takes its number of nodes from its files, so `--nodes` is not checked.
   checkOptions(isNew ? options : { ...options, nodes: 9 });
   const given = new UserConfig(options);
   if (options.allowCommands) {
@@ -118,7 +118,7 @@ function checkExisting(lab: Directory, options: LabOptions, digest: string | nul
   }
 }
 
-/** PostgreSQL refuses to run as root. Null if this process is not root. */
+/** Returns the postgres account if this process is root, as which PostgreSQL refuses to run. */
 function postgresUser(): User | null {
   if (process.getuid?.() !== 0) return null;
   const script = 'id -u postgres && id -g postgres && echo ~postgres';
@@ -140,7 +140,7 @@ export function findPrograms({ patroni, postgresBin, etcd }: Options, binDir?: s
   };
 }
 
-/** The directory on the PATH, or else that of Debian's newest version. */
+/** Returns the directory of `postgres` on the PATH, or else of Debian's newest version. */
 export function postgresPrograms(): string {
   const onPath = (process.env['PATH'] ?? '').split(delimiter);
   const debian = '/usr/lib/postgresql';
@@ -190,7 +190,10 @@ function notInstalled(what: string): CommandError {
 export const canEnter = (user: User | null, dir: string): boolean =>
   spawnSync('test', ['-x', dir], asUser(user)).status === 0;
 
-/** Under root, the default is in the home of postgres if it cannot enter the current directory. */
+/**
+ * Returns the lab's directory. Under root, the default moves to the home of the user postgres if
+ * that user cannot enter the current directory.
+ */
 export function folderOf(call: Call): string {
   const folder = resolve(call.flag('dir'));
   const user = postgresUser();
@@ -198,14 +201,14 @@ export function folderOf(call: Call): string {
   return join(user.home, call.flag('dir'));
 }
 
-/** Atomic: an interrupted start leaves no partial lab. */
+/** Creates the lab's directory atomically, so that an interrupted start leaves no partial lab. */
 async function makeFolder(plan: Plan, user: User | null, config: UserConfig, digest: string) {
   const parent = dirname(plan.folder);
   mkdirSync(parent, { recursive: true });
   if (user !== null && !canEnter(user, parent)) {
     throw labError(`the user postgres cannot enter ${parent}: choose another --dir`);
   }
-  // Only its owner can enter it, and no directory had this name before.
+  // mkdtemp guarantees a new directory that only its owner can enter.
   const unfinished = mkdtempSync(`${plan.folder}.new-`);
   try {
     writeFiles(plan, unfinished, (text, node) => config.mergeOver(text, node));
@@ -218,7 +221,10 @@ async function makeFolder(plan: Plan, user: User | null, config: UserConfig, dig
   }
 }
 
-/** The first port of each range. With `seed`, a lab is unlikely to take a stopped lab's range. */
+/**
+ * Returns the first port of each range. `seed` rotates the order, so that a new lab is unlikely to
+ * take a stopped lab's range.
+ */
 function rangesOf({ first, count }: typeof USUAL, seed?: string): number[] {
   const start = seed === undefined ? 0 : createHash('sha256').update(seed).digest().readUInt32BE();
   return Array.from({ length: count }, (_, i) => first + ((start + i) % count) * PORTS_STEP);

@@ -12,7 +12,7 @@ import { describeNode, leaderOf, whyNotLeader } from './nodes.ts';
 import { startIfDown } from './programs.ts';
 import { freeQuota, isQuotaFilled } from './quota.ts';
 
-/** Exists from when a node starts without data until its database is complete. */
+/** A marker file that exists from a node's start without data until its database is complete. */
 const markerOf = ({ folder }: Lab, node: string): string => join(folder, `${node}.unfinished`);
 
 const hasData = (lab: Lab, node: string): boolean => existsSync(dataDirOf(lab, node));
@@ -21,7 +21,7 @@ const hasData = (lab: Lab, node: string): boolean => existsSync(dataDirOf(lab, n
 function setAsideUnfinished(lab: Lab, print: Print): void {
   const unfinished = lab.nodes.filter((node) => existsSync(markerOf(lab, node)));
   if (unfinished.length === 0) return;
-  // Otherwise etcd would still say that the cluster has been initialized.
+  // If no node keeps its data, etcd's goes too, or it would say that the cluster is initialized.
   const isAll = lab.nodes.every((node) => unfinished.includes(node) || !hasData(lab, node));
   const dirs = [
     ...unfinished.map((node) => [node, dataDirOf(lab, node)] as const),
@@ -56,7 +56,7 @@ export async function startAll(lab: Lab, print: Print): Promise<void> {
   if (isNew) {
     await startNodes(lab, ['pg1']);
     print('Started pg1, which creates the database\n');
-    // The others would look for a leader every ten seconds only.
+    // Start the other nodes only after this: without a leader, they retry only every ten seconds.
     await untilNodes(lab, print, 'pg1 to become the leader', () => whyNotLeader(lab, 'pg1'));
     finish('pg1');
   }
@@ -87,7 +87,7 @@ export async function beginRecord(lab: Lab, print: Print): Promise<void> {
   }
   const haproxy = lab.processes.has(HAPROXY) ? haproxyLoginOf(lab) : null;
   if (haproxy !== null) {
-    // HAProxy uses all nodes in turn until it has checked them.
+    // Until its first health checks, HAProxy sends connections to all nodes round-robin.
     await until(lab, print, 'HAProxy to find the primary', async () => {
       for (const _ of nodes) {
         const rows = await queryOnce(haproxy, 'select where pg_is_in_recovery()');

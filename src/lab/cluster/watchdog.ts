@@ -19,7 +19,7 @@ const READ_BYTES = 65_536;
 interface Device {
   readonly file: number;
   timeoutMs: number;
-  /** Infinity while it is disarmed. */
+  /** When the watchdog fires. Infinity while it is disarmed. */
   expiresMs: number;
 }
 
@@ -33,7 +33,7 @@ export class Watchdogs {
     this.#onExpiry = onExpiry;
   }
 
-  /** Call it before Patroni starts. Safety: it throws if Patroni would open a real device. */
+  /** Creates the node's watchdog before Patroni starts. Safety: throws for a real device. */
   async attach(lab: Directory, node: string, user: User | null): Promise<void> {
     const { mode, driver, device = '/dev/watchdog' } = configOf(lab, node).watchdog ?? {};
     if (watchdogModeOf(mode) === 'off') return;
@@ -59,7 +59,7 @@ export class Watchdogs {
     return Number.isFinite(device?.expiresMs);
   }
 
-  /** A machine that has lost power has no running watchdog. */
+  /** Disarms the node's watchdog, as a loss of power would. */
   disarm(node: string): void {
     const device = this.#devices.get(node);
     if (device === undefined) return;
@@ -73,7 +73,7 @@ export class Watchdogs {
     this.#devices.clear();
   }
 
-  /** It reads first, so that a pause of this process resets no node. */
+  /** Fires expired watchdogs. Reads keepalives first, so that a pause of the lab resets no node. */
   #poll(): void {
     for (const [node, device] of this.#devices) {
       this.#read(device);

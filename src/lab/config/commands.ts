@@ -34,7 +34,7 @@ export const withoutSecrets = (text: string): string =>
     .replace(/(:\/\/[^\s:/@]*:)[^\s@]+@/g, '$1***@')
     .replace(/((?:pass|secret|token|key)[\w-]*=)('[^']*'|"[^"]*"|\S+)/gi, '$1***');
 
-/** For the terminal only, since a command can hold a secret in any form. Empty if there is none. */
+/** Lists the user's commands, or returns ''. For the terminal only: masking may miss a secret. */
 export function describeCommands(
   { settings, overrides, nodeOverrides = {} }: Omit<LabOptions, 'dir'>,
   heading = COMMANDS_WARNING,

@@ -3,7 +3,7 @@
 import { isDeepStrictEqual } from 'node:util';
 
 export interface ConfigChange {
-  /** Keys with dots between them. Values are not reported, because they may be secrets. */
+  /** The setting's dotted path. Values are not reported, because they may be secrets. */
   readonly path: string;
   readonly kind: 'replaced' | 'left out' | 'default' | 'added' | 'ignored';
   readonly reason: string;
@@ -11,7 +11,7 @@ export interface ConfigChange {
 
 type Difference = Omit<ConfigChange, 'reason'>;
 
-/** Without the space after its colon, `password:secret` is read as a key. */
+/** Masks a value inside a key: YAML reads `password:secret`, without a space, as one key. */
 export const shownKey = (key: string): string => key.replace(/([:= ]).+/s, '$1***');
 
 const entriesOf = (value: unknown) =>
@@ -32,8 +32,8 @@ export function differencesOf(given: unknown, running: unknown, at: string[] = [
 }
 
 /**
- * The differences that no change names. A change names its own path and the list that it is an item
- * of. It names the keys of a section only if the whole section was replaced or left out.
+ * Returns the differences that `changes` do not cover. A change covers its own path and the list
+ * that contains it. It covers a section's keys only if the section was replaced or left out.
  */
 export function unnamedDifferences(
   given: unknown,

@@ -80,11 +80,11 @@ export function readDirectory(folder: string): Directory {
 
 export const fileOf = ({ folder }: Directory, name: string): string => join(folder, `${name}.yml`);
 
-/** Parsed files by their text. Polling reads them several times a second. */
+/** A cache of parsed files, keyed by their text. Polling reads them several times a second. */
 const parsed = new Map<string, unknown>();
 const PARSED_MAX = 200;
 
-/** Safety: the parser's own errors and warnings quote the file, which holds passwords. */
+/** Safety: hides the parser's own errors and warnings, which could quote a password in the file. */
 export function parseYaml(name: string, text: string, options: object): unknown {
   try {
     return yaml().parse(text, { ...options, logLevel: 'error' });
@@ -111,7 +111,7 @@ function read<Config>(lab: Directory, name: string, required: readonly string[])
   }
 }
 
-/** `path` has dots between its keys. */
+/** Returns the value at a dotted path, such as `postgresql.data_dir`. */
 export function valueAt(settings: unknown, path: string): unknown {
   return path.split('.').reduce((value, key) => Object(value)[key], settings);
 }
@@ -158,14 +158,14 @@ export function loginOf(lab: Directory, node: string): Login {
   return { host, port: Number(port), user: username, password: String(password) };
 }
 
-/** The program's output, and then Patroni's own file if it has `log.dir`. */
+/** Returns a program's log files: its captured output, and patroni.log if `log.dir` is set. */
 export function logsOf(lab: Directory, name: string): string[] {
   const dir = lab.nodes.includes(name) ? configOf(lab, name).log?.dir : undefined;
   const own = dir ? [resolve(lab.folder, dir, 'patroni.log')] : [];
   return [join(lab.folder, `${name}.log`), ...own];
 }
 
-/** Patroni's copy of what it has applied, from the first node that has one. It needs no etcd. */
+/** Reads the applied dynamic configuration from the first node that has it on disk, not etcd. */
 export function appliedConfigOf(lab: Directory, ...nodes: readonly string[]): Applied {
   for (const node of nodes) {
     const file = join(dataDirOf(lab, node), 'patroni.dynamic.json');

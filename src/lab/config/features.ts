@@ -1,8 +1,8 @@
 /** How Patroni reads its switches, and the versions that introduced its newer settings. */
 
 /**
- * From Patroni's release notes. An older version stores these and reports them through its REST
- * API like any other, so reading them back does not show that it ignores them.
+ * The Patroni version that introduced each setting, from the release notes. An older version
+ * ignores the setting but still reports it through its REST API, so only the version can tell.
  */
 export const INTRODUCED = {
   'bootstrap.dcs.failsafe_mode': '3.0.0',
@@ -25,7 +25,7 @@ export const isOlder = (version: string, than: string): boolean =>
 export const needsOlderEtcd = (version: string): boolean =>
   isOlder(version, version.startsWith('4.1.') ? '4.1.1' : '4.0.10');
 
-/** `quorum` is a value of synchronous_mode. */
+/** Whether a setting is enabled. `quorum`, a value of synchronous_mode, counts as enabled. */
 export const isOn = (value: unknown): boolean => /^(true|on|yes|1|quorum)$/i.test(String(value));
 
 /** A Patroni that does not know `quorum` takes it for "off". */

@@ -10,7 +10,7 @@ const SCOPE = 'lab';
 /** In seconds. Patroni allows no shorter `ttl`. */
 const TTL = 20;
 const LOOP_WAIT = 5;
-/** Between a peer, PostgreSQL or REST port and the other side of its proxy. */
+/** The offset from a peer, PostgreSQL or REST port to the second port that its proxy needs. */
 export const PROXY_PORT_OFFSET = 40;
 
 /** The section of Patroni's configuration; `etcd` uses the v2 API. */
@@ -28,7 +28,7 @@ export interface Plan {
   /** Where PostgreSQL's programs are. */
   readonly binDir: string;
   readonly password: string;
-  /** What reads the members' files. The default is `etcd-node`. */
+  /** The etcd implementation that the members' files are for. The default is `etcd-node`. */
   readonly server?: keyof typeof MEMBER_SERVERS;
 }
 
@@ -50,13 +50,13 @@ export function portsOf(plan: Pick<Plan, 'nodes' | 'members' | 'firstPort'>): nu
 
 const numbers = (count: number): number[] => Array.from({ length: count }, (_, i) => i + 1);
 
-/** `edit` gets the text of each node's file. */
+/** Writes the lab's files to the directory `into`. `edit` can change each node's file. */
 export function writeFiles(
   plan: Plan,
   into: string,
   edit: (text: string, node: string) => string = (text) => text,
 ): void {
-  // They hold passwords.
+  // The files are private, because they contain passwords.
   const write = (name: string, text: string): void =>
     writeFileSync(join(into, name), text, { mode: 0o600 });
   for (const n of numbers(plan.members)) write(`etcd${n}.yml`, memberFile(plan, `etcd${n}`, n));

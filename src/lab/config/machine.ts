@@ -5,7 +5,10 @@ import { readdir } from 'node:fs/promises';
 import { totalmem } from 'node:os';
 import { join, parse } from 'node:path';
 
-/** A null list could not be read. Its settings are kept, and PostgreSQL reports what it lacks. */
+/**
+ * What this machine offers PostgreSQL. A list is null if it could not be read: the related settings
+ * are then kept, and PostgreSQL reports what it lacks.
+ */
 export interface Machine {
   readonly libraries: readonly string[] | null;
   readonly locales: readonly string[] | null;
@@ -13,7 +16,7 @@ export interface Machine {
   readonly buffersBytesMax: number;
 }
 
-/** Without `value`, the whole setting is left out. */
+/** Why a setting cannot work here. `value` replaces it; without one, the setting is left out. */
 interface Misfit {
   readonly reason: string;
   readonly value?: string;
@@ -49,7 +52,7 @@ export async function inspectMachine(binDir: string, version: string, bytesMax =
   };
 }
 
-/** `name` is a parameter of PostgreSQL or an option of initdb. */
+/** Returns why a PostgreSQL parameter or initdb option cannot work here, if it cannot. */
 export function misfitOf(machine: Machine, name: string, value: unknown): Misfit | undefined {
   const text = String(value ?? '');
   if (/_preload_libraries$/i.test(name)) return missingLibraries(machine, text);

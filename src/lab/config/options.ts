@@ -17,15 +17,15 @@ export interface LabOptions {
   readonly sync?: boolean;
   /** The path of a patroni.yml to merge over the lab's. */
   readonly config?: string;
-  /** The content of such a file, instead of `config`. */
+  /** The parsed content of a patroni.yml, as an alternative to `config`. */
   readonly settings?: Settings;
-  /** Like the content of `config`, and merged over it. */
+  /** Settings in the form of a patroni.yml, merged over `config`. */
   readonly overrides?: Settings;
-  /** The same for single nodes, by name. */
+  /** Overrides for single nodes, keyed by node name. */
   readonly nodeOverrides?: Readonly<Record<string, Settings>>;
-  /** Keep the callbacks and other commands in these three. */
+  /** Keep the callbacks and other commands in the configuration and its overrides. */
   readonly allowCommands?: boolean;
-  /** The program. `patronictl` must be in the same directory. */
+  /** The Patroni executable. `patronictl` must be in the same directory. */
   readonly patroni?: string;
   /** An etcd program for the members of a new lab. The default is this program. */
   readonly etcd?: string;
@@ -82,7 +82,7 @@ export function optionsOf(call: Call, flags = LAB_FLAGS): Omit<LabOptions, 'dir'
   return Object.fromEntries(entries);
 }
 
-/** The names that a new lab with these options has. */
+/** Returns the names of the nodes, members and sites of a new lab with these options. */
 export function namesOf({
   nodes = 3,
   members = 3,

@@ -6,7 +6,7 @@
 export type Topic = 'durability' | 'primaries' | 'availability' | 'leader' | 'rejoin';
 
 type Change = readonly [kind: 'replaced' | 'left out', reason: string];
-/** `enter` keeps a section, and decides on each of its keys. */
+/** What the lab does with a key. `enter` keeps a section, and decides on each of its keys. */
 export type Fate = 'keep' | 'enter' | Change;
 
 /**
@@ -135,7 +135,7 @@ export const KNOWN_PATHS = TABLE.flatMap(([section, keys]) =>
   .filter((path) => /^[\w/]+$/.test(path))
   .map((path) => path.replaceAll('/', '.'));
 
-/** Gives one spelling to the sections that have the same keys. It takes dots or slashes. */
+/** Normalizes a path with dots or slashes, so that sections with the same keys share one name. */
 export const canonical = (path: string): string =>
   path
     .replace(/^bootstrap([./])dcs\1(?=postgresql\b)/, '')
@@ -147,7 +147,7 @@ export const keysOf = (path: string): string[] => path.split(/(?<!\.parameters\.
 
 export function rowOf(path: readonly string[]) {
   const text = canonical(path.join('/'));
-  // PostgreSQL ignores the case of a parameter's name, but Patroni not that of a dynamic setting.
+  // PostgreSQL's parameter names ignore case, but Patroni's dynamic settings do not.
   const matches = ([section, keys]: Row): boolean =>
     new RegExp(`^${section}(${keys.replaceAll(' ', '|')})$`, section === DCS ? '' : 'i').test(text);
   const [, , onLoopback = UNSAFE, own = 'keep', topics = []] = TABLE.find(matches) ?? [];
@@ -162,7 +162,7 @@ export function fateOf(path: readonly string[], value: unknown, allowCommands = 
   // Patroni takes any other word for "off".
   const isState = /^(true|false|on|off|yes|no|1|0|quorum|null)$/i.test(String(value));
   if (SWITCHES.split(' ').some((key) => text === DCS + key) && !isState) return UNSAFE;
-  // Patroni passes a name on to postgresql.conf or a command line as it is.
+  // Refuse unusual names: Patroni copies them unescaped into postgresql.conf or a command line.
   if (!/^[\w.-]+$/.test(path.at(-1) ?? '') || path[0]?.includes('.')) return UNSAFE;
   const { onLoopback } = rowOf(path);
   return onLoopback === PROGRAM && allowCommands ? 'keep' : onLoopback;

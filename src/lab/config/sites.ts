@@ -12,10 +12,10 @@ export interface Names {
 }
 
 const USAGE = 'expected a number, or a layout such as east=pg1,etcd1,etcd2/west=pg2,pg3,etcd3';
-/** These words have another meaning in an action. */
+/** Words that cannot name a site, because they have another meaning in an action. */
 const RESERVED = /^(leader|replica|sync|all|for)$/;
 
-/** A number deals the nodes and the members out to dc1, dc2 and so on. */
+/** Parses `--sites`. A number assigns nodes and members round-robin to dc1, dc2 and so on. */
 export function parseSites(text: string | undefined, { nodes, members }: Names): Sites {
   const refuse = (why: string) => labError(`--sites: ${why}`);
   const sites = new Map<string, string[]>();

@@ -14,14 +14,14 @@ import type { LabOptions, Settings } from './options.ts';
 import { COMMAND, type Fate, fateOf, keysOf, UNKNOWN } from './settings-table.ts';
 
 const FILE_BYTES_MAX = 1024 * 1024;
-/** As Patroni reads it: `on` and `off` are booleans. */
+/** Parses YAML as Patroni does, so that `on` and `off` are booleans. */
 export const YAML = { version: '1.1', merge: true, uniqueKeys: false, logLevel: 'error' } as const;
 
-/** Patroni's defaults where the lab's file differs. A production file without them has these. */
+/** Patroni's defaults where the lab's file differs. They apply if the user's file omits the key. */
 const DEFAULTS = { ttl: 30, loop_wait: 10, retry_timeout: 10, 'postgresql.use_pg_rewind': false };
 const BY_DEFAULT = "not in your file, so Patroni's default applies";
 
-/** The lab's file sets these, and not to Patroni's defaults. */
+/** The lab's own settings that differ from Patroni's defaults, each with the text to report. */
 const ADDED = {
   'bootstrap.dcs.ttl': 'shorter than the default of Patroni',
   'bootstrap.dcs.loop_wait': 'shorter than the default of Patroni',
@@ -50,19 +50,19 @@ export function patched(settings: Settings, patch: Settings): Settings {
   return Object.fromEntries(result);
 }
 
-/** `path` has dots between its keys. */
+/** Returns a copy of `settings` with `value` merged in at a dotted path. */
 export const withValue = (settings: Settings, path: string, value: unknown): Settings =>
   patched(settings, nested(path.split('.'), value));
 
 type FateOf = (path: readonly string[], value: unknown) => Fate;
 
-/** Takes from settings what a lab does not run, and keeps the list of the differences. */
+/** Removes the settings that a lab does not run, and records each change. */
 export class Filter {
   readonly #fateOf: FateOf;
   readonly #machine: Machine | undefined;
   readonly #changes = new Map<string, ConfigChange>();
 
-  /** With `machine`, it also leaves out what PostgreSQL could not start with. */
+  /** With `machine`, also removes settings that would keep PostgreSQL from starting there. */
   constructor(decide: FateOf, machine?: Machine) {
     this.#fateOf = decide;
     this.#machine = machine;
@@ -175,7 +175,7 @@ export class UserConfig {
     return this.#layers.length + this.#nodeLayers.size === 0;
   }
 
-  /** Equal for two configurations that give the same lab. */
+  /** A string that is equal for two configurations that produce the same lab. */
   get identity(): string {
     return JSON.stringify([this.#layers, [...this.#nodeLayers]], (key, value) =>
       key === 'watchdog' && watchdogModeOf(value?.mode) === 'off' ? undefined : value,
@@ -186,7 +186,10 @@ export class UserConfig {
     return this.#filter.changes;
   }
 
-  /** Keeps the comments of the lab's file. `changes` is complete once each node is merged. */
+  /**
+   * Merges the user's settings over a node's file, keeping its comments. `changes` is complete once
+   * every node is merged.
+   */
   mergeOver(text: string, node: string): string {
     const document = yaml().parseDocument(text, YAML);
     const merge = (settings: Settings, path: readonly string[]): void => {
@@ -224,13 +227,13 @@ export class UserConfig {
   }
 }
 
-/** Refuses a typo in settings that were written for the lab, which would test something else. */
+/** Throws on an unknown key in `overrides`, since a typo would silently test another setup. */
 export function checkOverrides(overrides: Settings): void {
   const mistake = new UserConfig({ overrides }).changes.find(({ reason }) => reason === UNKNOWN);
   if (mistake !== undefined) throw labError(`${mistake.path}: ${UNKNOWN}`);
 }
 
-/** Refuses a `key=value` for the dynamic configuration that a merge would not keep. */
+/** Throws if the lab would drop or replace this `key=value` of the dynamic configuration. */
 export function checkSetting(setting: string, allowCommands = false): void {
   const at = setting.indexOf('=');
   const path = keysOf(`bootstrap.dcs.${setting.slice(0, at)}`);

@@ -48,16 +48,16 @@ interface Entry {
   /** The default of `[node]`. */
   readonly byDefault?: 'leader' | 'replica' | 'all';
   readonly takesAll?: boolean;
-  /** Each has either `act` or `inject`. Roles in the arguments are resolved to nodes first. */
+  /** An entry has either `act` or `inject`. Roles in the arguments are resolved to nodes first. */
   readonly act?: (context: Context, ...args: string[]) => Promise<void>;
   readonly inject?: (context: Context, ...args: string[]) => Promise<Injected> | Injected;
-  /** It cannot be undone. */
+  /** Whether the fault is irreversible. */
   readonly isFinal?: boolean;
 }
 
 interface Action extends Entry {
   readonly name: string;
-  /** Whether it accepts `for <time>`. */
+  /** Whether the action is a reversible fault, which accepts `for <time>`. */
   readonly isFault: boolean;
 }
 
@@ -205,7 +205,7 @@ const ENTRIES: readonly Entry[] = [
 
 export const ACTIONS: readonly Action[] = ENTRIES.map((entry) => ({
   ...entry,
-  // Results keep the entry's name, and the help shows the taught one.
+  // Results use the entry's own name, and the help shows its preferred synonym.
   name: nameOf(entry),
   use: entry.use.replace(/\S+/, taughtNameOf),
   isFault: entry.inject !== undefined && !entry.isFinal,
@@ -226,7 +226,7 @@ function heal({ lab, faults, print }: Context): Promise<void> {
     if (faults.canHeal || lab.members.some(isDown) || isQuotaFilled(lab)) {
       await startIfDown(lab, lab.members);
       await waitingFor(print, () => 'the faults to be undone', faults.undoAll());
-      // Filling it may have failed halfway.
+      // A `fill-quota` that failed halfway leaves data but no active fault to undo.
       if (isQuotaFilled(lab)) await freeQuota(lab);
       lab.timeline.action('all faults are healed');
     } else print('No fault is active.\n');
@@ -301,7 +301,7 @@ export function parseStep(line: string, { nodes, members, sites }: Names): Step 
   return { ...step, forMs: durationOf(words[at + 1], FOR_MS_MAX, '24h after "for", such as 30s') };
 }
 
-/** Resolves when the action is done or the fault is in effect, and `ended` when that is over. */
+/** Resolves when the action is done or the fault is in effect. `ended` awaits a timed fault. */
 export async function perform(
   { lab, faults, print }: Omit<Context, 'isTimed'>,
   { action: name, args: given, forMs }: Step,
@@ -315,7 +315,7 @@ export async function perform(
   await act?.(context, ...args);
   const span = inject && (await faults.inject(name, () => inject(context, ...args)));
   const ended = span && forMs !== undefined ? faults.undoAfter(span, forMs) : Promise.resolve();
-  // The caller may await it much later.
+  // Prevents an unhandled rejection, since the caller may await `ended` much later.
   ended.catch(() => undefined);
   return { ended };
 }

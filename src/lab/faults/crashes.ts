@@ -29,7 +29,7 @@ async function whileLagging<T>(
   names: readonly string[],
   strike: () => Promise<T>,
 ): Promise<T> {
-  // Safety: a primary that is only slow to respond must not be spared the lag.
+  // Safety: wait for slow nodes, or a slow primary would be missed and crash without any lag.
   const whoIsSlow = (): string | null => {
     const slow = lab.probes.nodesThatAre('unresponsive').filter((node) => names.includes(node));
     return slow.find((node) => lab.processes.frozenOf(node).length === 0) ?? null;
@@ -47,7 +47,7 @@ async function whileLagging<T>(
   const fromId = lab.probes.nextId;
   lab.timeline.action(`the replication of ${primary} is held before the failure`);
   await Promise.all([checkStreams(lab, rule), sleep(lab, LAG_MS)]);
-  // Safety: on a slow machine, time alone does not show that a commit has met the lag.
+  // Safety: wait for a commit during the lag. On a slow machine, sleeping does not ensure one.
   const obstacle = async (): Promise<string | null> => {
     const last = lab.timeline.record.writes.findLast(
       ({ node, outcome }) => node === primary && outcome === 'acknowledged',
@@ -62,8 +62,8 @@ async function whileLagging<T>(
 }
 
 /**
- * Patroni exits if etcd does not respond at its start, and `heal` may only just have restarted the
- * members. Another fault can keep them from serving, so the nodes start after a time in any case.
+ * Starts the nodes once etcd is ready: Patroni exits at startup if it is not, and `heal` may have
+ * just restarted it. The wait has a timeout, because another fault can keep etcd from serving.
  */
 async function reboot(lab: Lab, nodes: readonly string[]): Promise<void> {
   const running = hasQuorum(lab) ? lab.members.filter((name) => lab.processes.isActive(name)) : [];
@@ -73,7 +73,7 @@ async function reboot(lab: Lab, nodes: readonly string[]): Promise<void> {
   await startIfDown(lab, nodes);
 }
 
-/** A machine without power closes no connection, so its peers notice only by their timeouts. */
+/** Simulates a power cut. No connection is closed, so peers notice only by their timeouts. */
 async function powerOff(context: Context, names: readonly string[], text: string) {
   const { lab, print } = context;
   const isUp = (name: string): boolean => lab.processes.has(name);
@@ -115,7 +115,7 @@ export const loseSite = (context: Context, site: string): Promise<Injected> =>
 export const crashPostgres = (context: Context, node: string): Promise<Injected> =>
   whileLagging(context, [node], () => killPostgres(context, node));
 
-/** The WAL that lags stays held, as if the frozen WAL sender had not read it yet. */
+/** Freezes PostgreSQL. Lagging WAL stays held, as if the frozen WAL sender had not read it yet. */
 export const hangPostgres = (context: Context, node: string): Promise<Injected> =>
   whileLagging(context, [node], async () => {
     checkProxied(context.lab);
@@ -133,12 +133,12 @@ export const hangPostgres = (context: Context, node: string): Promise<Injected> 
   });
 
 /**
- * The machine is back after `heal`, or when the others have had time for a failover and it can
- * reach etcd. Otherwise its Patroni would exit, because the lab sets `use_proxies`.
+ * Resets the node's machine. It reboots on `heal`, or after the time for a failover once it can
+ * reach etcd. Without etcd its Patroni would exit, because the lab sets `use_proxies`.
  */
 export async function resetByWatchdog(lab: Lab, faults: Faults, node: string): Promise<void> {
   const rebootMs = failoverMsOf(lab);
-  // A reset does not wait for another fault's turn, and no WAL leaves the node during it.
+  // The reset bypasses the queue of faults. Isolate the node first, so that no more WAL leaves it.
   const silence = lab.links.peers.isolate(node);
   const targets = machineOf(lab, node);
   const stops = targets.map((name) => stopProgram(lab, name, 'SIGKILL'));
@@ -152,7 +152,7 @@ export async function resetByWatchdog(lab: Lab, faults: Faults, node: string): P
   const injecting = faults.inject(WATCHDOG_RESET, () => killed.then(() => injected));
   const [span] = await Promise.all([injecting, killed]);
   await sleep(lab, rebootMs);
-  // A machine with an etcd member must not wait for that member.
+  // A machine that hosts an etcd member does not wait for etcd, since that member is down too.
   const host = targets.length > 1 ? undefined : lab.links.firstHostOf(node);
   const obstacle = () =>
     host !== undefined && faults.active.includes(span) ? whyNotReadyAt(lab, host) : null;

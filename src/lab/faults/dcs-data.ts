@@ -1,4 +1,4 @@
-/** Backs up the lab's etcd, and replaces its data with that backup or with nothing. */
+/** Backs up the lab's etcd, and restores that backup or wipes etcd's data. */
 
 import { randomBytes } from 'node:crypto';
 import {
@@ -47,7 +47,7 @@ export async function backUp({ lab, print }: Context): Promise<void> {
   lab.timeline.action(`saved a snapshot of etcd to ${file}`);
 }
 
-/** Null if the member's file points to a directory that the lab did not create. */
+/** Returns the member's data directory, or null if the lab did not create that directory. */
 export function ownDataDirOf(lab: Directory, member: string): string | null {
   const { 'data-dir': dataDir = '', 'wal-dir': walDir } = memberConfigOf(lab, member);
   const own = join(lab.folder, member);
@@ -133,7 +133,7 @@ async function replaceData(
   };
 }
 
-/** A new token gives the cluster another ID, at which Patroni forgets the Raft term it has seen. */
+/** A new token changes the cluster ID, which makes Patroni forget the last Raft term it saw. */
 function setToken(lab: Lab, member: string, token: string): void {
   const document = yaml().parseDocument(readFileSync(fileOf(lab, member), 'utf8'));
   document.set('initial-cluster-token', token);

@@ -92,7 +92,7 @@ export async function fillQuotaFault({ lab, print }: Context): Promise<Injected>
   };
 }
 
-/** With `node`, that node is on the member's side of the partition. */
+/** Cuts a member off from its peers. If `node` is given, that node can reach only this member. */
 export function cutMember({ lab, print }: Context, member: string, node?: string): Injected {
   if (lab.members.length === 1) throw labError(`${member} has no peers`);
   if (!lab.processes.has(member)) throw labError(`${member} is not running`);

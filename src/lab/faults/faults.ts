@@ -1,9 +1,9 @@
-/** The active faults of a lab. They add up, and each lasts until `heal` or for its set time. */
+/** The active faults of a lab. They can overlap, and each lasts until `heal` or for a set time. */
 
 import { type Lab, type Print, sleep } from '../cluster/lab.ts';
 import type { FaultSpan } from '../observe/record.ts';
 
-/** The `action` of the one fault that no step injects. */
+/** The `action` name of a watchdog reset, the only fault that no step injects. */
 export const WATCHDOG_RESET = 'watchdog';
 
 /** A fault that has been injected. */
@@ -12,19 +12,19 @@ export interface Injected {
   readonly targets: readonly string[];
   /** Throws unless the fault has taken effect. */
   readonly check?: () => Promise<void>;
-  /** Absent if the fault is over at once. */
+  /** Undoes the fault. Absent if the fault is instantaneous. */
   readonly undo?: () => Promise<void> | void;
-  /** Whether another action has undone it. */
+  /** Whether another action has already undone the fault. */
   readonly isOver?: () => boolean;
   readonly survivesHeal?: boolean;
 }
 
-/** What an action gets. */
+/** The context that is passed to every action. */
 export interface Context {
   readonly lab: Lab;
   readonly faults: Faults;
   readonly print: Print;
-  /** Whether the fault has a set time. */
+  /** Whether the fault was given a duration with `for <time>`. */
   readonly isTimed: boolean;
 }
 
@@ -43,7 +43,7 @@ export class Faults {
     return [...this.#active.keys()];
   }
 
-  /** Commands come from several terminals and from timers, but one at a time changes the faults. */
+  /** Serializes changes to the faults, which can come from several terminals and from timers. */
   inTurn<T>(work: () => Promise<T>): Promise<T> {
     const result = this.#queue.then(async () => {
       this.#lab.end.signal.throwIfAborted();
@@ -81,13 +81,13 @@ export class Faults {
     });
   }
 
-  /** `ms` counts from now, because injecting the fault may have taken longer than that. */
+  /** Undoes a fault `ms` from now, not from its start, since injecting it may take over `ms`. */
   async undoAfter(span: FaultSpan, ms: number): Promise<void> {
     await sleep(this.#lab, ms);
     await this.inTurn(() => this.#undo(span));
   }
 
-  /** Call it within `inTurn`. It undoes the newest first, and the quota last, which needs etcd. */
+  /** Undoes the faults, newest first, but the quota last as it needs etcd. Call it in `inTurn`. */
   async undoAll(): Promise<void> {
     const spans = this.active.filter((span) => !this.#active.get(span)?.survivesHeal).reverse();
     const isQuota = ({ action }: FaultSpan): number => Number(action === 'fill-quota');

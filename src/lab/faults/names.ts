@@ -1,6 +1,6 @@
 /** The faults that have several names, each of which works as an action, scenario and failure. */
 
-/** The first name in each row is the one that the manual and the help teach. */
+/** The first name in each row is the preferred one, which the manual and the help use. */
 const SYNONYMS = [
   ['patroni-hang', 'freeze-patroni', 'frozen-patroni'],
   ['postgres-hang', 'hang-postgres'],
@@ -12,7 +12,7 @@ const SYNONYMS = [
   ['site-cut', 'cut-site'],
 ];
 
-/** All names of a fault, the taught one first. A suffix such as `-sync` or a site's name is kept. */
+/** Returns all names of a fault, the preferred first. Keeps a suffix such as `-sync` or a site. */
 export function synonymsOf(name: string): string[] {
   for (const row of SYNONYMS) {
     const used = row.find((one) => `${name}-`.startsWith(`${one}-`));

@@ -65,7 +65,7 @@ export async function killPatroni({ lab }: Context, node: string): Promise<Injec
   };
 }
 
-/** Patroni restarts it. With a set time it is killed again whenever it starts. */
+/** Kills PostgreSQL, which Patroni restarts. A timed fault kills it again whenever it starts. */
 export async function killPostgres(context: Context, node: string): Promise<Injected> {
   const { lab, isTimed } = context;
   const pids = await runningPostgres(lab, node);
@@ -87,7 +87,7 @@ export async function killPostgres(context: Context, node: string): Promise<Inje
     }
   };
   const killing = killAgain();
-  // `undo` reports its error.
+  // Prevents an unhandled rejection. `undo` returns this promise, and so reports the error.
   killing.catch(() => undefined);
   return {
     ...injected,

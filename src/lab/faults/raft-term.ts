@@ -1,4 +1,4 @@
-/** Gives the lab's etcd the Raft term of a cluster that has been in use, which a reset then lowers. */
+/** Raises the Raft term of the lab's etcd, so that a later wipe or restore lowers it. */
 
 import { type Lab, type Print, sleep, until } from '../cluster/lab.ts';
 import { endpoints, openClient } from '../cluster/members.ts';
@@ -6,7 +6,7 @@ import { timingOf } from '../cluster/nodes.ts';
 import { startIfDown, stopProgram } from '../cluster/programs.ts';
 import { endpointOf } from '../config/directory.ts';
 
-/** A new cluster has term 2, or 3 after a split vote. */
+/** A term above that of a new cluster, which is 2, or 3 after a split vote. */
 const USED_TERM = 4;
 
 export async function termOnceServing(lab: Lab, print: Print): Promise<number> {
@@ -24,7 +24,7 @@ export async function termOnceServing(lab: Lab, print: Print): Promise<number> {
   return term;
 }
 
-/** Returns the term, once each Patroni has had a cycle in which to see it. */
+/** Forces elections up to `USED_TERM`. Returns the term once Patroni has had time to see it. */
 export async function raiseTerm(lab: Lab, print: Print): Promise<number> {
   await startIfDown(lab, lab.members);
   for (let term = await termOnceServing(lab, print); term < USED_TERM; term++) {
@@ -37,7 +37,7 @@ export async function raiseTerm(lab: Lab, print: Print): Promise<number> {
   return term;
 }
 
-/** A leader that stops hands over first, and a sole member elects itself when it starts. */
+/** Restarts the leader, which transfers leadership as it stops. A sole member re-elects itself. */
 async function causeElection(lab: Lab): Promise<void> {
   await using client = openClient(lab);
   const call = { signal: lab.end.signal };

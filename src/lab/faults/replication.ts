@@ -1,4 +1,4 @@
-/** Makes replication lag, and writes the load that turns a lag in time into one in bytes. */
+/** Faults that make replication lag, and a write load, so that the lag also grows in bytes. */
 
 import { type Lab, until } from '../cluster/lab.ts';
 import type { Rule } from '../cluster/peer-proxy.ts';
@@ -47,7 +47,7 @@ export async function checkStreams(lab: Lab, rule: Rule): Promise<number> {
   return count;
 }
 
-/** Applies to the WAL that the node sends or receives. */
+/** Holds, delays or throttles the WAL that the node sends or receives. */
 export function slowReplication(
   { lab }: Context,
   node: string,
@@ -83,7 +83,7 @@ export function load({ lab, print }: Context, rate: number, bytes: number): Inje
   let committed = 0;
   let problem: string | null = 'no commit has returned';
   const write = async (writer: (typeof writers)[number]): Promise<void> => {
-    // After a slow commit it catches up by at most one second.
+    // After a slow commit, the writer catches up on at most one second's writes.
     writer.due = Math.min(writer.due + (rate * LOAD_EVERY_MS) / 1000, rate);
     const count = Math.floor(writer.due);
     if (writer.isBusy || count === 0 || lab.probes.roleOf(writer.node) !== 'primary') return;

@@ -16,11 +16,11 @@ interface Writer {
   readonly kind: ClientKind;
   /** Null if HAProxy or the client chooses the node. */
   readonly node: string | null;
-  /** Fills in the outcome, and the node that it reached. */
+  /** Sends a write, and fills in its outcome and the node that it reached. */
   readonly send: (write: Write) => Promise<unknown>;
   readonly stop: () => void;
   isBusy: boolean;
-  /** A tick came during the write, so the next one follows at once and leaves no false gap. */
+  /** Whether a tick came during a write. The next then starts at once, to avoid a false outage. */
   isDue: boolean;
 }
 
@@ -104,7 +104,7 @@ export class Clients {
         if (write.node === 'haproxy' && reached !== undefined) write.node = reached[0];
         const cancel = (): void => {
           const text = `select pg_cancel_backend(${backend?.pid})`;
-          // If the server is down, the write fails too.
+          // A failed cancel can be ignored: if the server is down, the write fails too.
           cancelled = canceller.query(text).catch(() => null);
         };
         if (cancels) timer = setTimeout(cancel, CANCEL_AFTER_MS);

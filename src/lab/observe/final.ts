@@ -26,7 +26,7 @@ function behind({ probes }: Lab, nodes: readonly string[], primary: string, from
   );
 }
 
-/** Waits for one writable primary that all running nodes follow. Returns why there is none. */
+/** Waits for one writable primary that all running nodes follow. Returns null or the obstacle. */
 export async function settle(lab: Lab, faults: Faults, print: Print, ms: number) {
   // Each Patroni notices a change in its next cycle, and may demote only then.
   const cycleMs = faults.changedMs + timingOf(lab).loopMs + STALL_MS / 2 - lab.timeline.now();
@@ -47,7 +47,7 @@ export async function settle(lab: Lab, faults: Faults, print: Print, ms: number)
   return poll(lab, print, 'the cluster to recover', obstacle, ms - waitedMs);
 }
 
-/** `toMs` is the end of the window: the primary's rows are read after it. */
+/** Reads the nodes' final rows. `toMs`, the end of the verdict's window, is taken before that. */
 export async function readFinal(lab: Lab): Promise<{ toMs: number; final: Final | Unknown }> {
   const { probes, timeline, nodes } = lab;
   const fromId = probes.nextId;

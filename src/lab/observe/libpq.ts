@@ -11,10 +11,10 @@ import type { Timeline } from './timeline.ts';
 
 /** libpq's `connect_timeout`, which applies to each host. */
 const CONNECT_MS_MAX = 3000;
-/** The application then closes the connection, without cancelling, and chooses again. */
+/** After this time, the client closes the connection without cancelling, and picks a host again. */
 const COMMIT_MS_MAX = 5000;
 
-/** The worst order of hosts has each former primary before the node that replaced it. */
+/** Orders the hosts for the worst case: each former primary precedes the node that replaced it. */
 export function worstOrder({ nodes, roles }: Pick<LabRecord, 'nodes' | 'roles'>): string[] {
   const promoted = (name: string): number => {
     // A primary that responds again after a hang has not been promoted again.
@@ -38,7 +38,7 @@ export class LibpqClient {
     this.#timeline = timeline;
   }
 
-  /** Fills in the node and the outcome. For one caller at a time. */
+  /** Sends a write, and fills in its node and outcome. Calls must not overlap. */
   async send(write: Write): Promise<void> {
     this.#node ??= await this.#choose();
     if (this.#node === undefined) {

@@ -13,7 +13,7 @@ const UNDEFINED_TABLE = '42P01';
 const ROLE = `select pg_is_in_recovery() as standby, pg_last_wal_receive_lsn() as received,
   exists (select from pg_stat_wal_receiver where status = 'streaming') as streaming,
   current_setting('recovery_min_apply_delay', true) <> '0' as delayed`;
-/** A longer pause of this process is a gap in the record, and no outage of the nodes. */
+/** If this process pauses for longer, the time is recorded as unobserved, not as an outage. */
 const PAUSE_MS_MAX = 3000;
 
 type Table = 'writes' | 'client_writes';
@@ -28,18 +28,18 @@ interface Probe {
   /** Why the role is `down` or `unknown`. */
   problem: string;
   askedMs: number | null;
-  /** A standby that applies WAL late on purpose. It shows no new row, and may lack the table. */
+  /** Whether the standby delays replay on purpose, and so may lack new rows or even the table. */
   isDelayed: boolean;
-  /** The highest row that the node has shown. */
+  /** The highest row ID that was read from the node. */
   newestId: number;
-  /** The end of the WAL that it had received when last asked, and the next ID at that time. */
+  /** The node's last received LSN at the previous poll, and the next row ID at that time. */
   received: { readonly lsn: string | null; readonly nextId: number };
-  /** The node has received WAL since this was the next ID. */
+  /** The node is known to have received WAL after `nextId` had this value. */
   receivedSinceId: number;
   lastWrite: Write | null;
-  /** What the timeline last said about its writes. */
+  /** The timeline's last message about this node's writes. */
   said: string;
-  /** The last write failed for a reason of the probe's own. */
+  /** The last write's error, if the probe caused it and not the node. */
   writeProblem: string | null;
   blind: BlindSpan | null;
 }
@@ -75,7 +75,7 @@ export class Probes {
     }));
   }
 
-  /** Only roles are watched until `record`. */
+  /** Starts polling the nodes' roles. Writes begin only when `record` is called. */
   start(): void {
     this.#timer = setInterval(() => this.#tick(), WRITE_EVERY_MS);
   }
@@ -123,7 +123,7 @@ export class Probes {
     return this.#probeOf(node).role;
   }
 
-  /** The role, with its cause if that is an error. */
+  /** Describes the node's role in a sentence, with the error if it is down or unknown. */
   stateOf(node: string): string {
     const { role, problem } = this.#probeOf(node);
     return `${node} is ${role === 'primary' || role === 'replica' ? 'a ' : ''}${role}${problem}`;
@@ -182,7 +182,7 @@ export class Probes {
       const reason = 'the lab itself was paused or starved of CPU';
       this.#timeline.record.blind.push({ node: null, reason, fromMs, toMs });
     }
-    // Responses may be waiting to be read.
+    // Skip the tick after a pause, when unread responses would make the nodes look stalled.
     if (wasPaused) return;
     for (const probe of this.#probes) {
       if (probe.askedMs === null) void this.#ask(probe);

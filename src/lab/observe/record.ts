@@ -1,12 +1,12 @@
 /** What a lab has observed, as plain JSON. Times are milliseconds since its probes began. */
 
 /**
- * As a client sees the node's PostgreSQL. A `replica` streams WAL and a `detached` one does not.
- * `unknown` means that the probe failed for reasons of its own.
+ * The state of a node's PostgreSQL, as a client sees it. A `replica` streams WAL and a `detached`
+ * standby does not. `unknown` means that the probe itself failed.
  */
 export type Role = 'primary' | 'replica' | 'detached' | 'down' | 'unresponsive' | 'unknown';
 
-/** It holds until the node's next change. */
+/** A node's new role, which applies until its next `RoleChange`. */
 interface RoleChange {
   readonly atMs: number;
   readonly node: string;
@@ -16,12 +16,12 @@ interface RoleChange {
 export interface Write {
   /** Unique across nodes. */
   readonly id: number;
-  /** `haproxy` or `libpq` until that client has reached a node. */
+  /** The node that got the write, or `haproxy` or `libpq` until that client has reached a node. */
   node: string;
   readonly startMs: number;
-  /** Null while it is in flight. */
+  /** Null while the write is in flight. */
   endMs: number | null;
-  /** `unknown` while it is in flight, and if the connection broke: it may have been committed. */
+  /** `unknown` while the write is in flight, or if its connection broke: it may have committed. */
   outcome: 'acknowledged' | 'failed' | 'unknown';
   error?: string;
 }
@@ -32,10 +32,10 @@ export type ClientKind = (typeof CLIENT_KINDS)[number];
 export interface FaultSpan {
   readonly action: string;
   readonly text: string;
-  /** Nodes and members. */
+  /** The names of the affected nodes and etcd members. */
   readonly targets: readonly string[];
   readonly fromMs: number;
-  /** Null while it is active. */
+  /** Null while the fault is active. */
   toMs: number | null;
 }
 
@@ -45,13 +45,13 @@ export interface BlindSpan {
   readonly node: string | null;
   readonly reason: string;
   readonly fromMs: number;
-  /** Null while it lasts. */
+  /** Null until the span ends. */
   toMs: number | null;
 }
 
 export interface Message {
   readonly atMs: number;
-  /** A node for a line of Patroni's log, `lab` for an action, or `writes`. */
+  /** A node's name for a line of Patroni's log, `lab` for an action, or `writes` for a probe. */
   readonly source: string;
   readonly text: string;
 }
@@ -59,7 +59,7 @@ export interface Message {
 /** Each list is in order of time. */
 export interface LabRecord {
   readonly nodes: readonly string[];
-  /** Zero, until the record reaches its size limit and drops what is older. */
+  /** The time from which the record is complete. Zero until its size limit drops old entries. */
   completeFromMs: number;
   readonly roles: RoleChange[];
   /** The writes over one persistent connection to each node. */
@@ -71,7 +71,7 @@ export interface LabRecord {
   readonly messages: Message[];
 }
 
-/** Limit: per list. One primary fills it in about eleven hours. */
+/** Limit: entries in each list of a record. One primary's writes reach it in about eleven hours. */
 const ENTRIES_MAX = 200_000;
 
 export function emptyRecord(nodes: readonly string[]): LabRecord {

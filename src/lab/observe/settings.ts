@@ -16,7 +16,7 @@ import {
 /** The settings that decide most verdicts, as the primary uses them. */
 export type Effective = Awaited<ReturnType<typeof readEffective>>;
 
-/** On a busy machine, the primary can be unresponsive for a moment. */
+/** Waits for a primary, which can be unresponsive for a moment on a busy machine. */
 async function awaitLeader(lab: Lab): Promise<string> {
   let leader = '';
   const obstacle = (): null => {
@@ -60,7 +60,10 @@ export async function readEffective(lab: Lab) {
 
 type Ignored = readonly [path: string, reason: string];
 
-/** For a new lab, whose dynamic configuration has come from `bootstrap.dcs`. */
+/**
+ * Returns the settings that Patroni or PostgreSQL ignores. Valid only for a new lab, whose dynamic
+ * configuration still equals `bootstrap.dcs`.
+ */
 export async function readIgnored(lab: Lab): Promise<ConfigChange[]> {
   const effective = await readEffective(lab);
   const leader = await awaitLeader(lab);
@@ -68,14 +71,14 @@ export async function readIgnored(lab: Lab): Promise<ConfigChange[]> {
   for (const node of lab.nodes) {
     const file = configOf(lab, node);
     let rows: Parameter[] = [];
-    // Patroni restarts a new standby to copy a logical slot.
+    // Retry the query, because Patroni restarts a new standby to copy a logical slot.
     await until(lab, quiet, `the settings of ${node}`, async () => {
       rows = await lab.probes.query<Parameter>(node, PARAMETERS);
       return null;
     });
     found.push(...ignoredByPatroni(file, effective, lab.versions.patroni, lab.nodes.length));
     found.push(...ignoredByPostgres(file, rows));
-    // The settings of a standby are parameters since PostgreSQL 12.
+    // recovery_conf applies only to standbys, and shows in pg_settings only since PostgreSQL 12.
     if (node === leader || isOlder(lab.versions.postgres, '12')) continue;
     found.push(...ignoredByPostgres(file, rows, 'recovery_conf'));
   }
@@ -124,7 +127,7 @@ export function* ignoredByPatroni(
 
 interface Parameter {
   readonly name: string;
-  /** Null for a string, which may be a secret. */
+  /** The current value. Null for a string parameter, which may be a secret. */
   readonly shown: string | null;
   /** The last value in PostgreSQL's configuration files, in the spelling of the user. */
   readonly written: string | null;

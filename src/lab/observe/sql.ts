@@ -11,11 +11,11 @@ export interface Login {
 }
 
 const QUERY_MS_MAX = 20_000;
-/** A timeout would cancel the wait for a synchronous standby, which reports success. */
+/** Timeouts are off: one would cancel a commit's wait for its standby, and report success. */
 const SETTINGS = '-c statement_timeout=0 -c lock_timeout=0 -c log_statement=none';
 const NO_PG_HBA_ENTRY = '28000';
 
-/** For one caller at a time. It waits for a frozen server until `close`. */
+/** A connection for one caller at a time. A query to a frozen server waits until `close`. */
 export class Connection {
   readonly #login: Login;
   #open: { readonly client: Client; readonly socket: Socket } | null = null;
@@ -49,7 +49,7 @@ export class Connection {
       database: 'postgres',
       application_name: 'etcd-node lab',
       options: SETTINGS,
-      // The lab started this server itself.
+      // The certificate needs no verification, because the lab started this server itself.
       ssl: isTls && { rejectUnauthorized: false },
       stream: () => socket,
     });

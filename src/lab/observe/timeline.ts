@@ -9,9 +9,9 @@ const READ_BYTES_MAX = 256 * 1024;
 const SEEN_MAX = 500;
 const MESSAGE_LENGTH_MAX = 200;
 
-/** PostgreSQL writes to the same file, with two spaces after the level. */
+/** Matches Patroni's log lines, but not PostgreSQL's, which have two spaces after the level. */
 const LOG_LINE = /\b(?:INFO|WARNING|ERROR|CRITICAL)\b(?!: {2})[\]:|\s-]*([^\]:|\s-].*)/;
-/** Single attempts and housekeeping, as opposed to decisions. */
+/** Patroni's messages about retries and housekeeping, which the timeline omits. */
 const NOISE = new RegExp(
   '^(Lock owner|Retrying|Reconnection allowed|Selected new|Request to server|Failed to get list|' +
     'Got response|watchprefix|establishing a new|closed patroni|postmaster pid|Local timeline|' +
@@ -55,13 +55,13 @@ export class Timeline {
     return performance.now() - this.#originMs;
   }
 
-  /** Patroni repeats itself, so each of its messages shows once after an action. */
+  /** Records an action of the lab. Each of Patroni's repeated messages then shows once more. */
   action(text: string): void {
     this.#seen.clear();
     this.add('lab', text);
   }
 
-  /** Lets the node's messages show again. */
+  /** Forgets which of the node's messages were seen, so that they are recorded again. */
   forget(node: string): void {
     this.#seen.delete(node);
   }
@@ -124,7 +124,7 @@ export function decisionIn(line: string): string | undefined {
     : withoutArguments(text).slice(0, MESSAGE_LENGTH_MAX);
 }
 
-/** Patroni logs whole command lines, whose arguments may be secrets. */
+/** Removes the arguments, which may be secrets, from the command lines that Patroni logs. */
 export const withoutArguments = (text: string): string =>
   text.replace(
     /(Failed to execute \[?|using method \S+: |script `|before_stop command `)(\S+) .*?( exited with.*)?$/,

@@ -7,7 +7,7 @@ export const WRITE_EVERY_MS = 200;
 /** A longer time between two acknowledgements counts as unavailable, even if no write failed. */
 export const STALL_MS = 2000;
 
-/** The lab could not observe it, for this reason. */
+/** Stands for a value that the lab could not observe, and gives the reason. */
 export interface Unknown {
   readonly unknown: string;
 }
@@ -38,13 +38,13 @@ export interface Verdict {
   readonly primary: string | Unknown;
   /** The IDs of acknowledged rows that `primary` lacks, also from before the window. */
   readonly lost: readonly number[] | Unknown;
-  /** How many more were already found missing before the window. */
+  /** The number of rows left out of `lost`, because they were found missing before the window. */
   readonly lostBefore?: number;
   /** The other nodes, if they do not replicate from `primary`. */
   readonly notRejoined: readonly string[] | Unknown;
-  /** A sentence for each of those nodes, with PostgreSQL's reason if it gave one. */
+  /** A sentence for each node in `notRejoined`, with PostgreSQL's reason if it gave one. */
   readonly rejoinProblems: readonly string[];
-  /** The fields above are about the persistent connections. These are for the other clients. */
+  /** The verdicts for the other clients. The fields above are about the persistent connections. */
   readonly clients?: Partial<Record<ClientKind, Verdict>>;
 }
 
@@ -52,7 +52,7 @@ export interface Verdict {
 export const lostIn = (verdict?: Verdict | null): readonly number[] =>
   !verdict || isUnknown(verdict.lost) ? [] : verdict.lost;
 
-/** Each completes "a client". */
+/** Phrases that follow "a client" in messages. */
 export const CLIENT_NAMES: Readonly<Record<ClientKind, string>> = {
   reconnecting: 'that opens new connections',
   cancelling: 'that cancels slow commits',
@@ -63,7 +63,7 @@ export const CLIENT_NAMES: Readonly<Record<ClientKind, string>> = {
 export const clientsOf = ({ clients }: Verdict): [ClientKind, Verdict][] =>
   Object.entries(clients ?? {}) as [ClientKind, Verdict][];
 
-/** What the nodes held at the end of a window, read after that end. */
+/** The nodes' final state, read after the end of a verdict's window. */
 export interface Final {
   readonly primary: string;
   readonly ids: ReadonlySet<number> | Unknown;
@@ -114,7 +114,7 @@ function verdictOnWrites(record: LabRecord, window: Span, final: Final | Unknown
       unknown: count('unknown'),
     },
     ...availabilityOf(record, writes, window),
-    // Two primaries that were seen are a fact, whatever else was missed.
+    // An observed split brain counts even if part of the window was not observed.
     splitBrain: splitBrain.nodes.length > 0 ? splitBrain : (blind ?? splitBrain),
     writers: blind ?? [...new Set(acknowledged.map(({ node }) => node))],
     primary: isUnknown(final) ? final : final.primary,
@@ -124,7 +124,7 @@ function verdictOnWrites(record: LabRecord, window: Span, final: Final | Unknown
   };
 }
 
-/** A commit that was replicated before its primary froze is no write of a second primary. */
+/** Whether a commit replicated before its primary froze. Its late response is no split brain. */
 function wasOnlyReportedLate(write: Write, all: readonly Write[], final: Final | Unknown): boolean {
   if (isUnknown(final) || isUnknown(final.ids) || !isAcknowledged(write)) return false;
   if (write.endMs - write.startMs <= STALL_MS || !final.ids.has(write.id)) return false;
@@ -190,7 +190,7 @@ function splitBrainOf(nodes: readonly string[], writes: readonly Write[], [fromM
   for (const a of all) {
     for (const b of all) {
       if (a === b) continue;
-      // A frozen primary was not writable during its stall, but it is when it acknowledges at last.
+      // A frozen primary counts as writable only at the end of a stall, when it acknowledges.
       const late = a.stalls.filter((stall) =>
         [...b.spans, ...b.stalls].some((s) => overlap(s, stall)),
       );
@@ -251,7 +251,7 @@ function lostOf(record: LabRecord, [fromMs, toMs]: Span, ids: Final['ids']): Ver
   return acknowledged.length > 0 ? lost : { unknown: 'no write was acknowledged' };
 }
 
-/** One line for each question. */
+/** Describes the verdict, with a line for each aspect, such as availability and durability. */
 export function describeVerdict(verdict: Verdict): string {
   const { splitBrain, lost, notRejoined, primary } = verdict;
   const lines = [
@@ -305,7 +305,7 @@ export function summaryOf(verdict: Verdict): string {
     if (isWritable !== true)
       return `Writes have been unavailable for ${seconds(ms)}, and still are.`;
     if (ms > 0) return `Writes were unavailable for ${seconds(ms)}.`;
-    // It must not sound like good news if the rest is bad or unknown.
+    // Avoid "stayed available", which sounds like a pass, if another result is bad or unknown.
     const isSafe =
       !isUnknown(splitBrain) && splitBrain.nodes.length === 0 && !isUnknown(lost) && !lost.length;
     if (!isSafe || writes.failed > 0) return 'Some node always took writes.';

@@ -12,7 +12,7 @@ import { lineOf } from '../observe/timeline.ts';
 import { describeVerdict, STALL_MS, summaryOf, type Verdict } from '../observe/verdict.ts';
 import type { Session } from '../session.ts';
 
-/** Limit: timeline lines that are shown from the time while no command was printing. */
+/** Limit: the most timeline lines that are shown for the time between two commands. */
 const BACKLOG_LINES_MAX = 500;
 
 export const VERBS: readonly { readonly use: string; readonly short: string }[] = [
@@ -27,7 +27,7 @@ export class Console {
   /** Verdicts and times count from the first action since the lab was last without a fault. */
   #sinceMs = 0;
   #printedMs = 0;
-  /** Commands can come from several terminals. */
+  /** The number of commands in progress. They can come from several terminals. */
   #performing = 0;
   isUp = false;
 

@@ -75,7 +75,7 @@ export async function listen(folder: string): Promise<Server> {
   return server;
 }
 
-/** One command per connection. That of `stop` stays open until this process exits. */
+/** Serves one command per connection. After `stop`, the connection stays open until the exit. */
 export function serve(lab: Lab, perform: Perform, socket: Socket): void {
   const tell = (answer: Answer): void => void socket.write(`${JSON.stringify(answer)}\n`);
   // A command continues if its client disconnects.

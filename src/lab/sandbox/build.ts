@@ -1,6 +1,6 @@
 /**
- * Builds a lab whose nodes are machines of a sandbox. It runs inside the lab's namespaces. The
- * files pg1.yml and so on only tell the lab how to reach each node: Patroni's own is on its disk.
+ * Builds a lab whose nodes are machines of a sandbox, from inside the lab's namespaces. Here
+ * pg1.yml and so on only tell the lab how to reach a node. Patroni reads a file on the node's disk.
  */
 
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -106,8 +106,8 @@ export async function buildSandbox(
 }
 
 /**
- * A clone copies the lock file of a socket in the data directory. A real machine ignores that copy,
- * since the PID in it is another machine's, but these nodes see each other's PIDs. The socket stays.
+ * Removes the lock file of a socket in the data directory, because a clone would copy it. On a real
+ * machine the PID in the copy would be stale, but these nodes see each other's PIDs.
  */
 function removeSocketLocks({ folder }: Lab, { machines }: Layout): void {
   for (const { node, settings, postgresql } of machines) {
@@ -116,7 +116,10 @@ function removeSocketLocks({ folder }: Lab, { machines }: Layout): void {
   }
 }
 
-/** The nodes share the lab's PID namespace, so the PIDs in their files are valid for its faults. */
+/**
+ * Returns the command line that confines a program to the node's machine. Nodes share the lab's PID
+ * namespace, so that faults can signal the PIDs in their files.
+ */
 function confinement(
   host: Host,
   { node, hostname, mounts }: NodeMachine & { readonly mounts: readonly string[] },

@@ -21,7 +21,7 @@ import { NoSandbox } from './layout.ts';
 
 /** The home and the working directory of Patroni. */
 export const HOME = '/var/lib/postgresql';
-/** For the files of the lab itself. */
+/** The directory for the lab's own files on a node's disk. */
 export const LAB_DIR = '/.lab';
 
 export class Disk {
@@ -29,7 +29,7 @@ export class Disk {
   readonly #host: Host;
   /** Nothing of the host is mounted at or below these paths. */
   readonly #own = new Set<string>();
-  /** The node can create files in these directories, beside any of the host. */
+  /** Directories in which the node can create files, next to any that are shared from the host. */
   readonly #writable = new Set<string>();
 
   constructor(root: string, host: Host) {
@@ -37,12 +37,12 @@ export class Disk {
     this.#host = host;
   }
 
-  /** Where the lab finds a path of the node. */
+  /** Translates a path inside the node's machine to its location on the host. */
   outside(path: string): string {
     return join(this.root, resolve(HOME, path));
   }
 
-  /** The node will create this path. */
+  /** Reserves a path for the node to create, so that nothing of the host is mounted there. */
   reserve(path: string): void {
     const absolute = resolve(HOME, path);
     if (/^\/(dev|proc)\//.test(absolute)) throw new NoSandbox(`it cannot provide ${absolute}`);
@@ -55,18 +55,18 @@ export class Disk {
     mkdirSync(this.outside(path), { recursive: true });
   }
 
-  /** A certificate, its key and its CA may be in one file. */
+  /** Appends to a node's file, since a certificate, its key and its CA may share one file. */
   append(path: string, text: string): void {
     this.reserve(path);
     writeFileSync(this.outside(path), text, { mode: 0o600, flag: 'a' });
   }
 
-  /** The arguments for bubblewrap. Safety: call it last, since it creates links that lead out. */
+  /** Returns bubblewrap's mount flags. Safety: call it last: it creates symlinks to host paths. */
   mounts(): string[] {
     return ['--bind', this.root, '/', ...this.#host.shared.flatMap((path) => this.#share(path))];
   }
 
-  /** A directory with something to leave out is shared entry by entry. */
+  /** Returns the mount flags for a host path, entry by entry if a part is hidden or writable. */
   #share(path: string): string[] {
     if (!existsSync(path) || [...this.#own].some((own) => isWithin(path, own))) return [];
     const real = realpathSync(path);
@@ -79,7 +79,7 @@ export class Disk {
       symlinkSync(readlinkSync(path), this.outside(path));
       return [];
     }
-    // A link can lead to a place that is not shared, and that was not searched for sockets.
+    // Skip a symlink that leads outside the shared paths, which alone were searched for sockets.
     if (!this.#host.shared.some((one) => isWithin(real, one))) return [];
     if (!isWritten && !hidden.some((one) => isWithin(one, real))) {
       const stats = statSync(path);

@@ -1,4 +1,4 @@
-/** What a sandbox takes from this machine, and what it must hide. It is read before any starts. */
+/** Finds out, before any sandbox starts, which parts of this machine to share and which to hide. */
 
 import { existsSync, readFileSync, readlinkSync, realpathSync, statSync } from 'node:fs';
 import { homedir } from 'node:os';
@@ -21,9 +21,9 @@ export interface Host {
   readonly tools: Readonly<Record<keyof typeof PACKAGES, string>>;
   /** The only paths that a node can see. They are read-only. */
   readonly shared: readonly string[];
-  /** The sockets, pipes and data directories in those, each with a path that would show it. */
+  /** The sockets, pipes and data directories to hide in `shared`, each with a path to probe. */
   readonly hidden: ReadonlyMap<string, string>;
-  /** As in /proc/self/ns. */
+  /** The IDs of the host's namespaces, as the links in /proc/self/ns give them. */
   readonly namespaces: readonly string[];
   readonly env: Readonly<Record<string, string>>;
 }
@@ -78,7 +78,7 @@ export async function inspectHost(
     nsenter: findTool('nsenter'),
     find: findTool('find'),
   };
-  // Safety: the programs there run outside the sandbox to tell their versions.
+  // Safety: use bin_dir only if it is in /usr or /opt: its programs run unconfined for --version.
   const own = resolve('/', String(valueAt(machines[0]?.settings, 'postgresql.bin_dir')));
   const isInstalled = /^\/(usr|opt)\//.test(own) && isProgram(join(own, 'postgres'));
   const found = findPrograms(options, isInstalled && !options.postgresBin ? own : undefined);
@@ -122,10 +122,13 @@ export async function inspectHost(
   };
 }
 
-/** Safety: a read-only mount does not prevent a connection to a socket, or a write to a pipe. */
+/**
+ * Finds the sockets, pipes and data directories in `shared`. Safety: a read-only mount does not
+ * prevent a connection to a socket, or a write to a pipe.
+ */
 async function findHidden(find: string, shared: readonly string[], signal: AbortSignal) {
   const expression = [
-    // Nothing is known about a directory that can be entered but not listed.
+    // Also hide a directory that can be entered but not listed, since it may contain anything.
     '-ignore_readdir_race -type d ! -executable -prune -o -type d ! -readable -prune -print0',
     '-o ( -type s -o -type p -o -name PG_VERSION -o -path */member/wal ) -print0',
   ].flatMap((part) => part.split(' '));

@@ -6,9 +6,9 @@ import type { Settings } from '../config/options.ts';
 
 /** The lab's own addresses are in the range that RFC 2544 reserves for tests. */
 export const LAB_ADDRESS = '198.18.0.1';
-/** Where the lab's clients seem to be, for a server that listens only on loopback. */
+/** The source address of the lab's clients, for a server that listens only on loopback. */
 export const LAB_LOOPBACK = '127.198.18.1';
-/** Member N has this port plus N at `LAB_ADDRESS`. */
+/** Member N is reached at `LAB_ADDRESS`, on this port plus N. */
 export const MEMBER_PORTS = 12_300;
 
 export const SERVICES = ['postgresql', 'restapi'] as const;
@@ -23,10 +23,10 @@ export interface Endpoint {
 
 export interface NodeMachine
   extends Record<Service, { readonly listen: Endpoint; readonly published: Endpoint }> {
-  /** Its name in the lab. */
+  /** The node's name in the lab, such as pg1. */
   readonly node: string;
   readonly hostname: string;
-  /** The first is that of PostgreSQL. */
+  /** The machine's IP addresses, with PostgreSQL's first. */
   readonly addresses: readonly [string, ...string[]];
   readonly settings: Settings;
   readonly env: Readonly<Record<string, string>>;
@@ -36,12 +36,12 @@ export interface NodeMachine
 
 export interface EtcdLayout {
   readonly members: readonly { readonly name: string; readonly urls: readonly string[] }[];
-  /** The addresses in the files. One on loopback exists on every machine. */
+  /** The etcd addresses in the user's files. A loopback address is served on every machine. */
   readonly entrances: readonly (Endpoint & { readonly member: string })[];
   readonly isTls: boolean;
   readonly needsCertificate: boolean;
   readonly hasV2: boolean;
-  /** The members have no users, and return the errors of etcd 3.4, for an older Patroni. */
+  /** Whether the members have no users and return etcd 3.4's errors, as an older Patroni needs. */
   readonly isLenient?: boolean;
   readonly passwords: ReadonlyMap<string, string>;
 }
@@ -55,7 +55,7 @@ export interface Layout {
   readonly changes: readonly ConfigChange[];
 }
 
-/** The sandbox cannot run on this system, or cannot stand for these machines. */
+/** Thrown if the sandbox cannot run on this system, or cannot reproduce the user's machines. */
 export class NoSandbox extends Error {}
 
 export const textOf = ({ host, port }: Endpoint): string => `${host}:${port}`;

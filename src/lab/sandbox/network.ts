@@ -1,8 +1,8 @@
 /**
- * The network of a sandbox. Each node has a namespace with its own addresses and one link, which
- * leads to the lab's namespace. That one has all addresses too, so a call to another machine
- * arrives at a proxy of the lab, which repeats it from the caller's address. Servers therefore see
- * their real clients, and the lab's faults work as they do on loopback.
+ * The network of a sandbox. Each node has a namespace with its own addresses and one link to the
+ * lab's namespace, which has every address too. A connection to another machine therefore reaches a
+ * proxy of the lab, which forwards it from the caller's address. So servers see their real clients,
+ * and the lab's faults work as they do on loopback.
  */
 
 import { execFileSync } from 'node:child_process';
@@ -26,7 +26,7 @@ import {
   textOf,
 } from './layout.ts';
 
-/** Both ends of each link have it, so they need no ARP, which would refuse shared addresses. */
+/** Both ends of each link use this MAC, to avoid ARP, which rejects shared IP addresses. */
 const MAC = '02:00:00:00:00:01';
 const RELAY_PORTS = { postgresql: 12_298, restapi: 12_299 };
 
@@ -46,7 +46,7 @@ export function createNetwork(host: Host, { machines, etcd }: Layout): void {
   ip(
     [],
     [
-      // What arrives for a node's address is local, but what the lab sends to it goes to the node.
+      // Incoming packets for a node's address stay here, but the lab's own are routed to the node.
       'rule add pref 2 lookup local',
       'rule del pref 0',
       'rule add pref 1 iif lo lookup 100',
@@ -110,7 +110,7 @@ export async function openProxies(lab: Lab, host: Host, { machines, etcd }: Layo
 
 const atLab = (member: string): Endpoint => ({ host: LAB_ADDRESS, port: portOfMember(member) });
 
-/** Serves the connections that do not cross the link: those within the node's own machine. */
+/** Starts a relay for connections within the node's machine, which bypass the lab's proxies. */
 async function startRelay(lab: Lab, host: Host, machine: NodeMachine, etcd: Layout['etcd']) {
   const { node, addresses, members, restapi } = machine;
   const pairs: [Endpoint, Endpoint & { localAddress?: string }][] = [];

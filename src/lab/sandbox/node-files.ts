@@ -64,7 +64,7 @@ export function writeNodeFiles(machine: NodeMachine, disk: Disk, sources: Source
   disk.append(CONFIG_FILE, yaml().stringify(settings, { ...YAML, lineWidth: 0 }));
 }
 
-/** The variables of a node's Patroni. The lab has its own programs, and reads English logs. */
+/** Returns Patroni's environment, with the lab's programs and a locale for English logs. */
 export function environmentOf(given: NodeMachine['env'], host?: Host): NodeMachine['env'] {
   const own = { HOME, USER: 'postgres', LANG: 'C.UTF-8', SSL_CERT_FILE: CA_FILE };
   const all = Object.entries({ ...given, ...host?.env, ...own });

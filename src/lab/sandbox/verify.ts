@@ -1,4 +1,4 @@
-/** Asks the kernel, from inside a machine, whether it is confined. No node starts before that. */
+/** Verifies from inside a machine that it is confined, before any node starts. */
 
 import { readlinkSync } from 'node:fs';
 import { networkInterfaces } from 'node:os';
@@ -6,10 +6,10 @@ import { asUser } from '../cluster/processes.ts';
 import { run } from '../cluster/programs.ts';
 import { type Host, NAMESPACES } from './host.ts';
 
-/** Bubblewrap creates these anew, or takes harmless devices from the host. */
+/** Mounts that bubblewrap creates itself, and the harmless devices that it takes from the host. */
 const OWN_MOUNTS = /^\/(proc|dev(\/(null|zero|full|u?random|tty|pts))?)$/;
 
-/** Its arguments are the paths that must not exist. */
+/** Prints a machine's namespaces, mounts and privileges, and which argument paths are visible. */
 const SCRIPT = `set -e
 for kind in ${NAMESPACES.join(' ')}; do readlink /proc/self/ns/$kind; done
 while read -r _ _ _ _ path options _; do printf 'mount %s %s\\n' "$path" "$options"; done </proc/self/mountinfo
@@ -22,7 +22,7 @@ export class Breach extends Error {
   }
 }
 
-/** Safety: the lab changes the routes of the network that it is in. */
+/** Safety: throws unless the lab has its own namespaces, because it is about to change routes. */
 export function verifyLab({ namespaces }: Pick<Host, 'namespaces'>): void {
   const problems = [
     ...['net', 'mnt', 'pid']
@@ -33,7 +33,10 @@ export function verifyLab({ namespaces }: Pick<Host, 'namespaces'>): void {
   if (problems.length > 0) throw new Breach(problems);
 }
 
-/** `confine` is the command line that precedes a program. `writable` are the lab's own mounts. */
+/**
+ * Returns the gaps in the confinement of the command prefix `confine`. Only the lab's own mounts,
+ * `writable`, may be written to.
+ */
 export async function problemsOf(
   confine: readonly string[],
   { namespaces, hidden }: Pick<Host, 'namespaces' | 'hidden'>,

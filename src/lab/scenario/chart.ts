@@ -15,7 +15,7 @@ import type { Result } from './result.ts';
 interface Bar {
   readonly fromMs: number;
   readonly toMs: number;
-  /** Its class in the style sheet. */
+  /** The bar's CSS class. */
   readonly kind: string;
   readonly label: string;
 }
@@ -159,7 +159,7 @@ function roleBars({ roles }: LabRecord, node: string, endMs: number): Bar[] {
   }));
 }
 
-/** One bar for consecutive writes with the same fate. Those of lost rows are drawn on top. */
+/** Merges consecutive writes with the same outcome into one bar. Lost rows are drawn on top. */
 function writeBars(record: LabRecord, node: string, allLost: Write[], endMs: number): Bar[] {
   const lost = new Set(allLost.toSorted((a, b) => a.startMs - b.startMs));
   const kindOf = ({ outcome, startMs, endMs: toMs }: Write): keyof typeof WRITES => {

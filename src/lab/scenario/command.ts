@@ -52,7 +52,7 @@ async function runAndReport(call: Call): Promise<Result['status']> {
     verdict: null,
     record: null,
   };
-  // Safety: however this process exits, the results of an earlier run do not stand for this one.
+  // Safety: overwrite earlier results first, so that a crash cannot leave them looking current.
   mkdirSync(call.flag('out'), { recursive: true });
   write(base, result);
   removeLogs(base);

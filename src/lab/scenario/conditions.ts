@@ -3,7 +3,7 @@
 import type { LabRecord, Role } from '../observe/record.ts';
 import { STALL_MS } from '../observe/verdict.ts';
 
-/** The times are those at which the scenario's latest action began and took effect. */
+/** Whether an `until` step is over. `action` has when the latest action began and took effect. */
 export type Condition = (record: LabRecord, action: Action, nowMs?: number) => boolean;
 
 interface Action {
@@ -17,7 +17,7 @@ function rolesAt({ nodes, roles }: LabRecord, ms: number): Role[] {
   );
 }
 
-/** One primary, which has acknowledged a write since the action, and all others stream. */
+/** Whether the only primary has acknowledged a write since the action, and all others stream. */
 export function isHealthy(record: LabRecord, action: Action): boolean {
   const others = rolesAt(record, Infinity).filter((role) => role !== 'replica');
   const last = record.writes.findLast(({ endMs }) => endMs !== null);
@@ -30,7 +30,7 @@ export const CONDITIONS: Readonly<Record<string, Condition>> = {
   'new-leader'(record, { fromMs }, nowMs = 0) {
     const roles = rolesAt(record, fromMs);
     const before = record.nodes.filter((_, i) => roles[i] === 'primary');
-    // A leader that was down or demoted then, and comes back, is not a new one.
+    // If no node led when the action began, the previous leader's return is not a new leader.
     const last = record.roles.findLast(({ role, atMs }) => role === 'primary' && atMs <= fromMs);
     if (before.length === 0 && last !== undefined) before.push(last.node);
     // In strict synchronous mode, the new primary's first commit may wait for a standby.

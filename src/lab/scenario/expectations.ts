@@ -1,4 +1,4 @@
-/** What a scenario can expect of a verdict. What the lab did not observe never passes. */
+/** The expectations that a scenario can list. One that the lab could not observe never passes. */
 
 import type { Topic } from '../config/settings-table.ts';
 import { type ClientKind, type LabRecord, seconds } from '../observe/record.ts';
@@ -113,7 +113,7 @@ export function forClient(expectation: Expectation, kind: ClientKind): Expectati
 
 const NO_WRITES: Unknown = { unknown: 'no write was acknowledged' };
 
-/** An outage that has not ended may last for any time. */
+/** Compares a time with its limit. An ongoing outage cannot pass, as its length is unknown. */
 function withinLimit(
   { isWritable }: Verdict,
   measured: number | Unknown,

@@ -1,6 +1,6 @@
-/** Builds HTML and XML in which text stays text. */
+/** Builds HTML and XML, escaping all inserted text. */
 
-/** What XML forbids, and controls that would reorder the text around them. */
+/** Characters that XML forbids, and bidirectional controls, which would reorder the text. */
 const UNPRINTABLE = /(?![\t\n\r])[\p{Cc}\p{Cs}\ufffe\uffff\u202a-\u202e\u2066-\u2069]/gu;
 
 export function escaped(text: string): string {

@@ -1,4 +1,4 @@
-/** What a reader must know beside the result of an expectation, so that it does not mislead. */
+/** The caveats that are shown with an expectation's result, so that it does not mislead. */
 
 import type { ConfigChange } from '../config/differences.ts';
 import { keysOf, rowOf, type Topic } from '../config/settings-table.ts';
@@ -25,7 +25,7 @@ export function notesOn(
   changes: readonly ConfigChange[],
   verdict: Verdict | null,
 ): string[] {
-  // A default of Patroni applies in production too.
+  // A Patroni default needs no note, because it applies in production too.
   const bearing = changes.filter(
     ({ path, kind }) => kind !== 'default' && rowOf(keysOf(path)).topics.includes(topic),
   );
@@ -63,7 +63,7 @@ function* onSettings(topic: Topic, settings: Effective): Generator<string> {
   }
 }
 
-/** Where another kind of client fared worse than the one that the verdict is about. */
+/** Yields a note for each kind of client that fared worse than the persistent connections. */
 function* onClients(topic: Topic, verdict: Verdict): Generator<string> {
   const isSplit = ({ splitBrain }: Verdict) =>
     !isUnknown(splitBrain) && splitBrain.nodes.length > 0;

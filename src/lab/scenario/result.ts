@@ -12,11 +12,11 @@ import type { Line } from './source.ts';
 /** An expectation, or an `until` step that timed out. */
 export interface Check extends Line, Finding {
   readonly notes?: readonly string[];
-  /** In a check: what must hold for this result, but could be neither run nor read. */
+  /** Only for `check`: the assumptions behind this result that the lab could not verify. */
   readonly conditions?: readonly string[];
-  /** The ID of each of those, for `--accept`. */
+  /** The ID of each of `conditions`, for `--accept`. */
   readonly conditionIds?: readonly string[];
-  /** In a check: the findings by reading that fail it. */
+  /** Only for `check`: the defects found in the files that make this result fail. */
   readonly defects?: readonly string[];
   /** What the run itself showed, if `defects` or `conditions` have replaced it with a failure. */
   readonly labStatus?: Finding['status'];
@@ -62,7 +62,7 @@ export interface Labelled extends Pick<Check, 'conditions'> {
   readonly isConditional?: boolean;
 }
 
-/** A pass with a condition keeps its status, but never its label. */
+/** A conditional pass has the status `passed`, but is labelled CONDITIONAL instead of PASS. */
 export const labelOf = ({ status, conditions = [], isConditional }: Labelled): string =>
   status === 'passed' && (isConditional || conditions.length > 0) ? 'CONDITIONAL' : LABELS[status];
 
@@ -99,7 +99,7 @@ function countsOf(cases: readonly Case[]): string {
   return `tests="${cases.length}" failures="${count('failed')}" errors="${count('unknown')}"`;
 }
 
-/** An unknown is an error, since CI systems show a skipped test as green. */
+/** Renders a JUnit suite. `unknown` becomes an error, since CI shows skipped tests as green. */
 function suiteOf(suite: Suite): string {
   const { name, startedAt, durationMs, lab } = suite;
   const cases = casesOf(suite).map((one) => {

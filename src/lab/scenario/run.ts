@@ -42,7 +42,7 @@ export async function play(
     for (const deadline = lab.now() + withinMs; ; await sleep(POLL_MS)) {
       if (!condition(lab.record, action, lab.now())) {
         if (lab.now() > deadline) return false;
-        // A cluster also looks healthy until it notices a fault.
+        // `healthy` counts only once the cluster has had time to notice the latest fault.
       } else if (condition !== isHealthy || lab.unwatchedMs() === 0) return true;
     }
   }

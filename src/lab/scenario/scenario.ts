@@ -34,7 +34,10 @@ const TIME_MS_MAX = 3_600_000;
 
 const firstWord = (text: string): string => text.split(' ')[0] ?? '';
 
-/** Programs and `allow-commands` are flags only: a scenario from elsewhere runs no command. */
+/**
+ * The keys under `lab`. Programs and `allow-commands` can be set only by flags, so that an
+ * untrusted scenario cannot run commands.
+ */
 const LAB_KEYS: Readonly<Record<string, (value: unknown, directory: string) => Options>> = {
   nodes: (value) => ({ nodes: numberOf(value) }),
   members: (value) => ({ members: numberOf(value) }),
@@ -85,7 +88,7 @@ function optionsIn(source: Source, flags: Options): Options {
   const given = source.mapping(['lab'], Object.keys(LAB_KEYS));
   let options = flags;
   for (const [key, read] of Object.entries(LAB_KEYS)) {
-    // Nothing of the scenario's configuration may hide a fault in the one under test.
+    // `--config` replaces the scenario's `config` entirely, which could otherwise mask a defect.
     if (!(key in given) || (key === 'config' && flags.config !== undefined)) continue;
     source.read(['lab', key], (value) => {
       options = { ...read(value, dirname(source.file.name)), ...options };

@@ -20,7 +20,7 @@ export class Source {
 
   constructor(file: TextFile) {
     this.file = file;
-    // For its messages about syntax. Patroni reads YAML 1.1 too.
+    // Called only for its syntax error messages. The version is 1.1, as in Patroni.
     parseYaml(file, '1.1');
     this.#document = yaml().parseDocument(file.text, { version: '1.1', prettyErrors: false });
     const [error] = this.#document.errors;
@@ -28,7 +28,7 @@ export class Source {
     this.#root = this.read([], () => this.#document.toJS());
   }
 
-  /** Adds the line to what `convert` throws. */
+  /** Converts the value at `path`, and adds its line number to any error that `convert` throws. */
   read<T>(path: Path, convert: (value: unknown) => T): T {
     try {
       return convert(path.reduce((value, key) => (value as Settings | null)?.[key], this.#root));

@@ -12,7 +12,10 @@ import { keepLogs } from '../cluster/logs.ts';
 import type { LabOptions } from '../config/options.ts';
 import { openLab, type Session } from '../session.ts';
 
-/** Its input closes when this process dies. PostgreSQL is then stopped through its PID file. */
+/**
+ * A script that removes the directory when this process dies, which closes its stdin. It first
+ * waits for PostgreSQL's PID files to go, because they are needed to stop it.
+ */
 const REMOVER = `read -r _
 for _ in $(seq 60); do ls "$1"/lab/*/data/postmaster.pid || break; sleep 1; done
 for _ in 1 2 3; do sleep 1; rm -rf "$1"; done`;
@@ -43,7 +46,7 @@ export function withLab(
   });
 }
 
-/** `work` gets `given`, or else a path in a temporary directory. Errors name the logs' copies. */
+/** Runs `work` in `given` or a temporary directory. Errors name the kept copies of the logs. */
 export function withDirectory(
   given: string | undefined,
   { logPrefix, tmp = tmpdir() }: Surroundings,

@@ -77,8 +77,8 @@ export function createV2Api(context: Context): V2Api {
 }
 
 /**
- * Returns a test of whether the client has given up. One that has only closed its side of the
- * connection may still read the response, so that counts only for a request that has had to wait.
+ * Returns a test of whether the client has given up. A client that has half-closed its connection
+ * may still read the response, so that counts only after half an election timeout.
  */
 function watchClient({ clock, config }: Context, { client, response }: Exchange): () => boolean {
   const patientUntilMs = clock.monotonic() + config.electionTimeout / 2;

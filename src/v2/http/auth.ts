@@ -158,7 +158,7 @@ export class AuthEndpoints {
     await replication.ready();
     if (!isRead(call)) await replication.readBarrier();
     await requireRoot(this.#accounts, call);
-    // The client may have given up while there was no leader, and made a later change elsewhere.
+    // Drop a cancelled request: its client may have made a newer change through another member.
     if (call.cancelled) throw errors.contextCanceled;
   }
 }

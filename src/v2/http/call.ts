@@ -28,7 +28,7 @@ export class HttpError extends Error {
 export function toJson(value: unknown): string {
   let json = JSON.stringify(value);
   if (!/[<>&\u2028\u2029]/.test(json)) return json;
-  // A replacement callback takes several times as long on a value that is full of them.
+  // split and join are several times faster than a replace callback if there are many matches.
   for (const found of '<>&\u2028\u2029') {
     json = json.split(found).join(`\\u${found.charCodeAt(0).toString(16).padStart(4, '0')}`);
   }
@@ -52,7 +52,7 @@ export function respondJson(call: Exchange, status: number, value: unknown): voi
   respond(call, status, ['Content-Type', JSON_TYPE], `${toJson(value)}\n`);
 }
 
-/** As Go's `http.Error` writes it. */
+/** Sends a plain text response, as Go's `http.Error` does. */
 export function respondText(
   call: Exchange,
   status: number,

@@ -19,7 +19,7 @@ export function errorJson({ errorCode, message, cause, index }: KeyError): strin
   return `${toJson({ errorCode, message, cause: shown || undefined, index })}\n`;
 }
 
-/** The fields before `nodes`. */
+/** Renders a node's JSON fields that precede its `nodes` array. */
 function head({ key, value, dir, expiration, ttl }: EventNode): string {
   let text = key === KEYS ? '{' : `{"key":${toJson(key.slice(KEYS.length))}`;
   if (value !== undefined) text += `,"value":${toJson(value)}`;

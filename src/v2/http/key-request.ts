@@ -72,7 +72,7 @@ export function parseKeyRequest(call: Call, timestamp: () => bigint): KeyRequest
   };
 }
 
-/** Gets and deletes are not checked, so they work on any key that a Go member accepted. */
+/** Enforces the key limits. Gets and deletes skip this, to reach any key that Go accepted. */
 export function checkKey(key: string): void {
   const { keyBytesMax, keyDepthMax } = v2Limits;
   if (Buffer.byteLength(key) > keyBytesMax) {
@@ -83,7 +83,7 @@ export function checkKey(key: string): void {
   }
 }
 
-/** The first value of each field. The body comes before the query. */
+/** Returns the first value of each form field. The body takes precedence over the query string. */
 function formOf(call: Call): Form {
   const form = new Map<string, string>();
   const hasForm =
@@ -105,7 +105,7 @@ function decodeField(text: string): string {
   return /[%+]/.test(text) ? percentDecode(text.split('+').join(' ')) : text;
 }
 
-/** Go refuses what Node's decoder would pass through. */
+/** Rejects too many fields, and the semicolons and bad escapes that Go rejects but Node accepts. */
 function checkForm(text: string): void {
   const { formFieldsMax } = v2Limits;
   if (text.split('&', formFieldsMax + 1).length > formFieldsMax) {
@@ -125,7 +125,7 @@ function unsigned(form: Form, name: string, error: KeyErrorKind): bigint {
   throw new KeyError(error, `invalid value for "${name}"`);
 }
 
-/** etcd: the error puts most names in quotes. */
+/** Parses a boolean field. etcd: the error message quotes the name of most fields, but not all. */
 function flag(form: Form, name: string, quote = '"'): boolean {
   const text = form.get(name);
   if (text === undefined || /^(0|f|F|false|FALSE|False)$/.test(text)) return false;

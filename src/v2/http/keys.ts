@@ -103,7 +103,7 @@ export class Keys {
     }
   }
 
-  /** Returns 0, or the size of the listing if there is no room for it. */
+  /** Sends a listing and returns 0. If the response budget is full, returns its size instead. */
   async #writeListing(call: Call, request: KeyRequest): Promise<number> {
     const { response, common, account } = call;
     const { replication, yieldToLoop, clock } = this.#context;
@@ -120,7 +120,7 @@ export class Keys {
     return 0;
   }
 
-  /** Does not wait for the client, which would hold up the queue. */
+  /** Writes without waiting for the client to read, which would block the other queued listings. */
   async #writeParts(call: Call, parts: Iterable<string>): Promise<void> {
     let text = '';
     for (const part of parts) {
@@ -136,9 +136,9 @@ export class Keys {
   }
 }
 
-/** Waits until there is room for a response, or the client has left. */
+/** Waits until the response budget has room for `bytes`. Throws if the client disconnects. */
 async function turn({ account, body, query }: Call, bytes: number): Promise<void> {
-  // The call keeps its request both as it came and parsed.
+  // The request counts twice, because it is held both raw and parsed.
   account.requestBytes = 2 * (body.length + query.length);
   await account.wait(bytes);
   if (account.isClosed) throw errors.contextCanceled;

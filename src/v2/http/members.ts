@@ -156,7 +156,7 @@ function isAuthError(error: unknown): boolean {
   );
 }
 
-/** v2 clients know no tokens. A verified v3 password identifies the caller like a certificate. */
+/** Returns the caller's v3 user, from a verified password or a certificate: v2 has no tokens. */
 async function userOf({ replica, passwords }: Context, call: Call): Promise<string> {
   const given = basicCredentials(call);
   if (given === null) return call.client.commonName;

@@ -1,4 +1,7 @@
-/** `/v2/stats/self` and `/v2/stats/leader`. They name members, so they need the same access. */
+/**
+ * `/v2/stats/self` and `/v2/stats/leader`. They name members, so they need access to the member
+ * list.
+ */
 
 import { hexId } from '../../base/types.ts';
 import { goDuration } from '../../go-forms/duration.ts';

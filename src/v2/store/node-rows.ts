@@ -14,7 +14,7 @@ import type { Node } from './node.ts';
 import { deleteNode, putNode, type RowWriter } from './rows.ts';
 
 const DELETED_PER_STEP = 50;
-/** What a queued change takes beyond its paths and values. */
+/** The estimated memory of a queued change, excluding its paths and values. */
 const CHANGE_OVERHEAD_BYTES = 500;
 
 export class NodeRows implements RowBacklog {

@@ -11,7 +11,7 @@ export const NS_PER_MS = 1_000_000n;
 export interface Node {
   readonly path: string;
   readonly value: string;
-  /** By path; `null` for a file. */
+  /** A directory's children, keyed by full path. `null` for a file. */
   readonly children: Map<string, Node> | null;
   readonly created: number;
   readonly modified: number;

@@ -17,7 +17,7 @@ import type { KeyEvent, Node } from './node.ts';
 export type RowWriter = Pick<Rows, 'put' | 'delete'>;
 
 export interface Meta {
-  /** `X-Etcd-Index`. */
+  /** The store's current index, which responses report as `X-Etcd-Index`. */
   readonly index: number;
   /** The oldest index that `waitIndex` accepts. */
   readonly historyStart: number;

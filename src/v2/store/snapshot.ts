@@ -63,7 +63,7 @@ function nodeHead({ path, created, modified, expires, value }: Node): string {
   );
 }
 
-/** Continues and closes the root's children. Not recursive: Go members accept any depth. */
+/** Yields the rest of the root's JSON without recursion, as Go members accept any depth. */
 function* descendantsText(root: Node): Generator<string> {
   const open = [root.children?.values()];
   let separator = ',';

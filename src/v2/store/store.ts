@@ -150,9 +150,9 @@ export class Store implements V2State {
   }
 
   /**
-   * Gives all members of a cluster without v2 data the same index, including those that could not
-   * count it. The proposer found the store empty at Raft index `emptyAt`. An entry accounts for at
-   * most two indexes (a key and its expiry), so this never moves the index back.
+   * Applies ALIGN, which gives all members of a cluster without v2 data the same index, even those
+   * that missed entries. The proposer found the store empty at Raft index `emptyAt`. An entry uses
+   * at most two v2 indexes (a key and its expiry), so twice the Raft index is never a step back.
    */
   #align(emptyAt: Index, raftIndex: Index): void {
     if (!this.isEmpty || this.#missedUpTo > emptyAt) return;

@@ -82,7 +82,7 @@ export class Tree {
     if (node.expires !== 0n) this.#expiring.push(node);
   }
 
-  /** Hides the whole subtree from readers at once. The caller must then iterate over its nodes. */
+  /** Detaches a subtree at once. The caller must iterate over the result to release the nodes. */
   remove(top: Node): Iterable<Node> {
     this.#siblings(top).delete(top.path);
     return this.#release(top);

@@ -4,7 +4,7 @@ import { BlockList, isIP } from 'node:net';
 import { mappingAt } from '../../config/directory.ts';
 import type { Settings } from '../../config/options.ts';
 
-/** `maybe` depends on something that the files do not say. */
+/** `maybe` means that the answer depends on something outside the files. */
 type Answer = 'yes' | 'maybe' | 'no';
 
 export interface Caller {
@@ -20,7 +20,7 @@ export interface Caller {
 
 export interface Admission {
   readonly answer: Answer;
-  /** The rule that admits the caller asks for a password. */
+  /** Whether the rule that admits the caller requires a password. */
   readonly needsPassword: boolean;
 }
 
@@ -67,7 +67,7 @@ function covers(network: string, host: string | undefined): Answer {
 export const isListed = (networks: readonly unknown[], host: string | undefined): Answer =>
   best(networks.map((network) => covers(String(network), host)));
 
-/** As libpq with `sslmode=prefer`, a caller tries again without TLS. */
+/** Whether pg_hba `rules` admit the caller. With `sslmode=prefer`, it retries without TLS. */
 export function admits(rules: readonly unknown[], caller: Caller): Admission {
   const { tls, sslmode = 'prefer' } = caller;
   const secure = firstMatch(rules, caller, true);
@@ -93,7 +93,8 @@ function firstMatch(rules: readonly unknown[], caller: Caller, isTls: boolean): 
   if (!isCertain) methods.push('reject');
   const needsPassword = methods.every((one) => /^(md5|scram-sha-256|password)$/.test(one));
   if (methods.every((method) => method === 'reject')) return { answer: 'no', needsPassword };
-  // Certificates and directories decide by themselves. They are an alternative to a later rule.
+  // Methods such as cert and ldap depend on more than the files, so the answer is `yes` only if the
+  // last possible match uses trust or a password.
   const isPlain = /^(trust|md5|scram-sha-256|password)$/.test(methods.at(-1) ?? '');
   return { answer: isPlain && !methods.includes('reject') ? 'yes' : 'maybe', needsPassword };
 }
@@ -143,7 +144,7 @@ function prefixOf(mask: string): number {
   return /^1*0*$/.test(bits.join('')) ? bits.join('').replaceAll('0', '').length : Number.NaN;
 }
 
-/** Of two sections, Patroni uses the first in the alphabet. */
+/** If a file has both an `etcd` and an `etcd3` section, Patroni uses `etcd`. */
 export const dcsKeyOf = (settings: Settings): string => ('etcd' in settings ? 'etcd' : 'etcd3');
 
 export const etcdOf = (settings: Settings): Settings => mappingAt(settings, dcsKeyOf(settings));

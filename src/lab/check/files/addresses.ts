@@ -15,10 +15,10 @@ import {
   rewindRoleOf,
 } from './cluster-files.ts';
 
-/** More than the most nodes of a lab. */
+/** The number of addresses to try after a known one. It exceeds the nodes of any lab. */
 const NEIGHBOURS = 16;
 
-/** The hosts at which other machines may find the node. That of PostgreSQL is first. */
+/** The hosts at which other machines may reach the node, with PostgreSQL's first. */
 export const ownHostsOf = ({ settings }: Pick<NodeFile, 'settings'>): string[] =>
   SERVICES.flatMap((service) => [`${service}.connect_address`, `${service}.listen`])
     .flatMap((path) => hostsOf(valueAt(settings, path)))
@@ -55,13 +55,13 @@ export class Addresses {
     return isLoopback(host) ? '127.0.0.1' : this.hosts.get(host.toLowerCase());
   }
 
-  /** Gives `host` that address, unless it has one. Returns the one that it has. */
+  /** Assigns `address` to `host` unless it already has an address. Returns the host's address. */
   name(host: string, address: string): string {
     if (this.find(host) === undefined) this.hosts.set(host.toLowerCase(), address);
     return this.find(host) ?? address;
   }
 
-  /** A free address for a node. It is one that the access rules admit, if there is any. */
+  /** Picks a free address for a node, preferring one that pg_hba and the allowlist admit. */
   choose(): string {
     const rules = this.#files.flatMap((file) => [...(hbaOf(file) ?? []), ...allowlistOf(file)]);
     const listed = (rules.join(' ').match(/[\w.-]+(\/\d+)?/g) ?? []).flatMap((word) => {
@@ -80,7 +80,7 @@ export class Addresses {
     return best.address;
   }
 
-  /** Whether the node of `file` may admit that role from `address`, by number or by name. */
+  /** Whether the node's pg_hba may admit `role` from `address`, by IP address or by host name. */
   mayAdmit(file: NodeFile, address: string, role = 'replication', all = hbaOf(file)): boolean {
     const name = valueAt(file.settings, `postgresql.authentication.${role}.username`);
     const database = role === 'replication' ? null : 'postgres';
@@ -89,7 +89,7 @@ export class Addresses {
     return !rules || admits(rules, { database, user, host: address, tls: 'maybe' }).answer !== 'no';
   }
 
-  /** Throws `NoSandbox` if the nodes at these addresses need a rule that cannot work in it. */
+  /** Throws `NoSandbox` if these node addresses need a pg_hba rule that the sandbox cannot run. */
   checkRules(nodes: readonly string[]): void {
     const admitted = nodes
       .slice(this.#files.length)
@@ -118,7 +118,7 @@ export class Addresses {
     }
   }
 
-  /** What a rule amounts to in the sandbox, and what it lacks there. */
+  /** Returns the effective pg_hba rule in the sandbox, and what is missing there for it to work. */
   #inSandbox(file: NodeFile, rule: string): [rule: string, lack?: string] {
     const [, head = '', host = '', rest = ''] =
       /^\s*(host\w*\s+\S+\s+\S+\s+)(\S+)([^#]*)/.exec(rule.replace(/,\s+/g, ',')) ?? [];
@@ -154,7 +154,7 @@ export class Addresses {
     const scores = this.#files.map((file) => {
       const others = ['superuser', 'rewind'].filter((role) => this.mayAdmit(file, address, role));
       const isAllowed = this.#isAllowed(file, address) === 'yes';
-      // Replication outweighs all else.
+      // Access for replication counts for more than the other three kinds together.
       return 4 * Number(this.mayAdmit(file, address)) + others.length + Number(isAllowed);
     });
     return scores.reduce((sum, score) => sum + score);

@@ -19,7 +19,7 @@ import { NO_SUPPLEMENTS, type Supplements, supplemented } from './supplements.ts
 
 export interface Source {
   readonly path: string;
-  /** It is the output of `patronictl show-config`. */
+  /** Whether the file is the output of `patronictl show-config`. */
   readonly isDynamic: boolean;
   readonly text: string;
   readonly settings: Settings;
@@ -27,20 +27,20 @@ export interface Source {
 
 export interface NodeFile {
   readonly path: string;
-  /** Its name in the lab. */
+  /** The node's name in the lab, such as pg1. */
   readonly node: string;
-  /** With the cluster's dynamic configuration under `bootstrap.dcs`, and with its variables. */
+  /** The file's settings, plus the variables and, in `bootstrap.dcs`, the dynamic configuration. */
   readonly settings: Settings;
-  /** Its variables that are not settings. */
+  /** The node's environment variables that are not Patroni settings. */
   readonly env: Readonly<Record<string, string>>;
-  /** The lines of its pg_hba.conf, if the user gave it. */
+  /** The lines of the node's pg_hba.conf, if the user supplied it. */
   readonly hba: readonly string[] | undefined;
 }
 
 export const DCS = 'bootstrap.dcs';
 /** Patroni uses the first of these that is not empty. */
 const SLOT_KEYS = ['permanent_replication_slots', 'permanent_slots', 'slots'];
-/** The output of show-config has none of these. */
+/** Top-level keys that occur in a node's patroni.yml, but not in the output of show-config. */
 const NODE_KEY =
   /^(name|scope|namespace|restapi|ctl|log|bootstrap|etcd3?|consul|zookeeper|kubernetes|raft)$/;
 /** Patroni ignores a node's own value of these parameters. */
@@ -53,7 +53,8 @@ function readSource(path: string, isAlone: boolean): Source {
   const { text, settings } = isDirectory ? readFolder(path) : readYaml(path);
   const keys = Object.keys(settings);
   const dynamicKey = keys.find((key) => KNOWN_PATHS.includes(`${DCS}.${key}`));
-  // Users also put these two into the dynamic configuration, where Patroni ignores them.
+  // `tags` and `watchdog` do not prove that this is a node's file: users also put them into the
+  // dynamic configuration, where Patroni ignores them.
   const hasOwn = dynamicKey === undefined && ('tags' in settings || 'watchdog' in settings);
   const isOfNode = hasOwn || keys.some((key) => NODE_KEY.test(key));
   if (isOfNode && 'ttl' in settings) {
@@ -97,7 +98,7 @@ export function canBePromoted(settings: unknown): boolean {
   return nofailover === undefined ? !(Number(priority) <= 0) : !isOn(nofailover);
 }
 
-/** As Patroni names the slot of a member. */
+/** Derives a slot's name from a member's name, as Patroni does. */
 const slotNameOf = (name: string): string => name.toLowerCase().replace(/[-.]/g, '_');
 
 function logicalSlotsIn(section: Settings): [string, Settings][] {
@@ -113,7 +114,7 @@ export class ClusterFiles {
   readonly sources: readonly Source[];
   readonly supplements: Supplements;
   readonly dynamic: Settings;
-  /** If there is only one, all nodes of the lab use it. */
+  /** The nodes' files. A single file is shared by all nodes of the lab. */
   readonly nodes: readonly [NodeFile, ...NodeFile[]];
 
   constructor(sources: readonly Source[], supplements = NO_SUPPLEMENTS) {
@@ -129,7 +130,7 @@ export class ClusterFiles {
       const { path, settings } = files[i] ?? files[0] ?? { path: 'patroni.yml', settings: {} };
       return { path, ...supplemented(settings, supplements, i) };
     });
-    // The lab's first primary is pg1.
+    // pg1 starts as the primary, so it needs a file that allows promotion.
     const first = own.find(({ settings }) => canBePromoted(settings));
     if (first === undefined) {
       const paths = own.map(({ path }) => path).join(', ');
@@ -152,18 +153,18 @@ export class ClusterFiles {
     return this.nodes.length > 1;
   }
 
-  /** The settings of all nodes in one. Those of pg1 win. */
+  /** The merged settings of all nodes. In a conflict, pg1 wins. */
   get merged(): Settings {
     return this.nodes.map(({ settings }) => settings).reduceRight(patched);
   }
 
-  /** The lab's name for each real one. It is empty unless each node has a file. */
+  /** Maps each node's real name to its name in the lab. Empty unless each node has a file. */
   get names(): ReadonlyMap<string, string> {
     const named = this.isPerNode ? this.nodes.filter(({ settings }) => 'name' in settings) : [];
     return new Map(named.map(({ settings, node }) => [String(settings['name']), node]));
   }
 
-  /** Everything that was meant as a logical slot, by name. */
+  /** All declared logical slots by name, including the misplaced ones. */
   get logicalSlots(): ReadonlyMap<string, Settings> {
     return new Map([...logicalSlotsIn(this.dynamic), ...this.misplacedSlots]);
   }
@@ -185,7 +186,7 @@ export class ClusterFiles {
     const bootstrap = { ...mappingAt(first.settings, 'bootstrap'), dcs };
     if (!this.isPerNode) return { settings: { ...first.settings, bootstrap } };
     const own = Array.from({ length: count }, (_, i) => {
-      // An added node is like the first.
+      // A node without a file gets the first node's settings.
       const { bootstrap: _bootstrap, ...settings } = (this.nodes[i] ?? first).settings;
       return [`pg${i + 1}`, this.#inLab(settings)];
     });
@@ -220,7 +221,7 @@ export class ClusterFiles {
     return text.replace(/[\w.-]+(?![\w.-]*=)/g, (word) => names.get(word) ?? word);
   }
 
-  /** `set` has new values by their paths in a patroni.yml. */
+  /** Returns a copy with the values in `set`, whose keys are dotted paths in a patroni.yml. */
   changed(set: Settings): ClusterFiles {
     const all = Object.entries(set);
     const isDynamicPath = ([path]: [string, unknown]): boolean => path.startsWith(`${DCS}.`);
@@ -234,7 +235,7 @@ export class ClusterFiles {
     return new ClusterFiles(
       [...this.sources, ...(needsFile ? [added] : [])].map((source) => {
         if (source.isDynamic) return edited(source, ofDynamic);
-        // A file without that section must not get one that has only the change.
+        // Do not create a `bootstrap.dcs` section that would contain only the change.
         const lacksDcs = this.isPerNode && valueAt(source.settings, DCS) === undefined;
         const isElsewhere = lacksDcs && Object.keys(this.dynamic).length > 0;
         return edited(source, isElsewhere ? all.filter((one) => !isDynamicPath(one)) : ofNodes);
@@ -262,7 +263,7 @@ export class ClusterFiles {
   }
 }
 
-/** Keeps the comments, unless an alias is in the way. */
+/** Returns `source` with `values` set. Keeps its comments, unless a YAML alias prevents that. */
 function edited(source: Source, values: readonly [path: string, value: unknown][]): Source {
   if (values.length === 0) return source;
   const settings = values.reduce(
@@ -273,7 +274,7 @@ function edited(source: Source, values: readonly [path: string, value: unknown][
   const document = yaml().parseDocument(source.text, YAML);
   for (const [path, value] of values) {
     const keys = path.split('.');
-    // The first key that is not a section yet gets the rest.
+    // Find the first key that is not a mapping yet, and nest the rest of the path under it.
     const end = keys.findIndex((_, i) => !yaml().isMap(document.getIn(keys.slice(0, i + 1)))) + 1;
     const rest = nested(keys.slice(end), value);
     document.setIn(keys.slice(0, end), end < keys.length ? document.createNode(rest) : value);
@@ -300,12 +301,12 @@ export function parameterOf({ settings }: Pick<NodeFile, 'settings'>, name: stri
 /** The rules that `initdb` writes. */
 const INITIAL_HBA = ['host all,replication all 127.0.0.1/32 trust'];
 
-/** Undefined if the files do not have the rules that PostgreSQL uses. */
+/** Returns the node's effective pg_hba rules, or undefined if the files do not contain them. */
 export function hbaOf(file: NodeFile): readonly unknown[] | undefined {
   if (parameterOf(file, 'hba_file') !== undefined) return file.hba;
   const own = postgresqlOf(file, 'pg_hba');
   const initial = valueAt(file.settings, 'bootstrap.pg_hba');
-  // Patroni overwrites pg_hba.conf with these.
+  // Patroni overwrites pg_hba.conf with the rules in `postgresql.pg_hba`.
   if (Array.isArray(own) && own.length > 0) return own;
   const isCopied = [undefined, postgresqlOf(file, 'data_dir')].includes(
     postgresqlOf(file, 'config_dir'),

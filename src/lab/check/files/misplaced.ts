@@ -1,4 +1,4 @@
-/** Finds settings that Patroni does not read where they stand, and says where they belong. */
+/** Finds settings that Patroni ignores because they are in the wrong section, and the right one. */
 
 import { shownKey } from '../../config/differences.ts';
 import { mappingAt, valueAt } from '../../config/directory.ts';
@@ -61,7 +61,7 @@ function* placesIn(settings: Settings): Generator<[path: string, place: string |
   yield ['postgresql.use_slots', `${DCS}.postgresql.use_slots`];
 }
 
-/** `unread` are the keys that Patroni reads nowhere, such as labels and misspelt settings. */
+/** Warns of misplaced settings. `unread` lists keys with no known place, such as misspellings. */
 export function misplacedIn({ nodes }: ClusterFiles): { warnings: Warning[]; unread: string[] } {
   const warnings = new Map<string, Warning>();
   const unread = new Set<string>();

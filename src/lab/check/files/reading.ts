@@ -1,6 +1,6 @@
 /**
- * Judges the settings that the lab replaces or leaves out. A setting that would defeat a result
- * fails it, and one that cannot be judged from the files makes that result conditional.
+ * Static findings, called readings, on the settings that the lab replaces or leaves out. A setting
+ * that would defeat a result fails it, and one that cannot be judged makes it conditional.
  */
 
 import { isIP } from 'node:net';
@@ -33,12 +33,12 @@ import { isPlaceholder } from './supplements.ts';
 
 export interface Reading {
   readonly rule: string;
-  /** What `--accept` takes. It is the rule, unless that has several kinds of condition. */
+  /** The ID for `--accept`. It equals `rule`, unless the rule has several kinds of condition. */
   readonly id: string;
   readonly status: 'failed' | 'conditional';
   /** A sentence for a failure. For a condition, a clause that completes "only if". */
   readonly text: string;
-  /** The names of the checks that it bears on, by the name of a failure or by a key of `KINDS`. */
+  /** The names of the affected checks, keyed by a failure's name or by a key of `KINDS`. */
   readonly affects: Readonly<Record<string, readonly string[]>>;
 }
 
@@ -51,7 +51,7 @@ const KINDS: Readonly<Record<string, (failure: Named) => boolean>> = {
   'power-cut': ({ name }) => /^(node-crash|standby-then-primary|site-loss)/.test(name),
 };
 
-/** Without `check`, whether it bears on any check of the failure. */
+/** Whether a finding affects `check` of `failure`, or any of its checks if `check` is omitted. */
 export function bearsOn(
   { affects }: Pick<Reading, 'affects'>,
   failure: Named,
@@ -106,7 +106,10 @@ export function onlyIf(
   return { rule, id, status: 'conditional', text, affects };
 }
 
-/** Failures come first. With `allowCommands` the lab runs the commands, so they are not read. */
+/**
+ * Returns the findings in the files, defects first. With `allowCommands`, the user's commands are
+ * not analyzed, because the lab runs them.
+ */
 export function readingsOf(cluster: ClusterFiles, allowCommands = false): Reading[] {
   const all = [...onCluster(cluster), ...onSlots(cluster)];
   for (const file of cluster.nodes) {
@@ -234,7 +237,7 @@ function* onAddresses(file: NodeFile): Generator<Reading> {
   }
 }
 
-/** NAT can make it right to publish another address than the node listens on. A pooler cannot. */
+/** Flags a connect_address that differs from `listen`. That is valid for NAT, not for a pooler. */
 function* onForwarding(file: NodeFile): Generator<Reading> {
   for (const section of ['postgresql', 'restapi'] as const) {
     const listen = textAt(file, `${section}.listen`);
@@ -267,7 +270,7 @@ interface Use {
 const loginOf = ({ settings }: NodeFile, role: string) =>
   mappingAt(settings, `postgresql.authentication.${role}`);
 
-/** Whether `server`, as the primary, admits `client`. Undefined stands for an unknown node. */
+/** Checks that `server`, as the primary, admits `client` (undefined for an unknown node). */
 function* onLogins(server: NodeFile, client: NodeFile | undefined): Generator<Reading> {
   const caller = client ?? server;
   const affects = FOLLOWING;
@@ -359,7 +362,7 @@ function* onHba(
   }
 }
 
-/** Whether `server` accepts the REST calls of `client`. Undefined stands for an unknown node. */
+/** Checks that `server` accepts REST calls from `client` (undefined for an unknown node). */
 function* onRest(server: NodeFile, client: NodeFile | undefined): Generator<Reading> {
   const caller = client ?? server;
   const authOf = (file: NodeFile, section: string): string | undefined => {
@@ -498,7 +501,7 @@ function* onCommands(file: NodeFile): Generator<Reading> {
     const text = `the callbacks do what clients need to reach the new primary (${callbacks.join(', ')})`;
     yield command('callbacks', PROMOTION, text);
   }
-  // In place of the user's command, the lab runs one that does nothing, as these do.
+  // The lab replaces archive_command with a no-op, which changes nothing if it already is one.
   const isIdle = /^((\/usr)?(\/bin\/)?true|cd \.|:|)$/.test(
     String(parameterOf(file, 'archive_command') ?? ''),
   );

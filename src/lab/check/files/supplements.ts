@@ -24,7 +24,10 @@ export const NO_SUPPLEMENTS: Supplements = {
   inherited: {},
 };
 
-/** From Patroni's "Environment Configuration Settings". The names lack PATRONI_. */
+/**
+ * Maps variable names, without PATRONI_, to settings. From Patroni's "Environment Configuration
+ * Settings".
+ */
 const PATHS: readonly (readonly [RegExp, string])[] = [
   [/^(name|namespace|scope|thread_(pool|stack)_size)$/, '$1'],
   [/^(restapi|ctl)_(username|password)$/, '$1.authentication.$2'],
@@ -36,7 +39,7 @@ const PATHS: readonly (readonly [RegExp, string])[] = [
   [/^log_?(\w+)$/, 'log.$1'],
 ];
 
-/** Patroni expands neither `${NAME}` nor `{{ name }}`. Something else must replace the value. */
+/** Whether `value` is a template such as `${NAME}` or `{{ name }}`. Patroni expands neither. */
 export const isPlaceholder = (value: unknown): boolean =>
   typeof value === 'string' && /\$\{\w.*\}|\{\{.*\}\}|^\$[A-Z][A-Z_]+(:\d+)?$/.test(value);
 
@@ -72,7 +75,7 @@ function readVariables(path: string): Variables {
 function readHosts(path: string): [string, string][] {
   return linesOf(path).flatMap((line) => {
     const [address = '', ...names] = line.replace(/#.*/, '').trim().toLowerCase().split(/\s+/);
-    // Debian gives a machine's own name a loopback address, which says nothing to the others.
+    // Debian maps a machine's own name to a loopback address, which other machines cannot use.
     if (!isIPv4(address) || address.startsWith('127.')) return [];
     return names.map((name): [string, string] => [name, address]);
   });

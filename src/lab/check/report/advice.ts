@@ -16,19 +16,19 @@ export interface Advice {
   readonly prices: readonly string[];
   /** What each part of the change needs and costs. */
   readonly parts: readonly (Terms & { readonly change: string })[];
-  /** It makes the dynamic part of the change in a running cluster. Null if there is none. */
+  /** The patronictl command that applies the change's dynamic settings. Null if it has none. */
   readonly command: string | null;
   /** The changed copies of the user's files. */
   readonly files: { readonly original: string; readonly changed: string }[];
   /** The failures that had a bad result, run with the change. */
   readonly reruns: Trial[];
-  /** The other failures, run with the change to measure its price. */
+  /** The other failures, run with the change to measure its drawbacks. */
   readonly priceRuns: Trial[];
-  /** Where the unchanged file already loses writes or has two primaries. */
+  /** The checks in which the unchanged files already lose writes or have two primaries. */
   readonly unsafeBefore: readonly string[];
 }
 
-/** A change answers for what the lab ran, and not for the findings by reading. */
+/** A change is judged only by the lab's runs, not by static findings in the files. */
 const inLab = ({ status, labStatus }: Check): Check['status'] => labStatus ?? status;
 
 const unsafeIn = ({ name, checks }: Trial): string[] =>
@@ -36,7 +36,10 @@ const unsafeIn = ({ name, checks }: Trial): string[] =>
     .filter((check) => inLab(check) === 'failed' && /no-lost-writes|one-primary/.test(check.text))
     .map(({ text }) => `${name}: ${text}`);
 
-/** The failures that passed with the change, if its price was measured and is not a new risk. */
+/**
+ * Returns the failures that pass with the change. Returns none if one of `priceRuns` is
+ * inconclusive, or if the change newly loses writes or allows two primaries.
+ */
 export function curedBy({ reruns, priceRuns, unsafeBefore }: Advice): string[] {
   const isOpen = ({ error, verdict, wasTooBusy, checks }: Trial): boolean =>
     error !== null ||
@@ -54,11 +57,14 @@ export function curedBy({ reruns, priceRuns, unsafeBefore }: Advice): string[] {
 interface Planned {
   readonly advice: Advice;
   readonly changed: ClusterFiles;
-  /** They fill in the runs of the advice. */
+  /** The jobs that fill in `advice.reruns` and `advice.priceRuns`. */
   readonly jobs: readonly Job[];
 }
 
-/** Null if there is nothing to propose. Without `isPartial`, the change meets every failure. */
+/**
+ * Plans one combined change, or returns null if there is none to propose. Unless `isPartial` is
+ * set, the change is tested against every failure.
+ */
 export function planAdvice(
   trials: readonly Trial[],
   subject: Subject,
@@ -92,7 +98,8 @@ export function planAdvice(
     );
   const failures = failuresFor(changed).flatMap((failure) => {
     if (!isPartial || trials.some(({ name }) => name === failure.name)) return failure;
-    // Without a run to compare with, a rejoin that fails for lack of WAL would look like the price.
+    // This failure has no baseline run, so it writes no extra WAL: a rejoin that fails for missing
+    // WAL would be blamed on the change.
     const showsPrice = remedies.some(({ shownBy }) => shownBy === failure.name);
     return showsPrice ? { ...failure, writesWal: false } : [];
   });
@@ -128,7 +135,7 @@ function describe({ set, sites, addsNode }: Remedy): string {
     .join(', ');
 }
 
-/** The remedies that have the same terms form one part. */
+/** Combines the remedies with the same `price` into one part of the advice. */
 function partOf(price: string, remedies: readonly Remedy[]): Advice['parts'][number] {
   const own = remedies.filter((remedy) => remedy.price === price);
   const { precondition = '', verify = '', otherwise = '' } = own[0] ?? {};
@@ -142,7 +149,7 @@ function commandFor(set: Settings): string | null {
   return flags.length === 0 ? null : `patronictl edit-config ${flags.join(' ')}`;
 }
 
-/** The only context is the enclosing keys, since other lines of the file may hold passwords. */
+/** Returns a diff whose only context is the enclosing keys, as other lines may hold passwords. */
 function diffOf(before: unknown, after: Settings, indent = ' '): string[] {
   return Object.entries(after).flatMap(([key, value]) => {
     const old = valueAt(before, key);

@@ -25,11 +25,11 @@ export interface Terms {
 export interface Remedy extends Terms {
   /** New values by their paths in the file. */
   readonly set: Settings;
-  /** A new layout, with three etcd members. */
+  /** A new value for `--sites`, with three etcd members. */
   readonly sites?: string;
-  /** It adds a third node. */
+  /** Whether the remedy adds a third node. */
   readonly addsNode?: boolean;
-  /** The failure that shows the price. */
+  /** The name of the failure that demonstrates the remedy's drawback. */
   readonly shownBy?: string;
 }
 
@@ -134,7 +134,7 @@ const TERMS = {
   },
 } satisfies Record<string, Terms & Pick<Remedy, 'shownBy'>>;
 
-/** What the kinds of remedy need to know about one run. */
+/** Collects the facts about one run from which the remedies are chosen. */
 function caseOf(trial: Trial, settings: Effective, file: Settings, names: Required<Names>) {
   const { name } = trial;
   const failed = (wanted: string): boolean => failedInLab(trial, wanted);

@@ -12,20 +12,20 @@ import { countedIn, downtimeOf } from '../trials/findings.ts';
 import type { Trial } from '../trials/trial.ts';
 import { type Advice, curedBy } from './advice.ts';
 
-/** `name` is that of the checked files. The status is about them as they are, without advice. */
+/** `name` names the checked files. `status` applies to them without the recommended change. */
 export interface Report
   extends Pick<Result, 'name' | 'status' | 'error' | 'startedAt' | 'durationMs' | 'lab'> {
-  /** It passed, and a result has a condition. */
+  /** Whether the check passed, but with at least one conditional result. */
   readonly isConditional: boolean;
-  /** The findings by reading that bear on the chosen failures. */
+  /** The static findings in the files that affect the chosen failures. */
   readonly readings: readonly Reading[];
   /** The real name of each node of the lab, if each has a file. */
   readonly nodes: Readonly<Record<string, string>>;
   readonly failures: readonly Trial[];
-  /** At most one: the combined change. */
+  /** The recommended change, if any. The list has at most one entry. */
   readonly advice: readonly (Advice & { readonly recommendedFor: readonly string[] })[];
   readonly notTested: readonly string[];
-  /** Null if the check ended before it had decided. */
+  /** Whether the sandbox was used. Null if the check stopped before choosing. */
   readonly sandbox?: Mode | null;
   readonly warnings?: readonly Warning[];
   /** The IDs in `--accept`. */
@@ -34,7 +34,7 @@ export interface Report
   readonly unread?: readonly string[];
 }
 
-/** `defects` are the findings by reading that fail a result, whether it could be run or not. */
+/** `defects` are static findings in the files. They fail the check even if no lab could run. */
 export function overallStatusOf(
   trials: readonly Trial[],
   defects: readonly unknown[],
@@ -81,7 +81,7 @@ const isUnformed = ({ checks }: Trial): boolean => checks[0]?.text === 'cluster-
 const asSentence = (part: string): string =>
   `${part.replace(/^(?!pg\d)./, (c) => c.toUpperCase()).replace(/\.$/, '')}.`;
 
-/** The reasons that are not about one failure. Each is said once, however many runs it hit. */
+/** Returns the problems that are not specific to one failure, each once for all affected runs. */
 function commonReasonsOf(trials: readonly Trial[]): string[] {
   const groups = new Map<string, { text: string; names: Set<string> }>();
   for (const { name, error, verdict, checks } of trials) {
@@ -122,13 +122,13 @@ function outcomeOf(trial: Trial): string | null {
       return `${figure} acknowledged ${figure === '1' ? 'row was' : 'rows were'} lost`;
     }
     if (text === 'one-primary') return `two nodes took writes ${figure}`;
-    // The further parts quote the nodes' logs, which the page and the JSON file show.
+    // The text after ";" quotes the nodes' logs, and is left to the HTML and JSON reports.
     return text === 'replicas-rejoin' ? labObserved.replace(/;.*/s, '') : labObserved;
   });
   return parts.map(asSentence).join(' ') || null;
 }
 
-/** The findings of the runs, and of the reading where it fails a result. */
+/** Returns a line for each defect in the files, each finding of the runs and each warning. */
 export function findingsOf({ readings, failures, warnings = [] }: Report): string[] {
   const defects = readings.filter(({ status }) => status === 'failed').map(sentenceOf);
   const outcomes = failures.flatMap((trial) => {
@@ -150,7 +150,7 @@ const COLUMNS: Readonly<Record<string, RegExp>> = {
 export interface Cell {
   readonly text: string;
   readonly isBad: boolean;
-  /** The letters of its conditions, and of the findings by reading that fail it. */
+  /** The footnote letters of the cell's conditions, and of the defects that fail it. */
   readonly marks: readonly string[];
 }
 
@@ -159,7 +159,7 @@ export interface Row {
   readonly cells: readonly Cell[];
 }
 
-/** The figure for one check, over all clients but the cancelling one. */
+/** The table's text for one check. It covers all clients but the one that cancels commits. */
 function figureOf(check: Check, verdict: Verdict, { resumes, steps, rebuilt }: Trial): string {
   const { text, labStatus: status = check.status } = check;
   if (status === 'unknown') return 'unknown';
@@ -186,7 +186,7 @@ function figureOf(check: Check, verdict: Verdict, { resumes, steps, rebuilt }: T
   return ms === 0 ? 'none' : seconds(ms);
 }
 
-/** a to z, then aa and so on. Numbers would read as part of a figure. */
+/** Footnote marks: a to z, then aa and so on. Digits would look like part of the cell's value. */
 const letterOf = (i: number): string => String.fromCharCode(97 + (i % 26)).repeat(i / 26 + 1);
 
 /** The tables before and after the change, with one list of marks and one of notes. */
@@ -224,7 +224,7 @@ export function tablesOf({ failures, advice: [advice] }: Pick<Report, 'failures'
   });
   const before = failures.every(isUnformed) ? [] : failures.map(rowOf);
   const after = changed.sort((a, b) => place(a) - place(b)).map(rowOf);
-  // What the lab changed has a list of its own.
+  // Leaves out the settings that the lab changed, which are listed under "Not tested".
   const notesOf = ({ checks: own, lab }: Trial): string[] => {
     const changes = lab?.changes ?? [];
     const all = own.flatMap(({ notes = [] }) => notes);
@@ -255,7 +255,7 @@ export function caveatsOf(report: Report): [title: string, items: string[]][] {
   ];
 }
 
-/** Whether to make the change, and what remains with it. */
+/** Returns sentences on whether to make the change, and on the problems that would remain. */
 export function recommendationOf({ failures, advice: [advice] }: Report): string[] {
   const cured = advice === undefined ? [] : curedBy(advice);
   const isBad = ({ checks, verdict }: Trial) =>

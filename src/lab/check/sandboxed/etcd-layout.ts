@@ -56,13 +56,13 @@ export function placeEtcd(nodes: readonly NodeFile[], addresses: Addresses, coun
     isTls,
     needsCertificate: Boolean(cert),
     hasV2: files.some((file) => dcsKeyOf(file) === 'etcd'),
-    // The first file has the right password of a user.
+    // If the files disagree on a user's password, the first file wins.
     passwords: new Map(files.flatMap(credentialsOf).reverse()),
   };
   return { etcd, isComplete: isListed && length === remote.length };
 }
 
-/** The files say where etcd is, but not how it is set up. */
+/** Records the lab's assumptions about etcd: the files give its addresses, but not its setup. */
 export function addEtcdStandIns(
   { nodes }: ClusterFiles,
   { etcd, machines, hosts }: Pick<Layout, 'etcd' | 'machines' | 'hosts'>,
@@ -76,7 +76,8 @@ export function addEtcdStandIns(
   // A file with addresses is that of a real node, whose environment may say where etcd is.
   const isReal = ownHostsOf(nodes[0]).length > 0;
   const needsHosts = isReal && standIns.found.every(({ id }) => id !== 'other-dcs');
-  // A machine with members takes them along when it fails. For any other, the lab has to guess.
+  // Members placed on a node's machine fail with it. For a machine without members, the lab may
+  // have to assume that etcd survives its failure.
   const isGuessed = machines.some(({ members, addresses }, i) => {
     const list = lists[i] ?? lists[0] ?? [];
     const isSpared = etcd.entrances.some(({ host }) => addresses.includes(host));

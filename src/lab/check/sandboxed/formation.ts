@@ -1,4 +1,4 @@
-/** Starts the cluster of a sandbox, and tells files that cannot form one from a lab that is slow. */
+/** Starts a sandbox's cluster. If it does not form, decides whether the files are at fault. */
 
 import { errorMessage } from '../../../base/errors.ts';
 import { type Lab, NotReached, sleep } from '../../cluster/lab.ts';
@@ -16,7 +16,7 @@ const POLL_MS = 1000;
 /** A node that starts may be refused for a cycle or two, until the leader has created its slot. */
 const REPEATS_MIN = 4;
 const MARGIN_MS = 15_000;
-/** These say nothing about the user's files. */
+/** Errors that are caused by this machine, not by the user's files. */
 const OF_THIS_MACHINE =
   /No space left|quota exceeded|Cannot allocate memory|out of memory|Resource temporarily|Too many open|suitable configuration of distributed|^(bwrap|nsenter):|No module named/m;
 

@@ -1,6 +1,6 @@
 /**
- * Lets each node of a sandbox log in at the PostgreSQL of each other one, and call its REST API,
- * since the failures promote only some.
+ * Tests PostgreSQL logins and REST calls between every pair of nodes in a sandbox. The failures
+ * alone would miss some pairs, because they do not promote every node.
  */
 
 import { join } from 'node:path';
@@ -28,9 +28,9 @@ import { excusesFor } from '../trials/evidence.ts';
 
 /** Long enough for the restart in which a new standby copies a logical slot. */
 const LOGIN_MS_MAX = 20_000;
-/** The exit code of psql, and of `GET_STATUS`. */
+/** The exit code of psql, and of `GET_STATUS`, if the connection fails. */
 const CONNECTION_FAILED = 2;
-/** It knows the right node by the time at which its PostgreSQL started. */
+/** A script that calls a REST API, and checks by PostgreSQL's start time which node responded. */
 const GET_STATUS = `import json, ssl, sys, urllib.request
 url, started, cert, key = sys.argv[1:]
 tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

@@ -28,7 +28,7 @@ const USER_PATHS = ['superuser', 'replication', 'rewind'].map(
   (role) => `postgresql.authentication.${role}.username`,
 );
 
-/** `members` is the number that the user asked for, if any. Throws `NoSandbox`. */
+/** Plans the sandbox's machines, or throws `NoSandbox`. `members` is the user's choice, if any. */
 export function layoutOf(cluster: ClusterFiles, options: Options, addsNode = false, host?: Host) {
   const { nodes = 3, members, allowCommands = false } = options;
   const standIns = new StandIns(cluster, allowCommands);
@@ -92,7 +92,7 @@ export function layoutOf(cluster: ClusterFiles, options: Options, addsNode = fal
   return { ...layout, ...standIns.lists };
 }
 
-/** A run with a value that production does not have would fail for no true reason. */
+/** Throws `NoSandbox` if the lab would have to invent a value, and so risk a false failure. */
 function checkComplete(file: NodeFile): void {
   const { settings } = file;
   const open = ['name', ...ADDRESS_PATHS, ...USER_PATHS].find((path) =>
@@ -113,7 +113,7 @@ function checkComplete(file: NodeFile): void {
   }
 }
 
-/** The name of a node is also a name of its machine, unless that name has another address. */
+/** Gives the node an address, to which its name and hosts resolve unless they have another. */
 function place(file: NodeFile, addresses: Addresses): AddressedNodeFile {
   const hosts = ownHostsOf(file);
   const name = String(file.settings['name'] ?? file.node);
@@ -123,7 +123,7 @@ function place(file: NodeFile, addresses: Addresses): AddressedNodeFile {
   return { ...file, address };
 }
 
-/** Each is the first node's file with another name, and with the two nodes' hosts exchanged. */
+/** Creates the missing nodes' files from the first node's, with a new name and swapped hosts. */
 function copiesOf(
   given: readonly AddressedNodeFile[],
   count: number,

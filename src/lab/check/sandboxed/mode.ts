@@ -27,7 +27,7 @@ Press Enter to run them in the sandbox instead, or type "unconfined": `;
 const DEPRECATED =
   '--allow-commands alone turns it off, which is deprecated: add --sandbox, or --sandbox=false';
 
-/** What to do about the messages with which bubblewrap fails. The first match counts. */
+/** Advice for bubblewrap's error messages, keyed by pattern. The first match is used. */
 const CURES = Object.entries({
   'unable to drop root uid':
     'An ordinary user needs bubblewrap 0.4.1 or later: upgrade it, or run the check as root',
@@ -40,7 +40,10 @@ const CURES = Object.entries({
 export const listIn = (call: Call, flag: string): string[] =>
   call.isGiven(flag) ? call.flag(flag).split(',') : [];
 
-/** Undefined if the user has not said. At a terminal, `--allow-commands` alone asks. */
+/**
+ * Whether the user wants the sandbox, or undefined if they have not said. Prompts at a terminal if
+ * `--allow-commands` is given without `--sandbox`.
+ */
 async function wantsSandbox(call: Call, signal: AbortSignal): Promise<boolean | undefined> {
   if (call.isGiven('sandbox')) return call.isSet('sandbox');
   const { stdin: input, stderr: output } = process;
@@ -52,7 +55,10 @@ async function wantsSandbox(call: Call, signal: AbortSignal): Promise<boolean | 
   throw new Error('no answer: add --sandbox or --sandbox=false to --allow-commands');
 }
 
-/** Safety: a lab is always a new cluster, so any WAL in the archive is that of another one. */
+/**
+ * Safety: throws if the user's commands would write into a directory that holds WAL. A lab is
+ * always a new cluster, so that WAL belongs to another cluster.
+ */
 function checkArchives(file: NodeFile): void {
   const commands = ['archive_cleanup_command', 'recovery_end_command'];
   const mode = parameterOf(file, 'archive_mode');

@@ -1,4 +1,4 @@
-/** Makes the few changes without which a node's file cannot run in a sandbox, as stand-ins. */
+/** Makes the few changes that a node's file needs to run in a sandbox, and records each. */
 
 import { resolve } from 'node:path';
 import { differencesOf } from '../../config/differences.ts';
@@ -70,7 +70,10 @@ export function settingsFor(file: AddressedNodeFile, context: Context): Settings
   return steps.reduce((settings, step) => step({ ...file, settings }, context), file.settings);
 }
 
-/** Patroni does not start without most of these, so a real node has them from its environment. */
+/**
+ * Supplies missing settings. Patroni needs most of them to start, so a real node must get them from
+ * its environment.
+ */
 function withDefaults(file: AddressedNodeFile, { cluster, etcd, standIns }: Context): Settings {
   let { settings } = file;
   const supply = (path: string, value: unknown, condition: Parameters<StandIns['add']>[2]) => {
@@ -109,13 +112,16 @@ function withDefaults(file: AddressedNodeFile, { cluster, etcd, standIns }: Cont
       condition,
     );
   }
-  // Only without wal_log_hints does it matter how the real database was created.
+  // Data checksums matter only if wal_log_hints is off, since pg_rewind needs one of the two.
   const needsChecksums = standIns.found.some(({ id }) => id === 'checksums');
   if (needsChecksums) supply('bootstrap.initdb', ['data-checksums'], 'checksums');
   return settings;
 }
 
-/** A superuser that uses only the Unix socket meets only the first local rule. */
+/**
+ * Whether pg_hba may ask `role` for a password. For a superuser that uses only the Unix socket,
+ * only the first local rule applies.
+ */
 function mayNeedPassword(file: NodeFile, role: string): boolean {
   const isLocal =
     role === 'superuser' &&
@@ -138,7 +144,7 @@ function withAllowlist(file: AddressedNodeFile, { added, standIns }: Context): S
   return withValue(file.settings, 'restapi.allowlist', [...allowlist, ...own, ...added]);
 }
 
-/** Admits the lab's clients. Safety: these rules match no call of another node. */
+/** Adds pg_hba rules for the lab's clients. Safety: they match none of the user's own nodes. */
 function withHba(file: AddressedNodeFile, { added, standIns }: Context): Settings {
   const own = [
     ...[LAB_ADDRESS, LAB_LOOPBACK].map((address) => `host all all ${address}/32 trust`),
@@ -155,7 +161,7 @@ function withHba(file: AddressedNodeFile, { added, standIns }: Context): Setting
   return withValue(settings, path, [...own, ...(rules ?? open)]);
 }
 
-/** Debian turns `ssl` on in a postgresql.conf that the lab does not get. */
+/** Turns `ssl` on if logins need it and an unseen postgresql.conf may set it, as Debian's does. */
 function withSsl(file: AddressedNodeFile, { cluster, standIns }: Context): Settings {
   const hasOtherFile =
     configDirIn(file.settings) !== undefined ||
@@ -174,7 +180,7 @@ function requiresTls({ settings, env }: NodeFile): boolean {
     .some((mode) => /^(require|verify)/.test(String(mode)));
 }
 
-/** Leaves out what the table of settings says, and what this machine cannot provide. */
+/** Removes the settings that settings-table.ts excludes, or that this machine cannot support. */
 function withoutUnrunnable(
   file: AddressedNodeFile,
   { cluster, allowCommands, host, standIns }: Context,
@@ -220,7 +226,7 @@ function withPrograms(file: AddressedNodeFile, { host, standIns }: Context): Set
   return withValue(settings, 'watchdog', { driver: 'testing', device: `${LAB_DIR}/watchdog` });
 }
 
-/** Accounts for the files that the sandbox puts on the node's disk. */
+/** Records the files that the sandbox puts on the node's disk as stand-ins. */
 function withFiles(file: AddressedNodeFile, { host, standIns }: Context): Settings {
   let { settings } = file;
   for (const { section, keys, paths, condition } of certificatesIn(settings)) {

@@ -17,7 +17,7 @@ import { type Outcome, runTrial } from '../trials/trial.ts';
 import { form, NotFormed } from './formation.ts';
 import { tryLogins } from './logins.ts';
 
-/** It follows `lab` on the worker's command line. */
+/** The subcommand of `lab` that starts the worker. */
 export const WORKER_WORD = 'sandbox-worker';
 
 export type Request =
@@ -29,7 +29,7 @@ export type Request =
       readonly logs: string;
     };
 
-/** `run` has an outcome, and `start` the logins that the nodes refuse each other. */
+/** The reply to `run` has `outcome`. The reply to `start` has the refused logins between nodes. */
 export type Reply = { readonly outcome?: Outcome; readonly refusals?: readonly Reading[] };
 
 export type Response =

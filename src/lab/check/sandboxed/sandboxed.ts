@@ -1,6 +1,6 @@
 /**
- * Runs a lab in a process of its own, which has no network of the host, can write only to the lab's
- * directory, and is the ancestor of all that runs there. The kernel ends all of it with this one.
+ * Runs a lab in a child process that has no access to the host's network and can write only to the
+ * lab's directory. When this process exits, the kernel kills the child and its descendants.
  */
 
 import { spawn } from 'node:child_process';
@@ -68,7 +68,7 @@ async function withWorker(
   const closed = new Promise<null>((resolve) => child.once('close', () => resolve(null)));
   const ask: Ask = async (request) => {
     const responded = new Promise<Response>((resolve) => child.once('message', resolve));
-    // If the worker has exited, its output says why.
+    // A send error is ignored: the worker has then exited, and its stderr is reported below.
     child.send(request, () => undefined);
     const response = await Promise.race([responded, closed]);
     signal.throwIfAborted();
@@ -99,7 +99,7 @@ export function withSandbox(
       const verb = work ? 'start' : 'try';
       const { refusals = [] } = await ask({ verb, options: { ...options, dir }, blueprint });
       await work?.(async ({ name: failure, writesWal }, given, logs) => {
-        // The worker finds the failure by its name, but the advice may have changed this field.
+        // The worker looks the failure up by name, so it would miss a change to `writesWal`.
         const walBytes = writesWal ? given.walBytes : 0;
         const demands = { ...given, walBytes, readings: [...refusals, ...given.readings] };
         return must((await ask({ verb: 'run', failure, demands, logs })).outcome, 'an outcome');

@@ -1,6 +1,6 @@
 /**
- * The list of all that a sandbox changes in the user's files, supplies for them or assumes.
- * Invariant: each such difference passes through `StandIns.add`, so that none is silent.
+ * A stand-in is anything that a sandbox changes in the user's files, adds to them or assumes.
+ * Invariant: each one passes through `StandIns.add`, so that it is reported.
  */
 
 import type { Excuse } from '../../cluster/lab.ts';
@@ -8,7 +8,7 @@ import { type ConfigChange, unnamedDifferences } from '../../config/differences.
 import type { ClusterFiles } from '../files/cluster-files.ts';
 import { CATCH_UP, EVERYTHING, onlyIf, type Reading, readingsOf } from '../files/reading.ts';
 
-/** The IDs of the findings by reading on settings that the sandbox runs, so that the run decides. */
+/** The IDs of static findings that are dropped, because the sandbox runs those settings. */
 const RUN =
   /^(scope|postgresql-address|pg_hba-.*|(no-)?password|restapi-.*|login-tls|etcd-.*|rewind-role|socket)$/;
 
@@ -17,8 +17,8 @@ const RUN =
  * nodes then log, and the checks that fail. Such a failure is not judged.
  */
 const SYMPTOMS: Readonly<Record<string, readonly [RegExp, Reading['affects']?]>> = {
-  // These come from confined commands that need another host or a privilege.
-  // PostgreSQL has the same words, after "LOG:", for an invalid address in its own settings.
+  // Errors of confined commands that need another host or a privilege. "LOG:" lines are excluded:
+  // PostgreSQL logs the same words for an invalid address in its own settings.
   machines: [
     /(Network is unreachable|Could not resolve|Name or service not known|no such host|Read-only file system|\bsudo:)(?<!LOG: .*)/i,
   ],
@@ -41,11 +41,11 @@ const SYMPTOMS: Readonly<Record<string, readonly [RegExp, Reading['affects']?]>>
   'no-password': [/password authentication failed/],
 };
 
-/** The checks that a stand-in can fail unless `SYMPTOMS` names others. A lost row is a fact. */
+/** The checks that a stand-in can fail, unless `SYMPTOMS` names others. Lost rows always count. */
 const RECOVERY = { any: ['writes-resume', 'max-downtime', 'replicas-rejoin', 'no-missed-changes'] };
 
 export class StandIns {
-  /** What reading finds in the files, as if nothing of them could be run. */
+  /** All static findings in the files, including those on settings that the sandbox runs. */
   readonly found: readonly Reading[];
   readonly #changes = new Map<string, ConfigChange>();
   readonly #readings = new Map<string, Reading>();
@@ -62,8 +62,8 @@ export class StandIns {
 
   /**
    * Lists a difference in the report, and makes the results that it could affect conditional.
-   * `condition` names those results. If a lab on loopback has the same difference, it is the ID of
-   * that condition in `found`. It is null only if no failure can depend on the difference.
+   * `condition` is a new condition, or the ID of one in `found` if a lab without a sandbox has the
+   * same difference. It is null only if no failure can depend on the difference.
    */
   add(
     path: string,
@@ -80,7 +80,7 @@ export class StandIns {
     if (symptom) this.#excuses.push({ text, symptom, affects });
   }
 
-  /** Safety: a change that was made without `add` is listed too, and is a condition of everything. */
+  /** Safety: lists any change that bypassed `add`, and makes every result conditional on it. */
   addUnexplained(given: unknown, running: unknown): void {
     for (const { path, kind } of unnamedDifferences(given, running, this.lists.changes)) {
       const text = `it does not matter that the lab ${kind} ${path}`;

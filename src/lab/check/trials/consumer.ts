@@ -8,13 +8,16 @@ import { canBePromoted } from '../files/cluster-files.ts';
 
 const EVERY_MS = 1000;
 const MARGIN_MS = 15_000;
-/** The primary creates and publishes a slot, and a standby then copies it and restarts. */
+/**
+ * The number of Patroni cycles in which the primary creates and publishes a slot, and a standby
+ * then copies it and restarts.
+ */
 const COPY_CYCLES = 5;
-/** A slot moves on at records that PostgreSQL writes every 15 s, on the primary and then its copies. */
+/** A slot's restart_lsn advances only at a record written every 15 s. Its copies follow later. */
 const RESTART_MS_MAX = 60_000;
 const INSERT = /^table etcd_node_lab\.writes: INSERT: .* id\[integer\]:(\d+)$/;
 
-/** Waits until each of `nodes` has all slots, needing no WAL before `lsn`. Returns why not. */
+/** Waits until `nodes` have all `slots` at `lsn` or later. Returns null, or why it timed out. */
 function whoLacks(
   lab: Lab,
   slots: readonly string[],
@@ -65,15 +68,16 @@ export class Consumer implements Disposable {
       'select pg_current_wal_lsn() as lsn',
     );
     this.#startLsn = row?.lsn ?? this.#startLsn;
-    // It writes a record from which decoding can restart.
+    // A checkpoint writes a WAL record from which logical decoding can restart.
     await lab.probes.query(leader, 'checkpoint');
     this.#timer = setInterval(() => void this.#read(), EVERY_MS);
     this.#lacking.onStandby = await this.untilCopied();
   }
 
   /**
-   * Patroni restarts a standby to copy a slot, which must not count as a failure to rejoin. It does
-   * so again while the copy needs WAL from before the standby was cloned, as in any new lab.
+   * Waits until the standbys have copied the slots, so that their restarts do not count as failures
+   * to rejoin. Patroni restarts a standby for each copy, and copies again while the slot needs WAL
+   * from before the standby was cloned, as in any new lab.
    */
   async untilCopied(): Promise<string | null> {
     const lab = this.#lab;
@@ -83,7 +87,7 @@ export class Consumer implements Disposable {
     return whoLacks(lab, [...this.#seen.keys()], nodes, this.#startLsn, ms);
   }
 
-  /** `ids` are the acknowledged rows that the final primary has. */
+  /** Checks that every slot delivered `ids`, the acknowledged rows on the final primary. */
   async finding(ids: readonly number[], isFailover: boolean): Promise<Finding> {
     const { onPrimary, onStandby } = this.#lacking;
     const lacking = onPrimary ?? (isFailover ? onStandby : null);
@@ -106,7 +110,7 @@ export class Consumer implements Disposable {
     clearInterval(this.#timer);
   }
 
-  /** Resolves with the error, if there was one. */
+  /** Reads all slots, or joins the read in progress. Resolves with an error message or null. */
   #read(): Promise<string | null> {
     this.#reading ??= this.#readAll()
       .then(
@@ -119,12 +123,12 @@ export class Consumer implements Disposable {
     return this.#reading;
   }
 
-  /** It confirms only what it has received, so a broken connection loses nothing. */
+  /** Advances each slot only past received changes, so a broken connection loses nothing. */
   async #readAll(): Promise<void> {
     const { probes } = this.#lab;
     const node = leaderOf(this.#lab);
     for (const [slot, seen] of this.#seen) {
-      // `start` has found the name in PostgreSQL, which allows only letters, digits and underscores.
+      // `slot` is safe in SQL: `start` found it in PostgreSQL, whose slot names match [a-z0-9_]+.
       const rows = await probes.query<{ lsn: string; data: string }>(
         node,
         `select lsn, data from pg_logical_slot_peek_changes('${slot}', null, null)`,

@@ -16,7 +16,7 @@ export interface Evidence {
   readonly rebuilt: readonly { readonly node: string; readonly cause: string | undefined }[];
   /** The programs that Patroni could not start. */
   readonly notStarted: readonly string[];
-  /** Why a failure may be the sandbox's own. */
+  /** Signs that the sandbox itself may have caused a failure. */
   readonly excuses?: readonly Excuse[];
   /** The error of a pg_rewind that Patroni has given up. */
   readonly rewindError?: string | undefined;
@@ -39,7 +39,7 @@ function rewindErrorBefore(event: RegExp, lines: readonly string[]) {
   return at < 0 ? undefined : { cause: errors.findLast(Boolean) };
 }
 
-/** The returned function reads what has happened since. */
+/** Starts following the nodes' logs. The returned function collects the evidence so far. */
 export function watchEvidence(lab: Lab): () => Evidence {
   const logs = lab.nodes.map((node) => ({ node, read: followLog(lab, node) }));
   const all = () => logs.flatMap(({ read }) => read());
@@ -50,7 +50,7 @@ export function watchEvidence(lab: Lab): () => Evidence {
     }),
     rewindError: rewindErrorBefore(/ERROR: Failed to rewind from/, all())?.cause,
     excuses: excusesFor(lab, all()),
-    // The whole log counts, since on_start was due before any failure.
+    // Searches the whole log, because the on_start callback runs before any failure.
     notStarted: [
       ...new Set(
         lab.nodes
@@ -61,7 +61,10 @@ export function watchEvidence(lab: Lab): () => Evidence {
   });
 }
 
-/** In failsafe mode a cluster looks healthy without etcd, so its return has to be seen. */
+/**
+ * Whether a node holds the leader key within `ms`. In failsafe mode a cluster looks healthy without
+ * etcd, so this reads the logs to see that it has reconnected.
+ */
 export async function renewsLeaderKey(lab: Lab, ms: number): Promise<boolean> {
   const logs = lab.nodes.map((node) => followLog(lab, node));
   const hasKey = (line: string): boolean =>
@@ -88,7 +91,7 @@ export async function recurringErrors(lab: Lab): Promise<Warning[]> {
     const text = `The healthy cluster keeps logging ${quoted.join(' and ')}.`;
     warnings.push({ id: 'logged-error', text });
   }
-  // The archiver pauses for a minute between its attempts.
+  // Ask pg_stat_archiver: the log may be silent, as the archiver waits a minute between attempts.
   const failing = `select from pg_stat_archiver where last_failed_time > coalesce(last_archived_time, '-infinity')`;
   if ((await lab.probes.query(leaderOf(lab), failing)).length > 0) {
     const text = 'archive_command keeps failing, so WAL is not archived.';

@@ -9,8 +9,8 @@ export interface Failure {
   readonly name: string;
   readonly description: string;
   /**
-   * Gets the nodes that are not the primary, with the synchronous standbys first, and a function
-   * that tells whether etcd has a quorum without the machines of some nodes.
+   * Returns the actions that cause the failure. `standbys` has the synchronous ones first, and
+   * `keepsQuorum` tells whether etcd keeps its quorum without the given nodes' machines.
    */
   readonly steps: (standbys: readonly string[], keepsQuorum: KeepsQuorum) => readonly string[];
   /**
@@ -20,22 +20,23 @@ export interface Failure {
   readonly course: 'brief' | 'failover' | 'lasting';
   /** The result depends on the primary's site, so the primary must be pg1. */
   readonly needsFirstLeader?: boolean;
-  /** etcd fails. Patroni remembers that for a while, which would affect another failure in the same lab. */
+  /** Whether etcd fails. Patroni remembers that for a while, which would affect the next run. */
   readonly losesDcs?: boolean;
-  /** The rejoin follows as much WAL as `--wal` says. A failover also has that much before it. */
+  /** Whether the lab writes `--wal` bytes of WAL before the rejoin, and also before a failover. */
   readonly writesWal?: boolean;
   /** Why writes may stop until the repair without any fault of the settings. */
   readonly mayStop?: string;
-  /** If writes have stopped, this standby returns first. Otherwise chance would choose the primary. */
+  /** Picks the standby to restart first if writes have stopped, so the primary is not random. */
   readonly returnsFirst?: (standbys: readonly string[]) => string | undefined;
 }
 
-/** Several writes long, and too short to count as downtime or to have a commit cancelled. */
+/** This lag spans several writes, but is too short to count as downtime or to cancel a commit. */
 const LAG = 'delay-wal 700ms leader';
 
 /**
- * Standbys fall behind only while the primary writes, which needs etcd's quorum. One machine always
- * dies. A further one that the quorum needs loses only its Patroni and PostgreSQL.
+ * Crashes the standbys' machines. They fall behind only while the primary writes, which needs
+ * etcd's quorum. So after the first, a machine that the quorum needs loses only Patroni and
+ * PostgreSQL.
  */
 function loseStandbys(standbys: readonly string[], keepsQuorum: KeepsQuorum): string[] {
   return standbys.map((node, i) =>
@@ -152,7 +153,7 @@ export function failuresOf(
   return [...ofSites, ...(isStrict ? [STANDBY_CRASH] : []), ...COMMON, STANDBY_THEN_PRIMARY];
 }
 
-/** What a failure amounts to if the machines that it hit, `gone`, also had etcd's quorum. */
+/** Adjusts `failure` if its targets, `gone`, include members that etcd's quorum needs. */
 export function withQuorumLoss(failure: Failure, gone: readonly string[], names: Names): Failure {
   const left = names.members.filter((member) => !gone.includes(member));
   if (failure.losesDcs || failure.name.startsWith('site-') || isQuorum(left, names.members))

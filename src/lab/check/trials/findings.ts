@@ -36,7 +36,7 @@ export interface Demands {
 
 export interface Observation {
   readonly failure: Pick<Failure, 'name' | 'course' | 'mayStop'>;
-  /** `walBytes` is what this run wrote. */
+  /** The run's requirements. Here `walBytes` is the amount of WAL that was actually written. */
   readonly demands: Omit<Demands, 'slots'>;
   readonly settings: Effective;
   readonly changes: readonly ConfigChange[];
@@ -47,9 +47,9 @@ export interface Observation {
   readonly repairedMs: number;
   /** Whether writes succeeded at the time of the repair. */
   readonly resumes: boolean;
-  /** Whether there was a primary at that time, even one whose commits waited. */
+  /** Whether there was a primary at the time of the repair, even one whose commits were blocked. */
   readonly hasPrimary?: boolean;
-  /** The WAL that the absent nodes should have missed was not written, for lack of a primary. */
+  /** Whether the lab could not write its extra WAL during the failure, for lack of a primary. */
   readonly skippedWal?: boolean;
   /** Why the machine was too busy, if it was. */
   readonly strain: string | null;
@@ -58,7 +58,7 @@ export interface Observation {
   /** What the consumer of the logical slots found, if there are any. */
   readonly consumed?: Finding | undefined;
   readonly evidence?: Evidence;
-  /** No node renewed the leader key after etcd had returned. */
+  /** Whether no node renewed the leader key after etcd had returned. */
   readonly lacksDcs?: boolean | undefined;
 }
 
@@ -69,7 +69,10 @@ const WITHOUT_DCS: Finding = {
   observed: 'no Patroni renewed the leader key after etcd had returned',
 };
 
-/** No setting protects a cancelled commit, so that client is reported and fails nothing. */
+/**
+ * The clients that can fail a check. No setting protects a cancelled commit, so the cancelling
+ * client is only reported.
+ */
 export const COUNTED = CLIENT_KINDS.filter((kind) => kind !== 'cancelling');
 
 export const countedIn = (verdict: Verdict): Verdict[] => [
@@ -77,13 +80,13 @@ export const countedIn = (verdict: Verdict): Verdict[] => [
   ...COUNTED.flatMap((kind) => verdict.clients?.[kind] ?? []),
 ];
 
-/** That of the client that waited longest. */
+/** Returns the longest downtime that any counted client saw. */
 export function downtimeOf(verdict: Verdict): number | Unknown {
   const all = countedIn(verdict).map(({ unavailableMs }) => unavailableMs);
   return all.find(isUnknown) ?? Math.max(...all.map(Number));
 }
 
-/** Whether the run itself failed this check, whatever the reading of the files says. */
+/** Whether the run itself failed the check `wanted`, regardless of static findings in the files. */
 export const failedInLab = ({ checks }: { checks: readonly Check[] }, wanted: string): boolean =>
   checks.some(({ text, status, labStatus = status }) => text === wanted && labStatus === 'failed');
 
@@ -95,7 +98,7 @@ export function checksOf(observation: Observation): Check[] {
   const { settings, changes, record, verdict, strain, failure, demands, consumed } = observation;
   const doubt = strain ?? whyTooGentle(observation);
   const checkOf = (text: string, topic: Topic | null, finding: Finding): Check => {
-    // A lost row or a second primary is a fact. Everything else depends on timing.
+    // A lost row or a second primary counts even on a busy machine. Other results depend on timing.
     const isFact = finding.status === 'failed' && /durability|primaries/.test(topic ?? '');
     const excuse = observation.evidence?.excuses?.find((one) => bearsOn(one, failure, text));
     const excused = finding.status === 'failed' && excuse && `${finding.observed}; ${excuse.text}`;
@@ -136,7 +139,7 @@ export function checksOf(observation: Observation): Check[] {
   ];
 }
 
-/** What the lab did not run is not passed. */
+/** Applies the static findings to a check: a defect fails it, and a condition qualifies a pass. */
 function withReadings(check: Check, { failure, demands, changes, record }: Observation): Check {
   // With a short primary_start_timeout, Patroni fails over instead of restarting PostgreSQL.
   const hasFailedOver = failure.name === 'postgres-crash' && wasReplaced(record);
@@ -182,7 +185,7 @@ function* notesOnRun(topic: Topic | null, observation: Observation): Generator<s
   }
 }
 
-/** The table and the timeline count the rows of all clients, so this sentence does too. */
+/** Restates the number of lost rows for all counted clients, to match the table and timeline. */
 function withAllClients(finding: Finding, verdict: Verdict): Finding {
   const all = countedIn(verdict);
   const total = all.reduce((sum, { writes }) => sum + writes.acknowledged, 0);
@@ -232,7 +235,7 @@ function worstOf(findings: readonly Finding[]): Finding {
   return findings.reduce((worst, one) => (rank(one) > rank(worst) ? one : worst));
 }
 
-/** An old primary that kept writing and was never replaced has not been put to the test. */
+/** Returns why the run proves nothing, if the old primary kept writing and was never replaced. */
 function whyTooGentle({ failure, record, resumes }: Observation): string | null {
   if (failure.course !== 'failover' || !resumes || wasReplaced(record)) return null;
   return 'no standby was promoted while the lab watched, so a failover was not tested';
@@ -260,8 +263,9 @@ function writesResume(observation: Observation, verdict: Verdict): Finding {
 }
 
 /**
- * A run measures one moment in Patroni's cycle. So that the moment does not decide, the crash of
- * the primary counts as at least `ttl`, and a downtime near the budget is only conditional.
+ * Checks the downtime against `--max-downtime`. It varies with where in Patroni's cycle the failure
+ * hits, so a crash of the primary counts as at least `ttl`, and a downtime near the budget passes
+ * only conditionally.
  */
 function withinBudget(observation: Observation): Conditional {
   const { verdict, resumes, settings, failure } = observation;

@@ -1,4 +1,4 @@
-/** Distributes failures over labs, which run side by side while the machine has room for them. */
+/** Distributes failures over labs, which run in parallel while CPU and memory allow. */
 
 import { isDeepStrictEqual } from 'node:util';
 import { errorMessage } from '../../../base/errors.ts';
@@ -15,9 +15,9 @@ import { hasRoom } from './strain.ts';
 import { failedAt, runTrial, type Trial, type TrialRunner, unfinished } from './trial.ts';
 
 export interface Job {
-  /** Jobs with the same object can share a lab. */
+  /** Jobs with the same `options` object can share a lab. */
   readonly options: Options;
-  /** Undefined without the sandbox. */
+  /** The plan of the sandbox. Undefined if no sandbox is used. */
   readonly blueprint: Blueprint | undefined;
   readonly demands: Demands;
   readonly failure: Failure;
@@ -29,7 +29,7 @@ interface Setup extends Omit<Surroundings, 'logPrefix'> {
   /** The path of the results, without an extension. */
   readonly base: string;
   readonly parallel: number;
-  /** An estimate for one failure. */
+  /** The estimated duration of one failure's run. */
   readonly trialMs: number;
 }
 
@@ -37,11 +37,14 @@ const PROGRESS_MS = 30_000;
 const BUSY_RUNS_MAX = 2;
 const GAVE_UP = 'the check stopped, because the machine is too busy for even one lab';
 
-/** Safety: a second run must not hide the lost rows or the second primary of the first. */
+/** Safety: a retry must not hide lost rows or a second primary that the first run found. */
 export const hidesFailure = (second: Trial, first: Trial): boolean =>
   first.checks.some(({ text }) => failedInLab(first, text) && !failedInLab(second, text));
 
-/** A deposed primary that has taken the leader key back may leave Patroni's other keys wrong. */
+/**
+ * Whether the lab can be reused. It cannot if a deposed primary took the leader key back, which may
+ * leave Patroni's other keys wrong.
+ */
 export function hasRecovered({ verdict, record }: Trial): boolean {
   const primaries = record?.roles.filter(({ role }) => role === 'primary').map(({ node }) => node);
   if (new Set(primaries).size > 1 && verdict?.primary === primaries?.[0]) return false;
@@ -60,7 +63,7 @@ export class Runner {
   #queue: Job[] = [];
   #total = 0;
   #labsStarted = 0;
-  /** The latest runs in a row for which the machine was too busy, although no other lab ran. */
+  /** The number of consecutive runs for which the machine was too busy even with a single lab. */
   #busyRuns = 0;
   #labsMax: number;
 
@@ -93,7 +96,7 @@ export class Runner {
     signal.throwIfAborted();
   }
 
-  /** Starting a lab takes more CPU time than a failure, so one that has recovered is used again. */
+  /** Runs jobs in one lab while it recovers, since a new lab costs more CPU than a failure. */
   async #runLab(onRefusal?: (refusal: Reading) => void): Promise<void> {
     const { base, tmp, signal } = this.#setup;
     const isUnserved = ({ options }: Job): boolean =>
@@ -126,7 +129,7 @@ export class Runner {
       else await withLab(options, around, (session) => work(runTrial.bind(null, session)));
     } catch (error) {
       if (job === undefined) this.#say(`cannot clean up a lab: ${errorMessage(error)}`);
-      // Another lab with these options would not start either, unless one already has.
+      // If no lab has ever started with these options, fail the other jobs that use them too.
       const isDoomed = (next: Job) => next.options === options && !this.#proven.has(options);
       const isOfFiles = error instanceof NotFormed && !this.#proven.has(options);
       const failed =

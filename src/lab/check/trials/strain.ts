@@ -1,4 +1,4 @@
-/** Measures whether the machine has room for another lab, and whether it was too busy for one. */
+/** Measures whether the machine has CPU and memory for another lab, or was too busy in a run. */
 
 import { cpus, freemem } from 'node:os';
 import { setTimeout } from 'node:timers/promises';
@@ -12,7 +12,7 @@ const SAMPLE_MS = 3000;
 const IDLE_SHARE_MIN = 0.3;
 const FREE_BYTES_MIN = 512 * 1024 * 1024;
 
-/** Watches a timer. If the machine delays it by as much as a stall, it delays Patroni too. */
+/** Detects an overloaded machine: if a timer here lags by `STALL_MS`, Patroni is delayed too. */
 export class Strain implements Disposable {
   readonly #delays: number[] = [];
   readonly #timer = setInterval(() => this.#tick(), TICK_MS);
@@ -27,7 +27,7 @@ export class Strain implements Disposable {
     this.#queryMs = performance.now() - startMs;
   }
 
-  /** Null unless the machine has been too busy. */
+  /** Returns a message if the machine has been too busy, and otherwise null. */
   problem(): string | null {
     this.#tick();
     if (this.#queryMs > STALL_MS / 2) {

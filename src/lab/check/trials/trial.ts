@@ -42,7 +42,7 @@ export interface Trial extends Result {
   /** Whether writes succeeded before the repair. Null if the run broke off. */
   readonly resumes: boolean | null;
   readonly wasTooBusy: boolean;
-  /** It passed, and one of its checks has a condition. */
+  /** Whether the trial passed, but with at least one conditional check. */
   readonly isConditional: boolean;
   /** The WAL that the lab wrote during the failure, and also before a failover. */
   readonly walBytes: number;
@@ -64,7 +64,7 @@ export interface Outcome {
 /** Runs a failure in one lab, in this process or in a sandbox. */
 export type TrialRunner = (failure: Failure, demands: Demands, logs: string) => Promise<Outcome>;
 
-/** For what Patroni's timing does not cover: timeouts of its REST calls, promotion and recovery. */
+/** Extra time beyond Patroni's timing settings, for its REST timeouts, promotion and recovery. */
 const MARGIN_MS = 15_000;
 const REJOIN_MS_MAX = 90_000;
 
@@ -100,7 +100,7 @@ export const failedAt = (
   error: null,
 });
 
-/** The fields that follow from the checks. */
+/** Derives a trial's status from its checks. */
 export function judged(
   checks: Trial['checks'],
 ): Pick<Trial, 'checks' | 'status' | 'isConditional'> {
@@ -149,7 +149,7 @@ export async function runTrial(
     const settings = await readEffective(lab);
     const leader = leaderOf(lab);
     originMs = session.now();
-    // Every client needs rows to lose.
+    // Let every client write some rows first, so that a loss can be detected.
     await Promise.all([sleep(lab, STALL_MS), monitor.time(lab.probes.query(leader, 'select'))]);
     const missingWal = walBytes > 0 ? watchMissingWal(lab) : () => undefined;
     const synchronous: string[] = settings.synchronous_standby_names.match(/[^\s",()]+/g) ?? [];
@@ -158,7 +158,7 @@ export async function runTrial(
       .filter((node) => node !== leader)
       .sort((a, b) => isSync(b) - isSync(a));
     for (const text of failure.steps(standbys, (nodes) => keepsQuorumWithout(lab, nodes))) {
-      // The machine that an earlier step crashed may have had the quorum.
+      // Skip `lose-quorum` if an earlier step's crash has already cost etcd its quorum.
       if (text !== 'lose-quorum' || hasQuorum(lab)) await perform(text);
     }
     const gone = session.faults.active.flatMap(({ targets }) => targets);
@@ -224,7 +224,7 @@ export async function runTrial(
     const strain = monitor.problem();
     const error = errorMessage(cause) + (strain === null ? '' : `; ${strain}`);
     const record = excerptOf(session.record, originMs);
-    // In a sandbox, the nodes call each other with the user's own addresses and credentials.
+    // A sandbox uses the user's addresses and credentials, so a stuck cluster is the files' fault.
     const isOfFiles = lab.sandbox && strain === null && cause instanceof NotReached;
     const name = error.startsWith(REFUSED) ? 'switchover-starts' : 'cluster-settles';
     const [excuse] = readEvidence().excuses ?? [];
@@ -259,10 +259,10 @@ function keptIn({ writes }: LabRecord, { lost, toMs }: Verdict): number[] {
 }
 
 /**
- * Null if each client has had two recent commits on one of `nodes`, both begun after `fromMs`.
- * The libpq client stays with an old primary for as long as that one is read-write.
- * Safety: its commits there count only if they began after the new primary's first commit. The
- * earlier ones say nothing about whether it can write after the failover.
+ * Names a client that lacks two recent commits on `nodes`, begun after `fromMs`, or returns null.
+ * The libpq client stays with an old primary for as long as that is read-write. Safety: its commits
+ * there count only if they began after the new primary's first commit. Earlier ones do not show
+ * that it can write after the failover.
  */
 export function whoCannotWrite(
   session: { readonly record: Pick<LabRecord, 'writes' | 'clients'>; now(): number },
@@ -294,7 +294,7 @@ async function watch(session: Session, { course }: Failure, leader: string, sett
     whoCannotWrite(session, fromMs, course === 'failover' ? standbys : lab.nodes);
   const isWritableWithin = async (ms: number): Promise<boolean> =>
     (await poll(lab, quiet, 'writes', obstacle, ms)) === null;
-  // A leader that cannot renew its key has stepped down by then.
+  // The time within which a leader that cannot renew its key steps down.
   const demotionMs = Math.max(ttlMs, loopMs + 2000 * settings.retry_timeout) + loopMs + STALL_MS;
   if (course === 'lasting') await sleep(lab, demotionMs);
   const deadlineMs = fromMs + demotionMs + loopMs + MARGIN_MS;
@@ -304,7 +304,7 @@ async function watch(session: Session, { course }: Failure, leader: string, sett
   return whoCannotWrite(session, fromMs, lab.nodes) === null;
 }
 
-/** Waits for all nodes to follow one primary, but not for one that cannot. Returns if they do. */
+/** Waits until all nodes follow one primary, or one clearly cannot. Returns whether they all do. */
 async function recover(session: Session, settings: Effective, deadEnd: () => unknown) {
   const { lab, faults } = session;
   const configs = [dynamicConfigOf(lab), ...lab.nodes.map((node) => configOf(lab, node))];

@@ -12,7 +12,7 @@ const BYTES_MAX = 8192 * MB;
 const SEGMENT_MS_MAX = 60_000;
 /** A logical slot releases WAL only after a record that PostgreSQL writes every 15 s. */
 const RELEASE_MS_MAX = 60_000;
-/** The errors of pg_rewind and of a standby. */
+/** The errors that pg_rewind and a standby log when WAL is missing. */
 const MISSING =
   /could not find previous WAL record|requested WAL segment \w+ has already been removed/;
 
@@ -56,23 +56,23 @@ async function advance(lab: Lab, bytes: number): Promise<string> {
   return end;
 }
 
-/** pg_rewind will need this WAL, which follows the last checkpoint, from the old primary. */
+/** Writes WAL after a checkpoint, which pg_rewind will later need from the old primary. */
 export async function writeWalBefore(lab: Lab, bytes: number): Promise<void> {
   await lab.probes.query(leaderOf(lab), 'checkpoint');
   const text = `select from pg_replication_slots
     where slot_type = 'logical' and restart_lsn < '${await advance(lab, bytes)}'`;
   const obstacle = async () => ((await lab.probes.query(leaderOf(lab), text)).length ? '' : null);
-  // A slot that never releases it is part of the configuration.
+  // A timeout is no error: a slot that never releases the WAL is part of the setup under test.
   await poll(lab, quiet, 'the logical slots', obstacle, RELEASE_MS_MAX);
 }
 
-/** The absent node will need this WAL from the new primary, whose checkpoint may remove it. */
+/** Writes WAL that the absent node will need, and then a checkpoint, which may remove that WAL. */
 export async function writeWalDuring(lab: Lab, bytes: number): Promise<void> {
   await advance(lab, bytes);
   await lab.probes.query(leaderOf(lab), 'checkpoint');
 }
 
-/** The returned function quotes the first error about missing WAL that a node has logged since. */
+/** Follows the nodes' logs. The returned function gives the first new error about missing WAL. */
 export function watchMissingWal(lab: Lab): () => string | undefined {
   const logs = lab.nodes.map((node) => followLog(lab, node));
   return () => logs.map((read) => MISSING.exec(read().join('\n'))?.[0]).find(Boolean);
