@@ -111,7 +111,7 @@ function worldOf(story: Recorded): World {
 }
 
 describe("etcd's own schedule", () => {
-  it.each(recorded)('$mode, $name', async (story) => {
+  it.each(recorded)('is followed in $mode mode: $name', async (story) => {
     const world = worldOf(story);
     const isPeriodic = story.mode === 'periodic';
     const retention = isPeriodic ? story.retention / 1_000_000 : story.retention;

@@ -147,7 +147,7 @@ describe('the schedule', () => {
     expect((member.clock.now() - lastSuccessMs()) / MINUTE).toBeCloseTo(30, 1);
   });
 
-  it('goes on, and deletes the oldest, after the clock has stepped back', async () => {
+  it('keeps taking backups and deleting the oldest after the clock steps back', async () => {
     const first = schedule();
     await first.advance(0);
     stepMs = -100 * HOUR;

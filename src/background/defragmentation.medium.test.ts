@@ -21,7 +21,7 @@ it('waits for a compaction that is running', async () => {
   expect(await sizeOf(etcd)).toBeLessThan(40 * KIB);
 });
 
-it('does not wait for it when behaving as etcd', async () => {
+it('does not wait for a running compaction when behaving as etcd', async () => {
   await using etcd = await startEtcd({ behaveAs: '3.7', time: 'manual', ...SLOW });
   await etcd.client.rpc.compact({ revision: await overwrite(etcd, 200) });
   await etcd.client.rpc.defragment();
@@ -32,7 +32,7 @@ it.each([
   ['etcd-node', ['read', 'defragmented']],
   ['3.7', ['defragmented', 'read']],
 ] as const)(
-  'as %s, the order of a read that arrives meanwhile is %s',
+  'as %s, completes a defragmentation and a concurrent read in the order %s',
   async (behaveAs, expected) => {
     await using etcd = await startEtcd({ behaveAs });
     const order: string[] = [];
@@ -74,7 +74,7 @@ it('needs no quorum', async () => {
   expect(await sizeOf(cluster.member('m1'))).toBeLessThan(40 * KIB);
 });
 
-it('waits too when the member clears its own alarm', async () => {
+it('also waits for the compaction when the member clears its own NOSPACE alarm', async () => {
   const quota = { quotaBackendBytes: 1024 * KIB, extSpaceAlarmClearPercent: 95 };
   const slower = { ...SLOW, compactionSleepInterval: 10 } as const;
   await using etcd = await startEtcd({ memory: true, ...slower, ...quota });

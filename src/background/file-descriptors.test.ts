@@ -8,7 +8,7 @@ it.each([
   [815, 1024, false],
   [null, 1024, false],
   [5000, null, false],
-])('%j of %j file descriptors: a warning is %s', (used, limit, warns) => {
+])('warns once 80 percent of file descriptors are used (%j of %j: %s)', (used, limit, warns) => {
   const { log, lines } = recordedLog();
   checkFileDescriptors({ used: () => used, limit: () => limit }, log);
   const line = { level: 'warn', msg: '80% of file descriptors are used', used, limit };
