@@ -72,7 +72,7 @@ describe('du', () => {
   });
 });
 
-it('pages have one revision, and fail once that is compacted', async () => {
+it('reads all pages at one revision, and fails if that revision is compacted', async () => {
   await using etcd = await startEtcd({ memory: true, maxTxnOps: 20_000 });
   const { client } = etcd;
   await client.rpc.txn({ success: Array.from({ length: 9000 }, (_, i) => put(`${i}`, '')) });
@@ -82,7 +82,7 @@ it('pages have one revision, and fail once that is compacted', async () => {
   await expect(keysSeenDuring(urlOf(etcd), compact)).rejects.toThrow('compacted');
 });
 
-it('history is what a compaction has left, even before that has finished', async () => {
+it('excludes compacted revisions from history bytes before the compaction ends', async () => {
   const random = seededRandom(Number(process.env['SEED'] ?? 1));
   const slow = { compactionBatchLimit: 1, compactionSleepInterval: 3_600_000 };
   await using etcd = await startEtcd({ memory: true, ...slow });

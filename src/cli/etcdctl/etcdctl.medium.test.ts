@@ -55,7 +55,7 @@ it.each([
   ['diff 1 0 b', 'b\xfe\n+b\xfe\nb\xff\n+b\xff\n'],
   ['lease timetolive 7 --keys', 'attached keys([b\xfe b\xff])\n'],
   ['role get r', 'KV Read:\n\tb\xfe\n\tb\xff\n'],
-])('%s keeps bytes apart that are not UTF-8', async (command, expected) => {
+])('%s prints distinct output for distinct non-UTF-8 keys', async (command, expected) => {
   await using etcd = await startEtcd({ memory: true, seed: { '<é': '' } });
   const { rpc } = etcd.client;
   const lease = 7n as LeaseId;
@@ -216,7 +216,7 @@ describe("differences from etcd's etcdctl", () => {
   });
 });
 
-it('the common commands behave the same without the rest of the tree', async () => {
+it('common commands behave the same when the other commands are not loaded', async () => {
   const others = ['', 'ge a', 'd a', 'help get', '--user get txn', '-- get', '__complete get'];
   expect(others.filter((line) => isCommon(line.split(' ')))).toEqual([]);
   for (const line of ['get -h', '-h put', 'del --no', 'endpoint', 'endpoint x', '-w json get a']) {

@@ -12,7 +12,7 @@ it.each([
   ['3.5', '3.0.0', ['3.5.0']],
   ['3.7', '3.0.0', []],
   ['3.7', '', []],
-])('names %s for the stored version %j and the unapplied %j', (oldest, stored, unapplied) => {
+])('requires release %s for stored version %j and unapplied versions %j', (oldest, stored, unapplied) => {
   const get: GetRow = (key) => (key === clusterVersionRow ? Buffer.from(stored) : null);
   const entries = unapplied.map(
     (version): Entry => ({

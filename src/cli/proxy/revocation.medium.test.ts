@@ -123,7 +123,7 @@ describe.each(LISTENERS)('the %s port', (listener) => {
     },
   );
 
-  it('skips a list that is commented out, and refuses all while one is damaged', async () => {
+  it('skips a commented-out CRL, and refuses valid clients if a CRL is damaged', async () => {
     const [empty, list] = [sound.revoke([]), root.revoke([serial])].map((it) =>
       pem('X509 CRL', it),
     );
@@ -135,7 +135,7 @@ describe.each(LISTENERS)('the %s port', (listener) => {
     }
   });
 
-  it('reads every list in the file, and refuses all while one is incomplete', async () => {
+  it('reads every CRL in the file, and refuses valid clients if one is truncated', async () => {
     const lists = [sound.revoke([]), root.revoke([serial])];
     const text = lists.map((list) => pem('X509 CRL', list)).join('');
     for (const file of [Buffer.concat(lists), text]) {

@@ -120,7 +120,7 @@ describe('calls', () => {
     for (const _ of [1, 2]) expect(String(await call(channel, undefined, { token }))).toBe(token);
   });
 
-  it('wait for their turn under the stream limit of the server', async () => {
+  it("all succeed when they outnumber the server's concurrent stream limit", async () => {
     const channel = await connected(echo, { settings: { maxConcurrentStreams: 2 } });
     const texts = Array.from({ length: 20 }, (_, i) => String(i));
     const responses = await Promise.all(texts.map((text) => call(channel, Buffer.from(text))));
@@ -322,7 +322,7 @@ describe('dialing', () => {
     await expect(channel.connect()).rejects.toThrow(/server preface.*HTTP\/1/);
   });
 
-  it('ends when the channel is closed', async () => {
+  it('fails if the channel is closed meanwhile', async () => {
     const server = createTcpServer(() => channel.close());
     const channel = channelTo(`127.0.0.1:${await listen(server)}`);
     await expect(channel.connect()).rejects.toMatchObject({ isUnsent: true });

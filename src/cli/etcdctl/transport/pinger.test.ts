@@ -18,7 +18,7 @@ function start(intervalMs = 10_000, timeoutMs = 6000) {
   return { clock, events, calls, pinger };
 }
 
-it('counts from the last byte, which also answers a ping', async () => {
+it('times pings from the last byte received, and takes any byte as a ping response', async () => {
   const { clock, events, pinger } = start();
   for (const ms of [9000, 9000, 15_000]) {
     await clock.advance(ms);
@@ -28,7 +28,7 @@ it('counts from the last byte, which also answers a ping', async () => {
   expect(events).toEqual(['ping 28000', 'ping 43000', 'timeout 49000']);
 });
 
-it('does not ping without a call, and pings at once for the next one', async () => {
+it('does not ping while no call is open, and pings as soon as one opens', async () => {
   const { clock, events, calls, pinger } = start(10_000, 0);
   calls.open = false;
   await clock.advance(55_000);
@@ -38,7 +38,7 @@ it('does not ping without a call, and pings at once for the next one', async () 
   expect(events).toEqual(['ping 55000', 'timeout 75000']);
 });
 
-it('reads what arrived while the process was blocked before it gives up', async () => {
+it('does not time out if data arrived while the process was blocked', async () => {
   const { clock, events, pinger } = start();
   await clock.advance(10_000);
   clock.stall(60_000);
