@@ -206,7 +206,7 @@ it.each<[string, Use, object, object?, unknown?]>([
   ['Lock', ({ rpc }) => rpc.lock({ name: Uint8Array.of(0xff) }), { name: '\xff' }, {}, {}],
   ['RoleAdd', ({ rpc }) => rpc.roleAdd({ name: 'ключ' }), { name: 'ключ' }, {}, {}],
 ])(
-  'sends %s as it was asked to, without a warning (%#)',
+  'sends the expected %s request, without a warning (%#)',
   async (name, use, request, response = {}, value = undefined) => {
     const { client, next } = scriptedClient();
     using warn = vi.spyOn(process, 'emitWarning');
@@ -376,7 +376,7 @@ describe('a namespace', () => {
     },
   );
 
-  it('confines an open range of a stream, and passes on the failure of a watch', async () => {
+  it('limits an open-ended range stream to its prefix, and propagates watch errors', async () => {
     const { client, connection, next } = scriptedClient();
     const method = new Prefix(keyFromText('n/')).method(streamMethods.rangeStream);
     const called = connection.call(method, { rangeEnd: keyFromText('\0') });

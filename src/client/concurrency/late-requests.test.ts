@@ -78,7 +78,7 @@ describe('a late attempt to join a queue', () => {
     await expect.poll(metrics).toMatch(/^etcd_debugging_mvcc_watcher_total 0$/m);
   });
 
-  it('leaves no key after its caller gave up, however many there are', async () => {
+  it('leaves no key after its caller aborted, even with several late attempts', async () => {
     const { client, lease, held, holdNext, deliver } = await setUp();
     for (const count of [1, 2]) {
       holdNext('Txn', null);
@@ -159,7 +159,7 @@ describe('a late deletion does not take the key from a later holder', () => {
     },
   );
 
-  it('after a caller gave up before it knew its place', async () => {
+  it('after a caller aborted while its request to join the queue was in flight', async () => {
     const { client, lease, held, holdNext, deliver } = await setUp();
     holdNext('Txn', null);
     const stop = new AbortController();
@@ -216,7 +216,7 @@ it('does not retry the commit of an STM', async () => {
   expect((await client.txn().if(key('a').isMissing()).commit()).succeeded).toBe(true);
 });
 
-it('retries no other method that writes', () => {
+it('marks only reads, alarms, logins and lease calls as retryable', () => {
   const retried = Object.entries(unaryMethods).filter(([, one]) => one.isRepeatable);
   const reads = /^(range|lease(TimeToLive|Leases)|.*(List|Get|[sS]tatus)|hash(KV)?|leader)$/;
   expect(

@@ -76,7 +76,7 @@ it.each([
   },
 );
 
-it('repeats a renewal without a response, and ends if the lease is gone', async () => {
+it('retries a renewal that gets no response, and fails if the lease is gone', async () => {
   const { lease, next } = await granted(6, false);
   const renewal = outcomeOf(lease.renew());
   await (await next('LeaseKeepAlive')).end();
@@ -87,7 +87,7 @@ it('repeats a renewal without a response, and ends if the lease is gone', async 
 it.each([
   [errors.leaseNotFound, 'value'],
   [errors.permissionDenied, 'error'],
-])('ends before its revocation meets %s', async (error, outcome) => {
+])('aborts its signal as soon as revoke is called, even if that gets %s', async (error, outcome) => {
   const { lease, next } = await granted(6);
   const revocation = outcomeOf(lease.revoke());
   expect(lease.signal.reason).toMatchObject({ text: 'the lease was revoked' });
@@ -98,7 +98,7 @@ it.each([
 it.each([
   [6, 6000],
   [60, 10_000],
-])('leaves a TTL of %i s to expire if its disposal takes %i ms', async (ttl, ms) => {
+])('on disposal of a lease of %i s, stops waiting for the revocation after %i ms', async (ttl, ms) => {
   const { lease, next, wait } = await granted(ttl);
   const disposal = outcomeOf(lease[Symbol.asyncDispose]());
   await next('LeaseRevoke', ms - 1);

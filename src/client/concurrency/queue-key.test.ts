@@ -91,7 +91,7 @@ describe('a waiter', () => {
     },
   );
 
-  it('that gives up keeps removing its key until its late request is accounted for', async () => {
+  it('that times out retries the cleanup until it deletes the key of its late request', async () => {
     const { locking, calls, next, wait } = await contender('shared', 100);
     const first = await next('Txn', 599);
     expect([first.metadata, locking]).toStrictEqual([{}, {}]);
@@ -152,7 +152,7 @@ describe('a holder', () => {
     });
   });
 
-  it('gives up if it cannot check its key', async () => {
+  it('aborts its signal and deletes its key if checking the key fails', async () => {
     const { hold, watch, next } = await holder('shared');
     await watch.send(COMPACTED);
     await (await next('Txn')).end(errors.permissionDenied);
@@ -160,7 +160,7 @@ describe('a holder', () => {
     expect((await next('Txn')).requests).toMatchObject(deletionOf(5));
   });
 
-  it('gives up if the store went back', async () => {
+  it("aborts its signal if the store's revision goes backwards", async () => {
     const { hold, watch, next } = await holder('own');
     await watch.end(EOF);
     await (await next('Watch', 25)).send({ ...CREATED, ...at(2) });
@@ -188,7 +188,7 @@ describe('a holder', () => {
     ['own', Symbol.asyncDispose, 'LeaseRevoke'],
     ['shared', 'release', 'Txn'],
     ['shared', Symbol.asyncDispose, 'Txn'],
-  ] as const)('with its %s lease aborts before %s sends anything', async (owner, method, name) => {
+  ] as const)('with its %s lease aborts its signal as soon as %s is called', async (owner, method, name) => {
     const { hold, calls, next, wait } = await holder(owner);
     const released = outcomeOf(hold[method]());
     expect(hold.signal.reason).toMatchObject({ text: 'l/7 was released' });
@@ -206,7 +206,7 @@ describe('a holder', () => {
     ['succeeds if an earlier attempt was applied', ownKey(5, 'new'), { value: undefined }],
     ['fails if the key was created again', ownKey(8, 'new'), { error: LOST }],
     ['shares one timeout among its attempts', ownKey(5), { error: { code: 'DEADLINE_EXCEEDED' } }],
-  ])('has a proclamation that %s', async (_, found, expected) => {
+  ])('calls proclaim, which %s', async (_, found, expected) => {
     const { hold, next, wait } = await holder('own');
     const proclaimed = outcomeOf(hold.proclaim('new', { timeoutMs: 100 }));
     await (await next('Txn')).end(EOF);

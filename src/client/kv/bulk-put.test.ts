@@ -33,7 +33,7 @@ it.each([errors.tooManyOps, errors.requestTooLarge, new Error('message larger th
   },
 );
 
-it('begins with the largest pair, so that its refusal comes before any write', async () => {
+it('sends the largest pair first, so that an oversized one fails before any write', async () => {
   const sized = [0, 1.25, 1.5, 0.5, 0.25].map(
     (mib, i) => [`${i}`, 'x'.repeat(mib * 2 ** 20)] as const,
   );

@@ -29,14 +29,14 @@ it.each([
   ['ENOENT', 'no such file or directory'],
   ['EACCES', 'permission denied'],
   ['EOTHER', 'connect EOTHER'],
-])("reports %s in Go's words", (code, text) => {
+])("reports the dial error %s with Go's message", (code, text) => {
   const address = addressOf('unix:s', false, {});
   expect(dialErrorText(address, `connect ${code}`)).toBe(
     `Error while dialing: dial unix s: connect: ${text}`,
   );
 });
 
-it('blames the proxy, the name or the protocol for a failed dial', () => {
+it('says whether a dial failed at the proxy, the DNS lookup or the handshake', () => {
   const direct = addressOf('host:1', false, {});
   const proxied = addressOf('host:1', false, { HTTPS_PROXY: 'http://proxy:2' });
   expect([direct, proxied].map(lookupErrorText)).toEqual(

@@ -77,7 +77,7 @@ describe('a write', () => {
     },
   );
 
-  it('fails at a learner that the caller has chosen', async () => {
+  it('does not fail over if the caller chose a learner as its endpoint', async () => {
     const { client, next } = scriptedClient(['a:1', 'b:1']);
     const put = outcomeOf(client.put('k', 'v', { endpoint: 'b:1' }));
     await (await next('Put')).end(errors.notSupportedForLearner);
@@ -86,7 +86,7 @@ describe('a write', () => {
   });
 
   it.each([REFUSED, errors.noSpace])(
-    'keeps its unknown outcome if a retry meets $message',
+    'still reports an unknown outcome if its retry fails with $message',
     async (error) => {
       const { client, next } = scriptedClient();
       const put = outcomeOf(client.put('k', 'v', { repeatable: true, timeoutMs: 75 }));
@@ -135,7 +135,7 @@ describe('a write', () => {
     [EOF, 1],
     [REFUSED, 0],
     [errors.noSpace, 0],
-  ])('counts as unanswered only if it may still be applied (%s)', async (error, count) => {
+  ])('calls onUnanswered only if it may still be applied (%s)', async (error, count) => {
     const { connection, next } = scriptedClient();
     const onUnanswered = vi.fn();
     outcomeOf(connection.call(unaryMethods.put, {}, { onUnanswered }));
@@ -145,7 +145,7 @@ describe('a write', () => {
 });
 
 describe('a read', () => {
-  it.each(TRANSIENT)('is repeated after $message, even as a transaction', async (error) => {
+  it.each(TRANSIENT)('is retried after $message, even as a transaction', async (error) => {
     const { client, next } = scriptedClient();
     const read = outcomeOf(client.namespace('n').txn().do(op.get('k')).commit());
     await (await next('Txn')).end(error);
@@ -196,7 +196,7 @@ describe('a read', () => {
 
 describe('a login', () => {
   it.each([errors.invalidAuthToken, errors.userEmpty, errors.authOldRevision])(
-    'is repeated three times at most after $message',
+    'is retried at most three times after $message',
     async (error) => {
       const { client, next } = scriptedClient(['a:1'], LOGIN);
       const put = outcomeOf(client.put('k', 'v'));

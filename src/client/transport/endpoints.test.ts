@@ -16,7 +16,7 @@ const member = (url: string, isLearner = false) => ({
 });
 
 describe('a silent endpoint', () => {
-  it('loses its reads and watches to a healthy one, but keeps its writes and pinned calls', async () => {
+  it('has its reads and watches failed over, but not its writes or pinned calls', async () => {
     const { client, calls, next, wait, openUrls } = scriptedClient(URLS, { token: 't' });
     const written = outcomeOf(client.put('k', 'v'));
     const put = await next('Put');
@@ -124,7 +124,7 @@ describe('dialing', () => {
 });
 
 describe('new endpoints', () => {
-  it('keep the order and the connections of those that stay', async () => {
+  it('preserve the order and connections of the endpoints that remain', async () => {
     const { client, next, openUrls } = scriptedClient([...URLS, 'a:1']);
     expect(client.endpoints).toEqual(URLS);
     outcomeOf(client.get('k'));

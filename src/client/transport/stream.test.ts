@@ -5,7 +5,7 @@ import { errors } from '../../base/errors.ts';
 
 const BLOB = { blob: Buffer.of(1) };
 
-it('starts over, with a fresh token, only until the first response', async () => {
+it('retries with a fresh token, but only before the first response', async () => {
   const { client, next } = scriptedClient(['a:1'], { username: 'u' });
   const chunks = client.maintenance.snapshot();
   const first = chunks.next();
@@ -30,14 +30,14 @@ it.each([
   ['its requests cannot be read twice', [{}].values(), EOF, 1000],
   ['the error is final', [{}], errors.permissionDenied, 1000],
   ['no time is left', [{}], EOF, 25],
-])('does not start over if %s', async (_, requests, error, timeoutMs) => {
+])('does not retry if %s', async (_, requests, error, timeoutMs) => {
   const { client, next } = scriptedClient();
   const first = outcomeOf(client.rpc.snapshot(requests, { timeoutMs }).next());
   await (await next('Snapshot')).end(error);
   expect(first.error).toMatchObject({ method: 'Maintenance/Snapshot' });
 });
 
-it('leaves an endpoint that fails or is removed, unless it has begun to respond', async () => {
+it('fails over from a failed or removed endpoint only before the first response', async () => {
   const { client, calls, next, wait, openUrls } = scriptedClient(['a:1', 'b:1']);
   const chunks = client.maintenance.snapshot();
   void chunks.next();
@@ -52,7 +52,7 @@ it('leaves an endpoint that fails or is removed, unless it has begun to respond'
   expect([(await chunks.next()).done, calls, openUrls()]).toEqual([true, [], []]);
 });
 
-it('pauses for a slow reader, and is cancelled when the reader leaves', async () => {
+it('pauses for a slow reader, and is cancelled when the reader stops iterating', async () => {
   const { client, next, wait } = scriptedClient();
   const chunks = client.maintenance.snapshot();
   void chunks.next();
@@ -83,7 +83,7 @@ it('applies an explicit timeout to the whole stream', async () => {
 it.each([
   ['leaseKeepAlives', 'LeaseKeepAlive', true],
   ['watch', 'Watch', false],
-] as const)('keeps %s open for as long as responses are due', async (method, name, closes) => {
+] as const)('does not half-close %s while responses are outstanding', async (method, name, closes) => {
   const { client, next } = scriptedClient();
   void client.rpc[method]([{}, {}]).next();
   const call = await next(name);
@@ -94,7 +94,7 @@ it.each([
 });
 
 it.each(['reads on', 'leaves later', 'has left'])(
-  'reports an error of its requests once if the reader %s',
+  'reports an error from the request iterator once if the reader %s',
   async (how) => {
     const { client, connection, callbackErrors, next, wait } = scriptedClient();
     const error = new Error('no more');
@@ -114,7 +114,7 @@ it.each(['reads on', 'leaves later', 'has left'])(
   },
 );
 
-it('takes no more requests once it has ended', async () => {
+it('closes the request iterator once the stream has ended', async () => {
   const { client, connection, next, wait } = scriptedClient();
   let isReleased = false;
   async function* requests() {

@@ -48,7 +48,7 @@ const INCOMPLETE: typeof FATAL = [
   ['no certificate', { key }, 'tls.key is set without tls.cert'],
 ];
 
-it.each([...FATAL, ...INCOMPLETE])('a call with %s names the mistake', async (_, tls, text) => {
+it.each([...FATAL, ...INCOMPLETE])('fails a call with a specific error given %s', async (_, tls, text) => {
   await using client = connect(demanding.clientUrls, { tls: { ca, ...tls }, timeoutMs });
   const error = await client.put('a', 'b').catch((thrown) => thrown);
   expect(error).toBeInstanceOf(ClientError);
@@ -57,7 +57,7 @@ it.each([...FATAL, ...INCOMPLETE])('a call with %s names the mistake', async (_,
   expect(error.message).not.toMatch(/quorum|BEGIN/);
 });
 
-it('reports the mistake without a server, to logins and watches too', async () => {
+it('reports a swapped cert and key to logins and watches, and without a server', async () => {
   const urls = [...lenient.clientUrls, 'unixs:///nonexistent/etcd:1'];
   const options = { tls: { ca, cert: key, key: cert }, timeoutMs, syncIntervalMs: 1 };
   await using client = connect(urls, options);
@@ -69,7 +69,7 @@ it('reports the mistake without a server, to logins and watches too', async () =
   await expect(client.lock('a')).rejects.toThrow('swapped');
 });
 
-it.each(INCOMPLETE)('with %s it reaches a server that wants no certificate', async (_, tls) => {
+it.each(INCOMPLETE)('connects despite %s if the server needs no client cert', async (_, tls) => {
   await using client = connect(lenient.clientUrls, { tls: { ca, ...tls } });
   expect(await client.get('a')).toBeNull();
 });
@@ -87,7 +87,7 @@ it.each<[string, TlsOptions]>([
   expect(await client.get('a')).toBeNull();
 });
 
-it('uses an endpoint without TLS in spite of the mistake', async () => {
+it('uses a plaintext endpoint even if the TLS cert and key are swapped', async () => {
   await using plain = await startEtcd();
   const urls = [...lenient.clientUrls, ...plain.clientUrls];
   await using client = connect(urls, { tls: { ca, cert: key, key: cert } });

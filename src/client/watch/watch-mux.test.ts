@@ -103,7 +103,7 @@ describe('a watch resumes', () => {
   it.each([
     ['at a member that lags', 8, { messages: [{}, {}, { resumedAfter: 8 }], failures: [] }],
     [
-      'not in a store that went back',
+      'unless the revision has gone backwards',
       7,
       {
         messages: [{}, {}],
@@ -141,7 +141,7 @@ describe('a watch resumes', () => {
     [3, 1, 1],
     [9, 5, 0],
   ])(
-    'from %i at revision %i after %i checks for a rollback',
+    'from start revision %i at store revision %i, and checks for a rollback %i times',
     async (startRevision, revision, count) => {
       const { watch, calls, next } = setUp();
       const { failures } = watch({ startRevision });
@@ -207,7 +207,7 @@ describe('watches on one stream', () => {
     expect(call.isCancelled).toBe(true);
   });
 
-  it('extend the default timeout while the queue moves, but not an explicit one', async () => {
+  it('extend only the default timeout while earlier watches are being created', async () => {
     const { watch, next, wait } = setUp({ timeoutMs: 100 });
     const watches = [watch(), watch(), watch({}, { timeoutMs: 100 })];
     const late = [{ code: 'DEADLINE_EXCEEDED', method: 'Watch/Watch' }];
@@ -218,7 +218,7 @@ describe('watches on one stream', () => {
     expect(watches.map(({ failures }) => failures)).toMatchObject([[], late, late]);
   });
 
-  it('include none that is aborted or has its own endpoint', async () => {
+  it('exclude a watch that is already aborted or specifies another endpoint', async () => {
     const { watch, calls, wait } = setUp();
     const { failures } = watch({}, { signal: AbortSignal.abort('enough') });
     watch({ key: 'a' });
@@ -246,7 +246,7 @@ describe('a refused watch', () => {
     expect([messages, calls]).toMatchObject([[refusal(message)], []]);
   });
 
-  it('leaves the watches of an expired token on their stream, up to eight streams', async () => {
+  it('moves to a new stream if the token expired, with at most eight streams open', async () => {
     const { watch, next } = setUp({ username: 'u' });
     const streams: ScriptedCall[] = [];
     for (const key of 'abcdefghi') {
@@ -304,7 +304,7 @@ describe('a progress response', () => {
     ]);
   });
 
-  it('of an early server waits for two rounds without events', async () => {
+  it('that may precede events is held until two probes pass without an event', async () => {
     const { call, messages, next } = await requested(true);
     await call.send(PROGRESS);
     await (await next('Watch', 150)).send(CREATED);
@@ -317,7 +317,7 @@ describe('a progress response', () => {
   });
 
   it.each(['request', 'response'])(
-    'of an early server waits only for its revision, and defers a second %s',
+    'that may precede events is held only until its revision arrives, and defers a second %s',
     async (second) => {
       const { call, handle, messages, next } = await requested(true);
       await call.send(PROGRESS, change('k', 9));
@@ -329,7 +329,7 @@ describe('a progress response', () => {
     },
   );
 
-  it('of an early server is dropped if a round fails, and can be requested again', async () => {
+  it('that is being held is dropped if a probe fails, and can be requested again', async () => {
     const { call, handle, messages, next } = await requested(true);
     await call.send(PROGRESS);
     await (await next('Watch', 200)).end(EOF);
@@ -337,7 +337,7 @@ describe('a progress response', () => {
     expect([messages, call.requests]).toMatchObject([[], [REQUEST]]);
   });
 
-  it('of an early server does not reach a watch that was cancelled meanwhile', async () => {
+  it('that is being held is not delivered to a watch cancelled meanwhile', async () => {
     const { watch, call, handle, messages, next } = await requested(true);
     const other = watch({ startRevision: 10 });
     await call.send({ ...CREATED, watchId: 1 }, PROGRESS);

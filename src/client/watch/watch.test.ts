@@ -144,7 +144,7 @@ describe('a mirror', () => {
     ['a creation', [A, pair('b', 3, 'v', { createRevision: 3 })]],
     ['a version', [A, pair('b', 3, 'v', { version: 2 })]],
     ['a lease', [A, pair('b', 3, 'v', { lease: 1n })]],
-  ])('lists again after an outage only if the store differs: in %s', async (what, kvs) => {
+  ])('reloads after an outage only if the store differs (difference: %s)', async (what, kvs) => {
     const { call, calls, next } = await mirrored();
     await call.end(EOF);
     await (await next('Watch', 25)).send(CREATED);
@@ -154,7 +154,7 @@ describe('a mirror', () => {
     expect(calls).toMatchObject(what === 'nothing' ? [] : [{ requests: [{ revision: 0 }] }]);
   });
 
-  it('lists again if the store went back', async () => {
+  it("reloads its keys if the store's revision goes backwards", async () => {
     const { mirror, call, next } = await mirrored();
     await call.end(EOF);
     await (await next('Watch', 25)).send({ ...CREATED, ...at(2) });
@@ -164,7 +164,7 @@ describe('a mirror', () => {
   });
 
   it.each([0, 1])(
-    'verifies its list only if an outage came between two pages (page %i)',
+    'rechecks its initial keys only after an outage between two pages (failed page: %i)',
     async (failing) => {
       const { client, calls, next } = scriptedClient();
       void client.mirror(ALL);
@@ -178,7 +178,7 @@ describe('a mirror', () => {
   );
 
   it.each([errors.compacted, errors.futureRev])(
-    'lists in one request after $message',
+    'reloads all keys in one request if a page fails with $message',
     async (error) => {
       const { client, next } = scriptedClient();
       const opening = client.mirror(ALL);
@@ -209,7 +209,7 @@ describe('a mirror', () => {
 });
 
 describe('an observer', () => {
-  it('reports each value once, across a vacancy, an outage and a compaction', async () => {
+  it('reports each leader value once, across no leader, an outage and a compaction', async () => {
     const { client, next } = scriptedClient();
     const values: string[] = [];
     const follow = async () => {
@@ -262,7 +262,7 @@ describe('the history of a key', () => {
     );
   });
 
-  it('that is deleted ends only with progress up to the present', async () => {
+  it('that is deleted is returned once watch progress reaches the current revision', async () => {
     const { client, next, wait } = scriptedClient();
     client.watch('other');
     await next('Watch');
