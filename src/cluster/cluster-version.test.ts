@@ -159,7 +159,7 @@ async function publish(
   return form !== null;
 }
 
-it('reads the initial members from the log before it picks the form to publish in', async () => {
+it('waits for the initial members before it chooses v2 or v3 to publish attributes', async () => {
   says(2, '3.4.23');
   const { members } = replica.state;
   replica.state.members = { ...members, list: () => [] };
@@ -173,7 +173,7 @@ it.each([
   { hasData: true, jointChanges: true, expected: [] },
   { hasData: false, jointChanges: true, expected: [set('3.7.0')] },
   { hasData: true, jointChanges: false, expected: [set('3.7.0')] },
-])('holds version 3.4 only with v2 data and no newer Go member: %j', async (row) => {
+])('stays at version 3.4 only with v2 data and no newer Go member: %j', async (row) => {
   const response = { server: '3.7.5', cluster: '3.4.0', jointChanges: row.jointChanges };
   const state = { ...replica.state, clusterVersion: '3.4.0', v2: { hasData: row.hasData } };
   const peers = { version: async () => response };

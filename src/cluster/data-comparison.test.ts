@@ -68,10 +68,10 @@ const HISTORIES = ['', 'a', 'b', 'aa', 'ab', 'aab'];
 const lags = (all: string): Store[] =>
   [...`${all}.`].map((_, n) => ({ writes: all.slice(0, n), pending: all.slice(n) }));
 
-describe.each([undefined, '3.4.23'])('beside peers of version %s', (version) => {
+describe.each([undefined, '3.4.23'])('with peers of version %s', (version) => {
   const peer = (store: Store): Store => ({ ...store, ...(version && { version }) });
 
-  it('no lag is a difference', async () => {
+  it('does not report replication lag as a data difference', async () => {
     for (const own of lags('aab')) {
       for (const other of lags('aab')) {
         const { results, quorum } = await compare([{ ...own }, peer(other), peer(other)]);
@@ -80,7 +80,7 @@ describe.each([undefined, '3.4.23'])('beside peers of version %s', (version) => 
     }
   });
 
-  it('a member is odd exactly if both others have one other history', async () => {
+  it('outvotes a member only if both peers agree on a different history', async () => {
     for (const [a, b, c] of HISTORIES.flatMap((x) =>
       HISTORIES.flatMap((y) => HISTORIES.map((z) => [x, y, z] as const)),
     )) {
@@ -123,24 +123,24 @@ it('does not count a learner towards a quorum', async () => {
 it.each([
   [2, 3],
   [3, 2],
-])('finds the compact revisions %d and %d different', async (own, other) => {
+])('treats compact revisions %d and %d as a data difference', async (own, other) => {
   const stores = [own, other, other].map((compactRevision) => ({ writes: 'ab', compactRevision }));
   expect((await compare(stores)).quorum).toEqual([1n, 2n]);
 });
 
-it('lets a sole voter outvote only a learner that it knows', async () => {
+it('lets a sole voter outvote a learner only if it lists the learner as a member', async () => {
   const learner = { writes: 'a', isLearner: true };
   expect((await compare([learner, { writes: '' }])).quorum).toEqual([1n]);
   expect((await compare([learner, { writes: '', members: [] }])).quorum).toBeNull();
 });
 
-it('does not count a peer twice if the address of another leads to it', async () => {
+it('counts a peer once if it responds at the addresses of two members', async () => {
   const odd = { writes: 'b', memberId: 1n };
   const results = ['different', 'unreachable'];
   expect(await compare([{ writes: 'a' }, odd, odd])).toEqual({ results, quorum: null });
 });
 
-it('counts a peer that was replaced under an ID which this member does not know', async () => {
+it('counts a replacement peer whose member ID is not known locally', async () => {
   const stores = [{ writes: 'a' }, { writes: 'b', memberId: 1n }, { writes: 'b', memberId: 9n }];
   expect((await compare(stores)).quorum).toEqual([1n, 2n]);
 });

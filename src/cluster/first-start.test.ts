@@ -180,7 +180,7 @@ describe('joining an existing cluster', () => {
     expect(lines).toMatchObject([warning]);
   });
 
-  it('passes over a peer that has no members yet', async () => {
+  it('skips a peer whose member list is still empty', async () => {
     members.set(url(2), { clusterId: CLUSTER, members: [] });
     await expect(start(existing)).resolves.toMatchObject({ memberId: NEW_ID });
   });
@@ -266,7 +266,7 @@ describe('joining an existing cluster', () => {
     expect(await problemOf(existing)).toBe('incompatible with current running cluster');
   });
 
-  describe('whose quorum may need the joiner', () => {
+  describe('whose quorum may depend on the joining member', () => {
     const incompatible = 'incompatible with current running cluster';
     const two = { ...existing, initialCluster: `m1=${url(1)},m2=${url(2)}` };
     const downgradeRequests = () => asked.filter((request) => request.startsWith('downgrade'));
@@ -298,7 +298,7 @@ describe('joining an existing cluster', () => {
       },
     );
 
-    it('asks briefly if too few voters respond, since they may reach the others', async () => {
+    it('requests the downgrade status with a short timeout if too few voters respond', async () => {
       versions.delete(url(3));
       downgrades.set(url(2), true);
       expect(await problemOf(existing)).toBe(incompatible);
@@ -308,7 +308,7 @@ describe('joining an existing cluster', () => {
       await expect(start(existing)).resolves.toMatchObject({ memberId: NEW_ID });
     });
 
-    it('waits the full time if only a downgrade lets it join', async () => {
+    it('uses the full timeout if it can join only during a downgrade', async () => {
       versions.delete(url(3));
       versions.set(url(2), { server: '3.8.0', cluster: '3.8.0' });
       downgrades.set(url(2), true);

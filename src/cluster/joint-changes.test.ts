@@ -104,7 +104,7 @@ describe('joint membership changes', () => {
     expect(await joint(false)([...steps, promote(4)])).toHaveLength(3);
   });
 
-  it('fail unless they complete, if the running members can complete them', async () => {
+  it('report a timeout only if the running members could have completed them', async () => {
     cluster.whenMembersSettled = () => Promise.reject(errors.timeout);
     await expect(joint()([remove(3), promote(4)])).rejects.toBe(errors.timeout);
     expect(await joint(false)([remove(2), add(5000), add(5001)])).toHaveLength(4);

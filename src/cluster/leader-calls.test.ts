@@ -183,7 +183,7 @@ describe('a call forwarded to the leader', () => {
     expect(clock.timerCount).toBe(0);
   });
 
-  it.each([1, 8])('is retried 20 times a second in all while %d calls wait', async (count) => {
+  it.each([1, 8])('is retried at a total of 20 per second across %d waiting calls', async (count) => {
     cluster.lead = memberId(2);
     there = unreachable;
     const calls = await Promise.all(Array.from({ length: count }, () => begun()));

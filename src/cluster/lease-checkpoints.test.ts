@@ -100,7 +100,7 @@ describe('a lease checkpoint', () => {
     expect(remaining(1)).toBe(0);
   });
 
-  it('holds up every renewal until it is cleared', async () => {
+  it('delays renewals of its lease until the checkpoint is cleared', async () => {
     await grant(1, 1000);
     await services.clock.advance(INTERVAL_MS + TICK_MS);
     refuse = errors.tooManyRequests;

@@ -124,7 +124,7 @@ describe('adding a member', () => {
     ['all others', [], true],
     ['two of three, the new one counting as down', [3], false],
     ['nobody', [2, 3], false],
-  ])('with a connection to %s', async (_which, down, possible) => {
+  ])('requires a connected quorum (connected to %s)', async (_which, down, possible) => {
     disconnect(...down);
     const added = changes().add([URL_4], false);
     if (possible) await added;

@@ -13,7 +13,7 @@ it.each(
   expect(hasOlderAuthRules(String(version))).toBe(isOlder);
 });
 
-it('counts a peer from when authentication is on until it is upgraded or removed', async () => {
+it('counts an outdated peer while auth is on, until it is upgraded or removed', async () => {
   const peer = { id: 2n, peerUrls: ['down', 'up'] };
   const state = { enabled: false, sinceMs: 1 as number | null, server: '3.5.16', members: [peer] };
   const members = { list: () => state.members, get: () => state.members[0] ?? null };
