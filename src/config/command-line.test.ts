@@ -85,7 +85,7 @@ describe('recorded runs of etcd 3.7.1', () => {
 
   it.each(
     compared.map((each) => [JSON.stringify([each.args, each.env, each.file]), each] as const),
-  )('%s', (_, { args, env = {}, file, exitCode, stdout, stderr, log = [] }) => {
+  )("matches etcd's output and exit code for %s", (_, { args, env = {}, file, exitCode, stdout, stderr, log = [] }) => {
     const argv = file === undefined ? args : args.filter((each) => each !== '$FILE');
     const result = run(argv, { env, file });
     if (result.kind === 'run') throw new Error('was accepted');
@@ -246,7 +246,7 @@ describe('command line', () => {
     });
   });
 
-  it('does not advise debug logging to those who turned it off', () => {
+  it('ignores --debug=false without suggesting the debug log level', () => {
     const msg = '--debug is not a setting of etcd 3.7: ignored, use --log-level';
     expect(run(['--debug=false'])).toMatchObject({
       config: { logLevel: 'info' },

@@ -70,7 +70,7 @@ describe('compaction', () => {
     ['periodic', '24h', { mode: 'periodic', periodMs: 86_400_000 }],
     ['revision', '1000', { mode: 'revision', revisions: 1000 }],
     ['revision', '5m', { mode: 'revision', revisions: 300_000_000_000 }],
-  ])('%s %s', (autoCompactionMode, autoCompactionRetention, expected) => {
+  ])('parses mode %s with retention %s', (autoCompactionMode, autoCompactionRetention, expected) => {
     expect(compactionOf(config({ autoCompactionMode, autoCompactionRetention }))).toEqual(expected);
   });
 
@@ -122,7 +122,7 @@ describe('checks of a first start', () => {
       ['http://127.0.0.1:23972'],
       'initial cluster m=http://127.0.0.1:23972,n=http://127.0.0.1:23972 has duplicate url',
     ],
-  ])('%s advertised as %s', (initialCluster, initialAdvertisePeerUrls, problem) => {
+  ])('validate the initial cluster %s against the advertised URLs %s', (initialCluster, initialAdvertisePeerUrls, problem) => {
     expect(bootstrapProblem(config({ initialCluster, initialAdvertisePeerUrls }))).toBe(problem);
   });
 
@@ -174,7 +174,7 @@ it('uses the first routable advertised IP for SetMemberLocalAddr', () => {
 });
 
 describe('the start-up line', () => {
-  it('has the values that tests of etcd look for', () => {
+  it("has the fields that etcd's tests expect", () => {
     const fields = startFields(config({ snapshotCatchupEntries: 1000 }), {
       memberInitialized: false,
       cpus: 2,

@@ -169,7 +169,7 @@ it('the server reads each setting, or warns that it has no effect', () => {
   expect(derived.filter((name) => !read.has(name))).toEqual([]);
 });
 
-it('the server reads each feature gate but three, and the two that stand for others', () => {
+it('the server reads all feature gates except AllAlpha, AllBeta and three unused ones', () => {
   const read = new Set<unknown>();
   for (const [file, tree] of trees) {
     if (WITHOUT_EFFECT.test(file) || /^config\/(kinds|removed-flags)\.ts$/.test(file)) continue;

@@ -11,7 +11,7 @@ describe('checkUrl', () => {
     ['unixs://localhost:1', 'unixs://localhost:1'],
     ['http://a:1?x=1', 'http://a:1?x=1'],
     ['http://é:1', 'http://%C3%A9:1'],
-  ])('%s', (text, normal) => {
+  ])('accepts and normalizes %s', (text, normal) => {
     expect(checkUrl(text)).toBe(normal);
   });
 });
