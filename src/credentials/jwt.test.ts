@@ -281,7 +281,7 @@ describe('a signing key', () => {
   });
 });
 
-it('verifies a token once, until enough others have displaced it from the cache', () => {
+it("verifies a token's signature again only after its eviction from the cache", () => {
   const verifySignature = vi.fn(() => null);
   const { signed } = tokens({ ...secret, verify: verifySignature });
   const unsigned = forge(HEADER, CLAIMS).replace(/[^.]*$/, '');

@@ -87,7 +87,7 @@ describe('the queue', () => {
     expect(await passwords.matches('p', await passwords.hash('p'))).toBe(true);
   });
 
-  it('gives the places of callers that have left to new ones, and serves the newest', async () => {
+  it('drops cancelled work when full, and then runs the newest work first', async () => {
     const passwords = quick({ concurrency: 1, queuedMax: 2 });
     const caller = { cancelled: false };
     const done: string[] = [];
@@ -102,7 +102,7 @@ describe('the queue', () => {
     expect(done).toEqual(['running', 'new', 'old']);
   });
 
-  it('begins nothing for a caller that has left, unless its writes are kept', async () => {
+  it('does not hash for a cancelled caller unless keepsWrites is set', async () => {
     await expect(quick().hash('p', { cancelled: true })).rejects.toBe(errors.contextCanceled);
     expect(await quick().hash('p', { cancelled: true, keepsWrites: true })).toMatch(/^\$2a/);
   });
