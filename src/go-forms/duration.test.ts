@@ -15,7 +15,7 @@ describe('goDuration', () => {
     [90_061_001, '25h1m1.001s'],
     [-5_400_000, '-1h30m0s'],
     [3_600_000, '1h0m0s'],
-  ])('%d', (milliseconds, text) => {
+  ])('formats %d ms as Go does, and parses it back', (milliseconds, text) => {
     expect(goDuration(milliseconds)).toBe(text);
     expect(parseDuration(text)).toBeCloseTo(milliseconds, 9);
   });
