@@ -1,7 +1,7 @@
 import { expect, it, vi } from 'vitest';
 import { ProcessState } from './process-routes.ts';
 
-it("hands out the kit's first 100 warnings once, and stops listening at its end", () => {
+it("returns the kit's first 100 warnings once, and removes its listener on disposal", () => {
   using on = vi.spyOn(process, 'on');
   const state = new ProcessState({});
   // Emitting them would print them.

@@ -19,7 +19,7 @@ const refusal = (status: number, text: string) => ({
 });
 
 describe('stores', () => {
-  it('are separate for parallel callers, each with its own time', async () => {
+  it('are isolated between parallel callers, each with its own clock', async () => {
     const stores = await Promise.all([0, 1, 2].map(() => post('/stores')));
     for (const [i, store] of stores.entries()) {
       await gateway(store, 'lease/grant', { ID: 7, TTL: 60 });
@@ -93,7 +93,7 @@ describe('stores', () => {
     await own.post('/clusters', { size: 1 });
   });
 
-  it('do not report an advance that their close cut short', async () => {
+  it('fail an advance with 404 if they are closed during it', async () => {
     const store = await post('/stores');
     await gateway(store, 'lease/grant', { ID: 7, TTL: 5 });
     await gatewayPut(store, 'a', { lease: 7 });
@@ -105,7 +105,7 @@ describe('stores', () => {
     expect(await advance).toEqual(refusal(404, 'is closed'));
   });
 
-  it('advertise a link to its clients, unless told not to', async () => {
+  it("list a link's URLs as their client URLs, unless isAdvertised is false", async () => {
     const store = await post('/stores');
     for (const body of [{}, { isAdvertised: false }]) {
       const link = await post(`${store.path}/link`, body);
@@ -115,7 +115,7 @@ describe('stores', () => {
     }
   });
 
-  it('end with the API', async () => {
+  it('are closed when the control API closes', async () => {
     const own = await open();
     const store = await own.post('/stores');
     await own[Symbol.asyncDispose]();
@@ -186,7 +186,7 @@ describe('faults', () => {
     expect(again).toEqual(refusal(400, 'is stopped'));
   });
 
-  it('are limited, and one that was never hit is never forgotten', async () => {
+  it('are limited in number, and only those already hit are evicted', async () => {
     await using own = await open({ faultsMax: 2 });
     const store = await own.post('/stores');
     const missed = await own.post(`${store.path}/fail`, { method: 'txn' });
@@ -264,7 +264,7 @@ describe('refuses', async () => {
     [`${store}/heal`, {}, 409, 'no fault is active'],
     [`${link}/heal`, {}, 409, 'no fault is active'],
     [`${cleared}/clear`, {}, 409, 'no fault is active'],
-  ])('what would do nothing: %s %j', async (path, body, status, text) => {
+  ])('a request that would have no effect: %s %j', async (path, body, status, text) => {
     expect(await send('POST', path, body)).toEqual(refusal(status, text));
   });
 

@@ -51,7 +51,7 @@ describe.each(LOSSES)('after a %s of the leader', (kind) => {
     expect(message).toMatch(/^seed 1: w1 failed: .*request timed out/);
   });
 
-  it("a read meets an error only with '3.7'", async () => {
+  it("a read fails only with behaveAs '3.7'", async () => {
     const options = optionsOf(get, kind);
     expect(await errorsOf({ ...options, behaveAs: 'etcd-node' })).toEqual([]);
     expect(await errorsOf({ ...options, behaveAs: '3.7' })).toEqual([

@@ -31,7 +31,7 @@ describe('in a worker', () => {
       'AbortSignal.timeout',
       () => new Promise((resolve) => AbortSignal.timeout(3000).addEventListener('abort', resolve)),
     ],
-  ])('%s takes simulated time, which every clock shows', async (_, wait) => {
+  ])('%s advances all clocks by the simulated delay', async (_, wait) => {
     await run(async ({ clock }) => {
       const read = () => [
         Date.now(),
@@ -86,7 +86,7 @@ describe('in a worker', () => {
     await run(async () => expect(await story()).toEqual(real));
   });
 
-  it('randomness follows the seed', async () => {
+  it('random values are determined by the seed', async () => {
     const worker: SimulationWorker = ({ log }) => {
       const values = [Math.random(), crypto.randomUUID(), randomUUID()];
       log(`drew ${values} ${crypto.getRandomValues(new Uint32Array(2))}`);

@@ -88,18 +88,18 @@ describe('a fault lasts for its duration', { timeout: 120_000 }, () => {
     }
   }
 
-  it('with a form for every kind', () => {
+  it('in cases that cover every fault kind', () => {
     expect(new Set(FORMS.map(({ kind }) => kind))).toEqual(new Set(FAULT_KINDS));
   });
 
-  it.each(OUTAGES)('$kind, with a fault of each kind', (long) =>
+  it.each(OUTAGES)('when $kind is combined with each kind of fault', (long) =>
     expectToLast(long, Number.POSITIVE_INFINITY, FORMS),
   );
 
-  it('slow-network, with a fault of each kind', () =>
+  it('when slow-network is combined with each kind of fault', () =>
     expectToLast(SLOW_WORKER, 2 * LATENCY_MS, FORMS));
 
-  it('late-delivery, with a fault of each kind', async () => {
+  it('when late-delivery is combined with each other kind of fault', async () => {
     for (const other of FORMS.filter((form) => form !== LATE)) {
       const { notes } = await play([during(LATE, 100, 1100), during(other, 300, 600)], 4000);
       const atMs = (text: RegExp): number =>
@@ -108,21 +108,21 @@ describe('a fault lasts for its duration', { timeout: 120_000 }, () => {
     }
   });
 
-  it.each(OF_MEMBERS)('$kind, with each variant of that kind at any member', (long) => {
+  it.each(OF_MEMBERS)('when $kind is combined with its variants on any member', (long) => {
     const others = MemberFaults.variantsOf([long.kind]).flatMap((variant) =>
       ['m1', 'm2'].map((target) => ({ kind: long.kind, target, variant })),
     );
     return expectToLast(long, Number.POSITIVE_INFINITY, others);
   });
 
-  it('a blocked event loop, across a crash', () =>
+  it('when a blocked event loop is combined with a crash or a pause', () =>
     expectToLast(
       { kind: 'member-pause', target: 'm1', variant: 'blocked event loop' },
       Number.POSITIVE_INFINITY,
       [CRASH, PAUSE],
     ));
 
-  it('a crash during disk I/O, when a slow disk ends first', async () => {
+  it('when a crash during disk I/O outlasts a slow disk', async () => {
     const { writes, counted } = await play(
       [
         during({ kind: 'disk', target: 'm1', variant: 'slow disk' }, 100, 201),
@@ -134,7 +134,7 @@ describe('a fault lasts for its duration', { timeout: 120_000 }, () => {
     expect(counted[1]).toBe(true);
   });
 
-  it('a bad link, whose worst qualities hold', async () => {
+  it('when link faults overlap, and the worst loss and delay apply', async () => {
     const timeline = new Timeline();
     const network = new Network(timeline, seededRandom(1), new Trace(false));
     const link = network.link(1, 2);
@@ -155,7 +155,7 @@ describe('a fault lasts for its duration', { timeout: 120_000 }, () => {
     ]);
   });
 
-  it.each(OUTAGES)('and no longer: $kind', async (form) => {
+  it.each(OUTAGES)('and writes resume after two consecutive $kind faults', async (form) => {
     const { writes, counted } = await play([during(form, 200, 400), during(form, 400, 600)], 4000);
     // A stall holds the operations that begin during it, so an earlier write ends with the first.
     const fromMs = form === STALL ? 400 : 200;
@@ -165,14 +165,14 @@ describe('a fault lasts for its duration', { timeout: 120_000 }, () => {
   });
 });
 
-describe('a fault is counted by its effect', () => {
+describe('the count of faults that had an effect', () => {
   const variants = MemberFaults.variantsOf(FAULT_KINDS).map((variant) => ({
     kind: MemberFaults.kindOf(variant),
     target: 'm1',
     variant,
   }));
 
-  it.each([...FORMS, ...variants])('%o has one', async (form) => {
+  it.each([...FORMS, ...variants])('includes %o', async (form) => {
     expect((await play([during(form, 100, 3000)], 3000)).counted).toEqual([true]);
   });
 
@@ -186,12 +186,12 @@ describe('a fault is counted by its effect', () => {
     ['latency on a link that is cut', WORKER_CUT, SLOW_WORKER],
     ['latency under a higher one', SLOW_WORKER, { ...SLOW_WORKER, latency: 5 }],
     ['a cut from an unused member', SLOW_WORKER, { ...WORKER_CUT, from: 'm2' }],
-  ])('%s has none', async (_, cover, hidden) => {
+  ])('excludes %s', async (_, cover, hidden) => {
     const { counted } = await play([during(cover, 100, 1500), during(hidden, 400, 1000)]);
     expect(counted).toEqual([true, false]);
   });
 
-  it('a compaction that does not commit has none', async () => {
+  it('excludes a compaction that does not commit', async () => {
     const { counted, notes } = await play(
       [
         during({ kind: 'member-partition', target: 'leader' }, 100, 9000),
@@ -204,14 +204,14 @@ describe('a fault is counted by its effect', () => {
   });
 });
 
-it("'leader' is the latest one, not one that is cut off and has yet to step down", async () => {
+it("the target 'leader' selects the newest leader, not a stale one", async () => {
   const pause = { kind: 'member-pause', target: 'leader' } as const;
   const { notes } = await play([during(pause, 100, 5000), during(pause, 4000, 5000)], 5000);
   const paused = notes.map(({ text }) => text).filter((text) => text.endsWith('fault: pause'));
   expect(new Set(paused).size).toBe(2);
 });
 
-describe('a simulation that tested less than it seems', () => {
+describe('the check for ineffective simulations', () => {
   async function warningsOf(options: Partial<SimulationOptions>, worker: SimulationWorker) {
     using warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined);
     const result = await simulate({ ...QUIET, workers: [worker], ...options });
@@ -242,7 +242,7 @@ describe('a simulation that tested less than it seems', () => {
     expect(seedsWithoutCalls.length).toBeLessThan(10);
   });
 
-  it('reports nothing otherwise', async () => {
+  it('reports nothing if every fault had an effect and a worker made calls', async () => {
     const result = await warningsOf({ faults: [reset] }, async ({ client, clock }) => {
       await client.get('a');
       await clock.sleep(200);

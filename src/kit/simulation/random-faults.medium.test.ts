@@ -76,7 +76,7 @@ describe('faults during a recovery', { timeout: 600_000 }, () => {
     expect(faults).toEqual({ 'connection-reset': 10 });
   });
 
-  it('strike members just after the last fault has ended', async () => {
+  it('often begin within 20 ms of the end of an earlier fault', async () => {
     const plan = planOf({ faults: ['member-pause'], workers: [({ clock }) => clock.sleep('30s')] });
     let [all, early] = [0, 0];
     for (let seed = 1; seed <= 15; seed++) {

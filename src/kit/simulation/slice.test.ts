@@ -147,7 +147,7 @@ it('refuses a generator function, whose body would never run', async () => {
   }
 });
 
-it('names simulateGlobals when saved randomness makes two runs differ', async () => {
+it('suggests simulateGlobals when real randomness makes two runs differ', async () => {
   const { message } = await failureOf({ workers: [({ client }) => client.put(randomUUID(), '')] });
   expect(message).toMatch(/two runs differ.*the option simulateGlobals/);
 });

@@ -18,7 +18,7 @@ it('executes only the declared operations, and none on a closed member', async (
   await expect(dispatcher.call(target, 'dump', [])).rejects.toThrow('this etcd is closed');
 });
 
-it('gives the objects in a thread their documented members and no others', async () => {
+it('exposes only the documented properties on objects from startEtcdInThread', async () => {
   await using etcd = await built.startEtcdInThread();
   const namesOf = (object: object): string => Object.keys(object).sort().join(' ');
   expect([etcd, await etcd.link(), await etcd.fail()].map(namesOf)).toEqual([
