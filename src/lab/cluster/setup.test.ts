@@ -36,11 +36,11 @@ describe.runIf(IS_POSIX && hasUser)('a new lab', () => {
   it.each([
     [{}, /:1[2-4]\d01$/],
     [{ spreadPorts: true }, /:[23]\d\d01$/],
-  ])('with %j has its ports at %s', async (options, port) => {
+  ])('with %j chooses a port that matches %s', async (options, port) => {
     expect(endpointOf((await prepared(options)).directory, 'etcd1')).toMatch(port);
   });
 
-  it('uses the given programs, and keeps its PostgreSQL', async () => {
+  it('uses the given programs, and refuses a later change of --postgres-bin', async () => {
     const { versions, programs, directory } = await prepared();
     expect(versions).toEqual({ patroni: '9.8.7', postgres: '99.1', etcd: 'etcd-node' });
     expect(programs.patronictl).toBe(join(bin, 'patronictl'));
@@ -48,7 +48,7 @@ describe.runIf(IS_POSIX && hasUser)('a new lab', () => {
     await expect(prepared({ postgresBin: '/other' })).rejects.toThrow(`uses --postgres-bin ${bin}`);
   });
 
-  it('says which etcd it runs', async () => {
+  it('reports the version and path of an external etcd, and refuses v2 on 3.6', async () => {
     await expect(prepared({ etcd: join(bin, 'etcd'), dcs: 'etcd' })).rejects.toThrow('no v2 API');
     const { versions, programs } = await prepared({ etcd: join(bin, 'etcd') });
     expect([versions.etcd, programs.etcd]).toEqual([`etcd 3.6.1 (${bin}/etcd)`, [`${bin}/etcd`]]);

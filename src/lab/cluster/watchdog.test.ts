@@ -36,6 +36,6 @@ it('expires once without keepalives, and not after it was disarmed', async () =>
   expect(expiredAfter('', 60_000)).toEqual(['pg1']);
 });
 
-it.each(['default', 'testing'])('refuses a device that is no pipe for the driver %s', (driver) =>
+it.each(['default', 'testing'])('refuses a non-pipe device with the driver %s', (driver) =>
   expect(setUp({ driver, device: 'pg1.yml' }).attached).rejects.toThrow('could reset this machine'),
 );

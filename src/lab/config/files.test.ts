@@ -24,7 +24,7 @@ function configOf(args: readonly string[], env: Record<string, string>) {
   return parsed.config;
 }
 
-it.each([true, false])('the server takes the file of each member, with TLS: %s', (isTls) => {
+it.each([true, false])('writes member configuration files that the server accepts (TLS: %s)', (isTls) => {
   const plan = { folder: '/lab', nodes: 3, members: 3, isTls, firstPort: 12_300 };
   writeFiles({ ...plan, dcs: 'etcd3', binDir: '', password: '0' }, into);
   for (const name of MEMBERS) {
@@ -35,7 +35,7 @@ it.each([true, false])('the server takes the file of each member, with TLS: %s',
   expect(new Set(portsOf(plan)).size).toBe(21);
 });
 
-it('the server takes the variables of each member in compose.yaml', () => {
+it("the server accepts each member's environment in compose.yaml", () => {
   const { services } = parse(readFileSync(COMPOSE, 'utf8'), { merge: true });
   for (const name of MEMBERS) {
     expect(configOf([], services[name].environment).name).toBe(name);

@@ -22,7 +22,7 @@ it.each([
   ['huge_pages', 'try', true],
   ['shared_buffers', '1GB', '64GB'],
   ['wal_buffers', '16MB', '1.5GB'],
-])('keeps %s: %j and leaves out %j', (name, fitting, other) => {
+])('for %s, accepts %j and rejects %j as unsupported on this machine', (name, fitting, other) => {
   expect(misfitOf(MACHINE, name, fitting)).toBeUndefined();
   expect(misfitOf(MACHINE, name, other)).toEqual({ reason: expect.any(String) });
 });

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { namesOf } from './options.ts';
 import { formatSites } from './sites.ts';
 
-it('deals nodes and members out to a number of sites', () => {
+it('assigns nodes and members to sites round-robin', () => {
   const layout = 'dc1=pg1,pg3,etcd1,etcd3/dc2=pg2,etcd2';
   for (const sites of ['2', layout]) expect(formatSites(namesOf({ sites }).sites)).toBe(layout);
 });

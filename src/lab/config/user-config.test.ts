@@ -106,7 +106,7 @@ it('keeps the settings of a production file, and none of its addresses, paths or
   expect(report).not.toContain('prod');
 });
 
-it("gives a file Patroni's defaults, with which a failover is slower than with the lab's", () => {
+it("applies Patroni's defaults, not the lab's, to missing or misspelt settings", () => {
   const { settingsOf, report } = merge('bootstrap: {dcs: {tll: 20, failsafe_mode: treu}}');
   expect(settingsOf('pg1').bootstrap.dcs).toMatchObject({
     ...{ ttl: 30, loop_wait: 10, retry_timeout: 10, failsafe_mode: false },
@@ -123,7 +123,7 @@ it('keeps commands if asked to, and still no addresses', () => {
   expect(text.replaceAll('/prod/run-', '')).not.toContain('prod');
 });
 
-it('applies overrides over the file, those of a node over them, and flags last', () => {
+it('applies the file, then overrides, then node overrides, then flags', () => {
   const { settingsOf } = merge(PRODUCTION, {
     overrides: { bootstrap: { dcs: { ttl: 25, failsafe_mode: false } } },
     nodeOverrides: { pg2: { tags: { nofailover: true } } },

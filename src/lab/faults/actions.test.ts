@@ -10,7 +10,7 @@ it.each([
   ['latency 3s sync for 2s', { action: 'latency', args: ['3s', 'sync'], forMs: 2000 }],
   ['restore-dcs same-token', { action: 'restore-dcs', args: ['same-token'] }],
   ['cut-member etcd3 leader', { action: 'cut-member', args: ['etcd3', 'leader'] }],
-])('reads %j', (line, step) => {
+])('parses the step %j', (line, step) => {
   expect(parseStep(line, names)).toEqual(step);
 });
 
@@ -42,7 +42,7 @@ it.each([
   ['crash-postgres', 'crash-postgres'],
   ['node-crash', 'crash'],
   ['freeze-postgres', 'freeze-postgres'],
-])('takes %s for the action %s', (name, action) => {
+])('resolves the name %s to the action %s', (name, action) => {
   expect(parseStep(`${name} pg1`, { nodes: ['pg1'], members: [] })).toEqual({
     action,
     args: ['pg1'],

@@ -48,7 +48,7 @@ it('passes a steady primary', () => {
 });
 
 describe('availability', () => {
-  it('is no good news while the rows are unknown', () => {
+  it('is reported only as "some node took writes" if the final rows are unknown', () => {
     const { text } = judge(recordOf(steady('pg1', 0, 1000)), 1000, { unknown: 'two primaries' });
     expect(text).toMatch(/^Some node always took writes/);
   });
@@ -64,7 +64,7 @@ describe('availability', () => {
     expect(verdict.text).toContain('Writes were unavailable for 8.2 s');
   });
 
-  it('counts a short switchover, which is no split brain', () => {
+  it('counts a short switchover as downtime, but not as split brain', () => {
     const refused = write('pg1', 1000, 1005, 'failed');
     const record = recordOf(steady('pg1', 0, 1000), refused, steady('pg2', 1400, 3000));
     expect(judge(record, 3000)).toMatchObject({
@@ -74,7 +74,7 @@ describe('availability', () => {
     });
   });
 
-  it('counts a primary that is still frozen', () => {
+  it('counts a primary that is still frozen as an ongoing outage', () => {
     const record = recordOf(steady('pg1', 0, 1000), write('pg1', 1000, null, 'unknown'));
     const verdict = judge(record, 20_810, { unknown: 'no node responds as a primary' });
     expect(verdict).toMatchObject({
@@ -88,19 +88,19 @@ describe('availability', () => {
     expect(verdict.text).toMatch(/and still are.*Durability: unknown.*Replicas: unknown/s);
   });
 
-  it('counts a time without any write, unless it is too short to tell', () => {
+  it('counts a window without writes as downtime, or as unknown if it is very short', () => {
     expect(judge(recordOf(), 5000)).toMatchObject({ unavailableMs: 5000, lost: UNKNOWN });
     expect(judge(recordOf(), 100)).toMatchObject({ unavailableMs: UNKNOWN, isWritable: UNKNOWN });
   });
 
-  it('takes a write that ended after the window as in flight', () => {
+  it('treats a write that finished after the window as in flight', () => {
     const record = recordOf(steady('pg1', 0, 1000), write('pg1', 1000, 9000));
     expect(judge(record, 5000)).toMatchObject({ isWritable: false, writes: { unknown: 1 } });
   });
 });
 
-describe('two primaries', () => {
-  it('are timed and named, and the demotion of one is no outage', () => {
+describe('a split brain', () => {
+  it('is reported with its duration and nodes, and a demotion adds no downtime', () => {
     const demoted = write('pg1', 17_000, 17_005, 'failed');
     const record = recordOf(steady('pg1', 0, 17_000), demoted, steady('pg3', 4900, 19_900));
     const verdict = judge(record, 19_900);
@@ -112,17 +112,17 @@ describe('two primaries', () => {
     expect(verdict.text).not.toContain('stayed available');
   });
 
-  it('are found from one write between two of the other', () => {
+  it('is detected from a single write between two writes of the other primary', () => {
     const record = recordOf(steady('pg1', 0, 2000), write('pg2', 1050, 1060));
     expect(judge(record, 2000).splitBrain).toMatchObject({ ms: 10, nodes: ['pg1', 'pg2'] });
   });
 
-  it('are found when all writes of both are slow', () => {
+  it('is detected when slow writes on two primaries overlap', () => {
     const record = recordOf(write('pg1', 0, 5000), write('pg2', 2500, 7500));
     expect(judge(record, 7500).splitBrain).toMatchObject({ nodes: ['pg1', 'pg2'] });
   });
 
-  it('include a frozen primary only from when it acknowledges again', () => {
+  it('with a frozen primary begins only when that node acknowledges writes again', () => {
     const before = [...steady('pg1', 0, 1000), ...steady('pg2', 21_000, 40_000)];
     const woken = recordOf(before, write('pg1', 1000, 35_000), steady('pg1', 35_000, 37_000));
     expect(judge(woken, 40_000)).toMatchObject({
@@ -133,7 +133,7 @@ describe('two primaries', () => {
     expect(judge(fenced, 40_000).splitBrain).toMatchObject({ ms: 0, nodes: [] });
   });
 
-  it('are not seen in a node that leads before and after another', () => {
+  it('is not reported when leadership moves to another node and back', () => {
     const record = recordOf(
       steady('pg1', 0, 1000),
       steady('pg2', 3000, 5000),
@@ -164,10 +164,10 @@ describe('lost rows', () => {
   });
 });
 
-describe('a probe that fails for reasons of its own', () => {
+describe('a probe that cannot log in', () => {
   const blind = { reason: 'password authentication failed', fromMs: 1000, toMs: null };
 
-  it('is no outage', () => {
+  it('makes availability unknown instead of reporting an outage', () => {
     const record = recordOf(steady('pg1', 0, 1000), write('pg1', 1000, 1010, 'failed'));
     record.blind.push({ ...blind, node: 'pg1' });
     const verdict = judge(record, 9000);
@@ -180,7 +180,7 @@ describe('a probe that fails for reasons of its own', () => {
     expect(verdict.text).toContain('Availability: unknown (pg1: password authentication failed)');
   });
 
-  it('may hide a second primary, but not one that was seen', () => {
+  it('makes split brain unknown, unless two other primaries were observed', () => {
     const record = recordOf(steady('pg1', 0, 9000));
     record.blind.push({ ...blind, node: 'pg2' });
     const expected = { unavailableMs: 0, splitBrain: UNKNOWN, writers: UNKNOWN };
@@ -191,7 +191,7 @@ describe('a probe that fails for reasons of its own', () => {
   });
 });
 
-it('says unknown for a window that the record no longer covers', () => {
+it('reports unknown for a window whose writes were trimmed from the record', () => {
   const record = recordOf(steady('pg1', 0, 200_000 * 200));
   trim(record);
   expect(record.writes).toHaveLength(100_000);

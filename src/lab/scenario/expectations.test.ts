@@ -29,14 +29,14 @@ it.each([
   ['new-leader', FAILOVER, 'pg2', 'passed', 'pg1 at the start and pg2 at the end'],
   ['new-leader', SPLIT, 'pg1', 'failed', 'pg1 at the start and pg1 at the end'],
   ['replicas-rejoin', FAILOVER, 'pg2', 'passed', 'replicate from pg2'],
-])('%s (case %#)', (text, phases, primary, status, observed) => {
+])('evaluates the expectation %s (case %#)', (text, phases, primary, status, observed) => {
   const record = recordOf(phases);
   const result = resultOf(record, finalOf(record, primary), [text]);
   expect(result).toMatchObject({ status, checks: [{ status }] });
   expect(result.checks[0]?.observed).toContain(observed);
 });
 
-it('replicas-rejoin names those that did not', () => {
+it('replicas-rejoin names the replicas that did not rejoin', () => {
   const record = recordOf(FAILOVER);
   const final = { ...finalOf(record, 'pg2'), notRejoined: ['pg1'] };
   expect(resultOf(record, final, ['replicas-rejoin']).checks).toMatchObject([
@@ -44,18 +44,18 @@ it('replicas-rejoin names those that did not', () => {
   ]);
 });
 
-it('same-leader counts a primary that acknowledged nothing', () => {
+it('same-leader fails on a second primary even if it acknowledged no write', () => {
   const record = recordOf([...STEADY, ['pg2', 'primary', 5, 5]]);
   expect(resultOf(record, finalOf(record, 'pg1'), ['same-leader']).status).toBe('failed');
 });
 
-it.each(ALL)('%s does not pass in a lab that saw nothing', (text) => {
+it.each(ALL)('reports %s as unknown if nothing was recorded', (text) => {
   const record = recordOf([]);
   const result = resultOf(record, { unknown: 'no primary' }, [text]);
   expect(result).toMatchObject({ status: 'error', checks: [{ status: 'unknown' }] });
 });
 
-it('a node that the lab could not probe may have been a primary', () => {
+it('one-primary and same-leader are unknown if a node could not be probed', () => {
   const record = recordOf(STEADY);
   record.blind.push({ node: 'pg2', reason: 'too many clients', fromMs: 5000, toMs: 9000 });
   const unknown = { status: 'unknown', observed: 'pg2: too many clients' };
@@ -63,7 +63,7 @@ it('a node that the lab could not probe may have been a primary', () => {
   expect(checks).toMatchObject([unknown, unknown]);
 });
 
-it('an outage that has not ended is within no limit', () => {
+it('an ongoing outage never passes a downtime limit', () => {
   const record = recordOf([['pg1', 'primary', 0, 35]]);
   const limits = ['unavailable-at-most 1m', 'stall-at-most 1m', 'unavailable-at-most 1s'];
   const { checks, status } = resultOf(record, { unknown: 'no primary' }, limits);
@@ -71,7 +71,7 @@ it('an outage that has not ended is within no limit', () => {
   expect(status).toBe('failed');
 });
 
-it('a run that broke off or checked nothing has not passed', () => {
+it('a run that was interrupted or has no checks gets the status error', () => {
   expect(statusOf([{ line: 1, text: '', status: 'passed', observed: '' }], 'broke')).toBe('error');
   expect(statusOf([], null)).toBe('error');
 });
@@ -88,12 +88,12 @@ it.each<[string, readonly Phase[], number, boolean]>([
   ['healthy', FAILOVER, 5, true],
   ['healthy', FAILOVER.slice(0, 4), 5, false],
   ['healthy', STEADY, 40, false],
-])('until %s (case %#)', (name, phases, actionSeconds, isReached) => {
+])('decides whether "until %s" is reached (case %#)', (name, phases, actionSeconds, isReached) => {
   const action = { fromMs: actionSeconds * 1000, toMs: actionSeconds * 1000 };
   expect(CONDITIONS[name]?.(recordOf(phases), action)).toBe(isReached);
 });
 
-it('until new-leader is reached if the first commit on it waits for a standby', () => {
+it("`until new-leader` is reached even if the new leader's first commit hangs", () => {
   const record = recordOf([...FAILOVER.slice(0, 3), ['pg2', 'primary', 20, 20]]);
   record.writes.push({ id: 999, node: 'pg2', startMs: 20_000, endMs: null, outcome: 'unknown' });
   const isReachedAt = (ms: number) =>
@@ -101,7 +101,7 @@ it('until new-leader is reached if the first commit on it waits for a standby', 
   expect([20_100, 23_000].map(isReachedAt)).toEqual([false, true]);
 });
 
-it('an expectation can be about another kind of client', () => {
+it('evaluates an expectation for the client named after "for"', () => {
   const record = recordOf(STEADY);
   record.clients.reconnecting = recordOf(FAILOVER).writes;
   const statusFor = (client: string) =>

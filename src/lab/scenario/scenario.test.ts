@@ -79,12 +79,12 @@ it.each([
   ['slots.cdc.type=physical', {}],
   ['postgresql.parameters.auto_explain.log_analyze=on', {}],
   ['postgresql.callbacks.on_stop=x', { allowCommands: true }],
-])('sets %s with %j', (setting, flags) => {
+])('parses the step "set %s" with the flags %j', (setting, flags) => {
   const { steps } = parse(GOOD.replace('wait: 1m', `set ${setting}`), flags);
   expect(steps.at(-1)).toMatchObject({ action: { args: [setting] } });
 });
 
-it('flags replace options, and --config the whole configuration', () => {
+it('flags override scenario options, and --config replaces the whole configuration', () => {
   const text = GOOD.replace('prod/patroni.yml', '{bootstrap: {dcs: {synchronous_mode: on}}}');
   const overrides = { bootstrap: { dcs: { synchronous_mode: true } } };
   expect(parse(text, { nodes: 4 }).options).toEqual({ nodes: 4, overrides });
@@ -92,7 +92,7 @@ it('flags replace options, and --config the whole configuration', () => {
   expect(() => parse(text, { config: '' })).toThrow('--config is empty');
 });
 
-it.each(readdirSync('docs/patroni/scenarios'))('%s says what it teaches', (name) => {
+it.each(readdirSync('docs/patroni/scenarios'))('%s states its outcome and is documented', (name) => {
   const text = readFileSync(`docs/patroni/scenarios/${name}`, 'utf8');
   expect(parse(text).description).toMatch(text.includes('# fails') ? /^Fails / : /^Passes /);
   expect(readFileSync('docs/patroni-lab.md', 'utf8')).toContain(

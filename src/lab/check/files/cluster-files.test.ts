@@ -29,7 +29,7 @@ it('merges a directory as Patroni does, and prefers the output of show-config', 
   });
 });
 
-it('takes a misplaced watchdog as part of the output of show-config', () => {
+it('reads show-config output as dynamic configuration despite a misplaced watchdog key', () => {
   const { dynamic } = read({ a: 'etcd3: {}\npostgresql: {}', live: 'ttl: 30\nwatchdog: {}' });
   expect(dynamic).toEqual({ ttl: 30, watchdog: {} });
 });
@@ -45,7 +45,7 @@ it.each([
   expect(() => read(files)).toThrow(error);
 });
 
-it("maps real names to the lab's, and begins with a node that can be promoted", () => {
+it('maps real node names to lab names, and puts a promotable node first', () => {
   const cluster = clusterOf(
     { name: 'db-c.dc2', tags: { nofailover: true, replicatefrom: 'db-b' } },
     { name: 'db-a', watchdog: { mode: 'required' } },

@@ -16,7 +16,7 @@ it.each([
   ['postgresql.use_slots', `${PG}.use_slots`],
   ['postgresql.parameters.wal_keep_size', `${PG}.parameters.wal_keep_size`],
   ['bootstrap.dcs.synchronous_commit', `${PG}.parameters.synchronous_commit`],
-])('says that %s belongs at %s', (id, place) => {
+])('warns that the setting %s belongs at %s', (id, place) => {
   const warningsOf = (both = {}) => misplacedIn(clusterOf(...filesWith({ both }))).warnings;
   expect(warningsOf({ [id]: 'on' })).toEqual([
     { id, text: expect.stringContaining(` is ${place}.`) },

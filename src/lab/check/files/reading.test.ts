@@ -20,12 +20,12 @@ const rulesOf = (files: Settings[], wanted: string, allowCommands = false): stri
     status === wanted ? rule : [],
   );
 
-it('finds nothing in sound files, or in a file without addresses', () => {
+it('reports no problem for valid files, or for a file without addresses', () => {
   expect(readingsOf(clusterOf(...filesWith({ both: WITH_SLOT })))).toEqual([]);
   expect(readingsOf(clusterOf({ bootstrap: { dcs: { ttl: 30 } } }))).toEqual([]);
 });
 
-it.each(DEFECT_CASES)('fails $rule, and quotes no password', (defect) => {
+it.each(DEFECT_CASES)('reports a violation of $rule without revealing a password', (defect) => {
   const files = filesWith(defect).slice(defect.rule === 'standby-cluster' ? 1 : 0);
   expect(rulesOf(files, 'failed')).toContain(defect.rule);
   expect(JSON.stringify(readingsOf(clusterOf(...files)))).not.toMatch(/secret-|api:/);
@@ -65,7 +65,7 @@ it.each<[string, Settings]>([
   ['restapi-allowlist', { 'restapi.allowlist': ['db.example.org'] }],
   ['no-address', { 'restapi.connect_address': null }],
   ['slot-database', { ...WITH_SLOT, 'bootstrap.dcs.slots.feed.plugin': 'wal2json' }],
-])('has the condition %s for %j', (rule, both) => {
+])('reports the rule %s as conditional for %j', (rule, both) => {
   const files = filesWith({ both });
   expect(rulesOf(files, 'conditional')).toContain(rule);
   expect(rulesOf(files, 'failed')).toEqual([]);
@@ -82,7 +82,7 @@ it('makes a failover conditional on a restore_command, which can stop the standb
   ]);
 });
 
-it('judges the address of one file only against rules that all nodes share', () => {
+it("checks a single file's address only against pg_hba rules that all nodes share", () => {
   const rules = ['host all all all md5', `host replication all ${B}/32 md5`];
   const fileWith = (path: string) => [
     withValues(soundFile('a', A), { [`${PG}.pg_hba`]: null, [path]: rules }),
@@ -107,12 +107,12 @@ it.each([
   ['maybe', ['host replication all all cert']],
   ['maybe', ['include_dir more']],
   ['maybe', ['host replication +old all reject', 'host replication all all md5']],
-] as const)('answers %s for replication with %j', (answer, rules, tls?: 'yes' | 'no') => {
+] as const)('returns %s for whether pg_hba %j allows replication', (answer, rules, tls?: 'yes' | 'no') => {
   const caller = { database: null, user: 'rep', host: B, tls: tls ?? 'maybe' } as const;
   expect(admits(rules, caller).answer).toBe(answer);
 });
 
-it('keeps the status of a conditional pass, labels it, and fails it on demand', () => {
+it('labels a conditional pass CONDITIONAL, and fails it only with failsConditional', () => {
   const readings = readingsOf(clusterOf({ postgresql: { pre_promote: '/fence' } }));
   const trialWith = (name: string, failsConditional = false) =>
     trialOf(name, FAILOVER, { demands: { ...DEMANDS, readings, failsConditional } });
@@ -126,7 +126,7 @@ it('keeps the status of a conditional pass, labels it, and fails it on demand', 
   expect(junitOf(trialWith('node-crash', true))).toMatch(/<failure message="Only if pre_promote/);
 });
 
-it('fails a result that the lab passed', () => {
+it('fails a trial that passed in the lab if the files turn synchronous_commit off', () => {
   const readings = readingsOf(
     clusterOf({ postgresql: { parameters: { synchronous_commit: false } } }),
   );
@@ -139,7 +139,7 @@ it('fails a result that the lab passed', () => {
 it.each([
   ['/tmp, .', ['socket']],
   ['/tmp, .., @name', []],
-])('has a condition for a socket in the data directory, with %s', (directories, ids) => {
+])('reports a condition only if a socket is in the data directory (%s)', (directories, ids) => {
   const both = { 'postgresql.parameters.unix_socket_directories': directories };
   expect(readingsOf(clusterOf(...filesWith({ both }))).map(({ id }) => id)).toEqual(ids);
 });

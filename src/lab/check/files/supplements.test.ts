@@ -18,7 +18,7 @@ function fileWith(text: string): string {
 const given = (texts: Record<string, string[]>) =>
   readSupplements((flag) => (texts[flag] ?? []).map(fileWith));
 
-it('makes a node of each file of variables', () => {
+it('creates one node for each environment file', () => {
   const common =
     "# a comment\r\nPATRONI_ETCD3_HOSTS='x:1','y:2'\r\nPATRONI_SCOPE=\r\nOTHER=a=b\r\n";
   const env = ['a', 'b'].map((name) => `\uFEFFexport PATRONI_NAME="${name}"\r\n${common}`);
@@ -36,7 +36,7 @@ it.each([
   [undefined, ['conditional']],
   ['replicator', []],
   ['other', ['failed', 'failed']],
-])('fills a placeholder, and nothing else, with the inherited value %s', (name, statuses) => {
+])('uses inherited environment variables only to fill placeholders (value: %s)', (name, statuses) => {
   const both = { 'postgresql.authentication.replication.username': `\${USER_NAME}` };
   const inherited = { PATRONI_REPLICATION_USERNAME: name, PATRONI_NAME: 'same' };
   const cluster = new ClusterFiles(clusterOf(...filesWith({ both })).sources, {

@@ -25,7 +25,7 @@ const subjectOf = (file: Settings, options: Options) => ({
 const plan = (trials: Trial[], file: Settings = {}, options: Options = {}, isPartial = true) =>
   must(planAdvice(trials, subjectOf(file, options), isPartial), 'there is advice');
 
-it('recommends a change only after its run has passed and its price is measured', () => {
+it('recommends a change only after its rerun passes and its side effects are measured', () => {
   const { advice, jobs } = plan([trialOf('patroni-hang', SPLIT)]);
   const finish = (name: string, phases = STEADY): string[] => {
     jobs.find(({ failure }) => failure.name === name)?.onResult(trialOf(name, phases));
@@ -41,7 +41,7 @@ it('recommends a change only after its run has passed and its price is measured'
   expect(finish('patroni-hang', SPLIT)).toEqual([]);
 });
 
-it('combines all remedies into one change, which meets every failure', () => {
+it('combines all remedies into one change, and schedules every failure with it', () => {
   const trials = [trialOf('partition', SPLIT), trialOf('dcs-outage', STEADY, { resumes: false })];
   const { advice, jobs } = plan(trials, {}, {}, false);
   expect(jobs).toHaveLength(10);
@@ -101,7 +101,7 @@ function withoutRejoin(given: Partial<Observation>): Trial {
 const SOCKET = 'pg_rewind: error: could not open file "./.s.PGSQL.5432" for reading';
 const NO_EVIDENCE = { rebuilt: [], notStarted: [] };
 
-it('keeps more WAL for a node that cannot rejoin after much of it', () => {
+it('proposes a larger wal_keep_size if a node cannot rejoin after heavy writes', () => {
   const trial = withoutRejoin({ demands: { ...DEMANDS, walBytes: 2 ** 28 } });
   expect(plan([trial]).advice.parts).toMatchObject([{ change: 'wal_keep_size: 2048MB' }]);
 });
@@ -131,7 +131,7 @@ it('proposes nothing for a pass', () => {
   expect(planAdvice([trialOf('node-crash', FAILOVER)], subjectOf({}, {}))).toBe(null);
 });
 
-it('does not recommend a change that adds a second primary in another failure', () => {
+it('does not recommend a change that causes a split brain in another trial', () => {
   const { advice, jobs } = plan([trialOf('dcs-outage', FAILOVER, { resumes: false })]);
   const curedWith = (phases = SPLIT): string[] => {
     for (const { failure, onResult } of jobs) {
@@ -142,7 +142,7 @@ it('does not recommend a change that adds a second primary in another failure', 
   expect([curedWith(FAILOVER), curedWith(SPLIT)]).toEqual([['dcs-outage'], []]);
 });
 
-it('recommends a change that only keeps a second primary in another failure', () => {
+it('recommends a change even if an existing split brain in another trial remains', () => {
   const trials = [trialOf('dcs-outage', FAILOVER, { resumes: false }), trialOf('partition', SPLIT)];
   const { advice, jobs } = plan(trials);
   for (const { failure, onResult } of jobs) {
@@ -157,7 +157,7 @@ it.each([
   ['pause: false', FAILOVER, {}, { bootstrap: { dcs: { pause: true } } }],
   ['nosync: false', FAILOVER, { synchronous_mode: true }, { tags: { nosync: true } }],
   ['maximum_lag_on_failover: 1048576', FAILOVER, { maximum_lag_on_failover: 1 }, {}],
-] as const)('proposes %s', (line, phases, own, file) => {
+] as const)('proposes %s to fix a failed partition trial', (line, phases, own, file) => {
   const given = { resumes: phases === SPLIT, settings: { ...SETTINGS, ...own } };
   expect(plan([trialOf('partition', phases, given)], file).advice.diff).toContain(line);
 });

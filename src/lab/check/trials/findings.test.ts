@@ -27,7 +27,7 @@ import type { Trial } from './trial.ts';
 
 const statusesOf = ({ checks }: Trial): string => checks.map(({ status }) => status).join(' ');
 
-it('passes nothing on a busy machine, but keeps lost rows and a second primary', () => {
+it('turns passes into unknown on a busy machine, but still fails lost rows and split brain', () => {
   const strain = 'too busy';
   expect(trialOf('node-crash', FAILOVER).status).toBe('passed');
   expect(statusesOf(trialOf('node-crash', FAILOVER, { strain }))).toMatch(/^(unknown ?){4}$/);
@@ -37,7 +37,7 @@ it('passes nothing on a busy machine, but keeps lost rows and a second primary',
   expect(statusesOf(trialOf('partition', SPLIT, { strain }))).toBe('failed failed unknown unknown');
 });
 
-it('does not pass a hang that led to no failover', () => {
+it('reports an error if a Patroni hang causes no failover', () => {
   expect(trialOf('patroni-hang', STEADY).status).toBe('error');
 });
 
@@ -50,7 +50,7 @@ it('fails strict mode if a commit is acknowledged without a standby', () => {
 it.each([
   [true, 'PASS'],
   [false, 'ERROR'],
-])('credits strict mode with stopping writes only on a primary (%s)', (hasPrimary, label) => {
+])('passes stopped writes in strict mode only if a primary exists (%s)', (hasPrimary, label) => {
   const settings = { ...SETTINGS, synchronous_mode_strict: true };
   const given = { settings, hasPrimary, resumes: false, repairedMs: 19_000 };
   expect(labelOf(trialOf('standby-loss', FAILOVER, given))).toBe(label);
@@ -59,7 +59,7 @@ it.each([
 it.each([
   [false, []],
   [true, ['no-wal']],
-])('makes a rejoin conditional if its WAL was not written (%s)', (skippedWal, ids) => {
+])('makes a rejoin conditional if the trial skipped writing WAL (%s)', (skippedWal, ids) => {
   expect(trialOf('standby-loss', STEADY, { skippedWal }).checks[3]?.conditionIds).toEqual(ids);
 });
 
@@ -67,12 +67,12 @@ it.each([
   [0, 'crash pg2,kill pg3'],
   [1, 'crash pg2,kill pg3'],
   [2, 'crash pg2,crash pg3'],
-])('loses the standbys of an etcd that can spare %i machines by %s', (spare, steps) => {
+])('if etcd can lose %i machines, runs standby-loss as %s', (spare, steps) => {
   const failure = failuresOf(namesOf({}), false).find(({ name }) => name === 'standby-loss');
   expect(failure?.steps(['pg2', 'pg3'], ({ length }) => length <= spare).join()).toBe(steps);
 });
 
-it('notices many short delays of its timer, and a slow query', async () => {
+it('detects a busy machine from repeated timer delays or a slow query', async () => {
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] });
   let nowMs = 0;
   const clock = vi.spyOn(performance, 'now').mockImplementation(() => nowMs);
@@ -96,13 +96,13 @@ it('notices many short delays of its timer, and a slow query', async () => {
   expect(strain.problem()).toContain('an empty query took 1.5 s');
 });
 
-it('does not let a second run replace lost rows with a pass', () => {
+it("detects when a passing rerun would hide the first run's failure", () => {
   const first = trialOf('partition', SPLIT, { strain: 'too busy' });
   expect(hidesFailure(trialOf('partition', FAILOVER), first)).toBe(true);
   expect(hidesFailure(trialOf('partition', SPLIT), first)).toBe(false);
 });
 
-it('does not use a lab again in which the old primary has prevailed', () => {
+it('does not count a lab as recovered if the old primary outlasts the new one', () => {
   expect(hasRecovered(trialOf('patroni-hang', SPLIT))).toBe(true);
   expect(hasRecovered(trialOf('patroni-hang', [...STEADY, ['pg2', 'primary', 20, 30]]))).toBe(
     false,
@@ -121,12 +121,12 @@ it.each([
 it.each([
   [25_000, /^until repaired$/],
   [35_000, /^for \d/],
-])('gives the length of a split only if a repair at %i ms did not end it', (atMs, figure) => {
+])("shows a split brain's duration only if it ended before the repair at %i ms", (atMs, figure) => {
   const trial = { ...trialOf('patroni-hang', SPLIT), steps: [{ line: 0, text: 'heal', atMs }] };
   expect(tablesOf({ failures: [trial], advice: [] }).before[0]?.cells[1]?.text).toMatch(figure);
 });
 
-it('names another DCS, the emulated watchdog and replaced access rules beside their results', () => {
+it('adds notes to results for a substituted DCS, an emulated watchdog and a replaced pg_hba', () => {
   const overrides = { consul: {}, watchdog: { mode: 'required' }, postgresql: { pg_hba: [] } };
   const { changes } = new UserConfig({ overrides });
   const notes = trialOf('node-crash', FAILOVER, { changes }).checks.map((one) => String(one.notes));
@@ -134,7 +134,7 @@ it('names another DCS, the emulated watchdog and replaced access rules beside th
   expect(notes[3]).toContain('pg_hba was replaced');
 });
 
-it('does not expect two nodes in strict mode to survive the crash of their only standby', () => {
+it('skips the standby-crash trial for two nodes in strict mode', () => {
   const names = failuresOf(namesOf({ nodes: 2 }), true).map(({ name }) => name);
   expect(names).not.toContain('standby-crash');
 });
@@ -142,7 +142,7 @@ it('does not expect two nodes in strict mode to survive the crash of their only 
 it.each([
   ['has', true, []],
   ['lacks', false, ['pg1', 'pg2']],
-])('judges a late acknowledgement of a row that the new primary %s', (_, isKept, nodes) => {
+])('counts a late commit as split brain only if it is lost (new primary %s it)', (_, isKept, nodes) => {
   const record = recordOf(FAILOVER);
   const without = finalOf(record, 'pg2');
   record.writes.push({
@@ -156,7 +156,7 @@ it.each([
   expect(verdictOf(record, [0, 40_000], final).splitBrain).toMatchObject({ nodes });
 });
 
-it('says so if only the libpq client could not write', () => {
+it('fails the write check and names libpq if only that client could not write', () => {
   const record = recordOf(FAILOVER);
   record.clients.libpq = record.writes.filter(({ node }) => node === 'pg1');
   const { checks } = trialOf('patroni-hang', FAILOVER, { record, resumes: false });
@@ -166,7 +166,7 @@ it('says so if only the libpq client could not write', () => {
   });
 });
 
-it('puts a former primary before its successor, also after a hang', () => {
+it('lists a former primary before its successor in the worst host order, even after a hang', () => {
   const hang = [
     ['pg1', 'unresponsive', 10],
     ['pg2', 'primary', 20],
@@ -178,7 +178,7 @@ it('puts a former primary before its successor, also after a hang', () => {
 });
 
 it.each(['standby-then-primary', 'standby-and-dcs'])(
-  'lets writes stop in %s, but no more',
+  'tolerates a write outage in %s, but not a split brain or a failure to recover',
   (name) => {
     const stopped = trialOf(name, FAILOVER, { resumes: false });
     expect(stopped.status).toBe('passed');
@@ -195,18 +195,18 @@ it.each([
   ['partition', 25, 'PASS'],
   ['node-crash', 25, 'FAIL'],
   ['node-crash', 30, 'PASS'],
-])('gives a downtime of 10 s in %s and a budget of %i s the label %s', (name, budget, label) => {
+])('labels 10 s of downtime in %s, with a limit of %i s, as %s', (name, budget, label) => {
   const demands = { ...DEMANDS, maxDowntimeMs: budget * 1000 };
   expect(labelOf(trialOf(name, FAILOVER, { demands }))).toBe(label);
 });
 
-it('marks no cell for a note', () => {
+it('lists a note without adding a footnote mark to a table cell', () => {
   const { before, notes } = tablesOf({ failures: [trialOf('partition', SPLIT)], advice: [] });
   expect(before[0]?.cells.flatMap(({ marks }) => marks)).toEqual([]);
   expect(notes.join()).toContain('replication is asynchronous');
 });
 
-it('notes the rows that a cancelling client still loses with the change', () => {
+it('notes that a client that cancels commits still loses rows after the advised change', () => {
   const good = must(trialOf('node-crash', FAILOVER).verdict, 'it has a verdict');
   const verdict = { ...good, clients: { cancelling: { ...good, lost: [7] } } };
   const failures = [trialOf('node-crash', SPLIT)];
@@ -222,7 +222,7 @@ it('notes the rows that a cancelling client still loses with the change', () => 
   ]);
 });
 
-it('tells of a node that was rebuilt, until the user accepts that', () => {
+it('reports a rebuilt node unless the user accepts the rebuild condition', () => {
   const evidence = { rebuilt: [{ node: 'pg1', cause: 'no WAL' }], notStarted: [] };
   const trialWith = (...accepted: string[]) =>
     trialOf('partition', FAILOVER, {
@@ -236,12 +236,12 @@ it('tells of a node that was rebuilt, until the user accepts that', () => {
   expect(labelOf(trialWith('rebuild'))).toBe('PASS');
 });
 
-it('fails a cluster that keeps writing, but does not find etcd again', () => {
+it('fails a cluster that keeps writing but does not reconnect to etcd', () => {
   expect(trialOf('dcs-outage', STEADY).status).toBe('passed');
   expect(trialOf('dcs-outage', STEADY, { lacksDcs: true }).status).toBe('failed');
 });
 
-it('gives one count of lost rows, and three kinds of caveat', () => {
+it('shows the same lost-row count and caveat sections in the text and HTML reports', () => {
   const record = recordOf(SPLIT);
   record.clients.libpq = structuredClone(record.writes.filter(({ id }) => id % 5 === 0));
   const final = finalOf(record, 'pg2');
@@ -271,7 +271,7 @@ it.each([
   ['node-crash', 'pg1 etcd1 etcd2', { losesDcs: true }],
   ['partition', 'pg1 etcd1 etcd2', { course: 'lasting' }],
   ['site-loss-dc1', 'pg1 pg3 etcd1 etcd3', {}],
-])('judges %s of %s by what became of the quorum', (name, gone, change) => {
+])('adjusts the expectations of %s if losing %s breaks the etcd quorum', (name, gone, change) => {
   const names = namesOf({ sites: '2' });
   const failure = must(
     failuresOf(names, false).find((one) => one.name === name),
@@ -289,7 +289,7 @@ it.each([
   [{ pre_promote: '/fence' }, 'failed unknown unknown passed'],
   [{ before_stop: '/stop' }, 'failed failed failed passed'],
 ])(
-  'does not fail what leaving out %j may have caused, except for lost rows',
+  'reports failures other than lost rows as unknown if omitting %j may have caused them',
   (postgresql, statuses) => {
     const sandbox = Object(layoutOf(clusterOf({ postgresql }), {}));
     const excuses = excusesFor({ sandbox }, ['INFO: promoted self to leader']);
