@@ -58,7 +58,7 @@ describe('grant', () => {
     expect(lessor.has(id(5))).toBe(false);
   });
 
-  it('refuses id 0 and a known id, in the order of etcd', () => {
+  it("refuses ID 0, an excessive TTL and a duplicate ID, in etcd's order", () => {
     const { lessor } = newLessor();
     expect(lessor.grant(id(0), 9_000_000_001)).toBe(errors.leaseNotFound);
     lessor.grant(id(1), 10);
@@ -353,7 +353,7 @@ describe('many leases', () => {
     expect(seen.size).toBe(5000);
   });
 
-  it('cost little: grant, attach, renew and expire 100 000', () => {
+  it('all expire with their keys after 100 000 grants and renewals', () => {
     const lessor = newPrimary();
     for (let n = 1; n <= 100_000; n++) {
       lessor.grant(id(n), 10 + (n % 50));
@@ -449,7 +449,7 @@ describe('the expiry heap', () => {
 });
 
 describe('the list by expiry', () => {
-  it('is in the order of the grants on a member that times no leases', () => {
+  it('is in grant order on a lessor that is not primary', () => {
     const { lessor } = newLessor();
     lessor.grant(id(2), 50);
     lessor.grant(id(1), 10);
