@@ -45,7 +45,7 @@ describe('JSON lines', () => {
     });
   });
 
-  it('carry a stack trace from error on, as the last key', () => {
+  it('have a stack trace as the last key at the error level', () => {
     const { log, lines } = memoryLog();
     log.error('broken', { reason: 'r' });
     const record = JSON.parse(lines[0] ?? '') as { stacktrace: string };
@@ -96,7 +96,7 @@ describe('timestamps', () => {
 });
 
 describe('levels', () => {
-  it('are a threshold', () => {
+  it('below the configured level are not logged', () => {
     const { log, lines } = memoryLog({ level: 'warn' });
     log.debug('a');
     log.info('b');
