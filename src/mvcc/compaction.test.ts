@@ -209,7 +209,7 @@ describe('a compaction with slow or corrupt reads', () => {
     expect(store.compactionHashes()).toHaveLength(1);
   });
 
-  it('does not wait for the disk while writes outrun it, and has no hash', async () => {
+  it('skips its hash instead of waiting for a stalled read while writes pile up', async () => {
     fill();
     rows.walk = async function* () {
       putLarge();
@@ -258,14 +258,14 @@ describe('a compaction with slow or corrupt reads', () => {
     return { written: store.revision - compacted, longestRun: Math.max(...deletedPerIteration) };
   }
 
-  it('deletes faster than rows are written, even if a turn writes more than a step', async () => {
+  it('keeps up with 2000 concurrent writes per turn', async () => {
     expect((await compactBesideWrites(2000)).written).toBeLessThan(30_000);
   });
 
   it.each([
     [100, 500],
     [6000, 5000],
-  ])('beside %i writes a turn, yields after %i deletions', async (count, longestRun) => {
+  ])('with %i concurrent writes per turn, yields after %i deletions', async (count, longestRun) => {
     expect(await compactBesideWrites(count)).toMatchObject({ longestRun });
   });
 
@@ -324,7 +324,7 @@ it('a store with a compact revision above all rows opens at that revision', asyn
   expect(opened.compactRevision).toBe(2);
 });
 
-it('reports each phase, answers each waiter after its own compaction, and leaves no listener', async () => {
+it('reports each phase, resolves each waiter after its compaction, and leaks no listener', async () => {
   store = await KvStore.open(rows, { compactionBatchLimit: 2 });
   for (let i = 0; i < 4; i++) put('a');
   const { signal } = new AbortController();

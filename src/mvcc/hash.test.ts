@@ -200,7 +200,7 @@ describe('HashKV edge cases recorded from etcd 3.7.1', () => {
     store = await KvStore.open(rows);
   });
 
-  it('compacted to 0: the stale hash is served for the current revision', async () => {
+  it('returns a stale hash for the current revision after a compaction to 0', async () => {
     await compact(store, 0);
     put(store, 'a', '1');
     expect(await asked(store, 0)).toBe('1084519789/-1');
@@ -210,7 +210,7 @@ describe('HashKV edge cases recorded from etcd 3.7.1', () => {
     expect(await asked(store, 3)).toBe('535221974/0');
   });
 
-  it('compacted to the deletion of the only key', async () => {
+  it('matches etcd after a compaction at the deletion of the only key', async () => {
     put(store, 'a', '1');
     await compact(store, 2);
     remove(store, 'a');
@@ -226,7 +226,7 @@ describe('HashKV edge cases recorded from etcd 3.7.1', () => {
     expect(await asked(store, 0)).toBe('3584256279/3');
   });
 
-  it('every key deleted since the compaction', async () => {
+  it('matches etcd when every key was deleted after the compaction', async () => {
     put(store, 'a', '1');
     put(store, 'a', '2');
     await compact(store, 3);
@@ -238,7 +238,7 @@ describe('HashKV edge cases recorded from etcd 3.7.1', () => {
     expect(await asked(store, 3)).toBe('1483641527/3');
   });
 
-  it('a key put and deleted under the compacted revision', async () => {
+  it('matches etcd when a key was put and deleted in the compacted revision', async () => {
     put(store, 'a', '1');
     const txn = store.write();
     txn.put(k('b'), text('2'), NO_LEASE);
@@ -257,7 +257,7 @@ describe('HashKV edge cases recorded from etcd 3.7.1', () => {
   });
 });
 
-it('members agree or differ only by hashes of the same revisions', () => {
+it('compares hashes only if they cover the same revisions', () => {
   const own = { hash: 1, compactRevision: 2, hashRevision: 3 };
   const differing = { ...own, hash: 9 };
   const compacted = { ...own, compactRevision: 3 };
@@ -276,7 +276,7 @@ it('members agree or differ only by hashes of the same revisions', () => {
   ]);
 });
 
-it('different values are told apart before and after a compaction, while any key is left', async () => {
+it('detects different values before and after a compaction, unless no key is left', async () => {
   const hashesWith = async (value: string) => {
     const store = await KvStore.open(new MemoryRows());
     put(store, 'a', value);

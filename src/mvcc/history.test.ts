@@ -127,7 +127,7 @@ it('EventsByKey ends a batch with the revision that reaches its size', () => {
   expect(byKey.within(all, 6, 1)).toEqual({ events: events.slice(4), next: 9 });
 });
 
-it('EventsByKey looks at each event only a few times for a watcher that takes small batches', () => {
+it('EventsByKey reads each event only a few times when it returns small batches', () => {
   const all = Array.from({ length: 2000 }, (_, i) => deleteEvent(k(`${i % 2}/${i % 7}`), i));
   let looks = 0;
   const events = new Proxy(all, {

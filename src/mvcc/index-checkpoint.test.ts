@@ -279,7 +279,7 @@ describe('with one leaf in each chunk', () => {
     expect([store.isCheckpointDue, await isUsed(rows)]).toEqual([false, true]);
   });
 
-  it('a checkpoint has each key once if its next leaf is merged into one that it has written', async () => {
+  it('a checkpoint stays usable if leaves are merged while it is being written', async () => {
     const { rows, store, put, flush } = await started();
     while (store.isCheckpointDue) flush();
     const txn = store.write();

@@ -45,7 +45,7 @@ it('a reader sees the newest revision at or below its own, unless that is a tomb
   expect(seen).toEqual([null, 2, 3, 3, null, null, null, 8, 9, 10, 10]);
 });
 
-it('the newest revision is described by the fields', () => {
+it('an entry has the modRevision, createRevision and version of its newest revision', () => {
   const entry = example();
   expect(isNewest(entry, visibleAt(entry, 10))).toBe(true);
   expect(isNewest(entry, visibleAt(entry, 9))).toBe(false);

@@ -217,7 +217,7 @@ async function checkAll({ model, store, events }: Bench): Promise<void> {
 }
 
 describe.each(Array.from({ length: 20 }, (_, i) => i + 1))('seed %d', (seed) => {
-  it('agrees with the model', { timeout: 60_000 }, async () => {
+  it('matches a reference model over random operations', { timeout: 60_000 }, async () => {
     const rows = new MemoryRows();
     const store = await KvStore.open(rows, OPTIONS);
     const bench: Bench = {

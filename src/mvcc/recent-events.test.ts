@@ -85,7 +85,7 @@ describe('recent events', () => {
   });
 });
 
-it('keeps one to two minutes of a light load, however far that is below the byte limit', () => {
+it('retains only the last one to two minutes of events, even far below the byte limit', () => {
   const recent = new RecentEvents(2 ** 30);
   for (let second = 1; second <= 3600; second++) {
     recent.add(second, [deleteEvent(keyFromText('k'), second)], 1000 * second);

@@ -215,7 +215,7 @@ describe('key ranges', () => {
     ['b', 'b', []],
     ['\xff', '\x00', ['\xff']],
     ['c', '', []],
-  ])('%j to %j', (key, rangeEnd, expected) => {
+  ])('select and count the keys from %j to %j', (key, rangeEnd, expected) => {
     const result = store.range(readOptions(key as Key, rangeEnd as Key)) as RangeResult;
     expect(result.kvs.map(keyOf)).toEqual(expected);
     expect(result.count).toBe(expected.length);
@@ -481,7 +481,7 @@ describe('leases', () => {
     return found;
   };
 
-  it('of live keys are known, also after a restart', async () => {
+  it('stay attached to live keys across a restart', async () => {
     put('a', 'x', LEASE);
     put('b', 'x', -5n as LeaseId);
     put('c', 'x', LEASE);
@@ -527,7 +527,7 @@ describe('the sizes of keys', () => {
     return steps;
   }
 
-  it('tell the live revision from history, and leave out what is compacted', () => {
+  it('count live and historical bytes separately, and exclude compacted revisions', () => {
     put('a', '1');
     put('a', '22');
     put('b', '333');
@@ -541,7 +541,7 @@ describe('the sizes of keys', () => {
     expect(() => sizes(5)).toThrow(errors.compacted);
   });
 
-  it('come in steps, within a long history and past keys that have no size', () => {
+  it('are computed in bounded steps, even for a long history or skipped keys', () => {
     for (let i = 0; i < limits.stepKeysMax + 2; i++) put('a', '');
     put('b', '');
     expect(sizes()).toEqual([[`a 1+${limits.stepKeysMax - 1}`], ['a 0+2', 'b 1+0']]);
@@ -560,7 +560,7 @@ describe('the steps of a read', () => {
     [{ countOnly: true }, 0],
     [{ sortOrder: SortOrder.DESCEND }, 5],
     [{ sortOrder: SortOrder.DESCEND, limit: 1 }, 2],
-  ])('with %o are limited in keys and need %i pauses', (more, pauses) => {
+  ])('with %o handle a bounded number of keys, and yield %i times', (more, pauses) => {
     for (const key of 'abcdef') put(key);
     expect([...store.rangeSteps({ ...all, ...more }, undefined, undefined, 2)]).toHaveLength(
       pauses,
@@ -577,7 +577,7 @@ describe('the steps of a read', () => {
   });
 
   it.each([{}, { limit: 5 }, { sortTarget: SortTarget.VALUE }])(
-    'with %o forecast and count the size of the result',
+    'with %o report the estimated and the actual size of the result',
     (more) => {
       for (const key of 'abcdef') put(key);
       const size = { bytes: 7, forecast: 0 };
@@ -591,7 +591,7 @@ describe('the steps of a read', () => {
 });
 
 it.each(['put', 'range'])(
-  'a transaction goes on past a damaged row in a %s, but past no other error',
+  'a transaction tolerates a corrupt row in a %s, but throws any other error',
   (kind) => {
     put('a');
     const txn = store.write();
@@ -612,14 +612,14 @@ it.each(['put', 'range'])(
   },
 );
 
-it('tells the rows that its index needs from others', () => {
+it('isIndexed is true only for rows that the key index refers to', () => {
   for (const key of 'aab') put(key);
   const value = must(store.latest(k('a')), 'a pair');
   const keys = [recordRowKey(2, 0), recordRowKey(3, 0), recordRowKey(3, 1), recordRowKey(4, 0)];
   expect(keys.map((key) => store.isIndexed({ key, value }))).toEqual([true, true, false, false]);
 });
 
-it('names rows by revisions beyond 32 bits', () => {
+it('round-trips revisions larger than 32 bits through row keys', () => {
   const revision = { main: 0x12_3456_789a_bcde, sub: 0x1234_5678 };
   const parsed = [recordRowKey, tombstoneRowKey].map((name) =>
     parseRecordKey(name(revision.main, revision.sub)),
@@ -627,7 +627,7 @@ it('names rows by revisions beyond 32 bits', () => {
   expect(parsed).toEqual([false, true].map((tombstone) => ({ ...revision, tombstone })));
 });
 
-it('keeps a long list and the sizes of keys out of the cache of rows', () => {
+it('marks large ranges and key size scans as bulk reads for the row cache', () => {
   const getExisting = vi.fn(rows.get.bind(rows));
   Object.assign(rows, { getExisting });
   for (let i = 0; i <= limits.rowsCachedPerReadMax; i++) put(`k${i}`);

@@ -70,14 +70,14 @@ describe.each([1, 2, 3, 4])('seed %d: against a map', (seed) => {
     }
   }
 
-  it('agrees while it grows and shrinks', () => {
+  it('matches the map through random inserts and deletes', () => {
     for (let round = 0; round < 20; round++) {
       for (let i = 0; i < 500; i++) change();
       check();
     }
   });
 
-  it('agrees while everything is removed', () => {
+  it('matches the map while all keys are deleted', () => {
     const keys = [...model.keys()].sort(() => random.below(3) - 1);
     keys.forEach((key, i) => {
       expect(tree.delete(key)).toBe(true);

@@ -48,7 +48,7 @@ function leavesOf(tree: Tree): Leaf[] {
 it.each([
   [1, COUNT - 1],
   [2999, 1],
-])('lists and counts keys that come in steps of %i and go in steps of %i', (coming, going) => {
+])('lists and counts keys inserted with stride %i and deleted with stride %i', (coming, going) => {
   const tree = new Tree();
   for (const key of keysBy(coming)) tree.insert(entryOf(key));
   expect([tree.insert(entryOf('00007'))?.key, tree.delete('x')]).toEqual(['00007', false]);
@@ -113,7 +113,7 @@ it('keeps histories of every length through splits, copies, packing and compacti
   expect(contentOf(tree)).toEqual(model.map(fieldsOf));
 });
 
-it('gives back the memory of deleted keys and compacted histories', () => {
+it('frees the memory of deleted keys and compacted histories', () => {
   const tree = new Tree();
   const { arena } = tree.leafWith('');
   const long = 'x'.repeat(5000);
@@ -126,7 +126,7 @@ it('gives back the memory of deleted keys and compacted histories', () => {
   expect(arena.usage.live).toBeLessThan(1000);
 });
 
-it('gives back blocks that a few leaves keep from being empty', () => {
+it('frees sparsely used arena blocks by incremental defragmentation', () => {
   const arena = new Arena({ blockBytesMax: 8192, slackBytes: 0 });
   const leaves = Array.from({ length: 400 }, () => new Leaf(arena));
   for (const [i, leaf] of leaves.entries()) leaf.insert(0, entryOf(nameOf(i)));

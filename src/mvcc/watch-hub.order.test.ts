@@ -54,7 +54,7 @@ it('delivers live revisions one by one, and history at the next sync', async () 
   expect(watches.slice(2).map(({ batches }) => batches)).toEqual([[[2, 3, 4]], []]);
 });
 
-it('leaves the rest of each burst to the next sync', async () => {
+it('delivers 129 revisions of a burst immediately, and the rest at the next sync', async () => {
   const { clock, hub, write, watch } = await setUp();
   const { batches } = watch(0);
   for (const first of [2, 142]) {

@@ -464,7 +464,7 @@ describe('watchers that resume one after the other', () => {
     expect([(await resume(2)).seen, reads.mock.calls.length]).toEqual([['+a@2'], 2]);
   });
 
-  it('share one read of the backend, and still get what is newer, older or compacted', async () => {
+  it('share one backend read, yet each gets its own events or compaction error', async () => {
     const reads = vi.spyOn(store, 'eventsBetween');
     for (let i = 0; i < 3; i++) write('+a');
     expect((await resume(3)).seen).toEqual(['+a@3', '+a@4']);
