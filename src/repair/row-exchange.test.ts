@@ -60,7 +60,7 @@ it('stops waiting when the connection is lost', async () => {
   expect(await requestsTo(2000, 20_500)).toEqual([true, false, false, false]);
 });
 
-it("leaves nothing in the caller's signal", async () => {
+it("leaks no listener or derived signal on the caller's AbortSignal", async () => {
   await requestsTo(1000);
   expect(getEventListeners(signal, 'abort')).toEqual([]);
   // Node 20 keeps a set with an entry for each signal derived with `AbortSignal.any`.
