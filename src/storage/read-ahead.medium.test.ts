@@ -42,7 +42,7 @@ it('serves rows that are read in order, across blocks and tables', async () => {
   expect(hits(engine, batches.flat())).toBeGreaterThan(5900);
 });
 
-it('keeps its place when a key in between was overwritten', async () => {
+it('keeps reading ahead when some keys of a range were overwritten', async () => {
   const [rows, newer] = [revisions(1, 3000), revisions(1000, 150)];
   const { engine } = await engineWith(rows, newer);
   const listed = rows.map((row, i) => (i % 20 === 10 ? (newer[(i - 10) / 20] ?? row) : row));
@@ -55,7 +55,7 @@ it('reads no block for scattered rows', async () => {
   expect(hits(engine, rows.toReversed())).toBe(0);
 });
 
-it('leaves large values to LevelDB, because their pointers change', async () => {
+it('does not read large values ahead, because their pointers change', async () => {
   const rows = revisions(1, 100, () => 2000);
   const { engine } = await engineWith(rows);
   expect(hits(engine, rows)).toBe(0);

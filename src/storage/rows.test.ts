@@ -89,7 +89,7 @@ describe('RowTable', () => {
     expect(batches).toHaveLength(1);
   });
 
-  it('keeps rows of the flush in flight and of the next one apart', async () => {
+  it('keeps rows staged during a flush for the next flush', async () => {
     const { engine, landed } = heldEngine();
     const table = await RowTable.open(engine);
     table.put(row('a1'), bytes('old'));
