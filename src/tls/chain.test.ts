@@ -82,7 +82,7 @@ describe.each([
   it.each([
     ['serial number', {}],
     ['key identifier', { serial, keyId: Buffer.alloc(20) }],
-  ])('outlives the renewal of its CA with the same key and a new %s', async (_, change) => {
+  ])('stays valid after its CA is renewed with the same key and a new %s', async (_, change) => {
     const leaf = ca.issue({ hasKeyIds: true, issuerSerial: serial });
     const options = { hasKeyIds: true, ...change };
     expect(await present(leaf, new Authority('ca', { ...options, keys: ca.keys }).cert)).toBe(
@@ -102,7 +102,7 @@ describe.each([
     ['spiffe://example org/app', /cannot parse "spiffe:/],
     ['spiffe://example.org/%zz', /cannot parse "spiffe:/],
     ['spiffe://example..org/app', /cannot parse "spiffe:/],
-  ])('with the URI %s: %s', async (uri, expected) => {
+  ])('is accepted only if its URI name is valid (%s: %s)', async (uri, expected) => {
     const names = der(
       Tag.SEQUENCE,
       der(0x87, Buffer.from([127, 0, 0, 1])),

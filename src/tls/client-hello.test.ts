@@ -9,7 +9,7 @@ it.each([
   ['in one record', [MESSAGE]],
   ['in two records', [MESSAGE.subarray(0, 300), MESSAGE.subarray(300)]],
   ['in records of a byte, and some of none', [...MESSAGE].flatMap((byte) => [[byte], []])],
-])('is complete with its last byte: %s', (_how, parts) => {
+])('detects a complete ClientHello exactly at its last byte: %s', (_how, parts) => {
   const bytes = Buffer.concat(parts.map((part) => record(Buffer.from(part)))).subarray(0);
   const last = parts.at(-1)?.length === 0 ? bytes.length - 5 : bytes.length;
   expect(new ClientHello().add(bytes)).toBe(true);

@@ -67,7 +67,7 @@ describe.each([true, false])('with recorded handshakes: %s', (isRecorded) => {
     expect(native).toHaveBeenCalledTimes(isRecorded ? 0 : 2);
   });
 
-  it.each(['TLSv1.2', 'TLSv1.3'] as const)('a resumed %s session has none', async (maxVersion) => {
+  it.each(['TLSv1.2', 'TLSv1.3'] as const)('a resumed %s session presents no chain', async (maxVersion) => {
     const session = await (await connection({ maxVersion })).session;
     const { server, shown } = await connection({ maxVersion, session });
     expect(server.isSessionReused()).toBe(true);
@@ -78,7 +78,7 @@ describe.each([true, false])('with recorded handshakes: %s', (isRecorded) => {
     expect((await connection({ cert: '', key: '' })).shown).toEqual([ofServer.cert, undefined]);
   });
 
-  it('the socket knows its addresses', async () => {
+  it('the TLS socket reports the address and port of its TCP connection', async () => {
     const { client, server, plain } = await connection();
     expect([server.remoteAddress, server.remotePort]).toEqual(['127.0.0.1', plain.localPort]);
     expect([client.localAddress, client.localPort]).toEqual(['127.0.0.1', plain.localPort]);
@@ -109,7 +109,7 @@ describe.each([true, false])('with recorded handshakes: %s', (isRecorded) => {
   });
 });
 
-it('records handshakes exactly if Node takes the chain out of the session', async () => {
+it('records handshakes only if reading the chain in Node removes it from the session', async () => {
   const { server } = await connection();
   const isTaken = server.getPeerX509Certificate()?.issuerCertificate === undefined;
   const native = vi.spyOn(TLSSocket.prototype, 'getPeerX509Certificate');

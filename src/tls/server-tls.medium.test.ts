@@ -315,7 +315,7 @@ describe('the source address of a certificate', () => {
       'tls: "127.0.0.1" does not match any of DNSNames ["there.example"] ' +
         '(lookup there.example: no such host)',
     ],
-  ])('with names %j', async (names, error) => {
+  ])("is checked against the certificate's names %j", async (names, error) => {
     await serve({ checksSource: true, resolver, endpoint: 'peer' });
     const said = await answer(authority.issue({ names }));
     if (error === null) return expect(said).toBe('hello ');
@@ -567,7 +567,7 @@ it('does not make an open connection wait for all pending ClientHellos', async (
   await expect.poll(() => lines.length).toBe(50);
 });
 
-it('signs nothing for clients that left before they were accepted', async () => {
+it('starts no handshake for clients that disconnected before they were accepted', async () => {
   await serve({ log: silentLog() });
   const hello = await helloOf();
   const handshakes = vi.spyOn(Material.prototype, 'context');
