@@ -24,7 +24,7 @@ describe('bytes', () => {
     expect(shown(bytesOf('a\u202eb'))).toBe('a\\u{202e}b');
   });
 
-  it('give the range of a prefix', () => {
+  it('form prefix ranges that can be intersected and merged', () => {
     expect([prefixEnd('ab'), prefixEnd('a\xff'), prefixEnd('\xff')]).toEqual(['ac', 'b', '\0']);
     expect(within([spanOf('a'), spanOf('c/')], spanOf('c/d'))).toEqual([
       { from: 'c/d', to: 'c/e' },

@@ -28,7 +28,7 @@ async function whole(tree: Tree, folder: Folder = tree.root): Promise<void> {
 const namesIn = ({ children }: Folder) => children.map(({ name }) => name);
 
 describe('a tree of keys', () => {
-  it('has folders by slashes, also where keys begin or end with them', async () => {
+  it('splits keys into folders at slashes, including leading and trailing ones', async () => {
     const { tree } = treeOf(['/', '/a/b', '/a/c/d', 'a', 'a/', 'a//b', 'b']);
     await whole(tree);
     expect(namesIn(tree.root)).toEqual(['/', '/a/', 'a', 'a/', 'b']);
