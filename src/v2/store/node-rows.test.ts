@@ -35,13 +35,13 @@ function filledStore() {
   return { rows, store, apply };
 }
 
-it('leaves no backlog unless that is allowed', async () => {
+it('deletes rows immediately unless a backlog is allowed', async () => {
   const { rows, apply } = filledStore();
   apply(DELETE);
   expect(await nodeRows(rows)).toEqual([]);
 });
 
-it('limits the writes that queue behind a delete', async () => {
+it('drains the backlog of a delete once the writes behind it exceed the byte limit', async () => {
   const { rows, store, apply } = filledStore();
   store.backlog.allow();
   apply(DELETE);
@@ -53,7 +53,7 @@ it('limits the writes that queue behind a delete', async () => {
   expect(await nodeRows(rows)).toEqual(['/1/a']);
 });
 
-it('applies later writes first, and flushes no state between', async () => {
+it('completes later writes during a large delete, and flushes no partial state', async () => {
   const member = await LoneReplica.start({ v2: v2Backend });
   onTestFinished(() => member.close());
   const { replica, clock, engine } = member;

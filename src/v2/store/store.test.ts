@@ -141,7 +141,7 @@ describe('a write', () => {
     },
   );
 
-  it("keeps a directory's modified index, and is counted", () => {
+  it("preserves a directory's modified index on update, and is counted in the stats", () => {
     apply('PUT /1/d', { prevExist: true });
     apply('DELETE /1/n');
     expect(apply('QGET /1/f')).toBeNull();
@@ -198,7 +198,7 @@ describe('a wait', () => {
     },
   );
 
-  it('is woken once, from its index on, or when the store is replaced', async () => {
+  it('is woken once, by the first event from its index or by a replacement of the store', async () => {
     const waits = [5, 6, 99].map((since) => ({
       path: '/1/f',
       recursive: false,
@@ -294,7 +294,7 @@ describe('a snapshot', () => {
     ]);
   });
 
-  it('of etcd may have refreshes, and a ring that has wrapped around', async () => {
+  it('from etcd is restored with refresh events and a wrapped history ring buffer', async () => {
     const saved = JSON.parse(await save('3.4.0'));
     const history = saved.WatcherHub.EventHistory;
     const [, second, third, fourth] = history.Queue.Events;
@@ -306,7 +306,7 @@ describe('a snapshot', () => {
     });
   });
 
-  it('from a member without the store leaves it incomplete', async () => {
+  it('without v2 data marks the restored store as incomplete', async () => {
     const ofGo = (await save('3.5.0')).replace('3.5.0', '3.6.0');
     for (const text of ['', ofGo, await save('3.5.0', new MemoryRows())]) {
       expect(await restore(text)).toMatchObject({ missedUpTo: 9, isEmpty: true });
@@ -314,7 +314,7 @@ describe('a snapshot', () => {
   });
 });
 
-it('skips writes while it is incomplete, until the store is known to have been empty since', async () => {
+it('an incomplete store skips writes until an ALIGN entry covers all that it missed', async () => {
   apply('ALIGN', { since: 20 });
   expect([store.index, store.hasData]).toEqual([4, true]);
   rows = new MemoryRows();
