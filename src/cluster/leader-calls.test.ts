@@ -183,16 +183,19 @@ describe('a call forwarded to the leader', () => {
     expect(clock.timerCount).toBe(0);
   });
 
-  it.each([1, 8])('is retried at a total of 20 per second across %d waiting calls', async (count) => {
-    cluster.lead = memberId(2);
-    there = unreachable;
-    const calls = await Promise.all(Array.from({ length: count }, () => begun()));
-    await clock.advance(1000);
-    expect(asked).toHaveLength(count + 20);
-    there = () => Promise.resolve('done');
-    await clock.advance(50);
-    expect(calls.map((ended) => ended())).toEqual(Array(count).fill('done'));
-  });
+  it.each([1, 8])(
+    'is retried at a total of 20 per second across %d waiting calls',
+    async (count) => {
+      cluster.lead = memberId(2);
+      there = unreachable;
+      const calls = await Promise.all(Array.from({ length: count }, () => begun()));
+      await clock.advance(1000);
+      expect(asked).toHaveLength(count + 20);
+      there = () => Promise.resolve('done');
+      await clock.advance(50);
+      expect(calls.map((ended) => ended())).toEqual(Array(count).fill('done'));
+    },
+  );
 
   it('propagates assertion errors', async () => {
     cluster.lead = memberId(2);

@@ -85,18 +85,21 @@ describe('recorded runs of etcd 3.7.1', () => {
 
   it.each(
     compared.map((each) => [JSON.stringify([each.args, each.env, each.file]), each] as const),
-  )("matches etcd's output and exit code for %s", (_, { args, env = {}, file, exitCode, stdout, stderr, log = [] }) => {
-    const argv = file === undefined ? args : args.filter((each) => each !== '$FILE');
-    const result = run(argv, { env, file });
-    if (result.kind === 'run') throw new Error('was accepted');
-    const firstLine = (text: string) => text.split('\n').find((line) => line !== '');
-    expect(firstLine(result.stderr)).toBe(stderr);
-    expect(result.exitCode).toBe(exitCode);
-    const printed = result.kind === 'print' ? result.stdout : '';
-    // Our commands precede etcd's flags.
-    expect(firstLine(printed.replace(/^Commands:\n( .*\n)+/, ''))).toBe(stdout);
-    expect(loggedNotes(result)).toEqual(log);
-  });
+  )(
+    "matches etcd's output and exit code for %s",
+    (_, { args, env = {}, file, exitCode, stdout, stderr, log = [] }) => {
+      const argv = file === undefined ? args : args.filter((each) => each !== '$FILE');
+      const result = run(argv, { env, file });
+      if (result.kind === 'run') throw new Error('was accepted');
+      const firstLine = (text: string) => text.split('\n').find((line) => line !== '');
+      expect(firstLine(result.stderr)).toBe(stderr);
+      expect(result.exitCode).toBe(exitCode);
+      const printed = result.kind === 'print' ? result.stdout : '';
+      // Our commands precede etcd's flags.
+      expect(firstLine(printed.replace(/^Commands:\n( .*\n)+/, ''))).toBe(stdout);
+      expect(loggedNotes(result)).toEqual(log);
+    },
+  );
 });
 
 describe('settings table', () => {

@@ -70,9 +70,14 @@ describe('compaction', () => {
     ['periodic', '24h', { mode: 'periodic', periodMs: 86_400_000 }],
     ['revision', '1000', { mode: 'revision', revisions: 1000 }],
     ['revision', '5m', { mode: 'revision', revisions: 300_000_000_000 }],
-  ])('parses mode %s with retention %s', (autoCompactionMode, autoCompactionRetention, expected) => {
-    expect(compactionOf(config({ autoCompactionMode, autoCompactionRetention }))).toEqual(expected);
-  });
+  ])(
+    'parses mode %s with retention %s',
+    (autoCompactionMode, autoCompactionRetention, expected) => {
+      expect(compactionOf(config({ autoCompactionMode, autoCompactionRetention }))).toEqual(
+        expected,
+      );
+    },
+  );
 
   // Texts as etcd 3.7.1 gave them.
   it.each([
@@ -122,9 +127,12 @@ describe('checks of a first start', () => {
       ['http://127.0.0.1:23972'],
       'initial cluster m=http://127.0.0.1:23972,n=http://127.0.0.1:23972 has duplicate url',
     ],
-  ])('validate the initial cluster %s against the advertised URLs %s', (initialCluster, initialAdvertisePeerUrls, problem) => {
-    expect(bootstrapProblem(config({ initialCluster, initialAdvertisePeerUrls }))).toBe(problem);
-  });
+  ])(
+    'validate the initial cluster %s against the advertised URLs %s',
+    (initialCluster, initialAdvertisePeerUrls, problem) => {
+      expect(bootstrapProblem(config({ initialCluster, initialAdvertisePeerUrls }))).toBe(problem);
+    },
+  );
 
   it('does not compare advertised URLs when joining', () => {
     const joining = { initialClusterState: 'existing', initialCluster: listed };

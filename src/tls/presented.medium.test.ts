@@ -67,12 +67,15 @@ describe.each([true, false])('with recorded handshakes: %s', (isRecorded) => {
     expect(native).toHaveBeenCalledTimes(isRecorded ? 0 : 2);
   });
 
-  it.each(['TLSv1.2', 'TLSv1.3'] as const)('a resumed %s session presents no chain', async (maxVersion) => {
-    const session = await (await connection({ maxVersion })).session;
-    const { server, shown } = await connection({ maxVersion, session });
-    expect(server.isSessionReused()).toBe(true);
-    expect(shown).toEqual([undefined, undefined]);
-  });
+  it.each(['TLSv1.2', 'TLSv1.3'] as const)(
+    'a resumed %s session presents no chain',
+    async (maxVersion) => {
+      const session = await (await connection({ maxVersion })).session;
+      const { server, shown } = await connection({ maxVersion, session });
+      expect(server.isSessionReused()).toBe(true);
+      expect(shown).toEqual([undefined, undefined]);
+    },
+  );
 
   it('a client may have no certificate', async () => {
     expect((await connection({ cert: '', key: '' })).shown).toEqual([ofServer.cert, undefined]);

@@ -12,15 +12,18 @@ it.each([
   ['3.5', '3.0.0', ['3.5.0']],
   ['3.7', '3.0.0', []],
   ['3.7', '', []],
-])('requires release %s for stored version %j and unapplied versions %j', (oldest, stored, unapplied) => {
-  const get: GetRow = (key) => (key === clusterVersionRow ? Buffer.from(stored) : null);
-  const entries = unapplied.map(
-    (version): Entry => ({
-      type: 'normal',
-      term: 1,
-      index: 1,
-      data: encodeV2ClusterVersion(1n, version),
-    }),
-  );
-  expect(oldestRelease(get, entries)).toBe(oldest);
-});
+])(
+  'requires release %s for stored version %j and unapplied versions %j',
+  (oldest, stored, unapplied) => {
+    const get: GetRow = (key) => (key === clusterVersionRow ? Buffer.from(stored) : null);
+    const entries = unapplied.map(
+      (version): Entry => ({
+        type: 'normal',
+        term: 1,
+        index: 1,
+        data: encodeV2ClusterVersion(1n, version),
+      }),
+    );
+    expect(oldestRelease(get, entries)).toBe(oldest);
+  },
+);

@@ -87,22 +87,28 @@ it('retries a renewal that gets no response, and fails if the lease is gone', as
 it.each([
   [errors.leaseNotFound, 'value'],
   [errors.permissionDenied, 'error'],
-])('aborts its signal as soon as revoke is called, even if that gets %s', async (error, outcome) => {
-  const { lease, next } = await granted(6);
-  const revocation = outcomeOf(lease.revoke());
-  expect(lease.signal.reason).toMatchObject({ text: 'the lease was revoked' });
-  await (await next('LeaseRevoke')).end(error);
-  expect(Object.keys(revocation)).toEqual([outcome]);
-});
+])(
+  'aborts its signal as soon as revoke is called, even if that gets %s',
+  async (error, outcome) => {
+    const { lease, next } = await granted(6);
+    const revocation = outcomeOf(lease.revoke());
+    expect(lease.signal.reason).toMatchObject({ text: 'the lease was revoked' });
+    await (await next('LeaseRevoke')).end(error);
+    expect(Object.keys(revocation)).toEqual([outcome]);
+  },
+);
 
 it.each([
   [6, 6000],
   [60, 10_000],
-])('on disposal of a lease of %i s, stops waiting for the revocation after %i ms', async (ttl, ms) => {
-  const { lease, next, wait } = await granted(ttl);
-  const disposal = outcomeOf(lease[Symbol.asyncDispose]());
-  await next('LeaseRevoke', ms - 1);
-  expect(disposal).toStrictEqual({});
-  await wait(1);
-  expect(disposal).toStrictEqual({ value: undefined });
-});
+])(
+  'on disposal of a lease of %i s, stops waiting for the revocation after %i ms',
+  async (ttl, ms) => {
+    const { lease, next, wait } = await granted(ttl);
+    const disposal = outcomeOf(lease[Symbol.asyncDispose]());
+    await next('LeaseRevoke', ms - 1);
+    expect(disposal).toStrictEqual({});
+    await wait(1);
+    expect(disposal).toStrictEqual({ value: undefined });
+  },
+);

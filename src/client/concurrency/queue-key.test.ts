@@ -188,19 +188,22 @@ describe('a holder', () => {
     ['own', Symbol.asyncDispose, 'LeaseRevoke'],
     ['shared', 'release', 'Txn'],
     ['shared', Symbol.asyncDispose, 'Txn'],
-  ] as const)('with its %s lease aborts its signal as soon as %s is called', async (owner, method, name) => {
-    const { hold, calls, next, wait } = await holder(owner);
-    const released = outcomeOf(hold[method]());
-    expect(hold.signal.reason).toMatchObject({ text: 'l/7 was released' });
-    const call = await next(name);
-    await call.end(errors.permissionDenied);
-    await wait(5000);
-    expect([Object.keys(released), call.metadata, calls]).toEqual([
-      [method === 'release' ? 'error' : 'value'],
-      {},
-      [],
-    ]);
-  });
+  ] as const)(
+    'with its %s lease aborts its signal as soon as %s is called',
+    async (owner, method, name) => {
+      const { hold, calls, next, wait } = await holder(owner);
+      const released = outcomeOf(hold[method]());
+      expect(hold.signal.reason).toMatchObject({ text: 'l/7 was released' });
+      const call = await next(name);
+      await call.end(errors.permissionDenied);
+      await wait(5000);
+      expect([Object.keys(released), call.metadata, calls]).toEqual([
+        [method === 'release' ? 'error' : 'value'],
+        {},
+        [],
+      ]);
+    },
+  );
 
   it.each([
     ['succeeds if an earlier attempt was applied', ownKey(5, 'new'), { value: undefined }],

@@ -83,15 +83,18 @@ it('applies an explicit timeout to the whole stream', async () => {
 it.each([
   ['leaseKeepAlives', 'LeaseKeepAlive', true],
   ['watch', 'Watch', false],
-] as const)('does not half-close %s while responses are outstanding', async (method, name, closes) => {
-  const { client, next } = scriptedClient();
-  void client.rpc[method]([{}, {}]).next();
-  const call = await next(name);
-  await call.send({});
-  expect(call.isHalfClosed).toBe(false);
-  await call.send({});
-  expect(call.isHalfClosed).toBe(closes);
-});
+] as const)(
+  'does not half-close %s while responses are outstanding',
+  async (method, name, closes) => {
+    const { client, next } = scriptedClient();
+    void client.rpc[method]([{}, {}]).next();
+    const call = await next(name);
+    await call.send({});
+    expect(call.isHalfClosed).toBe(false);
+    await call.send({});
+    expect(call.isHalfClosed).toBe(closes);
+  },
+);
 
 it.each(['reads on', 'leaves later', 'has left'])(
   'reports an error from the request iterator once if the reader %s',

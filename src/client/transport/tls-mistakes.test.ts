@@ -48,14 +48,17 @@ const INCOMPLETE: typeof FATAL = [
   ['no certificate', { key }, 'tls.key is set without tls.cert'],
 ];
 
-it.each([...FATAL, ...INCOMPLETE])('fails a call with a specific error given %s', async (_, tls, text) => {
-  await using client = connect(demanding.clientUrls, { tls: { ca, ...tls }, timeoutMs });
-  const error = await client.put('a', 'b').catch((thrown) => thrown);
-  expect(error).toBeInstanceOf(ClientError);
-  expect(error).toMatchObject({ code: 'INVALID_ARGUMENT', isUnsent: true });
-  expect(error.message).toContain(text);
-  expect(error.message).not.toMatch(/quorum|BEGIN/);
-});
+it.each([...FATAL, ...INCOMPLETE])(
+  'fails a call with a specific error given %s',
+  async (_, tls, text) => {
+    await using client = connect(demanding.clientUrls, { tls: { ca, ...tls }, timeoutMs });
+    const error = await client.put('a', 'b').catch((thrown) => thrown);
+    expect(error).toBeInstanceOf(ClientError);
+    expect(error).toMatchObject({ code: 'INVALID_ARGUMENT', isUnsent: true });
+    expect(error.message).toContain(text);
+    expect(error.message).not.toMatch(/quorum|BEGIN/);
+  },
+);
 
 it('reports a swapped cert and key to logins and watches, and without a server', async () => {
   const urls = [...lenient.clientUrls, 'unixs:///nonexistent/etcd:1'];

@@ -24,16 +24,19 @@ function configOf(args: readonly string[], env: Record<string, string>) {
   return parsed.config;
 }
 
-it.each([true, false])('writes member configuration files that the server accepts (TLS: %s)', (isTls) => {
-  const plan = { folder: '/lab', nodes: 3, members: 3, isTls, firstPort: 12_300 };
-  writeFiles({ ...plan, dcs: 'etcd3', binDir: '', password: '0' }, into);
-  for (const name of MEMBERS) {
-    const config = configOf(['--config-file', join(into, `${name}.yml`)], {});
-    expect(config.name).toBe(name);
-    expect(config.trustedCaFile).toBe(isTls ? '/lab/tls/ca.crt' : '');
-  }
-  expect(new Set(portsOf(plan)).size).toBe(21);
-});
+it.each([true, false])(
+  'writes member configuration files that the server accepts (TLS: %s)',
+  (isTls) => {
+    const plan = { folder: '/lab', nodes: 3, members: 3, isTls, firstPort: 12_300 };
+    writeFiles({ ...plan, dcs: 'etcd3', binDir: '', password: '0' }, into);
+    for (const name of MEMBERS) {
+      const config = configOf(['--config-file', join(into, `${name}.yml`)], {});
+      expect(config.name).toBe(name);
+      expect(config.trustedCaFile).toBe(isTls ? '/lab/tls/ca.crt' : '');
+    }
+    expect(new Set(portsOf(plan)).size).toBe(21);
+  },
+);
 
 it("the server accepts each member's environment in compose.yaml", () => {
   const { services } = parse(readFileSync(COMPOSE, 'utf8'), { merge: true });

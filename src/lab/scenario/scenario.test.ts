@@ -92,10 +92,13 @@ it('flags override scenario options, and --config replaces the whole configurati
   expect(() => parse(text, { config: '' })).toThrow('--config is empty');
 });
 
-it.each(readdirSync('docs/patroni/scenarios'))('%s states its outcome and is documented', (name) => {
-  const text = readFileSync(`docs/patroni/scenarios/${name}`, 'utf8');
-  expect(parse(text).description).toMatch(text.includes('# fails') ? /^Fails / : /^Passes /);
-  expect(readFileSync('docs/patroni-lab.md', 'utf8')).toContain(
-    `\`${taughtNameOf(name.replace('.yml', ''))}\``,
-  );
-});
+it.each(readdirSync('docs/patroni/scenarios'))(
+  '%s states its outcome and is documented',
+  (name) => {
+    const text = readFileSync(`docs/patroni/scenarios/${name}`, 'utf8');
+    expect(parse(text).description).toMatch(text.includes('# fails') ? /^Fails / : /^Passes /);
+    expect(readFileSync('docs/patroni-lab.md', 'utf8')).toContain(
+      `\`${taughtNameOf(name.replace('.yml', ''))}\``,
+    );
+  },
+);

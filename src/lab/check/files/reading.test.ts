@@ -107,10 +107,13 @@ it.each([
   ['maybe', ['host replication all all cert']],
   ['maybe', ['include_dir more']],
   ['maybe', ['host replication +old all reject', 'host replication all all md5']],
-] as const)('returns %s for whether pg_hba %j allows replication', (answer, rules, tls?: 'yes' | 'no') => {
-  const caller = { database: null, user: 'rep', host: B, tls: tls ?? 'maybe' } as const;
-  expect(admits(rules, caller).answer).toBe(answer);
-});
+] as const)(
+  'returns %s for whether pg_hba %j allows replication',
+  (answer, rules, tls?: 'yes' | 'no') => {
+    const caller = { database: null, user: 'rep', host: B, tls: tls ?? 'maybe' } as const;
+    expect(admits(rules, caller).answer).toBe(answer);
+  },
+);
 
 it('labels a conditional pass CONDITIONAL, and fails it only with failsConditional', () => {
   const readings = readingsOf(clusterOf({ postgresql: { pre_promote: '/fence' } }));

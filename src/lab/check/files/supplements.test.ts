@@ -36,15 +36,18 @@ it.each([
   [undefined, ['conditional']],
   ['replicator', []],
   ['other', ['failed', 'failed']],
-])('uses inherited environment variables only to fill placeholders (value: %s)', (name, statuses) => {
-  const both = { 'postgresql.authentication.replication.username': `\${USER_NAME}` };
-  const inherited = { PATRONI_REPLICATION_USERNAME: name, PATRONI_NAME: 'same' };
-  const cluster = new ClusterFiles(clusterOf(...filesWith({ both })).sources, {
-    ...NO_SUPPLEMENTS,
-    inherited,
-  });
-  expect(readingsOf(cluster).map(({ status }) => status)).toEqual(statuses);
-});
+])(
+  'uses inherited environment variables only to fill placeholders (value: %s)',
+  (name, statuses) => {
+    const both = { 'postgresql.authentication.replication.username': `\${USER_NAME}` };
+    const inherited = { PATRONI_REPLICATION_USERNAME: name, PATRONI_NAME: 'same' };
+    const cluster = new ClusterFiles(clusterOf(...filesWith({ both })).sources, {
+      ...NO_SUPPLEMENTS,
+      inherited,
+    });
+    expect(readingsOf(cluster).map(({ status }) => status)).toEqual(statuses);
+  },
+);
 
 it('uses a pg_hba.conf unless Patroni overwrites it', () => {
   const rulesWith = (both = {}, hba = ['host all all all md5']) =>

@@ -101,13 +101,16 @@ it.each<[Settings, unknown]>([
   [{ custom_conf: '/etc/base.conf' }, 'on'],
   [{ config_dir: '/etc/postgresql', parameters: { ssl: false } }, false],
   [{}, undefined],
-])('assumes ssl is on for sslmode=require only if another file may set it: %j', (postgresql, ssl) => {
-  const b = { 'postgresql.authentication.replication.sslmode': 'require' };
-  const cluster = clusterOf(...filesWith({ both: { postgresql }, b }));
-  const [first] = layoutOf(cluster, { nodes: 2 }).machines;
-  expect(valueAt(first?.settings, 'postgresql.parameters.ssl')).toBe(ssl);
-  expect(idsOf(cluster).includes('ssl')).toBe(ssl === 'on');
-});
+])(
+  'assumes ssl is on for sslmode=require only if another file may set it: %j',
+  (postgresql, ssl) => {
+    const b = { 'postgresql.authentication.replication.sslmode': 'require' };
+    const cluster = clusterOf(...filesWith({ both: { postgresql }, b }));
+    const [first] = layoutOf(cluster, { nodes: 2 }).machines;
+    expect(valueAt(first?.settings, 'postgresql.parameters.ssl')).toBe(ssl);
+    expect(idsOf(cluster).includes('ssl')).toBe(ssl === 'on');
+  },
+);
 
 it('accepts unsupported pg_hba rules if the nodes do not depend on them', () => {
   const rules = ['host app all all ldap', ...only('backup.example', '10.0.0.0/24')];
@@ -158,10 +161,13 @@ it.each<[string, object, string[]]>([
   [`${A},${B},witness`, {}, []],
   [`${A},${B},witness`, { members: 1 }, ['etcd-hosts']],
   [`${A},${B},${B}:2479`, {}, ['etcd-on-nodes']],
-])('reports a condition if it cannot reproduce the etcd hosts %s with %j', (hosts, options, ids) => {
-  const cluster = clusterOf(...filesWith({ both: { 'etcd3.hosts': hosts } }));
-  expect(layoutOf(cluster, { nodes: 2, ...options }).readings.map(({ id }) => id)).toEqual(ids);
-});
+])(
+  'reports a condition if it cannot reproduce the etcd hosts %s with %j',
+  (hosts, options, ids) => {
+    const cluster = clusterOf(...filesWith({ both: { 'etcd3.hosts': hosts } }));
+    expect(layoutOf(cluster, { nodes: 2, ...options }).readings.map(({ id }) => id)).toEqual(ids);
+  },
+);
 
 it.each<[Settings, string[]]>([
   [{ bin_dir: '/usr/pgsql-17/bin' }, ['postgres-version']],

@@ -142,19 +142,22 @@ it('skips the standby-crash trial for two nodes in strict mode', () => {
 it.each([
   ['has', true, []],
   ['lacks', false, ['pg1', 'pg2']],
-])('counts a late commit as split brain only if it is lost (new primary %s it)', (_, isKept, nodes) => {
-  const record = recordOf(FAILOVER);
-  const without = finalOf(record, 'pg2');
-  record.writes.push({
-    id: 999,
-    node: 'pg1',
-    startMs: 9900,
-    endMs: 25_000,
-    outcome: 'acknowledged',
-  });
-  const final = isKept ? finalOf(record, 'pg2') : without;
-  expect(verdictOf(record, [0, 40_000], final).splitBrain).toMatchObject({ nodes });
-});
+])(
+  'counts a late commit as split brain only if it is lost (new primary %s it)',
+  (_, isKept, nodes) => {
+    const record = recordOf(FAILOVER);
+    const without = finalOf(record, 'pg2');
+    record.writes.push({
+      id: 999,
+      node: 'pg1',
+      startMs: 9900,
+      endMs: 25_000,
+      outcome: 'acknowledged',
+    });
+    const final = isKept ? finalOf(record, 'pg2') : without;
+    expect(verdictOf(record, [0, 40_000], final).splitBrain).toMatchObject({ nodes });
+  },
+);
 
 it('fails the write check and names libpq if only that client could not write', () => {
   const record = recordOf(FAILOVER);

@@ -54,7 +54,10 @@ it.each([
   [24, {}, 12],
   [4, {}, 2],
   [24, { max_connections: 1000, max_locks_per_transaction: 1000 }, 3],
-])('limits parallel labs to a quarter of %i GB of memory, with %j', (gigabytes, parameters, labs) => {
-  const cluster = clusterOf({ ttl: 30, postgresql: { parameters } });
-  expect(labsThatFit({ ...DEMANDS, cluster, options: {} }, gigabytes * 2 ** 30)).toBe(labs);
-});
+])(
+  'limits parallel labs to a quarter of %i GB of memory, with %j',
+  (gigabytes, parameters, labs) => {
+    const cluster = clusterOf({ ttl: 30, postgresql: { parameters } });
+    expect(labsThatFit({ ...DEMANDS, cluster, options: {} }, gigabytes * 2 ** 30)).toBe(labs);
+  },
+);

@@ -15,6 +15,9 @@ it('reports that libpq cannot write if its last commit preceded the failover', (
   expect(obstacleWith(commits('pg1', 22_200, 23_200))).toBe('the libpq client cannot write');
 });
 
-it.each(['pg1', 'pg2'])('sees that libpq can write if it commits on %s after the failover', (node) => {
-  expect(obstacleWith(commits(node, 24_200, 25_200))).toBe(null);
-});
+it.each(['pg1', 'pg2'])(
+  'sees that libpq can write if it commits on %s after the failover',
+  (node) => {
+    expect(obstacleWith(commits(node, 24_200, 25_200))).toBe(null);
+  },
+);
