@@ -2,8 +2,8 @@
  * The messages that wait for one peer, merged into at most one of each type.
  *
  * Safety: a merged message has the effect of its parts in order. Consecutive appends of a term are
- * joined. A heartbeat or an acknowledgement replaces the earlier one, because commit indexes, read
- * contexts (`raft/reads.ts`) and acknowledged indexes are cumulative within a term.
+ * joined. A heartbeat replaces the earlier one, because commit indexes and read contexts
+ * (`raft/reads.ts`) are cumulative within a term.
  */
 
 import type { Stop } from '../base/ports.ts';
@@ -11,7 +11,7 @@ import type { Message } from '../raft/messages.ts';
 import type { PeerContext } from './context.ts';
 import { messageBytesMax } from './frames.ts';
 
-type Holdable = Extract<Message, { readonly type: 'app' | 'heartbeat' | 'app-resp' }>;
+type Holdable = Extract<Message, { readonly type: 'app' | 'heartbeat' }>;
 
 /**
  * Held messages are released beyond this size. Merging more gains little, because the entries then

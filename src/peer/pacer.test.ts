@@ -5,7 +5,7 @@ import { bytesFromU64 } from '../base/bytes.ts';
 import { EMPTY_BYTES, type MemberId } from '../base/types.ts';
 import type { Message } from '../raft/messages.ts';
 import { HELD_BYTES_MAX } from './held-messages.ts';
-import { FAST_MS, HOLD_MS, Pacer, SPARE_HOLD_MS, STREAK_MIN } from './pacer.ts';
+import { DUPLICATE_MS, FAST_MS, HOLD_MS, Pacer, SPARE_HOLD_MS, STREAK_MIN } from './pacer.ts';
 
 const [SELF, A, B, C, D] = [1n, 2n, 3n, 4n, 5n] as [
   MemberId,
@@ -251,10 +251,36 @@ describe('a spare follower (one that the quorum does not need)', () => {
   });
 });
 
-it('delays only duplicate acknowledgements', async () => {
-  const { clock, pacer, to } = leader();
-  for (const index of [1, 1, 2, 2]) pacer.send([acknowledgement(index)]);
-  expect(to(A)).toEqual([1, 2].map((index) => acknowledgement(index)));
-  await clock.advance(HOLD_MS);
-  expect(to(A)).toEqual([1, 2, 2].map((index) => acknowledgement(index)));
+describe('a duplicate acknowledgement', () => {
+  it('is dropped just after the first, and needs no timer', () => {
+    const { clock, pacer, to } = leader();
+    for (const index of [1, 1, 2, 2]) pacer.send([acknowledgement(index)]);
+    expect(to(A)).toEqual([1, 2].map((index) => acknowledgement(index)));
+    expect(clock.timerCount).toBe(0);
+  });
+
+  it('reaches a leader that keeps asking, however often it asks', async () => {
+    const { clock, pacer, to } = leader();
+    for (let ms = 0; ms <= DUPLICATE_MS; ms++) {
+      pacer.send([acknowledgement(1)]);
+      await clock.advance(1);
+    }
+    expect(to(A)).toHaveLength(2);
+  });
+
+  it.each([
+    ['after a rejection', { reject: true }],
+    ['in another term', { term: 2 }],
+  ])('is sent %s', (_, change) => {
+    const { pacer, to } = leader();
+    const messages = [acknowledgement(1), { ...acknowledgement(1), ...change }, acknowledgement(1)];
+    pacer.send(messages);
+    expect(to(A)).toEqual(messages);
+  });
+
+  it('is sent when pacing is off', () => {
+    const { pacer, to } = leader({ holdsCommits: false });
+    pacer.send([acknowledgement(1), acknowledgement(1)]);
+    expect(to(A)).toHaveLength(2);
+  });
 });

@@ -6,7 +6,8 @@
  * - A round is an append with entries, or a heartbeat that confirms reads. While rounds are
  *   frequent and a quorum responds quickly, only that quorum gets each round at once. The other
  *   (spare) followers get merged rounds, which complete the round if the quorum stalls.
- * - A duplicate acknowledgement waits for the next message.
+ * - The response to an append with only a commit index repeats the last acknowledgement. It is
+ *   dropped if that has just been sent.
  *
  * Nothing is held for a follower whose own proposal is in flight. A message that is not held
  * releases those held for the same peer. Safety: to Raft, this is a network that delays messages or
@@ -19,8 +20,13 @@ import { stampOf } from '../raft/stamps.ts';
 import type { PeerContext } from './context.ts';
 import { HeldMessages, type Outlet } from './held-messages.ts';
 
-/** How long a commit index or duplicate acknowledgement is held. Adds to follower watch latency. */
+/** How long a commit index is held. This adds to the latency of watches on a follower. */
 export const HOLD_MS = 2;
+/**
+ * For this long after an acknowledgement, its duplicates are dropped. If the first was lost, the
+ * leader asks again after its next heartbeat.
+ */
+export const DUPLICATE_MS = 20;
 /** The hold time for a spare follower. A stalled quorum delays a round by this much. */
 export const SPARE_HOLD_MS = 5;
 /**
@@ -65,7 +71,11 @@ class PeerState {
   awaitedIndex: Index = 0;
   /** The highest commit index that was sent or is held. */
   commit: Index = 0;
+  /** The last acknowledgement that was sent, and when. */
   acknowledged: Acknowledgement | null = null;
+  acknowledgedMs = 0;
+  /** Whether the held messages go out as soon as clients have their responses. */
+  isFlushDue = false;
 
   constructor(context: Context, outlet: Outlet) {
     this.outlet = outlet;
@@ -74,6 +84,11 @@ class PeerState {
 
   get isAwaited(): boolean {
     return this.hasProposed || this.awaitedIndex > this.commit;
+  }
+
+  hasJustSent({ index, term, reject }: Acknowledgement, nowMs: number): boolean {
+    if (reject || nowMs - this.acknowledgedMs >= DUPLICATE_MS) return false;
+    return this.acknowledged?.index === index && this.acknowledged.term === term;
   }
 
   isFast(nowMs: number): boolean {
@@ -105,16 +120,27 @@ export class Pacer {
 
   /** Sends or holds each message. Ignores messages whose recipient is not a known peer. */
   send(messages: readonly Message[]): void {
-    const { clock, holdsCommits } = this.#context;
+    const { clock, boundary, holdsCommits } = this.#context;
     const nowMs = clock.monotonic();
     if (holdsCommits && messages.some(isRound)) this.#chooseSpares(nowMs);
     for (const message of messages) {
       const lane = this.#lanes.get(message.to);
       if (lane !== undefined) this.#route(lane, message, nowMs);
     }
+    let isFlushDue = false;
     for (const lane of this.#lanes.values()) {
       lane.outlet.flush();
-      if (holdsCommits) lane.held.startTimer(lane.isSpare ? SPARE_HOLD_MS : HOLD_MS);
+      if (lane.isFlushDue) isFlushDue = true;
+      else if (holdsCommits) lane.held.startTimer(lane.isSpare ? SPARE_HOLD_MS : HOLD_MS);
+    }
+    if (isFlushDue) clock.defer(() => boundary.run('peers', () => this.#flushDue()));
+  }
+
+  #flushDue(): void {
+    for (const lane of this.#lanes.values()) {
+      if (!lane.isFlushDue) continue;
+      lane.isFlushDue = false;
+      lane.held.flush();
     }
   }
 
@@ -151,18 +177,17 @@ export class Pacer {
   }
 
   #route(lane: PeerState, message: Message, nowMs: number): void {
-    if (isRound(message)) startTiming(lane, message, nowMs);
+    const isTimed = isRound(message);
+    if (isTimed) startTiming(lane, message, nowMs);
     if (message.type === 'read-index-resp')
       lane.awaitedIndex = Math.max(lane.awaitedIndex, message.index);
+    if (message.type === 'app-resp' && this.#context.holdsCommits) {
+      if (lane.hasJustSent(message, nowMs)) return;
+      lane.acknowledged = message.reject ? null : message;
+      lane.acknowledgedMs = nowMs;
+    }
     if (message.type === 'app') this.#routeAppend(lane, message, nowMs);
-    else if (message.type === 'app-resp' && !message.reject) {
-      const { acknowledged } = lane;
-      const isDuplicate =
-        acknowledged?.index === message.index && acknowledged.term === message.term;
-      lane.acknowledged = message;
-      lane.held.add(message);
-      if (!isDuplicate || !this.#context.holdsCommits) lane.held.release();
-    } else if (isRound(message) && lane.isSpare && !lane.isAwaited) lane.held.add(message);
+    else if (isTimed && lane.isSpare && !lane.isAwaited) lane.held.add(message);
     else {
       lane.held.release();
       lane.outlet.send(message);
@@ -172,7 +197,6 @@ export class Pacer {
   }
 
   #routeAppend(lane: PeerState, message: Append, nowMs: number): void {
-    const { clock, boundary, holdsCommits } = this.#context;
     const { isAwaited } = lane;
     const last = message.entries.at(-1);
     lane.held.add(message);
@@ -185,15 +209,9 @@ export class Pacer {
       }
       lane.commitSinceMs = null;
     }
+    const isBurst = this.#context.holdsCommits && lane.writeStreak >= STREAK_MIN;
     if (isAwaited || (last !== undefined && !lane.isSpare)) lane.held.release();
-    else if (
-      last === undefined &&
-      !lane.isSpare &&
-      !(holdsCommits && lane.writeStreak >= STREAK_MIN)
-    ) {
-      // Defer the flush, so that the writing client gets its response first.
-      clock.defer(() => boundary.run('peers', () => lane.held.flush()));
-    }
+    else if (!lane.isSpare && !isBurst) lane.isFlushDue = true;
   }
 }
 
