@@ -212,10 +212,9 @@ describe('messages', () => {
       `080e 1001 1802 2002 2800 3000 4000 ${tail}`,
       { type: 'timeout-now', to: C, from: 2n as MemberId, term: 2 },
     ],
-  ])("match etcd's bytes for a %s, except for its empty snapshot", (_, text, message) => {
+  ])("match etcd's bytes for a %s, except for its empty fields", (_, text, message) => {
     expect(decodeMessage(bytes(text))).toEqual(message);
-    // Ours is the same but for the empty snapshot.
-    const ours = text.replace('4a0a 1208 0a02 2800 1000 1800 ', '');
+    const ours = text.replace(tail, '').replaceAll(/ (20|28|30|40)00\b/g, '');
     expect(hex(encodeMessage(message))).toBe(hex(bytes(ours)));
   });
 

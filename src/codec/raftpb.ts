@@ -2,9 +2,9 @@
  * Converts Raft messages, entries and state between protobuf (`proto/raftpb/raft.proto`) and the
  * types in `raft/messages.ts`.
  *
- * Encoding follows etcd 3.4 to 3.6 and writes scalars even when they are zero. All versions accept
- * that, and the 3.7 tools require it in the WAL. Decoding treats a missing scalar as zero. Terms
- * and indexes saturate at 2^53-1, and IDs are exact.
+ * Records are encoded with their zero scalars, which the tools of etcd 3.7 require in the WAL. A
+ * message omits them, as 3.7 omits unused fields. Decoding treats a missing scalar as zero, as
+ * all versions do. Terms and indexes saturate at 2^53-1, and IDs are exact.
  */
 
 import { must, unreachable } from '../base/assert.ts';
@@ -408,29 +408,24 @@ export function encodeMessage(message: Message): Uint8Array {
 }
 
 function writeMessage(w: Writer, message: Message): void {
-  const readContext =
-    message.type === 'read-index' || message.type === 'read-index-resp' ? message.context : null;
-  const entries =
-    readContext !== null
-      ? contextEntry(readContext)
-      : 'entries' in message
-        ? message.entries
-        : undefined;
-  const hint = 'committed' in message ? message.committed : undefined;
-  writeNumber(w, 0x08, MESSAGE_NUMBERS[message.type]);
+  const { type } = message;
+  const fields: Partial<Omit<Fields, 'type'>> & CommitHint = message;
+  const { term, logTerm, index, snapshot, committed, context = EMPTY_BYTES } = fields;
+  const { commit = committed?.index, rejectHint = committed?.term } = fields;
+  const isRead = type === 'read-index' || type === 'read-index-resp';
+  const entries = isRead ? contextEntry(context) : fields.entries;
+  writeNumber(w, 0x08, MESSAGE_NUMBERS[type]);
   writeId(w, 0x10, message.to);
   writeId(w, 0x18, message.from);
-  writeNumber(w, 0x20, 'term' in message ? message.term : 0);
-  writeNumber(w, 0x28, 'logTerm' in message ? message.logTerm : 0);
-  writeNumber(w, 0x30, 'index' in message ? message.index : 0);
-  if (entries !== undefined) for (const entry of entries) writeNested(w, 0x3a, writeEntry, entry);
-  writeNumber(w, 0x40, 'commit' in message ? message.commit : (hint?.index ?? 0));
-  if (message.type === 'snap') writeNested(w, 0x4a, writeSnapshot, message.snapshot);
-  writeNumber(w, 0x50, 'reject' in message && message.reject ? 1 : 0);
-  writeNumber(w, 0x58, 'rejectHint' in message ? message.rejectHint : (hint?.term ?? 0));
-  if (readContext === null && 'context' in message && message.context.length > 0) {
-    writeBytes(w, 0x62, message.context);
-  }
+  if (term) writeNumber(w, 0x20, term);
+  if (logTerm) writeNumber(w, 0x28, logTerm);
+  if (index) writeNumber(w, 0x30, index);
+  if (entries) for (const entry of entries) writeNested(w, 0x3a, writeEntry, entry);
+  if (commit) writeNumber(w, 0x40, commit);
+  if (snapshot) writeNested(w, 0x4a, writeSnapshot, snapshot);
+  if (fields.reject) writeNumber(w, 0x50, 1);
+  if (rejectHint) writeNumber(w, 0x58, rejectHint);
+  if (!isRead && context.length > 0) writeBytes(w, 0x62, context);
 }
 
 /**

@@ -1,6 +1,7 @@
 // Tests both stream codecs against traffic captured from etcd 3.4.23 (members m1 and m3 of three),
 // and against malformed input.
 import { readFileSync } from 'node:fs';
+import protobuf from 'protobufjs';
 import { describe, expect, it } from 'vitest';
 import { limits } from '../base/limits.ts';
 import type { MemberId } from '../base/types.ts';
@@ -69,8 +70,21 @@ const appendDecoder = (from: MemberId, to: MemberId) => (onFrame: OnFrame) =>
 /** etcd 3.4 puts an empty snapshot into every message, which later versions leave out. */
 const EMPTY_SNAPSHOT = bytesOf('4a0a 1208 0a02 2800 1000 1800');
 
-/** Rewrites a 3.4 stream as later versions send it, without the empty snapshots. */
-function withoutEmptySnapshots(stream: Buffer, kind: 'message' | 'msgapp'): Buffer {
+/** Removes the empty snapshot and the zero scalars from a message. */
+function withoutEmptyFields(body: Buffer): Buffer {
+  const reader = protobuf.Reader.create(body);
+  const kept: Buffer[] = [];
+  while (reader.pos < reader.len) {
+    const start = reader.pos;
+    reader.skipType(reader.uint32() & 7);
+    const field = body.subarray(start, reader.pos);
+    if (field[1] !== 0 && !field.equals(EMPTY_SNAPSHOT)) kept.push(field);
+  }
+  return Buffer.concat(kept);
+}
+
+/** Rewrites a 3.4 stream as we send it. */
+function shortened(stream: Buffer, kind: 'message' | 'msgapp'): Buffer {
   const parts: Buffer[] = [];
   let at = 0;
   const u64 = (): number => {
@@ -82,11 +96,7 @@ function withoutEmptySnapshots(stream: Buffer, kind: 'message' | 'msgapp'): Buff
     const size = u64();
     const body = stream.subarray(at, at + size);
     at += size;
-    const found = body.lastIndexOf(EMPTY_SNAPSHOT);
-    expect(found).toBeGreaterThan(0);
-    const rest = [body.subarray(0, found), body.subarray(found + EMPTY_SNAPSHOT.length)];
-    // The link heartbeat uses the shortest encoding that every version accepts.
-    const bytes = isSignOfLife(body) ? bytesOf('0808') : Buffer.concat(rest);
+    const bytes = withoutEmptyFields(body);
     parts.push(length(bytes.length), bytes);
   };
   while (at < stream.length) {
@@ -109,10 +119,6 @@ function withoutEmptySnapshots(stream: Buffer, kind: 'message' | 'msgapp'): Buff
   return Buffer.concat(parts);
 }
 
-function isSignOfLife(body: Buffer): boolean {
-  return hex(body).startsWith('080810001800');
-}
-
 describe('streams of etcd 3.4.23', () => {
   it.each([
     ['stream-msgapp-m1-to-m3', M1, M3],
@@ -125,7 +131,7 @@ describe('streams of etcd 3.4.23', () => {
       expect(decoded(appendDecoder(from, to), bytes, step)).toEqual(whole);
     }
     const again = encoded(new AppendEncoder(), whole);
-    expect(hex(again)).toBe(hex(withoutEmptySnapshots(bytes, 'msgapp')));
+    expect(hex(again)).toBe(hex(shortened(bytes, 'msgapp')));
   });
 
   it.each([
@@ -141,7 +147,7 @@ describe('streams of etcd 3.4.23', () => {
     }
     expect(decoded(messageDecoder, bytes, 13)).toEqual(whole);
     const again = encoded(new MessageEncoder(), whole);
-    expect(hex(again)).toBe(hex(withoutEmptySnapshots(bytes, 'message')));
+    expect(hex(again)).toBe(hex(shortened(bytes, 'message')));
   });
 
   it('decode to the expected msgapp messages', () => {

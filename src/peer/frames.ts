@@ -102,7 +102,6 @@ export class FrameWriter {
 
   /** Returns the complete chunk. The writer must not be used afterwards. */
   finish(): Buffer {
-    this.#reserve(0);
     writeLatin1(this.#buffer, 0, this.bytes.toString(16).padStart(8, '0'));
     this.#buffer[8] = CR;
     this.#buffer[9] = LF;
@@ -315,14 +314,6 @@ export class AppendEncoder implements FrameEncoder {
 
 type Part = 'kind' | 'count' | 'entry-length' | 'entry' | 'commit' | 'message-length' | 'message';
 
-const FIXED_BYTES: Readonly<Record<Exclude<Part, 'entry' | 'message'>, number>> = {
-  kind: 1,
-  count: U64_BYTES,
-  'entry-length': U64_BYTES,
-  commit: U64_BYTES,
-  'message-length': U64_BYTES,
-};
-
 export class AppendDecoder implements FrameDecoder {
   readonly #queue = new ByteQueue();
   readonly #ends: { readonly from: MemberId; readonly to: MemberId };
@@ -376,17 +367,13 @@ export class AppendDecoder implements FrameDecoder {
     this.#need = bytes;
   }
 
-  #expectFixed(part: keyof typeof FIXED_BYTES): void {
-    this.#expect(part, FIXED_BYTES[part]);
-  }
-
   #expectEntry(): void {
-    this.#expectFixed(this.#entriesLeft > 0 ? 'entry-length' : 'commit');
+    this.#expect(this.#entriesLeft > 0 ? 'entry-length' : 'commit', U64_BYTES);
   }
 
   #begin(kind: number): void {
-    if (kind === ENTRIES) this.#expectFixed('count');
-    else if (kind === MESSAGE) this.#expectFixed('message-length');
+    if (kind === ENTRIES) this.#expect('count', U64_BYTES);
+    else if (kind === MESSAGE) this.#expect('message-length', U64_BYTES);
     else if (kind === HEARTBEAT_FRAME) this.#finish(LINK_HEARTBEAT);
     else throw new FrameError(`failed to parse type ${kind} in msgappv2 stream`);
   }
@@ -405,7 +392,8 @@ export class AppendDecoder implements FrameDecoder {
     const entries = this.#entries;
     this.#entries = [];
     this.#position.index += entries.length;
-    this.#finish({ type: 'app', ...this.#ends, term, logTerm: term, index, entries, commit });
+    const { from, to } = this.#ends;
+    this.#finish({ type: 'app', from, to, term, logTerm: term, index, entries, commit });
   }
 
   #message(message: Message | null): void {
@@ -417,7 +405,7 @@ export class AppendDecoder implements FrameDecoder {
   #finish(message: Message): void {
     const bytes = this.#bytes;
     this.#bytes = 0;
-    this.#expectFixed('kind');
+    this.#expect('kind', 1);
     this.#onFrame(message, bytes);
   }
 }

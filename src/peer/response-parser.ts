@@ -27,7 +27,10 @@ const SEMICOLON = 0x3b;
 const HEAD_END = '\r\n\r\n';
 /** Limits the hex digits of a chunk size, so that the size is a safe integer. */
 const SIZE_DIGITS_MAX = 13;
-const MALFORMED_CHUNK = 'malformed chunked encoding';
+/** The value of each byte as a hex digit, or -1. */
+const HEX_DIGITS = Int8Array.from({ length: 256 }, (_, byte) =>
+  '0123456789abcdef'.indexOf(String.fromCharCode(byte).toLowerCase()),
+);
 
 type Part = 'head' | 'size' | 'extension' | 'size-lf' | 'data' | 'data-cr' | 'data-lf' | 'done';
 
@@ -49,7 +52,7 @@ export class ResponseParser {
     while (at < bytes.length && this.#part !== 'done') {
       if (this.#part === 'data') at = this.#readData(bytes, at);
       else if (this.#part === 'head') at = this.#readHead(bytes, at);
-      else this.#readFraming(bytes[at++] as number);
+      else at = this.#readFraming(bytes, at);
     }
   }
 
@@ -99,38 +102,30 @@ export class ResponseParser {
     return end;
   }
 
-  #readFraming(byte: number): void {
-    switch (this.#part) {
-      case 'size':
-        return this.#readSize(byte);
-      case 'extension':
-        if (byte === CR) this.#part = 'size-lf';
-        return;
-      case 'size-lf':
-        this.#expect(byte, LF, 'data');
-        this.#digits = 0;
-        // The connection is not reused after the last chunk, so trailers are not read.
-        if (this.#bytesLeft === 0) this.#end();
-        return;
-      case 'data-cr':
-        return this.#expect(byte, CR, 'data-lf');
-      default:
-        return this.#expect(byte, LF, 'size');
+  /** Reads the bytes between the data of two chunks, and returns the offset after them. */
+  #readFraming(bytes: Buffer, from: number): number {
+    let part = this.#part;
+    let at = from;
+    while (at < bytes.length && part !== 'data') {
+      const byte = bytes[at++] as number;
+      const digit = HEX_DIGITS[byte] as number;
+      const hasSize = part === 'size' && this.#digits > 0;
+      if (part === 'size' && digit >= 0 && ++this.#digits <= SIZE_DIGITS_MAX) {
+        this.#bytesLeft = this.#bytesLeft * 16 + digit;
+      } else if (hasSize && byte === CR) part = 'size-lf';
+      else if (hasSize && byte === SEMICOLON) part = 'extension';
+      else if (part === 'size-lf' && byte === LF) part = 'data';
+      else if (part === 'data-cr' && byte === CR) part = 'data-lf';
+      else if (part === 'data-lf' && byte === LF) part = 'size';
+      else if (part === 'extension') part = byte === CR ? 'size-lf' : part;
+      else throw new FrameError('malformed chunked encoding');
     }
-  }
-
-  #readSize(byte: number): void {
-    const digit = hexDigit(byte);
-    if (digit >= 0 && ++this.#digits <= SIZE_DIGITS_MAX) {
-      this.#bytesLeft = this.#bytesLeft * 16 + digit;
-    } else if (this.#digits === 0) throw new FrameError(MALFORMED_CHUNK);
-    else if (byte === SEMICOLON) this.#part = 'extension';
-    else this.#expect(byte, CR, 'size-lf');
-  }
-
-  #expect(byte: number, expected: number, next: Part): void {
-    if (byte !== expected) throw new FrameError(MALFORMED_CHUNK);
-    this.#part = next;
+    this.#part = part;
+    if (part !== 'data') return at;
+    this.#digits = 0;
+    // The connection is not reused after the last chunk, so trailers are not read.
+    if (this.#bytesLeft === 0) this.#end();
+    return at;
   }
 
   #end(): void {
@@ -152,10 +147,4 @@ function parseHead(text: string): ResponseHead {
     headers[line.slice(0, colon).toLowerCase()] ??= line.slice(colon + 1).trim();
   }
   return { status: Number(status), headers };
-}
-
-function hexDigit(byte: number): number {
-  if (byte >= 0x30 && byte <= 0x39) return byte - 0x30;
-  const lower = byte | 0x20;
-  return lower >= 0x61 && lower <= 0x66 ? lower - 0x61 + 10 : -1;
 }

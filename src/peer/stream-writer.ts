@@ -33,6 +33,11 @@ export const STREAM_NAMES: Readonly<Record<StreamKind, string>> = {
 
 const HEARTBEAT_MS = SOCKET_TIMEOUT_MS / 3;
 const HEARTBEAT_BYTES_MAX = 16;
+/**
+ * A write of up to this size to an idle socket gets no callback, for which Node would schedule a
+ * tick. Such a write cannot fill the socket, so no queued message waits for it to complete.
+ */
+const SHORT_WRITE_BYTES_MAX = 4096;
 const CLOSED = 'connection closed by the remote';
 
 interface Connection {
@@ -40,8 +45,7 @@ interface Connection {
   readonly socket: Socket;
   readonly encoder: FrameEncoder;
   readonly checksProposalTerms: boolean;
-  /** The number of socket writes in flight. `progressMs` is when they last made progress. */
-  writes: number;
+  /** When the socket's unsent bytes began to wait, or last made progress. */
   progressMs: number;
 }
 
@@ -83,14 +87,7 @@ export class StreamWriter {
     const now = clock.monotonic();
     const checksProposalTerms =
       headerOf(response.req.headers, PROPOSAL_TERMS_HEADER.toLowerCase()) === 'true';
-    const connection = {
-      response,
-      socket,
-      encoder,
-      checksProposalTerms,
-      writes: 0,
-      progressMs: now,
-    };
+    const connection = { response, socket, encoder, checksProposalTerms, progressMs: now };
     const isReplaced = this.#close();
     socket.setNoDelay(true);
     response.on('close', () => {
@@ -120,14 +117,15 @@ export class StreamWriter {
   tick(nowMs: number): void {
     const connection = this.#connection;
     if (connection === null) return;
-    if (connection.writes > 0 && nowMs - connection.progressMs >= SOCKET_TIMEOUT_MS) {
+    const isWriting = connection.socket.writableLength > 0;
+    if (isWriting && nowMs - connection.progressMs >= SOCKET_TIMEOUT_MS) {
       this.#fail('write', 'i/o timeout');
       return;
     }
     if (nowMs - this.#heartbeatMs < HEARTBEAT_MS) return;
     this.#heartbeatMs = nowMs;
     // A write in flight already shows the peer that the connection is alive.
-    if (connection.writes > 0) return;
+    if (isWriting) return;
     const frames = new FrameWriter(HEARTBEAT_BYTES_MAX);
     connection.encoder.heartbeat(frames);
     this.#write(connection, frames);
@@ -178,13 +176,16 @@ export class StreamWriter {
 
   #write(connection: Connection, frames: FrameWriter): void {
     const { clock, observer } = this.#context;
-    if (connection.writes === 0) connection.progressMs = clock.monotonic();
-    connection.writes++;
+    const { socket } = connection;
     observer.sent(this.#peer, frames.bytes);
     const chunk = frames.finish();
-    const mustWait = connection.socket.writableLength > 0;
-    connection.socket.write(mustWait ? detached(chunk) : chunk, () => {
-      connection.writes--;
+    const mustWait = socket.writableLength > 0;
+    if (!mustWait) connection.progressMs = clock.monotonic();
+    if (!mustWait && chunk.length <= SHORT_WRITE_BYTES_MAX) {
+      socket.write(chunk);
+      return;
+    }
+    socket.write(mustWait ? detached(chunk) : chunk, () => {
       connection.progressMs = clock.monotonic();
       if (connection === this.#connection) this.flush();
     });
@@ -206,12 +207,13 @@ export class StreamWriter {
     const connection = this.#connection;
     if (connection === null) return false;
     this.#connection = null;
-    if (this.#queue.length > 0 || connection.writes > 0) this.#context.unreachable(this.#peer);
+    const isWriting = connection.socket.writableLength > 0;
+    if (this.#queue.length > 0 || isWriting) this.#context.unreachable(this.#peer);
     this.#queue = [];
     this.#queuedBytes = 0;
     // End the body cleanly, unless writes are pending on a possibly stalled socket.
-    if (connection.writes === 0) connection.response.end();
-    else connection.socket.destroy();
+    if (isWriting) connection.socket.destroy();
+    else connection.response.end();
     return true;
   }
 
