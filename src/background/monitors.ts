@@ -106,7 +106,7 @@ export function createMonitors(deps: MonitorsDeps): Monitors {
     backgroundTasks: {
       'cluster version': (nowMs) => clusterVersion.tick(nowMs),
       ...Object.fromEntries(
-        Object.entries(tasks).map(([name, work]) => [name, (nowMs) => work.tick(nowMs)]),
+        Object.entries(tasks).map(([name, work]) => [name, work.backgroundTask]),
       ),
     },
 

@@ -38,6 +38,16 @@ describe('an unexpected exception', () => {
     expect(takeUnexpected()).toEqual([bug, errors.stopped]);
   });
 
+  it('in one of several tasks is counted by its name, and the others still run', async () => {
+    const seen: number[] = [];
+    const last = (input: number) => seen.push(input);
+    boundary.all({ throws: throwBug, rejects: async () => throwBug(), off: null, last })(7);
+    await settle();
+    expect(seen).toEqual([7]);
+    expect([...boundary.counts.keys()]).toEqual(['throws', 'rejects']);
+    expect(takeUnexpected()).toEqual([bug, bug]);
+  });
+
   it('in an observer is caught, and its other methods keep working', () => {
     const seen: number[] = [];
     const watching = { broken: throwBug, good: (n: number) => void seen.push(n) };

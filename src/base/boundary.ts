@@ -54,6 +54,23 @@ export class Boundary {
     }
   }
 
+  /** Returns a function that runs each task that is not `null`, and reports failures by its name. */
+  all<T>(tasks: Readonly<Record<string, ((input: T) => unknown) | null>>): (input: T) => void {
+    const present = Object.entries(tasks).flatMap(([where, work]) =>
+      work ? { work, report: (error: unknown) => this.report(where, error) } : [],
+    );
+    return (input) => {
+      for (const { work, report } of present) {
+        try {
+          const running = work(input);
+          if (running instanceof Promise) running.catch(report);
+        } catch (error) {
+          report(error);
+        }
+      }
+    };
+  }
+
   /** Runs part of a call. If it throws or rejects, calls `fail` with the error for the client. */
   call(where: string, work: () => unknown, fail: (error: EtcdError) => void): void {
     const failed = (error: unknown): void => {

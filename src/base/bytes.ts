@@ -21,6 +21,14 @@ export function writeU64BE(target: Uint8Array, offset: number, value: number): v
   target[offset + 7] = low & 0xff;
 }
 
+/** Writes the low 32 bits of `value` like `Buffer.writeUInt32LE`, without validating them. */
+export function writeU32LE(target: Uint8Array, offset: number, value: number): void {
+  target[offset] = value;
+  target[offset + 1] = value >>> 8;
+  target[offset + 2] = value >>> 16;
+  target[offset + 3] = value >>> 24;
+}
+
 /** Reads 8 big-endian bytes as a number; exact below 2^53. */
 export function u64At(bytes: Uint8Array, at: number): number {
   const high = readU32(bytes, at);

@@ -8,9 +8,11 @@ import { errors } from '../base/errors.ts';
 
 /**
  * Background tasks, by name. The member calls each task once per heartbeat interval, even if the
- * promise from the previous call has not settled yet.
+ * promise from the previous call has not settled yet. A task that is turned off is `null`.
  */
-export type BackgroundTasks = Readonly<Record<string, (nowMs: number) => void | Promise<void>>>;
+export type BackgroundTasks = Readonly<Record<string, BackgroundTask | null>>;
+
+type BackgroundTask = (nowMs: number) => void | Promise<void>;
 
 interface PeriodicWork {
   /** The time from one start of the task to its next start. 0 disables the task. */
@@ -30,6 +32,10 @@ export class Periodic {
 
   constructor(work: PeriodicWork) {
     this.#work = work;
+  }
+
+  get backgroundTask(): BackgroundTask | null {
+    return this.#work.intervalMs === 0 ? null : this.tick.bind(this);
   }
 
   /**

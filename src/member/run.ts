@@ -92,7 +92,7 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
   const requestComparison = (): void => dataCheck?.request();
   const called = options.joiner?.called;
   transport.serve({ ...served.peerApi, v2Store: parts.v2.status, requestComparison, called });
-  replica.start();
+  replica.start(() => tick());
   options.probe?.started({ replica, served });
   const { electionTimeoutMs } = effective(config);
   const availability = new AvailabilityLog(replica, log, electionTimeoutMs, options.startup);
@@ -101,6 +101,7 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
   // update, or it would warn about a difference that is already fixed.
   let urlCheckMs = clock.monotonic() + URL_CHECK_ELECTIONS * electionTimeoutMs;
   let { applied } = replica;
+  const { tracer } = observation;
   const backgroundTasks: BackgroundTasks = {
     'startup progress'() {
       // A member has caught up once it has applied its own publication. Later entries only show
@@ -122,24 +123,18 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
     },
     ...served.backgroundTasks,
     connections: () => network.tick(),
-    traces: (nowMs) => observation.tracer?.tick(nowMs),
+    traces: tracer && ((nowMs) => tracer.tick(nowMs)),
     'v2 expiry': parts.v2.expire,
     ...monitors.backgroundTasks,
     'data comparison': () => (options.isDamaged() ? undefined : dataCheck?.tick()),
-    backups: (nowMs) => parts.backups.tick(nowMs),
+    backups: config.extBackupDir === '' ? null : (nowMs) => parts.backups.tick(nowMs),
     scrub: (nowMs) => (options.isDamaged() ? undefined : parts.scrub?.tick(nowMs)),
   };
-  let tickMs = 0;
-  // These closures are made once, because the ticks are much of what an idle member does.
-  const tasks = Object.entries(backgroundTasks).map(([name, work]) => ({
-    name,
-    run: () => work(tickMs),
-  }));
+  const runTasks = boundary.all(backgroundTasks);
+  let isTicking = true;
   const tick = (): void => {
-    tickMs = clock.monotonic();
-    for (const { name, run } of tasks) boundary.run(name, run);
+    if (isTicking) runTasks(clock.monotonic());
   };
-  const stopTicking = clock.every(config.heartbeatInterval, tick);
   const stop = async (stopMode: StopMode | 'repair'): Promise<void> => {
     if (stopMode === 'repair') {
       network.suspendClients();
@@ -165,7 +160,7 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
       if (stopMode === 'alone') await tryTransferLeadership(served.leaderTransfer, log);
     }
     parts.orderPolicy?.end();
-    stopTicking();
+    isTicking = false;
     await closeParts(parts);
   };
   let stopped: Promise<void> | null = null;

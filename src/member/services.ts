@@ -171,14 +171,15 @@ export function createServices(options: ServiceOptions): MemberServices {
       tokens: (nowMs) => given.tokens.tick(nowMs),
       watch: (nowMs) => watch.tick(nowMs),
       election: () => election.tick(),
-      'auto compaction': (nowMs) => autoCompaction?.tick(nowMs),
+      'auto compaction': autoCompaction && ((nowMs) => autoCompaction.tick(nowMs)),
       'space watch': (nowMs) => spaceWatch?.tick(nowMs),
       leases: (nowMs) => lease.tick(nowMs),
-      ...(config.extAutoPromoteLearners
-        ? { 'learner promotion': createAutoPromotion(replica, changes, log) }
-        : {}),
-      'lease checkpoints': () =>
-        checkpointsEnabled ? checkpoints.tick(leaseClock.monotonic()) : undefined,
+      'learner promotion': config.extAutoPromoteLearners
+        ? createAutoPromotion(replica, changes, log)
+        : null,
+      'lease checkpoints': checkpointsEnabled
+        ? () => checkpoints.tick(leaseClock.monotonic())
+        : null,
     },
   };
 }

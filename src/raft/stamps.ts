@@ -27,9 +27,10 @@ const TIME_BYTES = 6;
 const STAMP_BYTES = 1 + TIME_BYTES;
 
 export function withStamp(context: Uint8Array, time: number): Uint8Array {
-  const bytes = Buffer.alloc(context.length + STAMP_BYTES, MARK);
+  const bytes = new Uint8Array(context.length + STAMP_BYTES);
   bytes.set(context);
-  bytes.writeUIntLE(Math.floor(time), context.length + 1, TIME_BYTES);
+  bytes[context.length] = MARK;
+  for (let i = 0; i < TIME_BYTES; i++) bytes[context.length + 1 + i] = time / 256 ** i;
   return bytes;
 }
 

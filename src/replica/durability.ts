@@ -173,7 +173,7 @@ export class Durability {
    * Both need a state that corresponds to exactly one applied index. So they wait while an entry is
    * partly applied, and while the v2 store has applied entries whose rows it has not produced yet.
    */
-  advance(): void {
+  advance(nowMs = this.#options.clock.monotonic()): void {
     const { wal, failed } = this.#options;
     // The WAL preallocates its next segment in the background, so it can fail while no append is
     // running. Such a failure is noticed here.
@@ -182,7 +182,7 @@ export class Durability {
     if (this.#stage !== 'idle' || this.#isAbandoned) return;
     if (this.#state.isApplying) return;
     if (this.#install !== null) this.#begin(this.#installSnapshot(this.#install));
-    else if (this.#isFlushDue()) this.#begin(this.#checkpoint());
+    else if (this.#isFlushDue(nowMs)) this.#begin(this.#checkpoint());
   }
 
   /**
@@ -240,11 +240,11 @@ export class Durability {
     );
   }
 
-  #isFlushDue(): boolean {
+  #isFlushDue(nowMs: number): boolean {
     const { rows, appliedIndex, store } = this.#state;
     if (this.#flushWaiters.length > 0) return true;
-    const pastMs = this.#options.clock.monotonic() - this.#flushedMs;
-    if (store.isCheckpointDue && pastMs >= limits.checkpointIntervalMs) return true;
+    const pastMs = nowMs - this.#flushedMs;
+    if (pastMs >= limits.checkpointIntervalMs && store.isCheckpointDue) return true;
     if (rows.stagedRows === 0 && appliedIndex === this.#flushedIndex) return false;
     return (
       this.#isSnapshotRecordDue(appliedIndex) ||

@@ -19,7 +19,7 @@
 
 import { errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import type { Clock, Stop } from '../base/ports.ts';
+import type { Clock } from '../base/ports.ts';
 import { reached } from '../base/rare-states.ts';
 import type { MemberId } from '../base/types.ts';
 import { type Behavior, behaviorOf } from '../config/behavior.ts';
@@ -71,7 +71,6 @@ export class Loop {
   readonly #dispatcher: SnapshotDispatcher;
   readonly #firstElection: FirstElection | null;
   #phase: 'running' | 'closing' | 'failed' = 'running';
-  #stopTicking: Stop | null = null;
   #isTurnScheduled = false;
   /**
    * The messages from peers that wait for the next turn of the loop, which steps them into Raft.
@@ -125,14 +124,11 @@ export class Loop {
   }
 
   /**
-   * Starts the heartbeat timer and the peer transport, and schedules the first turn of the loop.
+   * Starts the peer transport, and schedules the first turn of the loop.
    * `remotes` are the peers that a joining member must reach before it has a member list.
    */
   start(remotes: readonly PeerAddress[]): void {
-    const { clock, config } = this.#options;
     const { raft, peers, durability, applier, snapshots, peerList, walGuard } = this.#parts;
-    const turn = (): void => this.runOrFail(() => this.#turn());
-    this.#stopTicking = clock.every(config.heartbeatInterval, turn);
     peers.start({
       message: (message) => this.receive(message),
       misaddressed: (message) => walGuard.noticeRival(message),
@@ -150,6 +146,11 @@ export class Loop {
     this.schedule();
   }
 
+  /** Runs a turn now. The heartbeat timer calls this. */
+  turn(): void {
+    this.runOrFail(this.#turn);
+  }
+
   /**
    * Stops the loop, and rejects all waiting requests with `stopped`. In the phase `closing`, work
    * in flight may still complete. In the phase `failed`, its results are ignored.
@@ -157,7 +158,6 @@ export class Loop {
   stop(phase: 'closing' | 'failed'): void {
     const { stopper, pending, peerList, renewalWindow, leases } = this.#parts;
     this.#phase = phase;
-    this.#stopTicking?.();
     stopper.abort(errors.stopped);
     pending.rejectAll(errors.stopped);
     peerList.stop();
@@ -210,7 +210,7 @@ export class Loop {
       // While a long entry is applied, every turn schedules the next one. If the timer's turns
       // could schedule one too, each heartbeat would add another such chain of turns.
       this.#isTurnScheduled = false;
-      this.runOrFail(() => this.#turn());
+      this.runOrFail(this.#turn);
     });
   }
 
@@ -228,7 +228,7 @@ export class Loop {
     }
   }
 
-  #turn(): void {
+  readonly #turn = (): void => {
     if (this.#phase !== 'running') return;
     const { clock, config } = this.#options;
     const { applier, pending } = this.#parts;
@@ -254,7 +254,7 @@ export class Loop {
     pending.requestRead(this.#nowMs);
     this.#drainReady();
     this.#expire();
-  }
+  };
 
   /**
    * Whether a leadership transfer that was requested on this member, or the election after it, is
@@ -319,13 +319,14 @@ export class Loop {
 
   #tick(): void {
     const { raft, peers, durability, leaseClock, renewalWindow } = this.#parts;
-    durability.state.lessor.tick(leaseClock.monotonic());
     const { heartbeatInterval: tickMs } = this.#options.config;
     const ticks = Math.floor((this.#nowMs - this.#tickedMs) / tickMs);
     if (ticks === 0) return;
     this.#tickedMs += ticks * tickMs;
+    // The ticks may stop the lease clock, so it is read first.
+    const leaseMs = leaseClock.monotonic();
     raft.tick(ticks, renewalWindow.isEnforced ? this.#nowMs : null);
-    renewalWindow.tick(this.#nowMs, leaseClock.monotonic());
+    renewalWindow.tick(this.#nowMs, leaseMs);
     this.#link.notePeers();
     this.#firstElection?.maybeAdvanceTicks(raft, peers, durability.state.confState.voters);
   }
@@ -353,14 +354,21 @@ export class Loop {
       for (const read of ready.reads) pending.reads.confirm(read.context, read.index, this.#nowMs);
       if (ready.apply.length > 0) applier.take(ready.apply);
       const isApplying = applier.hasEntries;
-      if (isApplying) applier.apply(this.#nowMs, untilMs);
+      if (isApplying) this.#apply(untilMs);
+      else if (isIdle(ready)) break;
       pending.reads.release(durability.state.appliedIndex);
-      if (isIdle(ready) && !isApplying) break;
       if (clock.monotonic() < untilMs) continue;
       this.schedule();
       break;
     }
-    durability.advance();
+    durability.advance(this.#nowMs);
+  }
+
+  #apply(untilMs: number): void {
+    const { raft, durability, leaseClock, applier } = this.#parts;
+    // Only a leader times the leases that the entries grant.
+    if (raft.state === 'leader') durability.state.lessor.tick(leaseClock.monotonic());
+    applier.apply(this.#nowMs, untilMs);
   }
 
   /** Gives the queued proposals to Raft, unless there is a reason to keep them for a later turn. */

@@ -19,7 +19,7 @@ import { CopyPool } from '../base/copy-pool.ts';
 import { type EtcdError, errors } from '../base/errors.ts';
 import { allowManyListeners } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
-import type { Cancellable, StagedRows } from '../base/ports.ts';
+import type { Cancellable, StagedRows, Stop } from '../base/ports.ts';
 import { withAnySignal } from '../base/signals.ts';
 import type { ClusterId, Index, LeaseId, MemberId, Revision, Term } from '../base/types.ts';
 import { AlarmAction, AlarmType, encodeInternalRaftRequest } from '../codec/gen/etcdserverpb.ts';
@@ -96,6 +96,7 @@ export class Replica
   readonly #snapshots: Snapshots;
   readonly #peerList: PeerList;
   readonly #loop: Loop;
+  #stopTimer: Stop | null = null;
   #raisingNoSpace: Promise<void> | null = null;
   #closed: Promise<void> | null = null;
 
@@ -219,7 +220,16 @@ export class Replica
     });
   }
 
-  start(): void {
+  /**
+   * Starts the loop. Until `close`, and even after a failure, the heartbeat timer also calls
+   * `onHeartbeat`, so that an idle member needs only one timer.
+   */
+  start(onHeartbeat?: () => void): void {
+    const { clock, config } = this.#options;
+    this.#stopTimer = clock.every(config.heartbeatInterval, () => {
+      this.#loop.turn();
+      onHeartbeat?.();
+    });
     this.#loop.start(this.remotes);
   }
 
@@ -228,6 +238,7 @@ export class Replica
    * failed, and waits for background work. The caller remains responsible for closing the backend.
    */
   close(): Promise<void> {
+    this.#stopTimer?.();
     this.#closed ??= this.#close();
     return this.#closed;
   }

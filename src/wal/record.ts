@@ -15,7 +15,7 @@
  */
 
 import { assert } from '../base/assert.ts';
-import { crc32c } from '../base/bytes.ts';
+import { crc32c, writeU32LE } from '../base/bytes.ts';
 import { limits } from '../base/limits.ts';
 import { EMPTY_BYTES } from '../base/types.ts';
 import {
@@ -52,9 +52,9 @@ export interface AppendMark {
 }
 
 function putWord(target: Buffer, at: number, length: number, padding: number): void {
-  target.writeUInt32LE(length % TWO_32, at);
+  writeU32LE(target, at, length);
   const high = Math.floor(length / TWO_32);
-  target.writeUInt32LE((high | (padding === 0 ? 0 : (0x80 | padding) << 24)) >>> 0, at + 4);
+  writeU32LE(target, at + 4, high | (padding === 0 ? 0 : (0x80 | padding) << 24));
 }
 
 /**
@@ -99,9 +99,9 @@ export class FrameEncoder {
   finish(): Uint8Array {
     const at = this.#markData;
     assert(at >= 0, 'the append was begun');
-    this.#bytes.writeUInt32LE(this.#markStart, at);
-    this.#bytes.writeUInt32LE(this.#end, at + 4);
-    this.#bytes.writeUInt32LE(crc32c(this.#bytes, this.#markCrc, at, at + 8), at + 8);
+    writeU32LE(this.#bytes, at, this.#markStart);
+    writeU32LE(this.#bytes, at + 4, this.#end);
+    writeU32LE(this.#bytes, at + 8, crc32c(this.#bytes, this.#markCrc, at, at + 8));
     const bytes = this.#bytes.subarray(0, this.#end);
     this.#end = 0;
     this.#markData = -1;

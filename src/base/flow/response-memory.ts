@@ -125,8 +125,11 @@ export class ResponseMemory {
   tick(): void {
     this.tickMs = this.options.monotonic();
     for (const queue of this.slotQueues) if (queue.waiting > 0) queue.resetStalled();
-    for (const sizeClass of this.#classes) this.#resetStalled(sizeClass);
-    for (const sizeClass of this.#classes) sizeClass.checkInvariant();
+    for (const sizeClass of this.#classes) {
+      if (sizeClass.waiting.size === 0) continue;
+      this.#resetStalled(sizeClass);
+      sizeClass.checkInvariant();
+    }
   }
 
   #resetStalled(sizeClass: ResponseClass): void {
