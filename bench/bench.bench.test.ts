@@ -6,9 +6,11 @@ import { setImmediate } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { afterAll, describe, expect, it } from 'vitest';
 import { buildDebVariant, packagesOf, RELEASE_0_7 } from '../test/package/package-files.ts';
+import { builtRelease } from '../test/support/releases.mjs';
 import { Barrier } from './barrier.ts';
 import { chartOf, SECTIONS } from './chart.ts';
 import { guard } from './guard.ts';
+import { HEARTBEAT_CALLS_MAX } from './heartbeat.ts';
 import { LOADS } from './loads.ts';
 import { NEIGHBOUR } from './neighbour.ts';
 import { parseOptions } from './options.ts';
@@ -129,6 +131,7 @@ describe('a benchmark run', () => {
     ['--scale=x', '--scale must be'],
     ['--parallel=0', '--parallel must be'],
     ['--resume', '--resume needs --out'],
+    ['--executable --dist=x', '--executable takes neither'],
     ['--rows=nothing', '"nothing" is not a row'],
     ['--rows=put-1 --publish', '--publish takes no other'],
   ])('refuses %s', (args, message) => {
@@ -215,6 +218,25 @@ describe('the regression guard', () => {
     expect(passes([[120, 110, 110]])).toBe(true);
     expect(passes([[120, 100, 110]])).toBe(false);
     expect(passes([[120, 110, 100]])).toBe(false);
+  });
+
+  it.each([
+    [[[HEARTBEAT_CALLS_MAX, 1]], true],
+    [[[HEARTBEAT_CALLS_MAX + 1, 9000]], false],
+    [[[0]], false],
+    [[], false],
+  ])('judges the calls of a heartbeat, %j, by their limit alone', (rounds, passed) => {
+    expect(guard('heartbeat', resultOf('calls', rounds)).passed).toBe(passed);
+  });
+
+  it('fails the heartbeat of 0.8.0', { timeout: 120_000 }, async () => {
+    const dist = `--dist=${await builtRelease('b4a94408')}`;
+    await expect(
+      bench('--guard', '--rows=heartbeat', '--against=none', dist),
+    ).rejects.toMatchObject({
+      code: 1,
+      stdout: expect.stringMatching(/FAIL heartbeat: \d{4} calls/),
+    });
   });
 
   it('fails a row that has failed or measured nothing', () => {

@@ -17,7 +17,7 @@ export const FLEET: Row = {
     { figure: 'seconds', what: 'duration, s' },
   ],
   async measure({ side, cluster, scale }) {
-    const group = side.build === null ? null : new MemoryGroup(FLEET_MEMORY_MIB);
+    const group = side.isGo ? null : new MemoryGroup(FLEET_MEMORY_MIB);
     if (group !== null) cluster.places.push({ ...LOOPBACK, within: (all) => group.within(all) });
     try {
       const { url } = await cluster.start(1);

@@ -1,13 +1,18 @@
-/** `--guard`: fails a build that takes more CPU time than the best or the newest release. */
+/**
+ * `--guard` fails a build that takes more CPU time than the best or the newest release, or whose
+ * heartbeat makes too many calls.
+ */
 
 import { NEWEST_RELEASE } from '../test/support/releases.mjs';
+import { HEARTBEAT, HEARTBEAT_CALLS_MAX } from './heartbeat.ts';
 import { type Result, valuesOf } from './results.ts';
-import { ratioOf } from './statistics.ts';
+import { median, ratioOf } from './statistics.ts';
 
 export const GUARD_RATIO_MAX = 1.15;
 export const GUARDED_ROWS = [
   ...['three-put-1', 'three-put-500'],
   ...['put-1000', 'range-1000', 'txn-put', 'lease-keepalive', 'watch-events'],
+  HEARTBEAT.name,
 ];
 /**
  * The release that takes the least CPU time, 0.6.0. Beside only the newest one, small losses would
@@ -16,8 +21,25 @@ export const GUARDED_ROWS = [
 const BEST_RELEASE = '91097d9b';
 export const GUARD_RELEASES = [...new Set([BEST_RELEASE, NEWEST_RELEASE])];
 
+interface Verdict {
+  readonly passed: boolean;
+  readonly text: string;
+}
+
+export function guard(name: string, result: Result): Verdict {
+  return name === HEARTBEAT.name ? guardCalls(name, result) : guardCpuTime(name, result);
+}
+
+function guardCalls(name: string, result: Result): Verdict {
+  const counts = valuesOf(result, 0, 'calls');
+  const calls = counts.length === 0 ? 0 : Math.ceil(median(counts));
+  const passed = result.failure === undefined && calls > 0 && calls <= HEARTBEAT_CALLS_MAX;
+  const text = result.failure ?? `${calls} calls, of at most ${HEARTBEAT_CALLS_MAX}`;
+  return { passed, text: `${passed ? 'ok  ' : 'FAIL'} ${name}: ${text}` };
+}
+
 /** Judges the median ratio of the warm CPU time to that of each other side. */
-export function guard(name: string, result: Result): { passed: boolean; text: string } {
+function guardCpuTime(name: string, result: Result): Verdict {
   const ours = valuesOf(result, 0, 'warm.cpu');
   const others = result.conditions.sides.slice(1);
   if (result.failure !== undefined || ours.length === 0 || others.length === 0) {

@@ -41,7 +41,7 @@ function joinRow(name: string, isCompacted: boolean): Row {
       const free = async (): Promise<string> => `http://${PLACE.address}:${await freePort()}`;
       const [url, peerUrl] = [await free(), await free()];
       const entries = (await list()).map(({ name, peerUrls }) => `${name}=${peerUrls[0]}`);
-      const isManual = side.build === null;
+      const isManual = side.isGo === true;
       const how = isManual
         ? [`--initial-cluster=${entries},new=${peerUrl}`, '--initial-cluster-state=existing']
         : [`--ext-join=${cluster.members.map((member) => member.url)}`];

@@ -11,9 +11,14 @@ const dir = mkdtempSync(join(tmpdir(), 'etcd-bench-code-'));
 process.once('exit', () => rmSync(dir, { recursive: true }));
 const runner = process.argv[2] === 'reconnect' ? 'reconnect' : 'run';
 await build({
-  input: [runner, 'profile-hook', 'in-process', 'rewind-process', 'fault-process'].map((name) =>
-    join(HERE, `${name}.ts`),
-  ),
+  input: [
+    runner,
+    'profile-hook',
+    'call-count-hook',
+    'in-process',
+    'rewind-process',
+    'fault-process',
+  ].map((name) => join(HERE, `${name}.ts`)),
   platform: 'node',
   transform: { target: 'es2023' },
   plugins: [

@@ -17,8 +17,9 @@ export const HELP = `Usage: npm run bench -- [options]
   --scale X       multiplies the size of each row (default: 1)
   --cold-only     leaves out the warm run of each load
   --node PATH     the Node that runs etcd-node (default: this one)
-  --dist DIR      the build or deb to measure (default: this checkout's)
-  --against A,B   what to compare with: etcd (default), none, a built directory, a deb or a commit
+  --dist DIR      the build, deb or archive to measure (default: this checkout's build)
+  --executable    builds and measures this checkout's executable; --node must be its version
+  --against A,B   what to compare with: etcd (default), none, a commit, or anything that --dist takes
   --profile DIR   writes CPU profiles of the measured build, which slows it
   --out FILE      saves every round, and keeps the file's other rows
   --resume        keeps the rounds in that file, and measures the missing ones
@@ -40,6 +41,7 @@ const OPTIONS = {
   'cold-only': { type: 'boolean', default: false },
   node: { type: 'string', default: process.execPath },
   dist: { type: 'string' },
+  executable: { type: 'boolean', default: false },
   against: { type: 'string' },
   profile: { type: 'string' },
   out: { type: 'string' },
@@ -78,6 +80,9 @@ export function parseOptions(args: string[]): Options {
   if (values.publish && args.length > 1) throw new Error('--publish takes no other option');
   if (values.profile !== undefined && values.out !== undefined) {
     throw new Error('--profile slows the server, so its figures cannot be saved with --out');
+  }
+  if (values.executable && (values.dist ?? values.profile) !== undefined) {
+    throw new Error('--executable takes neither --dist nor --profile');
   }
   const names = values.rows ?? (values.guard ? GUARDED_ROWS.join() : undefined);
   const against = values.against ?? (values.guard ? GUARD_RELEASES.join() : undefined) ?? 'etcd';

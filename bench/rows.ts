@@ -8,6 +8,7 @@ import { DISCOVERY } from './discovery.ts';
 import { MATRIX } from './faults/rows.ts';
 import { FLEET } from './fleet.ts';
 import { GATEWAY } from './gateway.ts';
+import { HEARTBEAT } from './heartbeat.ts';
 import { JOIN } from './join.ts';
 import { LAB } from './lab.ts';
 import { LOADS } from './loads.ts';
@@ -86,6 +87,7 @@ async function readmeExample({ side: { build } }: Site): Promise<Figures> {
 export const ROWS: readonly Row[] = [
   ...LOADS.map(rowOf),
   ...OPERATIONS,
+  HEARTBEAT,
   ...JOIN,
   NEIGHBOUR,
   ...MATRIX,

@@ -3,6 +3,7 @@
 import { mkdirSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
+import pinned from '../packaging/node.json' with { type: 'json' };
 import { benchmarkTool } from '../test/support/go-programs.mjs';
 import { Barrier } from './barrier.ts';
 import { Cluster } from './cluster.ts';
@@ -21,7 +22,7 @@ import {
   writeResults,
 } from './results.ts';
 import type { Figures, Row } from './row.ts';
-import { buildSide, etcdSide, otherSide, ownCommit, type Side } from './sides.ts';
+import { buildSide, etcdSide, otherSide, ownCommit, type Side, withExecutable } from './sides.ts';
 
 /** Between the starts of two clusters. Each takes some 1.5 s of CPU time. */
 const STAGGER_MS = 1900;
@@ -38,10 +39,12 @@ interface Setup extends Options {
 async function sidesOf({ reference }: Row, { ours, others }: Setup): Promise<Side[]> {
   const builds = others.filter(({ build }) => build !== null);
   if (reference === undefined) return [ours, ...others];
-  if (reference === 'none' || builds.length === others.length) return [ours, ...builds];
+  if (reference === 'none') return [ours, ...builds];
+  const own = others.filter(({ isGo }) => !isGo);
+  if (own.length === others.length) return [ours, ...own];
   const old = await etcdSide('etcd', 'etcdctl').catch(() => null);
   if (!old?.label.startsWith(reference)) throw new Error(`this row needs ${reference} on the PATH`);
-  return [ours, ...builds, old];
+  return [ours, old, ...own];
 }
 
 async function measureSide(
@@ -95,14 +98,19 @@ async function measureRound(
   return figures;
 }
 
+async function versionOf(node: string): Promise<string> {
+  return (await run([node, '-p', 'process.versions.node'])).output.trim();
+}
+
 /** A failed row is reported as such, and the other rows still run. */
 async function measureRows(setup: Setup): Promise<Results> {
   const { out, ours } = setup;
   const saved = out === undefined ? {} : readResults(out);
   const results: Results = {};
+  const version = await versionOf(setup.node);
   const shared = {
     commit: setup.dist === undefined ? await ownCommit() : 'unknown',
-    node: (await run([setup.node, '-p', 'process.versions.node'])).output.trim(),
+    node: setup.executable ? `${version} in the executable` : version,
     ...{ machine: machine(), coldOnly: setup['cold-only'] },
   };
   const date = new Date().toISOString().slice(0, 10);
@@ -146,7 +154,11 @@ async function measure(options: Options): Promise<boolean> {
     if (path !== undefined) mkdirSync(path, { recursive: true });
   }
   console.error('Preparing the programs. The first run builds them, which takes a few minutes.');
-  const ours = await buildSide('etcd-node', options.dist ?? OWN_DIST, options.node);
+  if (options.executable && (await versionOf(options.node)) !== pinned.version) {
+    throw new Error(`--executable needs Node ${pinned.version}, which --node can name`);
+  }
+  const build = await buildSide('etcd-node', options.dist ?? OWN_DIST, options.node);
+  const ours = options.executable ? await withExecutable(build) : build;
   const others = await Promise.all(options.against.map((name) => otherSide(name, options.node)));
   const faults = options.rows.filter(({ group }) => group === 'faults').map(({ name }) => name);
   const tool = options.tool ?? (faults.length < options.rows.length ? await benchmarkTool() : '');

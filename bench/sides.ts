@@ -1,6 +1,6 @@
 /** The servers that are compared: builds of etcd-node, and etcd. */
 
-import { existsSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs';
+import { existsSync, mkdtempSync, readdirSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, join, resolve } from 'node:path';
 import { referenceProgram } from '../test/support/go-programs.mjs';
@@ -11,7 +11,8 @@ export interface Side {
   readonly label: string;
   readonly server: readonly string[];
   readonly etcdctl: readonly string[];
-  /** Null for etcd and for a deb, whose programs are used only as etcd's are. */
+  readonly isGo?: true;
+  /** The npm package's files. They are missing for etcd, a deb and an archive. */
   readonly build: { readonly node: string; readonly dist: string } | null;
   /** The peak RSS of a Node process that does nothing; 0 for etcd. */
   readonly bareMib: number;
@@ -23,7 +24,7 @@ async function git(...args: string[]): Promise<string> {
 
 /** The last commit that changed the build, so that a commit of docs does not stop `--resume`. */
 export async function ownCommit(): Promise<string> {
-  const inputs = ['--', '../src', '../rolldown.config.ts', '../package-lock.json'];
+  const inputs = ['--', '../src', '../packaging', '../rolldown.config.ts', '../package-lock.json'];
   const commit = await git('log', '-1', '--abbrev=7', '--format=%h', ...inputs);
   return (await git('status', '--porcelain', ...inputs)) === '' ? commit : `${commit} with changes`;
 }
@@ -32,10 +33,32 @@ async function bareMibOf(node: string): Promise<number> {
   return peakMib((await run([node, '-e', PRINT_STATUS])).log);
 }
 
+/** Returns a new directory, which is removed at exit. */
+function scratchDirectory(): string {
+  const directory = mkdtempSync(join(tmpdir(), 'etcd-bench-package-'));
+  process.once('exit', () => rmSync(directory, { recursive: true }));
+  return directory;
+}
+
+async function programsOf(archive: string): Promise<Pick<Side, 'server' | 'etcdctl'>> {
+  const root = scratchDirectory();
+  await run(['tar', '-xzf', archive, '-C', root, '--strip-components=1']);
+  return { server: [join(root, 'etcd')], etcdctl: [join(root, 'etcdctl')] };
+}
+
+/** Replaces the programs of this checkout's side with its executable, which it builds. */
+export async function withExecutable(side: Side): Promise<Side> {
+  const out = scratchDirectory();
+  const script = join(import.meta.dirname, '../scripts/package.mjs');
+  const flags = ['--only', 'archive', '--arch', process.arch, '--out', out];
+  await run([process.execPath, script, ...flags], process.env);
+  const [archive = ''] = readdirSync(out).filter((name) => name.endsWith('.tar.gz'));
+  return { ...side, ...(await programsOf(join(out, archive))) };
+}
+
 /** Unpacks a deb for the duration of the run. One that contains no Node finds `node` on its PATH. */
 async function debSide(label: string, deb: string, node: string): Promise<Side> {
-  const root = mkdtempSync(join(tmpdir(), 'etcd-bench-deb-'));
-  process.once('exit', () => rmSync(root, { recursive: true }));
+  const root = scratchDirectory();
   await run(['dpkg-deb', '--extract', deb, root]);
   const bin = join(root, 'usr/bin');
   symlinkSync((await run([node, '-p', 'process.execPath'])).output.trim(), join(bin, 'node'));
@@ -49,9 +72,13 @@ async function debSide(label: string, deb: string, node: string): Promise<Side> 
   };
 }
 
-/** `directory` is a dist directory, a checkout that has one, or a deb. */
+/** `directory` is a dist directory, a checkout that has one, a deb or an archive. */
 export async function buildSide(label: string, directory: string, node: string): Promise<Side> {
   if (directory.endsWith('.deb')) return debSide(label, directory, node);
+  if (directory.endsWith('.tar.gz')) {
+    const programs = await programsOf(directory);
+    return { label: basename(label), ...programs, build: null, bareMib: await bareMibOf(node) };
+  }
   const dist = [resolve(directory), resolve(directory, 'dist')].find((path) =>
     existsSync(join(path, 'etcd.js')),
   );
@@ -72,12 +99,13 @@ export async function etcdSide(server: string, etcdctl: string): Promise<Side> {
     label: `etcd ${version}`,
     server: [server],
     etcdctl: [etcdctl],
+    isGo: true,
     build: null,
     bareMib: 0,
   };
 }
 
-/** `name` is `etcd`, a directory with a build, a deb or a commit. */
+/** `name` is `etcd`, a directory with a build, a deb, an archive or a commit. */
 export async function otherSide(name: string, node: string): Promise<Side> {
   if (name === 'etcd') {
     return etcdSide(await referenceProgram('etcd'), await referenceProgram('etcdctl'));

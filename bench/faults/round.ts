@@ -92,7 +92,7 @@ async function measure(fault: Fault, round: Round, testbed: Testbed, load: Load)
   const lasted = { fromMs, toMs: performance.now() };
   const unexplained = load.members.filter(
     (i) =>
-      round.side.build !== null &&
+      !round.side.isGo &&
       reasons(i) === reasonsBefore[i] &&
       owesReason(calls, i, lasted, testbed.downtimes[i] ?? []),
   );
