@@ -23,7 +23,7 @@ function recorded(): { log: Log; lines: string[] } {
   return { log: createLog({ level: 'info', format: 'json', outputs: [], write }), lines };
 }
 
-it('shows each alarm as 1, and as 0 once it is cleared', async () => {
+it('the alarm metric is 1 for an active alarm, and 0 once the alarm is cleared', async () => {
   const metrics = newMetrics();
   const alarms = await Alarms.open(await RowTable.open(new MemoryEngine()));
   const memberId = 0xabcn as MemberId;
@@ -43,7 +43,7 @@ it('shows each alarm as 1, and as 0 once it is cleared', async () => {
   metrics.close();
 });
 
-it('logs when an applied request exceeds the quota', () => {
+it('a member logs when an applied request exceeds the quota', () => {
   const { log, lines } = recorded();
   logQuotaExceeded(65_536, log);
   expect(lines).toEqual([

@@ -3,7 +3,7 @@ import { LoneReplica } from '../../test/support/lone-replica.ts';
 import { pause } from '../base/ports.ts';
 import { publish } from './publish.ts';
 
-it('retries a proposal that was applied without a response', async () => {
+it("publishing a member's attributes is retried if the first proposal never resolves", async () => {
   const { replica, clock } = await LoneReplica.start();
   let attempts = 0;
   const clusterVersion = {
@@ -22,7 +22,7 @@ it('retries a proposal that was applied without a response', async () => {
 });
 
 it.each(['publishForm', 'publish'])(
-  'succeeds if every %s outlasts the retry timer',
+  "publishing a member's attributes succeeds even if every %s() call outlasts the retry interval",
   async (slow) => {
     const { replica, clock } = await LoneReplica.start();
     const clusterVersion = {

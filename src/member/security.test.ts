@@ -107,12 +107,12 @@ describe('an embedded member with certificates', () => {
       `KeyFile and CertFile must both be present[key: , cert: ${join(process.cwd(), 'x')}]`,
     ],
     [{ cipherSuites: ['x'] }, 'unexpected TLS cipher suite "x"'],
-  ])('reports the missing TLS setting in %j', async (options, text) => {
+  ])('fails to start with an error that names the missing TLS setting (options: %j)', async (options, text) => {
     await expect(start(options)).rejects.toThrow(text);
   });
 });
 
-it('reuses its auto-TLS certificate after a restart', async () => {
+it('a member reuses its auto-TLS certificate after a restart', async () => {
   const dataDir = mkdtempSync(join(tmpdir(), 'etcd-auto-tls-'));
   const options = { memory: false, dataDir, listenClientUrls: HTTPS, autoTls: true };
   const made = (name: string): string =>

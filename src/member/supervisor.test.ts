@@ -130,15 +130,15 @@ async function serving() {
   return member;
 }
 
-describe('while a member waits for a quorum', () => {
-  it('closing it rejects the start', async () => {
+describe('while a starting member waits for a quorum,', () => {
+  it('closing the member makes its start fail', async () => {
     const { supervisor, started, taken } = await starting();
     await supervisor.close('together');
     expect(await started).toBe(errors.stopped);
     expect(await taken()).toEqual(['stop together']);
   });
 
-  it('damage to a table leads to a rebuild, and the start continues with a new run', async () => {
+  it('a damaged backend table triggers a rebuild, after which startup continues', async () => {
     const { supervisor, run, started, taken, onRunning } = await starting();
     run.hooks.onDamage(IN_TABLE);
     expect(await taken()).toEqual(['stop repair', 'rebuild', 'open']);
@@ -161,7 +161,7 @@ describe('while a member waits for a quorum', () => {
     expect(await taken()).toEqual(['repair online']);
   });
 
-  it('the start fails with the removal that a stopped run reports late, once the next run fails', async () => {
+  it('a "removed member" error from before a rebuild fails the start only once the reopened member fails too', async () => {
     const { supervisor, run, started, taken } = await starting();
     run.hooks.onDamage(IN_TABLE);
     expect(await taken()).toEqual(['stop repair', 'rebuild', 'open']);
@@ -174,7 +174,7 @@ describe('while a member waits for a quorum', () => {
     expect(await taken()).toEqual(['stop alone']);
   });
 
-  it('the member is replaced if its rebuild fails', async () => {
+  it('the member is replaced if rebuilding its backend fails', async () => {
     const { run, taken, rebuilt } = await starting();
     rebuilt.mockRejectedValue(new LostDataError('no source', ''));
     run.hooks.onDamage(IN_TABLE);
@@ -182,7 +182,7 @@ describe('while a member waits for a quorum', () => {
   });
 });
 
-describe('while a member serves', () => {
+describe('while a member serves clients,', () => {
   it('damage that is reported twice is repaired once', async () => {
     const { run, taken } = await serving();
     run.hooks.onDamage(IN_TABLE);
@@ -192,7 +192,7 @@ describe('while a member serves', () => {
     expect(await taken()).toEqual(['stop repair', 'rebuild', 'open']);
   });
 
-  it('closing it during an online repair flushes nothing, and is no failure', async () => {
+  it('closing the member during an online repair flushes nothing and reports no failure', async () => {
     const { supervisor, run, taken, onFatal } = await serving();
     run.hooks.onDamage(IN_VALUE);
     await supervisor.close('alone');
@@ -200,7 +200,7 @@ describe('while a member serves', () => {
     expect(onFatal).not.toHaveBeenCalled();
   });
 
-  it('closing it during a rebuild waits for the rebuild, and opens no run', async () => {
+  it('closing the member during a rebuild waits for the rebuild, and does not reopen the backend', async () => {
     const { supervisor, run, taken, rebuilt, onFatal } = await serving();
     const rebuild = deferred<Rebuilt>();
     rebuilt.mockReturnValue(rebuild.promise);
@@ -217,7 +217,7 @@ describe('while a member serves', () => {
     expect(onFatal).not.toHaveBeenCalled();
   });
 
-  it('what the stopped run reports during its rebuild does not affect the next run', async () => {
+  it('late errors from the old backend during a rebuild do not affect the reopened member', async () => {
     const { supervisor, run, taken, rebuilt, onFatal } = await serving();
     rebuilt.mockImplementation(async () => {
       run.hooks.onDamage(IN_TABLE);
@@ -244,7 +244,7 @@ describe('while a member serves', () => {
     expect(supervisor.run.hooks.isDamaged()).toBe(true);
   });
 
-  it('a fourth rebuild within an hour is fatal', async () => {
+  it('a fourth backend rebuild within an hour is fatal', async () => {
     const { supervisor, taken, rebuilt, onFatal } = await serving();
     for (let count = 0; count < 4; count++) {
       supervisor.run.quorum.resolve();

@@ -85,7 +85,7 @@ function ask(
   });
 }
 
-describe('/members', () => {
+describe('the /members peer API', () => {
   it('parses 64-bit member IDs exactly', async () => {
     const { clusterId, members } = await client.members(node.url, 1000);
     expect(clusterId).toBe(CLUSTER);
@@ -121,7 +121,7 @@ describe('/members', () => {
     ['GET', '/members/', 404, '404 page not found\n'],
     ['GET', '/members/x', 404, '404 page not found\n'],
     ['POST', '/version', 405, 'Method Not Allowed\n'],
-  ])('rejects %s %s', async (method, path, status, text) => {
+  ])('rejects the unsupported request %s %s', async (method, path, status, text) => {
     expect(await ask(method, path)).toMatchObject({ status, text });
   });
 
@@ -227,7 +227,7 @@ describe('learner promotion', () => {
     expect(headers['content-type']).toBe('application/json');
   });
 
-  it.each(['', 'x', '-1', '1x', '18446744073709551616', 'ff'])('rejects ID %j', async (id) => {
+  it.each(['', 'x', '-1', '1x', '18446744073709551616', 'ff'])('rejects the invalid member ID %j', async (id) => {
     expect(await ask('POST', `/members/promote/${id}`)).toMatchObject({
       status: 404,
       text: `member ${id} not found in cluster\n`,
@@ -273,7 +273,7 @@ describe('lease forwarding', () => {
   it.each([
     ['a renewal', (at: PeerClient, url: string) => at.leaseKeepAlive(url, LEASE, never)],
     ['a TTL', (at: PeerClient, url: string) => at.leaseTimeToLive(url, LEASE, false, never)],
-  ])('gets %s on a new connection after all pooled ones have gone silent', async (_, ask) => {
+  ])('requests %s on a new connection after all pooled connections have stopped responding', async (_, ask) => {
     const clock = new HandClock();
     const pooling = new PeerClient({ clock });
     onTestFinished(() => pooling.close());
@@ -334,7 +334,7 @@ describe('lease forwarding', () => {
     }
   });
 
-  it.each(['/leases', '/leases/internal'])('%s rejects bad requests', async (path) => {
+  it.each(['/leases', '/leases/internal'])('rejects a wrong method, a malformed body and an oversized body at %s', async (path) => {
     expect((await ask('GET', path)).status).toBe(405);
     expect(await ask('POST', path, Buffer.from('0aff', 'hex'))).toMatchObject({
       status: 400,

@@ -5,7 +5,7 @@ import { nameLookup } from '../platform/name-lookup.ts';
 import { PeerClient } from './client.ts';
 import { Dialer } from './dialer.ts';
 
-it.each(['', '127.0.0.1'])('dials with the custom DNS resolver from %j', async (localAddress) => {
+it.each(['', '127.0.0.1'])('the peer dialer resolves host names with the custom DNS resolver (local address: %j)', async (localAddress) => {
   await using etcd = await startEtcd();
   const addresses = vi.spyOn(nameLookup, 'addresses');
   const client = new PeerClient({ clock: systemClock, dialer: new Dialer({ localAddress }) });

@@ -17,7 +17,7 @@ const { cert, key, certFile, keyFile } = authority.issue({ commonName: 'member' 
 // Only Linux is sure to have loopback addresses other than 127.0.0.1.
 const source = process.platform === 'linux' ? '127.0.0.9' : '127.0.0.1';
 
-it.each(['http', 'https'])('dials from the configured local address over %s', async (scheme) => {
+it.each(['http', 'https'])('a peer request dials from the configured local address over %s', async (scheme) => {
   const seen: (string | undefined)[] = [];
   const server = scheme === 'http' ? createServer() : createSecureServer({ cert, key });
   server.on('request', ({ socket }, response) => {
@@ -40,7 +40,7 @@ it.each(['http', 'https'])('dials from the configured local address over %s', as
   expect(seen).toEqual([source, source]);
 });
 
-it('keeps a TLS connection whose response takes longer than the idle timeout', async () => {
+it('a peer request keeps its TLS connection open if the response takes longer than the idle timeout', async () => {
   const server = createSecureServer({ cert, key }).listen(0, '127.0.0.1');
   await once(server, 'listening');
   const url = `https://127.0.0.1:${(server.address() as AddressInfo).port}`;
@@ -58,7 +58,7 @@ it('keeps a TLS connection whose response takes longer than the idle timeout', a
   expect((await responded)[0].statusCode).toBe(200);
 });
 
-it.each(['http', 'https'])('retries on a new %s connection after a reboot', async (scheme) => {
+it.each(['http', 'https'])('a peer request is retried on a new %s connection if a reboot of the peer broke the pooled connections', async (scheme) => {
   const server = scheme === 'http' ? createServer() : createSecureServer({ cert, key });
   const known = new Set<unknown>();
   let hasRebooted = false;

@@ -119,11 +119,11 @@ function shortened(stream: Buffer, kind: 'message' | 'msgapp'): Buffer {
   return Buffer.concat(parts);
 }
 
-describe('streams of etcd 3.4.23', () => {
+describe('streams captured from etcd 3.4.23', () => {
   it.each([
     ['stream-msgapp-m1-to-m3', M1, M3],
     ['stream-msgapp-m3-to-m1', M3, M1],
-  ] as const)('%s round-trips at any chunk size', (name, from, to) => {
+  ] as const)('round-trip through the msgapp codec, whole or in chunks (fixture: %s)', (name, from, to) => {
     const bytes = fixture(name);
     const whole = decoded(appendDecoder(from, to), bytes);
     expect(whole.length).toBeGreaterThan(3);
@@ -137,7 +137,7 @@ describe('streams of etcd 3.4.23', () => {
   it.each([
     ['stream-message-m1-to-m3', M1, M3],
     ['stream-message-m3-to-m1', M3, M1],
-  ] as const)('%s round-trips at any chunk size', (name, from, to) => {
+  ] as const)('round-trip through the message codec, whole or in chunks (fixture: %s)', (name, from, to) => {
     const bytes = fixture(name);
     const whole = decoded(messageDecoder, bytes);
     expect(whole.length).toBeGreaterThan(100);
@@ -307,7 +307,7 @@ function randomBytes(seed: number): (length: number) => Buffer {
   return (length) => Buffer.from(Array.from({ length }, () => next() & 0xff));
 }
 
-describe('fuzzing', () => {
+describe('with fuzzed input,', () => {
   const streams: Readonly<Record<string, Buffer>> = {
     message: fixture('stream-message-m1-to-m3').subarray(0, 600),
     msgapp: fixture('stream-msgapp-m3-to-m1'),

@@ -4,7 +4,7 @@ import { HeartbeatWatch } from './transport.ts';
 
 const to = (id: number, term = 2) => ({ to: BigInt(id) as MemberId, term });
 
-it('reports a heartbeat as late after twice its interval, per peer', () => {
+it('HeartbeatWatch reports a heartbeat as late after twice its interval, per peer', () => {
   const watch = new HeartbeatWatch(100);
   expect(watch.sent(to(2), 1000)).toBe(0);
   expect(watch.sent(to(2), 1200)).toBe(0);
@@ -13,7 +13,7 @@ it('reports a heartbeat as late after twice its interval, per peer', () => {
   expect(watch.sent(to(2), 1550)).toBe(0);
 });
 
-it('ignores the gap between terms', () => {
+it('HeartbeatWatch does not report the first heartbeat of a new term as late', () => {
   const watch = new HeartbeatWatch(100);
   watch.sent(to(2), 1000);
   expect(watch.sent(to(2, 5), 9000)).toBe(0);

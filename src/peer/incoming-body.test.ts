@@ -41,7 +41,7 @@ describe('a peer request body', () => {
     expect(peerRequestMemory.bytes).toBe(0);
   });
 
-  it('is dropped when it stalls and others need the memory', async () => {
+  it('is dropped when it stalls and other requests need its memory', async () => {
     const { stream, body } = bodyOf();
     stream.write('a beginning');
     const whole = body.all(1000);

@@ -96,7 +96,7 @@ function acknowledgement(index: number, ends = { from: SELF, to: A, term: 1 }): 
 
 const upTo = (last: number) => Array.from({ length: last }, (_, i) => i + 1);
 
-describe('a commit index', () => {
+describe('a commit index update to a follower', () => {
   it('is merged into the next append in a burst of puts, and flushed after it', async () => {
     const { clock, told, put } = leader();
     await put(RUN);
@@ -142,7 +142,7 @@ describe('a commit index', () => {
     expect(told(B).at(-1)).toBe(RUN + 1);
   });
 
-  it('is flushed before any other message', async () => {
+  it('that was delayed is sent before any other message', async () => {
     const { pacer, ends, to, put } = leader();
     await put(RUN);
     pacer.send([{ type: 'timeout-now', ...ends(B) }]);
@@ -175,7 +175,7 @@ describe('a spare follower (one that the quorum does not need)', () => {
     expect(to(B).at(-1)).toEqual({ ...to(A).at(-1), to: B });
   });
 
-  it('gets its held entries when the other follower stalls, and then replaces it in the quorum', async () => {
+  it('gets its delayed entries when another follower stalls, and then replaces that follower in the quorum', async () => {
     const { clock, stalled, log, put, prompt } = leader();
     await put(RUN);
     stalled.add(A);
@@ -189,7 +189,7 @@ describe('a spare follower (one that the quorum does not need)', () => {
     expect(prompt()).toEqual([B]);
   });
 
-  it('is never needed for a quorum', async () => {
+  it('is chosen so that a quorum of voters always gets entries without delay', async () => {
     const cases = [
       [{ followers: [A] }, [A]],
       [{ followers: [A, B, C] }, [A, B]],
@@ -211,7 +211,7 @@ describe('a spare follower (one that the quorum does not need)', () => {
     }
   });
 
-  it('stays spare after a slow round, but not after a pause', async () => {
+  it('keeps getting delayed appends after one slow replication round, but not after a pause in writes', async () => {
     for (const [apartMs, quorum] of [
       [FAST_MS, [A]],
       [100, [A, B]],
@@ -242,7 +242,7 @@ describe('a spare follower (one that the quorum does not need)', () => {
     }
   });
 
-  it('gets its held messages when it is removed', async () => {
+  it('gets its delayed messages when it is removed', async () => {
     const { pacer, log, put, propose } = leader();
     await put(RUN);
     propose();
@@ -252,14 +252,14 @@ describe('a spare follower (one that the quorum does not need)', () => {
 });
 
 describe('a duplicate acknowledgement', () => {
-  it('is dropped just after the first, and needs no timer', () => {
+  it('is dropped if it closely follows the original, without starting a timer', () => {
     const { clock, pacer, to } = leader();
     for (const index of [1, 1, 2, 2]) pacer.send([acknowledgement(index)]);
     expect(to(A)).toEqual([1, 2].map((index) => acknowledgement(index)));
     expect(clock.timerCount).toBe(0);
   });
 
-  it('reaches a leader that keeps asking, however often it asks', async () => {
+  it('is sent once the suppression interval has passed, even if duplicates keep coming', async () => {
     const { clock, pacer, to } = leader();
     for (let ms = 0; ms <= DUPLICATE_MS; ms++) {
       pacer.send([acknowledgement(1)]);

@@ -69,7 +69,7 @@ async function withoutStream() {
   return { member, posted, sockets, respond };
 }
 
-it('reuses its connections to post proposals', async () => {
+it('the pipeline reuses its connections to post proposals', async () => {
   const { member, posted, sockets, respond } = await withoutStream();
   respond();
   for (const n of numbers(20)) {
@@ -82,7 +82,7 @@ it('reuses its connections to post proposals', async () => {
 it.each([
   ['proposals', proposal],
   ['appends', append],
-])('loses no %s that come faster than they can be posted', async (_, make) => {
+])('the pipeline loses no %s that come faster than they can be posted', async (_, make) => {
   const { member, posted, respond } = await withoutStream();
   for (const n of numbers(MANY)) member.transport.send([make(n)]);
   await eventually(() => posted.length === POSTS);
@@ -92,7 +92,7 @@ it.each([
   expect(entriesOf(posted).sort((a, b) => a - b)).toEqual(numbers(MANY));
 });
 
-it('leaves room for a proposal among many reads and acknowledgements', async () => {
+it('the pipeline merges queued reads, heartbeats and acknowledgements, so that a proposal is not dropped', async () => {
   const { member, posted, respond } = await withoutStream();
   const round = (n: number): Message[] => [
     { type: 'read-index', from, to, context: bytesOf(n) },
@@ -111,7 +111,7 @@ it('leaves room for a proposal among many reads and acknowledgements', async () 
   expect(posted).toEqual(expect.arrayContaining(expected));
 });
 
-it('moves waiting messages to a stream that opens, ahead of newer ones', async () => {
+it('messages queued in the pipeline move to a newly opened stream, ahead of newer messages', async () => {
   const { member, posted } = await withoutStream();
   for (const n of numbers(POSTS + 2)) member.transport.send([proposal(n)]);
   await eventually(() => posted.length === POSTS);
@@ -123,7 +123,7 @@ it('moves waiting messages to a stream that opens, ahead of newer ones', async (
   expect(entriesOf(peer.received)).toEqual([POSTS, POSTS + 1, 99]);
 });
 
-it('closes a connection that is idle for five seconds, so no POST arrives later', async () => {
+it('the peer server closes a connection that is idle for five seconds, but not during a request', async () => {
   const member = await start({ id: from });
   const client = connect(member.port, '127.0.0.1').resume();
   const socket: Socket = (await once(member.server, 'connection'))[0];
@@ -143,7 +143,7 @@ function drain(queue: PipelineQueue, nowMs: number): Message[] {
   return first === null ? [] : [first, ...drain(queue, nowMs)];
 }
 
-it('drops a proposal that has waited too long, but not a newer one or another message', () => {
+it('the pipeline queue drops an expired proposal, but keeps newer proposals and other messages', () => {
   let expired = 0;
   const queue = new PipelineQueue(7000, () => expired++);
   queue.add(proposal(1), 0);
@@ -169,7 +169,7 @@ it.each<[string, Message, Message]>([
     { type: 'read-index', from, to, context: bytesOf(1) },
     { type: 'read-index', from: 3n as MemberId, to, context: bytesOf(2) },
   ],
-])('does not merge %s', (_, earlier, later) => {
+])('the pipeline queue does not merge %s', (_, earlier, later) => {
   const queue = new PipelineQueue(7000, () => expect.unreachable());
   queue.add(earlier, 0);
   queue.add(later, 0);
@@ -178,7 +178,7 @@ it.each<[string, Message, Message]>([
   expect(second).toBe(later);
 });
 
-it('keeps the higher of two acknowledgements', () => {
+it('the pipeline queue merges two acknowledgements into the one with the higher index', () => {
   const queue = new PipelineQueue(7000, () => expect.unreachable());
   for (const index of [5, 3]) queue.add(acknowledgement(index), 0);
   expect(drain(queue, 0)).toEqual([acknowledgement(5)]);
@@ -187,7 +187,7 @@ it('keeps the higher of two acknowledgements', () => {
 it.each<[string, Message, number]>([
   ['messages', acknowledgement(1, true), limits.peerPipelineQueueMax],
   ['bytes', proposal(1, limits.peerPipelineQueueBytesMax / 4), 4],
-])('limits the number of queued %s', (_, message, count) => {
+])('the pipeline limits the number of queued %s', (_, message, count) => {
   const queue = new PipelineQueue(7000, () => expect.unreachable());
   for (const _round of [1, 2]) {
     expect(numbers(count + 1).filter(() => queue.add(message, 0))).toHaveLength(count);

@@ -110,7 +110,7 @@ const CHECKS: readonly (readonly [string, Asked['headers'], number, string])[] =
   ],
 ];
 
-describe('a stream', () => {
+describe('a Raft stream request', () => {
   const stream = `/raft/stream/message/${PEER.toString(16)}`;
 
   it.each(['message', 'msgapp'])('of type %s opens immediately and stays open', async (kind) => {
@@ -147,22 +147,22 @@ describe('a stream', () => {
   });
 
   it.each<[string, string, Asked['headers'], number, string]>([
-    ['of another kind', '/raft/stream/other/b2', {}, 404, 'invalid path\n'],
+    ['of an unknown stream type', '/raft/stream/other/b2', {}, 404, 'invalid path\n'],
     ['below another path', '/raft/stream/message/x/b2', {}, 404, 'invalid path\n'],
-    ['for nobody', '/raft/stream/message/', {}, 404, 'invalid from\n'],
-    ['for no id', '/raft/stream/message/0xb2', {}, 404, 'invalid from\n'],
-    ['for too long an id', '/raft/stream/message/10000000000000000', {}, 404, 'invalid from\n'],
+    ['without a sender ID', '/raft/stream/message/', {}, 404, 'invalid from\n'],
+    ['with a malformed sender ID', '/raft/stream/message/0xb2', {}, 404, 'invalid from\n'],
+    ['with an overlong sender ID', '/raft/stream/message/10000000000000000', {}, 404, 'invalid from\n'],
     ['for a removed member', '/raft/stream/msgapp/c3', {}, 410, 'removed member\n'],
-    ['for a stranger', '/raft/stream/message/d4', {}, 404, 'error sender not found\n'],
-    ['to another', stream, { 'X-Raft-To': 'a2' }, 412, 'to field mismatch\n'],
-    ['to this one, padded', stream, { 'X-Raft-To': '00a1' }, 412, 'to field mismatch\n'],
-    ['to nobody', stream, { 'X-Raft-To': undefined }, 412, 'to field mismatch\n'],
+    ['from a non-member', '/raft/stream/message/d4', {}, 404, 'error sender not found\n'],
+    ['addressed to another member', stream, { 'X-Raft-To': 'a2' }, 412, 'to field mismatch\n'],
+    ['with a zero-padded recipient ID', stream, { 'X-Raft-To': '00a1' }, 412, 'to field mismatch\n'],
+    ['without a recipient ID', stream, { 'X-Raft-To': undefined }, 412, 'to field mismatch\n'],
   ])('%s is rejected', async (_, path, headers, status, text) => {
     const answered = await ask({ path, headers: headers ?? {} });
     expect([answered.status, answered.text]).toEqual([status, text]);
   });
 
-  it('is rejected by the first check that fails', async () => {
+  it('with several faults gets the error of the first check that fails', async () => {
     const all = { 'X-Server-Version': '2.0.0', 'X-Etcd-Cluster-ID': '1', 'X-Raft-To': '1' };
     const ask2 = async (headers: Asked['headers'], path: string) =>
       (await ask({ path, headers: headers ?? {} })).text;
@@ -185,7 +185,7 @@ describe('a stream', () => {
     await expect(ask({ path, headers: headers ?? {} })).rejects.toThrow(/hang up|ECONNRESET/);
   });
 
-  it('from an unknown member registers it as a remote', async () => {
+  it('from an unknown member registers that member as a remote peer', async () => {
     const path = `/raft/stream/message/${STRANGER.toString(16)}`;
     await ask({ path, headers: { 'X-PeerURLs': 'http://127.0.0.1:9,http://127.0.0.1:10' } });
     const added = node.lines.filter(({ msg }) => msg === 'added new remote peer');

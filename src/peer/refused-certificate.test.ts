@@ -9,7 +9,7 @@ import { peerTls } from '../tls/tls-info.ts';
 import { PeerClient } from './client.ts';
 import { Dialer } from './dialer.ts';
 
-it('points a member whose certificate was rejected to the log of its peer', async () => {
+it("a request with a rejected client certificate fails with advice to check the peer's log", async () => {
   const ca = new Authority();
   const { certFile, keyFile } = ca.issue({ commonName: 'member' });
   const files = { peerCertFile: certFile, peerKeyFile: keyFile, peerTrustedCaFile: ca.certFile };

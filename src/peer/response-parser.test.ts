@@ -33,13 +33,13 @@ it.each([
   ['no body', 'HTTP/1.1 404\r\ncontent-length:0\r\n\r\n', 404, ''],
   ['a body up to the close', 'HTTP/1.0 200 OK\r\n\r\nabc', 200, 'abc'],
   ['an early hint', `HTTP/1.1 103 Early Hints\r\n\r\n${CHUNKED}1\r\nx\r\n0\r\n`, 200, 'x'],
-])('reads a response with %s, however it is split', (_, text, status, body) => {
+])('the response parser reads a response with %s, however it is split', (_, text, status, body) => {
   for (let bytes = 1; bytes <= text.length; bytes++) {
     expect(parse(text, bytes, true)).toMatchObject({ heads: [{ status }], body, ends: 1 });
   }
 });
 
-it('reports headers by lowercase name, and the first of repeated ones', () => {
+it('the response parser lowercases header names, and keeps the first value of a repeated header', () => {
   const { heads } = parse('HTTP/1.1 200 OK\r\nX-A:  1:2 \r\nx-a: 3\r\nConstructor: c\r\n\r\n');
   expect({ ...heads[0]?.headers }).toEqual({ 'x-a': '1:2', constructor: 'c' });
 });
@@ -49,7 +49,7 @@ it.each([
   `${CHUNKED}3\r\nab`,
   `${CHUNKED}1\r\na\r\n`,
   'HTTP/1.1 410 Gone\r\nContent-Length: 3\r\n\r\nab',
-])('does not treat the truncated %j as complete', (text) => {
+])('the response parser does not treat the truncated response %j as complete', (text) => {
   expect(parse(text, text.length, true).ends).toBe(0);
 });
 
@@ -63,13 +63,13 @@ it.each([
   [`${CHUNKED}1\ra`, 'malformed chunked encoding'],
   [`${CHUNKED}1\r\nab\r\n`, 'malformed chunked encoding'],
   [`${CHUNKED}${'f'.repeat(14)}\r\n`, 'malformed chunked encoding'],
-])('rejects %j', (text, message) => {
+])('the response parser rejects the invalid response %j', (text, message) => {
   for (const bytes of [1, text.length]) {
     expect(() => parse(text, bytes)).toThrow(new FrameError(message));
   }
 });
 
-it('limits the header size', () => {
+it('the response parser limits the header size', () => {
   const text = `HTTP/1.1 200 OK\r\nX: ${'x'.repeat(maxHeaderSize)}\r\n\r\n`;
   for (const bytes of [1000, text.length]) expect(() => parse(text, bytes)).toThrow('too long');
 });

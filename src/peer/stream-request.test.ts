@@ -30,7 +30,7 @@ function socketPath(): string {
 }
 
 it.skipIf(process.platform === 'win32')(
-  'reads over a Unix socket, into bytes that stay valid',
+  'a stream request over a Unix socket delivers chunks that later reads do not overwrite',
   async () => {
     const path = socketPath();
     const server = createServer().listen(path);
@@ -47,6 +47,6 @@ it.skipIf(process.platform === 'win32')(
   },
 );
 
-it('rejects a header value that contains CRLF', () => {
+it('a stream request rejects a header value that contains CRLF', () => {
   expect(() => collect(`unix://${socketPath()}`, { 'X-A': 'b\r\nX-C: d' })).toThrow('X-A');
 });

@@ -17,7 +17,7 @@ afterEach(closeAll);
 
 const id = 0xb2n as MemberId;
 
-it('waits five seconds for a TLS handshake, which the dial timeout does not cover', async () => {
+it('a peer stream waits five seconds for a TLS handshake, which the dial timeout does not cover', async () => {
   const sockets: Socket[] = [];
   let hellos = 0;
   const server = createServer((socket) => {
@@ -45,7 +45,7 @@ it('waits five seconds for a TLS handshake, which the dial timeout does not cove
   expect(timeouts()).toHaveLength(2);
 });
 
-it('notices five seconds of silence at once, although an idle member ticks slowly', async () => {
+it('a peer stream times out promptly after five seconds of silence, even if the idle member ticks slowly', async () => {
   const streams = new Map<string, ServerResponse>();
   const server = createHttpServer(({ url = '' }, response) => {
     if (!url.startsWith('/raft/stream/')) return;

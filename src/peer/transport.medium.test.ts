@@ -54,7 +54,7 @@ function append(
 }
 
 describe('members', () => {
-  it('exchange messages of both streams, each in order', async () => {
+  it('exchange messages in order on both the msgapp and the message stream', async () => {
     const [a, b] = await two();
     const heartbeats = Array.from({ length: 500 }, (_, i) => heartbeat(a, b, i));
     const appends = Array.from({ length: 500 }, (_, i) => append(a, b, i));
@@ -146,7 +146,7 @@ describe('members', () => {
     expect(posts).toBe(2);
   });
 
-  it('track since when a peer is active', async () => {
+  it('record the time at which a peer became active', async () => {
     const clock = new HandClock();
     await clock.advance(1000);
     const [a, b] = [await start({ id: 0xa1n, clock }), await start({ id: 0xb2n, clock })];
@@ -421,7 +421,7 @@ describe('a peer outside the cluster', () => {
     expect(a.isActive(b)).toBe(false);
   });
 
-  it('is not mistaken for the member whose address it has', async () => {
+  it("does not make a member count as active by listening at that member's address", async () => {
     const a = await start({ id: 0xa1n });
     const b = await start({ id: 0xb2n });
     b.knows(a);
@@ -437,7 +437,7 @@ describe('a peer outside the cluster', () => {
   });
 });
 
-describe('an observer', () => {
+describe("the transport's observer", () => {
   it('is notified of bytes, connections and round-trip times', async () => {
     const seen: string[] = [];
     let sent = 0;
@@ -472,7 +472,7 @@ describe('an observer', () => {
   });
 });
 
-it('reports late heartbeats', async () => {
+it('the transport logs a late heartbeat and reports it to its observer', async () => {
   const clock = new HandClock();
   let late = 0;
   const observer = { ...silentObserver, heartbeatLate: () => void late++ };
@@ -495,7 +495,7 @@ it('reports late heartbeats', async () => {
   });
 });
 
-it('leaks no resources after close', async () => {
+it('the transport leaks no resources after close', async () => {
   const [a, b] = await two();
   a.transport.send([heartbeat(a, b, 1)]);
   await eventually(() => b.received.length === 1);
@@ -513,7 +513,7 @@ it('leaks no resources after close', async () => {
   expect(kinds()).toBe('');
 });
 
-it('probes over one connection, and tries a new one only every five minutes', async () => {
+it('the peer prober reuses one connection, and opens a new one after five minutes', async () => {
   const clock = new HandClock();
   const [a, b] = [await start({ id: 0xa1n, clock }), await start({ id: 0xb2n, clock })];
   const sockets: Socket[] = [];
@@ -534,7 +534,7 @@ it('probes over one connection, and tries a new one only every five minutes', as
   expect(new Set(sockets).size).toBe(2);
 });
 
-it('reports the round-trip time of a probe in seconds', async () => {
+it('the peer prober reports the round-trip time of a probe in seconds', async () => {
   const clock = new HandClock();
   const [a, b] = [await start({ id: 0xa1n, clock }), await start({ id: 0xb2n, clock })];
   b.server.prependListener('request', () => clock.stall(300));
@@ -553,7 +553,7 @@ it('reports the round-trip time of a probe in seconds', async () => {
   expect(reported).toEqual([0.3, 0.3]);
 });
 
-it('reports that a peer checks proposal terms only while it is connected', async () => {
+it('checksProposalTerms() is true for a peer only while that peer is connected', async () => {
   const [a, b] = await two();
   await eventually(() => a.transport.checksProposalTerms(b.id));
   await b.transport.close();
@@ -561,7 +561,7 @@ it('reports that a peer checks proposal terms only while it is connected', async
 });
 
 // In between, a follower would post a write to a dead leader, and could not propose it again.
-describe('a peer is reported as unreachable by the time it no longer counts as checking terms', () => {
+describe('a peer is reported as unreachable as soon as checksProposalTerms() turns false', () => {
   async function stream() {
     const [a, b] = [await start({ id: 0xa1n }), await start({ id: 0xb2n })];
     a.knows(b);
@@ -575,7 +575,7 @@ describe('a peer is reported as unreachable by the time it no longer counts as c
   }
 
   it.each(['destroy', 'resetAndDestroy'] as const)(
-    'when a read finds the socket closed by %s',
+    'because a read finds that the peer closed the socket with %s()',
     async (close) => {
       const { a, b, socket, state } = await stream();
       socket[close]();
@@ -584,7 +584,7 @@ describe('a peer is reported as unreachable by the time it no longer counts as c
     },
   );
 
-  it('when a write fails in the same turn', async () => {
+  it('because a write hits a connection reset before any read does', async () => {
     const { a, b, socket, state } = await stream();
     socket.resetAndDestroy();
     // Nothing is read meanwhile, so only a write can meet the reset.

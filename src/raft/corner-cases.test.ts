@@ -113,7 +113,7 @@ describe('proposals at a follower', () => {
       [200, 1, 200],
       [1, 1, 1],
     ],
-  ])('of %j bytes are forwarded in batches of %j', (sizes, counts) => {
+  ])('are forwarded in size-limited batches (bytes per proposal: %j, proposals per batch: %j)', (sizes, counts) => {
     const raft = follower();
     for (const size of sizes) raft.propose(new Uint8Array(size));
     expect(raft.hasReady()).toBe(true);
@@ -122,7 +122,7 @@ describe('proposals at a follower', () => {
     expect(sent.map((message) => 'entries' in message && message.entries.length)).toEqual(counts);
   });
 
-  test('carry the term only if they are bound to it', () => {
+  test('are forwarded with the current term if they are restricted to that term, and otherwise with term 0', () => {
     const raft = follower();
     raft.propose(context);
     raft.propose(context, true);
@@ -131,7 +131,7 @@ describe('proposals at a follower', () => {
     expect(forwarded(raft)[0]?.map(({ term }) => term)).toEqual([0, 1, 0, 1]);
   });
 
-  test('that are bound to a term are dropped if it ends before they are sent', () => {
+  test('that are restricted to one term are dropped if that term ends before they are sent', () => {
     const raft = follower();
     raft.propose(context, true);
     hear(raft, 'heartbeat', { from: THREE, term: 2 });
@@ -142,14 +142,14 @@ describe('proposals at a follower', () => {
     expect(forwarded(raft)).toMatchObject([[{ term: 0 }]]);
   });
 
-  test('are dropped if the leader is lost before they leave', () => {
+  test('are dropped if the follower loses its leader before sending them', () => {
     const raft = follower();
     raft.propose(context);
     hear(raft, 'vote-resp', { term: 2 });
     expect(forwarded(raft)).toEqual([]);
   });
 
-  test('from a peer are passed on only if they are unbound and there is a leader', () => {
+  test('that come from a peer are forwarded only if they carry no term and a leader is known', () => {
     const raft = follower();
     hear(raft, 'prop', { from: THREE, entries: [entry(0, 1)] });
     expect(forwarded(raft)).toEqual([]);
@@ -163,7 +163,7 @@ describe('proposals at a follower', () => {
 });
 
 describe('a leader', () => {
-  test('appends forwarded proposals unless they are bound to another term', () => {
+  test('appends forwarded proposals unless they are restricted to another term', () => {
     const raft = leader();
     hear(raft, 'prop', { entries: [entry(0, 0, 1), entry(0, 1, 2), entry(0, 2, 3)] });
     expect(raft.takeReady().persist?.entries).toEqual([entry(2, 2, 1), entry(3, 2, 3)]);
@@ -188,7 +188,7 @@ describe('a leader', () => {
     expect(raft.entryAt(2)).toEqual({ ...entry(2, 2), data: EMPTY_BYTES });
   });
 
-  test('does not enter a joint configuration without a change', () => {
+  test('does not enter a joint configuration for an empty list of changes', () => {
     const change: ConfChangeV2 = { transition: 'joint-explicit', changes: [], context };
     const raft = leader();
     raft.proposeMembership('conf-change-v2', encodeConfChangeV2(change));
@@ -199,7 +199,7 @@ describe('a leader', () => {
     });
   });
 
-  test('appends no second membership confirmation until the first is applied', () => {
+  test('ignores a second confirmMembership() call until the entry of the first is applied', () => {
     const raft = leader();
     raft.confirmMembership();
     raft.confirmMembership();
@@ -210,7 +210,7 @@ describe('a leader', () => {
     expect(raft.lastIndex).toBe(3);
   });
 
-  test('appends no membership confirmation during a transfer or joint change, or as a follower', () => {
+  test('ignores confirmMembership() during a leadership transfer or joint change, as a follower always does', () => {
     const transferring = leader();
     expect(transferring.isTransferring).toBe(false);
     transferring.transferLeadership(TWO);
@@ -222,7 +222,7 @@ describe('a leader', () => {
     }
   });
 
-  test('hands over only when the transferee has the whole log', () => {
+  test('transfers leadership only when the transferee has the whole log', () => {
     const raft = leader();
     raft.propose(context);
     raft.propose(context);
@@ -243,7 +243,7 @@ describe('a leader', () => {
     expect(drain(raft)).toMatchObject([TWO, THREE].map((to) => ({ to, entries: [], commit: 2 })));
   });
 
-  test('announces a commit that its own write completes', () => {
+  test('sends the new commit index when its own disk write completes the quorum', () => {
     const raft = leader();
     raft.propose(context);
     raft.takeReady();
@@ -377,7 +377,7 @@ describe('a leader', () => {
     expect(raft.takeReady().send.at(-1)).toMatchObject({ type: 'timeout-now', to: TWO });
   });
 
-  test('with a hung disk stays leader if its followers hang one entry later', () => {
+  test('with a hung disk stays leader if its followers also stop acknowledging, one entry later', () => {
     const raft = leader();
     raft.propose(context);
     raft.takeReady();
@@ -391,9 +391,9 @@ describe('a leader', () => {
   });
 
   test.each([
-    ['gives way if the second follower hangs', false, 'follower'],
-    ['stays while the second follower gets a snapshot', true, 'leader'],
-  ])('that is new and reaches two of four followers %s', (_, needsSnapshot, state) => {
+    ['steps down if one of the two acknowledges no entries', false, 'follower'],
+    ['stays leader while one of the two receives a snapshot', true, 'leader'],
+  ])('that is newly elected and reaches only two of four followers %s', (_, needsSnapshot, state) => {
     const confState = { ...EMPTY_CONF_STATE, voters: [ONE, TWO, THREE, FOUR, 5n as MemberId] };
     const hardState = { term: 1, vote: null, commit: 5 };
     const snapshot = { index: 5, term: 1, confState };
@@ -429,7 +429,7 @@ describe('a campaign', () => {
     expect(drain(raft).map(({ to }) => to)).toEqual([TWO, THREE]);
   });
 
-  test('that is refused is reported once for each reason and term', () => {
+  test('that the member cannot start is reported once for each reason and term', () => {
     const reports: string[] = [];
     const onCampaignRefused = (reason: string, term: number) => reports.push(`${term} ${reason}`);
     const learner = member({ config: { voters: [TWO], learners: [ONE] }, onCampaignRefused });
@@ -449,7 +449,7 @@ describe('a campaign', () => {
     ]);
   });
 
-  test('that a snapshot has delayed begins with the next tick', () => {
+  test('that was delayed by a snapshot install begins on the first tick after the install', () => {
     const raft = follower();
     hear(raft, 'snap', snapshotAt(5));
     ticks(raft, 12);
@@ -477,13 +477,13 @@ describe('a campaign', () => {
     ['CampaignTransfer', 2],
     ['CampaignElection', 1],
     ['Campaign', 1],
-  ])('with the context %s leaves a follower in term %d', (text, term) => {
+  ])("overrides the leader lease only for a leadership transfer (context: %s, follower's term: %d)", (text, term) => {
     const raft = follower();
     hear(raft, 'vote', { from: THREE, term: 2, context: Buffer.from(text) });
     expect(raft.term).toBe(term);
   });
 
-  test('gets a commit hint in return only if it has sent one', () => {
+  test("gets a voter's commit index in the response only if the vote request carried a commit index", () => {
     const raft = member();
     hear(raft, 'vote');
     hear(raft, 'vote', { committed: { index: 0, term: 0 } });
@@ -491,7 +491,7 @@ describe('a campaign', () => {
     expect(drain(raft).map((message) => 'committed' in message)).toEqual([false, true, false]);
   });
 
-  test('does not depose a leader by its commit hint, even one whose quorum check is overdue', () => {
+  test("does not depose a leader by reporting a higher commit index, even if the leader's quorum check is overdue", () => {
     const raft = elected();
     raft.propose(context);
     raft.takeReady();
@@ -509,13 +509,13 @@ describe('a follower', () => {
     'pre-vote-resp',
     'heartbeat-resp',
     'read-index-resp',
-  ] as const)('ignores a %s from a stranger, even of a later term', (type) => {
+  ] as const)('ignores a %s message from a non-member, even with a later term', (type) => {
     const raft = follower();
     hear(raft, type, { from: FOUR, term: 9, reject: true });
     expect(raft.term).toBe(1);
   });
 
-  test.each(['app', 'heartbeat'] as const)('tells the sender of a stale %s its term', (type) => {
+  test.each(['app', 'heartbeat'] as const)('responds to a stale %s message with its current term', (type) => {
     const raft = follower();
     hear(raft, 'heartbeat', { term: 2 });
     drain(raft);
@@ -523,7 +523,7 @@ describe('a follower', () => {
     expect(drain(raft)).toMatchObject([{ type: 'app-resp', to: THREE, term: 2 }]);
   });
 
-  test('passes on reads and transfers, and takes the responses to its reads', () => {
+  test('forwards ReadIndex and transfer requests to the leader, and accepts ReadIndex responses', () => {
     const raft = follower();
     hear(raft, 'read-index', { from: THREE });
     hear(raft, 'transfer-leader', { from: THREE });
@@ -534,7 +534,7 @@ describe('a follower', () => {
     });
   });
 
-  test('merges acknowledgements only for one leader in one term', () => {
+  test('merges acknowledgements only if they have the same recipient and term', () => {
     const raft = follower();
     hear(raft, 'app', { entries: [entry(1, 1), entry(2, 1)] });
     hear(raft, 'app', { term: 2, entries: [entry(1, 1)] });
@@ -570,7 +570,7 @@ describe('a follower', () => {
     ['that its log has', snapshotAt(2), 2],
     ['at its commit index, whatever its term', snapshotAt(1, 0), 1],
     ['below its commit index', snapshotAt(0, 1), 1],
-  ])('acknowledges only committed entries for a snapshot %s', (_, snapshot, index) => {
+  ])('keeps its log and acknowledges its commit index when it receives a snapshot %s', (_, snapshot, index) => {
     const raft = follower();
     hear(raft, 'app', { entries: [1, 2, 3].map((i) => entry(i, 1)), commit: 1 });
     drain(raft);
@@ -613,7 +613,7 @@ test.each([
   [{ voters: [TWO] }, false, false],
   [{ voters: [ONE, TWO] }, false, false],
   [{ voters: [ONE], votersOutgoing: [TWO] }, false, false],
-])('the configuration %o gives isSingleVoter=%s and isSingleMember=%s', (config, voter, alone) => {
+])('Raft detects whether it is the only voter or member (configuration: %o, isSingleVoter=%s, isSingleMember=%s)', (config, voter, alone) => {
   expect(member({ config })).toMatchObject({ isSingleVoter: voter, isSingleMember: alone });
 });
 
@@ -647,12 +647,12 @@ test.each<[string | null, Message['type'], object]>([
   ['index is out of range', 'snap', snapshotAt(TOO_LARGE)],
   ['snapshot term exceeds the message term', 'snap', snapshotAt(1, 2)],
   ['snapshot configuration is invalid', 'snap', snapshotAt(1, 1, { ...JOINT, learners: [ONE] })],
-])('step() returns why it refuses a message, or null: %s', (reason, type, fields) => {
+])('step() returns the reason for rejecting a message, or null for a valid message (result: %s)', (reason, type, fields) => {
   const raft = member({ entryProblem: ({ data }) => (data.length > 1 ? 'too long' : null) });
   expect(hear(raft, type, fields)).toBe(reason);
 });
 
-test('queues a limited number of responses while the disk hangs', () => {
+test('a follower queues a limited number of responses while its disk hangs', () => {
   const raft = follower();
   hear(raft, 'app', { entries: [entry(1, 1)] });
   raft.takeReady();
@@ -740,7 +740,7 @@ describe('a follower whose leader seems dead', () => {
     [THREE, 1, 1, 'pre-vote', 'pre-candidate'],
     [ONE, 0, 0, 'pre-vote', 'pre-candidate'],
   ])(
-    'responds to a pre-vote of member %d (index %d, term %d) with a %s, and is then a %s',
+    'grants a pre-vote to a better candidate, or else campaigns itself (candidate %d, index %d, term %d: sends %s as %s)',
     (from, index, logTerm, type, state) => {
       const { raft, askedBy } = orphan();
       expect([askedBy(from, index, logTerm), raft.state]).toEqual([[type], state]);

@@ -148,7 +148,7 @@ describe('the election timeout', () => {
   });
 });
 
-describe('in every state', () => {
+describe('Raft state transitions:', () => {
   const log = { index: 5, logTerm: 3, context: EMPTY_BYTES } as const;
 
   test.each(states)('a %s grants a vote for a higher term and steps down', (state) => {
@@ -173,7 +173,7 @@ describe('in every state', () => {
     expect([raft.state, raft.term, raft.lead]).toEqual(['follower', 7, TWO]);
   });
 
-  test.each(['pre-candidate', 'candidate'] as const)('a %s follows a heartbeat', (state) => {
+  test.each(['pre-candidate', 'candidate'] as const)('a %s becomes a follower on a heartbeat of its own term', (state) => {
     const raft = memberIn(state);
     const { term } = raft;
     raft.step({ type: 'heartbeat', from: TWO, to: ONE, term, commit: 0, context: EMPTY_BYTES });
@@ -212,7 +212,7 @@ describe('timeout-now (leadership transfer)', () => {
     expect([raft.state, raft.term]).toEqual(['follower', 1]);
   });
 
-  test('a candidate ignores it', () => {
+  test('a candidate ignores the timeout-now message', () => {
     const raft = memberIn('candidate');
     raft.step({ ...timeoutNow, term: 2 });
     expect([raft.state, raft.term]).toEqual(['candidate', 2]);
@@ -280,14 +280,14 @@ describe('a member that has lost its log', () => {
     expect(settle(raft)).toEqual([]);
   });
 
-  test('votes again from the term after it has caught up', () => {
+  test('votes again once it has caught up, starting with the next term', () => {
     const raft = memberOne(3, { abstains: true });
     raft.resumeVoting();
     expect([grants(raft, 'vote', 1), grants(raft, 'vote', 2)]).toEqual([false, true]);
   });
 });
 
-describe('around a joint configuration', () => {
+describe('elections during a membership change:', () => {
   const entry = (index: number, type: EntryType = 'conf-change-v2', term = 1): Entry => {
     return { type, term, index, data: EMPTY_BYTES };
   };
@@ -306,7 +306,7 @@ describe('around a joint configuration', () => {
     });
   }
 
-  test('a candidate learns from a rejection that the configuration was left', () => {
+  test('a pre-candidate adopts the commit index in a pre-vote rejection, and becomes a follower', () => {
     const raft = restored(JOINT, [entry(1), entry(2)], 1);
     raft.campaign();
     expect(settle(raft)).toMatchObject([{ type: 'pre-vote', committed: { index: 1, term: 1 } }]);
@@ -315,7 +315,7 @@ describe('around a joint configuration', () => {
     expect([raft.state, raft.commit]).toEqual(['follower', 2]);
   });
 
-  test('a learner with a longer log learns from a request that it was promoted', () => {
+  test('a learner with a longer log commits its own promotion from the commit index in a pre-vote request', () => {
     const before = { ...EMPTY_CONF_STATE, voters: [TWO], learners: [ONE] };
     const raft = restored(before, [entry(1), entry(2, 'normal')], 0);
     raft.step({ ...request, type: 'pre-vote', term: 4, committed: { index: 1, term: 1 } });
@@ -323,7 +323,7 @@ describe('around a joint configuration', () => {
     expect(settle(raft)).toMatchObject([{ reject: true, committed: { index: 1, term: 1 } }]);
   });
 
-  test('a commit hint is ignored if the log lacks that entry or a leader is active', () => {
+  test('the commit index in a pre-vote request is ignored if the log lacks that entry or a leader is active', () => {
     const raft = restored(JOINT, [entry(1), entry(2)], 1);
     const hint = (index: number, term: number) =>
       raft.step({ ...request, type: 'pre-vote', term: 3, committed: { index, term } });
@@ -334,13 +334,13 @@ describe('around a joint configuration', () => {
     expect([raft.term, raft.commit]).toEqual([1, 1]);
   });
 
-  test('a restart concludes from a later conf change that the one before is committed', () => {
+  test('a restarted member treats a conf change as committed if its log has a later conf change', () => {
     const before = { ...EMPTY_CONF_STATE, voters: [ONE, TWO] };
     const raft = restored(before, [entry(1, 'normal'), entry(2), entry(3)], 1);
     expect([raft.commit, raft.campaign()]).toEqual([2, false]);
   });
 
-  test('a leader leaves it after a failed transfer, without waiting for a write', () => {
+  test('a leader proposes to leave the joint configuration on the first tick after an aborted leadership transfer', () => {
     const raft = restored({ ...JOINT, voters: [ONE, THREE], votersOutgoing: [ONE] }, [entry(1)], 1);
     raft.campaign();
     raft.step({ type: 'pre-vote-resp', from: THREE, to: ONE, term: 2, reject: false });

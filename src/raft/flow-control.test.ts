@@ -25,7 +25,7 @@ test('sentCommit is lowered when a probe or rejection causes entries to be resen
   expect([probing.sentCommit, rejected.sentCommit]).toEqual([3, 3]);
 });
 
-test('responses leave a pending snapshot as it is', () => {
+test("a follower's progress stays in the snapshot state after resume() and freeInflights()", () => {
   const progress = replicating();
   becomeSnapshot(progress, 20);
   resume(progress);

@@ -63,7 +63,7 @@ describe('a simple conf change', () => {
     ['l1 +5', 'more than one voter changed without entering joint config'],
     ['u1 u9 +4', '(1 2 3 4)'],
     ['+0 -0 l0', '(1 2 3)'],
-  ])('applies "%s" to three voters, or returns why it cannot', (text, expected) => {
+  ])('of three voters returns the new configuration, or the reason why it is invalid (changes: "%s")', (text, expected) => {
     expect(show(simpleChange(three, changes(text)))).toBe(expected);
   });
 
@@ -73,7 +73,7 @@ describe('a simple conf change', () => {
     expect(show(simpleChange(one, changes('-1')))).toBe('removed all voters');
   });
 
-  test('a learner is promoted', () => {
+  test('can promote a learner', () => {
     const config: ConfState = { ...three, learners: ids(4) };
     expect(show(simpleChange(config, changes('+4')))).toBe('(1 2 3 4)');
   });
@@ -89,7 +89,7 @@ describe('a joint configuration', () => {
     ['-9 -1 -1', '(2 3) && (1 2 3)', '(2 3)'],
     ['+4 +4 l5 l5 l1 l1', '(2 3 4) && (1 2 3) learners (5) next (1)', '(2 3 4) learners (1 5)'],
     ['-1 -2 -3', 'removed all voters', ''],
-  ])('is entered and left with the changes "%s", unless no voter remains', (text, joint, after) => {
+  ])('can be entered and left unless it removes all voters (changes: "%s")', (text, joint, after) => {
     const entered = enterJoint(three, changes(text), false);
     expect(show(entered)).toBe(joint);
     if (entered.ok) expect(show(leaveJoint(entered.config))).toBe(after);
@@ -110,7 +110,7 @@ describe('a joint configuration', () => {
   });
 });
 
-describe('changeMembership chooses a simple or joint change', () => {
+describe('changeMembership', () => {
   const context = new Uint8Array(0);
   const add = (n: number) => ({ type: 'add-node', nodeId: BigInt(n) as MemberId }) as const;
 
@@ -120,12 +120,12 @@ describe('changeMembership chooses a simple or joint change', () => {
     ['joint-implicit', [4], '(1 2 3 4) && (1 2 3) auto'],
     ['joint-explicit', [4], '(1 2 3 4) && (1 2 3)'],
     ['auto', [], "can't leave a non-joint config"],
-  ] as const)('for the transition %s that adds the voters %j', (transition, added, expected) => {
+  ] as const)('chooses a simple or joint change from the transition (%s) and the added voters (%j)', (transition, added, expected) => {
     const change = { transition, changes: added.map(add), context };
     expect(show(changeMembership(three, change))).toBe(expected);
   });
 
-  test('a ConfChange with a null node ID is a no-op', () => {
+  test('treats a ConfChange with a null node ID as a no-op', () => {
     const change = { id: 1n, type: 'remove-node', nodeId: null, context } as const;
     expect(show(changeMembership(three, change))).toBe('(1 2 3)');
   });
@@ -178,6 +178,6 @@ test.each([
   ['a staged learner that does not vote yet', { votersOutgoing: ids(1), learnersNext: ids(4) }],
   ['a staged learner outside a joint configuration', { learnersNext: ids(4) }],
   ['autoLeave outside a joint configuration', { autoLeave: true }],
-])('rejects a configuration with %s', (_name, wrong) => {
+])('a Raft configuration with %s is rejected', (_name, wrong) => {
   expect(() => normalize({ ...three, ...wrong })).toThrow('keeps its invariants');
 });

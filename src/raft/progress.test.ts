@@ -33,7 +33,7 @@ function sent(progress: Progress, count: number, bytes = 1): void {
   sentAppend(progress, { count, bytes, commit: 0 });
 }
 
-describe('probe', () => {
+describe("a follower's progress in the probe state", () => {
   test('pauses after an append with entries, but not after an empty one', () => {
     const progress = probing(1, 5);
     sent(progress, 0);
@@ -53,7 +53,7 @@ describe('probe', () => {
     [10, 8, 6, false, 10],
     [4, 3, 0, true, 4],
   ])(
-    'moves next back from %i on a rejection of index %i with hint %i, unless it is stale',
+    'backs off after a rejection that is not stale (next index: %i, rejected index: %i, hint: %i)',
     (next, rejected, hint, moved, after) => {
       const progress = probing(3, next);
       sent(progress, 1);
@@ -64,7 +64,7 @@ describe('probe', () => {
   );
 });
 
-describe('replicate', () => {
+describe("a follower's progress in the replicate state", () => {
   test('pipelines until the inflight window is full, then sends one probe per response', () => {
     const progress = replicating(3);
     sent(progress, 2);
@@ -79,7 +79,7 @@ describe('replicate', () => {
     expect(isPaused(progress)).toBe(true);
   });
 
-  test('an acknowledgement frees inflight messages up to its index', () => {
+  test('frees inflight messages up to an acknowledged index', () => {
     const progress = replicating(3);
     sent(progress, 2);
     sent(progress, 1);
@@ -91,13 +91,13 @@ describe('replicate', () => {
     expect(maybeAdvance(progress, 5)).toBe(false);
   });
 
-  test('the inflight window has a soft byte limit', () => {
+  test('applies a soft byte limit to the inflight window', () => {
     const progress = replicating(3);
     sent(progress, 1, 500);
     expect(canSendEntries(progress)).toBe(false);
   });
 
-  test('a rejection resets next to match + 1, unless it is stale', () => {
+  test('resets the next index to match + 1 on a rejection that is not stale', () => {
     const progress = replicating(3);
     sent(progress, 4);
     expect(maybeDecrease(progress, 3, 0)).toBe(false);
@@ -113,7 +113,7 @@ describe('replicate', () => {
     expect(progress.next).toBe(4);
   });
 
-  test('sends a commit index only if it can advance the follower', () => {
+  test("allows sending a commit index only if that can advance the follower's commit index", () => {
     const progress = replicating(3);
     expect(canBumpCommit(progress, 3)).toBe(true);
     sentAppend(progress, { count: 0, bytes: 0, commit: 3 });
@@ -124,8 +124,8 @@ describe('replicate', () => {
   });
 });
 
-describe('snapshot', () => {
-  test('stays paused despite responses', () => {
+describe("a follower's progress", () => {
+  test('stays paused in the snapshot state, even if the follower responds', () => {
     const progress = probing(1, 2);
     becomeSnapshot(progress, 10);
     expect(progress.next).toBe(11);
@@ -136,7 +136,7 @@ describe('snapshot', () => {
   test.each([
     [true, 11],
     [false, 2],
-  ])('delivered=%s: pauses and then probes from index %i', (ok, next) => {
+  ])('pauses after a snapshot is reported with delivered=%s, and then probes from index %i', (ok, next) => {
     const progress = probing(1, 2);
     becomeSnapshot(progress, 10);
     snapshotReported(progress, ok);
@@ -144,7 +144,7 @@ describe('snapshot', () => {
     expect(progress.next).toBe(next);
   });
 
-  test('a snapshot report is ignored in the replicate state', () => {
+  test('ignores a snapshot report in the replicate state', () => {
     const progress = replicating(3);
     snapshotReported(progress, false);
     expect(progress.flow.kind).toBe('replicate');

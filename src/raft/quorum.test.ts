@@ -28,7 +28,7 @@ describe('majorityIndex', () => {
     [[101, 104, 103, 103, 99], 103],
     [[5, 5, 5, 1, 1], 5],
     [[1, 2, 3, 4, 5, 6], 3],
-  ])('of %j is %i', (indexes, expected) => {
+  ])('of voters that acknowledged the indexes %j is %i', (indexes, expected) => {
     const { voters, of } = acknowledging(indexes);
     expect(majorityIndex(voters, of)).toBe(expected);
   });
@@ -54,7 +54,7 @@ describe('jointIndex', () => {
     [[1], [6], 10],
     [[1, 2, 3], [3, 4, 5], 20],
     [[], [], MAX_INDEX],
-  ])('of %j and %j is %i', (incoming, outgoing, expected) => {
+  ])('is the lower of both majority indexes (incoming voters: %j, outgoing voters: %j, result: %i)', (incoming, outgoing, expected) => {
     const index = jointIndex(ids(...incoming), ids(...outgoing), (id) => Number(id) * 10);
     expect(index).toBe(expected);
   });

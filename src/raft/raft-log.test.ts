@@ -42,7 +42,7 @@ describe('maybeAppend', () => {
     [[], 0, 0, [1], 1, [1]],
     [[1, 2, 2, 2], 1, 1, [3], 2, [1, 3]],
   ])(
-    'appends to the log %j only if index %i has term %i (new terms: %j)',
+    'appends only if the previous entry matches (log terms: %j, previous index: %i, previous term: %i, new terms: %j)',
     (before, index, term, added, matched, after) => {
       const log = logOf(before);
       expect(log.maybeAppend(index, term, entries(index + 1, added))).toBe(matched);
@@ -68,7 +68,7 @@ describe('findConflictByTerm', () => {
     [[2, 2], 2, 1, { index: 0, term: 0 }],
     [[1, 1], 5, 1, { index: 5, term: 0 }],
   ])(
-    'searches the log %j back from index %i for a term of at most %i',
+    'searches a log with the terms %j backwards from index %i for a term of at most %i',
     (before, index, term, expected) => {
       expect(logOf(before).findConflictByTerm(index, term)).toEqual(expected);
     },
@@ -82,7 +82,7 @@ describe('findConflictByTerm', () => {
 });
 
 describe('commit, durable and applied indexes', () => {
-  test('a quorum commits only entries of the current term (figure 8)', () => {
+  test('a quorum commits only entries of the current term (figure 8 of the Raft paper)', () => {
     const log = logOf([1, 2, 2, 4]);
     expect(log.maybeCommit(3, 4)).toBe(false);
     expect(log.commit).toBe(0);
@@ -103,7 +103,7 @@ describe('commit, durable and applied indexes', () => {
     expect(log.durable).toBe(2);
   });
 
-  test('entries are applied when they are committed and durable, in batches of bytes', () => {
+  test('entries are applied in size-limited batches once they are committed and durable', () => {
     const log = logOf([1]);
     for (const entry of entries(2, [1, 1])) log.append(entry);
     log.commitTo(3);
@@ -116,7 +116,7 @@ describe('commit, durable and applied indexes', () => {
     expect(log.hasApplicable).toBe(false);
   });
 
-  test('a snapshot holds back applying until it is durable, and then counts as applied', () => {
+  test('a snapshot blocks applying entries until it is durable, and then counts as applied', () => {
     const log = logOf([1, 1]);
     const metadata = { index: 8, term: 3, confState: EMPTY_CONF_STATE };
     log.restore({ metadata, data: new Uint8Array(0) });
@@ -166,7 +166,7 @@ describe('commit, durable and applied indexes', () => {
     expect([log.first, log.last, log.bytes]).toEqual([5, 7, 3 * one]);
   });
 
-  test('detects a committed but unapplied conf change', () => {
+  test('the log detects a committed but unapplied conf change', () => {
     const [first, second] = entries(1, [1, 1]);
     const log = logOf([]);
     if (first !== undefined) log.append(first);
@@ -197,6 +197,6 @@ test.each([
   [2, 2, false],
   [1, 3, true],
   [9, 1, false],
-])('isUpToDate for a log that ends at index %i and term %i returns %s', (index, term, expected) => {
+])('isUpToDate compares logs by last term and then by last index (other log: index %i, term %i; result: %s)', (index, term, expected) => {
   expect(logOf([1, 1, 2]).isUpToDate(index, term)).toBe(expected);
 });

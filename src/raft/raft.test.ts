@@ -118,7 +118,7 @@ describe('a single voter', () => {
     expect(next.persist?.hardState?.commit).toBe(2);
   });
 
-  test('writes a commit index alone only after a tick, without fsync', () => {
+  test('persists a change of only the commit index after the next tick, without fsync', () => {
     const raft = loneLeader();
     expect(raft.takeReady().persist).toBeNull();
     raft.tick();
@@ -184,7 +184,7 @@ describe('a single voter', () => {
   });
 });
 
-describe('recovery', () => {
+describe('a restarted Raft node', () => {
   const entries: Entry[] = [
     { type: 'normal', term: 1, index: 1, data: bytes('a') },
     { type: 'normal', term: 1, index: 2, data: bytes('b') },
@@ -241,7 +241,7 @@ describe('ordering of messages and disk writes', () => {
     expect(raft.takeReady().persist?.thenSend).toMatchObject([{ type: 'app-resp', index: 2 }]);
   });
 
-  test('an entry overwritten while it was being written is not taken for durable', () => {
+  test('an entry that is overwritten while it is being written does not count as durable', () => {
     const raft = raftOf([ONE, TWO, THREE]);
     const entry: Entry = { type: 'normal', term: 1, index: 1, data: bytes('a') };
     raft.step({
@@ -274,7 +274,7 @@ describe('ordering of messages and disk writes', () => {
     expect(texts(raft.takeReady().apply)).toEqual(['b']);
   });
 
-  test("a leader's appends leave before its own write", () => {
+  test('a leader sends its appends before its own disk write finishes', () => {
     const raft = leaderOfThree();
     raft.step({
       type: 'app-resp',
@@ -295,7 +295,7 @@ describe('ordering of messages and disk writes', () => {
   });
 });
 
-describe('slow disks', () => {
+describe('with slow disks,', () => {
   const context = new Uint8Array(0);
   const pass = (raft: Raft, ticks: number, eachTick = (): unknown => null): void => {
     for (let i = 0; i < ticks; i++) {
@@ -348,7 +348,7 @@ describe('slow disks', () => {
   test.each([
     ['no follower has synced', [], 100],
     ['its own disk is needed for a quorum, and does not hang yet', [TWO], 59],
-  ])('a leader stays if %s', (_, synced, ticks) => {
+  ])('a leader keeps its leadership if %s', (_, synced, ticks) => {
     const raft = writingLeader();
     for (const id of synced) acknowledge(raft, id);
     pass(raft, ticks, respond(raft));
@@ -356,7 +356,7 @@ describe('slow disks', () => {
     expect(raft.isQuorumOverdue).toBe(false);
   });
 
-  test('a leader stays if equally slow followers finish before it', () => {
+  test('a leader keeps its leadership if equally slow followers finish their syncs first', () => {
     const raft = writingLeader();
     pass(raft, 1);
     raft.propose(bytes('b'));
@@ -369,7 +369,7 @@ describe('slow disks', () => {
     expect([raft.state, raft.commit - raft.durableIndex]).toEqual(['leader', 1]);
   });
 
-  test("a leader tolerates silent followers during its own sync, since Go's are silent in a sync", () => {
+  test("a leader tolerates silent followers during its own sync, because Go's etcd is silent while it syncs", () => {
     const raft = writingLeader();
     pass(raft, 30);
     expect([raft.state, raft.isQuorumOverdue]).toEqual(['leader', true]);
@@ -380,7 +380,7 @@ describe('slow disks', () => {
     expect(raft.state).toBe('follower');
   });
 
-  test('short writes do not keep an isolated leader in office', () => {
+  test('an isolated leader steps down even if it keeps making short writes', () => {
     const raft = writingLeader();
     pass(raft, 20, () => {
       raft.persisted();
@@ -390,7 +390,7 @@ describe('slow disks', () => {
     expect(raft.state).toBe('follower');
   });
 
-  test('a transfer outlasts the syncs that the transferee needs to catch up', () => {
+  test('a leadership transfer does not time out during the syncs that the transferee needs to catch up', () => {
     const raft = writingLeader();
     raft.transferLeadership(TWO);
     pass(raft, 20, respond(raft));

@@ -81,19 +81,19 @@ function confirmed(raft: Raft, { context } = requestOf(raft)): Raft {
   return raft;
 }
 
-describe('before a quorum has confirmed the leader', () => {
-  test('the member responds to nothing, and stores nothing', () => {
+describe('a member that lost its WAL', () => {
+  test('responds to nothing and stores nothing until a quorum has confirmed the leader', () => {
     const raft = member(ONE);
     expect(exchange(raft, heartbeat(), append(0, 0, [entry(1)], 1), snapshot(5, 2))).toEqual([]);
     expect(raft.lastIndex).toBe(0);
   });
 
-  test('a response to an earlier process confirms nothing', () => {
+  test('ignores a confirmation of the leader that it had requested before a restart', () => {
     const raft = confirmed(member(ONE), requestOf(member(ONE, [], 8n)));
     expect(exchange(raft, heartbeat())).toEqual([]);
   });
 
-  test('a leader of three needs the third member to confirm it', () => {
+  test('gets its ReadIndex response in a cluster of three only after the third member confirms the leader', () => {
     const leader = member(TWO, [entry(1, 1)]);
     const third = member(THREE, [entry(1, 1)]);
     const toThird = (sent: readonly Message[]) =>
@@ -109,8 +109,8 @@ describe('before a quorum has confirmed the leader', () => {
   });
 });
 
-describe('under a confirmed leader', () => {
-  test('the member acknowledges only committed entries until its recovery ends', () => {
+describe('a member that lost its WAL and follows a quorum-confirmed leader', () => {
+  test('acknowledges only committed entries until its recovery ends', () => {
     const raft = confirmed(member(ONE));
     const entries = [entry(1), entry(2), entry(3)];
     expect(exchange(raft, append(0, 0, entries, 1))).toMatchObject([{ index: 1, reject: false }]);
@@ -119,7 +119,7 @@ describe('under a confirmed leader', () => {
     expect(exchange(raft, append(3, 2, [], 2))).toMatchObject([{ index: 3, reject: false }]);
   });
 
-  test('it confirms no read, and requests none', () => {
+  test('neither confirms nor requests linearizable reads', () => {
     const raft = confirmed(member(ONE));
     expect(raft.requestRead(READ)).toBe(false);
     raft.tick();
@@ -128,28 +128,28 @@ describe('under a confirmed leader', () => {
     ]);
   });
 
-  test('a heartbeat commits nothing, because the leader may rely on the lost log', () => {
+  test('commits nothing on a heartbeat, because the leader may rely on the lost log', () => {
     const raft = confirmed(member(ONE));
     exchange(raft, append(0, 0, [entry(1), entry(2)], 1), heartbeat(2));
     expect(raft.commit).toBe(1);
   });
 });
 
-describe('an initial member, whose first entries may stand for a restored backup,', () => {
+describe('an initial member that is recovering from a lost WAL', () => {
   const initialMember = (): Raft => confirmed(member(ONE, [entry(1, 1)]));
   const next = append(1, 1, [entry(2)], 2);
 
   test.each([
     ['sends them', append(0, 0, [entry(1, 1)], 2)],
     ['has counted them', heartbeat(1)],
-  ])('keeps them if the leader %s', (_, proof) => {
+  ])('keeps its bootstrap entries if the leader %s', (_, proof) => {
     const raft = initialMember();
     expect(exchange(raft, next)).toMatchObject([{ reject: true, rejectHint: 0 }]);
     exchange(raft, proof);
     expect(exchange(raft, next)).toMatchObject([{ reject: false, index: 2 }]);
   });
 
-  test('otherwise waits for a snapshot that replaces them', () => {
+  test('rejects appends after unconfirmed bootstrap entries until a snapshot replaces those entries', () => {
     const raft = initialMember();
     expect(exchange(raft, snapshot(1, 1), next)).toMatchObject([{ reject: true }]);
     expect(exchange(raft, snapshot(2, 2))).toMatchObject([{ reject: false, index: 2 }]);

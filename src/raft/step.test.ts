@@ -121,14 +121,14 @@ describe('votes', () => {
 describe('the leader lease', () => {
   const settings = { checkQuorum: true };
 
-  test.each(['vote', 'pre-vote'] as const)('ignores a %s while the leader is active', (type) => {
+  test.each(['vote', 'pre-vote'] as const)('makes a follower ignore a %s request while the leader is active', (type) => {
     const raft = memberOne({ lead: THREE, settings });
     raft.step(request(type, 6, longer));
     expect(answers(raft)).toEqual([]);
     expect(raft.term).toBe(5);
   });
 
-  test('allows a vote for a leadership transfer, or after it expires', () => {
+  test('does not block a vote for a leadership transfer, or any vote once the lease has expired', () => {
     const transferred = memberOne({ lead: THREE, settings });
     transferred.step(request('vote', 6, longer, TRANSFER));
     expect(transferred.vote).toBe(TWO);
@@ -140,7 +140,7 @@ describe('the leader lease', () => {
     expect(late.vote).toBe(TWO);
   });
 
-  test('does not hold without check-quorum', () => {
+  test('is not enforced without checkQuorum', () => {
     const raft = memberOne({ lead: THREE });
     raft.step(request('vote', 6, longer));
     expect(raft.vote).toBe(TWO);
@@ -162,7 +162,7 @@ describe('terms', () => {
       { type: 'pre-vote-resp', from: TWO, to: ONE, term: 7, reject: true },
       null,
     ],
-  ] as const)('steps down on a %s with a higher term', (_name, message, lead) => {
+  ] as const)('a member steps down on a %s with a higher term', (_name, message, lead) => {
     const raft = memberOne({ lead: THREE });
     raft.step(message);
     expect([raft.term, raft.lead, raft.state]).toEqual([7, lead, 'follower']);
@@ -178,7 +178,7 @@ describe('terms', () => {
     [{}, 0],
     [{ checkQuorum: true }, 1],
     [{ preVote: true }, 1],
-  ])('responds to a stale leader only with checkQuorum or preVote: %j', (settings, count) => {
+  ])('a member responds to a stale leader only with checkQuorum or preVote (settings: %j)', (settings, count) => {
     const raft = memberOne({ settings });
     raft.step({ ...heartbeat, context: EMPTY_BYTES, term: 4 });
     raft.step({ ...app, logTerm: 4, term: 3 });
@@ -186,7 +186,7 @@ describe('terms', () => {
     expect(answers(raft)).toMatchObject(new Array(count).fill(answer));
   });
 
-  test('ignores misaddressed messages and responses from non-members', () => {
+  test('a member ignores misaddressed messages and responses from non-members', () => {
     const raft = memberOne({});
     raft.step({ ...heartbeat, to: THREE, context: EMPTY_BYTES, term: 9 });
     const stranger = 9n as MemberId;
@@ -195,7 +195,7 @@ describe('terms', () => {
   });
 });
 
-describe('appends', () => {
+describe('a follower', () => {
   function append(index: number, logTerm: number, commit: number): Message {
     return { type: 'app', from: TWO, to: ONE, term: 5, index, logTerm, entries: [], commit };
   }
@@ -209,7 +209,7 @@ describe('appends', () => {
       append(2, 3, 0),
       { index: 2, reject: true, rejectHint: 1, logTerm: 1 },
     ],
-  ])('get an acknowledgement or a rejection (%s)', (_name, message, expected) => {
+  ])('acknowledges or rejects an append according to its log (%s)', (_name, message, expected) => {
     const raft = memberOne({});
     raft.step(message);
     expect(answers(raft)).toMatchObject([expected]);
@@ -230,7 +230,7 @@ describe('appends', () => {
     ]);
   });
 
-  test('the commit index follows only as far as the logs are known to match', () => {
+  test("advances its commit index only as far as its log is known to match the leader's", () => {
     const raft = memberOne({});
     raft.step(append(1, 1, 2));
     expect(raft.commit).toBe(1);
@@ -238,7 +238,7 @@ describe('appends', () => {
     expect(raft.commit).toBe(2);
   });
 
-  test('a snapshot that the log covers only advances the commit index', () => {
+  test('only advances its commit index for a snapshot that its log already covers', () => {
     const raft = memberOne({});
     const confState = { ...EMPTY_CONF_STATE, voters: [ONE, TWO, THREE] };
     const metadata = { index: 2, term: 4, confState };
@@ -248,7 +248,7 @@ describe('appends', () => {
     expect(answers(raft)).toMatchObject([{ type: 'app-resp', index: 2, reject: false }]);
   });
 
-  test('a snapshot for a group without this member is ignored', () => {
+  test('ignores a snapshot whose configuration does not include it', () => {
     const raft = memberOne({});
     const confState = { ...EMPTY_CONF_STATE, voters: [TWO, THREE] };
     const snapshot = { metadata: { index: 8, term: 5, confState }, data: EMPTY_BYTES };
@@ -285,9 +285,9 @@ describe('a leader', () => {
 
   test.each([
     // Our log is 1/1 2/4 3/6.
-    ['a reject hint with a term skips conflicting entries', 2, 3, 1],
-    ['a reject hint without a term (etcd 3.4) is the last index', 1, 0, 1],
-    ['an empty log is filled from the start', 0, 0, 0],
+    ['skips conflicting entries if a reject hint has a term', 2, 3, 1],
+    ['treats a reject hint without a term (etcd 3.4) as the last index of the follower', 1, 0, 1],
+    ['sends its log from the start to an empty follower', 0, 0, 0],
   ])('%s', (_name, hint, logTerm, index) => {
     const raft = leader();
     raft.step(rejects(hint, logTerm));
@@ -347,7 +347,7 @@ describe('a leader', () => {
     expect(raft.entryAt(4)).toMatchObject({ term: 6, data: Buffer.from('p') });
   });
 
-  test('does not keep the chunk in which a forwarded proposal arrived', () => {
+  test('copies a forwarded proposal instead of retaining the network buffer in which it arrived', () => {
     const raft = leader();
     const data = Buffer.alloc(65_536, 'p').subarray(0, 100);
     const entry: Entry = { type: 'normal', term: 0, index: 0, data };
@@ -389,7 +389,7 @@ describe('a leader', () => {
     ]);
   });
 
-  test('malformed and impossible conf changes become empty entries', () => {
+  test('replaces malformed and impossible conf changes with empty entries', () => {
     const raft = leader();
     expect(raft.proposeMembership('conf-change', Buffer.from('garbage'))).toBe(true);
     expect(raft.entryAt(4)).toMatchObject({ type: 'normal', data: EMPTY_BYTES });

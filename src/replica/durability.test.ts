@@ -17,7 +17,7 @@ const SMALL = {
 };
 Object.assign(limits, SMALL);
 
-it('installs a snapshot received during a flush, and recovers it after a restart', async () => {
+it('a member installs a snapshot received during a flush, and recovers it after a restart', async () => {
   const leader = await startLeader();
   const first = await stateOf(leader);
   const { index, term } = first.message.snapshot.metadata;
@@ -94,7 +94,7 @@ it('does not resolve flush() with a flush that was already running', async () =>
   await lone.close();
 });
 
-it('stops an idle member when WAL preallocation fails', async () => {
+it('an idle member stops when WAL preallocation fails', async () => {
   const lone = await LoneReplica.start();
   let hasFailed = false;
   lone.disk.setFault((operation) => {
@@ -111,7 +111,7 @@ it('stops an idle member when WAL preallocation fails', async () => {
   expect(lone.fatal.map(String)).toEqual(['Error: EIO']);
 });
 
-it('flushes between two long entries in the middle of a turn', async () => {
+it('the backend is flushed between slow range deletes that were proposed together', async () => {
   const story: string[] = [];
   const observer = {
     entryApplied: ({ kind }: { readonly kind: string }) => story.push(kind),
@@ -133,7 +133,7 @@ it('flushes between two long entries in the middle of a turn', async () => {
   await lone.close();
 });
 
-it('paces the writes of a key index checkpoint', async () => {
+it('the writes of a key index checkpoint are at least checkpointIntervalMs apart', async () => {
   const flushed: number[] = [];
   const checkpointSizes = { rowsMin: 100, chunkBytes: 200 };
   const observer = { rowsFlushed: () => flushed.push(lone.clock.monotonic()) };
@@ -186,7 +186,7 @@ describe('log compaction', () => {
     expect(read).toBeLessThan(13);
   });
 
-  it('bounds the log and WAL replay by larger byte limits in a cluster', async () => {
+  it('in a multi-member cluster keeps the log within raftLogBytesMax, and bounds WAL replay', async () => {
     const { entries, bytes, read } = await kept(40, 100_000, startLeader);
     expect(bytes).toBeLessThanOrEqual(SMALL.raftLogBytesMax);
     expect(entries).toBe(9);

@@ -40,21 +40,21 @@ describe('the first election', () => {
   }
 
   it.each([
-    ['is begun by the lowest ID of a new cluster, once', [{}, {}], [8, 1]],
-    ['is begun in a cluster of two', [{ voters: [2, 3] }], [8, 1]],
-    ['only comes sooner for a higher ID', [{ voters: [1, 2, 3] }], [8, 0]],
-    ['only comes sooner in a later term', [{ raft: { term: 2 } }], [8, 0]],
-    ['only comes sooner with a longer log', [{ raft: { lastIndex: 4 } }], [8, 0]],
-    ['is left alone for a single voter', [{ voters: [2] }], [0, 0]],
-    ['is left alone with half of the voters', [{ voters: [2, 3, 4, 5] }], [0, 0]],
-    ['waits for a quorum', [{ active: [] }, {}], [8, 1]],
-    ['is over once a leader was known', [{ raft: { lead: 3n } }, {}], [0, 0]],
+    ['is started at once, and only once, by the member with the lowest ID in a new cluster', [{}, {}], [8, 1]],
+    ['is started at once by the lower ID in a cluster of two', [{ voters: [2, 3] }], [8, 1]],
+    ['gets a shorter timeout, but no immediate campaign, if another voter has a lower ID', [{ voters: [1, 2, 3] }], [8, 0]],
+    ['gets a shorter timeout, but no immediate campaign, after term 1', [{ raft: { term: 2 } }], [8, 0]],
+    ['gets a shorter timeout, but no immediate campaign, if the log has grown since bootstrap', [{ raft: { lastIndex: 4 } }], [8, 0]],
+    ['is not sped up for a single voter', [{ voters: [2] }], [0, 0]],
+    ['is not sped up if only half of the voters are connected', [{ voters: [2, 3, 4, 5] }], [0, 0]],
+    ['is sped up once a quorum is connected', [{ active: [] }, {}], [8, 1]],
+    ['is not sped up once a leader has been known', [{ raft: { lead: 3n } }, {}], [0, 0]],
   ])('%s', (_, situations, expected) => {
     expect(advanced(...situations)).toEqual(expected);
   });
 });
 
-it('the lease clock skips long gaps, and stands still while it is stopped', () => {
+it('the lease clock counts only part of a long stall, and does not advance while it is stopped', () => {
   let [nowMs, isStopped] = [1000, false];
   const clock = new LeaseClock({ monotonic: () => nowMs }, 300, () => isStopped);
   const readAfter = (ms: number) => {
@@ -86,7 +86,7 @@ describe('the lease keeper', () => {
     return { keeper, lessor, calls, callsAt };
   }
 
-  it('revokes 250 ms after the expiry, and again 750 ms after a failure', async () => {
+  it('revokes a lease 250 ms after it expires, and retries 750 ms after a failure', async () => {
     const { keeper, lessor, calls, callsAt } = keeping(1);
     expect(callsAt(2249)).toBe(0);
     keeper.promote(lessor, 2);
@@ -105,7 +105,7 @@ describe('the lease keeper', () => {
     expect([lessor.isPrimary, callsAt(9000)]).toEqual([false, 0]);
   });
 
-  it('starts a queued revocation at once after a success, and in the next turn after a failure', async () => {
+  it('at its concurrency limit starts the next revocation at once after a success, but defers it after a failure', async () => {
     const slots = limits.leaseRevokesInflightMax;
     const { calls, callsAt } = keeping(slots + 5);
     expect(callsAt(2250)).toBe(slots);
@@ -146,14 +146,14 @@ describe('the peer list', () => {
     return { peerList, clock, calls, update, settled };
   }
 
-  it('keeps the addresses of leaving voters, and drops other removed members', () => {
+  it('keeps the addresses of voters that a joint change is still removing, and drops other removed members', () => {
     const { calls, update } = newPeerList();
     update({ removed: ids(3, 4, 5), leaving: ids(3, 4) });
     expect(calls.members).toEqual([ids(2, 3), ids(5)]);
   });
 
   it.each([{ votersOutgoing: ids(2) }, { leaving: ids(3) }])(
-    'keeps callers waiting for a settled membership while it has %o',
+    'blocks callers that wait for a stable membership while voters are being removed (state: %o)',
     async (state) => {
       const { peerList, clock, update, settled } = newPeerList();
       expect(await settled()).toBe('settled');
@@ -168,7 +168,7 @@ describe('the peer list', () => {
     },
   );
 
-  it('rejects waits once it is stopped', async () => {
+  it('rejects waiting callers once it is stopped', async () => {
     const { peerList, update, settled } = newPeerList();
     update({ leaving: ids(3) });
     const before = settled();
@@ -176,7 +176,7 @@ describe('the peer list', () => {
     expect([await before, await settled()]).toEqual([errors.stopped, errors.stopped]);
   });
 
-  it('reports its own removal once, a second after it has learned of it', async () => {
+  it('reports the removal of the local member once, after a delay of one second', async () => {
     const { peerList, clock, calls, update, settled } = newPeerList();
     update({ removed: ids(1), leaving: ids(1) });
     const before = settled();
@@ -247,7 +247,7 @@ describe('the compaction runner', () => {
     expect(runs.slice(1).map(({ signal }) => signal.reason)).toEqual(['stopped']);
   });
 
-  it('tries again ten seconds after it has met damage, and reports other errors', async () => {
+  it('retries ten seconds after a corruption error, and reports other errors', async () => {
     const { clock, runs, failures, start } = newRunner();
     runs[0]?.reject({ kind: 'corrupt' });
     await settle();

@@ -109,7 +109,7 @@ function setUp({
   return { durability, clock, state, wal, events, flushSeconds, newState, take, advance, hold };
 }
 
-describe('a flush', () => {
+describe('a backend flush', () => {
   it('begins after a second, but only if an entry was applied or a row was staged', async () => {
     const { state, advance } = setUp();
     state.appliedIndex++;
@@ -134,7 +134,7 @@ describe('a flush', () => {
     expect(await advance(0)).toEqual(['flush']);
   });
 
-  it('comes sooner for a checkpoint of the key index, but never inside an entry', async () => {
+  it('begins early if a key index checkpoint is due, but never while an entry is being applied', async () => {
     const { state, advance } = setUp();
     state.store.isCheckpointDue = true;
     expect([await advance(limits.checkpointIntervalMs - 1), await advance(1)]).toEqual([
@@ -145,7 +145,7 @@ describe('a flush', () => {
     expect(await advance(5000)).toEqual([]);
   });
 
-  it('reports its duration, and records the state digest as startup does', async () => {
+  it('stores the state digest and reports its own duration', async () => {
     const { durability, clock, flushSeconds, take, hold } = setUp({ writes: new WriteSums() });
     const release = hold('flush');
     void durability.flush();
@@ -156,7 +156,7 @@ describe('a flush', () => {
     await setUp({ writes: new WriteSums(), recordsDigests: false }).durability.flush();
   });
 
-  it('waits for the backlog of the v2 store, which is staged a few milliseconds at a time', async () => {
+  it('waits until the pending v2 store changes are staged, a few milliseconds at a time', async () => {
     const { durability, clock, state, take } = setUp();
     const { backlog } = state.v2;
     const deferred: (() => void)[] = [];
@@ -180,7 +180,7 @@ describe('a flush', () => {
   });
 });
 
-describe('a snapshot record', () => {
+describe('a WAL snapshot record', () => {
   it('is written once more than --snapshot-count entries have followed the last one', async () => {
     const { state, advance } = setUp();
     state.appliedIndex = 110;
@@ -221,7 +221,7 @@ describe('a snapshot record', () => {
     expect((await take()).sort()).toEqual(['append', 'recorded', 'release 10']);
   });
 
-  it('that is due does not delay flush(), and a later flush() starts a new flush', async () => {
+  it('that is written automatically does not delay the flush() call that triggered it', async () => {
     const { durability, state, events, take, hold } = setUp();
     const endRecord = hold('record');
     state.appliedIndex = 200;
@@ -233,7 +233,7 @@ describe('a snapshot record', () => {
   });
 });
 
-it('an install stops the compaction, swaps the state and then writes the WAL', async () => {
+it('installing a snapshot stops the compaction, replaces the state machine and then writes the WAL', async () => {
   const { durability, newState, take, advance } = setUp();
   const { replaced } = durability;
   const state = newState(500);
@@ -255,7 +255,7 @@ it('an install stops the compaction, swaps the state and then writes the WAL', a
   expect(await advance(5000)).toEqual([]);
 });
 
-describe('closing', () => {
+describe('closing the storage of a replica', () => {
   it.each(['append', 'release'])(
     'waits for the WAL %s in flight, and rejects later flushes',
     async (name) => {

@@ -80,7 +80,7 @@ describe('a start with --force-new-cluster', () => {
     },
   );
 
-  it('counts neither committed nor skipped entries as uncertain', async () => {
+  it('reports how many entries may be uncommitted, excluding committed and skipped entries', async () => {
     const tail = [
       putEntry('a', ''),
       { type: 'conf-change', data: garbage } as const,
@@ -109,7 +109,7 @@ describe('a start with --force-new-cluster', () => {
 });
 
 describe('no file stays open', () => {
-  it('after a start that cannot connect', async () => {
+  it('after a start that fails to set up the peer transport', async () => {
     const lone = await stoppedWith(() => []);
     const openFiles = openFilesOf(lone.disk);
     const connect = () => {
@@ -120,7 +120,7 @@ describe('no file stays open', () => {
     expect(openFiles()).toEqual([]);
   });
 
-  it('after a snapshot that went through a temporary file', async () => {
+  it('after an invalid snapshot was received into a temporary file', async () => {
     const leader = await startLeader();
     const { message } = await stateOf(leader);
     const { options, lone } = await Follower.start(leader);
@@ -137,7 +137,7 @@ describe('no file stays open', () => {
     expect(openFiles()).toEqual([]);
   });
 
-  it('after a close whose last flush fails, and the transport is closed too', async () => {
+  it('and the transport is closed if the final flush of close() fails', async () => {
     const lone = new LoneReplica();
     const openFiles = openFilesOf(lone.disk);
     let closes = 0;
@@ -150,7 +150,7 @@ describe('no file stays open', () => {
   });
 });
 
-it('a snapshot record is written on request, and a flush writes none', async () => {
+it('saveSnapshotRecord() writes a WAL snapshot record, and flush() alone does not', async () => {
   const lone = await LoneReplica.start();
   const { replica } = lone;
   await lone.whileRunning(replica.flush());
@@ -159,7 +159,7 @@ it('a snapshot record is written on request, and a flush writes none', async () 
   expect(replica.wal.snapshotIndex).toBe(replica.applied);
 });
 
-it('a compaction that the last run left unfinished is resumed by the start', async () => {
+it('an unfinished compaction resumes after a restart', async () => {
   const lone = await LoneReplica.start();
   for (let i = 0; i < 30; i++) await lone.whileRunning(lone.put('k'));
   await lone.whileRunning(lone.replica.propose('compaction', { revision: 31, physical: false }));
@@ -171,7 +171,7 @@ it('a compaction that the last run left unfinished is resumed by the start', asy
   expect(lone.state.store.compactionPending).toBe(false);
 });
 
-it('a joining member knows its peers before the log names them, and becomes a learner', async () => {
+it("a joining member knows its peers while its log is empty, and becomes a learner from the leader's snapshot", async () => {
   const leader = await startLeader();
   const follower = new Follower(leader);
   const known: MemberId[][] = [];

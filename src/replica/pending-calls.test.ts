@@ -56,7 +56,7 @@ describe('a proposal', () => {
     return { proposals, outcome, submit, expire };
   }
 
-  it('is dropped at once if its caller has cancelled, unless keepsWrites is set', async () => {
+  it('of a cancelled caller is not submitted to Raft, unless the caller has keepsWrites set', async () => {
     const { proposals, submit, expire } = proposed({ caller: newCaller({ cancelled: true }) });
     expect(submit()).toBe(false);
     expect([await expire(10), proposals.unaccepted]).toEqual([errors.contextCanceled, 0]);
@@ -66,14 +66,14 @@ describe('a proposal', () => {
   });
 
   it.each([{ state: 'follower' }, { state: 'leader', term: 4 }])(
-    'with onlyInTerm fails with leaderChanged if Raft is in %o',
+    'with onlyInTerm: 3 fails with leaderChanged unless the member leads term 3 (Raft status: %o)',
     async (raft) => {
       const { submit, outcome } = proposed({ onlyInTerm: 3 });
       expect([submit(raft), await outcome()]).toEqual([false, errors.leaderChanged]);
     },
   );
 
-  it('waits for a leadership transfer, where etcd drops it', async () => {
+  it('waits until a leadership transfer ends, but is dropped when behaving as etcd', async () => {
     const caller = newCaller();
     for (const conditions of [{}, { caller: { cancelled: false } }, { caller }]) {
       const { submit } = proposed(conditions);
@@ -90,7 +90,7 @@ describe('a proposal', () => {
     [10, 3, []],
     [9, 4, []],
   ])(
-    'withheld at %d ms and submitted in term %d reports the deviations %j',
+    'withheld from a leader reports a deviation from etcd only if a later leader gets it (withheld at %d ms, sent in term %d, deviations: %j)',
     (atMs, term, deviations) => {
       const caller = newCaller();
       const { proposals, submit } = proposed({ caller });
@@ -100,14 +100,14 @@ describe('a proposal', () => {
     },
   );
 
-  it('that was never sent fails with timeout if withheld, and otherwise with deadlineExceeded', async () => {
+  it('that was never sent fails with timeout if the leader was unreachable, and otherwise with deadlineExceeded', async () => {
     const [queued, withheld] = [proposed(), proposed()];
     withheld.proposals.withhold(10, 3);
     expect(await queued.expire(5010)).toBe(errors.deadlineExceeded);
     expect(await withheld.expire(5010)).toBe(errors.timeout);
   });
 
-  it('that is bound to a term is retried only once, even if two new terms have begun', () => {
+  it('that was lost in a leader change is retried only once, even if two new terms have begun', () => {
     const caller = newCaller();
     for (const conditions of [{ caller: { cancelled: false } }, { caller }]) {
       const { proposals, submit } = proposed(conditions);
@@ -118,7 +118,7 @@ describe('a proposal', () => {
     expect(caller.deviations).toEqual([ETCD_OUTCOMES.write]);
   });
 
-  it('bound to a term that was not yet applied still blocks later proposals in the next term', () => {
+  it('from the previous term blocks newer proposals while its outcome is unknown', () => {
     const { proposals, submit } = proposed();
     submit({ term: 4 }, true);
     proposals.reachedTerm(4, 20);
@@ -158,7 +158,7 @@ describe('a proposal', () => {
     ['a leader that reached half of four', 1n, [2n], errors.timeoutDueToConnectionLost],
     ['a leader that reached three of four', 1n, [2n, 3n], errors.timeout],
     ['a follower that reached only the leader', 2n, [2n], errors.timeout],
-  ])('gets the timeout error that matches the connections of %s', (_, lead, reached, error) => {
+  ])('that is lost fails with a plain or "connection lost" timeout, according to the connectivity of %s', (_, lead, reached, error) => {
     const times = { sinceMs: 100, electedMs: 0, electionTimeoutMs: 10 };
     const members = [1n, 2n, 3n, 4n] as MemberId[];
     const activeSinceMs = (id: MemberId) => (reached.includes(id) ? 100 : null);
@@ -167,7 +167,7 @@ describe('a proposal', () => {
   });
 });
 
-describe('a read', () => {
+describe('a linearizable read', () => {
   function newReads(followsNewLeader?: boolean) {
     const events: string[] = [];
     const observer = {
@@ -185,7 +185,7 @@ describe('a read', () => {
     return { reads, events, open: (nowMs: number) => must(reads.open(nowMs), 'a request is due') };
   }
 
-  it('shares its promise with the reads of its turn, and waits until its index is applied', async () => {
+  it('shares one promise with the other reads of its batch, and stays pending until its index is applied', async () => {
     const { reads, open } = newReads();
     expect(reads.oldestMs).toBe(Number.POSITIVE_INFINITY);
     const read = reads.join(7);
@@ -203,7 +203,7 @@ describe('a read', () => {
     [undefined, 'resolved', [ETCD_OUTCOMES.read]],
     [false, errors.leaderChanged, []],
   ])(
-    'survives a leader change unless followsNewLeader is false (%s)',
+    'fails on a leader change only if followsNewLeader is false (followsNewLeader=%s)',
     async (follows, expected, deviations) => {
       const { reads, open } = newReads(follows);
       const [early, late] = [newCaller(), newCaller()];
@@ -223,7 +223,7 @@ describe('a read', () => {
     },
   );
 
-  it('is reported as failed by a new leader only if its request was sent', () => {
+  it('is counted as failed on a leader change only if its ReadIndex request was already sent', () => {
     const { reads, events, open } = newReads();
     void reads.join(0);
     reads.leaderChanged();
@@ -233,7 +233,7 @@ describe('a read', () => {
     expect(events).toEqual(['failed']);
   });
 
-  it('stays pending when an earlier round is confirmed, which puts off its retry', async () => {
+  it('postpones its ReadIndex retry when the response to an earlier read arrives', async () => {
     const { reads, events, open } = newReads();
     void reads.join(0);
     const first = open(0);
@@ -249,7 +249,7 @@ describe('a read', () => {
   });
 });
 
-it('Waiters reports when each wait and the oldest wait began', async () => {
+it('Waiters reports the start time of each waiter and of the oldest waiter', async () => {
   const waiters = new Waiters<string>();
   const outcome = watched(waiters.add('a', 7, 100));
   expect([waiters.sinceMs('a'), waiters.sinceMs('b'), waiters.oldestMs]).toEqual([7, null, 7]);

@@ -5,7 +5,7 @@ import type { MemberId } from '../base/types.ts';
 import { ReadBarriers } from './read-barriers.ts';
 import { RequestIds } from './waiting.ts';
 
-it('ignores a ReadIndex response whose context is no request ID', async () => {
+it('ReadBarriers ignores a ReadIndex response whose context is not a request ID', async () => {
   const reads = new ReadBarriers(new RequestIds(1n as MemberId, 0), 1000, DEAF);
   const read = reads.join(0);
   const context = must(reads.open(0), 'a request is sent');

@@ -143,7 +143,7 @@ function heldSyncs() {
 }
 
 describe('a leadership transfer', () => {
-  it('ends when its target leads, and not when another member does', async () => {
+  it('resolves when its target becomes leader, and times out if another member does', async () => {
     const { replica, hear, taken, clock } = await leader();
     await replica.transferLeadership(SELF);
     const [toB, toC] = [B, C].map((to) => outcomeOf(replica.transferLeadership(to, 500)));
@@ -161,7 +161,7 @@ describe('a leadership transfer', () => {
     [{}, 2],
     [AS_ETCD, 0],
   ])(
-    'with %j forwards %d of the proposals that arrive during it to the new leader',
+    'forwards proposals received meanwhile to the new leader, unless behaving as etcd (options: %j, forwarded: %d)',
     async (options, count) => {
       const { replica, hear, taken, clock } = await leader(options);
       outcomeOf(replica.transferLeadership(B));
@@ -180,7 +180,7 @@ describe('a leadership transfer', () => {
     },
   );
 
-  it('holds a limited number of proposals, and appends them if it is aborted', async () => {
+  it('queues a limited number of incoming proposals, and appends them if the transfer is aborted', async () => {
     const { replica, hear, events, clock } = await leader();
     outcomeOf(replica.transferLeadership(C));
     const entries = [{ ...NO_OP, term: 0, index: 0 }];
@@ -192,7 +192,7 @@ describe('a leadership transfer', () => {
     expect(replica.raftStatus().last).toBe(5 + limits.messagesQueuedMax);
   });
 
-  it('that a peer has asked for holds no proposals', async () => {
+  it('requested by a peer drops the proposals that arrive during the transfer', async () => {
     const { replica, hear, clock } = await leader();
     await hear('transfer-leader', { from: C });
     await hear('prop', forwarded);
@@ -207,7 +207,7 @@ describe('a proposal at a follower', () => {
     [{}, false, 0],
     [AS_ETCD, true, 0],
   ])(
-    'with %j (leader checks terms: %s) is forwarded with term %d',
+    'carries its term only if the leader checks terms, and never when behaving as etcd (options: %j, leader checks: %s, term: %d)',
     async (options, checksTerms, term) => {
       const { lone, peers, taken, clock } = await follower(options);
       peers.checksTerms = checksTerms;
@@ -218,10 +218,10 @@ describe('a proposal at a follower', () => {
   );
 
   it.each([
-    ['is not withheld if another peer is unreachable', {}, C, false, 1],
-    ['is not withheld if it can be retried', {}, B, true, 1],
-    ['is not withheld if it behaves as in etcd', AS_ETCD, B, false, 1],
-    ['is withheld although another peer is heard', {}, B, false, 0],
+    ['is forwarded if the unreachable peer is not the leader', {}, C, false, 1],
+    ['is forwarded to an unreachable leader if it can be retried safely', {}, B, true, 1],
+    ['is forwarded to an unreachable leader when behaving as etcd', AS_ETCD, B, false, 1],
+    ['is not forwarded to an unreachable leader, even if another peer sends a message', {}, B, false, 0],
   ])('%s', async (_, options, unreachable, checksTerms, count) => {
     const { lone, peers, events, hear, taken, clock } = await follower(options);
     peers.checksTerms = checksTerms;
@@ -232,7 +232,7 @@ describe('a proposal at a follower', () => {
     expect(taken('prop')).toHaveLength(count);
   });
 
-  it('stays withheld after a late message, until the leader can be reached', async () => {
+  it('is not forwarded to an unreachable leader until the link reopens, even if a heartbeat arrives', async () => {
     const { lone, peers, events, hear, taken, clock } = await follower();
     const link = vi.spyOn(peers, 'linkTo');
     events.unreachable(B);
@@ -245,7 +245,7 @@ describe('a proposal at a follower', () => {
     }
   });
 
-  it('that was withheld goes to the next leader at once', async () => {
+  it('whose leader is unreachable is forwarded as soon as a new leader is known', async () => {
     const { lone, events, hear, taken } = await follower();
     events.unreachable(B);
     outcomeOf(lone.put('k'));
@@ -256,7 +256,7 @@ describe('a proposal at a follower', () => {
   it.each([
     [{}, errors.timeoutDueToLeaderFail],
     [AS_ETCD, errors.timeout],
-  ])('with %j fails with %s if the leader then changes', async (options, error) => {
+  ])('times out if it is lost in a leader change (options: %j, error: %s)', async (options, error) => {
     let failures = 0;
     const { lone, replica, peers, hear, clock } = await follower({
       ...options,
@@ -276,7 +276,7 @@ it.each([
   [0, errors.timeout],
   [null, errors.timeoutDueToConnectionLost],
 ])(
-  'an uncommitted proposal at a leader whose peers have activeSince=%s fails with %s',
+  'a leader\'s uncommitted proposal times out, as "connection lost" if no peer is active (activeSince: %s, error: %s)',
   async (activeSince, error) => {
     const { lone, peers, hear, clock } = await leader();
     peers.activeSince = activeSince;
@@ -290,7 +290,7 @@ it.each([
 );
 
 describe('a follower', () => {
-  it('tells its listeners of a new leader, and again of its first entry', async () => {
+  it("calls onLeaderChange listeners for a new leader, and again for that leader's first entry", async () => {
     const { replica, hear, append } = await follower();
     let calls = 0;
     replica.onLeaderChange(() => calls++);
@@ -326,7 +326,7 @@ describe('a follower', () => {
     });
   });
 
-  it('reports an invalid message, and goes on', async () => {
+  it('reports an invalid message and keeps running', async () => {
     const reasons: string[] = [];
     const { lone, hear } = await follower({
       observer: { messageRefused: (_, reason) => reasons.push(reason) },
@@ -387,11 +387,11 @@ describe('a follower', () => {
   );
 });
 
-describe('during a sync', () => {
+describe('during a slow WAL sync,', () => {
   it.each([
     [{}, 6, false],
     [AS_ETCD, 0, true],
-  ])('a leader with %j sends %d heartbeats in three ticks', async (options, count, isOverdue) => {
+  ])('a leader keeps sending heartbeats unless it behaves as etcd (options: %j, heartbeats: %d)', async (options, count, isOverdue) => {
     const syncs = heldSyncs();
     const { lone, replica, taken, clock } = await leader(options, syncs.prepare);
     await clock.advance(TICK_MS);
@@ -410,7 +410,7 @@ describe('during a sync', () => {
     ]);
   });
 
-  it('a member that behaves as etcd accumulates no ticks, and its waits still time out', async () => {
+  it('a follower that behaves as etcd pauses its election timer, but times out waiting callers', async () => {
     const syncs = heldSyncs();
     const { replica, append, hear, taken, clock } = await follower(AS_ETCD, syncs.prepare);
     syncs.isHeld = true;
@@ -425,7 +425,7 @@ describe('during a sync', () => {
     expect(taken('pre-vote')).toEqual([]);
   });
 
-  it('a leader hands over leadership if the others commit without it', async () => {
+  it('a leader hands over leadership if its followers commit without it', async () => {
     const successors: MemberId[] = [];
     const syncs = heldSyncs();
     const { lone, hear, clock } = await leader(
@@ -533,7 +533,7 @@ describe('a leader', () => {
     [true, 7],
     [false, 6],
   ])(
-    'appends an entry only if a peer accepts its snapshot (accepted: %s, last index: %d)',
+    'appends an entry after sending a snapshot only if the peer accepts it (accepted: %s, last index: %d)',
     async (takesSnapshots, last) => {
       const { lone, replica, peers, hear, commit, clock } = await leader();
       await commit(lone.put('k'));
@@ -551,17 +551,17 @@ describe('a leader', () => {
   );
 });
 
-it('a turn without messages does not make the transport flush', async () => {
+it('the replica loop does not flush the peer transport if it has no messages to send', async () => {
   const peers = new SilentPeers();
   const send = vi.spyOn(peers, 'send');
   await LoneReplica.start({ start, peers });
   expect(send).not.toHaveBeenCalled();
 });
 
-describe('a request for a snapshot', () => {
+describe("a peer's request for a snapshot", () => {
   it.each([
-    ['is served at the applied index', 6, 0, AlarmType.NOSPACE, 1],
-    ['is ignored beyond it', 7, 0, AlarmType.NOSPACE, 0],
+    ['is served if it asks for the applied index', 6, 0, AlarmType.NOSPACE, 1],
+    ['is ignored if it asks for an unapplied index', 7, 0, AlarmType.NOSPACE, 0],
     ['is ignored without a connection', 6, null, AlarmType.NOSPACE, 0],
     ['is ignored under a CORRUPT alarm', 6, 0, AlarmType.CORRUPT, 0],
   ])('%s', async (_, index, activeSince, alarm, count) => {
@@ -581,9 +581,9 @@ describe('a request for a snapshot', () => {
   });
 });
 
-describe('a member that has stopped', () => {
+describe('a stopped member', () => {
   it.each(['close', 'abandon'] as const)(
-    'by %s rejects all calls, and sends nothing',
+    'rejects pending and new calls, and sends nothing, after %s()',
     async (how) => {
       const { lone, replica, peers, hear, clock } = await follower();
       const calls = () =>
@@ -634,7 +634,7 @@ describe('a follower after an event loop stall', () => {
     [true, 3999, 1, 300],
     [false, 4000, 1, 4000],
   ])(
-    'with toleratesStalls=%s and a stall of %d ms forwards %d proposals immediately',
+    'delays proposals only if toleratesStalls is set and the stall reached 4 s (toleratesStalls=%s, %d ms, forwarded at once: %d)',
     async (toleratesStalls, ms, count, leaseMs) => {
       const { replica, hear, taken, clock } = await reopened({ toleratesStalls });
       await clock.advance(TICK_MS);
@@ -652,7 +652,7 @@ describe('a follower after an event loop stall', () => {
   );
 });
 
-describe('a start', () => {
+describe('a starting member', () => {
   const at = (index: number, term = 2) => ({ index, term, confState: EMPTY_CONF_STATE });
 
   it.each([
@@ -660,7 +660,7 @@ describe('a start', () => {
     [1, 9, { term: 2, vote: B, commit: 9 }],
     [3, 9, { term: 3, vote: null, commit: 9 }],
   ])(
-    'records a snapshot of term %d at %d with the hard state %o',
+    'updates its hard state to cover a snapshot that it records (term %d, index %d, hard state: %o)',
     async (term, index, expected) => {
       const { lone, hear, clock } = await follower();
       await hear('vote', { index: 4, logTerm: 2, context: Buffer.from('CampaignTransfer') });
@@ -676,7 +676,7 @@ describe('a start', () => {
     },
   );
 
-  it('keeps the marker of a lost WAL while the member only follows', async () => {
+  it('keeps its wal-lost marker if it only receives appends and heartbeats', async () => {
     const { lone, peers, events, hear, append } = await follower();
     await hear('vote', { index: 4, logTerm: 2, term: 3, context: Buffer.from('CampaignTransfer') });
     const directory = { disk: lone.disk, config: lone.options.config };
@@ -688,7 +688,7 @@ describe('a start', () => {
     expect([lone.replica.term, await hasMarker(directory, 'wal-lost')]).toEqual([4, true]);
   });
 
-  it('responds to an append only if it agrees with the last committed entry', async () => {
+  it('ignores an append that contradicts its last committed entry', async () => {
     const { lone, hear, taken } = await follower();
     const { commit: index, term } = lone.replica;
     const logTerm = lone.started.raft.termAt(index) ?? 0;
@@ -699,13 +699,13 @@ describe('a start', () => {
     expect(taken('app-resp')).toMatchObject([{ reject: false }]);
   });
 
-  it('is refused in a cluster of a later version', async () => {
+  it('fails if the cluster version is newer than the server', async () => {
     const { lone } = await follower();
     lone.rows.put(clusterVersionRow, Buffer.from('9.0.0'));
     await expect(lone.restart()).rejects.toThrow('invalid downgrade');
   });
 
-  it('needs a backend between the snapshot and the last entry of the WAL', () => {
+  it("rejects a backend whose index is before the WAL's snapshot or beyond its last entry", () => {
     const log = { snapshot: at(5), entries: [6, 7].map((index) => ({ ...NO_OP, term: 2, index })) };
     const check = (applied: number) => () => checkPosition(applied, log, 'wal');
     expect(check(4)).toThrow('database is at index 4, before the snapshot at 5 of the WAL');
@@ -714,7 +714,7 @@ describe('a start', () => {
   });
 
   it.each([true, false])(
-    'after a lost WAL abstains from voting unless --force-new-cluster is set (%s)',
+    'that lost its WAL abstains from voting unless it forces a new cluster (--force-new-cluster=%s)',
     async (forceNewCluster) => {
       const { lone } = await follower();
       const directory = { disk: lone.disk, config: lone.options.config };
@@ -731,7 +731,7 @@ describe('a start', () => {
     [false, true],
     [true, false],
   ])(
-    'with --ext-wal-sync-in-pool=%s syncs on the event loop under load: %s',
+    'chooses from --ext-wal-sync-in-pool=%s where to sync the WAL under load (on the event loop: %s)',
     async (extWalSyncInPool, isOnLoop) => {
       const syncs = heldSyncs();
       const lone = new LoneReplica();
@@ -746,7 +746,7 @@ describe('a start', () => {
   );
 });
 
-it('a flush begins between two long entries, although no turn ends there', async () => {
+it('the backend is flushed after each entry of a batch if each takes a whole flush interval to apply', async () => {
   const lone = await LoneReplica.start();
   const { replica, rows, state, clock } = lone;
   const flushedAt: number[] = [];

@@ -59,7 +59,7 @@ function check(lone: LoneReplica, expected: Expected): void {
   }
 }
 
-describe.each(Array.from({ length: 30 }, (_, i) => i + 1))('seed %d', (seed) => {
+describe.each(Array.from({ length: 30 }, (_, i) => i + 1))('a replica with random seed %d', (seed) => {
   it('loses no acknowledged write in a power failure', async () => {
     const random = seededRandom(seed);
     const lone = new LoneReplica();

@@ -83,7 +83,7 @@ async function withDeafPeer(): Promise<{ lone: LoneReplica; peers: SilentPeers }
 }
 
 describe('proposals', () => {
-  it('share one deferred turn, however often the timer fires before it runs', async () => {
+  it('schedule only one run of the replica loop, however many ticks pass before that run', async () => {
     const lone = await LoneReplica.start();
     const deferred: (() => void)[] = [];
     const defer = vi.spyOn(lone.clock, 'defer').mockImplementation((fn) => void deferred.push(fn));
@@ -99,7 +99,7 @@ describe('proposals', () => {
     await lone.close();
   });
 
-  it('are batched into one WAL write and fsync per turn', async () => {
+  it('that arrive together are batched into one WAL write and fsync', async () => {
     const lone = await LoneReplica.start();
     const before = lone.syncs;
     const puts = Array.from({ length: 50 }, (_, i) => lone.put(`k${i}`));
@@ -152,7 +152,7 @@ describe('proposals', () => {
     expect(lone.replica.commit).toBe(commit + 1);
   });
 
-  it('reject with the error from apply', async () => {
+  it('are rejected with the error that applying them produces', async () => {
     const lone = await LoneReplica.start();
     const put = lone.replica.propose('put', putRequest('a', 'v', LEASE));
     await expect(lone.whileRunning(put)).rejects.toBe(errors.leaseNotFound);
@@ -202,7 +202,7 @@ describe('without a quorum', () => {
     expect(late.value).toBe('done');
   });
 
-  it('a proposal from just before an election times out due to leader failure', async () => {
+  it('a proposal made just before an election fails with timeoutDueToLeaderFail', async () => {
     const { lone, peers } = await withDeafPeer();
     await lone.clock.advance(3000);
     const before = outcomeOf(lone.put('b'));
@@ -235,7 +235,7 @@ describe('without a quorum', () => {
     expect(after.value).toBe(errors.timeout);
   });
 
-  it('withholds proposals from an unreachable leader until it sends a heartbeat', async () => {
+  it('a member does not forward proposals to an unreachable leader until that leader sends a heartbeat', async () => {
     const { lone, peers } = await withDeafPeer();
     const envelope = { from: OTHER, to: lone.replica.memberId, term: lone.replica.term + 1 };
     const forwardedAfterHeartbeat = async (): Promise<number> => {
@@ -255,7 +255,7 @@ describe('without a quorum', () => {
     expect(withheld.value).toBe(errors.timeout);
   });
 
-  it('drops messages beyond the queue limit', async () => {
+  it('a member drops messages beyond the queue limit', async () => {
     const { lone, peers } = await withDeafPeer();
     const heartbeat: Message = {
       type: 'heartbeat',
@@ -271,7 +271,7 @@ describe('without a quorum', () => {
     expect(answers).toHaveLength(limits.messagesQueuedMax);
   });
 
-  it('rejects proposals beyond the queue limit', async () => {
+  it('a member rejects proposals beyond the queue limit', async () => {
     const { lone } = await withDeafPeer();
     await lone.clock.advance(3000);
     const waiting = Array.from({ length: limits.proposalsQueuedMax + 1 }, () => lone.put('a'));

@@ -55,7 +55,7 @@ describe('a proposal with onlyInTerm', () => {
   it.each([
     ['forwarded by a follower', fakeRaft('follower', 3)],
     ['appended in a later term', fakeRaft('leader', 5)],
-  ])('is not %s', async (_how, raft) => {
+  ])('fails with leaderChanged instead of being %s', async (_how, raft) => {
     const proposals = new Proposals(3, 100);
     const outcome = proposals.add(1n, { kind: 'normal', data, onlyInTerm: 3 }, 0, 10);
     const other = proposals.add(2n, { kind: 'normal', data }, 0, 10);
@@ -111,7 +111,7 @@ describe('a forwarded proposal whose term has ended', () => {
   });
 });
 
-it('holds a conf change until an entry of the new term is applied', () => {
+it('a conf change is not proposed after an election until an entry of the new term is applied', () => {
   const proposals = new Proposals(3, 100);
   const raft = fakeRaft('follower', 4);
   void proposals.add(1n, { kind: 'conf-change', data }, 0, 7000);
@@ -163,7 +163,7 @@ describe('ReadBarriers', () => {
     await expect(read).rejects.toBe(errors.timeout);
   });
 
-  it('accepts a response to any request of a round, and reports late ones', async () => {
+  it('accepts the response to the original ReadIndex request or to any retry, and reports late responses', async () => {
     const read = reads.join(nowMs);
     reads.open(nowMs);
     until(500);
@@ -269,7 +269,7 @@ const MEMBER = 0x7628_9e71_d043_4b15n as MemberId;
 const NOW_MS = 1_700_000_000_000;
 
 describe('request ids', () => {
-  it('begin with the low bits of the member and then the time', () => {
+  it('begin with the low bits of the member ID, followed by a timestamp', () => {
     const ids = new RequestIds(MEMBER, NOW_MS);
     const first = ids.next();
     expect(first >> 48n).toBe(0x4b15n);

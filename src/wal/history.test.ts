@@ -37,7 +37,7 @@ async function terms(after: number, upTo: number): Promise<number[] | null> {
   return isComplete ? found : null;
 }
 
-it('leaves out overwritten entries, across chunks and segments', async () => {
+it('readHistory omits overwritten entries, across chunks and segments', async () => {
   wal.endSegment();
   await append(2, [1, 2, 3, 4], 1, 600_000);
   await append(3, [3, 4, 5], 5);
@@ -50,7 +50,7 @@ it.each([
   ['a restore', 1, 1, 2],
   ['a received snapshot beyond the log', 2, 2, 5],
   ['a received snapshot that contradicts the log', 2, 3, 2],
-])('does not read across %s', async (_, logTerm, term, index) => {
+])('readHistory fails for a range of entries that spans %s', async (_, logTerm, term, index) => {
   await append(logTerm, [1, 2], 1);
   await snapshot(term, index);
   await append(4, [index + 1], index + 1);
@@ -59,7 +59,7 @@ it.each([
   expect(await terms(index, index + 1)).toEqual([4]);
 });
 
-it.each([0, 1])('does not read across missing segment %i', async (missing) => {
+it.each([0, 1])('readHistory fails if WAL segment %i of the requested range is missing', async (missing) => {
   wal.endSegment();
   await append(2, [1, 2], 1);
   wal.endSegment();
@@ -70,7 +70,7 @@ it.each([0, 1])('does not read across missing segment %i', async (missing) => {
   expect(await terms(0, 3)).toBeNull();
 });
 
-it('finds a truncation anywhere in the written part of a segment', async () => {
+it('scanSegment reports corruption for a truncation anywhere in the written part of a segment', async () => {
   await append(2, [1, 2], 1);
   const end = must(wal.extents()[0]?.end, 'it is being appended to');
   const scan = async (): Promise<void> => {

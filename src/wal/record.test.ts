@@ -51,7 +51,7 @@ function encodeAgain(frames: FrameEncoder, record: WalRecord): void {
 }
 
 describe('frames written by etcd', () => {
-  test.each(Object.entries(FILES))('%s re-encodes byte for byte', (_, path) => {
+  test.each(Object.entries(FILES))('in %s re-encode byte for byte', (_, path) => {
     const bytes = readFileSync(path);
     const { records, end } = recordsOf(bytes);
     expect(records.length).toBeGreaterThan(10);
@@ -66,7 +66,7 @@ describe('frames written by etcd', () => {
   });
 
   test.each(Object.entries(FILES))(
-    '%s: the in-place fast path accepts exactly the entry frames',
+    'in %s are accepted by the fast entry decoder only if they hold entries',
     (_, path) => {
       const bytes = readFileSync(path);
       const frames = new EntryFrameVerifier(bytes);
@@ -90,7 +90,7 @@ describe('frames written by etcd', () => {
     },
   );
 
-  test('the metadata record holds the member ID and cluster ID', () => {
+  test('include a metadata record with the member ID and cluster ID', () => {
     const { records } = recordsOf(readFileSync(FILES.single));
     const metadata = records.find((record) => record.type === RecordType.METADATA);
     expect(decodeWalMetadata(metadata?.data ?? Buffer.alloc(0))).toEqual({
@@ -151,29 +151,29 @@ describe('frameAt', () => {
   const word = (hex: string, rest = 64) =>
     Buffer.concat([Buffer.from(hex, 'hex'), Buffer.alloc(rest)]);
 
-  test('reads the length word of etcd', () => {
+  test("reads the frame length field in etcd's format", () => {
     expect(frameAt(word('0400000000000084'), 0)).toMatchObject({ kind: 'frame', end: 16 });
     expect(frameAt(word('2000000000000000'), 0)).toMatchObject({ kind: 'frame', end: 40 });
   });
 
-  test('a zero word and the end of the file end the segment', () => {
+  test('treats a zero length field or the end of the file as the end of the segment', () => {
     expect(frameAt(word('0000000000000000'), 0)).toEqual({ kind: 'end' });
     expect(frameAt(Buffer.alloc(0), 0)).toEqual({ kind: 'end' });
   });
 
   test.each(['0400000000000004', '0800000000000080', '04000000000000c4', '0400000000000083'])(
-    'the length word %s is malformed',
+    'reports the length field %s as malformed',
     (hex) => expect(frameAt(word(hex), 0)).toEqual({ kind: 'malformed' }),
   );
 
-  test('a truncated length word or record is reported as short', () => {
+  test('reports a truncated length field or record as short', () => {
     expect(frameAt(Buffer.alloc(5), 0)).toEqual({ kind: 'short' });
     expect(frameAt(word('4100000000000087', 64), 0)).toEqual({ kind: 'short' });
     expect(frameAt(word('f8ffffffffffff00', 64), 0)).toEqual({ kind: 'short' });
   });
 });
 
-describe('append mark', () => {
+describe('the marker record that begins a WAL append', () => {
   test('is valid only at its own offset and with an intact checksum', () => {
     const frames = new FrameEncoder(77);
     frames.begin(512);

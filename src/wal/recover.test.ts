@@ -102,7 +102,7 @@ function chain(...segments: [firstIndex: number, ...parts: Part[]][]): Record<st
   );
 }
 
-test('recognizes segments and their temporary files only by their exact names', () => {
+test('the WAL recognizes segments and their temporary files only by their exact names', () => {
   const file = segmentFile(0x1a, 0x2b);
   expect(parseSegmentFile(file)).toEqual({ file, sequence: 0x1a, firstIndex: 0x2b });
   for (const other of [`x${file}`, `${file}.broken`]) expect(parseSegmentFile(other)).toBeNull();
@@ -212,7 +212,7 @@ describe('a segment that etcd-node wrote', () => {
     expect(verdict(content)).toBe(expected);
   });
 
-  test('may be torn only if it is the last', () => {
+  test('may have a torn write only if it is the last segment', () => {
     expect(verdict(whole, false)).toBe(`clean at ${end}`);
     expect(verdict(bytes.subarray(0, fourth), false)).toBe(
       `corrupt at ${fourth}: append incomplete, and a segment follows`,
@@ -233,14 +233,14 @@ describe('a segment that etcd-node wrote', () => {
     );
   });
 
-  test('is corrupt if a length word has changed, although the next sector is missing', () => {
+  test("is corrupt if a frame's length field is altered, even if the next sector is missing", () => {
     const long = ours([entry(1, 2, 504 - at(1) - 64), entry(2, 2, 100)]);
     expect(verdict(flipped(padded(long.bytes.subarray(0, 512)), 511))).toBe(
       'corrupt at 504: malformed length word, although no sector is missing',
     );
   });
 
-  test('is corrupt if an append follows a long gap', () => {
+  test('is corrupt if a valid append follows a long run of zeroed bytes', () => {
     const long = ours([entry(1, 2, 200_000)], []);
     expect(verdict(zeroed(long.bytes, long.at(1), long.at(2)))).toBe(
       `corrupt at ${long.at(1)}: append incomplete, and an append at ${long.at(2)} follows`,
@@ -286,7 +286,7 @@ describe('a segment that etcd-node wrote', () => {
     });
   });
 
-  describe('whose repair is torn', () => {
+  describe('and whose tail repair was interrupted', () => {
     // The append was cut short 24 bytes before its end, where the 32 bytes of a mark were written.
     const cut = ours([entry(1, 2, 384), commit(1)]);
     const start = cut.at(2) - 24;
@@ -294,21 +294,21 @@ describe('a segment that etcd-node wrote', () => {
     frames.begin(start);
     const repaired = Buffer.concat([cut.bytes.subarray(0, start), frames.finish()]);
 
-    test('is torn if the file ends inside the new append mark', () => {
+    test('counts as torn if the file ends inside the append mark that the repair wrote', () => {
       expect(verdict(repaired)).toBe(`clean at ${start + 32}`);
       expect(verdict(repaired.subarray(0, start + 31))).toBe(
         `torn at ${start}: frame longer than the file`,
       );
     });
 
-    test('is corrupt if the mark has changed, or if data follows it', () => {
+    test("counts as corrupt if the repair's append mark is altered, or is missing with data after it", () => {
       expect(verdict(padded(flipped(repaired, start + 20)))).toMatch(/^corrupt/);
       expect(verdict(flipped(zeroed(padded(repaired), start, 1024), 1100))).toMatch(/^corrupt/);
     });
   });
 });
 
-describe('a segment of etcd', () => {
+describe("a segment that Go's etcd wrote", () => {
   const { bytes, at } = etcds([entry(1)], [entry(2, 2, 1500)], [entry(3)], [entry(4)]);
   const upTo = (append: number) => padded(bytes.subarray(0, at(append)));
 
@@ -380,7 +380,7 @@ describe('a segment of etcd', () => {
   });
 });
 
-describe('frames', () => {
+describe('WAL frames', () => {
   const { bytes, crc } = encode([[entry(1, 2, 20)]], { isMarked: false });
 
   test('that are truncated are not accepted as entries or append marks', () => {
@@ -413,18 +413,18 @@ describe('frames', () => {
     expect(next).toBeLessThan(limits.walBufferBytesKept);
   });
 
-  test.each([3, 11])('of crc records grow the buffer after an entry of %d bytes', (size) => {
+  test.each([3, 11])("stay valid when crc records make the encoder's buffer grow, after an entry of %d bytes", (size) => {
     const content = ours([entry(1, 2, size), ...Array(4200).fill(crcRecord)]);
     expect(verdict(content.bytes)).toBe(`clean at ${content.at(2)}`);
   });
 
-  test('end only at a length word whose 64 bits are all zero', () => {
+  test('are read until a length field whose 64 bits are all zero', () => {
     expect(frameAt(Buffer.from('0000000001000000', 'hex'), 0).kind).toBe('short');
     expect(frameAt(Buffer.from('0000000000000001', 'hex'), 0).kind).toBe('malformed');
   });
 });
 
-describe('recovery', () => {
+describe('WAL recovery', () => {
   async function recover(files: Record<string, Buffer>) {
     const disk = await diskWith({ ...files, 'lost+found': Buffer.alloc(1) });
     const log = await recoverLog(disk, 'wal', await listSegments(disk, 'wal'));
@@ -446,7 +446,7 @@ describe('recovery', () => {
       '0 2/1 2/2',
     ],
     [
-      'falls back to the snapshot before it',
+      'falls back to the previous snapshot if the last is uncommitted',
       [entry(1), entry(2), entry(3), commit(1), snapshot(1), snapshot(3)],
       '1 2/2 2/3',
     ],
@@ -466,7 +466,7 @@ describe('recovery', () => {
       '2',
     ],
     [
-      'keeps those between two records of it',
+      'keeps the entries between two records of the same snapshot',
       [entry(1), entry(2), snapshot(2, 3), commit(2, 3), entry(3, 3), snapshot(2, 3)],
       '2 3/3',
     ],
@@ -496,7 +496,7 @@ describe('recovery', () => {
     expect((await recover(files)).summary).toBe('1 2/2 2/3');
   });
 
-  test('begins with an empty hard state', async () => {
+  test('returns an empty hard state if the WAL has none', async () => {
     expect((await recover(chain([0]))).hardState).toEqual({ term: 0, vote: null, commit: 0 });
   });
 
@@ -532,7 +532,7 @@ describe('recovery', () => {
   });
 });
 
-describe('a scan', () => {
+describe('scanning a WAL segment', () => {
   async function scan(bytes: Buffer, end: number | null = null): Promise<string> {
     let count = 0;
     try {
@@ -549,17 +549,17 @@ describe('a scan', () => {
   const FAR = 300 * 1024;
 
   test.each([
-    ['takes zeros at the end', padded(bytes, FAR), '7 records'],
-    ['takes the records of etcd', etcds([entry(1)]).bytes, '3 records'],
+    ['accepts trailing zeros', padded(bytes, FAR), '7 records'],
+    ['accepts records that etcd wrote', etcds([entry(1)]).bytes, '3 records'],
     [
-      'takes a record that is longer than a chunk',
+      'accepts a record that is longer than a read chunk',
       ours([entry(1, 2, 2 * FAR), entry(2)]).bytes,
       '5 records',
     ],
     ['finds a changed value', flipped(bytes, second + 26), `4 records, ${second}: crc mismatch`],
     ['finds an invalid tag', flipped(bytes, second + 8, 7), `4 records, ${second}: crc mismatch`],
     ['finds an unknown type', flipped(bytes, second + 9, 8), `4 records, ${second}: crc mismatch`],
-    ['finds a changed mark', flipped(bytes, at(2) + 20), `5 records, ${at(2)}: crc mismatch`],
+    ['detects an altered append mark', flipped(bytes, at(2) + 20), `5 records, ${at(2)}: crc mismatch`],
     [
       'finds wrong padding bits',
       flipped(bytes, second + 7),
@@ -577,7 +577,7 @@ describe('a scan', () => {
       `4 records, ${second}: records are missing`,
     ],
     [
-      'finds a mark that is cut short',
+      'detects a truncated append mark',
       bytes.subarray(0, at(2) + 9),
       `5 records, ${at(2)}: records are missing`,
     ],
@@ -586,13 +586,13 @@ describe('a scan', () => {
     expect(await scan(content)).toBe(expected);
   });
 
-  test('reads exactly up to a given end', async () => {
+  test('stops exactly at a given end offset', async () => {
     expect(await scan(flipped(bytes, at(2) + 20), at(2))).toBe('5 records');
     expect(await scan(padded(bytes), at(3) + 8)).toBe(`7 records, ${at(3)}: records are missing`);
   });
 });
 
-describe('the history', () => {
+describe('reading past entries from the WAL', () => {
   async function history(files: Record<string, Buffer>, after: number, upTo: number) {
     const taken: string[] = [];
     const isComplete = await readHistory(
@@ -607,11 +607,11 @@ describe('the history', () => {
     return isComplete && taken;
   }
 
-  test('is empty if there is nothing to catch up with', async () => {
+  test('returns nothing for an empty index range', async () => {
     expect(await history({}, 3, 3)).toEqual([]);
   });
 
-  test('is delivered in batches, up to the commit index of each segment', async () => {
+  test('delivers them in batches, up to the commit index of each segment', async () => {
     const files = chain(
       [0, entry(1), entry(2), commit(1), snapshot(1)],
       [3, entry(2, 3), entry(3, 3), entry(4, 4), snapshot(3, 3)],
@@ -619,7 +619,7 @@ describe('the history', () => {
     expect(await history(files, 0, 3)).toEqual(['2/1', '3/2 3/3']);
   });
 
-  test('needs no segment before the one that it starts in', async () => {
+  test('ignores a damaged segment before the requested range', async () => {
     const files = chain([0, entry(1)], [2, entry(2), entry(3), snapshot(3)]);
     expect(await history({ ...files, [segmentFile(0, 0)]: Buffer.alloc(9, 1) }, 2, 3)).toEqual([
       '2/3',
@@ -627,8 +627,8 @@ describe('the history', () => {
   });
 
   test.each<[string, Record<string, Buffer>]>([
-    ['begins later', chain([1, entry(1), entry(2), snapshot(2)])],
-    ['ends earlier', chain([0, entry(1), entry(2)])],
+    ['begins after the start of the range', chain([1, entry(1), entry(2), snapshot(2)])],
+    ['has no snapshot record at the end of the range', chain([0, entry(1), entry(2)])],
     ['has a gap', chain([0, entry(2), snapshot(2)])],
     ['has no entries before the snapshot', chain([0, snapshot(2)])],
     ['lacks the last entry of the snapshot', chain([0, entry(1), snapshot(2)])],
@@ -638,11 +638,11 @@ describe('the history', () => {
     ],
     ['has an unreadable entry', chain([0, raw(RecordType.ENTRY, [0x22, 5]), snapshot(2)])],
     ['is damaged', { [segmentFile(0, 0)]: Buffer.alloc(9, 1) }],
-  ])('is missing if the WAL %s', async (_, files) => {
+  ])('returns false if the WAL %s', async (_, files) => {
     expect(await history(files, 0, 2)).toBe(false);
   });
 
-  test('passes on an error of its consumer', async () => {
+  test('rethrows an error of its consumer', async () => {
     const disk = await diskWith(chain([0, entry(1), snapshot(1)]));
     const take = () => Promise.reject(new Error('no space'));
     await expect(readHistory(disk, 'wal', { after: 0, upTo: 1 }, take)).rejects.toThrow('no space');

@@ -120,31 +120,31 @@ describe('missing sectors', () => {
     expect(await outcome(without(start, end))).toBe(`${at(sample.lastIndexes, -2)}`);
   });
 
-  test('at the last append mark discard that whole append', async () => {
+  test('at the start marker of the last append make recovery discard that whole append', async () => {
     const start = at(sample.starts, -2);
     const sectorEnd = (Math.floor(start / 512) + 1) * 512;
     expect(await outcome(without(start, sectorEnd))).toBe(`${at(sample.lastIndexes, -2)} torn`);
   });
 
-  test('anywhere in an earlier append are corruption', async () => {
+  test('anywhere before the last append are reported as corruption', async () => {
     for (let sector = 512; sector + 512 <= at(sample.starts, -2); sector += 512) {
       expect(await outcome(without(sector, sector + 512))).toMatch(/^corrupt at/);
     }
   });
 
-  test('at an earlier append mark are corruption', async () => {
+  test('at the start marker of any append but the last are reported as corruption', async () => {
     for (const start of sample.starts.slice(0, -2)) {
       const sectorEnd = (Math.floor(start / 512) + 1) * 512;
       expect(await outcome(without(start, sectorEnd))).toBe(`corrupt at ${start}`);
     }
   });
 
-  test('in the segment header are corruption', async () => {
+  test('in the segment header are reported as corruption', async () => {
     expect(await outcome(without(0, 512))).toMatch(/^corrupt at 0/);
   });
 });
 
-describe('a power loss after a repair', () => {
+describe('a power loss after a torn write was repaired', () => {
   const entry = (index: number, bytes: number) =>
     ({ type: 'normal', term: 1, index, data: Buffer.alloc(bytes, 7) }) as const;
   const batch = (index: number, bytes: number) => ({
@@ -217,7 +217,7 @@ describe('a power loss after a repair', () => {
 });
 
 describe('flipped bits', () => {
-  test('are corruption in every byte of a frame except its padding', async () => {
+  test('are reported as corruption in every byte of a frame except its padding', async () => {
     const end = at(sample.starts, -1);
     const padding = new Set<number>();
     for (let offset = 0; offset < end; ) {
@@ -235,14 +235,14 @@ describe('flipped bits', () => {
     }
   });
 
-  test('after the last append are treated as a torn append without its mark', async () => {
+  test('after the last append are treated as a torn write', async () => {
     const changed = Buffer.from(sample.bytes);
     changed.writeUInt8(1, at(sample.starts, -1) + 3000);
     expect(await outcome(changed)).toBe(`${at(sample.lastIndexes, -1)} torn`);
   });
 });
 
-describe('regions without append marks, as etcd writes them', () => {
+describe("in a WAL that Go's etcd wrote,", () => {
   function foreign(entries: number): { bytes: Buffer; ends: number[] } {
     const frames = new FrameEncoder(0);
     frames.begin(0);
@@ -275,7 +275,7 @@ describe('regions without append marks, as etcd writes them', () => {
     return { bytes: Buffer.concat([bytes, Buffer.alloc(8192)]), ends: ends.slice(2) };
   }
 
-  test('a zeroed sector is a torn write in the last record, and corruption earlier', async () => {
+  test('a zeroed sector counts as a torn write in the last record, and as corruption in earlier records', async () => {
     const { bytes, ends } = foreign(5);
     expect(await outcome(bytes)).toBe('5');
     const sector = Math.ceil(at(ends, -2) / 512) * 512;
@@ -284,7 +284,7 @@ describe('regions without append marks, as etcd writes them', () => {
     expect(await outcome(Buffer.from(bytes).fill(0, early, early + 512))).toMatch(/^corrupt at/);
   });
 
-  test('our first append after them is torn if it lacks its first sector', async () => {
+  test('the first append by etcd-node counts as torn if it lacks its first sector', async () => {
     const { disk, wal } = await openBytes(foreign(2).bytes);
     const start = wal.extents()[0]?.end ?? 0;
     const entries = [3, 4, 5].map(

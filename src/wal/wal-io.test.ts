@@ -96,8 +96,8 @@ async function create(more: Partial<WalOptions> = {}, disk = new WatchedDisk()) 
   return { disk, wal, options, created, head, append, fill };
 }
 
-describe('creation', () => {
-  test('writes the header with some zeros, and preallocates more', async () => {
+describe('creating a WAL', () => {
+  test('writes and syncs the first 64 KiB, and then preallocates more space', async () => {
     const { created, head } = await create();
     const reserve = `allocate ${head() + limits.walReserveBytes}`;
     expect(created).toEqual([`write 0+${64 * KIB}`, 'sync', 'syncDir wal', 'syncDir .', reserve]);
@@ -106,7 +106,7 @@ describe('creation', () => {
   test.each([
     [0, [4, 1, 5]],
     [1, [4, 1, 5, 3]],
-  ])('with term %d writes records of the types %j', async (term, types) => {
+  ])('writes a hard state record only for a nonzero term (term: %d, record types: %j)', async (term, types) => {
     const disk = new MemoryDisk();
     const first = { entries: [], hardState: state(term) };
     await Wal.create(disk, 'wal', metadata, { clock: { monotonic: () => 0 } }, first);
@@ -135,7 +135,7 @@ test.each([
   [null, [4, 3, 5]],
   [state(1, 5), [4, 5, 3, 5]],
 ])(
-  'a snapshot record with the hard state %o is written as the types %j',
+  'saveSnapshot() also writes a snapshot record before the hard state if it is given one (hard state: %o, record types: %j)',
   async (hardState, types) => {
     const { disk, wal } = await create();
     await wal.saveSnapshot(at(5), hardState);
@@ -156,7 +156,7 @@ test('a WAL that has failed refuses further writes, and still closes', async () 
   expect(disk.openFiles).toBe(0);
 });
 
-test('the observer gets the bytes and seconds of writes, syncs and snapshot records', async () => {
+test('the WAL reports the sizes and durations of writes, syncs and snapshot records to its observer', async () => {
   const events: unknown[] = [];
   const observer = {
     wrote: (bytes: number, seconds: number) => events.push(['wrote', bytes, seconds]),
@@ -179,7 +179,7 @@ test('the observer gets the bytes and seconds of writes, syncs and snapshot reco
   expect((await Wal.open(disk, 'wal', options)).wal.bytesSinceSnapshot).toBe(32 * KIB - 64);
 });
 
-describe('an append', () => {
+describe('a WAL append', () => {
   const how = async (disk: WatchedDisk) =>
     (await disk.take()).filter((o) => /^(sync|writeLarge)/.test(o)).join();
 
@@ -215,7 +215,7 @@ describe('an append', () => {
     [4, 'syncNow,syncNow'],
     [5, 'syncNow,sync'],
   ])(
-    'moves to the thread pool after a slow sync under load (%d ms: %s)',
+    'under load moves to the thread pool once a sync takes 5 ms (sync time: %d ms, disk calls: %s)',
     async (syncMs, places) => {
       const { disk, append } = await underLoad();
       disk.syncMs = syncMs;
@@ -261,11 +261,11 @@ describe('an append', () => {
   });
 });
 
-describe('preallocation', () => {
+describe('WAL preallocation', () => {
   const allocations = async (disk: WatchedDisk) =>
     (await disk.take()).filter((o) => o.startsWith('allocate'));
 
-  test('is renewed when half of the reserve is used', async () => {
+  test('extends the file again when half of the preallocated space is used', async () => {
     const { disk, fill, head } = await create();
     for (let i = 0; i < 7; i++) await fill(64 * KIB);
     expect(await allocations(disk)).toEqual([]);
@@ -305,8 +305,8 @@ describe('preallocation', () => {
   });
 });
 
-describe('opening', () => {
-  test('writes the last append again, removes temporary segments and leaks no file', async () => {
+describe('opening a WAL', () => {
+  test('rewrites and syncs the last append, removes temporary segments and leaks no file handle', async () => {
     const { disk, wal, options, fill, head } = await create();
     const start = head();
     await fill(32 * KIB);
@@ -325,7 +325,7 @@ describe('opening', () => {
     expect([await disk.list('wal'), disk.openFiles]).toEqual([[segmentFile(0, 0)], 0]);
   });
 
-  test('reports what it cuts off, and ends the torn append with a new mark', async () => {
+  test('truncates a torn append, reports the discarded bytes and writes a new append mark', async () => {
     const { disk, options, fill, head } = await create();
     const offset = head() + 32;
     await fill(32 * KIB);
@@ -337,7 +337,7 @@ describe('opening', () => {
   });
 });
 
-test('a release syncs the directory only if it removes a segment', async () => {
+test('release() syncs the WAL directory only if it removes a segment', async () => {
   const { disk, wal, append } = await create({ walsMax: 1 });
   for (let i = 0; i < 2; i++) {
     wal.endSegment();
@@ -353,7 +353,7 @@ test('a release syncs the directory only if it removes a segment', async () => {
   expect([wal.extents().length, await disk.take()]).toEqual([2, ['syncDir wal']]);
 });
 
-test('syncs a large batch in parts, each ending as soon as it reaches the size limit', async () => {
+test('the WAL syncs a large batch in parts, each ending as soon as it reaches the size limit', async () => {
   const { disk, wal } = await create();
   const data = Buffer.alloc(limits.walPartBytes);
   const entries = [1, 2, 3].map((index) => ({ type: 'normal', term: 1, index, data }) as const);

@@ -573,13 +573,13 @@ describe('crashes', () => {
   });
 });
 
-test('creates a log in a directory written with a trailing slash', async () => {
+test('a WAL can be created in a directory whose path has a trailing slash', async () => {
   const disk = await newDisk();
   await (await Wal.create(disk, `${DIR}/`, metadata, options)).close();
   expect(await Wal.exists(disk, DIR)).toBe(true);
 });
 
-test('closes a segment before renaming it, as Windows requires', async () => {
+test('the WAL closes a segment before renaming it, as Windows requires', async () => {
   const disk = await newDisk();
   const [open, rename] = [disk.open.bind(disk), disk.rename.bind(disk)];
   const closes: MockInstance[] = [];
@@ -596,7 +596,7 @@ test('closes a segment before renaming it, as Windows requires', async () => {
   expect.hasAssertions();
 });
 
-test('opens after the record of a received snapshot was torn at any offset', async () => {
+test('the WAL opens after the record of a received snapshot was torn at any offset', async () => {
   const commits = new Set<number>();
   for (let padding = 0; padding < 512; padding += 8) {
     const { disk, wal } = await newWal();

@@ -271,8 +271,8 @@ describe.each([
   ['a new member', async () => Object.assign(new World(), { members: [memberAt(1), memberAt(2)] })],
   ['an emptied member', async () => new World()],
   ['a damaged member', () => new World().damaged()],
-])('%s', (kind, create) => {
-  it.each(['a kill', 'a power loss'])('continues after %s at every step', async (how) => {
+])('with --ext-join, %s', (kind, create) => {
+  it.each(['a kill', 'a power loss'])('finishes joining after %s at any step', async (how) => {
     let steps = 0;
     for (let isInterrupted = true; isInterrupted; steps++) {
       const world = await create();
@@ -319,7 +319,7 @@ describe.each([
   it.each([
     ['3.3.15', '3.0.0'],
     ['3.4.23', '3.3.0'],
-  ])('refuses etcd %s with the cluster version %s', async (version, clusterVersion) => {
+  ])('refuses to join etcd %s at cluster version %s, which has no learners', async (version, clusterVersion) => {
     const world = Object.assign(await create(), { version, clusterVersion });
     await expect(world.start()).rejects.toThrow(/etcd 3\.3\.\d+ has no learners/);
     await world.expectUnchanged();
@@ -342,7 +342,7 @@ describe.each([
   );
 
   it.each([[[]], [['https://etcd:2379']]])(
-    'tries every address of a name, and advertises %j',
+    "joins by trying every address of the endpoint's host name (advertised client URLs: %j)",
     async (advertiseClientUrls) => {
       const world = await create();
       world.config = { ...world.config, extJoin: ['https://etcd:2379'], advertiseClientUrls };
@@ -358,7 +358,7 @@ describe.each([
   it.each([
     ['3.7.5', 'MemberList'],
     ['3.4.23', 'Range'],
-  ])('changes nothing while etcd %s has no quorum', async (version, needsQuorum) => {
+  ])('changes nothing while the etcd %s cluster has no quorum', async (version, needsQuorum) => {
     const world = Object.assign(await create(), { version });
     world.onCall = (method) => {
       if (method === needsQuorum) throw errors.timeout;
@@ -369,8 +369,8 @@ describe.each([
   });
 });
 
-describe('a replacement', () => {
-  it('leaves the data in place if the removal is denied', async () => {
+describe('a member that replaces itself through --ext-join', () => {
+  it('keeps its data if it lacks the permission to remove its old member ID', async () => {
     const world = await new World().damaged();
     world.onCall = (method) => {
       if (method === 'MemberRemove') throw errors.permissionDenied;
@@ -379,7 +379,7 @@ describe('a replacement', () => {
     await world.expectUnchanged();
   });
 
-  it('goes ahead behind NAT, while one of four other voters is down', async () => {
+  it('becomes a voter from behind NAT, while one of four other voters is down', async () => {
     const world = new World();
     world.members.push(memberAt(4), memberAt(5));
     world.probe = () => 'unknown';
@@ -408,7 +408,7 @@ describe('a replacement', () => {
     await world.expectJoined();
   });
 
-  it('sets the WAL aside inside its own directory if a rename fails with EXDEV', async () => {
+  it('moves its old WAL aside within the WAL directory if a rename fails with EXDEV', async () => {
     const world = await new World().damaged();
     const rename = world.disk.rename.bind(world.disk);
     world.disk.rename = (from, to) =>
@@ -424,7 +424,7 @@ describe('a replacement', () => {
     ['the old name leads to this machine, which refuses', 4, () => 'nobody here'],
     ['the old address is silent', 4, () => 'unknown'],
     ['the old address refuses only now and then', 4, (n) => (n % 5 === 0 ? 'unknown' : 'nobody')],
-  ] as [string, number, (probes: number) => Occupant][])('waits if %s', async (_, host, found) => {
+  ] as [string, number, (probes: number) => Occupant][])('waits without removing the old member if %s', async (_, host, found) => {
     const world = new World();
     world.config = { ...world.config, initialAdvertisePeerUrls: memberAt(host).peerUrls };
     let probes = 0;
@@ -441,7 +441,7 @@ describe('a replacement', () => {
     [{ extJoin: ['https://10.0.0.2:2379', FOREIGN] }, 'are in different clusters'],
     // Member 3 refuses connections to its peer URL, but responds to clients.
     [{ initialAdvertisePeerUrls: memberAt(4).peerUrls, advertiseClientUrls: [] }, 'is running'],
-  ])('is refused with %o', async (settings, reason) => {
+  ])('fails and changes nothing if its settings are unsafe or contradictory (settings: %o)', async (settings, reason) => {
     const world = new World();
     world.config = { ...world.config, ...settings };
     await expect(world.start()).rejects.toThrow(reason);
@@ -462,10 +462,10 @@ describe('a new member', () => {
   });
 });
 
-describe('the promotion', () => {
+describe('a joining learner', () => {
   const promotions = ({ calls }: World) => calls.filter((call) => call.includes('Promote'));
 
-  it('goes to the leader, and to the endpoints if that fails', async () => {
+  it('asks the leader for its promotion, and falls back to the --ext-join endpoints', async () => {
     const [reachable, cutOff] = [new World(), new World()];
     cutOff.onCall = (_method, _isApplied, url) => {
       if (url.includes('10.0.0.1')) throw errors.timeout;
@@ -482,7 +482,7 @@ describe('the promotion', () => {
     expect(promotions(world)).toEqual(['MemberPromote https://10.0.0.2:2379']);
   });
 
-  it('leaves alone a learner that an operator added and started', async () => {
+  it('does not promote itself if an operator added and started it', async () => {
     const world = new World();
     await world.start();
     world.members = world.members.map((one) => ({ ...one, isLearner: one.name === 'm3' }));
@@ -492,7 +492,7 @@ describe('the promotion', () => {
   });
 });
 
-describe('an unstarted member that an operator has added', () => {
+describe('a joining process that finds an unstarted member added by an operator', () => {
   function withUnstarted(isLearner: boolean, initialClusterState: 'new' | 'existing'): World {
     const world = new World();
     world.members[2] = memberAt(3, { id: 100n as MemberId, name: '', clientUrls: [], isLearner });
@@ -513,7 +513,7 @@ describe('an unstarted member that an operator has added', () => {
     ['learner', 'new', 'voter'],
     ['learner', 'existing', 'learner'],
   ] as const)(
-    'as a %s is claimed with the initial cluster state %s, and ends up as a %s',
+    'takes the ID of that %s with --initial-cluster-state=%s, and ends up as a %s',
     async (added, state, end) => {
       const world = withUnstarted(added === 'learner', state);
       world.config = { ...world.config, extJoinMayFound: true };
@@ -533,7 +533,7 @@ describe('an unstarted member that an operator has added', () => {
     await world.expectJoined();
   });
 
-  it('is claimed even if no endpoint responds', async () => {
+  it("takes that member's ID even if no endpoint responds", async () => {
     const world = Object.assign(withUnstarted(false, 'existing'), { onCall: noQuorum });
     await world.start();
     await world.expectJoined();
@@ -542,21 +542,21 @@ describe('an unstarted member that an operator has added', () => {
   it.each([
     ['is down', noQuorum],
     ['has seen it start', () => [memberAt(1), memberAt(2), memberAt(3, { id: 100n as MemberId })]],
-  ])('is not claimed without a quorum if a voter %s', async (_, list) => {
+  ])("does not take that member's ID without a quorum if a voter %s", async (_, list) => {
     const world = Object.assign(withUnstarted(false, 'existing'), { onCall: noQuorum });
     world.listAt = (url) => (url.includes('10.0.0.2') ? list() : world.members);
     await expect(world.start()).rejects.toBe(errors.stopped);
     expect(await Wal.exists(world.disk, WAL_DIR)).toBe(false);
   });
 
-  it('is not claimed by a process that the peers cannot reach', async () => {
+  it("does not take that member's ID if the peers cannot reach the process", async () => {
     const world = Object.assign(withUnstarted(false, 'existing'), { reaches: () => false });
     await expect(world.start()).rejects.toBe(errors.stopped);
     expect(await Wal.exists(world.disk, WAL_DIR)).toBe(false);
   });
 });
 
-describe('an intact member', () => {
+describe('a member with intact data and --ext-join', () => {
   async function warnings(second: string, onCall: World['onCall'], ms = 30_000) {
     const world = new World();
     await world.start();
@@ -573,7 +573,7 @@ describe('an intact member', () => {
     [[3], 1],
     [[2, 3], 0],
   ])(
-    'with the initial members %j of three warns of a second cluster %d times',
+    'warns that it could bootstrap a second cluster if it is the only initial member (initial members: %j, warnings: %d)',
     async (numbers, count) => {
       const world = new World();
       await world.start();
@@ -616,7 +616,7 @@ it('a sole initial member refuses to start if --ext-join names only its own clie
   expect(await Wal.exists(world.disk, WAL_DIR)).toBe(false);
 });
 
-it('a member on loopback is replaced although no peer dials, as under manual time', async () => {
+it('an emptied member with a loopback peer URL rejoins as a voter even if no peer connects to it', async () => {
   const world = Object.assign(new World(), { reaches: () => false });
   const urlsOf = (n: number) => [`https://127.0.0.1:238${n}`];
   world.members = [1, 2, 3].map((n) => memberAt(n, { peerUrls: urlsOf(n) }));

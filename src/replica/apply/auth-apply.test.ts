@@ -124,8 +124,8 @@ describe('authorization at apply', () => {
   });
 });
 
-describe('users and roles', () => {
-  it("require admin permission, except to get one's own user and roles", async () => {
+describe('the auth state machine', () => {
+  it("requires admin permission for user and role requests, except to get one's own user and roles", async () => {
     await expect(propose('authUserList', {}, 'rw')).rejects.toBe(errors.permissionDenied);
     await expect(propose('authUserList', {})).rejects.toBe(errors.userEmpty);
     await expect(propose('authUserList', {}, 'root')).resolves.toEqual({
@@ -142,7 +142,7 @@ describe('users and roles', () => {
     await expect(propose('authStatus', {})).resolves.toMatchObject({ enabled: true });
   });
 
-  it('report full access for the root role', async () => {
+  it('reports full access for the root role', async () => {
     await propose('authRoleAdd', { name: 'root' }, 'root');
     const perm = { permType: Type.READ, key: k('a'), rangeEnd: EMPTY_KEY };
     await propose('authRoleGrantPermission', { name: 'root', perm }, 'root');
@@ -151,13 +151,13 @@ describe('users and roles', () => {
     });
   });
 
-  it('get simple tokens that end in the previous applied index', async () => {
+  it('issues simple tokens that end in the previous applied index', async () => {
     const before = lone.replica.applied;
     const value = { name: 'rw', password: '', simpleToken: 'letters' };
     await expect(propose('authenticate', value)).resolves.toEqual({ token: `letters.${before}` });
   });
 
-  it("get etcd 3.4's simple tokens at its cluster version, and may use either form", async () => {
+  it("issues simple tokens in etcd 3.4's form at cluster version 3.4, and accepts both forms", async () => {
     await propose('clusterVersionSet', { ver: '3.4.0' });
     const forms = [0, 1].map((offset) => `letters.${lone.replica.applied + offset}`);
     const value = { name: 'rw', password: '', simpleToken: 'letters' };
@@ -165,7 +165,7 @@ describe('users and roles', () => {
     expect(forms.map((token) => options.tokens.info(token, 0)?.user)).toEqual(['rw', 'rw']);
   });
 
-  it('survive a restart', async () => {
+  it('keeps users and roles across a restart', async () => {
     const { revision } = auth();
     await lone.restart();
     expect([auth().enabled, auth().revision]).toEqual([true, revision]);

@@ -213,12 +213,12 @@ const WITH_AUTH = [
   command('authEnable', {}),
 ];
 
-describe('the quota', () => {
+describe('the quota check', () => {
   it.each([
     ['a put', put('key'), [264]],
     ['a lease', grant, [64]],
     [
-      'the dearer branch of a txn',
+      'the more expensive branch of a txn',
       txn([putOp('a')], [putOp('b'), NO_OP, deleteOp('c'), txnOp([putOp('key')])]),
       [526],
     ],
@@ -227,7 +227,7 @@ describe('the quota', () => {
     expect((await machine(each)).world.costs).toEqual(costs);
   });
 
-  it('does not hide the error of a request', async () => {
+  it('lets an invalid put fail with its own error, not noSpace, when the quota is exhausted', async () => {
     const { world, run } = await machine();
     world.hasSpace = false;
     expect([run(put('a', { lease: LEASE })), run(put('a'))]).toEqual([
@@ -237,7 +237,7 @@ describe('the quota', () => {
   });
 });
 
-describe('the counters', () => {
+describe('the operation counters', () => {
   it.each<[string, Command, number[]]>([
     ['a put', put('key'), [1, 0, 0, 0, 8]],
     ['a put with prevKv', put('a', { prevKv: true }), [1, 0, 1, 1, 6]],
@@ -286,7 +286,7 @@ describe('a long command', () => {
     [49, 0],
     [50, 1],
     [100, 2],
-  ])('with %d compares or operations yields %d times', async (count, yields) => {
+  ])('with %d compares or operations yields to the event loop %d times', async (count, yields) => {
     const { stepsOf } = await machine(put('a'));
     expect(yieldsOf(stepsOf(txn([], [], Array(count).fill(compareOf()))))).toBe(yields);
     expect(yieldsOf(stepsOf(txn(Array(count).fill(NO_OP))))).toBe(yields);
@@ -351,12 +351,12 @@ describe('a txn', () => {
     ['equal versions by !=', { result: CompareResult.NOT_EQUAL }, false],
     ['an unknown target, as equal', { target: 9 }, true],
     ['by an unknown operator', { result: 9, key: k('x') }, true],
-  ])('compares %s', async (_, more, succeeded) => {
+  ])('evaluates a compare of %s', async (_, more, succeeded) => {
     const { run } = await machine(put('a'));
     expect(run(txn([], [], [compareOf(more)]))).toMatchObject({ succeeded });
   });
 
-  it('that only reads runs outside the log, with the same checks', async () => {
+  it('that is read-only runs without a log entry, and fails for a compacted or future revision', async () => {
     const { state, run } = await machine(put('a'), put('a'));
     run(command('compaction', { revision: 2, physical: false }));
     const read = (...ops: RequestOp[]) => finish(readTxn(txnOf([], ops, [compareOf()]), state));
@@ -376,7 +376,7 @@ describe('a txn', () => {
     ]);
   });
 
-  it('lists the compares and operations of all its branches in its footprint', () => {
+  it('has the compares and operations of all its branches listed by footprintOf()', () => {
     const none = { compares: [], puts: [], deletes: [], ranges: [] };
     const nested = txnOp([deleteOp('b'), NO_OP], [rangeOp('c')], [compareOf({ key: k('d') })]);
     expect(footprintOf(txn([putOp('a')], [nested], [compareOf()]))).toEqual({
@@ -401,7 +401,7 @@ describe('a txn', () => {
 describe('alarms', () => {
   const NOSPACE = { memberId: A, alarm: AlarmType.NOSPACE };
 
-  it('are stored once, and removed from the backend with their deactivation', async () => {
+  it('are stored once, and deleted from the backend when they are deactivated', async () => {
     const { state, rows, options, run } = await machine(
       alarm(AlarmAction.ACTIVATE, AlarmType.NOSPACE),
     );
@@ -424,7 +424,7 @@ describe('alarms', () => {
   });
 });
 
-it('each command is listed under the part of the state that it changes', () => {
+it('the CHANGES table maps each command to the part of the state that it modifies', () => {
   const kindsOf = (part: string | null) =>
     Object.entries(CHANGES).flatMap(([kind, changes]) => (changes === part ? [kind] : []));
   expect(['key', 'compaction', 'lease', 'ttl', 'alarm', 'member', 'version'].map(kindsOf)).toEqual([
@@ -449,7 +449,7 @@ it('a lease checkpoint sets the remaining TTL of each lease that exists', async 
   ]).toEqual([null, 5]);
 });
 
-describe('with auth', () => {
+describe('with auth enabled,', () => {
   const refusedTo = async (user: string, each: Command) => {
     const { state } = await machine(grant, put('z', { lease: LEASE }), ...WITH_AUTH);
     return checkCommand(each, { user, revision: state.auth.revision }, state);
@@ -474,7 +474,7 @@ describe('with auth', () => {
     ['a delete with prevKv', command('deleteRange', deleteOf('a', { prevKv: true })), false],
     ['a lease with other keys', put('a', { lease: LEASE }), false],
     ['its revocation', revoke, false],
-  ])('checks a write-only user for %s (allowed: %s)', async (_, each, isAllowed) => {
+  ])("a write-only user's request for %s gets allowed=%s, and root is always allowed", async (_, each, isAllowed) => {
     expect(await refusedTo('w', each)).toBe(isAllowed ? null : errors.permissionDenied);
     expect(await refusedTo('root', each)).toBeNull();
   });
@@ -510,8 +510,8 @@ describe('with auth', () => {
   });
 });
 
-describe('the cluster', () => {
-  it('has a storage version only from 3.6 on', async () => {
+describe('the state machine', () => {
+  it('stores a storage version only at cluster version 3.6 or later', async () => {
     const { rows, state, run } = await machine();
     const stored = ['3.5.0', '3.6.0', '3.5.0'].map((ver) => {
       run(command('clusterVersionSet', { ver }));
@@ -528,7 +528,7 @@ describe('the cluster', () => {
     expect(() => run(command('clusterVersionSet', { ver: '9.0.0' }))).toThrow('invalid downgrade');
   });
 
-  it('keeps the target of a downgrade only while that is enabled', async () => {
+  it('stores the target version of a downgrade only while the downgrade is enabled', async () => {
     const { rows, state, options, run } = await machine();
     for (const [enabled, targetVersion] of [
       [true, '3.6.0'],
@@ -540,7 +540,7 @@ describe('the cluster', () => {
     }
   });
 
-  it('passes only effective changes to the v2 store, and reports the kind of each entry', async () => {
+  it('updates the v2 store only for cluster changes that take effect, and reports the kind of each entry', async () => {
     const { world, state, options, rows, apply } = await machine();
     const applied = [
       changeEntry(added(A)),
@@ -580,7 +580,7 @@ describe('the cluster', () => {
     expect(state.members.list()).toMatchObject([{ id: A, name: 'name' }]);
   });
 
-  it('keeps voters that a joint change removes until the first change after leaving it', async () => {
+  it('lists voters removed by a joint change as leaving until the first conf change after joint consensus ends', async () => {
     const { state, replayed } = await machine();
     const removed = (nodeId: MemberId) => ({ type: 'remove-node', nodeId, member: null }) as const;
     const empty = { type: 'conf-change-v2', data: EMPTY_BYTES } as const;
@@ -598,10 +598,10 @@ describe('the cluster', () => {
   });
 });
 
-describe('an entry', () => {
+describe('a log entry', () => {
   const ATTRIBUTES = '/0/members/a/attributes';
 
-  it('is not applied without a header or without a request', async () => {
+  it('is not applied if it lacks a header or a request', async () => {
     const headless = encode(encodeInternalRaftRequest, { id: 0n, header: null, request: grant });
     for (const payload of [normal(headless), payloadOf(null)]) {
       const { apply } = await machine();
@@ -636,7 +636,7 @@ describe('an entry', () => {
       'an entry cannot be read: one member per change',
     ],
     [v2Request('PUT'), null],
-  ])('is validated, with a reason if it is invalid (case %#)', (payload, problem) => {
+  ])('gets a reason from entryProblem() only if it is invalid (case %#)', (payload, problem) => {
     expect(entryProblem({ ...payload, term: 2, index: 1 })).toBe(problem);
   });
 
@@ -666,7 +666,7 @@ describe('an entry', () => {
     ]);
   });
 
-  it('in the v2 form has attributes only at their exact path, and omits empty ones', () => {
+  it('with a v2 request sets member attributes only at the exact attributes path, and omits empty attributes', () => {
     const at = (path: string) =>
       commandOf({ id: 0n, method: 'PUT', path, value: '{"other":["x"],"clientURLs":"x"}' });
     expect(at(ATTRIBUTES)?.value).toEqual({
@@ -679,7 +679,7 @@ describe('an entry', () => {
     ).toBe('{}');
   });
 
-  it('of a joint change has no context for a removal', () => {
+  it('with a joint change decodes a member removal with an empty context', () => {
     const context = Buffer.from('{"requestId":"1","members":[null]}');
     const { changes } = jointChangeOf({
       transition: 'auto',
@@ -690,7 +690,7 @@ describe('an entry', () => {
   });
 });
 
-describe('loading', () => {
+describe('loading the state machine', () => {
   it('reads a bucket a page at a time', async () => {
     const rows = new MemoryRows();
     for (let i = 0; i <= limits.scanPageRowsMax; i++)
@@ -702,7 +702,7 @@ describe('loading', () => {
     expect(pages).toEqual([limits.scanPageRowsMax, 1]);
   });
 
-  it('carries watchers and counters over, and derives the minimum TTL from the election timeout', async () => {
+  it('keeps the previous watchers and counters, and derives the minimum lease TTL from the election timeout', async () => {
     const { state, options, rows } = await machine(grant, put('a', { lease: LEASE }));
     state.lessor.promote(0, 0);
     state.lessor.renew(LEASE, 0);
@@ -719,10 +719,10 @@ describe('loading', () => {
   });
 });
 
-describe('a replay', () => {
+describe('WAL replay', () => {
   const flushedIndex = (engine: MemoryEngine) => storedPosition((key) => engine.get(key)).index;
 
-  it('yields when its time is up, also inside an entry, and stops when it is aborted', async () => {
+  it('yields to the event loop after each time slice, and can be aborted in the middle of an entry', async () => {
     const { options, target, state } = await machine();
     const yieldsAt: number[] = [];
     const yieldToLoop = async () => void yieldsAt.push(state.appliedIndex);
@@ -739,7 +739,7 @@ describe('a replay', () => {
     expect(state.isApplying).toBe(true);
   });
 
-  it('finishes each compaction, and flushes only when enough is staged', async () => {
+  it('finishes each compaction, and flushes only when the staged rows or bytes reach their limit', async () => {
     const { engine, state, replayed } = await machine(put('a'), put('a'));
     await replayed(payloadOf(command('compaction', { revision: 3, physical: false })));
     expect([state.store.compactionPending, flushedIndex(engine)]).toEqual([false, 0]);
@@ -752,7 +752,7 @@ describe('a replay', () => {
   });
 });
 
-describe('a takeover from etcd', () => {
+describe("converting a data directory of Go's etcd", () => {
   const withPrevKv = txn([putOp('a', { prevKv: true })]);
 
   async function imported(ver: string, ...commands: Command[]) {
@@ -789,7 +789,7 @@ describe('a takeover from etcd', () => {
     ['a txn without a user', '3.5.0', '', withPrevKv, false],
     ['a plain put', '3.5.0', 'w', put('a', { prevKv: true }), false],
   ])(
-    'decides whether the authorization of %s is ambiguous at cluster version %s',
+    'detects whether etcd may have authorized %s differently at cluster version %s',
     async (_, ver, user, each, isAmbiguous) => {
       const { state, options, rows } = await imported(ver, ...WITH_AUTH.slice(0, -1));
       const before = [
@@ -804,7 +804,7 @@ describe('a takeover from etcd', () => {
     },
   );
 
-  it('finds an ambiguous entry after a login', async () => {
+  it('detects an entry that etcd may have authorized differently, even if a login precedes it', async () => {
     const { state, options, rows } = await imported('3.5.0', ...WITH_AUTH);
     const login = command('authenticate', { name: 'w', password: '', simpleToken: 'letters' });
     const payloads = [payloadOf(login), payloadOf(withPrevKv, 'w', 1000)];
@@ -890,7 +890,7 @@ describe('a takeover from etcd', () => {
     );
   });
 
-  it('takes client URLs from the snapshot, and only a missing name from the backend', async () => {
+  it("takes members' client URLs from the snapshot, and uses the backend only for a missing name", async () => {
     const made = await machine();
     const stale = { name: 'stale', clientUrls: ['stale'] };
     made.state.members.replace([memberOf(A), { ...memberOf(B), ...stale }], new Set());
@@ -920,7 +920,7 @@ describe('a takeover from etcd', () => {
     await expect(withoutFile('3.5.0')).rejects.toThrow(`${snapFile(AT_5)} is missing`);
   });
 
-  it('is refused for an unknown cluster version, and for an ambiguous entry', async () => {
+  it('fails for an unknown cluster version, or an entry that etcd may have authorized differently', async () => {
     const newer = await machine();
     newer.rows.put(clusterVersionRow, Buffer.from('9.0.0'));
     await expect(complete(newer, 0, [])).rejects.toThrow('invalid downgrade');

@@ -22,7 +22,7 @@ async function compacted(puts: number): Promise<string[]> {
   return told;
 }
 
-it('reports the result of a compaction, and batch durations that exclude pauses', async () => {
+it('the compaction runner reports the result of a compaction, and batch durations that exclude pauses', async () => {
   expect(await compacted(25)).toEqual([
     'began 26',
     'index 0 ms',

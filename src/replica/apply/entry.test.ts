@@ -134,7 +134,7 @@ describe('a v2 request', () => {
     ['PUT', '/1/key', 'v'],
     ['PUT', '/0/members/1f/raftAttributes', '{}'],
     ['DELETE', '/0/version', ''],
-  ])('%s %s concerns the v2 store only', (method, path, value) => {
+  ])('%s %s is not translated into a v3 command', (method, path, value) => {
     expect(commandOf({ id: 1n, method, path, value })).toBeNull();
   });
 });
@@ -230,7 +230,7 @@ describe('a joint change', () => {
     expect(change.changes.map(({ nodeId }) => nodeId)).toEqual([OLD, NEW]);
   });
 
-  it('is etcd’s ConfChangeV2 on the wire', () => {
+  it('is encoded as etcd’s ConfChangeV2', () => {
     const data = encodeJointChange(1n, [remove(OLD), add(NEW, 'http://b:1')], 'joint-explicit');
     const { transition, changes } = decodeConfChangeV2(data);
     expect(transition).toBe('joint-explicit');
@@ -240,7 +240,7 @@ describe('a joint change', () => {
     ]);
   });
 
-  it('without changes has no request and changes nothing', () => {
+  it('that is empty decodes to no request ID and no changes, and passes validation', () => {
     expect(read(EMPTY_BYTES)).toEqual({ requestId: null, changes: [] });
     const leave = encodeConfChangeV2({ transition: 'auto', changes: [], context: EMPTY_BYTES });
     expect(read(leave).changes).toEqual([]);

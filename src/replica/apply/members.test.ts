@@ -16,25 +16,25 @@ const TOKEN = 'etcd-cluster';
 const id = (value: bigint) => value as MemberId;
 const BIG = id(0xa0c1_ff40_2452_8650n);
 
-describe('ids', () => {
+describe('ID derivation', () => {
   it.each([
     ['http://10.0.0.1:2380', TOKEN, '3ebc01aec68d6d70'],
     ['http://10.0.0.2:2380', TOKEN, 'ee274cacce804b21'],
     ['http://10.0.0.3:2380', TOKEN, 'fe9c64eaf3991d47'],
     ['http://127.0.0.1:45280', TOKEN, 'a0c1ff4024528650'],
     ['https://127.0.0.1:45280', 'etcd', '79ee2c53d8a9fdc2'],
-  ])('are derived from the peer URL %s and token %s as %s', (url, token, expected) => {
+  ])('maps the peer URL %s and cluster token %s to the member ID %s', (url, token, expected) => {
     expect(hexId(memberIdOf([url], token, null))).toBe(expected);
   });
 
-  it('of clusters come from their members, in any order', () => {
+  it('computes the same cluster ID for any order of the members', () => {
     const members = [1, 2, 3].map((i) => memberIdOf([`http://10.0.0.${i}:2380`], TOKEN, null));
     expect(hexId(clusterIdOf(members))).toBe('cd11e86392339c47');
     expect(hexId(clusterIdOf(members.reverse()))).toBe('cd11e86392339c47');
     expect(hexId(clusterIdOf([BIG]))).toBe('1f54c1f77ec83c13');
   });
 
-  it('depend on the timestamp of an addition, but not on the order of URLs', () => {
+  it('makes a member ID depend on when the member was added, but not on the order of its URLs', () => {
     const [a, b] = ['http://b:2380', 'http://a:2380'];
     expect(memberIdOf([a, b], '', 5)).toBe(memberIdOf([b, a], '', 5));
     expect(memberIdOf([a], '', 5)).not.toBe(memberIdOf([a], '', 6));
@@ -143,7 +143,7 @@ function pathsOf(node: Record<string, unknown>): string[] {
   return [`${Path}/`, ...Object.values(Children).flatMap(pathsOf)];
 }
 
-it('encodes members as the same v2 store nodes as etcd 3.4', () => {
+it('members are encoded as the same v2 store nodes as in etcd 3.4', () => {
   const json = membershipStoreJson({
     members: [
       {

@@ -220,7 +220,7 @@ describe('transactions', () => {
     expect(await txn([txnOp([getOp('a')])])).toMatchObject({ revision: 1 });
   });
 
-  it('delete a key once', async () => {
+  it('count a key as deleted only once if they delete it twice', async () => {
     await put('a');
     const { responses } = await txn([delOp('a'), delOp('a')]);
     expect(responses.map(told)).toEqual([
@@ -245,7 +245,7 @@ describe('transactions', () => {
     ]);
   });
 
-  it('may nest, with an empty header inside', async () => {
+  it('can be nested, and a nested response has revision 0 in its header', async () => {
     const { responses } = await txn([
       txnOp([putOp('a', '1'), txnOp([getOp('a')])], [putOp('a', '2')]),
       getOp('a'),
@@ -314,7 +314,7 @@ describe('transactions', () => {
     expect(await txn(ops, { compare: [isNew] })).toMatchObject({ succeeded: false });
   });
 
-  it('may read a negative revision as long as nothing was compacted', async () => {
+  it('can read revision -1 of an uncompacted store, but fail as compacted for revision -2', async () => {
     await put('a', '1');
     expect(await txn([putOp('b'), getOp('a', { revision: -1 })])).toMatchObject({ revision: 3 });
     await expect(txn([putOp('b'), getOp('a', { revision: -2 })])).rejects.toBe(errors.compacted);
@@ -389,7 +389,7 @@ describe('comparisons', () => {
     expect(current(expected ? 'no' : 'yes')).toBeNull();
   });
 
-  it('must all hold', async () => {
+  it('must all be true for a transaction to succeed', async () => {
     const compare = [compareOf('a', VERSION, version(2)), compareOf('b', VERSION, version(2))];
     expect(await txn([], { compare })).toMatchObject({ succeeded: false });
     expect(await txn([])).toMatchObject({ succeeded: true });
@@ -460,7 +460,7 @@ describe('a restart', () => {
   });
 });
 
-it('exposes no write methods in View', () => {
+it('the View type of the state machine exposes no write methods', () => {
   type Writes =
     | Extract<keyof View['store'], 'write' | 'compact' | 'runCompaction'>
     | Extract<keyof View['lessor'], 'grant' | 'revoke' | 'attach' | 'detach' | 'checkpoint'>

@@ -74,7 +74,7 @@ describe('the stored Raft position', () => {
     expect(Buffer.from(get(metaRows.term) ?? []).toString('hex')).toBe('0000000000000082');
   });
 
-  it('of a received snapshot is stored in the local row !receivedIndex', () => {
+  it('includes the index of a received snapshot, under the backend key !receivedIndex', () => {
     expect(receivedRow(200)).toEqual({
       key: '!receivedIndex',
       value: Buffer.from('00000000000000c8', 'hex'),
@@ -103,11 +103,11 @@ it("the downgrade status is stored in etcd's JSON format, with defaults for miss
   expect(() => read('{"target-version":3}')).toThrow('a downgrade has a target');
 });
 
-describe('the leaving voters', () => {
+describe('voters that a joint change is removing', () => {
   const removed = { removed: () => new Set([A, B, C]) };
   const stored = row('!leavingVoters', '{"a":["url"]}');
 
-  it('are loaded from their row, plus any outgoing voters that the row lacks', () => {
+  it('are loaded from the backend, and completed from the outgoing voters of the Raft configuration', () => {
     const leaving = new LeavingVoters(getIn([stored]), removed, {
       ...EMPTY_CONF_STATE,
       votersOutgoing: [B],
@@ -119,7 +119,7 @@ describe('the leaving voters', () => {
     expect([leaving.has(B), leaving.has(C), leaving.takeRows()]).toEqual([true, false, []]);
   });
 
-  it('are written once after each change', () => {
+  it('are written to the backend once after each update of their list', () => {
     const leaving = new LeavingVoters(() => null, removed, EMPTY_CONF_STATE);
     const lists = [[], [{ id: A, peerUrls: ['url'] }], [{ id: A, peerUrls: ['url'] }], []];
     const written = lists.map((list) => {
@@ -129,7 +129,7 @@ describe('the leaving voters', () => {
     expect(written).toEqual([[], [stored], [stored], [{ key: stored.key, value: null }]]);
   });
 
-  it('are sent in the data of a snapshot, with or without a hash before them', async () => {
+  it('round-trip through the data of a snapshot, with or without a backend hash', async () => {
     const plain = Buffer.from('{"Root":1}');
     const data = await withLeavingVoters(plain, (await engineWith([stored])).snapshot());
     expect(JSON.parse(text(data))).toEqual({
@@ -145,7 +145,7 @@ describe('the leaving voters', () => {
 });
 
 describe('the hash of a backend', () => {
-  it('covers names, keys and values, except for the position and the storage version', async () => {
+  it('covers bucket names, keys and values, except the consistent index, term and storage version', async () => {
     const { consistentIndex, term, storageVersion, confState, finishedCompactRev } = metaRows;
     const keys = [
       consistentIndex,
@@ -177,8 +177,8 @@ describe('the hash of a backend', () => {
   });
 });
 
-describe('the digest', () => {
-  it('summarizes the state, and is rejected if its text was altered', async () => {
+describe('the state digest', () => {
+  it('records the applied index, totals and members, and is rejected if its text was altered', async () => {
     const lone = await LoneReplica.start();
     await lone.whileRunning(lone.replica.propose('leaseGrant', { id: 1n as LeaseId, ttl: 60 }));
     await lone.whileRunning(lone.put('k'));
@@ -218,7 +218,7 @@ describe('the digest', () => {
     [7, 3, 9],
     [8, 8, 0],
   ])(
-    'of index 7 makes a backend at index %d count its write sums from index %d',
+    'stored at index 7 makes a backend opened at index %d checksum its writes from index %d on',
     (index, since, keys) => {
       const writes = new WriteSums();
       const line = JSON.stringify({ index: 7, since: 3, sums: { ...writes.sums, keys: 9 } });
@@ -230,7 +230,7 @@ describe('the digest', () => {
   );
 });
 
-it('a request for a snapshot is a heartbeat response of term 1', () => {
+it('a snapshot request is encoded as a heartbeat response with term 1', () => {
   const request = snapshotRequest(A, B, 120);
   expect(request).toEqual({
     type: 'heartbeat-resp',
@@ -248,7 +248,7 @@ it('a request for a snapshot is a heartbeat response of term 1', () => {
   }
 });
 
-describe('the v2 bucket', () => {
+describe('the v2 bucket of a snapshot file', () => {
   const position = { index: 9, term: 2, confState: EMPTY_CONF_STATE };
 
   async function read(...values: (string | Uint8Array)[]) {
@@ -263,14 +263,14 @@ describe('the v2 bucket', () => {
     return reader;
   }
 
-  it('is needed only if the store has nodes', async () => {
+  it('is needed only if the v2 store has nodes', async () => {
     const has = async (...keys: string[]) =>
       hasV2Data((await engineWith(keys.map((key) => row(key, 'x')))).snapshot());
     expect([await has('vm', 'vo'), await has('vn/key')]).toEqual([false, true]);
     await read();
   });
 
-  it('stores its Raft position and numbered rows, and is restored only at that position', async () => {
+  it('records its Raft term and index, and is not restored at a different index', async () => {
     const items = new Map<string, Uint8Array>();
     const writer = {
       bucket: (name: string) => expect(name).toBe('v2store'),
@@ -297,7 +297,7 @@ describe('the v2 bucket', () => {
       ['1 2 9', item],
       'the v2 data is damaged; pass --skip-v2 to restore the rest',
     ]),
-  ])('with the items %j is refused', async (items, message) => {
+  ])('is rejected if it is damaged or in an unknown format (items: %j)', async (items, message) => {
     const reader = await read(...items);
     expect(() => reader.stage(new MemoryRows(), position)).toThrow(message);
   });
@@ -319,7 +319,7 @@ describe('members', () => {
     expect(memberOf('{"name":1,"peerURLs":"p"}', A)).toEqual(empty);
   });
 
-  it('are limited by the learner limit of the entry, or else by the local one', async () => {
+  it('cannot be added as learners beyond the limit in the log entry, which defaults to the local limit', async () => {
     const rows = new MemoryRows();
     const table = await Members.open(rows, { learnersMax: 1 });
     table.replace([voter, learner], new Set([13n as MemberId]));
@@ -400,7 +400,7 @@ describe('the data directory', () => {
     }
   });
 
-  it('is refused after an unfinished restore, unless it has a backend', async () => {
+  it('is rejected at startup if it has an unfinished snapshot restore and no backend', async () => {
     const disk = new MemoryDisk();
     await disk.makeDir('data/member.restoring');
     await expect(makeMemberDirs(disk, config)).rejects.toMatchObject({

@@ -57,16 +57,16 @@ function stored(key: string): string | null {
   return found === null ? null : `${Buffer.from(valueBytesOf(found))} lease ${leaseOf(found)}`;
 }
 
-describe('ignoreValue or ignoreLease after a delete in the same transaction', () => {
+describe('a put after a delete of its key in the same transaction', () => {
   // etcd 3.7.1 panics: an open-ended delete does not count as overlapping the put.
-  it('has no value to keep', () => {
+  it('does not restore the deleted value with ignoreValue', () => {
     apply(put('a', 'old'));
     const outcome = apply(deleteFrom('a'), put('a', '', { ignoreValue: true }));
     expect(outcome).toMatchObject({ revision: 3, succeeded: true });
     expect(stored('a')).toBe(' lease 0');
   });
 
-  it('has no lease to keep', () => {
+  it('does not restore the previous lease with ignoreLease', () => {
     expect(state.lessor.grant(LEASE, 100)).toEqual({ ttlSeconds: 100 });
     apply(leasedPut('a', LEASE));
     expect(apply(deleteFrom('a'), put('a', 'new', { ignoreLease: true }))).toMatchObject({
@@ -75,7 +75,7 @@ describe('ignoreValue or ignoreLease after a delete in the same transaction', ()
     expect(stored('a')).toBe('new lease 0');
   });
 
-  it('fails with keyNotFound if the key did not exist before', () => {
+  it('fails with keyNotFound for ignoreValue if the key never existed', () => {
     expect(apply(deleteFrom('a'), put('a', '', { ignoreValue: true }))).toBe(errors.keyNotFound);
   });
 });
@@ -88,7 +88,7 @@ describe('a transaction with invalid operations', () => {
     compacted: [range('a', 1), errors.compacted],
   } as const;
 
-  it('returns the error of the first one', () => {
+  it('returns the error of the first invalid operation', () => {
     for (const value of ['1', '2', '3']) apply(put('a', value));
     expect(state.store.compact(3)).toBeNull();
     for (const [first, error] of Object.values(failing)) {
@@ -105,7 +105,7 @@ describe('a transaction with invalid operations', () => {
     expect([stored('a'), stored('b')]).toEqual(['1 lease 0', null]);
   });
 
-  it('fails in nested transactions too, but only on the path that is taken', () => {
+  it('in a nested transaction fails only if their branch is executed', () => {
     const nest = (success: RequestOp[], failure: RequestOp[]): RequestOp => {
       return { request: { case: 'requestTxn', value: { compare: [], success, failure } } };
     };
@@ -115,7 +115,7 @@ describe('a transaction with invalid operations', () => {
   });
 });
 
-it('notifies watchers of a transaction with more than txnEventsMax events', async () => {
+it('watchers are notified of a transaction with more than txnEventsMax events', async () => {
   const keys = Array.from({ length: limits.txnEventsMax + 1 }, (_, i) => `k${i}`).sort();
   const before = state.store.write();
   for (const key of keys) before.put(k(key), Buffer.alloc(0), NO_LEASE);
@@ -137,7 +137,7 @@ it('notifies watchers of a transaction with more than txnEventsMax events', asyn
   expect(seen).toEqual(keys.map((key) => `delete ${key} 3`));
 });
 
-it('applies a transaction nested to the maximum depth', () => {
+it('a transaction nested to the maximum depth is applied', () => {
   const nested = (levels: number): TxnRequest => {
     let request: TxnRequest = { compare: [], success: [put('a', 'deep')], failure: [] };
     for (let depth = 1; depth < levels; depth++) {

@@ -51,7 +51,7 @@ describe('the initial log of a new cluster', () => {
   it.each([
     ['etcd-cluster', 'http://127.0.0.1:45280', 'a0c1ff4024528650', '1f54c1f77ec83c13'],
     ['etcd', 'https://127.0.0.1:45280', '79ee2c53d8a9fdc2', 'ae00a80b8eb48387'],
-  ])('has the ids of etcd for token %s and %s', (clusterToken, url, memberId, clusterId) => {
+  ])('has the same member and cluster IDs as in etcd for the token %s and peer URL %s', (clusterToken, url, memberId, clusterId) => {
     const initialCluster = [{ name: 'one', peerUrls: [url] }];
     const { metadata } = bootstrapLog({ name: 'one', clusterToken, initialCluster });
     expect(hexId(metadata.memberId)).toBe(memberId);
@@ -72,7 +72,7 @@ describe('the initial log of a new cluster', () => {
 });
 
 describe('the WAL of etcd 3.7.1', () => {
-  it('begins with the same entries, byte for byte', () => {
+  it('begins with the same bytes as the initial entries of etcd-node', () => {
     const segment = readFileSync(
       'test/fixtures/wal/founding/0000000000000000-0000000000000000.wal',
     );

@@ -103,7 +103,7 @@ async function expectFaithfulReplay(lone: LoneReplica): Promise<boolean> {
 }
 
 describe('a start with --force-new-cluster', () => {
-  it('applies and counts the entries beyond the stored commit index', async () => {
+  it('applies the entries beyond the stored commit index, and reports their number', async () => {
     const lone = await stopped(bootstrapping);
     await append(lone, [putEntry('a', ''), putEntry('b', ''), add(D, 4), putEntry('c', '')], 1);
     await open(lone, FORCED);
@@ -115,7 +115,7 @@ describe('a start with --force-new-cluster', () => {
     expect(await expectFaithfulReplay(lone)).toBe(true);
   });
 
-  it.each(['uncommitted', 'committed', 'applied'])('undoes its own removal, if %s', async (is) => {
+  it.each(['uncommitted', 'committed', 'applied'])('restores the local member if the entry that removes it is %s', async (is) => {
     const lone = await stopped(bootstrapping);
     await append(lone, [removalOf(SELF), putEntry('a', '')], is === 'uncommitted' ? 0 : 2);
     if (is === 'applied') {
@@ -132,7 +132,7 @@ describe('a start with --force-new-cluster', () => {
     expect(await expectFaithfulReplay(lone)).toBe(false);
   });
 
-  it('promotes a learner with an entry', async () => {
+  it('promotes the local member through a log entry if it is a learner', async () => {
     const lone = await stopped(joining);
     await append(lone, [add(B, 2), changeEntry(change('add-learner-node', SELF, 1))]);
     await open(lone, FORCED);
@@ -141,7 +141,7 @@ describe('a start with --force-new-cluster', () => {
     expect(await expectFaithfulReplay(lone)).toBe(true);
   });
 
-  it('skips an unreadable request, unless that is known to be committed', async () => {
+  it('skips an unreadable uncommitted request, but fails on a committed one', async () => {
     const tail = [{ type: 'normal', data: GARBAGE } as const, putEntry('a', '')];
     const [lone, other] = [await stopped(bootstrapping), await stopped(bootstrapping)];
     await append(lone, tail);
@@ -206,7 +206,7 @@ async function failDuringStart(lone: LoneReplica, random: Random): Promise<boole
   return hasFailed;
 }
 
-it('keeps every write and yields a working member, whatever the log holds', {
+it('--force-new-cluster keeps every write and produces a working member from randomly generated logs', {
   timeout: 30_000 + TAILS * 1000,
 }, async () => {
   const seen = { crashes: 0, replayed: 0, reset: 0, missing: 0, skipped: 0 };

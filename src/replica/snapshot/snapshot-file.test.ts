@@ -34,7 +34,7 @@ class CountedEngine extends MemoryEngine {
   }
 }
 
-it('takes snapshot metadata and membership from one consistent view', async () => {
+it('a peer snapshot has the metadata and membership from the moment at which it was opened', async () => {
   const lone = await LoneReplica.start();
   await lone.whileRunning(lone.put('a'));
   const memberAttributes = { name: 'one', clientUrls: ['http://127.0.0.1:2379'] };
@@ -67,7 +67,7 @@ it('takes snapshot metadata and membership from one consistent view', async () =
   await lone.close();
 });
 
-it('streams fixed-size chunks that add up to the announced size, and can be reread', async () => {
+it('a snapshot file streams fixed-size chunks that add up to the announced size, and can be reread', async () => {
   const engine = new CountedEngine();
   const rows: RowWrite[] = [];
   for (let i = 0; i < 5000; i++) {
@@ -98,7 +98,7 @@ it('streams fixed-size chunks that add up to the announced size, and can be rere
   expect(engine.views).toBe(0);
 });
 
-it('closes its view if it is cancelled while opening', async () => {
+it('a snapshot file releases its backend view if it is cancelled while opening', async () => {
   const engine = new CountedEngine();
   await engine.write([{ key: 'kx' as RowKey, value: Buffer.alloc(1) }]);
   const givenUp = () => Promise.reject(new Error('nobody wants it'));

@@ -56,7 +56,7 @@ async function startThree() {
   return { follower, sendSnapshot };
 }
 
-it('frees the state machine that a snapshot replaces', async () => {
+it('a state machine is garbage-collected after a snapshot replaces it', async () => {
   const { follower, sendSnapshot } = await startThree();
   for (const origin of ['the start', 'the first snapshot']) {
     const watched = watchState(follower);
@@ -65,7 +65,7 @@ it('frees the state machine that a snapshot replaces', async () => {
   }
 });
 
-it("frees a key index that was built before the start, as from Go's etcd", async () => {
+it('a key index that was built before startup is garbage-collected after a snapshot replaces it', async () => {
   const trees: WeakRef<object>[] = [];
   const { reopen } = MemoryDataDir.prototype;
   const spy = vi.spyOn(MemoryDataDir.prototype, 'reopen');

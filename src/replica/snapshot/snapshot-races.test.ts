@@ -41,7 +41,7 @@ function learner(number: number) {
   return { nodeId: id, context: Buffer.from(memberJson(member)) };
 }
 
-it("does not apply an older conf change on top of the snapshot's configuration", async () => {
+it("a follower does not apply an older conf change on top of a received snapshot's configuration", async () => {
   const { leader, follower, lone, index, append, holdAppend } = await startPair();
   const change = learner(7);
   await leader.whileRunning(leader.put('slow'));
@@ -75,7 +75,7 @@ it("does not apply an older conf change on top of the snapshot's configuration",
   expect(lone.started.raft.applyConfChange(null).learners).toEqual([FOLLOWER]);
 });
 
-it('does not apply an older conf change when it finishes an entry at shutdown', async () => {
+it('a follower that shuts down in the middle of an entry applies no conf change older than a received snapshot', async () => {
   const { leader, follower, lone, index, append } = await startPair();
   await leader.whileRunning(leader.put('slow'));
   for (const number of [7, 8]) {
@@ -113,7 +113,7 @@ it('does not apply an older conf change when it finishes an entry at shutdown', 
   expect(state.confState.learners).toEqual([FOLLOWER]);
 });
 
-it('restarts after a crash between a snapshot and the committed entries that follow it', async () => {
+it('a follower restarts after a crash between writing a snapshot and the committed entries that follow it', async () => {
   const { leader, follower, lone, index, term, append, holdAppend } = await startPair();
   const empty = (offset: number, inTerm: number): Entry => {
     return { type: 'normal', index: index + offset, term: inTerm, data: new Uint8Array() };

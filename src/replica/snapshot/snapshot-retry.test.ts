@@ -5,7 +5,7 @@ import { HandClock } from '../../../test/support/hand-clock.ts';
 import type { Peers } from '../../raft/peers.ts';
 import { Snapshots } from './snapshot.ts';
 
-it('backs off to one snapshot retry every five seconds after five failures', async () => {
+it('a leader backs off to one snapshot retry every five seconds after five failures', async () => {
   const leader = await startLeader();
   const { message } = await stateOf(leader);
   const clock = new HandClock();

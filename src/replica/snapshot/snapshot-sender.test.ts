@@ -49,7 +49,7 @@ async function sender(config = { snapshotCatchupEntries: 50, snapshotCount: 10_0
   return { leader, message, clock, stop, world, snapshots, send, trimmed };
 }
 
-describe('the log', () => {
+describe('the Raft log', () => {
   const USUAL = [50, limits.raftLogBytesMax];
   const AWAITED = [Number.POSITIVE_INFINITY, limits.raftLogBytesAwaitedMax];
 
@@ -62,7 +62,7 @@ describe('the log', () => {
     expect([trimmed(kept - 1), trimmed(kept)]).toEqual([null, USUAL]);
   });
 
-  it('is trimmed once it exceeds its bytes', async () => {
+  it('is trimmed once it exceeds its byte limit', async () => {
     const { trimmed } = await sender();
     const alone = limits.raftLogBytesAloneMax;
     expect([trimmed(1, alone, true), trimmed(1, alone + 1, true), trimmed(1, alone + 1)]).toEqual([
@@ -88,7 +88,7 @@ describe('the log', () => {
   });
 });
 
-describe('sending', () => {
+describe('the snapshot sender', () => {
   it('allows one transfer per peer and a limited total, and close() waits for all of them', async () => {
     const { world, snapshots, send } = await sender();
     const gate = new Gate();
@@ -106,7 +106,7 @@ describe('sending', () => {
     [60_000, 6],
     [60_001, 7],
   ])(
-    'resets its backoff a minute after five failures (%d ms later: %d attempts in total)',
+    'resets its backoff once over a minute has passed since five failures (pause: %d ms, total attempts: %d)',
     async (ms, attempts) => {
       const { clock, world, send } = await sender();
       world.isTaken = false;
@@ -120,14 +120,14 @@ describe('sending', () => {
     },
   );
 
-  it('adds the hash of the backend only to a snapshot that was requested', async () => {
+  it('includes the backend hash only in a snapshot that a peer requested', async () => {
     const { leader, world, send } = await sender();
     expect([await send(), await send({ term: 1 })]).toEqual([true, true]);
     const hash = await hashDatabase(leader.engine, async () => {});
     expect(world.sent.map(({ snapshot }) => hashIn(snapshot.data))).toEqual([null, hash]);
   });
 
-  it('gives up if the backend is behind the message, or of a later term', async () => {
+  it("fails a transfer if the backend has a lower index or a later term than Raft's snapshot message", async () => {
     const { message, send } = await sender();
     const { metadata, data } = message.snapshot;
     expect(
@@ -139,7 +139,7 @@ describe('sending', () => {
     ]);
   });
 
-  it('gives up on damage and at shutdown, and passes on other errors', async () => {
+  it('returns false on backend corruption and at shutdown, and rethrows other errors', async () => {
     const { stop, world, snapshots, send } = await sender();
     world.flush = () => Promise.reject({ kind: 'corrupt' });
     expect(await send()).toBe(false);
@@ -152,7 +152,7 @@ describe('sending', () => {
   });
 });
 
-describe('receiving', () => {
+describe('the snapshot receiver', () => {
   async function receiver() {
     const leader = await startLeader();
     const { message, body } = await stateOf(leader);
@@ -192,7 +192,7 @@ describe('receiving', () => {
     await expect(options.engine.beginReplacement()).resolves.toBeDefined();
   });
 
-  it('removes only the files of received snapshots', async () => {
+  it('deletes received snapshot files on cleanup, and keeps files with similar names', async () => {
     const { options } = await receiver();
     const name = '00000000000000ab.snap.db';
     const others = [`${name}.old`, 'b.snap.db', `x${name}`];
@@ -236,7 +236,7 @@ describe('a snapshot file', () => {
     expect(closes).toBe(1);
   });
 
-  it('yields the rows of known buckets, and needs the buckets that etcd always has', async () => {
+  it('is loaded without its unknown buckets, and is rejected if a required bucket is missing', async () => {
     const range = { from: '' as RowKey, to: 'z' as RowKey };
     const items = PackedRows.of(
       range,
@@ -259,7 +259,7 @@ describe('a snapshot file', () => {
     await expect(load('key', 'lease', 'meta')).rejects.toThrow('it has no bucket members');
   });
 
-  it('of another program goes through a temporary file, which is synced as it grows', async () => {
+  it('that etcd-node did not write is received into a temporary file, which is synced as it grows', async () => {
     const leader = await startLeader();
     const { message, body } = await stateOf(leader);
     const { options, lone } = await Follower.start(leader);

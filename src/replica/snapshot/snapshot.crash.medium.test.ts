@@ -123,7 +123,7 @@ async function live(story: Story, stale: number, power: Power): Promise<Follower
 
 // The stale log ends either before or after the second snapshot's index.
 it.each([3, 60])(
-  'installs a snapshot atomically across power failures, with %d stale entries',
+  'a follower with %d stale entries installs a snapshot atomically across power failures',
   async (stale) => {
     const story = await tell();
     const { leader, second, hashes } = story;

@@ -537,7 +537,7 @@ function snapshotOf(
 
 const NOTHING = Buffer.alloc(0);
 
-it("keeps a snapshot's member table if it matches the configuration", async () => {
+it("reconcileMembers keeps a snapshot's member table if it matches the Raft configuration", async () => {
   const members = [member(1n), member(2n, { isLearner: true })];
   const rows = await rowsWith(members, [9n]);
   await reconcileMembers(rows, snapshotOf([1n], [2n], NOTHING));
@@ -546,13 +546,13 @@ it("keeps a snapshot's member table if it matches the configuration", async () =
   expect([...table.removed()]).toEqual([9n]);
 });
 
-it("takes learner flags from the snapshot's configuration", async () => {
+it("reconcileMembers takes learner flags from the snapshot's Raft configuration", async () => {
   const rows = await rowsWith([member(1n), member(2n, { isLearner: true })], []);
   await reconcileMembers(rows, snapshotOf([1n, 2n], [], NOTHING));
   expect((await Members.view(rows)).list()).toEqual([member(1n), member(2n)]);
 });
 
-it('takes members from the v2 store if the file has those of another cluster', async () => {
+it("reconcileMembers takes members from the v2 store if the snapshot file has another cluster's members", async () => {
   const rows = await rowsWith([member(7n), member(1n, { name: 'old' })], [8n]);
   const data = membershipStoreJson({
     members: [member(1n), member(2n)],
@@ -565,7 +565,7 @@ it('takes members from the v2 store if the file has those of another cluster', a
   expect([...table.removed()]).toEqual([9n]);
 });
 
-it('takes URLs and names from the v2 store, because the file of etcd 3.5 may lack them', async () => {
+it('reconcileMembers takes URLs and names from the v2 store, because an etcd 3.5 snapshot file may lack them', async () => {
   const asAdded = member(1n, { name: '', peerUrls: ['http://old:2380'], clientUrls: [] });
   const neverStarted = member(2n, { clientUrls: [] });
   const rows = await rowsWith([asAdded, neverStarted], []);
@@ -578,7 +578,7 @@ it('takes URLs and names from the v2 store, because the file of etcd 3.5 may lac
   expect((await Members.view(rows)).list()).toEqual([member(1n), neverStarted]);
 });
 
-it('rejects a snapshot whose file and v2 store both have the wrong members', async () => {
+it('reconcileMembers rejects a snapshot whose file and v2 store both have the wrong members', async () => {
   const rows = await rowsWith([member(7n)], []);
   const data = membershipStoreJson({
     members: [member(1n), member(2n)],
@@ -590,7 +590,7 @@ it('rejects a snapshot whose file and v2 store both have the wrong members', asy
   await expect(reconcileMembers(rows, snapshotOf([1n], [], NOTHING))).rejects.toThrow(expected);
 });
 
-it('parses the v2 membership store of etcd 3.4.23', () => {
+it('parseMembershipStore reads the members from a v2 store of etcd 3.4.23', () => {
   const folder = new URL('../../../test/fixtures/peer/', import.meta.url);
   const { members, removed } = parseMembershipStore(
     readFileSync(new URL('v2store-from-go-3.4.23.json', folder)),
@@ -617,7 +617,7 @@ it.each([
   ['of its own term', 5, true],
   ['of a later leader, whose entries it has applied meanwhile', 6, false],
 ])(
-  'a leader decides by the term whether to send a snapshot %s (sent: %s)',
+  'a leader sends a snapshot only if it is not from a later term (snapshot %s; sent: %s)',
   async (_whose, term, isSent) => {
     const [from, to] = [1n as MemberId, 2n as MemberId];
     const metadata = { index: 9, term: 5, confState: EMPTY_CONF_STATE };

@@ -98,8 +98,8 @@ async function fetching({ active = [A, B], distrusted = [] as MemberId[] } = {})
   };
 }
 
-describe('entries from the leader', () => {
-  it('are requested by rejecting an append, and applied up to the required index', async () => {
+describe("a member that rebuilds its backend from the leader's log", () => {
+  it('requests entries by rejecting an append, and applies them up to the required index', async () => {
     const { lone, engine, state, result, hear } = await fetching();
     const response = { type: 'app-resp', from: FOLLOWER, to: A, term: 2, logTerm: 0 };
     expect(await hear('app', { index: 4 })).toEqual([
@@ -120,8 +120,8 @@ describe('entries from the leader', () => {
   it.each([
     ['of another term', { term: 3 }],
     ['of a distrusted peer', { from: B }],
-    ['of a stranger', { from: STRANGER }],
-  ])('are ignored if they are %s', async (_, fields) => {
+    ['of a non-member', { from: STRANGER }],
+  ])('ignores the entries %s', async (_, fields) => {
     const { state, hear } = await fetching({ distrusted: [B] });
     expect([await hear('app', { entries: [entry(1)], ...fields }), state.appliedIndex]).toEqual([
       [],
@@ -129,7 +129,7 @@ describe('entries from the leader', () => {
     ]);
   });
 
-  it('are no longer rejected once a heartbeat has committed entries that the member lacks', async () => {
+  it('stops rejecting appends once a heartbeat commits entries that the member lacks', async () => {
     const { hear } = await fetching();
     expect(await hear('heartbeat')).toMatchObject([{ type: 'heartbeat-resp' }]);
     expect(await hear('app', { index: 4 })).toHaveLength(1);
@@ -138,10 +138,10 @@ describe('entries from the leader', () => {
   });
 });
 
-describe('Raft', () => {
+describe('a member that is fetching its state from peers', () => {
   const request = { from: B, term: 3, index: 4, logTerm: 2 };
 
-  it('grants votes, which are durable, and ignores other messages', async () => {
+  it('grants and persists votes, but ignores a timeout-now message', async () => {
     const { open, hear } = await fetching();
     expect(await hear('timeout-now', { term: 9 })).toEqual([]);
     expect(await hear('pre-vote', request)).toMatchObject([
@@ -152,7 +152,7 @@ describe('Raft', () => {
     expect(await hear('vote', { ...request, term: 4 })).toMatchObject([{ term: 4 }]);
   });
 
-  it('votes only once it has not heard the leader for an election timeout', async () => {
+  it('votes only after the leader has been silent for an election timeout', async () => {
     const { advance, hear } = await fetching({ active: [] });
     await hear('heartbeat');
     expect(await hear('vote', request)).toEqual([]);
@@ -167,7 +167,7 @@ describe('Raft', () => {
   });
 });
 
-describe('the fetch fails', () => {
+describe('fetching the state from peers fails', () => {
   it('if the WAL lacks entries that were acknowledged', async () => {
     const { options, result, hear } = await fetching();
     await hear('heartbeat', { commit: 5 });
@@ -184,7 +184,7 @@ describe('the fetch fails', () => {
     );
   });
 
-  it('if it is aborted, and then takes no snapshot', async () => {
+  it('if it is aborted, and a snapshot that arrives afterwards is rejected', async () => {
     const { leader, stop, result, advance, offer } = await fetching();
     stop.abort('stopped');
     await advance(0);
@@ -193,8 +193,8 @@ describe('the fetch fails', () => {
   });
 });
 
-describe('a snapshot', () => {
-  it('is requested twice a second, from each trusted peer with a connection in turn', async () => {
+describe('a snapshot for rebuilding the backend', () => {
+  it('is requested twice a second, round-robin from the connected, trusted peers', async () => {
     const requests = await (await fetching({ active: [A, B, C], distrusted: [B] })).advance(1500);
     expect(requests.map((request) => [request.to, requestedIndex(request)])).toEqual([
       [A, 2],
@@ -240,7 +240,7 @@ describe('a snapshot', () => {
   });
 });
 
-describe('a leader that cannot lower its match index', () => {
+describe('a member that needs the leader to resend its log', () => {
   /** The other messages among 13 requests, with the number of requests before each. */
   async function changes(commit: number | null, to = FOLLOWER) {
     const { advance, hear } = await fetching();
@@ -249,14 +249,14 @@ describe('a leader that cannot lower its match index', () => {
     return sent.flatMap((message, i) => (requestedIndex(message) === null ? [[i, message]] : []));
   }
 
-  it('is asked to hand over after three rounds of requests, and deposed after six', async () => {
+  it('asks for a leadership transfer after three failed rounds of requests, and forces an election after six', async () => {
     expect(await changes(3)).toEqual([
       [7, { type: 'transfer-leader', from: B, to: A, term: 2 }],
       [14, { type: 'heartbeat-resp', from: FOLLOWER, to: A, term: 3, context: EMPTY_BYTES }],
     ]);
   });
 
-  it('is not confused with a leader that can, or with having no leader', async () => {
+  it('forces no leader change if the leader can resend from the start, or if no leader is known', async () => {
     expect([await changes(0), await changes(null), await changes(3, C)]).toEqual([[], [], []]);
   });
 });
