@@ -62,7 +62,7 @@ class Store {
   }
 }
 
-describe('rows', () => {
+describe('the backend records of the auth store', () => {
   it('match the encoding of etcd, starting at auth revision 1', async () => {
     const store = new Store();
     expect(await store.hexRows(buckets.auth)).toEqual(['authRevision 0000000000000001']);
@@ -89,7 +89,7 @@ describe('rows', () => {
     ]);
   });
 
-  it('restore the auth store after a restart', async () => {
+  it('restore its state after a restart', async () => {
     const { rows, auth } = new Store().withUsers('ä', 'b');
     const next = new AuthStore({ ...authOptions(), rows });
     for (const table of next.tables) {
@@ -116,7 +116,7 @@ describe('users', () => {
     expect(store.auth.revision).toBe(revision);
   });
 
-  it('store the password hash from the proposer', () => {
+  it('are stored with the password hash that the Raft request carries', () => {
     const store = new Store();
     expect(store.addUser('u', { hashed: 'no base64' })).toBe(errors.noPasswordUser);
     expect(store.addUser('u', { hashed: 'YQ' })).toBe(errors.noPasswordUser);
@@ -187,7 +187,7 @@ describe('permissions of a role', () => {
     for (const end of ['', '\x00', 'c']) expect(store.grant('r', Type.READ, 'b', end)).toBeNull();
   });
 
-  it('are matched by key and range end, and only the first for a key is updated', () => {
+  it('are revoked by key and range end, and a repeated grant updates only the first permission with that key', () => {
     const store = new Store();
     store.auth.addRole('r');
     store.grant('r', Type.READ, 'b');
@@ -208,8 +208,8 @@ describe('permissions of a role', () => {
   });
 });
 
-describe('enabling and disabling auth', () => {
-  it('requires a root user with the root role', () => {
+describe('the auth store', () => {
+  it('enables auth only if a root user with the root role exists', () => {
     const { auth } = new Store();
     expect(auth.enable()).toBe(errors.rootUserNotExist);
     auth.addUser({ name: 'root', password: '', options: null, hashedPassword: HASHED });
@@ -232,7 +232,7 @@ describe('enabling and disabling auth', () => {
     expect(auth.deleteUser('root')).toBe(errors.userNotFound);
   });
 
-  it('invalidates all tokens', () => {
+  it('invalidates all tokens when auth is disabled', () => {
     const options = authOptions();
     const auth = new AuthStore({ ...options, rows: new MemoryRows() });
     auth.addUser({ name: 'root', password: '', options: null, hashedPassword: HASHED });
@@ -284,7 +284,7 @@ describe('permission checks', () => {
     expect(store.auth.checkAdmin(store.auth.root)).toBeNull();
   });
 
-  it('handle range boundaries', () => {
+  it('allow a range only if the granted ranges cover all of it', () => {
     const store = new Store().withUsers('u');
     const may = (key: string, end: string) =>
       store.auth.check(store.as('u'), 'read', k(key), end as Key) === null;
@@ -313,7 +313,7 @@ describe('permission checks', () => {
   });
 });
 
-it('scales to 10 000 users, roles and permissions', () => {
+it('the auth store scales to 10 000 users, roles and permissions', () => {
   const names = Array.from({ length: 10_000 }, (_, i) => `${i}`);
   const { auth } = new Store();
   const permission = (i: string) => ({
@@ -374,7 +374,7 @@ describe('an auth store loaded from a snapshot', () => {
   });
 });
 
-it("logs each change once, with etcd's message and fields", () => {
+it("the auth store logs each change once, with etcd's message and fields", () => {
   const store = new Store().withUsers();
   const { auth } = store;
   const user = { 'user-name': 'u' };
@@ -439,7 +439,7 @@ it("logs each change once, with etcd's message and fields", () => {
   }
 });
 
-it('revokes exactly the role or permission that is named', () => {
+it('the auth store revokes exactly the role or permission that is named', () => {
   const store = new Store().withUsers('u');
   const { auth } = store;
   for (const key of ['c', 'a', 'b']) store.grant('r', Type.READ, key, 'z');
@@ -457,7 +457,7 @@ it('revokes exactly the role or permission that is named', () => {
   ]);
 });
 
-it('refuses to change a user or role that does not exist', () => {
+it('the auth store refuses to change a user or role that does not exist', () => {
   const store = new Store().withUsers();
   const { auth } = store;
   const password = { name: 'x', password: '', hashedPassword: HASHED };
@@ -475,7 +475,7 @@ it('refuses to change a user or role that does not exist', () => {
   ]).toEqual(Array(3).fill(errors.roleNotFound));
 });
 
-it('fails a login whose token cannot be signed, without stopping the member', () => {
+it('the auth store fails a login whose token cannot be signed, without stopping the member', () => {
   const { tokens } = authOptions();
   tokens.assign = () => {
     throw errors.tokenVerifyOnly;

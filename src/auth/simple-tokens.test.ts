@@ -9,7 +9,7 @@ function tokens(options: { ttlSeconds?: number; max?: number } = {}): SimpleToke
 }
 
 describe('a simple token', () => {
-  it('is 16 letters, a dot and the index of its entry', () => {
+  it('consists of 16 letters, a dot and a Raft index', () => {
     const simple = tokens();
     const prefix = simple.prefix();
     expect(prefix).toMatch(/^[a-zA-Z]{16}$/);
@@ -25,7 +25,7 @@ describe('a simple token', () => {
     expect(simple.info('', 9)).toBeNull();
   });
 
-  it('gives the index to wait for, or 0 if it is malformed', () => {
+  it('is parsed to the Raft index that it contains, or to 0 if it is malformed', () => {
     const simple = tokens();
     const waits = ['abc.42', 'x.0042', '.5', 'abc', 'a.b.5', 'abc.', 'abc.-1', 'abc.1x', 'abc.+1'];
     expect(waits.map((token) => simple.waitsFor(token))).toEqual([42, 42, 5, 0, 0, 0, 0, 0, 0]);
@@ -73,7 +73,7 @@ describe('the token TTL', () => {
 });
 
 describe('tokens are invalidated', () => {
-  it('with their user', () => {
+  it('for a user passed to invalidateUsers, and not for other users', () => {
     const simple = tokens();
     for (const [i, user] of ['u', 'v', 'u'].entries()) simple.assign(user, 1, 'abc', i + 1);
     simple.invalidateUsers(new Set(['u']));
@@ -91,7 +91,7 @@ describe('tokens are invalidated', () => {
     expect(simple.info(whileOff, 1)).toBeNull();
   });
 
-  it('at the size limit, least recently used first', () => {
+  it('in least-recently-used order when there are too many', () => {
     const simple = tokens({ max: 3 });
     for (let index = 1; index <= 3; index++) simple.assign('u', 1, 'abc', index);
     simple.info('abc.1', 1);

@@ -110,8 +110,8 @@ function worldOf(story: Recorded): World {
   return world;
 }
 
-describe("etcd's own schedule", () => {
-  it.each(recorded)('is followed in $mode mode: $name', async (story) => {
+describe('auto-compaction', () => {
+  it.each(recorded)("follows etcd's schedule in $mode mode (case: $name)", async (story) => {
     const world = worldOf(story);
     const isPeriodic = story.mode === 'periodic';
     const retention = isPeriodic ? story.retention / 1_000_000 : story.retention;
@@ -122,22 +122,22 @@ describe("etcd's own schedule", () => {
   });
 });
 
-describe('ticking', () => {
-  it('faster than the step interval does not change the schedule', async () => {
+describe('the auto-compactor', () => {
+  it('keeps its schedule if tick() is called more often than its check interval', async () => {
     const story = recorded.find(({ name }) => name === '5 seconds') as Recorded;
     const world = worldOf(story);
     await world.run(world.start('periodic', 5000), story.seconds, 100);
     expect(world.calls).toEqual(story.calls);
   });
 
-  it('slower than the step interval catches up on missed steps', async () => {
+  it('catches up on missed checks if tick() is called less often than its check interval', async () => {
     const world = new World();
     world.revision = (ms) => 1 + ms;
     await world.run(world.start('periodic', 500), 3, 100);
     expect(world.calls.map(([ms]) => ms)).toEqual([500, 1000, 1500, 2000, 2500, 3000]);
   });
 
-  it('after a long pause catches up on at most one period', async () => {
+  it('catches up on at most one period after a long pause', async () => {
     const world = new World();
     let asked = 0;
     world.revision = () => ++asked;
@@ -149,7 +149,7 @@ describe('ticking', () => {
     expect(asked).toBeLessThanOrEqual(12);
   });
 
-  it('during a compaction does not start another', async () => {
+  it('starts no second compaction while one is running', async () => {
     const world = new World();
     let finish = (): void => {};
     world.compact = (revision) => {
@@ -169,8 +169,8 @@ describe('ticking', () => {
   });
 });
 
-describe('log messages', () => {
-  it('describe a periodic compaction', async () => {
+describe('the auto-compactor', () => {
+  it('logs a compaction in periodic mode', async () => {
     const world = new World();
     world.outcome = (ms) => (ms < 3_700_000 ? errors.timeout : null);
     await world.run(world.start('periodic', 3_600_000), 3960, 360_000);
@@ -184,7 +184,7 @@ describe('log messages', () => {
     ]);
   });
 
-  it('describe a compaction by revision', async () => {
+  it('logs a compaction in revision mode', async () => {
     const world = new World();
     world.outcome = (ms) => (ms < 400_000 ? errors.timeout : null);
     await world.run(world.start('revision', 10), 600, 300_000);
@@ -200,7 +200,7 @@ describe('log messages', () => {
   });
 });
 
-it('rethrows an unexpected error and retries', async () => {
+it('the auto-compactor rethrows an unexpected error and retries', async () => {
   const world = new World();
   const broken = new TypeError('broken');
   world.compact = () => Promise.reject(broken);

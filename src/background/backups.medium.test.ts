@@ -88,8 +88,8 @@ function flipBit(path: string, at: (bytes: Buffer) => number): void {
   fs.writeFileSync(path, bytes);
 }
 
-describe('the schedule', () => {
-  it('takes a private backup at once and after each interval, and keeps the newest', async () => {
+describe('the backup scheduler', () => {
+  it('writes a backup with mode 0600 at startup and after each interval, and keeps only the newest files', async () => {
     const { advance, lastSuccessMs, problems } = schedule();
     await advance(0);
     expect(names()).toEqual([expect.stringMatching(/^etcd-20231114T2213\d\dZ-\w+-\w{8}-1\.db$/)]);
@@ -106,13 +106,13 @@ describe('the schedule', () => {
     expect(problems).toEqual([]);
   });
 
-  it('keeps all with a retention of 0', async () => {
+  it('keeps all backups if the retention is 0', async () => {
     const { advance } = schedule({}, 0);
     for (let i = 0; i < 3; i++) await advance(HOUR);
     expect(numbers()).toEqual(['1', '2', '3']);
   });
 
-  it('is off without a directory', async () => {
+  it('is disabled if no backup directory is set', async () => {
     const { advance, problems } = schedule({ config: member.options.config });
     await advance(HOUR);
     expect(problems).toEqual([]);
@@ -159,8 +159,8 @@ describe('the schedule', () => {
   });
 });
 
-describe('retention', () => {
-  it('leaves other files alone, even those of an earlier member with the same ID', async () => {
+describe('backup retention', () => {
+  it("deletes only this member's backups, not those of an earlier member with the same ID or other files", async () => {
     await schedule().advance(0);
     const [name = ''] = names();
     for (const other of [`${name}.part`, 'notes']) fs.writeFileSync(join(dir, other), 'text');
@@ -181,7 +181,7 @@ describe('retention', () => {
   });
 });
 
-describe('a backup fails, and leaves the earlier ones and their age', () => {
+describe('a backup fails without changing earlier backups or the time of the last success', () => {
   async function expectFailure(cause: string, fault: () => unknown, isDamaged = () => false) {
     const { advance, problems, failures, lastSuccessMs } = schedule({ isDamaged }, 1);
     await advance(0);
@@ -199,14 +199,14 @@ describe('a backup fails, and leaves the earlier ones and their age', () => {
     ['the hash', 'SHA-256', (path) => flipBit(path, (bytes) => bytes.length - 1)],
     ['a longer file', 'SHA-256', (path) => fs.appendFileSync(path, 'x')],
     ['a shorter file', 'ends after', (path) => fs.truncateSync(path, 8192)],
-  ])('if it reads back differently: %s', (_, cause, damage) =>
+  ])('if the file read back differs from what was written (%s)', (_, cause, damage) =>
     expectFailure(`verifying .*${cause}`, () => onFileSync(damage)),
   );
 
   it('if it cannot be synced', () =>
     expectFailure('EIO', () => onFileSync(() => Promise.reject(new Error('EIO')))));
 
-  it('if damage is found in the backend meanwhile', () => {
+  it('if backend corruption is detected while it is written', () => {
     let isDamaged = false;
     const find = (): void => {
       isDamaged = true;
@@ -227,7 +227,7 @@ describe('a backup fails, and leaves the earlier ones and their age', () => {
   });
 });
 
-it('a file with the right hash but a broken page fails the check', async () => {
+it('a backup file with a correct hash but a corrupt bbolt page fails verification', async () => {
   const path = join(dir, 'file');
   const pace = async (): Promise<void> => {};
   await member.whileRunning(member.replica.flush());
@@ -242,7 +242,7 @@ it('a file with the right hash but a broken page fails the check', async () => {
   await expect(verifyBackup(path, { bytes: image.bytes, digest }, pace)).rejects.toThrow('page ID');
 });
 
-it('a missing directory is not created, and is tried again after a minute', async () => {
+it('a backup into a missing directory fails, and is retried after a minute', async () => {
   fs.rmdirSync(dir);
   const { advance, problems, lastSuccessMs } = schedule();
   await advance(0);
@@ -254,7 +254,7 @@ it('a missing directory is not created, and is tried again after a minute', asyn
   expect(numbers()).toEqual(['1']);
 });
 
-it('a directory that does not respond does not keep the member from stopping', async () => {
+it('the backup scheduler closes even while the sync of a backup file hangs', async () => {
   const { advance, backups, problems } = schedule();
   const gate = new Gate();
   onFileSync(gate.pass);
@@ -266,7 +266,7 @@ it('a directory that does not respond does not keep the member from stopping', a
   expect([names(), problems]).toEqual([[], []]);
 });
 
-it('members share a directory, and one that is cut off takes no backup', async () => {
+it('members can share a backup directory, and a partitioned member takes no new backup', async () => {
   const options = { extBackupDir: dir, extBackupInterval: 2000, extBackupRetention: 1 };
   await using cluster = await startCluster(3, { time: 'manual', ...options });
   const learner = await cluster.addMember({ isLearner: true });

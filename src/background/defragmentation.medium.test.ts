@@ -14,14 +14,14 @@ async function overwrite({ client }: Etcd, times: number): Promise<number> {
 
 const sizeOf = async ({ client }: Etcd): Promise<number> => (await client.rpc.status()).dbSize;
 
-it('waits for a compaction that is running', async () => {
+it('defragmentation waits for a compaction that is running', async () => {
   await using etcd = await startEtcd({ memory: true, ...SLOW });
   await etcd.client.rpc.compact({ revision: await overwrite(etcd, 200) });
   await etcd.client.rpc.defragment();
   expect(await sizeOf(etcd)).toBeLessThan(40 * KIB);
 });
 
-it('does not wait for a running compaction when behaving as etcd', async () => {
+it('defragmentation does not wait for a running compaction with behaveAs 3.7', async () => {
   await using etcd = await startEtcd({ behaveAs: '3.7', time: 'manual', ...SLOW });
   await etcd.client.rpc.compact({ revision: await overwrite(etcd, 200) });
   await etcd.client.rpc.defragment();
@@ -32,7 +32,7 @@ it.each([
   ['etcd-node', ['read', 'defragmented']],
   ['3.7', ['defragmented', 'read']],
 ] as const)(
-  'as %s, completes a defragmentation and a concurrent read in the order %s',
+  'with behaveAs %s, a defragmentation and a concurrent read finish in the order %s',
   async (behaveAs, expected) => {
     await using etcd = await startEtcd({ behaveAs });
     const order: string[] = [];
@@ -52,7 +52,7 @@ it.each([
   },
 );
 
-it('waits for a compaction that has not reached this member yet', async () => {
+it('defragmentation waits for a compaction that has not reached this member yet', async () => {
   await using cluster = await startCluster(3, { memory: true, electionTimeout: 5000 });
   const leader = await cluster.leader();
   const follower = cluster.member(leader.name === 'm1' ? 'm2' : 'm1');
@@ -64,7 +64,7 @@ it('waits for a compaction that has not reached this member yet', async () => {
   expect(await sizeOf(follower)).toBeLessThan(40 * KIB);
 });
 
-it('needs no quorum', async () => {
+it('defragmentation frees space on a member that has no quorum', async () => {
   await using cluster = await startCluster(3, { time: 'manual' });
   await overwrite(cluster.member('m1'), 200);
   await cluster.member('m1').client.compact(201);
@@ -74,7 +74,7 @@ it('needs no quorum', async () => {
   expect(await sizeOf(cluster.member('m1'))).toBeLessThan(40 * KIB);
 });
 
-it('also waits for the compaction when the member clears its own NOSPACE alarm', async () => {
+it('a member that clears its own NOSPACE alarm waits for the running compaction before it defragments', async () => {
   const quota = { quotaBackendBytes: 1024 * KIB, extSpaceAlarmClearPercent: 95 };
   const slower = { ...SLOW, compactionSleepInterval: 10 } as const;
   await using etcd = await startEtcd({ memory: true, ...slower, ...quota });

@@ -8,7 +8,7 @@ it.each([
   [815, 1024, false],
   [null, 1024, false],
   [5000, null, false],
-])('warns once 80 percent of file descriptors are used (%j of %j: %s)', (used, limit, warns) => {
+])('a warning is logged only if 80 percent of file descriptors are in use (used: %j, limit: %j, warns: %s)', (used, limit, warns) => {
   const { log, lines } = recordedLog();
   checkFileDescriptors({ used: () => used, limit: () => limit }, log);
   const line = { level: 'warn', msg: '80% of file descriptors are used', used, limit };

@@ -82,17 +82,17 @@ describe('the quota warning', () => {
   });
 });
 
-describe('the NOSPACE alarm of this member', () => {
+describe("automatic clearing of a member's NOSPACE alarm", () => {
   const began = 'info clearing the NOSPACE alarm of this member';
   const ended = 'info cleared the NOSPACE alarm of this member';
 
-  it('is not cleared by default', async () => {
+  it('is off by default', async () => {
     watch({});
     isAlarmed = true;
     expect(await within(60)).toEqual([]);
   });
 
-  it('is cleared after a defragmentation once there is space', async () => {
+  it('happens after a defragmentation once there is space', async () => {
     watch({ clearPercent: 70 });
     isAlarmed = true;
     Object.assign(size, { total: 990, inUse: 700 });
@@ -102,14 +102,14 @@ describe('the NOSPACE alarm of this member', () => {
     expect(await within(60)).toEqual([]);
   });
 
-  it('is cleared without defragmenting if the total size is already low', async () => {
+  it('skips defragmentation if the database is already small enough', async () => {
     watch({ clearPercent: 70 });
     isAlarmed = true;
     Object.assign(size, { total: 500, inUse: 400 });
     expect(await within(2)).toEqual([began, 'disarm', ended]);
   });
 
-  it('is retried after a delay if clearing it fails', async () => {
+  it('is retried after a delay if it fails', async () => {
     watch({ clearPercent: 70 });
     isAlarmed = true;
     refuse = errors.timeout;
@@ -120,7 +120,7 @@ describe('the NOSPACE alarm of this member', () => {
     expect(await within(3)).toEqual([began, 'disarm', ended]);
   });
 
-  it('propagates an unexpected error from disarming', async () => {
+  it('rethrows an unexpected error from the disarm request', async () => {
     watch({ clearPercent: 70 });
     isAlarmed = true;
     refuse = new TypeError('broken');

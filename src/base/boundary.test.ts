@@ -38,7 +38,7 @@ describe('an unexpected exception', () => {
     expect(takeUnexpected()).toEqual([bug, errors.stopped]);
   });
 
-  it('in one of several tasks is counted by its name, and the others still run', async () => {
+  it("in one of several tasks is counted under that task's name, and the other tasks run", async () => {
     const seen: number[] = [];
     const last = (input: number) => seen.push(input);
     boundary.all({ throws: throwBug, rejects: async () => throwBug(), off: null, last })(7);
@@ -59,7 +59,7 @@ describe('an unexpected exception', () => {
   });
 });
 
-it('passes errors to the failure handler of a call, even one that throws', async () => {
+it("the error boundary passes a call's error to its failure handler, and catches errors from that handler", async () => {
   const told: EtcdError[] = [];
   const fail = (error: EtcdError): void => void told.push(error);
   boundary.call('call', () => Promise.reject(errors.noLeader), fail);

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { allocate, CopyPool, detached } from './copy-pool.ts';
 import { limits } from './limits.ts';
 
-it('packs small buffers together, whatever is allocated between them', () => {
+it('CopyPool packs small buffers into shared slabs, even with other allocations in between', () => {
   const pool = new CopyPool();
   const kept = Array.from({ length: 200 }, (_, i) =>
     pool.keep(Buffer.allocUnsafe(4000).fill(i).subarray(0, 100)),
@@ -12,7 +12,7 @@ it('packs small buffers together, whatever is allocated between them', () => {
 });
 
 it.each([limits.sharedPieceBytesMin, 32_767, 32_768])(
-  'keeps %i newly allocated bytes without a copy',
+  'CopyPool.keep returns a newly allocated buffer of %i bytes without copying it',
   (length) => {
     const pool = new CopyPool();
     for (const bytes of [allocate(length), pool.allocate(length)]) {
@@ -21,12 +21,12 @@ it.each([limits.sharedPieceBytesMin, 32_767, 32_768])(
   },
 );
 
-it.each([0, 1, 4999])('copies a view of %i bytes out of its buffer of 10 000', (length) => {
+it.each([0, 1, 4999])('detached() copies a %i-byte view of a 10 000-byte buffer into memory of its own', (length) => {
   const copy = detached(Buffer.alloc(10_000, 1).subarray(0, length));
   expect(Buffer.from(copy.buffer)).toEqual(Buffer.alloc(length, 1));
 });
 
-it.each([0, 1, 4096, 4097, 70_000])('makes an independent copy of %i bytes', (length) => {
+it.each([0, 1, 4096, 4097, 70_000])('CopyPool.copy returns an independent copy of %i bytes', (length) => {
   const source = Buffer.alloc(length, 1);
   const copy = new CopyPool().copy(source);
   source.fill(2);

@@ -1,13 +1,13 @@
 import { expect, it } from 'vitest';
 import { crc32c } from './bytes.ts';
 
-it('gives the check value of the algorithm', () => {
+it('crc32c returns the known checksums of test vectors', () => {
   expect(crc32c(Buffer.from('123456789'))).toBe(0xe3069283);
   expect(crc32c(Buffer.from('key'))).toBe(1084519789);
   expect(crc32c(new Uint8Array(0))).toBe(0);
 });
 
-it('chains over chunks of every length', () => {
+it('crc32c can be computed incrementally over chunks of any length', () => {
   const bytes = Uint8Array.from({ length: 50 }, (_, i) => (i * 37 + 11) & 0xff);
   const whole = crc32c(bytes);
   for (let cut = 0; cut <= bytes.length; cut++) {
@@ -25,7 +25,7 @@ function plainCrc32c(bytes: Uint8Array): number {
   return ~crc >>> 0;
 }
 
-it('gives the same result for any split point and alignment', () => {
+it('crc32c gives the same result for any split point and alignment', () => {
   const bytes = Buffer.from(Array.from({ length: 67 }, (_, i) => (i * 151 + 7) & 0xff));
   for (let start = 0; start < 9; start++) {
     const whole = plainCrc32c(bytes.subarray(start));
@@ -35,7 +35,7 @@ it('gives the same result for any split point and alignment', () => {
   }
 });
 
-it('matches the bitwise CRC for large buffers, which are folded', () => {
+it('crc32c matches a bitwise reference implementation for large buffers', () => {
   const bytes = Buffer.alloc(300_000);
   for (let i = 0; i < bytes.length; i++) bytes[i] = (i * i * 7 + (i >>> 8)) & 0xff;
   const lengths = [6 * 1024 - 1, 6 * 1024, 6161, 131_072, 131_073, 134_431, 262_144, 299_999];

@@ -8,13 +8,13 @@ interface Item {
 
 const isBefore = (a: Item, b: Item): boolean => a.at < b.at;
 
-it('is empty at first', () => {
+it('a new heap is empty', () => {
   const heap = new Heap(isBefore);
   expect(heap.pop()).toBeUndefined();
   expect(heap.first).toBeUndefined();
 });
 
-it.each([false, true])('agrees with a model, with canRemove %s', (canRemove) => {
+it.each([false, true])('the heap matches an array model over random operations (canRemove: %s)', (canRemove) => {
   const heap = new Heap(isBefore, { canRemove });
   const model: Item[] = [];
   const random = seededRandom(5n);
@@ -39,7 +39,7 @@ it.each([false, true])('agrees with a model, with canRemove %s', (canRemove) => 
   }
 });
 
-it('sorts equal and infinite values', () => {
+it('the heap pops items in ascending order, including equal and infinite values', () => {
   const heap = new Heap(isBefore);
   for (const at of [3, Number.POSITIVE_INFINITY, 1, 3, 1, 2, 3]) heap.push({ at });
   const order = Array.from({ length: heap.size }, () => heap.pop()?.at);

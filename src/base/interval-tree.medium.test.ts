@@ -94,8 +94,8 @@ describe('an interval tree', () => {
   });
 });
 
-describe.each(Array.from({ length: 10 }, (_, i) => i + 1))('seed %d', (seed) => {
-  it('agrees with a linear scan', () => {
+describe.each(Array.from({ length: 10 }, (_, i) => i + 1))('with random seed %d,', (seed) => {
+  it('interval tree queries return the same results as a linear scan', () => {
     const random = seededRandom(seed);
     const word = (): string =>
       Array.from({ length: 1 + random.below(3) }, () => 'abcd\xff'[random.below(5)]).join('');

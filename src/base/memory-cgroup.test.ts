@@ -15,11 +15,11 @@ it.each([
   ['the root of a namespace', { '/cg/a/b/memory.max': '300\n', '/cg/memory.max': '100\n' }, 100],
   ['memory.high', { '/cg/a/memory.max': '300\n', '/cg/a/memory.high': '250\n' }, 250],
   ['no other group', { '/cg/a/c/memory.max': '300\n' }, NONE],
-])('cgroup v2: finds the limit of %s', (_, files, bytes) => {
+])('the cgroup v2 memory limit is the lowest among the group and its ancestors (set by: %s)', (_, files, bytes) => {
   expect(limitOf('0::/a/b\n', v2Mount('/'), files)).toBe(bytes);
 });
 
-it('follows a mount of part of the hierarchy', () => {
+it('the memory limit is read from a mounted cgroup subtree only if the process belongs to that subtree', () => {
   const files = { '/cg/memory.max': '100\n' };
   expect(limitOf('0::/a\\x2db/c\n', v2Mount('/a\\134x2db'), files)).toBe(100);
   expect(limitOf('0::/ab/c\n', v2Mount('/a'), files)).toBe(NONE);
@@ -29,12 +29,12 @@ it('follows a mount of part of the hierarchy', () => {
 it.each([
   ['200', 200],
   ['9223372036854771712', NONE],
-])('cgroup v1: reads the hierarchical limit %s', (text, bytes) => {
+])('the cgroup v1 memory limit is derived from a hierarchical_memory_limit of %s', (text, bytes) => {
   const mounts = `40 36 0:36 /pod/c /cg/memory rw - cgroup cgroup rw,memory\n${v2Mount('/')}`;
   const files = { '/cg/memory/memory.stat': `rss 1\nhierarchical_memory_limit ${text}\n` };
   expect(limitOf('4:memory:/pod/c\n1:cpu:/\n0::/\n', mounts, files)).toBe(bytes);
 });
 
-it('finds no limit without cgroups', () => {
+it('no memory limit is found on a system without cgroups', () => {
   expect(limitOf('', '', {})).toBe(NONE);
 });

@@ -14,13 +14,13 @@ it.each([
   [2 ** 64, 256],
   [256 * MIB, 16],
   [16 * MIB, 8],
-])('with a reported limit of %d bytes, caches %i MiB of the Raft log', async (bytes, cached) => {
+])('if Node reports a memory limit of %d bytes, the Raft log cache is limited to %i MiB', async (bytes, cached) => {
   reportLimit(bytes);
   const { limits } = await import('./limits.ts');
   expect(limits.raftLogBytesMax).toBe(cached * MIB);
 });
 
-it('raises NOSPACE before the key index outgrows the container', async () => {
+it("a member raises NOSPACE before its key index exceeds the container's memory limit", async () => {
   reportLimit(128 * MIB);
   const { startEtcd } = await import('../index.ts');
   await using etcd = await startEtcd();

@@ -4,7 +4,7 @@ import { withAnySignal } from './signals.ts';
 
 const { signal: idle } = new AbortController();
 
-it('passes on the reason of a source that is aborted during the work', async () => {
+it('withAnySignal forwards the reason of a source signal that aborts while the callback runs', async () => {
   const source = new AbortController();
   const reason = await withAnySignal([idle, source.signal], async (signal) => {
     expect(signal.aborted).toBe(false);
@@ -14,12 +14,12 @@ it('passes on the reason of a source that is aborted during the work', async () 
   expect(reason).toBe('stopped');
 });
 
-it('starts with the reason of the first source that is already aborted', async () => {
+it('withAnySignal uses the reason of the first source signal that is already aborted', async () => {
   const sources = [idle, AbortSignal.abort('first'), AbortSignal.abort('second')];
   expect(await withAnySignal(sources, async ({ reason }) => reason)).toBe('first');
 });
 
-it('removes its listeners when the work fails', async () => {
+it('withAnySignal removes its abort listeners when the callback rejects', async () => {
   const failing = withAnySignal([idle], () => Promise.reject(new Error('failed')));
   await expect(failing).rejects.toThrow('failed');
   expect(getEventListeners(idle, 'abort')).toEqual([]);

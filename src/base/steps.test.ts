@@ -16,7 +16,7 @@ function items(length: number, ranks: number): Item[] {
   });
 }
 
-it.each([0, 1, 2, 2047, 2048, 2049, 4096, 10_000, 14_337])('sorts %d items in steps', (length) => {
+it.each([0, 1, 2, 2047, 2048, 2049, 4096, 10_000, 14_337])('the incremental sort orders %d items as Array.sort does, without changing its input', (length) => {
   for (const ranks of [1, 7, length + 1]) {
     const given = items(length, ranks);
     const expected = [...given].sort(byRank);
@@ -29,7 +29,7 @@ it.each([0, 1, 2, 2047, 2048, 2049, 4096, 10_000, 14_337])('sorts %d items in st
   }
 });
 
-it('sorts more items than a call may have arguments', () => {
+it('the incremental sort handles 300 000 items, more than the argument limit of a function call', () => {
   const given = items(300_000, 1_000_000);
   for (const max of [1, 10_000, given.length]) {
     const found = finish(sorted(given, byRank, max));

@@ -2,13 +2,13 @@ import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import * as version from './version.ts';
 
-it('has an entry in the changelog, with its storage format', () => {
+it('the newest changelog entry names the current package version and storage format', () => {
   const text = readFileSync(new URL('../../CHANGELOG.md', import.meta.url), 'utf8');
   const newest = /^## (\d\S*)\n\n.*?Storage format (\d+)/m.exec(text);
   expect(newest?.slice(1)).toEqual([version.PACKAGE_VERSION, String(version.STORAGE_FORMAT)]);
 });
 
-it('reports the server and minimum cluster versions as major.minor.patch', () => {
+it('the server version and the minimum cluster version have the form major.minor.patch', () => {
   for (const claimed of [version.SERVER_VERSION, version.MIN_CLUSTER_VERSION]) {
     expect(claimed).toMatch(/^\d+\.\d+\.\d+$/);
   }

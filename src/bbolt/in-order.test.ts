@@ -68,7 +68,7 @@ describe('a streamed bbolt file', () => {
     expect(isInOrder(image)).toBe(false);
   });
 
-  it('is refused when any page but a free one is damaged, or missing', async () => {
+  it('is refused if a page in use is damaged or missing', async () => {
     const image = imageOf();
     const pages = image.length / PAGE_BYTES;
     for (let id = 3; id < pages; id++) {

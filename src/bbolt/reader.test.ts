@@ -42,7 +42,7 @@ function revision(main: string, rest = ''): string {
 }
 
 describe('BboltReader', () => {
-  it('reads the database of etcd', async () => {
+  it('reads a database file written by etcd', async () => {
     const contents = await read(fixture('3keys'));
     expect([...contents.keys()]).toEqual(ETCD_BUCKETS);
     const keys = contents.get('key');
@@ -74,7 +74,7 @@ describe('BboltReader', () => {
     expect(keys.some((key) => key.length === 18 && key.endsWith('t'))).toBe(true);
   });
 
-  it('takes the meta page with the higher txid, the other one when that is damaged', async () => {
+  it('uses the meta page with the higher txid, and falls back to the other if that page is damaged', async () => {
     const image = fixture('3keys');
     const txid = async (): Promise<number> => (await BboltReader.open(sourceOf(image))).meta.txid;
     expect(await txid()).toBe(9);

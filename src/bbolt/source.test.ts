@@ -63,7 +63,7 @@ function scattered(ordered: Buffer): Buffer {
   return result;
 }
 
-it('reads each block at most once, even if pages are scattered', async () => {
+it('the bbolt reader reads no more bytes than the file has, even if its pages are out of order', async () => {
   const bytes = scattered(image());
   const source = sourceOf(bytes);
   let read = 0;

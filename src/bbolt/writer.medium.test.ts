@@ -130,7 +130,7 @@ describe('BboltWriter', () => {
     }
   });
 
-  it('writes a label page before each bucket, even an empty one', () => {
+  it('writes a page that names the bucket before each bucket, even an empty one', () => {
     const image = written([['alarm', []]]);
     expect(image.length).toBe(5 * PAGE_BYTES);
     const [label, leaf, root] = [2, 3, 4].map((id) => image.subarray(id * PAGE_BYTES));
@@ -161,7 +161,7 @@ describe('BboltWriter', () => {
     expect(() => other.put('x'.repeat(32_769), Buffer.alloc(1))).toThrow('at most 32768');
   });
 
-  it('leafPagesMax is a tight upper bound for items of any size', async () => {
+  it('writes close to, and at most, leafPagesMax leaf pages for items of any size', async () => {
     const random = seededRandom(5);
     for (const longest of [1, 100, 2000, 5000, 200_000, 2_000_000]) {
       const count = Math.min(20_000, Math.ceil(8_000_000 / longest));
@@ -185,7 +185,7 @@ describe('BboltWriter', () => {
     }
   });
 
-  it('asserts if the contents exceed the declared page count', () => {
+  it('throws if the contents exceed the declared page count', () => {
     const totals = fill(new BboltWriter(null), [['a', []]]);
     const second = new BboltWriter({ totals, write: () => undefined });
     const contents: Contents = [['a', [['k', Buffer.alloc(9000)]]]];

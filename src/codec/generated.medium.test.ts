@@ -206,7 +206,7 @@ function sized(bytes: Buffer): Buffer {
   return Buffer.concat([varint(BigInt(bytes.length)), bytes]);
 }
 
-describe('random messages of every type', () => {
+describe('random protobuf messages', () => {
   it('cover more than 110 message types', () => {
     expect(codecs.length).toBeGreaterThan(110);
   });
@@ -226,7 +226,7 @@ describe('random messages of every type', () => {
   );
 });
 
-describe('non-canonical bytes', () => {
+describe('non-canonical protobuf bytes', () => {
   const prng = new Prng(5);
 
   it('either decode or throw DecodeError when truncated', () => {
@@ -266,7 +266,7 @@ describe('non-canonical bytes', () => {
     }
   }
 
-  it('are skipped when the field is unknown, groups too', () => {
+  it('of unknown fields and unknown groups are skipped', () => {
     const group = Buffer.concat([
       tagged(3000, 3, Buffer.alloc(0)),
       tagged(1, 0, varint(5n)),
@@ -348,11 +348,11 @@ describe('non-canonical bytes', () => {
   });
 });
 
-describe('numbers of 64 bits', () => {
+describe('64-bit integers', () => {
   const MIN = -(2n ** 63n);
   const MAX = 2n ** 63n - 1n;
 
-  it('saturate if they are counters', () => {
+  it('are clamped to the safe integer range when decoded as counters, such as a limit or a term', () => {
     const limit = (value: bigint) =>
       decode(etcdserverpb.decodeRangeRequest, tagged(3, 0, varint(value))).limit;
     expect([limit(MAX), limit(MIN), limit(-1n)]).toEqual([SAFE, -SAFE, -1]);
@@ -366,7 +366,7 @@ describe('numbers of 64 bits', () => {
     expect([term(-1n), term(MAX), term(300n)]).toEqual([SAFE, SAFE, 300]);
   });
 
-  it('stay exact when they are ids', () => {
+  it('are decoded exactly in ID fields', () => {
     for (const value of [MIN, MAX, -1n, 1n, 2n ** 53n + 1n, -(2n ** 32n), 2n ** 32n, 2n ** 31n]) {
       const bytes = tagged(1, 0, varint(value));
       const lease = decode(etcdserverpb.decodeLeaseRevokeRequest, bytes);
@@ -378,7 +378,7 @@ describe('numbers of 64 bits', () => {
     }
   });
 
-  it('are written as int64 whatever their size', () => {
+  it('are encoded as int64 varints for small, large and negative values', () => {
     for (const value of [
       1,
       127,
@@ -439,7 +439,7 @@ describe('malformed messages', () => {
   });
 });
 
-it('encodes a large message in steps, with the same result', () => {
+it('encoding a large message incrementally gives the same bytes as encoding it at once', () => {
   const { encodeTxnResponse } = etcdserverpb;
   const pair = root.lookupType('mvccpb.KeyValue');
   const kvs = Array.from({ length: 3000 }, (_, i) =>

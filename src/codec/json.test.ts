@@ -227,7 +227,7 @@ describe('a request with invalid fields', () => {
     expect(read(ROLE, '{"name":"\ufffd\\ud83d\\ude00"}')).toEqual({ name: '\ufffd\u{1f600}' });
   });
 
-  it('keeps one member of a oneof, the one that is not null', () => {
+  it('is accepted if it sets two members of a oneof and one of them is null', () => {
     const wire = wireFromJson(TXN, Buffer.from('{"compare":[{"version":null,"lease":0}]}'));
     expect(Buffer.from(wire).toString('hex')).toBe('0a024000');
   });
@@ -273,7 +273,7 @@ describe('a request with malformed JSON', () => {
     expect(fault(RANGE, body)).toBe(text);
   });
 
-  it('nests as deep as etcd allows', () => {
+  it("is rejected for its nesting only beyond etcd's maximum depth", () => {
     const deep = (levels: number) => `{"x":${'['.repeat(levels)}${']'.repeat(levels)}}`;
     expect(fault(RANGE, deep(9999))).toBe('no fault');
     expect(fault(RANGE, deep(10_000))).toBe("invalid character '[' exceeded max depth");
@@ -306,14 +306,14 @@ describe('a request with malformed JSON', () => {
   });
 });
 
-describe('a response', () => {
+describe('a JSON response', () => {
   const type = (name: string) => root.lookupType(`etcdserverpb.${name}`);
   const print = (name: string, message: Record<string, unknown>): string => {
     const found = type(name);
     return jsonFromWire(found.fullName.slice(1), found.encode(found.fromObject(message)).finish());
   };
 
-  it('has proto names in declaration order, and no zeros', () => {
+  it('uses proto field names in declaration order, and omits zero values', () => {
     const kv = { key: Buffer.from('a'), value: Buffer.from([0xff, 0xef]), mod_revision: 3 };
     expect(print('RangeResponse', { header: {}, count: '12345678901', kvs: [kv, {}] })).toBe(
       '{"header":{},"kvs":[{"key":"YQ==","mod_revision":"3","value":"/+8="},{}],' +
@@ -324,7 +324,7 @@ describe('a response', () => {
     ).toBe('{"errors":["a\\"\\n","é"],"dbSizeInUse":"5","isLearner":true}');
   });
 
-  it('has exact 64-bit numbers as text, and others as numbers', () => {
+  it('prints 64-bit integers as exact strings, and other integers as numbers', () => {
     const ids = ['18446744073709551615', '9007199254740993', '1'];
     for (const member_id of ids) {
       expect(print('ResponseHeader', { member_id })).toBe(`{"member_id":"${member_id}"}`);
@@ -348,7 +348,7 @@ describe('a response', () => {
     expect(print('Compare', { value: Buffer.alloc(0) })).toBe('{"value":""}');
   });
 
-  it('gives the same text in chunks, at any nesting', () => {
+  it('has the same text whether it is printed in chunks or at once, including nested messages', () => {
     const kv = { key: Buffer.alloc(90_000, 'k'), value: Buffer.alloc(100_000, 'v'), lease: 7 };
     const range = { header: { revision: 5 }, kvs: [kv, {}, kv, kv], more: true, count: 9 };
     const responses = [{ response_range: range }, { response_put: {} }, { response_range: {} }];
@@ -388,13 +388,13 @@ describe('a response', () => {
   });
 });
 
-describe('a stream of values', () => {
+describe('parsing a stream of JSON values', () => {
   const splitterOf = (bytesMax: number) =>
     new JsonSplitter(bytesMax, new ReassemblyBuffer(requestMemory));
   const text = ' {"a":"}\\"]"}\n[1,{"b":[]}]{} 5 true\t"x" {"c":"\\\\"}';
   const values = ['{"a":"}\\"]"}', '[1,{"b":[]}]', '{}', '5', 'true', '"x"', '{"c":"\\\\"}'];
 
-  it('is split the same way for any chunk size', () => {
+  it('yields the same values for any chunk size', () => {
     for (let size = 1; size <= text.length; size++) {
       const splitter = splitterOf(1000);
       const found: Buffer[] = [];
@@ -406,7 +406,7 @@ describe('a stream of values', () => {
     }
   });
 
-  it('returns the incomplete value at its end', () => {
+  it('returns an incomplete last value when the stream ends', () => {
     const splitter = splitterOf(1000);
     expect(splitter.push(Buffer.from('{"a":1}{"b"')).map(String)).toEqual(['{"a":1}']);
     expect(String(splitter.end())).toBe('{"b"');
@@ -420,7 +420,7 @@ describe('a stream of values', () => {
     splitter.end();
   });
 
-  it('takes linear time when it arrives byte by byte', () => {
+  it('takes linear time when the input arrives byte by byte', () => {
     const splitter = splitterOf(4_000_000);
     splitter.push(Buffer.from(`{"${'a'.repeat(3_000_000)}`));
     const startedMs = cpuMs();

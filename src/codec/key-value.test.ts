@@ -26,8 +26,8 @@ const foo: KeyValue = {
   lease: NO_LEASE,
 };
 
-describe('the canonical encoding', () => {
-  it('is what etcd stores', () => {
+describe('the encoding of a KeyValue', () => {
+  it('matches the bytes that etcd stores', () => {
     expect(hex(encodeKeyValue(foo))).toBe('0a03666f6f1002180220012a03626172');
     expect(hex(encodeTombstone(keyFromText('b')))).toBe('0a0162');
     expect(hex(encodeDeleted(keyFromText('b'), 300))).toBe('0a016218ac02');
@@ -52,13 +52,13 @@ const numbers = [1, 127, 128, 16_383, 16_384, 2 ** 21, 2 ** 28 - 1, 2 ** 28, 2 *
 const larger = [2 ** 32, 2 ** 35 - 1, 2 ** 35, 2 ** 42, 2 ** 49, Number.MAX_SAFE_INTEGER];
 const leases = [1n, -1n, 127n, 128n, 2n ** 32n - 1n, 2n ** 32n, 2n ** 63n - 1n, -(2n ** 63n)];
 
-describe('decoding', () => {
-  it.each([...numbers, ...larger])('returns revisions and versions of %d', (n) => {
+describe('decoding a KeyValue', () => {
+  it.each([...numbers, ...larger])('preserves the value %d in the revision and version fields', (n) => {
     const kv = { ...foo, createRevision: n, modRevision: n, version: n };
     expect(decodeKeyValue(encodeKeyValue(kv))).toEqual(kv);
   });
 
-  it.each(leases)('returns lease %d', (id) => {
+  it.each(leases)('preserves the lease ID %d', (id) => {
     const kv = { ...foo, lease: id as LeaseId };
     expect(decodeKeyValue(encodeKeyValue(kv))).toEqual(kv);
   });
@@ -75,7 +75,7 @@ describe('decoding', () => {
   });
 });
 
-it('single fields are read without decoding the rest', () => {
+it('a single KeyValue field can be read without decoding the other fields', () => {
   const kv = { ...foo, createRevision: 7, modRevision: 900, version: 3, lease: 5n as LeaseId };
   const encoded = encodeKeyValue(kv);
   expect(keyOf(encoded)).toBe('foo');
@@ -95,7 +95,7 @@ it('keyWithin reads the key from a byte range, and an empty key from an empty ra
   expect(keyWithin(bytes, from, from)).toBe('');
 });
 
-it('absent fields read as zero', () => {
+it('absent KeyValue fields read as zero', () => {
   const encoded = encodeTombstone(keyFromText('b'));
   expect(decodeKeyValue(encoded)).toEqual({
     key: 'b',
@@ -109,7 +109,7 @@ it('absent fields read as zero', () => {
   expect(leaseOf(encoded)).toBe(NO_LEASE);
 });
 
-it('fields in another order, and unknown ones, are accepted', () => {
+it('a KeyValue with reordered or unknown fields can be decoded', () => {
   const encoded = Buffer.from('3a01ff2a0131100a0a0161', 'hex');
   expect(decodeKeyValue(encoded)).toMatchObject({ key: 'a', createRevision: 10 });
   expect(keyOf(encoded)).toBe('a');

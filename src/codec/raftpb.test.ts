@@ -52,7 +52,7 @@ describe('varints', () => {
   });
 });
 
-describe('entries and state', () => {
+describe('encoding of Raft entries and hard state:', () => {
   // Bytes seen in files of etcd 3.4.23.
   test.each<[string, Entry]>([
     ['0800 1002 1802', { type: 'normal', term: 2, index: 2, data: Buffer.alloc(0) }],
@@ -88,7 +88,7 @@ describe('entries and state', () => {
   });
 });
 
-describe('membership', () => {
+describe('encoding of Raft membership:', () => {
   const joint: ConfState = {
     voters: [A, B],
     learners: [C],
@@ -140,7 +140,7 @@ describe('membership', () => {
   });
 });
 
-describe('messages', () => {
+describe('Raft messages', () => {
   const envelope = { from: A, to: B };
   const context = Buffer.from('4b15a1f8b663db03', 'hex');
   const entries: Entry[] = [
@@ -218,7 +218,7 @@ describe('messages', () => {
     expect(hex(encodeMessage(message))).toBe(hex(bytes(ours)));
   });
 
-  test('local and unknown message types are ignored', () => {
+  test('of local or unknown types are ignored', () => {
     for (const type of [0, 1, 10, 11, 12, 19, 20, 21, 22, 23, 99]) {
       expect(decodeMessage(Buffer.from([0x08, type]))).toBeNull();
     }

@@ -17,7 +17,7 @@ function raft(request: InternalRaftRequest['request']): string {
 const HEAD = 'ID:11705877969743107073 username:"u" auth_revision:3';
 
 describe('a request in a log line', () => {
-  it('shows the size of a value instead of it', () => {
+  it('shows the size of a value instead of its content', () => {
     const value = putRequest('a', 'secret', 77n as LeaseId, { prevKv: true });
     const text = 'key:"a" value_size:6 lease:77 prev_kv:true ';
     expect(raft({ case: 'put', value })).toBe(`header:<${HEAD}> put:<${text}>`);

@@ -36,7 +36,7 @@ describe('a 64-bit counter', () => {
   );
 });
 
-it('inserts deferred large values at the right offsets in nested messages', () => {
+it('the protobuf writer places large byte fields at the right offsets in nested messages', () => {
   const [one, two] = [Buffer.alloc(70_000, 1), Buffer.alloc(1_200_000, 2)];
   const field = (tag: number, value: Uint8Array) =>
     Buffer.concat([Buffer.from([tag, ...varint(value.length)]), value]);
@@ -62,7 +62,7 @@ it('inserts deferred large values at the right offsets in nested messages', () =
   expect(encodeInSteps(write, null)).toBeInstanceOf(Pieces);
 });
 
-describe('malformed bytes, with the messages of protobuf-go', () => {
+describe('the protobuf reader, like protobuf-go,', () => {
   it('rejects deeply nested messages before the stack overflows', () => {
     expect(decode(decodeTxnRequest, nested(2500)).success).toHaveLength(1);
     const tooDeep = () => decode(decodeTxnRequest, nested(2501));

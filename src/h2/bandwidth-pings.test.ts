@@ -18,7 +18,7 @@ async function echoPeer() {
   return { peer, call, acks };
 }
 
-it("holds the acknowledgement of grpc-go's probe until the next tick", async () => {
+it('the server delays its ACK of a grpc-go bandwidth PING until the next timer tick', async () => {
   const { peer, call, acks } = await echoPeer();
   await call(10);
   peer.send(PROBE);
@@ -28,7 +28,7 @@ it("holds the acknowledgement of grpc-go's probe until the next tick", async () 
   expect((await peer.frame(FrameType.PING, 0, Flag.ACK)).payload).toEqual(PROBE.subarray(-8));
 });
 
-it('acknowledges the probe without waiting for a tick if large responses precede or follow it', async () => {
+it('the server acknowledges a bandwidth PING without waiting for a tick if it is sending large responses', async () => {
   const { peer, call, acks } = await echoPeer();
   await call(10);
   peer.send(PROBE);
@@ -41,7 +41,7 @@ it('acknowledges the probe without waiting for a tick if large responses precede
   await expect.poll(acks).toBe(2);
 });
 
-it('acknowledges every probe of a client that sends several', async () => {
+it('the server acknowledges every bandwidth PING if a client sends several at once', async () => {
   const { peer, call, acks } = await echoPeer();
   await call(10);
   peer.send(PROBE, PROBE, PROBE);

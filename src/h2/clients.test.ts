@@ -135,8 +135,8 @@ async function failure(call: Promise<Buffer>): Promise<ServiceError> {
   throw new Error('the call succeeds');
 }
 
-describe('grpc-js', () => {
-  it('makes many concurrent unary calls', async () => {
+describe('a grpc-js client', () => {
+  it('completes many concurrent unary calls', async () => {
     const sent = Array.from({ length: 500 }, (_, i) => Buffer.from(`message ${i}`));
     const paths = ['/test/Echo', '/test/Later'];
     const answers = await Promise.all(sent.map((m, i) => unary(paths[i % 2] ?? '', m)));
@@ -150,7 +150,7 @@ describe('grpc-js', () => {
     expect(answer.equals(large)).toBe(true);
   });
 
-  it('gets a stream that is larger than every buffer', async () => {
+  it('receives a complete stream that is larger than the transport buffers', async () => {
     const total = 2000;
     const call = client.makeServerStreamRequest('/test/Count', same, same, Buffer.from('2000'));
     let got = 0;
@@ -161,7 +161,7 @@ describe('grpc-js', () => {
     expect(got).toBe(total);
   });
 
-  it('uses a bidirectional stream', async () => {
+  it('sends and receives messages on a bidirectional stream', async () => {
     const call = client.makeBidiStreamRequest('/test/Bidi', same, same);
     const got: string[] = [];
     const ended = new Promise<StatusObject>((resolve) => call.on('status', resolve));
@@ -197,7 +197,7 @@ describe('grpc-js', () => {
     expect([error.code, error.details]).toEqual([status.FAILED_PRECONDITION, 'schön ✓ 100%\n']);
   });
 
-  it('sends metadata', async () => {
+  it('sends metadata that reaches the server', async () => {
     const metadata = new Metadata();
     const every = Array.from({ length: 94 }, (_, i) => String.fromCharCode(33 + i)).join('');
     metadata.set('plain', 'value');
@@ -215,12 +215,12 @@ describe('grpc-js', () => {
     ]);
   });
 
-  it('leaks no streams', async () => {
+  it('leaves no open streams on the server', async () => {
     await eventually(() => [...connections].every((connection) => connection.streamCount === 0));
   });
 });
 
-describe('node:http2', () => {
+describe('a node:http2 client', () => {
   it('works without a dynamic table and with small flow-control windows', async () => {
     const session = connectHttp2(`http://127.0.0.1:${port}`, {
       settings: { headerTableSize: 0, initialWindowSize: 7, maxFrameSize: 20_000 },

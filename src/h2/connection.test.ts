@@ -28,7 +28,7 @@ function zeros(bytes: number): Buffer {
   return Buffer.alloc(bytes);
 }
 
-describe('connection setup', () => {
+describe('a new HTTP/2 connection', () => {
   it('sends SETTINGS before the client preface', async () => {
     const peer = new Http2Peer();
     const { payload } = await peer.frame(FrameType.SETTINGS, 0);
@@ -130,7 +130,7 @@ describe('a unary call', () => {
     expect(peer.connection.streamCount).toBe(0);
   });
 
-  it('needs no RST_STREAM if the client half-closes before the flush', async () => {
+  it('ends without RST_STREAM if the client half-closes before the response is written', async () => {
     const peer = await Http2Peer.greeted(echo);
     peer.send(request(1), data(1, grpcMessage(HELLO)), data(1, zeros(0), Flag.END_STREAM));
     await peer.settled();
@@ -349,7 +349,7 @@ describe('pings', () => {
     expect((await peer.frame(FrameType.PING, 0, Flag.ACK)).payload.toString()).toBe('12345678');
   });
 
-  it('without calls cause too_many_pings after three', async () => {
+  it('close a connection without calls with too_many_pings at the fourth in a row', async () => {
     const peer = await Http2Peer.greeted();
     peer.send(ping, ping, ping);
     await peer.until(() => peer.frames.length === 3);
@@ -359,7 +359,7 @@ describe('pings', () => {
     expect(peer.frames.filter((f) => f.type === FrameType.PING).length).toBe(4);
   });
 
-  it('with a call are allowed at the minimum interval, or after each response', async () => {
+  it('during a call are accepted at the minimum interval, or after each response', async () => {
     const peer = await Http2Peer.greeted((call) => {
       call.onMessage = (message) => call.send(message);
     });

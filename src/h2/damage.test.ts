@@ -34,7 +34,7 @@ const TRAFFIC = Buffer.concat([
 ]);
 
 describe('corrupted input bytes', () => {
-  it('never break more than their connection', async () => {
+  it('affect only the connection that received them', async () => {
     const below = random(20_231_010);
     let refused = 0;
     for (let round = 0; round < 2000; round++) {

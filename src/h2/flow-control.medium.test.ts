@@ -80,7 +80,7 @@ describe('outgoing data', () => {
     expect([peer.dataBytes(1), peer.dataBytes(3)]).toEqual([100_000, 100_000]);
   });
 
-  it('lets a short response pass the long ones on its connection', async () => {
+  it('of a short response overtakes long responses on the same connection', async () => {
     const peer = await Http2Peer.greeted(undefined, {}, [Setting.INITIAL_WINDOW_SIZE, 1_000_000]);
     peer.send(request(1), request(3), request(5));
     await peer.settled();
@@ -171,7 +171,7 @@ describe('outgoing data', () => {
   });
 });
 
-it('applies INITIAL_WINDOW_SIZE without visiting every open stream', async () => {
+it('a change of INITIAL_WINDOW_SIZE is applied without iterating over all open streams', async () => {
   const peer = await Http2Peer.greeted(undefined, { maxConcurrentStreams: 100_000 });
   peer.send(windowUpdate(0, 100_000));
   for (let id = 1; id < 40_000; id += 2) peer.send(request(id));

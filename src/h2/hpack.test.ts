@@ -113,7 +113,7 @@ const VECTORS: readonly { name: string; blocks: readonly [hex: string, fields: s
   },
 ];
 
-describe('decoder', () => {
+describe('the HPACK decoder', () => {
   for (const { name, blocks } of VECTORS) {
     it(name, () => {
       const decoder = new HpackDecoder();
@@ -156,7 +156,7 @@ describe('decoder', () => {
     expect(() => decode(decoder, 'be')).toThrow(HpackError);
   });
 
-  it('changes its generation only when the dynamic table changes', () => {
+  it('changes its generation counter only when the dynamic table changes', () => {
     const decoder = new HpackDecoder();
     const start = decoder.generation;
     decode(decoder, '040c2f73616d706c652f70617468');
@@ -181,7 +181,7 @@ describe('decoder', () => {
   });
 });
 
-describe('encoder', () => {
+describe('the HPACK encoder', () => {
   const HEADERS = [':status: 200', 'content-type: application/grpc'];
   const SUCCESS = ['grpc-status: 0', 'grpc-message: '];
 
@@ -214,7 +214,7 @@ describe('encoder', () => {
     expect(encoder.headers()).toEqual(second);
   });
 
-  it('writes long values', () => {
+  it('encodes long header values', () => {
     const value = 'x'.repeat(40_000);
     const block = new ResponseEncoder().fields([['grpc-message', value]]);
     const [field] = new HpackDecoder().decode(block, 0, block.length, 50_000);

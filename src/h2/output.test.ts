@@ -6,7 +6,7 @@ import { newResponseMemory } from '../../test/support/response-memory.ts';
 import { ConnectionAccount } from '../base/flow/response-memory.ts';
 import { Output } from './output.ts';
 
-it('keeps small frames that precede large ones, on many connections at once', () => {
+it('small and large frames are written intact and in order when many connections buffer output at once', () => {
   const bodies = [10, 900, 200, 16_000, 50, 16_000, 16_000, 16_000, 16_000, 1];
   const outputs = Array.from({ length: 40 }, (_, connection) => {
     const socket = new PassThrough({ highWaterMark: 1 << 20 });

@@ -135,7 +135,7 @@ describe('a connection ends with GOAWAY after', () => {
     expect(peer.calls.every((call) => call.cancelled)).toBe(true);
   });
 
-  it('but not after resets within the rate limit', async () => {
+  it('stream resets only if they exceed the rate limit', async () => {
     const peer = await Http2Peer.greeted();
     for (let i = 0; i < limits.h2ResetsBurstMax * 2; i++) {
       const id = 2 * i + 1;
@@ -196,7 +196,7 @@ describe('a stream is reset after', () => {
     ['a refused message', [request(1), data(1, Buffer.of(0, 1, 0, 0, 0))], 1],
     ['a refused header', [request(1, [['content-type', 'text/plain']])], 1],
     ['a protocol error', [request(1), frame(FrameType.WINDOW_UPDATE, 0, 1, word(0))], 1],
-  ])('a stream is reset only once, however much data follows %s', async (_, frames, resets) => {
+  ])('being closed by %s, with only one RST_STREAM however much data follows', async (_, frames, resets) => {
     const peer = await Http2Peer.greeted();
     peer.send(...frames);
     await peer.settled();
@@ -264,7 +264,7 @@ describe('a stream is reset after', () => {
   });
 });
 
-describe('a request is rejected with the message of grpc-go', () => {
+describe('the gRPC server', () => {
   it.each([
     [
       [['content-type', 'application/json']],
@@ -316,7 +316,7 @@ describe('a request is rejected with the message of grpc-go', () => {
       'grpc: Decompressor is not installed for grpc-encoding "foo"',
     ],
   ] as [[string, string][], number, Code, string][])(
-    'for the headers %j',
+    "rejects a request with the headers %j, using grpc-go's error text",
     async (fields, status, code, text) => {
       const peer = await Http2Peer.greeted();
       peer.send(request(1, fields, END_BOTH));
@@ -378,7 +378,7 @@ describe('a request is rejected with the message of grpc-go', () => {
       8,
       'grpc: received message after decompression larger than max 1000',
     ],
-  ])('for a message that is %s', async (_, encoding, bytes, code, text) => {
+  ])("rejects a message that is %s, using grpc-go's error text", async (_, encoding, bytes, code, text) => {
     const told: string[] = [];
     const peer = await Http2Peer.greeted(
       (call) => {
@@ -396,7 +396,7 @@ describe('a request is rejected with the message of grpc-go', () => {
     expect(peer.connection.streamCount).toBe(0);
   });
 
-  it('but a compressed message within the limit is accepted', async () => {
+  it('accepts a compressed message within the size limit', async () => {
     const peer = await Http2Peer.greeted(
       (call) => {
         call.onMessage = (message) => call.reply(message);
@@ -410,7 +410,7 @@ describe('a request is rejected with the message of grpc-go', () => {
   it.each([
     ['valid', 1_500_000],
     ['too large', 3_000_000],
-  ])('other work runs between large compressed messages that are %s', async (_, bytes) => {
+  ])('yields to other work between large compressed messages that are %s', async (_, bytes) => {
     const callsPerRead: number[] = [];
     const measured = (work: () => void): void => {
       const before = peer.calls.length;

@@ -6,11 +6,11 @@ it.each([
   ['100%', '100%'],
   ['%zz %4', '%zz %4'],
   ['%ff', '\ufffd'],
-])('decodes the grpc-message %s', (sent, text) => {
+])('the grpc-message header %s is percent-decoded', (sent, text) => {
   expect(percentDecode(sent)).toBe(text);
 });
 
-it('round-trips percent encoding', () => {
+it('a status message is unchanged by percent-encoding and decoding', () => {
   const text = 'schön ✓ 100%\n';
   expect(percentDecode(percentEncode(text))).toBe(text);
 });

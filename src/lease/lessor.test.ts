@@ -46,8 +46,8 @@ const id = (n: number | bigint): LeaseId => BigInt(n) as LeaseId;
 const key = (text: string): Key => keyFromText(text);
 const hex = (bytes: Uint8Array | undefined): string => Buffer.from(bytes ?? []).toString('hex');
 
-describe('grant', () => {
-  it('raises short TTLs to the minimum and refuses long ones', () => {
+describe('granting a lease', () => {
+  it('raises a TTL below the minimum, and refuses a TTL above the maximum', () => {
     const { lessor } = newLessor();
     expect(lessor.grant(id(1), 1)).toEqual({ ttlSeconds: 2 });
     expect(lessor.grant(id(2), 0)).toEqual({ ttlSeconds: 2 });
@@ -67,7 +67,7 @@ describe('grant', () => {
     expect(lessor.get(id(1))?.ttlSeconds).toBe(10);
   });
 
-  it("stores etcd's row", () => {
+  it('stores the same backend record as etcd', () => {
     const { lessor, rows } = newLessor();
     lessor.grant(id(0x4b15a1f8c182a10dn), 600);
     lessor.grant(id(-1), 5);
@@ -82,7 +82,7 @@ describe('grant', () => {
 });
 
 describe('keys', () => {
-  it('are attached and detached', () => {
+  it('can be attached to a lease and detached from it', () => {
     const { lessor } = newLessor();
     lessor.grant(id(1), 10);
     lessor.grant(id(-2), 10);
@@ -116,7 +116,7 @@ describe('keys', () => {
   });
 });
 
-describe('expiry', () => {
+describe('lease expiry', () => {
   it('comes after the TTL, never before', () => {
     const lessor = newPrimary();
     lessor.tick(512.5);
@@ -125,7 +125,7 @@ describe('expiry', () => {
     expect(expired(lessor, 10_512.5)).toEqual([1n]);
   });
 
-  it('happens only on the primary', () => {
+  it('happens only on the primary lessor', () => {
     const { lessor } = newLessor();
     lessor.grant(id(1), 2);
     expect(expired(lessor, 100_000)).toEqual([]);
@@ -134,7 +134,7 @@ describe('expiry', () => {
     expect(expired(lessor, 200_000)).toEqual([]);
   });
 
-  it('returns the earliest lease first', () => {
+  it('is reported in order of deadline', () => {
     const lessor = newPrimary();
     lessor.grant(id(3), 30);
     lessor.grant(id(1), 10);
@@ -143,7 +143,7 @@ describe('expiry', () => {
     expect(expired(lessor, 100_000)).toEqual([3n]);
   });
 
-  it('returns a lease again after a failed revoke, while it exists', () => {
+  it('is reported again after a failed revoke, unless the lease no longer exists', () => {
     const lessor = newPrimary();
     lessor.grant(id(1), 2);
     expect(expired(lessor, 2000)).toEqual([1n]);
@@ -170,7 +170,7 @@ describe('expiry', () => {
     expect(expired(lessor, 110_000)).toEqual([1n]);
   });
 
-  it('does not mistake a lease for an earlier one with its id', () => {
+  it('ignores the deadline of a revoked lease whose ID has been reused', () => {
     const lessor = newPrimary();
     lessor.grant(id(1), 2);
     lessor.revoke(id(1));
@@ -187,8 +187,8 @@ describe('expiry', () => {
   });
 });
 
-describe('renewal', () => {
-  it('reports a non-primary lessor and a missing lease', async () => {
+describe('lease renewal', () => {
+  it('fails on a non-primary lessor and for a missing lease', async () => {
     const { lessor } = newLessor();
     expect(lessor.renew(id(1), 0)).toEqual({ case: 'not-primary' });
     await expect(lessor.renewed(id(1), 0)).rejects.toBe(errors.notPrimaryLessor);
@@ -199,7 +199,7 @@ describe('renewal', () => {
     expect(await lessor.renewed(id(1), 1000)).toBe(10);
   });
 
-  it('of an expired lease waits for its revoke', async () => {
+  it('waits for the revocation if the lease has expired', async () => {
     const lessor = newPrimary();
     lessor.grant(id(1), 10);
     expect(lessor.renew(id(1), 10_000)).toEqual({ case: 'expired' });
@@ -209,7 +209,7 @@ describe('renewal', () => {
     expect(await renewed).toBe(0);
   });
 
-  it('of an expired lease is rejected on demotion', async () => {
+  it('that waits on an expired lease is rejected when the lessor is demoted', async () => {
     const lessor = newPrimary();
     lessor.grant(id(1), 10);
     const renewed = lessor.renewed(id(1), 10_000);
@@ -239,8 +239,8 @@ describe('timeToLive', () => {
   });
 });
 
-describe('promotion', () => {
-  it('gives each lease its full TTL and the extension', () => {
+describe('promoting a lessor to primary', () => {
+  it('resets each lease to its full TTL plus the election timeout', () => {
     const { lessor } = newLessor();
     lessor.grant(id(1), 10);
     lessor.promote(100_000, ELECTION_MS);
@@ -253,7 +253,7 @@ describe('promotion', () => {
     expect(expired(lessor, 123_000)).toEqual([1n]);
   });
 
-  it('starts from the checkpointed TTL, which a renewal clears', () => {
+  it('uses the checkpointed TTL of a lease, unless a renewal has cleared it', () => {
     const { lessor, rows } = newLessor();
     lessor.grant(id(1), 600);
     lessor.checkpoint(id(1), 30);
@@ -304,7 +304,7 @@ describe('promotion', () => {
     expect(expired(lessor, 601_000)).toEqual([3001n]);
   });
 
-  it('does not spread fewer than 1000 leases', () => {
+  it('does not stagger expiry times if there are fewer than 1000 leases', () => {
     const { lessor } = newLessor();
     for (let n = 1; n <= 999; n++) lessor.grant(id(n), 60);
     lessor.promote(0, 0);
@@ -312,7 +312,7 @@ describe('promotion', () => {
   });
 });
 
-describe('restart', () => {
+describe('a restarted lessor', () => {
   it('reloads the leases, and lets keys be reattached', () => {
     const { lessor, rows } = newLessor();
     lessor.grant(id(1), 10);
@@ -376,7 +376,7 @@ describe('many leases', () => {
 });
 
 describe('a lessor that replaces another', () => {
-  it('continues its count of renewals, and is not primary yet', () => {
+  it('inherits the renewal count, and starts as non-primary', () => {
     const lessor = new Lessor({ rows: new RowMap(), minTtlSeconds: MIN_TTL, renewals: 5 });
     expect(lessor).toMatchObject({ isPrimary: false, minTtlSeconds: MIN_TTL, renewals: 5 });
     lessor.promote(0, 0);
@@ -388,8 +388,8 @@ describe('a lessor that replaces another', () => {
   });
 });
 
-describe('a proposed checkpoint', () => {
-  it('is remembered until that very checkpoint is applied', () => {
+describe('a proposed lease checkpoint', () => {
+  it('stays pending until a checkpoint with the same TTL is applied', () => {
     const lessor = newPrimary();
     lessor.grant(id(1), 100);
     lessor.checkpointProposed(id(1), 40);
@@ -401,11 +401,11 @@ describe('a proposed checkpoint', () => {
   });
 });
 
-describe('a renewal that cannot be confirmed yet', () => {
+describe('an unconfirmed renewal of a 10-second lease', () => {
   it.each([
     [9999, 19_999],
     [10_000, 10_000],
-  ])('at %d ms leaves the expiry at %d ms', (nowMs, expiryMs) => {
+  ])('at %d ms results in expiry at %d ms', (nowMs, expiryMs) => {
     const lessor = newPrimary();
     lessor.grant(id(1), 10);
     lessor.extend(id(1), nowMs);
@@ -432,7 +432,7 @@ describe('the expiry heap', () => {
     expect(expired(lessor, 10_000)).toEqual([id(1)]);
   });
 
-  it('stays empty if a revocation fails after the demotion', () => {
+  it('stays empty if a revocation fails after the lessor is demoted', () => {
     const lessor = newPrimary();
     lessor.grant(id(1), 10);
     lessor.demote();
@@ -448,7 +448,7 @@ describe('the expiry heap', () => {
   });
 });
 
-describe('the list by expiry', () => {
+describe('the list of leases by expiry', () => {
   it('is in grant order on a lessor that is not primary', () => {
     const { lessor } = newLessor();
     lessor.grant(id(2), 50);

@@ -48,7 +48,7 @@ function parseScrape(text: string): Shown[] {
 }
 
 describe('a scrape of a fresh member', () => {
-  it('has the families of etcd: names, types, labels, buckets, texts', async () => {
+  it("has etcd's metric families, with the same names, types, labels, buckets and help texts", async () => {
     const metrics = fresh();
     // What the server sets at its start.
     metrics.server.id.with({ server_id: '1' }).set(1);
@@ -70,7 +70,7 @@ describe('a scrape of a fresh member', () => {
     expect(shown.filter(isHere).map(comparable)).toEqual(recorded.filter(isHere).map(comparable));
   });
 
-  it('leaves out families without series and the extensive histogram', async () => {
+  it('omits metric families without series, and the histogram that needs --metrics=extensive', async () => {
     const metrics = fresh(false);
     const text = await metrics.render();
     metrics.close();
@@ -91,7 +91,7 @@ describe('a scrape of a fresh member', () => {
     expect(text).toContain(String.raw`etcd_network_known_peers{Local="1",Remote="x\"\n\n\\"} 1`);
   });
 
-  it('writes every value as Go does, and leaves numbers in texts alone', async () => {
+  it('formats sample values as Go does, without reformatting numbers inside strings', async () => {
     const families = new Families();
     const gauges = families.gaugeVec('g', 'Up to 1000000', ['text']);
     const gauge = gauges.with({ text: 'a 1000000\r' });
@@ -104,7 +104,7 @@ describe('a scrape of a fresh member', () => {
     }
   });
 
-  it('has new values and the same series at the next scrape', async () => {
+  it('shows the histogram observations and label values added since the previous scrape', async () => {
     const families = new Families();
     const histograms = families.histogramVec('h', 'Help.', ['to'], [1]);
     const labels = { to: 'a' };
@@ -121,7 +121,7 @@ describe('a scrape of a fresh member', () => {
     ]);
   });
 
-  it('counts itself', async () => {
+  it('is counted in the metrics of the scrape handler', async () => {
     const metrics = fresh(false);
     await metrics.render();
     const text = await metrics.render();
@@ -144,8 +144,8 @@ describe('a scrape of a fresh member', () => {
   });
 });
 
-describe('all families', () => {
-  it('are registered at startup, including 109 of etcd, even without series', async () => {
+describe('all metric families', () => {
+  it('are registered at startup even if they have no series, including 109 families of etcd', async () => {
     const metrics = fresh(false);
     const registry = await metrics.registry();
     const names = registry.getMetricsAsArray().map(({ name }) => name);
@@ -158,8 +158,8 @@ describe('all families', () => {
   });
 });
 
-describe('gRPC counts', () => {
-  it('start at zero for every code of the core services, later for the others', async () => {
+describe('gRPC call counters', () => {
+  it('are exported from zero for core services such as KV, and only after first use for other services', async () => {
     const metrics = fresh();
     const put = metrics.grpc.method('etcdserverpb.KV', 'Put');
     const lock = metrics.grpc.method('v3lockpb.Lock', 'Lock');
@@ -183,8 +183,8 @@ describe('gRPC counts', () => {
   });
 });
 
-describe('instruments', () => {
-  it('put an observation into the first bucket that is not below it', () => {
+describe('metric instruments', () => {
+  it('count an observation in the first histogram bucket whose bound is at least its value', () => {
     const histogram = new Histogram([0.1, 0.2, 0.4]);
     for (const value of [0.05, 0.1, 0.15, 0.4, 9]) histogram.observe(value);
     expect(histogram.buckets().map(([, count]) => count)).toEqual([2, 3, 4, 5]);
@@ -250,7 +250,7 @@ describe('goFloat', () => {
 });
 
 describe('a registry of prom-client', () => {
-  it('shows the same series', async () => {
+  it("has the same series as the member's own metrics output", async () => {
     const metrics = fresh(false);
     metrics.mvcc.putTotal.value += 3;
     metrics.network.peerSentBytesTotal.with({ To: 'a"b' }).inc(5);

@@ -7,7 +7,7 @@ it.each([
   { kernel: 'counts them', size: 3, listings: 0 },
   { kernel: 'does not count them', size: 0, listings: 1 },
 ])(
-  'a scrape lists the descriptors $listings times if Linux $kernel',
+  'a scrape lists the open file descriptors $listings times if the Linux kernel $kernel',
   async ({ size, listings }) => {
     const metrics = createMetrics({
       serverVersion: '3.7.1',

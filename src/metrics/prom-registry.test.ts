@@ -2,7 +2,7 @@ import { Gauge, type OpenMetricsContentType, Registry } from 'prom-client';
 import { expect, it } from 'vitest';
 import { startEtcd } from '../index.ts';
 
-it('stays current, resets without affecting /metrics, and outlives the member', async () => {
+it('metricsRegistry() shows current values, resets without affecting /metrics, and is readable after close', async () => {
   await using etcd = await startEtcd();
   const registry = await etcd.metricsRegistry();
   expect(registry).toBeInstanceOf(Registry);
@@ -19,7 +19,7 @@ it('stays current, resets without affecting /metrics, and outlives the member', 
   expect(await registry.metrics()).toContain('etcd_mvcc_put_total 1\n');
 });
 
-it("merges with a program's process metrics, and supports labels and OpenMetrics", async () => {
+it("metricsRegistry() merges with an application's registry, and supports default labels and OpenMetrics", async () => {
   await using etcd = await startEtcd();
   const own = new Registry();
   new Gauge({ name: 'process_open_fds', help: 'Open files.', registers: [own] }).set(3);

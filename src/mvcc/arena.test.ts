@@ -8,8 +8,8 @@ import { Tree } from './tree.ts';
 
 const SIZES = { blockBytesMax: 128 * 1024, slackBytes: 64 * 1024 };
 
-describe.each([1, 2, 3])('seed %d', (seed) => {
-  it('bounds fragmentation and keeps all keys through puts, compactions and deletes', () => {
+describe.each([1, 2, 3])('with random seed %d,', (seed) => {
+  it('the key arena bounds fragmentation and keeps all keys through puts, compactions and deletes', () => {
     const random = seededRandom(seed);
     const arena = new Arena(SIZES);
     const tree = new Tree(new Leaf(arena));

@@ -209,7 +209,7 @@ describe('a compaction with slow or corrupt reads', () => {
     expect(store.compactionHashes()).toHaveLength(1);
   });
 
-  it('skips its hash instead of waiting for a stalled read while writes pile up', async () => {
+  it('skips computing its hash if a read stalls while writes accumulate', async () => {
     fill();
     rows.walk = async function* () {
       putLarge();
@@ -220,7 +220,7 @@ describe('a compaction with slow or corrupt reads', () => {
     expect(store.compactionHashes()).toEqual([]);
   });
 
-  it('does not pause while it is behind', async () => {
+  it('skips the pauses between batches while it lags behind new writes', async () => {
     store = await KvStore.open(rows, { compactionBatchLimit: 2 });
     fill();
     for (let i = 0; i < 3; i++) putLarge();
@@ -284,7 +284,7 @@ describe('a compaction with slow or corrupt reads', () => {
     },
   );
 
-  it('fails on any other error', async () => {
+  it('fails on a read error other than corruption', async () => {
     fill();
     rows.walk = async function* () {
       yield await Promise.reject(new Error('too many open files'));
@@ -324,7 +324,7 @@ it('a store with a compact revision above all rows opens at that revision', asyn
   expect(opened.compactRevision).toBe(2);
 });
 
-it('reports each phase, resolves each waiter after its compaction, and leaks no listener', async () => {
+it('compaction reports each phase to its observer, resolves whenCompacted, and leaks no abort listener', async () => {
   store = await KvStore.open(rows, { compactionBatchLimit: 2 });
   for (let i = 0; i < 4; i++) put('a');
   const { signal } = new AbortController();
@@ -354,7 +354,7 @@ it('reports each phase, resolves each waiter after its compaction, and leaks no 
   expect([await Promise.all(finishedAt), getEventListeners(signal, 'abort')]).toEqual([[4, 5], []]);
 });
 
-it('trims the index in steps, and stops between two of them', async () => {
+it('compaction of the key index can be aborted partway, and finishes on the next run', async () => {
   const stop = new AbortController();
   store = await KvStore.open(rows, { yieldToLoop: async () => stop.abort() });
   for (let i = 0; i < limits.stepKeysMax + 2; i++) {

@@ -51,7 +51,7 @@ async function entries(rows: MemoryRows): Promise<string> {
     .join(' ');
 }
 
-describe('HashKV matches values recorded from etcd', () => {
+describe('HashKV matches the value recorded from etcd', () => {
   let rows = new MemoryRows();
   let store: KvStore;
 
@@ -60,11 +60,11 @@ describe('HashKV matches values recorded from etcd', () => {
     store = await KvStore.open(rows);
   });
 
-  it('starts with the checksum of the bucket name', async () => {
+  it('for an empty store', async () => {
     expect(await hashOf(store)).toBe(1084519789);
   });
 
-  it('covers puts', async () => {
+  it('after puts', async () => {
     put(store, 'a', '1');
     expect(await hashOf(store)).toBe(2587454935);
     put(store, 'a', '2');
@@ -73,7 +73,7 @@ describe('HashKV matches values recorded from etcd', () => {
     expect(await hashOf(store)).toBe(1523780942);
   });
 
-  it('covers several changes under one revision, and tombstones', async () => {
+  it('after deletes and after several changes in one revision', async () => {
     const txn = store.write();
     txn.put(k('a'), text('3'), NO_LEASE);
     txn.put(k('c'), text('y'), NO_LEASE);
@@ -85,7 +85,7 @@ describe('HashKV matches values recorded from etcd', () => {
     expect(await entries(rows)).toBe('2_0 3_0 4_0 5_0 5_1 5_2t 6_0t');
   });
 
-  it('is the same before and after physical compaction', async () => {
+  it('both before and after physical compaction', async () => {
     expect(store.compact(4)).toBeNull();
     expect(await hashOf(store)).toBe(2279845311);
     expect(await hashOf(store, 5)).toBe(2810257120);
@@ -104,7 +104,7 @@ describe('HashKV matches values recorded from etcd', () => {
     });
   });
 
-  it('leaves the tombstone at the compacted revision out', async () => {
+  it('when there is a tombstone at the compacted revision', async () => {
     put(store, 'c', 'z');
     expect(await hashOf(store)).toBe(1647167592);
     remove(store, 'a');
@@ -115,7 +115,7 @@ describe('HashKV matches values recorded from etcd', () => {
     expect(await hashOf(store)).toBe(1871435026);
   });
 
-  it('is the same after a restart', async () => {
+  it('after a restart', async () => {
     const reopened = await KvStore.open(rows);
     expect(reopened.revision).toBe(9);
     expect(reopened.compactRevision).toBe(8);
@@ -191,7 +191,7 @@ describe('hashes computed by compactions', () => {
   });
 });
 
-describe('HashKV edge cases recorded from etcd 3.7.1', () => {
+describe('in edge cases recorded from etcd 3.7.1, HashKV', () => {
   let rows = new MemoryRows();
   let store: KvStore;
 
@@ -257,7 +257,7 @@ describe('HashKV edge cases recorded from etcd 3.7.1', () => {
   });
 });
 
-it('compares hashes only if they cover the same revisions', () => {
+it('two HashKV results are compared only if they cover the same revisions', () => {
   const own = { hash: 1, compactRevision: 2, hashRevision: 3 };
   const differing = { ...own, hash: 9 };
   const compacted = { ...own, compactRevision: 3 };
@@ -276,7 +276,7 @@ it('compares hashes only if they cover the same revisions', () => {
   ]);
 });
 
-it('detects different values before and after a compaction, unless no key is left', async () => {
+it('compareHash detects stores with different values before and after compaction, unless all keys are deleted', async () => {
   const hashesWith = async (value: string) => {
     const store = await KvStore.open(new MemoryRows());
     put(store, 'a', value);

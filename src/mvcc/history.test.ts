@@ -27,8 +27,8 @@ async function history(store: KvStore, from: number, to: number, revisionsMax?: 
   return result;
 }
 
-describe('history', () => {
-  it('consists of the events as they were published', async () => {
+describe('reading the event history', () => {
+  it('returns the same events that the writes published', async () => {
     const store = await KvStore.open(new MemoryRows());
     const published: Event[] = [];
     published.push(...put(store, 'a'), ...put(store, 'b'));
@@ -72,7 +72,7 @@ describe('history', () => {
     expect(next).toBe(3);
   });
 
-  it('may skip revisions that a compaction has emptied', async () => {
+  it('succeeds from the compacted revision on, and fails for an earlier revision', async () => {
     const store = await KvStore.open(new MemoryRows());
     for (let i = 0; i < 5; i++) put(store, 'a');
     put(store, 'b');
@@ -83,7 +83,7 @@ describe('history', () => {
     expect(await store.eventsBetween(3, 7)).toBe(errors.compacted);
   });
 
-  it('fails as compacted when a compaction overtakes the read', async () => {
+  it('fails with the compacted error if its revisions are compacted during the read', async () => {
     const store = await KvStore.open(new MemoryRows());
     for (let i = 0; i < 5; i++) put(store, 'a');
     const reading = store.eventsBetween(2, 6);
@@ -91,7 +91,7 @@ describe('history', () => {
     expect(await reading).toBe(errors.compacted);
   });
 
-  it('keeps the deletion at the compacted revision', async () => {
+  it('returns a delete event at the compacted revision', async () => {
     const store = await KvStore.open(new MemoryRows());
     put(store, 'a');
     const deleted = write(store, (txn) => txn.delete(k('a')));
@@ -118,7 +118,7 @@ it('EventsByKey finds a range without scanning all events', () => {
   expect(looks).toBeLessThan(50);
 });
 
-it('EventsByKey ends a batch with the revision that reaches its size', () => {
+it('EventsByKey ends a batch at the first revision boundary after the size limit is reached', () => {
   const events = [2, 2, 2, 5, 7].map((revision, i) => deleteEvent(k(`${i}`), revision));
   const byKey = new EventsByKey({ events, next: 9 });
   const all = { from: k(''), to: k('') };

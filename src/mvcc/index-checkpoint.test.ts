@@ -91,7 +91,7 @@ async function copyOf(seed: number) {
   return site;
 }
 
-describe.each([1, 2, 3])('seed %d', (seed) => {
+describe.each([1, 2, 3])('with random seed %d,', (seed) => {
   it('loading a checkpoint always gives the same index as a full rebuild', async () => {
     let { rows, store, random } = await filled(seed);
     let used = 0;
@@ -155,7 +155,7 @@ it('the chunks of an interrupted checkpoint are deleted', async () => {
   expect(copied(rows)).toHaveLength(whole);
 });
 
-it('a compaction past the checkpoint triggers a new one', async () => {
+it('a compaction past the revision of the index checkpoint triggers a new checkpoint', async () => {
   const { rows, store } = await copyOf(3);
   expect(store.compact(store.revision - 1)).toBeNull();
   expect(store.isCheckpointDue).toBe(false);
@@ -238,7 +238,7 @@ it('a small store writes no checkpoint', async () => {
   expect(store.checkpointRows()).toEqual([]);
 });
 
-describe('with one leaf in each chunk', () => {
+describe('with one index leaf per checkpoint chunk,', () => {
   async function started() {
     const rows = new MemoryRows();
     const store = await KvStore.open(rows, { checkpointSizes: SIZES });
@@ -261,7 +261,7 @@ describe('with one leaf in each chunk', () => {
     return { rows, store, put, flush };
   }
 
-  it('a flush writes one to four chunks, in proportion to the writes since the last', async () => {
+  it('a backend flush writes one to four chunks, depending on the number of writes since the previous flush', async () => {
     const { store, put, flush } = await started();
     const counts = [0, 16, 200, 200].map((writes) => {
       put(0, writes);
@@ -270,7 +270,7 @@ describe('with one leaf in each chunk', () => {
     expect([counts, store.isCheckpointDue]).toEqual([[1, 2, 4, 2], true]);
   });
 
-  it('a checkpoint starts over if a compaction passes it', async () => {
+  it('an unfinished checkpoint restarts if the store is compacted past its revision', async () => {
     const { rows, store, put, flush } = await started();
     put(0, 1);
     store.compact(store.revision);

@@ -11,7 +11,7 @@ it.each([
   ['close together', 10_000, 1],
   ['far apart', 2 ** 50, 1],
   ['at equal distances', 2 ** 40, 2 ** 20],
-])('contains exactly the added revisions, %s', (_, revisionMax, distance) => {
+])('KeptRecords contains exactly the added revisions when they are %s', (_, revisionMax, distance) => {
   const random = seededRandom(1);
   const added = new Set<number>();
   const revision = (): number => random.below(revisionMax / distance) * distance;

@@ -36,7 +36,7 @@ function shown(entry: KeyEntry): string {
   return parts.join(' ');
 }
 
-it('a reader sees the newest revision at or below its own, unless that is a tombstone', () => {
+it("a read at a revision sees the key's newest change at or below that revision, unless it is a tombstone", () => {
   const entry = example();
   const seen = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11].map((revision) => {
     const at = visibleAt(entry, revision);
@@ -45,14 +45,14 @@ it('a reader sees the newest revision at or below its own, unless that is a tomb
   expect(seen).toEqual([null, 2, 3, 3, null, null, null, 8, 9, 10, 10]);
 });
 
-it('an entry has the modRevision, createRevision and version of its newest revision', () => {
+it("a key index entry has the modRevision, createRevision and version of the key's newest revision", () => {
   const entry = example();
   expect(isNewest(entry, visibleAt(entry, 10))).toBe(true);
   expect(isNewest(entry, visibleAt(entry, 9))).toBe(false);
   expect(entry).toMatchObject({ modRevision: 10, createRevision: 8, version: 3 });
 });
 
-it('sub revisions are kept', () => {
+it('a key index entry stores the sub-revision of each change', () => {
   const entry = example();
   expect(subAt(entry, visibleAt(entry, 8))).toBe(4);
   expect(hasRevision(entry, 8, 4)).toBe(true);
@@ -61,7 +61,7 @@ it('sub revisions are kept', () => {
   expect(hasRevision(entry, 4, 0)).toBe(false);
 });
 
-describe('compaction of the example', () => {
+describe('compacting a key index entry', () => {
   it.each([
     [1, '2 3 5t 8 9 10', 'newer'],
     [2, '2 3 5t 8 9 10', 'kept'],
@@ -74,7 +74,7 @@ describe('compaction of the example', () => {
     [9, '9 10', 'kept'],
     [10, '10', 'kept'],
     [11, '10', 'kept'],
-  ])('at %d leaves %s', (revision, left, outcome) => {
+  ])('at revision %d leaves the revisions %s (t marks a tombstone)', (revision, left, outcome) => {
     const entry = example();
     expect(compactEntry(entry, revision)).toBe(outcome);
     expect(shown(entry)).toBe(left);
@@ -116,7 +116,7 @@ describe('a key put and deleted under one revision', () => {
     expect(hasRevision(entry, 4, 1)).toBe(true);
   });
 
-  it('and put again is seen with the last value', () => {
+  it('is visible with its last value if that revision puts it again', () => {
     const entry = putAndDeleted();
     recordPut(entry, 4, 2, 1, 4, NO_LEASE);
     expect(subAt(entry, visibleAt(entry, 4))).toBe(2);

@@ -25,8 +25,8 @@ function keyOf(random: ReturnType<typeof seededRandom>): string {
   return `/registry/${random.below(40)}${tail}`;
 }
 
-describe.each([1, 2, 3, 4, 5, 6])('seed %d', (seed) => {
-  it('a packed leaf matches a model of plain objects', () => {
+describe.each([1, 2, 3, 4, 5, 6])('with random seed %d,', (seed) => {
+  it('a packed index leaf behaves like a reference model of plain objects', () => {
     const random = seededRandom(seed);
     const model: KeyEntry[] = [];
     let leaf = new Leaf();
@@ -81,7 +81,7 @@ describe.each([1, 2, 3, 4, 5, 6])('seed %d', (seed) => {
   });
 });
 
-it('finds very long keys that differ in their last characters, or only in length', () => {
+it('an index leaf finds very long keys that differ in their last characters, or only in length', () => {
   const leaf = new Leaf();
   const long = 'x'.repeat(3000);
   const keys = ['a', ...['', '0', '1', '10', '\xff'].map((end) => `b${long}${end}`), 'c'];
@@ -94,7 +94,7 @@ it('finds very long keys that differ in their last characters, or only in length
   expect(leaf.find(`b${long.slice(1)}`)).toBe(~1);
 });
 
-it('stores extreme revisions, versions and lease IDs exactly', () => {
+it('an index leaf stores extreme revisions, versions and lease IDs exactly', () => {
   const leaf = new Leaf();
   const lease = -(2n ** 63n) as LeaseId;
   const entry = born('k', Number.MAX_SAFE_INTEGER, lease);

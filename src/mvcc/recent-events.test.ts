@@ -19,12 +19,12 @@ function revisions(recent: RecentEvents, from: number, to: number): number[] | n
   return recent.between(from, to)?.events.map(({ revision }) => revision) ?? null;
 }
 
-describe('recent events', () => {
-  it('start empty', () => {
+describe('the cache of recent events', () => {
+  it('starts empty', () => {
     expect(new RecentEvents(1000).between(2, 3)).toBeNull();
   });
 
-  it('return any cached range of revisions', () => {
+  it('returns the events of any cached range of revisions', () => {
     const recent = filled(100_000, 300, 320);
     expect(revisions(recent, 300, 302)).toEqual([300, 301, 302]);
     expect(revisions(recent, 319, 320)).toEqual([319, 320]);
@@ -32,11 +32,11 @@ describe('recent events', () => {
     expect(recent.between(310, 311)?.next).toBe(312);
   });
 
-  it('return null for revisions older than the cache', () => {
+  it('returns null for revisions older than its contents', () => {
     expect(filled(100_000, 300, 320).between(299, 320)).toBeNull();
   });
 
-  it('evict the oldest at the byte limit', () => {
+  it('evicts the oldest revisions at its byte limit', () => {
     const recent = filled(10 * ONE, 300, 1000);
     expect(recent.bytes).toBe(10 * ONE);
     expect(recent.between(990, 1000)).toBeNull();
@@ -45,7 +45,7 @@ describe('recent events', () => {
     ]);
   });
 
-  it('drop an oversized revision and cache later ones', () => {
+  it('drops an oversized revision and stores later revisions', () => {
     const recent = new RecentEvents(3 * ONE);
     recent.add(300, [event(300)]);
     recent.add(301, [event(301, 'k'.repeat(1000))]);
@@ -56,7 +56,7 @@ describe('recent events', () => {
     expect(recent.between(301, 302)).toBeNull();
   });
 
-  it('keep the events of a revision together and in order', () => {
+  it('keeps the events of a revision together and in order', () => {
     const recent = new RecentEvents(100_000);
     const changes = [event(5, 'b'), event(5, 'a'), event(5, 'b')];
     recent.add(5, changes);
@@ -64,7 +64,7 @@ describe('recent events', () => {
     expect(recent.between(5, 5)).toEqual({ events: changes, next: 6 });
   });
 
-  it('stop after a bounded number of revisions', () => {
+  it('returns a limited number of revisions per read', () => {
     const max = limits.watchCatchUpRevisionsMax;
     const recent = filled(100_000_000, 1, 3 * max);
     const history = recent.between(2, 3 * max);
@@ -72,20 +72,20 @@ describe('recent events', () => {
     expect(history?.next).toBe(2 + max);
   });
 
-  it('stop after a bounded number of bytes, but not before the first', () => {
+  it('stops a read at the byte limit, but returns at least one revision', () => {
     const recent = new RecentEvents(100_000_000);
     const large = 'k'.repeat(limits.watchCatchUpBytesMax);
     for (const revision of [7, 8, 9]) recent.add(revision, [event(revision, large)]);
     expect(recent.between(7, 9)?.next).toBe(8);
   });
 
-  it('refuse a gap', () => {
+  it('throws if an added revision does not directly follow the previous revision', () => {
     const recent = filled(1000, 5, 6);
     expect(() => recent.add(8, [event(8)])).toThrow(AssertionError);
   });
 });
 
-it('retains only the last one to two minutes of events, even far below the byte limit', () => {
+it('the event cache retains only the last one to two minutes of events, even far below the byte limit', () => {
   const recent = new RecentEvents(2 ** 30);
   for (let second = 1; second <= 3600; second++) {
     recent.add(second, [deleteEvent(keyFromText('k'), second)], 1000 * second);

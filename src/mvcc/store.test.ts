@@ -82,7 +82,7 @@ describe('revisions', () => {
     expect(store.revision).toBe(2);
   });
 
-  it('start a new generation after a delete', () => {
+  it('of a key that is deleted and put again start with a new createRevision and version 1', () => {
     put('a');
     remove('a');
     put('a');
@@ -110,7 +110,7 @@ describe('a write transaction', () => {
     expect(store.keyCount).toBe(0);
   });
 
-  it('sees its own changes, and the state before at an explicit revision', () => {
+  it('reads its own changes by default, and the old values when given an earlier revision', () => {
     put('a', 'before');
     const txn = store.write();
     const before = finish(txn.range(readOptions(k('a')))) as RangeResult;
@@ -159,7 +159,7 @@ describe('a write transaction', () => {
   });
 });
 
-describe('between the steps of a transaction', () => {
+describe('while a write transaction is unfinished,', () => {
   it('every kind of read sees the previous revision', async () => {
     for (let i = 0; i < 9; i++) put(`k${i}`, `${i}`, i < 2 ? LEASE : NO_LEASE);
     const all = readOptions(k('k'), FROM_KEY);
@@ -264,7 +264,7 @@ describe('reads at a revision', () => {
   });
 });
 
-describe('limit, filters and sorting', () => {
+describe('in a range read,', () => {
   beforeEach(() => {
     // create: c 2, a 3, b 4, e 5, d 6; mod: a 3, e 5, d 6, b 7, c 9; version: c 3, b 2
     for (const key of ['c', 'a', 'b', 'e', 'd'])
@@ -287,13 +287,13 @@ describe('limit, filters and sorting', () => {
     });
   });
 
-  it('limit and count agree at an older revision too', () => {
+  it('limit and count apply correctly at a historical revision', () => {
     const result = range(...all, { limit: 2, revision: 5 });
     expect(keysOf(result)).toBe('a b');
     expect(result).toMatchObject({ more: true, count: 4 });
   });
 
-  it('filters are inclusive, and count ignores them', () => {
+  it('revision filters are inclusive, and count ignores them', () => {
     expect(keysOf(range(...all, { minModRevision: 6, maxModRevision: 7 }))).toBe('b d');
     expect(keysOf(range(...all, { minCreateRevision: 5 }))).toBe('d e');
     expect(keysOf(range(...all, { maxCreateRevision: 3 }))).toBe('a c');
@@ -312,14 +312,14 @@ describe('limit, filters and sorting', () => {
     [SortTarget.MOD, SortOrder.NONE, 'a e d b c'],
     [SortTarget.VALUE, SortOrder.ASCEND, 'e d c b a'],
     [SortTarget.VERSION, SortOrder.DESCEND, 'c b a d e'],
-  ])('sorts by target %d in order %d', (sortTarget, sortOrder, expected) => {
+  ])('keys are ordered by sortTarget %d and sortOrder %d', (sortTarget, sortOrder, expected) => {
     expect(keysOf(range(...all, { sortTarget, sortOrder }))).toBe(expected);
     const first = range(...all, { sortTarget, sortOrder: sortOrder || SortOrder.ASCEND, limit: 1 });
     expect(keysOf(first)).toBe(expected[0]);
     expect(first).toMatchObject({ more: true, count: 5 });
   });
 
-  it('sorts values by all of their bytes', () => {
+  it('sorting by value compares all bytes of the values', () => {
     const begin = 'the same in all of them for a good while: ';
     const values = [
       '',
@@ -343,14 +343,14 @@ describe('limit, filters and sorting', () => {
     );
   });
 
-  it('sorts a historical read by the metadata at that revision', () => {
+  it('sorting at a historical revision uses the metadata of that revision', () => {
     const options = { sortTarget: SortTarget.MOD, sortOrder: SortOrder.DESCEND, revision: 7 };
     expect(keysOf(range(...all, options))).toBe('b d e a c');
     const byVersion = { ...options, sortTarget: SortTarget.VERSION, limit: 1 };
     expect(keysOf(range(...all, byVersion))).toBe('b');
   });
 
-  it('without an order, only the first limit + 1 keys are sorted', () => {
+  it('a sort target without a sort order sorts only the first limit + 1 keys', () => {
     // By key a b c come first; of these a was changed first.
     const result = range(...all, { sortTarget: SortTarget.MOD, limit: 2 });
     expect(keysOf(result)).toBe('a b');
@@ -359,7 +359,7 @@ describe('limit, filters and sorting', () => {
     expect(keysOf(created)).toBe('c a');
   });
 
-  it('reads only the rows that it returns', () => {
+  it('only the returned keys are read from the backend', () => {
     rows.gets = 0;
     range(...all, { sortTarget: SortTarget.CREATE, sortOrder: SortOrder.ASCEND, limit: 1 });
     expect(rows.gets).toBe(1);
@@ -371,7 +371,7 @@ describe('limit, filters and sorting', () => {
   });
 });
 
-describe('keys only', () => {
+describe('a keys-only read', () => {
   beforeEach(() => put('a', 'x', LEASE));
   const stripped = { key: 'a', createRevision: 2, modRevision: 2, version: 1 };
   const first = (more: Partial<ReadOptions>) =>
@@ -390,13 +390,13 @@ describe('keys only', () => {
     expect(result).toEqual({ ...stripped, value: new Uint8Array(0), lease: LEASE });
   });
 
-  it('works on a single key', () => {
+  it('of a single key omits the lease', () => {
     const result = range('a', NONE, { keysOnly: true });
     expect(decodeKeyValue(must(result.kvs[0], 'a')).lease).toBe(NO_LEASE);
   });
 });
 
-describe('reading in steps', () => {
+describe('an incremental range read', () => {
   const drain = (steps: Generator<void, RangeResult | EtcdError>, between: () => void) => {
     for (;;) {
       const step = steps.next();
@@ -420,7 +420,7 @@ describe('reading in steps', () => {
     expect(result).toEqual(expected);
   });
 
-  it('survives a compaction past its revision while that is held', async () => {
+  it('succeeds despite a compaction past its revision if hold() has pinned that revision', async () => {
     for (let i = 0; i < 20; i++) put(`k${i}`);
     const options = readOptions(k('k'), FROM_KEY);
     const expected = store.range(options);
@@ -438,7 +438,7 @@ describe('reading in steps', () => {
     expect(rows.get(recordRowKey(2, 0))).toBeNull();
   });
 
-  it('aborts a compaction that is waiting for a held revision', async () => {
+  it('that pins its revision does not prevent a waiting compaction from being aborted', async () => {
     put('a');
     put('a');
     store.hold(2);
@@ -550,7 +550,7 @@ describe('the sizes of keys', () => {
   });
 });
 
-describe('the steps of a read', () => {
+describe('an incremental range read', () => {
   const all = readOptions(k('a'), FROM_KEY);
 
   it.each<[Partial<ReadOptions>, number]>([
@@ -560,7 +560,7 @@ describe('the steps of a read', () => {
     [{ countOnly: true }, 0],
     [{ sortOrder: SortOrder.DESCEND }, 5],
     [{ sortOrder: SortOrder.DESCEND, limit: 1 }, 2],
-  ])('with %o handle a bounded number of keys, and yield %i times', (more, pauses) => {
+  ])('with the options %o yields %i times when it reads six keys, two per step', (more, pauses) => {
     for (const key of 'abcdef') put(key);
     expect([...store.rangeSteps({ ...all, ...more }, undefined, undefined, 2)]).toHaveLength(
       pauses,
@@ -571,13 +571,13 @@ describe('the steps of a read', () => {
     {},
     { sortOrder: SortOrder.DESCEND },
     { sortTarget: SortTarget.VALUE, minModRevision: 9 },
-  ])('with %o are limited in bytes', (more) => {
+  ])('with the options %o yields whenever a step reaches the byte limit', (more) => {
     for (const key of 'abcde') put(key, 'x'.repeat(limits.stepBytesMax / 2));
     expect([...store.rangeSteps({ ...all, ...more })]).toHaveLength(2);
   });
 
   it.each([{}, { limit: 5 }, { sortTarget: SortTarget.VALUE }])(
-    'with %o report the estimated and the actual size of the result',
+    'with the options %o reports the estimated and the actual size of the result',
     (more) => {
       for (const key of 'abcdef') put(key);
       const size = { bytes: 7, forecast: 0 };
@@ -619,7 +619,7 @@ it('isIndexed is true only for rows that the key index refers to', () => {
   expect(keys.map((key) => store.isIndexed({ key, value }))).toEqual([true, true, false, false]);
 });
 
-it('round-trips revisions larger than 32 bits through row keys', () => {
+it('revisions larger than 32 bits round-trip through backend keys', () => {
   const revision = { main: 0x12_3456_789a_bcde, sub: 0x1234_5678 };
   const parsed = [recordRowKey, tombstoneRowKey].map((name) =>
     parseRecordKey(name(revision.main, revision.sub)),
@@ -627,7 +627,7 @@ it('round-trips revisions larger than 32 bits through row keys', () => {
   expect(parsed).toEqual([false, true].map((tombstone) => ({ ...revision, tombstone })));
 });
 
-it('marks large ranges and key size scans as bulk reads for the row cache', () => {
+it('the store marks large ranges and key size scans as bulk reads for the row cache', () => {
   const getExisting = vi.fn(rows.get.bind(rows));
   Object.assign(rows, { getExisting });
   for (let i = 0; i <= limits.rowsCachedPerReadMax; i++) put(`k${i}`);

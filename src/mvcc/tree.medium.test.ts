@@ -24,7 +24,7 @@ function expectedBetween(model: Map<string, number>, from: string, to: string | 
   return [...model.keys()].filter(inside).sort();
 }
 
-describe.each([1, 2, 3, 4])('seed %d: against a map', (seed) => {
+describe.each([1, 2, 3, 4])('with random seed %d, the key tree', (seed) => {
   const random = seededRandom(seed);
   const tree = new Tree();
   const model = new Map<string, number>();
@@ -70,14 +70,14 @@ describe.each([1, 2, 3, 4])('seed %d: against a map', (seed) => {
     }
   }
 
-  it('matches the map through random inserts and deletes', () => {
+  it('matches a reference Map through random inserts and deletes', () => {
     for (let round = 0; round < 20; round++) {
       for (let i = 0; i < 500; i++) change();
       check();
     }
   });
 
-  it('matches the map while all keys are deleted', () => {
+  it('matches a reference Map while all keys are deleted', () => {
     const keys = [...model.keys()].sort(() => random.below(3) - 1);
     keys.forEach((key, i) => {
       expect(tree.delete(key)).toBe(true);
@@ -90,7 +90,7 @@ describe.each([1, 2, 3, 4])('seed %d: against a map', (seed) => {
   });
 });
 
-it.each(['ascending', 'descending'])('inserts and deletes thousands of %s keys', (order) => {
+it.each(['ascending', 'descending'])('the key tree inserts and deletes thousands of %s keys', (order) => {
   const tree = new Tree();
   const keys = Array.from({ length: 20_000 }, (_, i) => String(i).padStart(8, '0'));
   for (const key of order === 'ascending' ? keys : keys.toReversed()) tree.insert(entryOf(key));
@@ -102,7 +102,7 @@ it.each(['ascending', 'descending'])('inserts and deletes thousands of %s keys',
   expect(tree.size).toBe(0);
 });
 
-it('an inverted or empty range holds nothing', () => {
+it('an inverted or empty key range contains no keys', () => {
   const tree = new Tree();
   for (const key of ['a', 'b', 'c']) tree.insert(entryOf(key));
   expect(keysBetween(tree, 'c', 'a')).toEqual([]);
@@ -110,7 +110,7 @@ it('an inverted or empty range holds nothing', () => {
   expect(keysBetween(tree, 'b', 'b')).toEqual([]);
 });
 
-it('a visitor stops the scan', () => {
+it('a tree scan stops when its visitor returns false', () => {
   const tree = new Tree();
   for (let i = 0; i < 500; i++) tree.insert(entryOf(`${i}`));
   let visited = 0;

@@ -48,7 +48,7 @@ function leavesOf(tree: Tree): Leaf[] {
 it.each([
   [1, COUNT - 1],
   [2999, 1],
-])('lists and counts keys inserted with stride %i and deleted with stride %i', (coming, going) => {
+])('the key tree lists and counts keys correctly after inserts with stride %i and deletes with stride %i', (coming, going) => {
   const tree = new Tree();
   for (const key of keysBy(coming)) tree.insert(entryOf(key));
   expect([tree.insert(entryOf('00007'))?.key, tree.delete('x')]).toEqual(['00007', false]);
@@ -63,7 +63,7 @@ it.each([
   expectKeys(Tree.of(leavesOf(copy)), keysBy(1));
 });
 
-it('orders long keys that differ only at their ends', () => {
+it('the key tree orders long keys that differ only at their ends', () => {
   const keys = ['', '0', '1', '10', '\xff'].map((end) => `b${'x'.repeat(300)}${end}`);
   const tree = new Tree();
   for (const key of ['a', ...keys.toReversed(), 'c']) tree.insert(entryOf(key));
@@ -72,7 +72,7 @@ it('orders long keys that differ only at their ends', () => {
   );
 });
 
-it('keeps histories of every length through splits, copies, packing and compaction', () => {
+it('the key tree preserves revision histories of any length through splits, copies, packing and compaction', () => {
   const fieldsOf = (entry: KeyEntry | null) =>
     [
       entry?.createRevision,
@@ -113,7 +113,7 @@ it('keeps histories of every length through splits, copies, packing and compacti
   expect(contentOf(tree)).toEqual(model.map(fieldsOf));
 });
 
-it('frees the memory of deleted keys and compacted histories', () => {
+it('the key tree frees the memory of deleted keys and compacted histories', () => {
   const tree = new Tree();
   const { arena } = tree.leafWith('');
   const long = 'x'.repeat(5000);
@@ -126,7 +126,7 @@ it('frees the memory of deleted keys and compacted histories', () => {
   expect(arena.usage.live).toBeLessThan(1000);
 });
 
-it('frees sparsely used arena blocks by incremental defragmentation', () => {
+it('the key tree frees sparsely used arena blocks by incremental defragmentation', () => {
   const arena = new Arena({ blockBytesMax: 8192, slackBytes: 0 });
   const leaves = Array.from({ length: 400 }, () => new Leaf(arena));
   for (const [i, leaf] of leaves.entries()) leaf.insert(0, entryOf(nameOf(i)));

@@ -136,7 +136,7 @@ describe('watchers when a snapshot replaces the store', () => {
     expect(behind.failures).toEqual([]);
   };
 
-  it('receive the skipped events, then live ones', async () => {
+  it('receive the events that they missed from the snapshot, and then live events', async () => {
     const [one, all, single, future] = [new Sink(), new Sink(), new Sink(), new Sink()];
     behind.hub.watch(k('key'), FROM_KEY, 0, one);
     behind.hub.watch(k('key'), FROM_KEY, 2, all);

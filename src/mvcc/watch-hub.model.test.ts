@@ -213,7 +213,7 @@ class Bench {
 
 const nameOf = ({ type, key, revision }: Event): string => `${type} ${key}@${revision}`;
 
-describe.each(Array.from({ length: 20 }, (_, i) => i + 1))('seed %d', (seed) => {
+describe.each(Array.from({ length: 20 }, (_, i) => i + 1))('with random seed %d,', (seed) => {
   it('every watcher gets exactly the history of its range', async () => {
     const random = seededRandom(seed);
     const rows = new GatedRows();

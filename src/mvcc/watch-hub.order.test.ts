@@ -41,7 +41,7 @@ async function setUp() {
   return { clock, hub, write, watch };
 }
 
-it('delivers live revisions one by one, and history at the next sync', async () => {
+it("when imitating etcd's timing, the hub delivers live revisions one by one, and history after a delay", async () => {
   const { clock, write, watch } = await setUp();
   write(1);
   const watches = [0, 4, 2, 2].map(watch);
@@ -54,7 +54,7 @@ it('delivers live revisions one by one, and history at the next sync', async () 
   expect(watches.slice(2).map(({ batches }) => batches)).toEqual([[[2, 3, 4]], []]);
 });
 
-it('delivers 129 revisions of a burst immediately, and the rest at the next sync', async () => {
+it("when imitating etcd's timing, the hub delivers 129 revisions of a burst at once, and the rest 100 ms later", async () => {
   const { clock, hub, write, watch } = await setUp();
   const { batches } = watch(0);
   for (const first of [2, 142]) {

@@ -98,7 +98,7 @@ describe('a live watcher', () => {
     expect(sink.headers).toEqual([3, 4, 5]);
   });
 
-  it('of a single key does not see its neighbours', () => {
+  it('of a single key receives no events for adjacent keys', () => {
     hub.watch(k('b'), NONE, 0, sink);
     write('+b', '+ba', '+a');
     write('+b\x00');
@@ -147,7 +147,7 @@ describe('a live watcher', () => {
     expect(sink.headers).toEqual([3, 5, 6]);
   });
 
-  it('catches up on a batch that its full sink refused', async () => {
+  it('later receives the events that it missed while its output buffer was full', async () => {
     const watcher = hub.watch(k('a'), NONE, 0, sink);
     sink.isFull = true;
     hub.beginBatch();
@@ -160,7 +160,7 @@ describe('a live watcher', () => {
     expect(sink.seen).toEqual(['+a@2', '+a@3']);
   });
 
-  it('that starts inside a batch receives only the later events', async () => {
+  it('whose start revision is inside a batch of writes receives no events from before that revision', async () => {
     hub.watch(k('a'), NONE, 3, sink);
     hub.beginBatch();
     write('+a');
@@ -179,7 +179,7 @@ describe('a live watcher', () => {
     expect(hub.watcherCount).toBe(0);
   });
 
-  it('may be cancelled by the delivery to another one', () => {
+  it('can be cancelled from the event callback of another watcher', () => {
     const other = new Sink();
     const second = { watcher: null as Watcher | null };
     sink.onDeliver = () => {
@@ -334,7 +334,7 @@ describe('an unsynced watcher', () => {
     expect(hub.watcherCount).toBe(1);
   });
 
-  it('is cancelled when a compaction overtakes the read', async () => {
+  it('is cancelled if its revisions are compacted while they are being read', async () => {
     for (let i = 0; i < 5; i++) write('+a');
     hub = newHub();
     rows.gate = new Gate();
@@ -379,8 +379,8 @@ describe('an unsynced watcher', () => {
   });
 });
 
-describe('a watcher whose sink is full', () => {
-  it('costs nothing until it resumes, and then misses nothing', async () => {
+describe('a watcher whose output buffer is full', () => {
+  it('causes no catch-up work until it resumes, and then receives every missed event', async () => {
     const watcher = hub.watch(k('a'), NONE, 0, sink);
     sink.isFull = true;
     write('+a');
@@ -411,7 +411,7 @@ describe('a watcher whose sink is full', () => {
     expect(sink.seen).toEqual(['+a@2']);
   });
 
-  it('is cancelled as compacted when it resumes too late', async () => {
+  it('is cancelled on resuming if the revisions that it missed have been compacted', async () => {
     const watcher = hub.watch(k('a'), NONE, 0, sink);
     sink.isFull = true;
     for (let i = 0; i < 4; i++) write('+a');
@@ -449,7 +449,7 @@ describe('watchers that resume one after the other', () => {
     return own;
   }
 
-  it('cache a large read only while one of them is blocked', async () => {
+  it('reuse a large history read, which stays cached only while a watcher is blocked', async () => {
     const reads = vi.spyOn(store, 'eventsBetween');
     const txn = store.write();
     txn.put(k('a'), Buffer.alloc(limits.watchCatchUpBytesMax), NO_LEASE);
@@ -478,14 +478,14 @@ describe('watchers that resume one after the other', () => {
   });
 });
 
-describe('watchers that take few events at a time, from different revisions', () => {
+describe('watchers that catch up in small batches from different revisions', () => {
   const REVISIONS = 3000;
 
   it.each([
     ['fit into the cache', limits.watchHistoryBytesMax, 2, 1],
     ['evict each other', 0, 2, 3],
     ['are many', 0, 30, 4],
-  ])('read each event only a few times if they %s', async (_, cacheBytes, count, factor) => {
+  ])('load each event from the store only a few times if they %s', async (_, cacheBytes, count, factor) => {
     const { watchHistoryBytesMax } = limits;
     Object.assign(limits, { watchHistoryBytesMax: cacheBytes });
     onTestFinished(() => void Object.assign(limits, { watchHistoryBytesMax }));
@@ -506,7 +506,7 @@ describe('watchers that take few events at a time, from different revisions', ()
   });
 });
 
-it('reads only a little ahead for a watcher whose history has left the cache', async () => {
+it('a watcher whose cached history was dropped rereads it in batches that start small and double', async () => {
   for (let i = 0; i < 20; i++) write('+a');
   sink.isFull = true;
   const watcher = hub.watch(k('a'), NONE, 10, sink);

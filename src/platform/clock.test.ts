@@ -17,7 +17,7 @@ function work(ms: number): void {
   while (performance.now() < endsMs);
 }
 
-it('resumes long-running tasks round-robin, yielding to the event loop', async () => {
+it('yieldToLoop resumes long-running tasks round-robin, and lets the event loop run in between', async () => {
   const turns = countTurns();
   const taken: string[] = [];
   const worker = async (name: string): Promise<void> => {
@@ -34,7 +34,7 @@ it('resumes long-running tasks round-robin, yielding to the event loop', async (
   expect(new Set(taken.map((step) => step.slice(2))).size).toBe(taken.length);
 });
 
-it('charges work in later microtasks to the time budget of the step', async () => {
+it('yieldToLoop counts work that a task does in later microtasks against its time budget', async () => {
   const turns = countTurns();
   const taken: number[] = [];
   const settled = async (hops: number): Promise<void> => {
@@ -51,14 +51,14 @@ it('charges work in later microtasks to the time budget of the step', async () =
   expect(new Set(taken).size).toBe(10);
 });
 
-it('does not yield to the event loop after every short step', async () => {
+it('yieldToLoop resumes several short steps within one event loop iteration', async () => {
   const turns = countTurns();
   for (let step = 0; step < 1000; step++) await yieldToLoop();
   turns.stop();
   expect(turns.count()).toBeLessThan(500);
 });
 
-it('does not fire early for periods beyond the range of Node timers', async () => {
+it('a timer does not fire early if its delay exceeds the maximum of Node timers', async () => {
   let fired = 0;
   const periods = [2 ** 31, 2 ** 53, Number.POSITIVE_INFINITY];
   const stops = periods.map((ms) => systemClock.every(ms, () => fired++));
@@ -69,7 +69,7 @@ it('does not fire early for periods beyond the range of Node timers', async () =
   expect(signals.filter(({ aborted }) => aborted)).toEqual([]);
 });
 
-it.each([-1, 0, 1e-6, 1.5])('times out after %d ms', async (ms) => {
+it.each([-1, 0, 1e-6, 1.5])('timeoutSignal aborts when given a non-positive or fractional timeout of %d ms', async (ms) => {
   const signal = timeoutSignal(ms);
   await expect.poll(() => signal.aborted).toBe(true);
 });

@@ -37,13 +37,13 @@ function machine(v4: string, v6: string, platform = 'linux'): Routes {
   };
 }
 
-describe('default host', () => {
-  it('is the address of the interface of the default route', () => {
+describe('default host detection', () => {
+  it('returns the address of the interface that has the default route', () => {
     const found = defaultHost(machine(HEAD + LOCAL_NET + DEFAULT_V4, DEFAULT_V6));
     expect(found).toEqual({ host: '192.0.2.2', problem: null });
   });
 
-  it('is unknown if the interfaces cannot be listed', () => {
+  it('finds no host if the network interfaces cannot be listed', () => {
     const interfaces = () => expect.fail('no netlink');
     const found = defaultHost({ ...machine(HEAD + DEFAULT_V4, ''), interfaces });
     expect(found).toEqual({ host: null, problem: 'no netlink' });
@@ -54,7 +54,7 @@ describe('default host', () => {
     expect(found).toEqual({ host: '2001:db8::2', problem: null });
   });
 
-  it('reports why none was found', () => {
+  it('reports the reason if it finds no host', () => {
     const problem = (routes: Routes) => defaultHost(routes).problem;
     expect(problem(machine(HEAD + LOCAL_NET, REJECT_V6))).toBe('could not find default route');
     const away = DEFAULT_V4.replace('eth1', 'tun0');

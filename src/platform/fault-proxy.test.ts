@@ -27,7 +27,7 @@ async function proxiedEcho() {
   return { proxy, time, dial };
 }
 
-it('cuts open and new connections until the fault is cleared', async () => {
+it('the fault proxy closes open and new connections until its cut() fault is cleared', async () => {
   const { proxy, dial } = await proxiedEcho();
   const open = dial();
   open.socket.write('a');
@@ -43,7 +43,7 @@ it('cuts open and new connections until the fault is cleared', async () => {
   expect(next.received).toBe('b');
 });
 
-it('holds data until the last black hole is cleared, and loses none', async () => {
+it('the fault proxy buffers data until every blackHole() fault is cleared, and then delivers all of it', async () => {
   const { proxy, time, dial } = await proxiedEcho();
   const [first, second] = [proxy.blackHole(), proxy.blackHole()];
   const client = dial();
@@ -58,7 +58,7 @@ it('holds data until the last black hole is cleared, and loses none', async () =
   expect(client.received === text).toBe(true);
 });
 
-it('delays each direction', async () => {
+it('the fault proxy applies a delay once in each direction', async () => {
   const { proxy, time, dial } = await proxiedEcho();
   const delay = proxy.delay('1s');
   const client = dial();

@@ -49,12 +49,12 @@ it.each<[string, string, boolean]>([
   ['fd00:0::1', 'fd00::1', false],
   ['[fd00::1]:2379', 'fd00::1', false],
   ['[fd00::1]', 'fd00::1', true],
-])('with NO_PROXY=%j, %s is proxied: %s', (NO_PROXY, host, isProxied) => {
+])('NO_PROXY=%j determines whether the host %s uses the proxy (uses it: %s)', (NO_PROXY, host, isProxied) => {
   const proxy = proxyFor({ HTTPS_PROXY: 'p:1', NO_PROXY }, 'https', { host, port: 2379 });
   expect(proxy !== null).toBe(isProxied);
 });
 
-it('chooses the variable by protocol, upper case first', () => {
+it('proxyFor chooses HTTP_PROXY or HTTPS_PROXY by protocol, and prefers upper-case variable names', () => {
   const env = {
     HTTP_PROXY: '',
     http_proxy: 'plain',
@@ -75,13 +75,13 @@ it('chooses the variable by protocol, upper case first', () => {
   expect(() => proxyFor({ ...env, REQUEST_METHOD: 'GET' }, 'http', TARGET)).toThrow('CGI');
 });
 
-it.each(['socks5', 'https'])('refuses a %s proxy and does not go around it', async (scheme) => {
+it.each(['socks5', 'https'])('a proxy URL with the unsupported scheme %s causes an error instead of a direct connection', async (scheme) => {
   const proxy = `${scheme}://127.0.0.1:1`;
   for (const url of ['http://a.test', 'https://a.test'])
     await expect(routeTo({ HTTP_PROXY: proxy, HTTPS_PROXY: proxy }, url)).rejects.toThrow(scheme);
 });
 
-it('keeps what follows the response to CONNECT, and gives up on a silent proxy', async () => {
+it('a proxy tunnel delivers bytes that follow the CONNECT response, and times out if no response comes', async () => {
   const server = createServer((socket) =>
     socket
       .on('error', () => undefined)
@@ -100,7 +100,7 @@ it('keeps what follows the response to CONNECT, and gives up on a silent proxy',
   await expect(routeTo(env, 'https://b.test', {}, { signal })).rejects.toThrow('aborted');
 });
 
-it('the library and embedded members use no proxy unless they are given one', async () => {
+it('the client library and the peer client ignore proxy environment variables by default', async () => {
   const proxy = await startHttpProxy();
   for (const name of ['HTTP_PROXY', 'HTTPS_PROXY', 'https_proxy']) vi.stubEnv(name, proxy.address);
   for (const name of ['NO_PROXY', 'no_proxy']) vi.stubEnv(name, '');
@@ -119,7 +119,7 @@ it('the library and embedded members use no proxy unless they are given one', as
   expect(proxy.requests).toEqual([`CONNECT ${address}`]);
 });
 
-it("reports the proxy's refusal without the password, as a call that was not sent", async () => {
+it('a call that the proxy refuses fails as unsent, with an error that omits the proxy password', async () => {
   const proxy = await startHttpProxy('u:right');
   const proxyEnv = { HTTPS_PROXY: `http://u:wrong@${proxy.address}` };
   const address = await proxy.expose(1);
@@ -132,7 +132,7 @@ it("reports the proxy's refusal without the password, as a call that was not sen
   });
 });
 
-it('sends traces through the proxy', async () => {
+it('traces are exported through the configured HTTP proxy', async () => {
   const proxy = await startHttpProxy();
   await using collector = await startEtcd();
   const exporter = createOtlpExporter(await proxy.expose(portOf(collector.clientUrls[0])), 20_000);

@@ -25,7 +25,7 @@ function machine(files: Record<string, string>, platform = 'linux') {
   return { lookup, resolve4, system };
 }
 
-it('reads the hosts file first, and puts IPv4 before IPv6', async () => {
+it('name lookup reads the hosts file first, and puts IPv4 before IPv6', async () => {
   const { lookup } = machine({ hosts: '::1 localhost\r\n127.0.0.1\tlocalhost M1.lab # m2\n' });
   expect(await lookup.addresses('localhost')).toEqual(['127.0.0.1', '::1']);
   expect(await lookup.addresses('m1.LAB.')).toEqual(['127.0.0.1']);
@@ -33,7 +33,7 @@ it('reads the hosts file first, and puts IPv4 before IPv6', async () => {
   await expect(lookup.addresses('m2')).rejects.toThrow('ENOTFOUND');
 });
 
-it('matches whole names and addresses in the hosts file, outside comments', () => {
+it('name lookup matches whole names and addresses in the hosts file, outside comments', () => {
   const hosts = `#10.0.0.1 db
 10.0.0.2 db.lab db-1 mydb aXb # db
 10.0.0.22 a.b\tDB.;db2
@@ -48,7 +48,7 @@ bad db
   expect(file.names('::1')).toEqual(['localhost']);
 });
 
-it('reads a large hosts file again only after it has changed', () => {
+it('name lookup reads a large hosts file again only after it has changed', () => {
   const blocked = Array.from({ length: 300_000 }, (_, i) => `0.0.0.0 host-${i}.test\n`).join('');
   let [address, nowMs] = ['10.0.0.1', 0];
   const read = vi.fn((path: string) => (path === '/etc/hosts' ? `${blocked}${address} m1` : ''));
@@ -64,7 +64,7 @@ it('reads a large hosts file again only after it has changed', () => {
   expect(config().hosts.addresses('m1')).toEqual([address]);
 });
 
-it('follows the search domains and ndots', async () => {
+it('name lookup follows the search domains and the ndots option of resolv.conf', async () => {
   const files = { 'resolv.conf': 'domain old\nsearch svc lab\noptions edns0 ndots:2\n' };
   expect(await machine(files).lookup.addresses('m1')).toEqual(['10.0.0.1', 'fd00::1']);
   expect(searchNames('a.b', configOf(files))).toEqual(['a.b.svc', 'a.b.lab', 'a.b']);
@@ -75,7 +75,7 @@ it('follows the search domains and ndots', async () => {
 it.each([
   ['linux', 0],
   ['darwin', 1],
-])('on %s, unanswered lookups hold %i threads and block no other name', async (os, threads) => {
+])('on %s, unanswered DNS lookups occupy %i pool threads and do not block lookups of other names', async (os, threads) => {
   const { lookup, resolve4, system } = machine({ 'nsswitch.conf': 'hosts:  files dns\n' }, os);
   for (let attempt = 0; attempt < 50; attempt++) void lookup.addresses(`dead${attempt % 5}`);
   expect(await lookup.addresses('m1.lab')).toContain('10.0.0.1');
@@ -84,7 +84,7 @@ it.each([
   expect(resolve4).toHaveBeenCalledTimes(6);
 });
 
-it('finds names that only the system knows, and caches no result', async () => {
+it('name lookup falls back to the system resolver, and does not cache its failures', async () => {
   const { lookup, system } = machine({ 'nsswitch.conf': 'hosts: files mdns4_minimal dns\n' });
   system.mockRejectedValueOnce(new Error('EAI_AGAIN'));
   await expect(lookup.addresses('pi.local')).rejects.toThrow('EAI_AGAIN');

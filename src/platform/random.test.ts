@@ -5,7 +5,7 @@ import { seededRandom, systemRandom } from './random.ts';
 describe.each<[string, () => Random]>([
   ['system', () => systemRandom],
   ['seeded', () => seededRandom(42)],
-])('%s random', (_, make) => {
+])('the %s random generator', (_, make) => {
   test('is uniform and stays in range', () => {
     const random = make();
     const counts = new Array<number>(7).fill(0);
@@ -21,7 +21,7 @@ describe.each<[string, () => Random]>([
     expect(() => random.below(0)).toThrow('outcome');
   });
 
-  test('u64 fills all 64 bits', () => {
+  test('uses all 64 bits in the results of u64()', () => {
     const random = make();
     let seen = 0n;
     for (let i = 0; i < 200; i++) seen |= random.u64();
@@ -29,7 +29,7 @@ describe.each<[string, () => Random]>([
   });
 });
 
-test('the seed determines the sequence', () => {
+test('random generators with the same seed produce the same sequence', () => {
   const take = (seed: number | bigint) => {
     const random = seededRandom(seed);
     return Array.from({ length: 20 }, () => random.below(1_000_000));

@@ -27,12 +27,12 @@ function progressFor(seconds: number, report: StartupReport): void {
   }
 }
 
-it('extends the start timeout every two seconds of progress', async () => {
+it('the systemd start timeout is extended every two seconds while startup makes progress', async () => {
   const sent = await sentDuring((report) => progressFor(5, report));
   expect(sent).toBe(`${'EXTEND_TIMEOUT_USEC=60000000'.repeat(2)}READY=1`);
 });
 
-it('does not extend the start timeout while joining fails, and reports only that failure', async () => {
+it('while joining the cluster fails, systemd gets the failure as status and no start timeout extension', async () => {
   const sent = await sentDuring((report) => {
     report.blocked('refused');
     progressFor(5, report);
@@ -42,7 +42,7 @@ it('does not extend the start timeout while joining fails, and reports only that
   expect(sent).toBe('STATUS=waiting to join the cluster: refusedSTATUS=READY=1');
 });
 
-it('keeps a status on one line', async () => {
+it('a status message to systemd is sent as a single line', async () => {
   const sent = await sentDuring((report) => report.waiting('a\nMAINPID=1'));
   expect(sent).toBe('STATUS=waiting for a MAINPID=1STATUS=READY=1');
 });

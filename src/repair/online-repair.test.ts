@@ -47,7 +47,7 @@ async function outcomesOf(steps: readonly string[]): Promise<string[]> {
   return outcomes;
 }
 
-it('rebuilds once a connected peer has ignored three attempts in a row', async () => {
+it('online repair falls back to a rebuild once a connected peer has ignored three attempts in a row', async () => {
   expect(await outcomesOf(['silent', 'silent', 'silent'])).toEqual([
     'waiting',
     'waiting',
@@ -55,7 +55,7 @@ it('rebuilds once a connected peer has ignored three attempts in a row', async (
   ]);
 });
 
-it('rebuilds from a peer that keeps lagging, if the WAL continues from its index', async () => {
+it('online repair falls back to a rebuild if a peer keeps lagging and the local WAL covers the gap', async () => {
   expect(await outcomesOf(Array(4).fill('behind'))).toEqual(['soon', 'soon', 'soon', 'rebuild']);
 });
 
@@ -63,11 +63,11 @@ it.each([
   ['is too far behind for its snapshot to help', Array<string>(6).fill('far behind')],
   ['responded before it was paused', ['responds', 'silent', 'silent', 'silent', 'silent']],
   ['loses its connection in between', ['silent', 'silent', 'gone', 'silent', 'silent']],
-])('keeps serving with a peer that %s', async (_, steps) => {
+])('online repair keeps waiting instead of rebuilding if the peer %s', async (_, steps) => {
   expect(await outcomesOf(steps)).toEqual(steps.map(() => 'waiting'));
 });
 
-it('replans with exponential backoff if files change during planning', async () => {
+it('online repair retries with exponential backoff if LevelDB files change while it plans the repair', async () => {
   onTestFinished(() => void vi.restoreAllMocks());
   const planned: number[] = [];
   let attempt = 0;

@@ -48,19 +48,19 @@ async function requestsTo(
   return results;
 }
 
-it('gets rows from a donor at once', async () => {
+it('fetching records from a peer succeeds at the first attempt if the peer responds promptly', async () => {
   expect(await requestsTo(1000)).toEqual([true, true, true, true]);
 });
 
-it('waits longer for a donor whose responses come too late', async () => {
+it('fetching records from a slow peer times out at first, and then succeeds with a longer timeout', async () => {
   expect(await requestsTo(10_000)).toEqual([false, false, true, true]);
 });
 
-it('stops waiting when the connection is lost', async () => {
+it('fetching records from a peer fails once the connection is lost', async () => {
   expect(await requestsTo(2000, 20_500)).toEqual([true, false, false, false]);
 });
 
-it("leaks no listener or derived signal on the caller's AbortSignal", async () => {
+it("fetching records from a peer leaks no listener or derived signal on the caller's AbortSignal", async () => {
   await requestsTo(1000);
   expect(getEventListeners(signal, 'abort')).toEqual([]);
   // Node 20 keeps a set with an entry for each signal derived with `AbortSignal.any`.

@@ -5,7 +5,7 @@ import { expect, it, onTestFinished, vi } from 'vitest';
 import { systemDisk } from '../platform/disk.ts';
 import { LevelEngine } from './level-engine.ts';
 
-it('reopens a backend on a file system that lists names in lower case', async () => {
+it('a backend can be reopened on a file system that lists names in lower case', async () => {
   const path = await mkdtemp(join(tmpdir(), 'lower-case-'));
   const { list } = systemDisk;
   const folded = vi

@@ -36,32 +36,32 @@ function hits(engine: LevelEngine, rows: ReturnType<typeof revisions>): number {
   return read.length;
 }
 
-it('serves rows that are read in order, across blocks and tables', async () => {
+it('read-ahead serves sequentially read records across LevelDB blocks and tables', async () => {
   const batches = [revisions(1, 3000), revisions(1000, 3000)];
   const { engine } = await engineWith(...batches);
   expect(hits(engine, batches.flat())).toBeGreaterThan(5900);
 });
 
-it('keeps reading ahead when some keys of a range were overwritten', async () => {
+it('read-ahead continues when some keys of a range were overwritten', async () => {
   const [rows, newer] = [revisions(1, 3000), revisions(1000, 150)];
   const { engine } = await engineWith(rows, newer);
   const listed = rows.map((row, i) => (i % 20 === 10 ? (newer[(i - 10) / 20] ?? row) : row));
   expect(hits(engine, listed)).toBeGreaterThan(2700);
 });
 
-it('reads no block for scattered rows', async () => {
+it('read-ahead loads no block for non-sequential reads', async () => {
   const rows = revisions(1, 3000);
   const { engine } = await engineWith(rows);
   expect(hits(engine, rows.toReversed())).toBe(0);
 });
 
-it('does not read large values ahead, because their pointers change', async () => {
+it('read-ahead does not serve large values', async () => {
   const rows = revisions(1, 100, () => 2000);
   const { engine } = await engineWith(rows);
   expect(hits(engine, rows)).toBe(0);
 });
 
-it('serves nothing from a damaged block', async () => {
+it('read-ahead serves nothing from a damaged block', async () => {
   const rows = revisions(1, 3000);
   const { engine, path } = await engineWith(rows);
   const table = await RowTable.open(engine);
@@ -79,7 +79,7 @@ it('serves nothing from a damaged block', async () => {
   expect(() => table.getExisting(victim.key, false)).toThrow('checksum');
 });
 
-it('treats a removed table as a miss, but reports an unreadable one', async () => {
+it('read-ahead treats a removed table as a miss, but reports an unreadable one', async () => {
   const rows = revisions(1, 3000);
   const { engine, path } = await engineWith(rows);
   const names = await readdir(path, { recursive: true });
@@ -90,7 +90,7 @@ it('treats a removed table as a miss, but reports an unreadable one', async () =
   expect(() => hits(engine, rows)).toThrow('EISDIR');
 });
 
-it('drops the block index of a table that LevelDB has deleted', async () => {
+it('read-ahead drops the block index of a table that LevelDB has deleted', async () => {
   const rows = revisions(1, 1000);
   const { engine, path } = await engineWith();
   const names = await readdir(path, { recursive: true });
@@ -104,7 +104,7 @@ it('drops the block index of a table that LevelDB has deleted', async () => {
   }
 });
 
-it('agrees with a model while tables are written and compacted away', async () => {
+it('read-ahead matches a reference model while LevelDB writes and compacts tables', async () => {
   const random = seededRandom(25n);
   const sizes = () => (random.below(400) === 0 ? 1500 : random.below(200));
   let live = revisions(1, 2000, sizes);

@@ -14,7 +14,7 @@ describe('RowCache', () => {
     ['less than a chunk', 40],
     ['a few chunks', 400],
     ['more than all rows', 32 * KIB],
-  ])('sized for %s: returns the newest value or misses', (_, kib) => {
+  ])('never returns a stale value (capacity: %s)', (_, kib) => {
     const random = seededRandom(kib);
     const cache = new RowCache(kib * KIB);
     const model = new Map<RowKey, string>();
@@ -59,7 +59,7 @@ describe('RowCache', () => {
     for (const { value, was } of kept) expect(text(value)).toBe(was);
   });
 
-  it('retains the newest half budget of rows and stays near its budget', () => {
+  it('always retains the newest rows up to half of its budget, and exceeds the budget by less than 10 percent', () => {
     const budget = 4 * KIB * KIB;
     const cache = new RowCache(budget);
     const value = Buffer.alloc(80);

@@ -70,7 +70,7 @@ describe('RowTable', () => {
     expect((await RowTable.open(engine)).peakBytes).toBe(6);
   });
 
-  it('writes everything staged and the extra rows in one batch', async () => {
+  it('flushes the staged rows and the rows passed to flush() in one batch', async () => {
     const batches: (readonly RowWrite[])[] = [];
     const engine = new MemoryEngine();
     const write = engine.write.bind(engine);
@@ -169,7 +169,7 @@ describe('RowTable', () => {
     await flush;
   });
 
-  it('keeps the rows of a failed flush readable and refuses another', async () => {
+  it('keeps the rows of a failed flush readable, and refuses further flushes', async () => {
     const { engine, failed } = heldEngine();
     const table = await RowTable.open(engine);
     table.put(row('a1'), bytes('x'));
@@ -180,7 +180,7 @@ describe('RowTable', () => {
     await expect(table.flush([])).rejects.toThrow('none after a failed one');
   });
 
-  it('merges a limited scan past deleted and replaced rows', async () => {
+  it('applies unflushed deletes and replacements to a scan with a limit', async () => {
     const table = await RowTable.open(new MemoryEngine());
     for (let i = 0; i < 10; i++) table.put(row(`a${i}`), bytes('e'));
     await table.flush([]);
@@ -192,7 +192,7 @@ describe('RowTable', () => {
     expect(some.map((r) => r.key)).toEqual(['a6', 'a7']);
   });
 
-  it('scans the rows as they were at the call', async () => {
+  it('scans the rows as they were when the scan was requested', async () => {
     const table = await RowTable.open(new MemoryEngine());
     table.put(row('a1'), bytes('x'));
     const scan = table.scan({ from: row('a'), to: row('b'), limit: 10 });
@@ -252,7 +252,7 @@ describe('RowTable', () => {
     expect(table.get(row('k1'))).toBeNull();
   });
 
-  it('caches rows that are read ahead twice', async () => {
+  it('caches a row after read-ahead has served it twice', async () => {
     const readAhead = vi.fn(() => bytes('listed'));
     const table = await RowTable.open(Object.assign(new MemoryEngine(), { readAhead }));
     for (let n = 0; n < 2; n++) expect(text(table.getExisting(row('k1'), false))).toBe('listed');
@@ -268,7 +268,7 @@ describe('RowTable', () => {
 });
 
 describe('RowTable.liveBytes', () => {
-  it('counts puts, replacements and deletes wherever the old row is', async () => {
+  it('accounts for puts, replacements and deletes, whether or not the old row has been flushed', async () => {
     const engine = new MemoryEngine();
     const table = await RowTable.open(engine, { cacheBytes: 0 });
     table.put(row('a1'), bytes('12345'));

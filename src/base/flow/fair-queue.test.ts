@@ -48,7 +48,7 @@ function heard(hearing: Flow): Promise<number> {
   return new Promise((resolve) => fairQueue.wait(hearing, () => resolve(nowMs - beganMs)));
 }
 
-it('runs work immediately within the time budget, and queues the rest', async () => {
+it('the fair queue runs work immediately within the time budget, and queues the rest', async () => {
   const taken: string[] = [];
   const take = (name: string): boolean =>
     fairQueue.take(fairQueue.createFlow(), () => {
@@ -59,7 +59,7 @@ it('runs work immediately within the time budget, and queues the rest', async ()
   await expect.poll(() => taken).toEqual(['a 0', 'b 0', 'c 1', 'd 1', 'e 2']);
 });
 
-it('does not delay a quiet connection behind busy ones', async () => {
+it('the fair queue does not delay a quiet connection behind busy ones', async () => {
   for (let i = 0; i < 300; i++) talker(1);
   const rare = fairQueue.createFlow();
   for (let i = 0; i < 20; i++) {
@@ -70,7 +70,7 @@ it('does not delay a quiet connection behind busy ones', async () => {
   }
 });
 
-it('does not starve a busy connection when new connections keep arriving', async () => {
+it('the fair queue does not starve a busy connection when new connections keep arriving', async () => {
   let rounds = 0;
   talker(1, () => rounds++);
   for (let i = 0; i < 100; i++) {
@@ -85,7 +85,7 @@ it('does not starve a busy connection when new connections keep arriving', async
   expect(rounds).toBeGreaterThan(10);
 });
 
-it('does not penalize time used while the queue was empty', async () => {
+it('the fair queue does not penalize a connection for time that it used while no other was waiting', async () => {
   const busy = fairQueue.createFlow();
   for (let i = 0; i < 1000; i++) {
     fairQueue.take(busy, () => {
@@ -101,7 +101,7 @@ it.each([
   { arriving: 0, waitMs: 0 },
   { arriving: 3, waitMs: 3 },
   { arriving: 1000, waitMs: limits.acceptMsMax },
-])('lets queued work wait $waitMs ms for $arriving new connections', ({ arriving, waitMs }) => {
+])('the fair queue delays queued work by $waitMs ms to accept $arriving new connections', ({ arriving, waitMs }) => {
   let nowMs = 0;
   const deferred: (() => void)[] = [];
   const queue = new FairQueue({ monotonic: () => nowMs, defer: (fn) => deferred.push(fn) });
@@ -121,7 +121,7 @@ it.each([
   }
 });
 
-it('delays nothing for a new connection while the budget lasts', () => {
+it('the fair queue does not delay work for a new connection while time budget remains', () => {
   const deferred: (() => void)[] = [];
   const queue = new FairQueue({ monotonic: () => 0, defer: (fn) => deferred.push(fn) });
   let runs = 0;
@@ -138,7 +138,7 @@ it.each([
   { connections: 200, handshakeMs: 8, share: 0.5 },
   { connections: 200, handshakeMs: 0.1, share: 0.5 },
 ])(
-  'gives $handshakeMs ms handshakes a time share of $share with $connections busy connections',
+  'handshakes of $handshakeMs ms get a fraction $share of the time beside $connections busy connections',
   async ({ connections, handshakeMs, share }) => {
     const endMs = 400;
     let nowMs = 0;

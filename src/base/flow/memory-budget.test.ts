@@ -37,7 +37,7 @@ function holders(budget: MemoryBudget): {
 describe('the request memory budget', () => {
   const options = { bytesMax: 10 * STEP } as const;
 
-  it('evicts only the holder that has stalled longest', () => {
+  it('evicts only the request that has stalled longest', () => {
     const budget = new MemoryBudget(options);
     const { hold, lost } = holders(budget);
     for (const name of ['a', 'b', 'c', 'd']) hold(name, 3 * STEP);
@@ -54,7 +54,7 @@ describe('the request memory budget', () => {
     expect(budget.bytes).toBe(0);
   });
 
-  it('evicts holders after the idle timeout', () => {
+  it('evicts incomplete requests after the idle timeout', () => {
     const budget = new MemoryBudget({ ...options, idleMsMax: 1000 });
     const { hold, lost } = holders(budget);
     hold('a', 1);
@@ -83,7 +83,7 @@ describe('the chunks of a request', () => {
     expect([parts.length, requestMemory.bytes]).toEqual([0, 0]);
   });
 
-  it('are dropped on eviction', () => {
+  it('are dropped when the memory budget evicts the request', () => {
     const budget = new MemoryBudget({ bytesMax: 10 });
     const parts = [0, 1, 2].map(() => new ReassemblyBuffer(budget));
     for (const part of parts) part.add(Buffer.alloc(8));

@@ -14,13 +14,13 @@ function queueOf(length: number): OverloadQueue<Client> {
   return queue;
 }
 
-it('serves a long queue in order while no client leaves', () => {
+it('the overload queue serves clients in FIFO order as long as none gives up', () => {
   const queue = queueOf(1000);
   expect(upTo(1000).map(() => queue.take()?.id)).toEqual(upTo(1000));
   expect(queue.take()).toBeUndefined();
 });
 
-it('delays the others by at most 14 turns when one client leaves', () => {
+it('the overload queue moves a client back by at most 14 places when another client gives up', () => {
   const queue = queueOf(100);
   let dropped = 0;
   queue.add({ id: -1, hasLeft: () => true, onDropped: () => dropped++ });
@@ -30,7 +30,7 @@ it('delays the others by at most 14 turns when one client leaves', () => {
   expect(Math.max(...served.map((id, turn) => turn - id))).toBe(14);
 });
 
-it('forgets an overload once it is empty', () => {
+it('the overload queue returns to FIFO order once it has drained', () => {
   const queue = queueOf(1);
   queue.add({ id: -1, hasLeft: () => true });
   queue.take();
@@ -39,7 +39,7 @@ it('forgets an overload once it is empty', () => {
 });
 
 it.each([1.2, 2, 20])(
-  'serves mostly clients that will not time out, under a load of %d times its capacity',
+  'the overload queue serves mostly clients that will not time out, under a load of %d times its capacity',
   (load) => {
     const patience = 40;
     const queue = queueOf(0);
@@ -59,7 +59,7 @@ it.each([1.2, 2, 20])(
 );
 
 it.each(['oldest first', 'newest first'] as const)(
-  'serves patient clients during an endless overload, if its usual order is %s',
+  'the overload queue does not starve long-waiting clients under constant overload (normal order: %s)',
   (order) => {
     const queue = new OverloadQueue<Client>(order);
     for (const id of upTo(3)) queue.add(patient(id));

@@ -38,7 +38,7 @@ function pass(ms: number): void {
   responseMemory.tick();
 }
 
-it('counts a shared piece once, until its last holder drops it', () => {
+it('a buffer shared by several calls is counted once, until the last call releases it', () => {
   const shared = piece(MIB);
   const calls = Array.from({ length: 100 }, () => callOn());
   for (const call of calls) call.hold(shared);
@@ -49,7 +49,7 @@ it('counts a shared piece once, until its last holder drops it', () => {
   expect(responseMemory.bytes).toBe(0);
 });
 
-it('serves connections round-robin, and the calls of each connection in order', async () => {
+it('response memory is granted round-robin across connections, and in order within a connection', async () => {
   const first = callOn();
   expect(first.reserve(30 * MIB)).toBe(true);
   const [a, b] = [connect(), connect()];
@@ -71,7 +71,7 @@ it('serves connections round-robin, and the calls of each connection in order', 
 });
 
 it.each([20_000, MIB, 4 * MIB])(
-  'leaves memory for others while one connection keeps reserving %i bytes',
+  'a connection that keeps reserving %i bytes is refused while other connections can still reserve memory',
   (bytes) => {
     const greedy = connect();
     const admitted = Array.from({ length: 1000 }, () => callOn(greedy).reserve(bytes));
@@ -80,7 +80,7 @@ it.each([20_000, MIB, 4 * MIB])(
   },
 );
 
-it('resumes the waiting watchers of a stream one at a time, separately for each size class', async () => {
+it('watchers that wait for memory are resumed one at a time per stream and response size class', async () => {
   const fill = (bytes: number) =>
     Array.from({ length: 8 }, () => callOn()).filter((call) => call.reserve(bytes));
   const [values, lists] = [fill(MIB), fill(4 * MIB)];
@@ -100,7 +100,7 @@ it('resumes the waiting watchers of a stream one at a time, separately for each 
   expect([await next(), responseMemory.waiting, responseMemory.bytes]).toEqual([[], 0, 19 * MIB]);
 });
 
-it('resets no call because of a very large reservation', () => {
+it('a very large memory reservation does not cause other calls to be reset', () => {
   const reader = callOn();
   reader.admit(20 * MIB);
   reader.hold(piece(MIB));
@@ -109,7 +109,7 @@ it('resets no call because of a very large reservation', () => {
   expect(lost).toEqual([]);
 });
 
-it('lets large requests wait only while they fill under half of their budget', async () => {
+it('a large request is refused instead of queued once waiting requests fill half of the request budget', async () => {
   callOn().reserve(20 * MIB);
   const wait = (requestBytes: number) => Object.assign(callOn(), { requestBytes }).wait(20 * MIB);
   for (let i = 0; i < 8; i++) void wait(MIB);
@@ -118,7 +118,7 @@ it('lets large requests wait only while they fill under half of their budget', a
   expect(responseMemory.waiting).toBe(9);
 });
 
-it('counts a download as responding between its messages, and for a while after them', () => {
+it('isResponding is true during a streaming download and for a short time after it ends', () => {
   const end = callOn().download();
   pass(limits.responseInFlightMs);
   const seen = [responseMemory.isResponding];
@@ -128,7 +128,7 @@ it('counts a download as responding between its messages, and for a while after 
   expect([...seen, responseMemory.isResponding]).toEqual([true, true, false]);
 });
 
-it('resets only calls whose client has stopped reading, and write calls last', () => {
+it('under memory pressure, only calls whose client has stopped reading are reset, and writes are reset last', () => {
   const busy = connect();
   const [slow, write] = [callOn(busy, 'slow'), callOn(connect(), 'write')];
   write.kind = 'write';
@@ -157,7 +157,7 @@ it('resets only calls whose client has stopped reading, and write calls last', (
   expect(reasons).toEqual(Array(3).fill('stalled'));
 });
 
-it('keeps the responses of a client that reads them one after the other', () => {
+it('under memory pressure, no call is reset if its client is reading its responses one after the other', () => {
   const reader = connect();
   const [last, first] = [callOn(reader, 'last', true), callOn(reader, 'first')];
   for (const call of [last, first]) call.hold(piece(10 * MIB));
@@ -172,7 +172,7 @@ it('keeps the responses of a client that reads them one after the other', () => 
 });
 
 it.each(['new requests', 'a watch'])(
-  'resets an unread stream although its connection is busy with %s',
+  'under memory pressure, an unread stream is reset even if its connection is busy with %s',
   (beside) => {
     const client = connect();
     const watch = Object.assign(callOn(client), { kind: 'watch' });
@@ -190,7 +190,7 @@ it.each([
   ['a paused client', false, []],
   ['a client that still sends', true, ['unread']],
 ])(
-  'eventually resets the unread response of %s, whose next call waits for memory',
+  "an unread response to %s is eventually reset if that client's next call waits for memory",
   (_, isAlive, expected) => {
     const client = connect();
     callOn(client, 'unread', true).hold(piece(10 * MIB));
@@ -204,14 +204,14 @@ it.each([
   },
 );
 
-it('shares nothing between the members of a process', () => {
+it('a reservation in one ResponseMemory does not affect another in the same process', () => {
   callOn().reserve(10 * MIB);
   const other = new ResponseMemory(responseMemory.options);
   expect([responseMemory.isTight, other.isTight, other.bytes]).toEqual([true, false, 0]);
 });
 
 it.each([1, 2, 3, 4, 5])(
-  'serves every call within the budgets, and resets none (seed %i)',
+  'random calls all complete within the memory budgets, and none is reset (seed %i)',
   async (seed) => {
     let state = seed;
     const below = (max: number): number => {

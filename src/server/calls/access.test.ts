@@ -55,7 +55,7 @@ describe('the caller identity', () => {
     expect(await access.requireAdmin(caller)).toBe(ANONYMOUS_IDENTITY);
   });
 
-  it('comes from a token in either header, with or without Bearer', () => {
+  it('comes from the token or authorization header, with or without a Bearer prefix', () => {
     auth.enable();
     const token = tokenOf('u', 5);
     const u = { user: 'u', revision: auth.revision };
@@ -82,7 +82,7 @@ describe('the caller identity', () => {
     expect(() => access.identify(certified)).toThrow(errors.invalidAuthToken);
   });
 
-  it('waits for the entry that issued the token', async () => {
+  it('is resolved only after the Raft entry that issued the token is applied', async () => {
     auth.enable();
     caller.headers.set('token', `letters.${APPLIED}`);
     whenApplied = async () => {
@@ -92,7 +92,7 @@ describe('the caller identity', () => {
     expect(waited).toEqual([APPLIED + 1]);
   });
 
-  it('waits for no later entry if the token names its own, as in etcd 3.4', async () => {
+  it('is resolved as soon as the Raft index in the token is applied, for a token in the style of etcd 3.4', async () => {
     auth.enable();
     caller.headers.set('token', `letters.${APPLIED + 1}`);
     whenApplied = async () => {
@@ -102,7 +102,7 @@ describe('the caller identity', () => {
     expect(waited).toEqual([APPLIED + 1]);
   });
 
-  it('is rejected if no applied entry issues the token in time', async () => {
+  it('is rejected as an invalid token if the Raft entry that issues the token is not applied in time', async () => {
     auth.enable();
     caller.headers.set('token', 'letters.9007199254740991');
     await expect(access.identify(caller)).rejects.toBe(errors.invalidAuthToken);
@@ -113,7 +113,7 @@ describe('the caller identity', () => {
   });
 });
 
-describe('a guarded read', () => {
+describe('a read with a permission check', () => {
   it('fails if the auth revision changes while it runs', async () => {
     auth.enable();
     caller.headers.set('token', tokenOf('root', 5));
@@ -140,7 +140,7 @@ describe('a guarded read', () => {
   });
 });
 
-describe('a method', () => {
+describe('an RPC method', () => {
   const { Defragment, Snapshot } = Maintenance;
   const none = new Uint8Array(0);
 

@@ -18,7 +18,7 @@ function open(path: string) {
   return { file: must(openAuditFile(path, 'm1', log), 'a path is given'), logged };
 }
 
-it('never rotates a pipe or a link to it', ({ skip }) => {
+it('the audit log is not rotated at its size limit if its path is a symlink to a pipe', ({ skip }) => {
   skip(!IS_POSIX);
   using fifo = new Fifo();
   const link = `${fifo.path}.log`;
@@ -37,7 +37,7 @@ it('never rotates a pipe or a link to it', ({ skip }) => {
   expect(logged).toEqual([]);
 });
 
-it('stops waiting for a stalled reader, and accounts for every line', async ({ skip }) => {
+it('the audit log drops lines if the reader of its pipe stalls, and later records how many it dropped', async ({ skip }) => {
   skip(!IS_POSIX);
   using fifo = new Fifo();
   const { file, logged } = open(fifo.path);
@@ -54,7 +54,7 @@ it('stops waiting for a stalled reader, and accounts for every line', async ({ s
   file.close();
 });
 
-it('logs lines that it loses to a closed pipe, or at its own close', ({ skip }) => {
+it('the server log reports audit lines lost to a closed pipe, or still unwritten when the audit log closes', ({ skip }) => {
   skip(!IS_POSIX);
   using gone = new Fifo();
   const first = open(gone.path);

@@ -19,7 +19,7 @@ function open(path: string) {
   return { file: must(openAuditFile(path, 'm1', log), 'a path is given'), logged };
 }
 
-it('delays responses until a slow reader of the pipe has made room for their lines', async ({
+it('a write to a full audit log pipe completes once the reader drains the pipe', async ({
   skip,
 }) => {
   skip(!IS_POSIX);
@@ -35,7 +35,7 @@ it('delays responses until a slow reader of the pipe has made room for their lin
   file.close();
 });
 
-describe('every line stays one JSON object', () => {
+describe('every audit log line is a complete JSON object', () => {
   const newPath = async () => join(await scratch(onTestFinished), 'audit.log');
   const recordsIn = (path: string): unknown[] =>
     fs
@@ -96,14 +96,14 @@ describe('every line stays one JSON object', () => {
     );
   });
 
-  it.each(['{"ti', '{"time":"2024","user', '\0\0\0'])('after a crash has left %j', async (torn) => {
+  it.each(['{"ti', '{"time":"2024","user', '\0\0\0'])('when a crash has left the partial line %j in the file', async (torn) => {
     const path = await newPath();
     fs.writeFileSync(path, line() + torn);
     open(path).file.close();
     expect(recordsIn(path)).toMatchObject([NEXT, OPENED, { event: 'lost', lines: 1 }]);
   });
 
-  it('after foreign text, which is kept', async () => {
+  it("when the file ends in another program's JSON without a newline", async () => {
     const path = await newPath();
     fs.writeFileSync(path, '{"note":1}');
     open(path).file.close();

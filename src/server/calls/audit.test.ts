@@ -148,7 +148,7 @@ describe('the audit log', () => {
   });
 });
 
-describe('a line', () => {
+describe('an audit log line', () => {
   const written: string[] = [];
   let pending: Promise<void> | null;
   let gate: RpcGate;
@@ -173,7 +173,7 @@ describe('a line', () => {
 
   const put = { ...KV.Put, call: (request: Uint8Array) => request };
 
-  it('is written before its response or error is sent', async () => {
+  it('is written before the response or error of the call is sent', async () => {
     let finish = (): void => undefined;
     pending = new Promise((resolve) => {
       finish = resolve;
@@ -207,7 +207,7 @@ describe('a line', () => {
     });
   });
 
-  it('names a user whose token the member learns of during the call', () => {
+  it('names the user even if the token becomes valid only after the stream has opened', () => {
     user = '';
     const watch = { ...Watch.Watch, open: () => expect.unreachable() };
     const input = gate.stream(watch, new FakeCaller(), new FakeOutput(() => null));
@@ -248,6 +248,6 @@ describe('a line', () => {
   });
 });
 
-it('is disabled without a path', () => {
+it('no audit file is opened if the path is empty', () => {
   expect(openAuditFile('', 'me', silentLog())).toBe(null);
 });

@@ -92,7 +92,7 @@ it.each([
   ['/etcdserverpb.K/Put', 'unknown service etcdserverpb.K'],
   ['/a/b/c', 'unknown service a/b'],
   ['a/b/c', 'malformed method name: "a/b/c"'],
-])("refuses %s in grpc-go's words", (path, text) => {
+])("a call to the unknown path %s fails with UNIMPLEMENTED and grpc-go's message", (path, text) => {
   expect(dispatch(path).call.end.mock.calls).toEqual([[Code.UNIMPLEMENTED, text]]);
 });
 
@@ -113,7 +113,7 @@ describe('a unary call', () => {
     expect([call.account.requestBytes, call.account.connection.calls.size]).toEqual([2, 0]);
   });
 
-  it('does not get the identity of a gateway that relays it', () => {
+  it('ignores the common name of the client certificate if grpc-gateway relayed the call', () => {
     const { call, service } = dispatch(UNARY);
     call.onMessage?.(REQUEST);
     const caller = service.leaseGrant.mock.lastCall?.[1];
@@ -133,7 +133,7 @@ describe('a unary call', () => {
     expect(seen.at(-1)).toBe(`code ${code} after 2 s`);
   });
 
-  it.each(['handler', 'transport'])('hides a bug in its %s behind an internal error', (where) => {
+  it.each(['handler', 'transport'])('fails with a generic internal error if its %s throws unexpectedly', (where) => {
     const { call, service, seen } = dispatch(UNARY);
     (where === 'handler' ? service.leaseGrant : call.reply).mockImplementation(fail);
     call.onMessage?.(REQUEST);
@@ -157,7 +157,7 @@ describe('a unary call', () => {
   });
 });
 
-describe.each([false, true])('a stream (jitter: %s)', (hasJitter) => {
+describe.each([false, true])('a streaming call (jitter enabled: %s)', (hasJitter) => {
   it('keeps the order of its messages, passes on backpressure and ends once', async () => {
     const { call, clock, input, output, seen } = dispatch(BIDI, hasJitter);
     for (const id of [1, 2]) call.onMessage?.(Uint8Array.of(8, id));
@@ -190,7 +190,7 @@ describe.each([false, true])('a stream (jitter: %s)', (hasJitter) => {
     for (const step of [drained, input.halfClose, input.close]) expect(step).toHaveBeenCalledOnce();
   });
 
-  it('ends at a malformed message', async () => {
+  it('fails when it receives a malformed message', async () => {
     const { call, clock, input, seen } = dispatch(BIDI, hasJitter);
     for (const request of [MALFORMED, REQUEST]) call.onMessage?.(request);
     await clock.advance(10);
@@ -201,7 +201,7 @@ describe.each([false, true])('a stream (jitter: %s)', (hasJitter) => {
     if (!hasJitter) expect(seen).toContain('malformed');
   });
 
-  it.each(['handler', 'encoding', 'transport'])('ends at a bug in its %s', async (where) => {
+  it.each(['handler', 'encoding', 'transport'])('fails with INTERNAL on an unexpected exception in its %s', async (where) => {
     const { call, clock, input, output, seen } = dispatch(BIDI, hasJitter);
     input.message.mockImplementation(fail);
     call.send.mockImplementation(fail);
@@ -212,7 +212,7 @@ describe.each([false, true])('a stream (jitter: %s)', (hasJitter) => {
     expect(seen).not.toContain('malformed');
   });
 
-  it('counts as a download until it is cancelled', () => {
+  it('to RangeStream is counted as an active download of its connection until it is cancelled', () => {
     const { call, seen, cancel } = dispatch(KV.RangeStream.path, hasJitter);
     const { account } = call;
     call.onMessage?.(Uint8Array.of(24, 1));

@@ -91,7 +91,7 @@ describe('a call', () => {
     [Maintenance.Alarm, NOTHING, false],
     [Maintenance.HashKV, NOTHING, false],
     [Lease.LeaseLeases, NOTHING, false],
-  ])('to $path is served by a learner only if it allows stale data', (row, request, served) => {
+  ])('to $path is refused by a learner unless it is a Status call or a serializable read', (row, request, served) => {
     const method: UnaryMethod = { ...row, call: echo.call };
     const call = () => gate.unary(method, request, caller({ 'client-api-version': '3.7.1' }));
     replica.isLearner = true;
@@ -101,7 +101,7 @@ describe('a call', () => {
     expect(call()).toBe(request);
   });
 
-  it('fails the learner check before any other check', () => {
+  it('to a learner fails as unsupported before its leader requirement and API version are checked', () => {
     replica = Object.assign(replica, { isLearner: true, lead: null });
     const headers = { hasleader: 'true', 'client-api-version': '\xff' };
     expect(() => gate.unary(echo, NOTHING, caller(headers))).toThrow(errors.notSupportedForLearner);
@@ -142,7 +142,7 @@ describe('a stream', () => {
     expect(other.output.ended).toBeUndefined();
   });
 
-  it('survives shorter periods without a leader', () => {
+  it('that requires a leader stays open through repeated leaderless periods of two election timeouts', () => {
     const { output } = open({ hasleader: 'true' });
     for (let i = 0; i < 5; i++) {
       replica.lead = null;
@@ -164,7 +164,7 @@ describe('a stream', () => {
   });
 });
 
-it('refuses large requests while those in progress fill the memory budget', async () => {
+it('large requests are refused while requests in flight fill the memory budget', async () => {
   const large = new Uint8Array(limits.admittedRequestBytesMax / 64);
   const settlers: (() => void)[] = [];
   const slow: UnaryMethod = {

@@ -148,7 +148,7 @@ it('the method table has all 49 methods of etcd', () => {
   expect(methodSchemas.filter(({ service }) => /^(etcdserver|v3)/.test(service))).toHaveLength(49);
 });
 
-describe.each(methodSchemas)('$path', (row) => {
+describe.each(methodSchemas)('the RPC $path', (row) => {
   it('enforces its access rule', async () => {
     for (const heard of await ask(row, 'nobody')) {
       if (row.callers === 'ANYBODY') expect(heard).not.toMatch(REFUSAL);
@@ -161,7 +161,7 @@ describe.each(methodSchemas)('$path', (row) => {
   });
 });
 
-describe('without a rule', () => {
+describe('when its access rule is missing,', () => {
   // The Watch service has its own copy of the method entry.
   const rows: readonly MethodSchema[] = [...methodSchemas, WATCH.Watch];
   const rules = rows.map(({ callers }) => callers);
@@ -179,7 +179,7 @@ describe('without a rule', () => {
   });
 });
 
-describe('root', () => {
+describe('the root user', () => {
   const isLast = ({ name }: MethodSchema) => Number(name === 'AuthDisable');
   // Lease 7 is revoked on the way. No call may wait for a lock or cost the quorum.
   const more: Readonly<Record<string, object>> = {

@@ -30,7 +30,7 @@ beforeEach(async () => {
   counted = 0;
 });
 
-it('logs and counts a slow apply', async () => {
+it('a request that is slow to apply is logged and counted', async () => {
   await lone.whileRunning(lone.put('a', 'hello'));
   expect(lines).toEqual([]);
   lone.clock.msPerLook = 100;
@@ -52,7 +52,7 @@ it('logs and counts a slow apply', async () => {
   ]);
 });
 
-it('logs a failed apply, even if it was fast', async () => {
+it('a request that fails to apply is logged even if it was fast', async () => {
   const put = lone.whileRunning(lone.put('a', 'v', 5n as LeaseId));
   await expect(put).rejects.toBe(errors.leaseNotFound);
   const late = { revision: 1, physical: false };
@@ -67,7 +67,7 @@ it('logs a failed apply, even if it was fast', async () => {
   ]);
 });
 
-it('logs slow reads', async () => {
+it('a slow read is logged', async () => {
   await lone.whileRunning(lone.put('a', 'hello'));
   const request = { ...readOptions(keyFromText('a')), serializable: true };
   const found = lone.replica.view().store.range(request);
@@ -120,12 +120,12 @@ it.each<[string, unknown, string]>([
   ['clusterMemberAttrSet', null, ''],
   ['downgradeInfoSet', null, ''],
   ['v2', null, ''],
-])('logs only the size of the response to a slow %s', (kind, result, response) => {
+])('the log line of a slow %s request shows at most the size of the response, not its content', (kind, result, response) => {
   slow.applied({ kind, result } as never, { data: new Uint8Array(0) } as never, 1);
   expect(lines[0]).toMatchObject({ took: '1s', response });
 });
 
-it("logs auth errors under the name of etcd's auth package", () => {
+it("auth errors are logged under the name of etcd's auth package", () => {
   const names =
     /^(root|user|role|permission|auth(Failed|NotEnabled|OldRevision)|invalidAuth(Token|Mgmt))/;
   const texts = Object.entries(errors)
@@ -135,7 +135,7 @@ it("logs auth errors under the name of etcd's auth package", () => {
   expect(appliedErrorText(errors.keyNotFound)).toBe(errors.keyNotFound.message);
 });
 
-it('logs the counts or the error of a slow read-only transaction', () => {
+it('a slow read-only transaction is logged with its result counts or its error', () => {
   const request = { compare: [], success: [], failure: [] };
   const value = { header: null, kvs: [], more: false, count: 0 };
   const range = { response: { case: 'responseRange', value } } as const;
@@ -164,7 +164,7 @@ it.each([
   ['Txn', TXN, null, [0, 0, 0, 0], /^$/],
   ['Compact', {}, '0a00', [-1, -1, -1, -1], /^$/],
 ] as const)(
-  'logs the statistics of a %s if it is slow, or at the debug level',
+  'the statistics of a %s request are logged if it is slow or the log level is debug',
   (name, fields, hex, numbers, content) => {
     const recorded = recordedLog();
     const call = {

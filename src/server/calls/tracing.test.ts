@@ -214,7 +214,7 @@ describe('a member with tracing', () => {
     expect(named('compact').attributes).toEqual({ is_physical: true, rev: '99' });
   });
 
-  it('describes transactions and streams', async () => {
+  it('exports the request fields of transactions, lease grants and keep-alives as span attributes', async () => {
     const ops = '[{"request_put":{"key":"YQ==","lease":"0"}},{"request_range":{"key":"Yg=="}}]';
     await post(etcd, 'kv/txn', `{"compare":[{"key":"Yw=="}],"success":${ops}}`);
     await post(etcd, 'lease/grant', '{"TTL":100,"ID":77}');
@@ -240,7 +240,7 @@ describe('a member with tracing', () => {
     expect(spans.map(({ name }) => name)).toEqual(['etcdserverpb.Watch/Watch']);
   });
 
-  it('exports nothing at a rate of 0', async () => {
+  it('exports no spans at a sampling rate of 0', async () => {
     await etcd.close();
     spans = [];
     await start(0);
@@ -258,7 +258,7 @@ describe('a member with tracing', () => {
 });
 
 describe('a span', () => {
-  it('describes its request, and has Raft events only for a write', async () => {
+  it('has the request fields as attributes, and has Raft events only for a write', async () => {
     const { client } = etcd;
     const range = { key: Buffer.from('é'), rangeEnd: '\0' };
     const nested = { request: { case: 'requestTxn', value: {} } } as const;
@@ -316,7 +316,7 @@ describe('a span', () => {
     expect(Math.abs(Number(named('range').start) / 1e6 - beginMs)).toBeLessThan(600_000);
   });
 
-  it("has the text of a server's error, and a new trace if its parent is invalid", async () => {
+  it("records the server's error message, and starts a new trace if the traceparent header is invalid", async () => {
     const [, trace, parent] = PARENT.split('-');
     for (const invalid of [
       `00-${'0'.repeat(32)}-${parent}`,

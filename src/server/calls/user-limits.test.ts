@@ -74,7 +74,7 @@ describe('the rate limit', () => {
     expect(times(100, 'root')).toBe(100);
   });
 
-  it('counts the opening of a stream', () => {
+  it('counts the opening of a stream as a request', () => {
     expect(times(3, 'a')).toBe(3);
     const caller = new At('10.0.0.1:1');
     caller.headers.set('token', 'a');
@@ -88,7 +88,7 @@ describe('the rate limit', () => {
   });
 });
 
-it('applies the rate limit to the JSON gateway', async () => {
+it('the rate limit applies to requests through the JSON gateway', async () => {
   await using etcd = await startEtcd({ memory: true, extUserRequestsPerSecond: 2 });
   const statuses: number[] = [];
   for (let i = 0; i < 20; i++) {

@@ -74,7 +74,7 @@ const DENIED = {
   cancel_reason: 'rpc error: code = PermissionDenied desc = etcdserver: permission denied',
 };
 
-it('cancels a watch when its user loses read permission', async () => {
+it('a watch is cancelled when its user loses read permission', async () => {
   await enable();
   const next = await watch(await login('reader'));
   await mustPost(etcd, 'kv/put', { key: key('a'), value: key('1') }, { token: root });
@@ -84,7 +84,7 @@ it('cancels a watch when its user loses read permission', async () => {
   expect(await next()).toMatchObject(DENIED);
 });
 
-it('reports no progress past events that a watch was not allowed to see', async () => {
+it('a watch reports no progress past events that its user was not allowed to see', async () => {
   await using manual = await startEtcd({ time: 'manual' });
   const sent = request(`${manual.clientUrls[0]}/v3/watch`, { method: 'POST' });
   sent.on('error', String).write(JSON.stringify({ create_request: { key: key('a') } }));
@@ -101,7 +101,7 @@ it('reports no progress past events that a watch was not allowed to see', async 
   expect((await lines.next()).value).toContain('"canceled":true');
 });
 
-it('keeps a watch across auth changes that preserve its permission', async () => {
+it('a watch stays open across auth changes that preserve its read permission', async () => {
   await enable();
   const next = await watch(await login('reader'));
   await mustPost(etcd, 'auth/user/add', { name: 'other', password: 'r' }, { token: root });
@@ -109,13 +109,13 @@ it('keeps a watch across auth changes that preserve its permission', async () =>
   expect(await next()).toMatchObject({ events: [{ kv: { value: key('1') } }] });
 });
 
-it('cancels anonymous watches when auth is enabled', async () => {
+it('anonymous watches are cancelled when auth is enabled', async () => {
   const next = await watch('');
   await enable();
   expect(await next()).toMatchObject(DENIED);
 });
 
-describe('Observe', () => {
+describe('an election Observe stream', () => {
   const perm = { permType: 'READ', key: key('e/'), range_end: key('e0') };
   const ended = { error: { message: 'etcdserver: permission denied' } };
   let next: () => Promise<Record<string, unknown>>;

@@ -18,7 +18,7 @@ it.each([
   ['localhost', ['127.0.0.1']],
   ['0.0.0.0', loopbacks],
   ['[::]', loopbacks],
-])('binds %s as Go does', async (host, addresses) => {
+])('a listener on %s accepts loopback connections on the same IP versions as in Go', async (host, addresses) => {
   const listener = await listen(`http://${host}:0`);
   onTestFinished(() => listener.close());
   const { hostname, port } = new URL(listener.url);

@@ -49,7 +49,7 @@ async function client(): Promise<Socket> {
 const answerOf = (socket: Socket): Promise<string> =>
   new Promise((resolve) => socket.once('data', (chunk: Buffer) => resolve(chunk.toString())));
 
-it('yields to the event loop while parsing one-byte chunks', async () => {
+it('the HTTP server yields to the event loop while parsing one-byte chunks', async () => {
   const bytes = 10_000;
   http.prependListener('request', (request) => {
     // Node 26 merges several chunks into one event.
@@ -72,7 +72,7 @@ it('yields to the event loop while parsing one-byte chunks', async () => {
   expect(Math.max(...turns)).toBeLessThan(3000);
 });
 
-it('applies backpressure without data loss when a body is read slowly', async () => {
+it('the HTTP server applies backpressure without data loss when a body is read slowly', async () => {
   let kept = 0;
   http.prependListener('request', (request) => {
     request.on('data', () => {
@@ -90,7 +90,7 @@ it('applies backpressure without data loss when a body is read slowly', async ()
   expect(kept).toBeLessThan(500_000);
 });
 
-it('sends the responses of one turn, even if their connections are then closed as idle', async () => {
+it('HTTP responses reach their clients even if each socket is destroyed as soon as its response finishes', async () => {
   const sockets = await Promise.all(Array.from({ length: 20 }, client));
   await expect.poll(listener.connectionCount).toBe(20);
   http.on('request', (request, response) => response.on('finish', () => request.socket.destroy()));
@@ -99,7 +99,7 @@ it('sends the responses of one turn, even if their connections are then closed a
   for (const response of await Promise.all(responses)) expect(response).toContain('0 bytes');
 });
 
-it('closes an abandoned connection although a late upgrade clears its timeout', async () => {
+it('a half-closed connection times out even if a WebSocket upgrade clears its socket timeout', async () => {
   const { halfClosedIdleMsMax } = limits;
   Object.assign(limits, { halfClosedIdleMsMax: 200 });
   onTestFinished(() => void Object.assign(limits, { halfClosedIdleMsMax }));

@@ -142,8 +142,8 @@ describe('protocol detection', () => {
   });
 });
 
-describe('connections', () => {
-  it('wait until the member is ready', async () => {
+describe('client connections', () => {
+  it('that arrive before the member is ready are served once it is', async () => {
     const socket = await client();
     const answer = answerOf(socket);
     await send(socket, ['GET /early HTTP/1.1\r\nHost: x\r\n\r\n']);
@@ -151,7 +151,7 @@ describe('connections', () => {
     expect(await answer).toContain('GET /early');
   });
 
-  it('do one TLS handshake, and use the handlers that are current after it', async () => {
+  it('do a single TLS handshake and use the newest handlers if the handlers change during the handshake', async () => {
     const handshakes: (() => void)[] = [];
     await listener.close();
     const tls: ListenOptions['tls'] = {
@@ -221,8 +221,8 @@ describe('connections', () => {
   });
 });
 
-describe('addresses', () => {
-  it('report the port chosen for port 0', () => {
+describe('listen addresses', () => {
+  it('with port 0 report the port that the system assigned', () => {
     expect(listener.url).toMatch(/^http:\/\/127\.0\.0\.1:[1-9]\d*$/);
   });
 
@@ -318,7 +318,7 @@ describe('a client that has closed its side of the connection', () => {
 });
 
 it.runIf(process.platform === 'linux')(
-  "has the kernel queue more connections than Node's default of 511",
+  "the listen backlog holds more connections than Node's default of 511",
   () => {
     const count = Math.min(600, Number(readFileSync('/proc/sys/net/core/somaxconn', 'latin1')));
     // This process accepts nothing until all clients have connected and exited.
@@ -331,7 +331,7 @@ it.runIf(process.platform === 'linux')(
   },
 );
 
-it('notifies the fair queue of an accepted connection', async () => {
+it('the listener notifies the fair queue of an accepted connection', async () => {
   const noted = vi.spyOn(fairQueue, 'noteAccepted');
   onTestFinished(() => noted.mockRestore());
   await client();

@@ -145,7 +145,7 @@ async function lastAudited(key: string): Promise<unknown> {
   return { user, method, code, error };
 }
 
-describe('the common name', () => {
+describe('on the gateway, the common name of a client certificate', () => {
   it.each([
     ['app', '/app/', 'OK'],
     ['app', '/other/', 'PERMISSION_DENIED'],
@@ -172,7 +172,7 @@ describe('the common name', () => {
     },
   );
 
-  it('is the user of streams, and of WebSockets', async () => {
+  it('authenticates streaming calls and WebSockets', async () => {
     expect(await member.webSocket('/app/k')).toMatch(WATCHING);
     expect(await member.webSocket('/other/k')).toContain('permission denied');
     expect(await member.webSocket('/app/k', { user: 'idle' })).toContain('permission denied');
@@ -189,7 +189,7 @@ describe('the common name', () => {
     }
   });
 
-  it('lets a user list the members, as Patroni does first', async () => {
+  it('authenticates a MemberList call', async () => {
     const list = (user: string) => member.http1('/v3beta/cluster/member/list', { user });
     expect((await list('app')).body).toContain('clientURLs');
     expect((await list('')).body).toContain('user name is empty');
@@ -220,7 +220,7 @@ describe('the common name', () => {
     },
   );
 
-  it('is not replaced by a header, and does not exist without TLS', async () => {
+  it('cannot be forged with a request header, over TLS or plain HTTP', async () => {
     const headers = { 'etcd-certificate-user': 'root' };
     const body = put('/other/header');
     expect((await member.http1('/v3/kv/put', { headers, body })).status).toBe(403);
@@ -234,7 +234,7 @@ describe('the common name', () => {
     expect(response.headers.get('access-control-allow-origin')).toBe('*');
   });
 
-  it("is sent back only to the member's own pages", async () => {
+  it("is returned in a response header only to requests from the member's own origin", async () => {
     const userFor = async (headers: Headers) =>
       (await member.http1('/v3/auth/status', { user: 'jürgen 陳', headers })).headers[
         'etcd-certificate-user'
@@ -290,7 +290,7 @@ describe('a call during which users or roles change', () => {
   });
 });
 
-describe('a web page', () => {
+describe('with certificate auth on the gateway, a web page', () => {
   const port = (): string => new URL(member.url).port;
   const FOREIGN: [string, () => Headers][] = [
     ['another site', () => ({ origin: 'https://example.org' })],
@@ -352,7 +352,7 @@ describe('a web page', () => {
     expect(await member.root.get('/app/rebound')).not.toBeNull();
   });
 
-  it('is refused even if --cors lists it, it has a token, or auth is disabled', async () => {
+  it('of another origin is refused even if --cors lists it, it has a token, or auth is disabled', async () => {
     const origin = 'https://example.org:8443';
     const listed = await Secured.start({ extGatewayCertAuth: true, cors: [origin] });
     try {
@@ -376,7 +376,7 @@ describe('a web page', () => {
   const refusalOf = (url: string, headers: Headers, method = 'GET') =>
     pageRefusal(certAuthOf(settings) ?? expect.fail('it is on'), { method, url, headers });
 
-  it('may use only the names that the member advertises or lists', () => {
+  it('can reach the member only by advertised or allow-listed host names', () => {
     const at = (host: string) => refusalOf('/ui/', { host, 'sec-fetch-site': 'none' });
     expect(at('etcd-1.example.org:2379')).toBeNull();
     expect(at('etcd.example.org')).toBeNull();
@@ -389,7 +389,7 @@ describe('a web page', () => {
     expect(refusalOf('/', { host: 'other.example.org' })).toBeNull();
   });
 
-  it('may link to the web UI, but not embed it or link to anything else', () => {
+  it('of another site may link to the web UI, but may not embed it or link to other routes', () => {
     const link = { host: '10.0.0.1', 'sec-fetch-site': 'cross-site', 'sec-fetch-dest': 'document' };
     expect([refusalOf('/ui/', link), refusalOf('/ui', link)]).toEqual([null, null]);
     expect(refusalOf('/ui/', { ...link, 'sec-fetch-dest': 'iframe' })).toContain('other origins');
@@ -399,7 +399,7 @@ describe('a web page', () => {
   });
 });
 
-it('without the flag, the gateway takes no user from a certificate and serves any page', async () => {
+it('without --ext-gateway-cert-auth, the gateway takes no user from a certificate and allows any origin', async () => {
   const usual = await Secured.start({});
   try {
     const body = put('/app/k');

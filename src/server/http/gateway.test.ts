@@ -413,7 +413,7 @@ describe('a unary call', () => {
     expect(JSON.parse(bad.body)).toMatchObject({ code: 3, message: 'invalid grpc-timeout: 5' });
   });
 
-  it('sees headers as metadata', async () => {
+  it('passes its HTTP headers to the handler as gRPC metadata', async () => {
     await post('/v3/kv/range', '{"key":"YQ=="}', {
       authorization: 'Bearer t',
       'Grpc-Metadata-Token': 'u',
@@ -524,7 +524,7 @@ describe('a streaming call', () => {
   });
 });
 
-describe('an upgrade', () => {
+describe('an HTTP upgrade', () => {
   const upgrade = (method: string, path: string, to: string, more: string): string =>
     `${method} ${path} HTTP/1.1\r\n${HEAD}Connection: Upgrade, HTTP2-Settings\r\n` +
     `Upgrade: ${to}\r\n${more}`;
@@ -566,7 +566,7 @@ describe('an upgrade', () => {
     }
   });
 
-  it('to WebSocket is refused for that common name when behaving as etcd', async () => {
+  it('to WebSocket gets 400 in strict etcd mode if the client certificate has a common name', async () => {
     [certificateUser, isStrict] = ['alice', true];
     const open = new Raw(upgrade('GET', '/v3/watch', 'websocket', `${KEY}\r\n`));
     try {
@@ -640,7 +640,7 @@ describe('pipelined requests', () => {
     open.socket.destroy();
   });
 
-  it('close the connection beyond the limit', async () => {
+  it('close the connection if there are too many of them', async () => {
     const more = plain('/v3/kv/range', '{}').repeat(limits.httpPipelinedMax + 1);
     const open = new Raw(plain('/v3/watch', CREATE) + more);
     await new Promise((resolve) => open.socket.once('close', resolve));
@@ -696,7 +696,7 @@ describe('HTTP routing', () => {
     ['gzip;q=2', undefined],
     ['*', undefined],
     ['GZIP', undefined],
-  ])('encodes metrics for Accept-Encoding "%s": %s', async (accepted, encoding) => {
+  ])('responds to /metrics with Accept-Encoding "%s" using Content-Encoding %s', async (accepted, encoding) => {
     const headers = { 'accept-encoding': accepted };
     const answer = await fetch(`http://127.0.0.1:${port}/metrics`, { headers });
     expect(answer.headers.get('content-encoding') ?? undefined).toBe(encoding);
@@ -712,7 +712,7 @@ describe('HTTP routing', () => {
   });
 });
 
-it('serves the prefix /v3alpha, unless it behaves as etcd', async () => {
+it('the gateway serves the prefix /v3alpha, except in strict etcd mode', async () => {
   const range = (prefix: string) => post(`/${prefix}/kv/range`, '{"key":"YQ=="}');
   expect(await range('v3alpha')).toMatchObject({ status: 200, body: (await range('v3')).body });
   isStrict = true;
@@ -720,7 +720,7 @@ it('serves the prefix /v3alpha, unless it behaves as etcd', async () => {
   expect((await range('v3beta')).status).toBe(200);
 });
 
-it('rejects gateway calls with a common name in the client certificate', async () => {
+it('the gateway rejects calls whose client certificate has a common name', async () => {
   certificateUser = 'alice';
   try {
     for (const path of ['/v3/kv/range', '/v3beta/kv/range', '/v3alpha/kv/range']) {

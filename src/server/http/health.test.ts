@@ -14,7 +14,7 @@ async function get(path: string): Promise<string> {
   return `${answer.status} ${await answer.text()}`;
 }
 
-it('passes health checks with auth enabled, by reading as root', async () => {
+it('health checks pass with auth enabled, because they read as root', async () => {
   for (const [path, body] of [
     ['auth/user/add', { name: 'root', password: 'r' }],
     ['auth/role/add', { name: 'root' }],

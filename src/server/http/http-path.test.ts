@@ -28,7 +28,7 @@ describe('the path of a request', () => {
     expect(requestPath(target)).toEqual({ kind: 'redirect', location });
   });
 
-  test.each(['*', '/v3/%zz', '/%'])('%s is malformed', (target) => {
+  test.each(['*', '/v3/%zz', '/%'])('%s is rejected as malformed', (target) => {
     expect(requestPath(target)).toEqual({ kind: 'malformed' });
   });
 });

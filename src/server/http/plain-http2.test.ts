@@ -3,7 +3,7 @@ import { connect } from 'node:http2';
 import { expect, it, onTestFinished } from 'vitest';
 import { startEtcd } from '../../index.ts';
 
-it('serves an HTTP/2 request with a header named like a property of Object', async () => {
+it('an HTTP/2 request is served even if a header is named like a property of Object', async () => {
   await using etcd = await startEtcd({ memory: true, tls: true });
   const session = connect(String(etcd.clientUrls[0]), { rejectUnauthorized: false }).on(
     'error',

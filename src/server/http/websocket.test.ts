@@ -116,7 +116,7 @@ describe('a stream over WebSocket', () => {
     client.socket.destroy();
   });
 
-  it('prefers the token from a cookie', async () => {
+  it('prefers the token in a cookie to the token in Sec-WebSocket-Protocol', async () => {
     const client = new Client(
       'Sec-WebSocket-Protocol: Bearer, abc\r\nCookie: a=b; token=def; c=d\r\n',
     );
@@ -143,7 +143,7 @@ describe('a stream over WebSocket', () => {
     client.socket.destroy();
   });
 
-  it('sends each line as a message', async () => {
+  it('sends each response line as one WebSocket message', async () => {
     const client = new Client('');
     await eventually(() => client.received.includes('\r\n\r\n'));
     sink.send('{"a":1}\n');

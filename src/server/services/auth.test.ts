@@ -96,7 +96,7 @@ describe('logging in', () => {
   });
 });
 
-describe('keys', () => {
+describe('with auth enabled, keys', () => {
   it('need permission to be read or written', async () => {
     const u = await login('u', 'pass');
     await put('k1', u);
@@ -114,7 +114,7 @@ describe('keys', () => {
     await expect(compact()).rejects.toBe(errors.userEmpty);
   });
 
-  it('all need read permission in a read-only transaction', async () => {
+  it('in a read-only transaction all need read permission', async () => {
     const u = await login('u', 'pass');
     const get = (key: string) => ({
       request: {
@@ -152,8 +152,8 @@ describe('LeaseTimeToLive forwarded to the leader', () => {
   });
 });
 
-describe('leases', () => {
-  it('require permission on their attached keys', async () => {
+describe('lease operations', () => {
+  it('require permission on the keys attached to the lease', async () => {
     const [u, root] = [await login('u', 'pass'), await login('root', 'secret')];
     const { lease } = services;
     await expect(run(lease.leaseGrant({ id: LEASE, ttl: 60 }))).rejects.toBe(errors.userEmpty);
@@ -248,7 +248,7 @@ describe('a watch', () => {
     expect(output.ended).toBeUndefined();
   });
 
-  it('is created in order behind one whose token is still being resolved', async () => {
+  it('is created in request order while the token of an earlier watch is still being resolved', async () => {
     const { input, output, caller } = services.open(
       'Watch',
       encodeWatchRequest,

@@ -112,7 +112,7 @@ describe('membership changes', () => {
   });
 });
 
-describe('the outcome of a promotion', () => {
+describe('the outcome of a learner promotion', () => {
   it('is reported to the metrics observer', async () => {
     const missing = service.memberPromote({ id: memberId(9) });
     await expect(missing).rejects.toBe(errors.memberNotFound);
@@ -180,7 +180,7 @@ describe('MemberList', () => {
     ['keeps being refused', 5000, null, 1],
     ['keeps being refused while another host logs in', 5000, '10.0.0.2:2', 1],
   ])(
-    'suggests --ext-open-member-list only where it is needed: a client %s',
+    'logs a hint about --ext-open-member-list only after frequent refusals without a login (a client %s)',
     async (_, ms, loggedIn, count) => {
       auth.addUser({ name: 'root', password: '', options: null, hashedPassword: 'c2VjcmV0' });
       auth.grantRole('root', 'root');
@@ -202,7 +202,7 @@ describe('MemberList', () => {
   );
 });
 
-describe('a promotion', () => {
+describe('a learner promotion', () => {
   it('runs locally on the leader', async () => {
     const { members } = await service.memberPromote({ id: memberId(4) });
     expect(members.filter(({ isLearner }) => isLearner)).toEqual([]);
@@ -250,7 +250,7 @@ describe('a promotion', () => {
     expect([asked.length, barriers]).toEqual([2, 1]);
   });
 
-  it('is retried on other errors until it times out', async () => {
+  it('is retried until it times out if forwarding fails with an unrecognized error', async () => {
     fake.lead = memberId(2);
     // As in etcd, other errors lose their type on the peer port.
     answer = () => Promise.reject(new Error('500 Internal Server Error'));

@@ -152,7 +152,7 @@ describe('a lock', () => {
     expect([one.value?.key, two.value?.key]).toEqual(['n/1', 'n2/2']);
   });
 
-  it('passes on when the leases of its holder and of a waiter are revoked', async () => {
+  it('goes to the next waiter when the leases of its holder and of an earlier waiter are revoked', async () => {
     const [, two, three] = [await lock(1), await lock(2), await lock(3)];
     await revoke(2);
     expect(two.value).toBeNull();
@@ -198,7 +198,7 @@ describe('a lock', () => {
     expect(told).toMatchObject({ grantedTtl: 60, keys: [value?.key] });
   });
 
-  it('refreshes the given lease once, and no more while it waits', async () => {
+  it('request renews its lease once on arrival, and lets the lease expire while it waits', async () => {
     await services.run(services.lease.leaseGrant({ id: id(9), ttl: 10 }));
     await services.clock.advance(8000);
     await lock(1);
@@ -273,7 +273,7 @@ describe('an election', () => {
   });
 });
 
-describe('Observe', () => {
+describe('an election Observe stream', () => {
   function observe() {
     const stream = services.open('Observe', encodeLeaderRequest, decodeLeaderResponse);
     stream.input.message({ name: k('e') });
@@ -305,7 +305,7 @@ describe('Observe', () => {
     expect(services.hub.watcherCount).toBe(1);
   });
 
-  it('sees a leader that comes and goes within one revision', async () => {
+  it("reports a leader's value even if the same transaction deletes the leader's key", async () => {
     await campaign(1, 'one');
     const stream = observe();
     await services.clock.settle();
@@ -362,8 +362,8 @@ describe('Observe', () => {
   });
 });
 
-describe('without a lease given', () => {
-  it('Campaign grants one', async () => {
+describe('a Campaign request without a lease', () => {
+  it('is granted a new lease', async () => {
     const { value } = await campaign(Number(NO_LEASE), 'one');
     expect(value?.leader?.lease).not.toBe(0n);
     expect(value?.leader?.key).toBe(`e/${value?.leader?.lease.toString(16)}`);

@@ -10,7 +10,7 @@ import { createDowngrade, targetVersionOf } from './maintenance.ts';
 const { VALIDATE, ENABLE, CANCEL } = DowngradeAction;
 
 // As coreos/go-semver reads them, etcd's parser.
-describe('a target version', () => {
+describe('a downgrade target version', () => {
   it.each([
     ['3.6', '3.6.0'],
     ['3.6.9', '3.6.0'],

@@ -3,7 +3,7 @@ import { errors } from '../../base/errors.ts';
 import { op } from '../../client/kv/txn.ts';
 import { checkTxn } from './kv-checks.ts';
 
-it('a transaction may have very many puts and deletions', () => {
+it('a transaction with very many puts and deletions passes validation', () => {
   const numbers = Array.from({ length: 200_000 }, (_, i) => i);
   const success = [
     ...numbers.map((i) => op.put(`p${i}`, '').request),

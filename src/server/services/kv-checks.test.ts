@@ -65,7 +65,7 @@ describe('a range', () => {
     ['order', { sortOrder: 3 }, errors.invalidSortOption],
     ['target', { sortTarget: 5 }, errors.invalidSortOption],
     ['all is well', { sortOrder: SortOrder.DESCEND, sortTarget: SortTarget.VALUE }, null],
-  ] as const)('is checked for its key and sort options: %s', (_name, more, expected) => {
+  ] as const)('request is rejected only for an empty key or invalid sort options (case: %s)', (_name, more, expected) => {
     expect(refusal(() => checkRange(rangeOf(more)))).toBe(expected);
   });
 
@@ -88,15 +88,15 @@ describe('a range', () => {
     ['ascending by key', { sortOrder: SortOrder.ASCEND }, null],
     ['no order with a target slips through', { sortTarget: SortTarget.VALUE }, null],
   ] as const)(
-    'stream is checked for unsupported sorting and filters: %s',
+    'stream is rejected only for unsupported sorting or revision filters (case: %s)',
     (_name, more, expected) => {
       expect(refusal(() => checkRangeStream(rangeOf(more)))).toBe(expected);
     },
   );
 });
 
-describe('a put and a deletion', () => {
-  it("are checked in etcd's order", () => {
+describe('put and delete requests', () => {
+  it('report validation errors in the same order as etcd', () => {
     const all = { ignoreValue: true, ignoreLease: true, lease: LEASE };
     const value = Buffer.from('v');
     expect(refusal(() => checkPut(putRequest('', 'v', LEASE, all)))).toBe(errors.emptyKey);
@@ -178,7 +178,7 @@ describe('a transaction', () => {
   });
 });
 
-it('limits transaction nesting regardless of --max-txn-ops', () => {
+it('the nesting depth of transactions is limited regardless of --max-txn-ops', () => {
   const levels = (count: number): TxnRequest => {
     let ops = [put('a')];
     for (let depth = 1; depth < count; depth++) ops = [nested(ops)];

@@ -62,7 +62,7 @@ const put = (key: string): RequestOp => ({
   request: { case: 'requestPut', value: putRequest(key) },
 });
 
-describe('ranges', () => {
+describe('range requests', () => {
   it('return written keys with the current revision in the header', async () => {
     await fill(3);
     const { header, kvs, count, more } = await range('k', { ...all, limit: 2 });
@@ -93,7 +93,7 @@ describe('ranges', () => {
     expect(answer).not.toBeInstanceOf(Promise);
   });
 
-  it('that are long yield to the event loop, and still read one revision', async () => {
+  it('over many keys yield to the event loop and read all keys at one revision', async () => {
     const keys = 3 * limits.stepKeysMax;
     await fill(keys);
     services.yields.count = 0;
@@ -114,7 +114,7 @@ describe('ranges', () => {
     expect(sorted.kvs).toHaveLength(1);
   });
 
-  it('that are long survive a concurrent compaction', async () => {
+  it('over many keys succeed despite a concurrent compaction', async () => {
     const keys = 3 * limits.stepKeysMax;
     await fill(keys);
     await fill(keys);
@@ -132,7 +132,7 @@ describe('ranges', () => {
     await expect(range('k', old)).rejects.toBe(errors.compacted);
   });
 
-  it('that are long restart after a snapshot is installed', async () => {
+  it('over many keys restart if a snapshot is installed during the read', async () => {
     const { stepKeysMax } = limits;
     const leader = await startLeader();
     for (let i = 0; i < 500; i++) await leader.whileRunning(leader.put(`k${1000 + i}`));
@@ -163,7 +163,7 @@ describe('ranges', () => {
     await leader.close();
   });
 
-  it('that are long stop when the caller cancels', async () => {
+  it('over many keys stop when the caller cancels', async () => {
     await fill(3 * limits.stepKeysMax);
     const caller = new FakeCaller();
     services.yields.between = () => caller.cancel();
@@ -189,7 +189,7 @@ describe('range streams', () => {
     return stream.output.take().flatMap(({ rangeResponse }) => rangeResponse ?? []);
   }
 
-  it('are sorted by the target where they fit one chunk', async () => {
+  it('are sorted by the sort target if the result fits in one chunk', async () => {
     await fill(10);
     for (const i of [3, 0, 7]) await services.run(services.kv.put(putRequest(`k00000${i}`, 'v')));
     // The responses of etcd 3.7.1, except for the count in the last case.
@@ -210,7 +210,7 @@ describe('range streams', () => {
     }
   });
 
-  it('come in chunks that double while they are small', async () => {
+  it('double the number of keys per chunk while the chunks are small', async () => {
     await fill(100);
     const chunks = await read('k', all);
     expect(chunks.map(({ kvs }) => kvs.length)).toEqual([10, 20, 40, 30]);
@@ -255,7 +255,7 @@ describe('range streams', () => {
     ['one key', 'k000003', {}, [1], 1],
     ['a target without an order', 'k', { ...all, sortTarget: SortTarget.MOD }, [10, 15], 25],
   ] as const)(
-    'return the chunks and total count for a request for %s',
+    'end with a chunk that has the total count and the revision (request for: %s)',
     async (_name, key, more, sizes, count) => {
       await fill(25);
       const chunks = await read(key, more);
@@ -359,10 +359,10 @@ describe('range streams', () => {
   });
 });
 
-describe('the quota', () => {
+describe('an exceeded backend quota', () => {
   beforeEach(() => begin({ settings: { quotaBackendBytes: 100 } }));
 
-  it('is checked first, and raises the NOSPACE alarm', async () => {
+  it('rejects writes before they are validated, and raises the NOSPACE alarm', async () => {
     await expect(services.run(services.kv.put(putRequest('')))).rejects.toBe(errors.noSpace);
     const { alarms } = services.member.state;
     expect(alarms.list()).toEqual([
@@ -385,7 +385,7 @@ describe('the quota', () => {
   });
 });
 
-describe('the memory of the key index', () => {
+describe('the memory use of the key index', () => {
   const heapBytes = 96 * 1024 * 1024 + 10_000;
   const everything = { key: k('k'), rangeEnd: k('l'), prevKv: false };
   const disarm = () =>
@@ -395,7 +395,7 @@ describe('the memory of the key index', () => {
       alarm: AlarmType.NOSPACE,
     });
 
-  it('raises NOSPACE like the quota, until it is freed', async () => {
+  it('raises the NOSPACE alarm when over its limit, until memory is freed', async () => {
     await begin({ heapBytes });
     const puts = async (): Promise<number> => {
       for (let i = 0; ; i++) {
@@ -428,8 +428,8 @@ describe('the memory of the key index', () => {
   });
 });
 
-describe('requests', () => {
-  it('are checked before they are proposed', async () => {
+describe('KV requests', () => {
+  it('are validated before they are proposed to Raft', async () => {
     await expect(services.kv.put(putRequest(''))).rejects.toBe(errors.emptyKey);
     const remove = { key: EMPTY_KEY, rangeEnd: EMPTY_KEY, prevKv: false };
     await expect(services.kv.deleteRange(remove)).rejects.toBe(errors.emptyKey);
@@ -437,7 +437,7 @@ describe('requests', () => {
     await expect(services.run(txn)).rejects.toBe(errors.duplicateKey);
   });
 
-  it('are refused at apply while the cluster is corrupt, but not reads', async () => {
+  it('fail during a CORRUPT alarm if they write, and succeed if they only read', async () => {
     const alarm = { action: AlarmAction.ACTIVATE, memberId: 0n as never, alarm: AlarmType.CORRUPT };
     await services.run(services.replica.propose('alarm', alarm));
     const unknown = putRequest('a', 'v', 9n as LeaseId);

@@ -37,8 +37,8 @@ const put = (key: string, lease: LeaseId) =>
 const ask = (lease: bigint): void => stream.input.message({ id: id(lease) });
 const answers = () => stream.output.take().map((answer) => [answer.id, answer.ttl]);
 
-describe('granting', () => {
-  it('picks a positive id when none is asked for', async () => {
+describe('LeaseGrant', () => {
+  it('picks a positive ID if the request has none', async () => {
     const granted = await grant(NO_LEASE);
     expect(granted.id > 0n).toBe(true);
     expect(granted.id < 1n << 63n).toBe(true);
@@ -46,7 +46,7 @@ describe('granting', () => {
     expect(granted).toMatchObject({ ttl: 10, error: '', header: { revision: 1 } });
   });
 
-  it('takes any other id as given, raises short TTLs and refuses long ones', async () => {
+  it('accepts a negative ID, raises a TTL below the minimum, and refuses a duplicate ID or an excessive TTL', async () => {
     expect(await grant(id(-5n), -1)).toMatchObject({ id: -5n, ttl: 2 });
     await expect(grant(id(-5n))).rejects.toBe(errors.leaseExist);
     await expect(grant(id(6n), limits.leaseTtlSecondsMax + 1)).rejects.toBe(
@@ -55,7 +55,7 @@ describe('granting', () => {
   });
 });
 
-it('reports the revision at which a grant or revoke was applied', async () => {
+it('LeaseGrant and LeaseRevoke report the revision at which they were applied', async () => {
   // Proposed a moment later, and applied in the same turn.
   const putNext = async () => {
     for (let i = 0; i < 5; i++) await null;
@@ -70,8 +70,8 @@ it('reports the revision at which a grant or revoke was applied', async () => {
   expect([(await revoked).header?.revision, next.header?.revision]).toEqual([4, 5]);
 });
 
-describe('the time to live', () => {
-  it('counts down, and includes the keys on request', async () => {
+describe('the result of LeaseTimeToLive', () => {
+  it('has the remaining TTL, and the attached keys on request', async () => {
     await grant(id(7n));
     await put('b', id(7n));
     await put('a', id(7n));
@@ -83,7 +83,7 @@ describe('the time to live', () => {
     expect(short.keys).toEqual([]);
   });
 
-  it('of a missing lease is -1', async () => {
+  it('has a TTL of -1 for a missing lease', async () => {
     const told = await services.run(services.lease.leaseTimeToLive({ id: id(9n), keys: true }));
     expect(told).toMatchObject({ id: 9n, ttl: -1, grantedTtl: 0, keys: [] });
   });
@@ -103,8 +103,8 @@ describe('LeaseLeases', () => {
   });
 });
 
-describe('revoking', () => {
-  it('deletes the keys and returns the new revision', async () => {
+describe('LeaseRevoke', () => {
+  it('deletes the attached keys and returns the new revision', async () => {
     await grant(id(7n));
     await put('a', id(7n));
     const revoked = await services.run(services.lease.leaseRevoke({ id: id(7n) }));
@@ -146,7 +146,7 @@ describe('LeaseKeepAlive', () => {
     expect(answers().at(-1)).toEqual([7n, 0]);
   });
 
-  it('of an expired lease waits for its revoke', async () => {
+  it('for an expired lease responds only after the lease is revoked', async () => {
     await grant(id(7n), 3);
     const { lessor } = services.member.state;
     const { revision } = services.store;
@@ -310,7 +310,7 @@ describe('a follower', () => {
   });
 });
 
-describe('a leader after a stall', () => {
+describe('a leader whose event loop has stalled', () => {
   it('confirms its leadership before it renews a lease', async () => {
     await grant(id(7n));
     let barriers = 0;
@@ -337,7 +337,7 @@ describe('a leader after a stall', () => {
     expect(stream.output.ended).toBe(errors.notPrimaryLessor);
   });
 
-  it('still needs confirmation by a quorum after its next tick', async () => {
+  it('confirms its leadership once per stall before renewing a lease, even if its timer has ticked since', async () => {
     await grant(id(7n));
     let barriers = 0;
     services.replica.readBarrier = () => {
@@ -372,7 +372,7 @@ describe('a leader after a stall', () => {
 });
 
 describe('deleting a key', () => {
-  it('leaves its lease', async () => {
+  it('detaches the key from its lease without revoking the lease', async () => {
     await grant(id(7n));
     await put('a', id(7n));
     const remove = services.kv.deleteRange({ key: k('a'), rangeEnd: EMPTY_KEY, prevKv: false });
@@ -382,8 +382,8 @@ describe('deleting a key', () => {
   });
 });
 
-describe('a renewal does not skip', () => {
-  it('a grant that is committed but not yet applied', async () => {
+describe('a lease renewal', () => {
+  it('waits for a grant that is committed but not yet applied', async () => {
     const commit = services.replica.commit + 1;
     Object.defineProperty(services.replica, 'commit', { value: commit });
     ask(7n);
@@ -394,7 +394,7 @@ describe('a renewal does not skip', () => {
     expect(answers()).toEqual([[7n, 10]]);
   });
 
-  it('the leadership check after a stall if the previous check found another leader', async () => {
+  it('repeats the leadership check after a stall if the previous check found another leader', async () => {
     await grant(id(7n));
     const { replica, clock, lease } = services;
     const lead = vi.spyOn(replica, 'lead', 'get');

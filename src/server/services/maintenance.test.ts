@@ -37,7 +37,7 @@ describe('alarms', () => {
     ]);
   });
 
-  it('include local damage once, whatever other alarms there are', async () => {
+  it('include exactly one CORRUPT entry for a member whose storage is damaged', async () => {
     const services = await startServices({ isDamaged: () => true });
     const { rpc } = userOf(services);
     const own = { memberId: services.replica.memberId, alarm: CORRUPT };
@@ -71,7 +71,7 @@ it('Status reports the noLeader error if there is no leader', async () => {
 
 describe('gRPC health', () => {
   it.each([true, false])(
-    'with StopGRPCServiceOnDefrag=%s follows a defragmentation, even one that fails',
+    'is NOT_SERVING during defragmentation only if StopGRPCServiceOnDefrag is true (set to %s)',
     async (stops) => {
       const { log, lines } = recordedLog();
       const featureGates = featureGatesKind.parse(
@@ -102,7 +102,7 @@ describe('gRPC health', () => {
     },
   );
 
-  it('knows only the empty service name', async () => {
+  it('reports SERVING for the empty service name, and reports other names as unknown', async () => {
     const { call, open } = userOf(await startServices());
     expect(await call(methodOf(Health.Check), {})).toEqual(SERVING);
     expect(await call(methodOf(Health.List), {})).toMatchObject({
@@ -116,7 +116,7 @@ describe('gRPC health', () => {
   });
 });
 
-it('KeySizes ends a page after eight steps of work, and reads all pages at one revision', async () => {
+it('KeySizes paginates a large result, and reads all pages at one revision', async () => {
   const services = await startServices();
   const { rpc, call } = userOf(services);
   const keySizes = methodOf(Usage.KeySizes);
@@ -180,7 +180,7 @@ describe('the metrics', () => {
     expect(replica.view().counts.ranges).toBe(3);
   });
 
-  it('of a watch give the seconds that each kind of response took', async () => {
+  it('of a watch record the send duration of control, event and progress responses', async () => {
     const services = await startServices();
     const user = userOf(services);
     const stream = await user.watch({ key: 'a', rangeEnd: 'c', progressNotify: true });
@@ -199,7 +199,7 @@ describe('the metrics', () => {
   });
 });
 
-it('a hash is refused for a future revision, and a snapshot that waited is authorized again', async () => {
+it('HashKV rejects a future revision, and a queued Snapshot call is authorized again when it starts', async () => {
   const services = await startServices();
   const user = userOf(services);
   await expect(user.rpc.hashKV({ revision: 9 })).rejects.toBe(errors.futureRev);
@@ -218,7 +218,7 @@ it('a hash is refused for a future revision, and a snapshot that waited is autho
   expect([waiting.sent, waiting.ended]).toEqual([[], errors.userEmpty]);
 });
 
-it('with an order policy, lists that etcd keeps in maps are shuffled by one random sequence', async () => {
+it('lease keys and alarms, which etcd returns in map order, are shuffled if order randomization is on', async () => {
   const randomFor = vi.fn((_topic: string) => ({ below: () => 0, u64: () => 0n }));
   const orderPolicy = new OrderPolicy(new HandClock(), randomFor);
   orderPolicy.end();

@@ -6,7 +6,7 @@ import { errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { Slots } from './slots.ts';
 
-it('runs calls in order and two at a time, also if they fail', async () => {
+it('a limiter with two slots runs calls in order, two at a time, even if they fail', async () => {
   const slots = new Slots(2, newResponseMemory());
   // The second round shows that every slot has come back.
   for (let round = 0; round < 2; round++) {
@@ -23,7 +23,7 @@ it('runs calls in order and two at a time, also if they fail', async () => {
   }
 });
 
-it('refuses a call if the queue is full, and frees the places of those that cancel', async () => {
+it('the concurrency limiter refuses a call if its queue is full, and removes cancelled calls from the queue', async () => {
   const slots = new Slots(1, newResponseMemory());
   let runs = 0;
   const run = (caller = new FakeCaller()) => slots.run(caller, () => nextTurn(++runs));
@@ -37,7 +37,7 @@ it('refuses a call if the queue is full, and frees the places of those that canc
   expect(await Promise.all([first, run()])).toEqual([1, 2]);
 });
 
-it('counts waiting calls, and resets one stalled call for each of them', async () => {
+it('the concurrency limiter resets one stalled call for each call that waits for a slot', async () => {
   let nowMs = 0;
   const memory = newResponseMemory(() => nowMs);
   const slots = new Slots(3, memory);

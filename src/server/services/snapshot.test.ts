@@ -133,7 +133,7 @@ async function shown(image: Buffer): Promise<readonly string[]> {
 /** Values that a megabyte of output cannot hold. */
 const large = Array.from({ length: 60 }, (_, i) => row(`kkey${i + 100}`, Buffer.alloc(100_000)));
 
-it('contains every bucket in order, and no internal rows', async () => {
+it('a snapshot contains every bucket in order, and no internal records', async () => {
   const { take, engine } = await setUp([
     row('!liveBytes', '12345678'),
     row('kkey', 'value'),
@@ -147,7 +147,7 @@ it('contains every bucket in order, and no internal rows', async () => {
   expect(engine.views).toBe(0);
 });
 
-it('sends 32 KiB at a time, then the digest', async () => {
+it('a snapshot is sent in chunks of 32 KiB, followed by its digest', async () => {
   const { take } = await setUp(large);
   const output = take();
   const image = await imageOf(output);
@@ -165,7 +165,7 @@ it('sends 32 KiB at a time, then the digest', async () => {
   expect(Buffer.compare(last?.blob ?? Buffer.alloc(0), digest)).toBe(0);
 });
 
-it('does not see what is written while it is sent', async () => {
+it('a snapshot excludes writes made while it is being sent', async () => {
   const { take, engine } = await setUp(large);
   const output = new TestOutput();
   let writes = 0;
@@ -179,7 +179,7 @@ it('does not see what is written while it is sent', async () => {
   expect(lines.filter((line) => line.startsWith('key/'))).toHaveLength(large.length);
 });
 
-it('respects backpressure', async () => {
+it('a snapshot stream respects backpressure', async () => {
   const { take, engine } = await setUp(large);
   const output = new TestOutput();
   let most = 0;
@@ -200,7 +200,7 @@ it('respects backpressure', async () => {
   expect(engine.views).toBe(0);
 });
 
-it('yields to the event loop every few rows', async () => {
+it('a snapshot stream yields to the event loop every few rows', async () => {
   const { take, turns } = await setUp(large);
   const output = new TestOutput();
   const sentInTurn = new Map<number, number>();
@@ -212,7 +212,7 @@ it('yields to the event loop every few rows', async () => {
   expect(Math.max(...sentInTurn.values())).toBeLessThan(MIB);
 });
 
-it('stops when the caller cancels, even during backpressure', async () => {
+it('a snapshot stream stops when the caller cancels, even during backpressure', async () => {
   for (const buffered of [0, 2 * limits.snapshotBufferedBytesMax]) {
     const { take, engine } = await setUp(large);
     const caller = new FakeCaller();
@@ -227,7 +227,7 @@ it('stops when the caller cancels, even during backpressure', async () => {
   }
 });
 
-it('fails when the member stops', async () => {
+it('a snapshot stream fails when the member stops', async () => {
   const { take, engine, stopping } = await setUp(large);
   const output = new TestOutput();
   output.onSend = () => stopping.abort();
@@ -235,7 +235,7 @@ it('fails when the member stops', async () => {
   expect(engine.views).toBe(0);
 });
 
-it('makes snapshots beyond its concurrency limit wait', async () => {
+it('snapshot requests beyond the concurrency limit wait and then succeed', async () => {
   const { take, engine } = await setUp(large);
   const outputs = Array.from({ length: limits.snapshotsMax + 2 }, () => take());
   const views: number[] = [];
@@ -244,7 +244,7 @@ it('makes snapshots beyond its concurrency limit wait', async () => {
   expect(Math.max(...views)).toBe(limits.snapshotsMax);
 });
 
-it('fails when the engine fails', async () => {
+it('a snapshot stream fails on a backend error', async () => {
   const { take, engine } = await setUp();
   const broken = new Error('input/output error');
   engine.snapshot = () => {

@@ -84,13 +84,13 @@ describe.each<[string, (rpc: Rpc) => Promise<unknown>]>([
   });
 });
 
-describe('while memory is used up', () => {
-  it('a read fails if its token is revoked', async () => {
+describe('while the response memory budget is exhausted,', () => {
+  it('a waiting read fails if its token is revoked', async () => {
     const change = () => root.userChangePassword({ name: 'u', password: 'new' });
     expect(await afterWait((rpc) => rpc.range(PERMITTED), change)).toBe(errors.invalidAuthToken);
   });
 
-  it('an anonymous read fails if authentication is enabled', async () => {
+  it('a waiting anonymous read fails if authentication gets enabled', async () => {
     await root.authDisable();
     user = userOf(services);
     expect(await afterWait((rpc) => rpc.range(PERMITTED), root.authEnable)).toBe(errors.userEmpty);
@@ -104,7 +104,7 @@ describe('while memory is used up', () => {
     { case: 'requestDeleteRange', value: { key: 'k', prevKv: true } },
     { case: 'requestTxn', value: { success: [GET] } },
     { case: 'requestTxn', value: { failure: [GET] } },
-  ] as const)('a transaction waits if it may return pairs from $case', async (request) => {
+  ] as const)('a transaction waits if its $case operation may return key-value pairs', async (request) => {
     const call = (rpc: Rpc) => rpc.txn({ success: [DELETE], failure: [{ request }] });
     expect(await afterWait(call, () => undefined)).toMatchObject({ succeeded: true });
     expect(user.caller.account.kind).toBe('write');
@@ -130,7 +130,7 @@ describe('while memory is used up', () => {
   });
 
   it.each([false, true])(
-    'a range stream shrinks its chunks, and then waits (cancelled: %s)',
+    'a range stream sends the keys that fit and delays the rest (client cancels: %s)',
     async (isCancelled) => {
       for (const key of ['k1', 'k2', 'k3', 'k4'])
         await root.put({ key, value: key === 'k3' ? VALUE : '' });
@@ -152,7 +152,7 @@ describe('while memory is used up', () => {
     [0, [3, 4, 5]],
     [2, [2, 3, 4, 5]],
   ])(
-    'a watch from revision %i gets nothing, and later each event once',
+    'a watch from revision %i is paused, and gets each event once after memory is freed',
     async (startRevision, expected) => {
       const free = user.fillMemory();
       const stream = await user.watch({ key: 'k', startRevision });
@@ -177,7 +177,7 @@ describe('while memory is used up', () => {
   });
 });
 
-it('writes reserve no memory until those in flight could return too much', async () => {
+it('writes reserve response memory only once the possible responses of in-flight writes exceed a limit', async () => {
   const reserve = vi.spyOn(user.caller.account, 'reserve');
   const fitting = Math.floor(
     limits.unreservedWriteBytesMax / services.member.options.config.maxRequestBytes,
@@ -246,7 +246,7 @@ describe('a watch', () => {
     [undefined, 'InvalidArgument desc = etcdserver: user name is empty'],
     ['bad.1', 'Unauthenticated desc = etcdserver: invalid auth token'],
     ['bad.99', 'Unauthenticated desc = etcdserver: invalid auth token'],
-  ])('with the token %s is refused in a way that makes clients log in', async (token, text) => {
+  ])("with a missing or invalid token (%s) is cancelled with etcd's authentication error", async (token, text) => {
     const stream = await userOf(services, token).watch(PERMITTED);
     if (token === 'bad.99') await services.clock.advance(8000);
     expect(stream.sent).toMatchObject([
@@ -254,7 +254,7 @@ describe('a watch', () => {
     ]);
   });
 
-  it('holds a limited number of requests while its token is unknown', async () => {
+  it('stream fails with "too many requests" if too many queue up while its token is being resolved', async () => {
     const stream = await userOf(services, 'bad.99').watch(PERMITTED);
     for (let i = 0; i < limits.watchRequestsHeldMax; i++) stream.request({});
     expect(stream.ended).toBeUndefined();
@@ -263,7 +263,7 @@ describe('a watch', () => {
   });
 
   it.each(['history', 'previous pair', 'response'])(
-    'fails its stream instead of skipping an event if its %s fails',
+    'fails its stream instead of skipping an event if handling the %s throws',
     async (what) => {
       const error = new Error('broken');
       const fail = () => {
@@ -301,8 +301,8 @@ it.each([
   },
 );
 
-describe.each(['lock', 'campaign'] as const)('a waiter for a %s', (method) => {
-  it('waits for every earlier key, however often that is written, and for no later one', async () => {
+describe.each(['lock', 'campaign'] as const)('a waiting %s call', (method) => {
+  it('succeeds once all keys created before its own are deleted, regardless of later writes', async () => {
     for (const key of ['k/z', 'k/a']) await root.put({ key });
     const won = vi.fn();
     void user.rpc[method]({ name: 'k' }).then(won);
@@ -323,7 +323,7 @@ describe.each(['lock', 'campaign'] as const)('a waiter for a %s', (method) => {
   });
 });
 
-it('a lease is renewed by a user who may write its keys, and listed to one who may read them', async () => {
+it('renewing a lease needs write permission on its keys, and listing it needs read permission', async () => {
   const { id } = await root.leaseGrant({ ttl: 60 });
   await root.put({ key: 'z', lease: id });
   const outcomes = async (permType: number) => {
@@ -346,7 +346,7 @@ it('a lease is renewed by a user who may write its keys, and listed to one who m
   );
 });
 
-it('a watch gets no previous pair for a key that one transaction deletes and creates again', async () => {
+it('a put event has no prev_kv if the same transaction deleted the key first', async () => {
   const stream = await user.watch({ key: 'k', prevKv: true });
   await root.txn({ success: [op.delete({ from: 'k' }).request, op.put('k', '').request] });
   expect(stream.sent[1]?.events.map(eventOf)).toMatchObject([
@@ -376,7 +376,7 @@ it('a watch stream ends if its client keeps sending requests without reading', a
   expect(stream.ended).toBe(errors.tooManyRequests);
 });
 
-it('limits and the audit log name a caller by a valid token, or else by its certificate', async () => {
+it('rate limits and the audit log identify a caller by its token, or by its certificate if it has no token', async () => {
   const callers = [user, userOf(services, 'bad.1'), userOf(services)].map(({ caller }) =>
     Object.assign(caller, { commonName: 'cn' }),
   );
@@ -385,7 +385,7 @@ it('limits and the audit log name a caller by a valid token, or else by its cert
   expect(callers.map(services.served.nameOf)).toEqual(['', '', '']);
 });
 
-it('a lock reports no deviation from etcd if the leader has not changed', async () => {
+it('a Lock call does not invoke onDeviation if the leader has not changed', async () => {
   const { id } = await root.leaseGrant({ ttl: 60 });
   const { onDeviation } = Object.assign(user.caller, { onDeviation: vi.fn() });
   await user.rpc.lock({ name: 'k', lease: id });

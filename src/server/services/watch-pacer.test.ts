@@ -58,7 +58,7 @@ describe('the watch pacer', () => {
     expect(sent).toHaveLength(RESPONSES_BURST - BUSY_WATCHES_MIN);
   });
 
-  it('delays no response while few watches are busy, even after many were', () => {
+  it('delays responses only while the number of busy watches is at or above a threshold', () => {
     const watches = Array.from({ length: BUSY_WATCHES_MIN - 1 }, newWatch);
     const heldAfterPeriod = (): number => {
       clock.stall(HOLD_MS_MAX);
@@ -99,7 +99,7 @@ describe('the watch pacer', () => {
     expect([sent, released()]).toEqual([[[1], [2]], 0]);
   });
 
-  it('sends held responses at the budgeted rate, and all the rest after the maximum delay', async () => {
+  it('sends delayed responses at a limited rate, and flushes the rest after the maximum delay', async () => {
     const perInterval = (RESPONSES_PER_SECOND * RELEASE_INTERVAL_MS) / 1000;
     const { watches, released } = holding(50 * perInterval);
     await clock.advance(RELEASE_INTERVAL_MS);
@@ -110,7 +110,7 @@ describe('the watch pacer', () => {
     expect(released()).toBe(watches.length);
   });
 
-  it('yields to the event loop while it releases many', async () => {
+  it('yields to the event loop while it sends many delayed responses', async () => {
     const { released } = holding(100);
     clock.stall(HOLD_MS_MAX);
     clock.msPerLook = 1;
@@ -122,7 +122,7 @@ describe('the watch pacer', () => {
     expect([releasedBefore, released()]).toEqual([limits.watchTurnMs, 100]);
   });
 
-  it('limits a merged response, and never merges a large batch', async () => {
+  it('merges events into one response only up to a size limit, and sends a larger batch separately', async () => {
     useUpBudget();
     const { sent, add } = newWatch();
     add(1);
@@ -131,7 +131,7 @@ describe('the watch pacer', () => {
     expect(sent).toEqual([[1], [2, 3], [4], [5]]);
   });
 
-  it('limits the bytes that it holds, and forgets those of a discarded watch', async () => {
+  it('buffers a limited number of bytes, and frees the bytes of a discarded watch', async () => {
     const fitting = Math.floor(HELD_BYTES_MAX / MERGED_BYTES_MAX);
     const { watches, released } = holding(fitting + 7, MERGED_BYTES_MAX);
     expect(released()).toBe(7);

@@ -107,8 +107,8 @@ function taken(): object[] {
   });
 }
 
-describe('creating', () => {
-  it('responds with the current revision, and events follow', async () => {
+describe('a watch create request', () => {
+  it('gets a response with the current revision, followed by events', async () => {
     await put('z');
     create('a');
     await put('a');
@@ -139,7 +139,7 @@ describe('creating', () => {
     ]);
   });
 
-  it('names the limit when the stream is full', () => {
+  it('fails with a message that names the limit if the stream has too many watches', () => {
     const limit = vi.spyOn(limits, 'watchesPerStreamMax', 'get').mockReturnValue(1 as never);
     onTestFinished(() => limit.mockRestore());
     create('a');
@@ -183,7 +183,7 @@ describe('creating', () => {
     expect(taken()).toEqual([{ watchId: 0, revision: 4, events: ['+a=2@3', '+a=3@4'] }]);
   });
 
-  it('below the compacted revision is cancelled later, with an empty header', async () => {
+  it('for a compacted revision is acknowledged, and then cancelled with a header revision of 0', async () => {
     for (const value of ['1', '2', '3']) await put('a', value);
     await compact(3);
     create('a', { startRevision: 2 });
@@ -200,7 +200,7 @@ describe('creating', () => {
   });
 });
 
-describe('events', () => {
+describe('watch events', () => {
   it('of one transaction come in one response, in order', async () => {
     create('a', { rangeEnd: k('c') });
     taken();
@@ -251,7 +251,7 @@ describe('events', () => {
     expect(taken().at(-1)).toMatchObject({ events: ['+a=4@6'] });
   });
 
-  it('include prev_kv even if it is compacted in the same turn', async () => {
+  it('include prev_kv even if a compaction immediately follows the write', async () => {
     create('a', { prevKv: true });
     taken();
     await put('a', '1');
@@ -260,7 +260,7 @@ describe('events', () => {
     expect(taken()).toEqual([{ watchId: 0, revision: 3, events: ['+a=2@3(a=1@2)'] }]);
   });
 
-  it('are left out by filters; unknown ones do nothing', async () => {
+  it('are dropped by matching filters, and unaffected by unknown filters', async () => {
     create('a', { filters: [FilterType.NOPUT] });
     create('a', { filters: [FilterType.NODELETE, 99] });
     create('a', { filters: [FilterType.NOPUT, FilterType.NODELETE] });
@@ -290,8 +290,8 @@ describe('events', () => {
   });
 });
 
-describe('cancelling', () => {
-  it('is acknowledged, and silent for an unknown id', async () => {
+describe('a watch cancel request', () => {
+  it('is acknowledged for an existing watch, and gets no response for an unknown ID', async () => {
     create('a');
     taken();
     cancel(5);
@@ -390,7 +390,7 @@ describe('a periodic progress notification', () => {
     expect(taken()).toHaveLength(1);
   });
 
-  it('does not wait for the tick after it is due, and leaves no timer behind', async () => {
+  it('is sent on time between heartbeat ticks, and its timer is cleared when the stream closes', async () => {
     await begin({ settings: { watchProgressNotifyInterval: 130, heartbeatInterval: 100 } });
     const { clock, watch } = services;
     clock.every(100, () => watch.tick(clock.monotonic()));
@@ -434,7 +434,7 @@ describe('a slow client', () => {
     expect(taken()).toEqual([{ watchId: 0, revision: 13, events: ['+a=live@13'] }]);
   });
 
-  it('has its watch cancelled if compaction overtakes it', async () => {
+  it('has its watch cancelled if its undelivered revisions are compacted', async () => {
     create('a');
     taken();
     stream.output.bufferedBytes = limits.streamBufferedBytesMax + 1;
@@ -477,7 +477,7 @@ describe('a busy watch on a member that sends very many responses', () => {
   }
   const MERGED = { watchId: 0, revision: 5, events: ['+a=2@4', '+a=3@5'] };
 
-  it('gets several revisions in one response, while an idle one does not wait', async () => {
+  it('gets several revisions in one response, while an idle watch gets its events without delay', async () => {
     create('b', { watchId: 9 });
     await hold({ fragment: true });
     await put('b');
@@ -487,7 +487,7 @@ describe('a busy watch on a member that sends very many responses', () => {
     expect(taken()).toEqual([MERGED]);
   });
 
-  it('keeps its ID, its filter, and previous values that are compacted meanwhile', async () => {
+  it('gets delayed events with the right watch ID, filtering and prev_kv, even after a compaction', async () => {
     await hold({ watchId: 300, prevKv: true, filters: [FilterType.NODELETE] });
     await remove('a');
     await compact(6);
@@ -534,7 +534,7 @@ describe('a busy watch on a member that sends very many responses', () => {
   });
 });
 
-describe('fragments', () => {
+describe('fragments of a watch response', () => {
   const bytesMax = 512 * 1024;
   const { grpcOverheadBytes } = limits;
 
@@ -577,7 +577,7 @@ describe('fragments', () => {
     }
   });
 
-  it('hold one event each when each is too large', async () => {
+  it('contain one event each if every event exceeds the size limit', async () => {
     create('k', { rangeEnd: k('l'), fragment: true });
     taken();
     await putMany(Array.from({ length: 3 }, () => 'x'.repeat(bytesMax)));
@@ -596,7 +596,7 @@ describe('fragments', () => {
     expect(stream.output.take()).toMatchObject([{ fragment: false }]);
   });
 
-  it('begin exactly at the limit', async () => {
+  it('are used only once the response reaches the size limit', async () => {
     create('k', { rangeEnd: k('l'), fragment: true });
     taken();
     stream.output.bytes.length = 0;
@@ -615,7 +615,7 @@ describe('fragments', () => {
   });
 });
 
-it('refuses watches on large keys beyond the memory budget, until others end', () => {
+it('watches on large keys are refused once they exceed the memory budget, until other watches end', () => {
   const key = 'k'.repeat(4096);
   const spy = vi.spyOn(limits, 'admittedRequestBytesMax', 'get').mockReturnValue(256 * key.length);
   onTestFinished(() => spy.mockRestore());

@@ -7,7 +7,7 @@ import { LiveTables } from './live-tables.ts';
 import { LOG_BLOCK_BYTES } from './log.ts';
 import { tableName } from './tables.ts';
 
-it('follows a MANIFEST whose records span blocks', async () => {
+it('LiveTables lists the current table files when MANIFEST records span several log blocks', async () => {
   const path = await scratch(onTestFinished);
   const db = new ClassicLevel(path);
   const live = new LiveTables(path);

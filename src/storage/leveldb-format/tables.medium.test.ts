@@ -39,7 +39,7 @@ async function scanned(range = ALL): Promise<readonly string[]> {
   return shown(await engine.scan({ ...range, limit: Number.POSITIVE_INFINITY }));
 }
 
-describe('rows from tables', () => {
+describe('records read directly from LevelDB table files', () => {
   it.each([1, 2, 3])('match a LevelDB scan, seed %i', async (seed) => {
     const random = seededRandom(seed);
     // Incompressible and compressible data, for near and far back-references.
@@ -114,7 +114,7 @@ describe('rows from tables', () => {
     await view.close();
   });
 
-  it('come from the log if the disk is too full for another table', async () => {
+  it("include those in LevelDB's log if the disk is too full to write another table", async () => {
     const keys = Array.from({ length: 1000 }, (_, i) => `k${1000 + i}` as RowKey);
     await engine.write(keys.map((key) => ({ key, value: Buffer.from('1') })));
     const statfs = vi.spyOn(fs, 'statfs');
